@@ -65,17 +65,17 @@ impl<E: Element> Set<E> for Ours<OrSet<E>> {
         Self(Causal::load(bytes, ReplicaId::new(9, 1)).expect("bytes that were just made"))
     }
 
-    type News = Delta<OrSet<E>>;
+    type Delta = Delta<OrSet<E>>;
 
-    fn insert_with_news(&mut self, elements: impl Iterator<Item = E>) -> Self::News {
+    fn insert_with_delta(&mut self, elements: impl Iterator<Item = E>) -> Self::Delta {
         let before = self.0.context().clone();
         self.insert_all(elements);
         let delta = self.0.delta_since(&before);
         delta.expect("nothing was removed")
     }
 
-    fn merge_news(&mut self, news: Self::News) {
-        self.0.apply(&news).expect("it has the rest");
+    fn merge_delta(&mut self, delta: Self::Delta) {
+        self.0.apply(&delta).expect("it has the rest");
     }
 }
 
@@ -88,7 +88,7 @@ impl Counter for Ours<PnCounter> {
         fork(self, replica)
     }
 
-    fn add_often(&mut self, times: u64) {
+    fn increment(&mut self, times: u64) {
         let add = |counter: &mut crdt_core::PnCounterEdit<'_>| {
             (0..times).for_each(|_| counter.add(black_box(1)));
         };

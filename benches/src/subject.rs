@@ -55,11 +55,11 @@ pub trait Set<E: Element>: Sized {
     fn decode(bytes: &[u8]) -> Self;
     /// The library's smallest message for updating a replica that is missing only the latest
     /// insertions.
-    type News: Clone;
+    type Delta: Clone;
     /// Inserts `elements` and returns the message that replicates them.
-    fn insert_with_news(&mut self, elements: impl Iterator<Item = E>) -> Self::News;
-    /// Applies a message from `insert_with_news`.
-    fn merge_news(&mut self, news: Self::News);
+    fn insert_with_delta(&mut self, elements: impl Iterator<Item = E>) -> Self::Delta;
+    /// Applies a message from `insert_with_delta`.
+    fn merge_delta(&mut self, delta: Self::Delta);
 }
 
 /// Creates a set with the test values whose indexes are in `range`.
@@ -76,7 +76,7 @@ pub trait Counter: Sized {
     /// Creates a copy with the id `replica`.
     fn fork(&self, replica: u64) -> Self;
     /// Increments the counter `times` times, in a single transaction if the library supports them.
-    fn add_often(&mut self, times: u64);
+    fn increment(&mut self, times: u64);
     /// Merges `other` into `self`.
     fn merge(&mut self, other: Self);
     /// Returns the current value.
@@ -89,9 +89,9 @@ pub fn counters<C: Counter>(replicas: u64) -> (C, C) {
     let (mut once, mut twice) = (C::new(0), C::new(0));
     for replica in 1..=replicas {
         let mut one = C::new(spread(replica));
-        one.add_often(1);
+        one.increment(1);
         once.merge(one.fork(replica));
-        one.add_often(1);
+        one.increment(1);
         twice.merge(one);
     }
     (once, twice)

@@ -43,9 +43,9 @@ struct Disk {
     /// Numbers of the calls that will fail.
     failing: BTreeSet<u64>,
     /// Capacity in bytes, if limited.
-    room: Option<u64>,
+    capacity: Option<u64>,
     /// Whether a full disk is reported by syncs instead of appends.
-    finds_room_late: bool,
+    reports_full_on_sync: bool,
     /// Whether to simulate an OS that cannot drop its page cache.
     keeps_cache: bool,
     /// Whether every rename returns an error after taking effect.
@@ -61,9 +61,9 @@ struct File {
     /// failed.
     synced: usize,
     /// Disk contents before an unsynced truncation. A power failure may restore them.
-    uncut: Option<Vec<u8>>,
+    before_truncation: Option<Vec<u8>>,
     /// Name before a half-failed rename. A power failure may restore it until the file is synced.
-    former_name: Option<String>,
+    previous_name: Option<String>,
 }
 
 impl File {
@@ -88,7 +88,7 @@ impl File {
     fn sync(&mut self) {
         self.write(self.synced..self.bytes.len());
         self.synced = self.bytes.len();
-        (self.uncut, self.former_name) = (None, None);
+        (self.before_truncation, self.previous_name) = (None, None);
     }
 
     /// Writes none, half or all of the pending data, but marks all of it as written.
@@ -101,7 +101,8 @@ impl File {
     }
 
     fn cut(&mut self, length: usize) {
-        self.uncut.get_or_insert_with(|| self.disk.clone());
+        self.before_truncation
+            .get_or_insert_with(|| self.disk.clone());
         self.bytes.truncate(length);
         self.disk.truncate(length);
         self.synced = self.synced.min(length);
@@ -144,12 +145,12 @@ impl FaultyDisk {
 
     /// Limits the total size of all files to `bytes`, or removes the limit if `None`.
     pub fn set_room(&self, bytes: Option<u64>) {
-        self.lock().room = bytes;
+        self.lock().capacity = bytes;
     }
 
     /// Sets whether a full disk is only reported on sync, as on some file systems.
     pub fn find_room_late(&self, late: bool) {
-        self.lock().finds_room_late = late;
+        self.lock().reports_full_on_sync = late;
     }
 
     /// Ignores requests to drop cached data, like an OS that has no such system call.
@@ -172,15 +173,15 @@ impl FaultyDisk {
     pub fn crash(&self, rng: &mut Rng) {
         let disk = &mut *self.lock();
         for (name, mut file) in std::mem::take(&mut disk.files) {
-            let former = file.former_name.take().filter(|_| rng.chance(50));
-            disk.files.insert(former.unwrap_or(name), file);
+            let previous = file.previous_name.take().filter(|_| rng.chance(50));
+            disk.files.insert(previous.unwrap_or(name), file);
         }
         for file in disk.files.values_mut() {
-            if let Some(uncut) = file.uncut.take()
-                && uncut != file.disk
+            if let Some(before_truncation) = file.before_truncation.take()
+                && before_truncation != file.disk
                 && rng.chance(50)
             {
-                *file = File::durable(uncut);
+                *file = File::durable(before_truncation);
                 continue;
             }
             let unsynced = file.bytes.len() - file.synced;
@@ -286,8 +287,8 @@ impl Storage for FaultyDisk {
     fn append(&mut self, file: &str, bytes: &[u8]) -> io::Result<()> {
         let mut disk = self.lock();
         let used: usize = disk.files.values().map(|file| file.bytes.len()).sum();
-        let room = disk.room.filter(|_| !disk.finds_room_late);
-        let left = room.map(|room| room.saturating_sub(used as u64) as usize);
+        let capacity = disk.capacity.filter(|_| !disk.reports_full_on_sync);
+        let left = capacity.map(|capacity| capacity.saturating_sub(used as u64) as usize);
         // Like a real disk, write as much as fits before failing.
         let fits = left.map_or(bytes.len(), |left| left.min(bytes.len()));
         let result = disk.call(|faults| &mut faults.failed_appends);
@@ -307,8 +308,10 @@ impl Storage for FaultyDisk {
         let failed = disk.call(|faults| &mut faults.failed_syncs).err();
         let used: usize = disk.files.values().map(|file| file.bytes.len()).sum();
         let is_new = disk.file(file)?.synced < disk.file(file)?.bytes.len();
-        let room = disk.room.filter(|_| disk.finds_room_late && is_new);
-        let is_full = room.is_some_and(|room| room < used as u64);
+        let capacity = disk
+            .capacity
+            .filter(|_| disk.reports_full_on_sync && is_new);
+        let is_full = capacity.is_some_and(|capacity| capacity < used as u64);
         disk.faults.full += u64::from(is_full);
         let full = is_full.then(|| ErrorKind::StorageFull.into());
         let calls = disk.calls;
@@ -355,7 +358,7 @@ impl Storage for FaultyDisk {
             return Err(ErrorKind::AlreadyExists.into());
         }
         let mut renamed = disk.files.remove(file).ok_or(ErrorKind::NotFound)?;
-        renamed.former_name = result.is_err().then(|| file.to_owned());
+        renamed.previous_name = result.is_err().then(|| file.to_owned());
         disk.files.insert(to.to_owned(), renamed);
         result
     }

@@ -8,9 +8,9 @@ use std::thread::{sleep, spawn};
 use std::time::{Duration, Instant};
 
 /// Timeout when waiting for a line of output or for the process to exit.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval between checks for process exit.
-const LOOK: Duration = Duration::from_millis(2);
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// A child process that is killed on drop.
 #[derive(Debug)]
@@ -22,7 +22,7 @@ pub struct Process {
 }
 
 impl Process {
-    /// Spawns `command`. Each line of output is passed to `hear` immediately, which can return
+    /// Spawns `command`. Each line of output is passed to `filter` immediately, which can return
     /// `None` to hide it from [`line`](Self::line).
     ///
     /// # Errors
@@ -30,16 +30,17 @@ impl Process {
     /// Fails if the process cannot be spawned.
     pub fn start(
         command: &mut Command,
-        mut hear: impl FnMut(String) -> Option<String> + Send + 'static,
+        mut filter: impl FnMut(String) -> Option<String> + Send + 'static,
     ) -> io::Result<Self> {
         let mut child = command.spawn()?;
         let (line, lines) = channel();
         // Read on a separate thread, so that waiting for a line can time out.
         if let Some(output) = child.stdout.take() {
             spawn(move || {
-                let said = BufReader::new(output).lines().map_while(Result::ok);
-                said.filter_map(&mut hear)
-                    .try_for_each(|said| line.send(said))
+                let output_line = BufReader::new(output).lines().map_while(Result::ok);
+                output_line
+                    .filter_map(&mut filter)
+                    .try_for_each(|output_line| line.send(output_line))
             });
         }
         Ok(Self { child, lines })
@@ -61,7 +62,7 @@ impl Process {
     ///
     /// Fails if the process has exited or prints nothing for a minute.
     pub fn line(&mut self) -> io::Result<String> {
-        let line = self.lines.recv_timeout(PATIENCE);
+        let line = self.lines.recv_timeout(TIMEOUT);
         line.map_err(|error| match error {
             RecvTimeoutError::Timeout => ErrorKind::TimedOut.into(),
             RecvTimeoutError::Disconnected => ErrorKind::UnexpectedEof.into(),
@@ -74,12 +75,12 @@ impl Process {
     ///
     /// Fails if it is still running after a minute.
     pub fn end(&mut self) -> io::Result<ExitStatus> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while Instant::now() < deadline {
             if let Some(status) = self.child.try_wait()? {
                 return Ok(status);
             }
-            sleep(LOOK);
+            sleep(EXIT_POLL_INTERVAL);
         }
         Err(ErrorKind::TimedOut.into())
     }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use crate::process::Process;
 
 /// Timeout for replies and for startup, far longer than either should take.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A Redis server that is killed on drop. Persistence is off unless the options enable it.
 #[derive(Debug)]
@@ -65,7 +65,7 @@ impl Redis {
     /// Waits until the server responds. Returns false if another process took the port first.
     fn is_up(&mut self) -> io::Result<bool> {
         let began = Instant::now();
-        while began.elapsed() < PATIENCE {
+        while began.elapsed() < TIMEOUT {
             if self.process.child.try_wait()?.is_some() {
                 return Ok(false);
             }
@@ -97,7 +97,7 @@ impl Client {
     /// Fails if nothing is listening there.
     pub fn connect(address: impl ToSocketAddrs) -> io::Result<Self> {
         let stream = TcpStream::connect(address)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
         stream.set_nodelay(true)?;
         Ok(Self(BufReader::new(stream)))
     }

@@ -43,9 +43,9 @@ impl Rng {
         self.below(100) < percent
     }
 
-    /// Returns a random element of `of`, or `None` if it is empty.
-    pub fn pick<'a, T>(&mut self, of: &'a [T]) -> Option<&'a T> {
-        of.get(self.below(of.len()))
+    /// Returns a random element of `items`, or `None` if it is empty.
+    pub fn pick<'a, T>(&mut self, items: &'a [T]) -> Option<&'a T> {
+        items.get(self.below(items.len()))
     }
 
     /// Shuffles `items` in place.
@@ -61,7 +61,7 @@ mod tests {
     use super::Rng;
 
     #[test]
-    fn the_sequence_is_the_published_one() {
+    fn sequence_matches_the_splitmix64_reference() {
         let mut rng = Rng::new(1_234_567);
         let got: Vec<u64> = (0..3).map(|_| rng.next_u64()).collect();
         assert_eq!(
@@ -74,7 +74,7 @@ mod tests {
         );
     }
     #[test]
-    fn what_is_drawn_from_it_is_fixed() {
+    fn derived_values_are_stable() {
         let mut rng = Rng::new(7);
         let drawn: Vec<usize> = (0..6).map(|_| rng.range(10, 19)).collect();
         let mut order = [0, 1, 2, 3, 4, 5];

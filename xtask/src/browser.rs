@@ -22,9 +22,9 @@ const BROWSERS: [&str; 4] = [
     "google-chrome-stable",
 ];
 /// Timeout for a page to reach the expected state.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// Delay between two polls of a page.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Returns `given` if it can be run. Without `given`, tries the names in [`BROWSERS`].
 pub(crate) fn find(given: Option<&Path>) -> Result<PathBuf> {
@@ -51,7 +51,7 @@ pub(crate) struct Browser {
 }
 
 /// A browser context with separate storage, which simulates one user.
-pub(crate) struct Person(Value);
+pub(crate) struct BrowserContext(Value);
 
 /// The DevTools session of a tab.
 pub(crate) struct Tab(Value);
@@ -87,12 +87,12 @@ impl Browser {
         })
     }
 
-    pub(crate) fn person(&mut self) -> Result<Person> {
+    pub(crate) fn person(&mut self) -> Result<BrowserContext> {
         let made = self.call("Target.createBrowserContext", json!({}), None)?;
-        Ok(Person(made["browserContextId"].clone()))
+        Ok(BrowserContext(made["browserContextId"].clone()))
     }
 
-    pub(crate) fn tab(&mut self, of: &Person, page: &str) -> Result<Tab> {
+    pub(crate) fn tab(&mut self, of: &BrowserContext, page: &str) -> Result<Tab> {
         let new = json!({ "url": page, "browserContextId": of.0 });
         let target = self.call("Target.createTarget", new, None)?;
         let attach = json!({ "targetId": target["targetId"], "flatten": true });
@@ -122,10 +122,10 @@ impl Browser {
                 return Ok(());
             }
             ensure!(
-                begun.elapsed() < PATIENCE,
+                begun.elapsed() < TIMEOUT,
                 "{script} should come to {wanted}, and is {found:?}"
             );
-            sleep(LOOK);
+            sleep(POLL_INTERVAL);
         }
     }
 
@@ -142,13 +142,15 @@ impl Browser {
     }
 
     /// Takes a screenshot of `tab` with a viewport of `width` by `height` pixels.
-    pub(crate) fn picture(&mut self, tab: &Tab, (width, height): (u32, u32)) -> Result<Vec<u8>> {
+    pub(crate) fn screenshot(&mut self, tab: &Tab, (width, height): (u32, u32)) -> Result<Vec<u8>> {
         let size =
             json!({ "width": width, "height": height, "deviceScaleFactor": 1, "mobile": false });
         self.call("Emulation.setDeviceMetricsOverride", size, Some(tab))?;
         let taken = self.call("Page.captureScreenshot", json!({}), Some(tab))?;
-        let picture = taken["data"].as_str().context("there is no picture")?;
-        BASE64_STANDARD.decode(picture).context("reading a picture")
+        let screenshot = taken["data"].as_str().context("there is no picture")?;
+        BASE64_STANDARD
+            .decode(screenshot)
+            .context("reading a picture")
     }
 
     fn call(&mut self, method: &str, params: Value, tab: Option<&Tab>) -> Result<Value> {

@@ -48,7 +48,7 @@ pub const STATIC_TARGET: &str = "x86_64-unknown-linux-musl";
 
 impl Profile {
     /// Returns the profile that matches the running binary.
-    pub fn of_this() -> Self {
+    pub fn current() -> Self {
         if cfg!(debug_assertions) {
             Self::Tests
         } else {

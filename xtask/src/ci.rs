@@ -71,14 +71,14 @@ impl Ci {
         packages()?;
         let no_std = ["no-std"];
         run(
-            Command::new(build("lab", Profile::of_this())?).args(no_std),
+            Command::new(build("lab", Profile::current())?).args(no_std),
             &no_std,
         )
     }
 }
 
 fn programs() -> Result<()> {
-    let lab_program = build("lab", Profile::of_this())?;
+    let lab_program = build("lab", Profile::current())?;
     let lab = |args: &[&str]| run(Command::new(&lab_program).args(args), args);
     // The tests cover the lower seeds.
     lab(&["sim", "--seeds", "100..150"])?;
@@ -190,7 +190,7 @@ fn report(lab: &Path) -> Result<()> {
 fn play() -> Result<()> {
     let this = std::env::current_exe().context("finding this program")?;
     println!("\n$ play < a few lines");
-    let said = play::say(&this, play::SMOKE)?;
+    let said = play::run_script(&this, play::SMOKE)?;
     print!("{said}");
     play::check(&said)
 }

@@ -66,7 +66,7 @@ fn main() -> ExitCode {
         Command::RedisClients(clients) => clients.run(),
         Command::Certs { mut args } => {
             args.insert(0, "certs".into());
-            return run("dd-node", Profile::of_this(), &args).unwrap_or_else(failed);
+            return run("dd-node", Profile::current(), &args).unwrap_or_else(failed);
         }
         Command::Package(package) => package.run(),
         Command::Ci(ci) => ci.run(),

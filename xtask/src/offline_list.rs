@@ -11,16 +11,16 @@ use serde_json::{Value, json};
 
 use xtask::cargo::{self, FEATURES, root};
 
-use crate::browser::{self, Browser, Person, Tab};
+use crate::browser::{self, Browser, BrowserContext, Tab};
 
 /// Timeout for building the WebAssembly module.
-const BUILD: Duration = Duration::from_secs(900);
+const BUILD_TIMEOUT: Duration = Duration::from_secs(900);
 /// A task that would run a script if the page rendered it as HTML.
 const MARKUP: &str = "<img src=x onerror=document.title='taken'>";
 /// URL pattern of the endpoint through which the page syncs the list.
 const SERVER: &str = "*/tasks";
 /// The status text of a page that is in sync with the server.
-const IN_STEP: &str = "Synced with the server.";
+const IN_SYNC: &str = "Synced with the server.";
 /// A script that returns the displayed tasks, with completed ones prefixed by `x`.
 const SHOWN: &str = "[...document.querySelectorAll('li')].map((item) => \
     (item.querySelector('input').checked ? 'x ' : '') + item.querySelector('label').innerText.trim())";
@@ -58,13 +58,13 @@ impl OfflineList {
         run.env("HTTP", "127.0.0.1:0").stdout(Stdio::piped());
         let server = Process::start(&mut run, Some).context("starting the example")?;
         // The example first builds the WebAssembly module, which is slow without cached artifacts.
-        let page = server.lines.recv_timeout(BUILD);
+        let page = server.lines.recv_timeout(BUILD_TIMEOUT);
         let page = page.context("the example does not start")?;
         Lists {
             browser: Browser::open(&program)?,
             page,
         }
-        .use_them()
+        .run_scenarios()
     }
 }
 
@@ -74,7 +74,7 @@ struct Lists {
 }
 
 impl Lists {
-    fn use_them(mut self) -> Result<()> {
+    fn run_scenarios(mut self) -> Result<()> {
         let (ann, bob) = (self.browser.person()?, self.browser.person()?);
         let (at_ann, at_bob) = (self.open(&ann)?, self.open(&bob)?);
         self.add(&at_ann, MARKUP)?;
@@ -147,10 +147,10 @@ impl Lists {
         Ok(())
     }
 
-    fn open(&mut self, of: &Person) -> Result<Tab> {
+    fn open(&mut self, of: &BrowserContext) -> Result<Tab> {
         let tab = self.browser.tab(of, &self.page)?;
         let state = "document.getElementById('state').textContent";
-        self.browser.wait(&tab, state, &json!(IN_STEP))?;
+        self.browser.wait(&tab, state, &json!(IN_SYNC))?;
         Ok(tab)
     }
 

@@ -28,10 +28,10 @@ const FILES: [(&str, &str); 5] = [
     ("LICENSE-APACHE", "usr/share/doc/dd-node/LICENSE-APACHE"),
 ];
 /// Debian's `conffiles` list: files whose local changes survive an upgrade.
-const KEPT: &str = "/etc/dd-node/dd-node.toml\n";
+const CONFFILES: &str = "/etc/dd-node/dd-node.toml\n";
 const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
-const PROGRAM: &str = "755";
-const TEXT: &str = "644";
+const EXECUTABLE_MODE: &str = "755";
+const FILE_MODE: &str = "644";
 
 /// Package a static `dd-node` for x86_64 Linux, as a tar.gz archive and as a Debian package with a
 /// systemd service
@@ -64,11 +64,11 @@ impl Package {
         let place = tempfile::tempdir().context("making a folder for the archive")?;
         let name = format!("dd-node-{VERSION}-x86_64-linux");
         let folder = place.path().join(&name);
-        install(program, &folder.join("dd-node"), PROGRAM)?;
+        install(program, &folder.join("dd-node"), EXECUTABLE_MODE)?;
         for (file, _) in FILES {
             let file = root().join(file);
             let name = file.file_name().context("a file without a name")?;
-            install(&file, &folder.join(name), TEXT)?;
+            install(&file, &folder.join(name), FILE_MODE)?;
         }
         let archive = self.out.join(format!("{name}.tar.gz"));
         let mut tar = Command::new("tar");
@@ -84,24 +84,24 @@ impl Package {
     fn debian(&self, program: &Path) -> Result<PathBuf> {
         let place = tempfile::tempdir().context("making a folder for the package")?;
         let tree = place.path().join("tree");
-        install(program, &tree.join("usr/bin/dd-node"), PROGRAM)?;
+        install(program, &tree.join("usr/bin/dd-node"), EXECUTABLE_MODE)?;
         for (file, to) in FILES {
-            install(&root().join(file), &tree.join(to), TEXT)?;
+            install(&root().join(file), &tree.join(to), FILE_MODE)?;
         }
         let debian = root().join("dd-extension/packaging/debian");
         for script in SCRIPTS {
             install(
                 &debian.join(script),
                 &tree.join("DEBIAN").join(script),
-                PROGRAM,
+                EXECUTABLE_MODE,
             )?;
         }
         let control = read_to_string(debian.join("control")).context("reading control")?;
         let control = format!("{control}Version: {VERSION}\n");
-        for (name, text) in [("control", control.as_str()), ("conffiles", KEPT)] {
+        for (name, text) in [("control", control.as_str()), ("conffiles", CONFFILES)] {
             let made = place.path().join(name);
             write(&made, text).with_context(|| format!("writing {name}"))?;
-            install(&made, &tree.join("DEBIAN").join(name), TEXT)?;
+            install(&made, &tree.join("DEBIAN").join(name), FILE_MODE)?;
         }
         let package = self.out.join(format!("dd-node_{VERSION}_amd64.deb"));
         let mut make = Command::new("dpkg-deb");

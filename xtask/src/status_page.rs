@@ -12,16 +12,16 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use xtask::cargo::{Profile, build};
-use xtask::cluster::{Cluster, NODES, Patience, Settings, is_connected};
+use xtask::cluster::{Cluster, NODES, PollTimeout, Settings, is_connected};
 
-use crate::browser::{self, Browser, Person};
+use crate::browser::{self, Browser, BrowserContext};
 
 /// Maximum screenshot size in bytes, small enough to commit to the repository.
-const MAX_PICTURE: usize = 200 * 1024;
+const MAX_SCREENSHOT_BYTES: usize = 200 * 1024;
 /// Screenshot width and height in pixels, for a desktop and for a phone.
 const SIZES: [(u32, u32); 2] = [(1280, 1100), (400, 1700)];
 /// The page's headline when there are no problems.
-const WELL: &str = "Healthy";
+const HEALTHY: &str = "Healthy";
 /// A key and set element that would run a script if the page rendered it as HTML.
 const MARKUP: &str = "<img/src=x/onerror=document.title='taken'>";
 /// A script that returns the page's headline and problem lines. The first line continues the
@@ -48,7 +48,7 @@ impl StatusPage {
         let mut browser = Browser::open(&browser::find(self.browser.as_deref())?)?;
         std::fs::create_dir_all(&self.out)
             .with_context(|| format!("making {}", self.out.display()))?;
-        let program = build("dd-node", Profile::of_this())?;
+        let program = build("dd-node", Profile::current())?;
         // Declared before the cluster, so that it outlives the nodes.
         let disk = SmallDisk::mount()?;
         let cluster = Cluster::prepare(Settings {
@@ -57,15 +57,15 @@ impl StatusPage {
             program: Some(program.clone()),
             ..Settings::default()
         })?;
-        let mut look = Look {
+        let mut checker = PageChecker {
             person: browser.person()?,
             browser,
             program,
             cluster,
             out: &self.out,
         };
-        look.situations(disk.as_ref())?;
-        look.cluster.stop()?;
+        checker.situations(disk.as_ref())?;
+        checker.cluster.stop()?;
         println!(
             "All pages and nodes said what they should; pictures and texts are in {}.",
             self.out.display()
@@ -74,15 +74,15 @@ impl StatusPage {
     }
 }
 
-struct Look<'a> {
+struct PageChecker<'a> {
     browser: Browser,
-    person: Person,
+    person: BrowserContext,
     program: PathBuf,
     cluster: Cluster,
     out: &'a Path,
 }
 
-impl Look<'_> {
+impl PageChecker<'_> {
     /// Runs all situations. Every fault is injected into node c.
     fn situations(&mut self, disk: Option<&SmallDisk>) -> Result<()> {
         if let Some(disk) = disk {
@@ -92,18 +92,18 @@ impl Look<'_> {
         write(&mut self.cluster)?;
         self.cluster.await_equal(&[0, 1, 2])?;
 
-        self.cluster.set_cut_off(2, true);
-        write_apart(&mut self.cluster)?;
+        self.cluster.set_isolated(2, true);
+        write_during_partition(&mut self.cluster)?;
         self.at("cut", 0, "c is down")?;
         self.at("cut", 2, "No other node responds")?;
 
-        self.cluster.set_cut_off(2, false);
+        self.cluster.set_isolated(2, false);
         self.cluster.await_peers(|peers| {
             is_connected(peers, NODES.len() - 1) && !peers.contains("behind")
         })?;
         self.cluster.await_equal(&[0, 1, 2])?;
-        self.at("well", 2, WELL)?;
-        self.at("well", 0, WELL)?;
+        self.at("well", 2, HEALTHY)?;
+        self.at("well", 0, HEALTHY)?;
 
         if let Some(disk) = disk {
             disk.fill()?;
@@ -119,37 +119,37 @@ impl Look<'_> {
         self.at("down", 0, "c is down")?;
 
         if let Some(disk) = disk {
-            disk.make_room()?;
+            disk.free_space()?;
         }
         self.cluster.settings.options = ["--max-memory", "1MB"].map(str::to_owned).into();
         self.cluster.spawn(2)?;
         self.at("memory", 2, "c has no memory left")
     }
 
-    /// Waits until the page of node `at` has the headline `word` and lists the same problems as
+    /// Waits until the page of node `at` has the headline `headline` and lists the same problems as
     /// `dd-node status`, then saves both.
     ///
     /// A later call with the same `when` overwrites the files.
-    fn at(&mut self, when: &str, at: usize, word: &str) -> Result<()> {
+    fn at(&mut self, when: &str, at: usize, headline: &str) -> Result<()> {
         let (name, data) = (NODES[at], self.cluster.data(at));
         let page = format!("http://{}/#key=cart-42", self.cluster.node(at)?.page()?);
         let tab = self.browser.tab(&self.person, &page)?;
-        let (patience, mut said) = (Patience::begin(), String::new());
+        let (timeout, mut report_text) = (PollTimeout::begin(), String::new());
         loop {
             // Ignore errors, because the page may still be loading.
             let shown = self.browser.run(&tab, PROBLEMS).unwrap_or_default();
             let shown: Vec<String> = serde_json::from_value(shown).unwrap_or_default();
-            if shown.first().is_some_and(|first| first == word) {
+            if shown.first().is_some_and(|first| first == headline) {
                 let mut command = Command::new(&self.program);
                 let status = command.arg("status").arg("--data").arg(&data).output();
                 let status = status.context("running dd-node status")?;
-                said = String::from_utf8(status.stdout).context("reading its answer")?;
-                if is_same(&shown, &said) {
+                report_text = String::from_utf8(status.stdout).context("reading its answer")?;
+                if is_same(&shown, &report_text) {
                     break;
                 }
             }
-            patience.wait(format_args!(
-                "{name}, {when}: the page should say {word:?}, and the same as the node: {shown:?}, {said}"
+            timeout.wait(format_args!(
+                "{name}, {when}: the page should say {headline:?}, and the same as the node: {shown:?}, {report_text}"
             ))?;
         }
         // The key list loads slightly later.
@@ -164,17 +164,17 @@ impl Look<'_> {
             let file = self.out.join(file);
             std::fs::write(&file, bytes).with_context(|| format!("writing {}", file.display()))
         };
-        save(format!("{when}.txt"), said.as_bytes())?;
+        save(format!("{when}.txt"), report_text.as_bytes())?;
         for size in SIZES {
-            let picture = self.browser.picture(&tab, size)?;
-            let (file, len) = (format!("{when}-{}.png", size.0), picture.len());
+            let screenshot = self.browser.screenshot(&tab, size)?;
+            let (file, len) = (format!("{when}-{}.png", size.0), screenshot.len());
             ensure!(
-                len <= MAX_PICTURE,
-                "{file} has {len} bytes, more than {MAX_PICTURE}"
+                len <= MAX_SCREENSHOT_BYTES,
+                "{file} has {len} bytes, more than {MAX_SCREENSHOT_BYTES}"
             );
-            save(file, &picture)?;
+            save(file, &screenshot)?;
         }
-        println!("  \u{2713} {name}, {when}: {word}");
+        println!("  \u{2713} {name}, {when}: {headline}");
         Ok(())
     }
 }
@@ -182,7 +182,7 @@ impl Look<'_> {
 /// Returns whether `page` lists the same problems as the `dd-node status` output `report`, in the
 /// same order.
 fn is_same(page: &[String], report: &str) -> bool {
-    let [word, lines @ ..] = page else {
+    let [headline, lines @ ..] = page else {
         return false;
     };
     let problems = report.lines().take_while(|line| !line.starts_with("node "));
@@ -194,15 +194,15 @@ fn is_same(page: &[String], report: &str) -> bool {
         is_listed.then(|| text.to_lowercase())
     });
     let problems: Vec<String> = problems.collect();
-    if problems.is_empty() || word == WELL {
-        return problems.is_empty() && word == WELL;
+    if problems.is_empty() || headline == HEALTHY {
+        return problems.is_empty() && headline == HEALTHY;
     }
     let mut lines: Vec<String> = lines.iter().map(|line| line.to_lowercase()).collect();
     // The list can be briefly empty while the page updates.
     let Some(first) = lines.first_mut() else {
         return false;
     };
-    *first = format!("{}: {first}", word.to_lowercase());
+    *first = format!("{}: {first}", headline.to_lowercase());
     lines.len() == problems.len()
         && lines
             .iter()
@@ -251,7 +251,7 @@ impl SmallDisk {
         }
     }
 
-    fn make_room(&self) -> Result<()> {
+    fn free_space(&self) -> Result<()> {
         std::fs::remove_file(self.other_file()).context("making room on a disk")
     }
 }
@@ -281,7 +281,7 @@ fn write(cluster: &mut Cluster) -> Result<()> {
 }
 
 /// Writes on both sides of the partition, including a removal on one side.
-fn write_apart(cluster: &mut Cluster) -> Result<()> {
+fn write_during_partition(cluster: &mut Cluster) -> Result<()> {
     for (at, line) in [
         (0, "insert cart-42 plum"),
         (1, "remove cart-42 pear"),
@@ -317,7 +317,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn markup_in_a_page_is_found() {
+    fn unescaped_markup_is_detected() {
         let page = |keys: &str| format!("certificate expires {keys}");
         let text = "&lt;img/src=x/onerror";
         assert!(check(&page(text)).is_ok());
@@ -328,13 +328,13 @@ mod tests {
     }
 
     #[test]
-    fn a_page_and_a_node_that_differ_are_found() {
+    fn mismatch_between_page_and_node_is_detected() {
         let is_same = |page: &[&str], report| {
             let page: Vec<String> = page.iter().map(ToString::to_string).collect();
             is_same(&page, report)
         };
         let well = "OK       no problems\nNOTE     b is missing 3 events that this node has. Wait\nnode     a\n";
-        assert!(is_same(&[WELL, "All nodes are up to date."], well));
+        assert!(is_same(&[HEALTHY, "All nodes are up to date."], well));
         assert!(!is_same(&["c is down", "Start it."], well));
         let wrong = "CRITICAL a can't write: full, since 14:03 UTC, just now. Make room\n\
             CRITICAL c is down. Start it: dd-node remove c\nnode     a\n";
@@ -346,6 +346,6 @@ mod tests {
         assert!(is_same(&lines, wrong));
         assert!(!is_same(&lines[..2], wrong));
         assert!(!is_same(&[lines[0], lines[2], lines[1]], wrong));
-        assert!(!is_same(&[WELL, "All nodes are up to date."], wrong));
+        assert!(!is_same(&[HEALTHY, "All nodes are up to date."], wrong));
     }
 }

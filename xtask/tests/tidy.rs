@@ -21,18 +21,18 @@ const CRATES: [&str; 7] = [
     "dd-extension/store",
 ];
 
-/// Recursively lists the files in `folder` with the extension `ending`.
-fn files(folder: &Path, ending: &str) -> Vec<PathBuf> {
+/// Recursively lists the files in `dir` with the extension `extension`.
+fn files(dir: &Path, extension: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    for entry in read_dir(folder).unwrap() {
+    for entry in read_dir(dir).unwrap() {
         let entry = entry.unwrap();
         let (path, name) = (entry.path(), entry.file_name());
         if name == "target" || name.to_string_lossy().starts_with('.') {
             continue;
         }
         if entry.file_type().unwrap().is_dir() {
-            found.extend(files(&path, ending));
-        } else if path.extension().is_some_and(|found| found == ending) {
+            found.extend(files(&path, extension));
+        } else if path.extension().is_some_and(|found| found == extension) {
             found.push(path);
         }
     }
@@ -51,7 +51,7 @@ fn anchor(heading: &str) -> String {
 }
 
 #[test]
-fn links_between_pages_lead_somewhere() {
+fn markdown_links_resolve() {
     let mut broken = Vec::new();
     for page in files(root(), "md") {
         let text = read_to_string(&page).unwrap();
@@ -65,10 +65,10 @@ fn links_between_pages_lead_somewhere() {
             }
             let (path, heading) = link.split_once('#').unwrap_or((link, ""));
             // Resolve symlinks: links in a package's copy of a page are relative to the original.
-            let folder = page.canonicalize().unwrap();
+            let dir = page.canonicalize().unwrap();
             let target = match path {
-                "" => folder.clone(),
-                path => folder.parent().unwrap().join(path),
+                "" => dir.clone(),
+                path => dir.parent().unwrap().join(path),
             };
             let has_heading = || {
                 let text = read_to_string(&target).unwrap();
@@ -103,14 +103,14 @@ fn code(path: &Path) -> String {
 /// Maps each top-level module of `package` to the modules that it uses.
 fn uses(package: &str) -> BTreeMap<String, BTreeSet<String>> {
     let source = root().join(package).join("src");
-    let room = |path: &Path| {
+    let module = |path: &Path| {
         let first = path.strip_prefix(&source).unwrap().iter().next().unwrap();
         first.to_string_lossy().trim_end_matches(".rs").to_owned()
     };
     // Map each name re-exported at the crate root to its source module.
-    let face = code(&source.join("lib.rs"));
+    let crate_root = code(&source.join("lib.rs"));
     let mut exported = BTreeMap::new();
-    for import in face.split("pub use ").skip(1) {
+    for import in crate_root.split("pub use ").skip(1) {
         let import = import.split(';').next().unwrap();
         let (path, list) = import.rsplit_once("::").unwrap_or((import, import));
         let (path, list) = match import.split_once("::{") {
@@ -124,7 +124,7 @@ fn uses(package: &str) -> BTreeMap<String, BTreeSet<String>> {
     }
     let mut uses: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for path in files(&source, "rs") {
-        let own = room(&path);
+        let own = module(&path);
         if own == "lib" || own == "bin" {
             continue;
         }
@@ -152,7 +152,7 @@ fn uses(package: &str) -> BTreeMap<String, BTreeSet<String>> {
 
 /// Returns true if `path` can be extended to a cycle through its first module, and leaves that
 /// cycle in `path`.
-fn circle(uses: &BTreeMap<String, BTreeSet<String>>, path: &mut Vec<String>) -> bool {
+fn find_cycle(uses: &BTreeMap<String, BTreeSet<String>>, path: &mut Vec<String>) -> bool {
     let last = path.last().unwrap().clone();
     for next in uses.get(&last).into_iter().flatten() {
         if *next == path[0] {
@@ -160,7 +160,7 @@ fn circle(uses: &BTreeMap<String, BTreeSet<String>>, path: &mut Vec<String>) -> 
         }
         if !path.contains(next) {
             path.push(next.clone());
-            if circle(uses, path) {
+            if find_cycle(uses, path) {
                 return true;
             }
             path.pop();
@@ -170,14 +170,14 @@ fn circle(uses: &BTreeMap<String, BTreeSet<String>>, path: &mut Vec<String>) -> 
 }
 
 #[test]
-fn folders_depend_on_each_other_one_way() {
+fn top_level_modules_have_no_cycles() {
     for package in CRATES {
         let uses = uses(package);
         assert!(uses.len() > 2, "{package}: {uses:?}");
-        for room in uses.keys() {
-            let mut path = vec![room.clone()];
+        for module in uses.keys() {
+            let mut path = vec![module.clone()];
             assert!(
-                !circle(&uses, &mut path),
+                !find_cycle(&uses, &mut path),
                 "{package}: {}",
                 path.join(" -> ")
             );

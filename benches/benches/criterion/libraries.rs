@@ -153,11 +153,11 @@ fn merge_delta<E: Element, S: Set<E>>(b: &mut Bencher<'_>, size: usize) {
     let mut sender: S = set(1, 0..size);
     // Decode the receiver from bytes, so that it shares no memory with the sender.
     let bytes = sender.encode();
-    let delta = sender.insert_with_news((size..size + size / 100).map(E::nth));
+    let delta = sender.insert_with_delta((size..size + size / 100).map(E::nth));
     b.iter_batched(
         || (S::decode(&bytes), delta.clone()),
         |(mut receiver, delta)| {
-            receiver.merge_news(delta);
+            receiver.merge_delta(delta);
             receiver
         },
         BatchSize::PerIteration,
@@ -204,8 +204,8 @@ fn bench_counters(c: &mut Criterion) {
 
 fn increment<C: Counter>(b: &mut Bencher<'_>) {
     let mut counter = C::new(1);
-    counter.add_often(1);
-    b.iter(|| counter.add_often(INCREMENTS as u64));
+    counter.increment(1);
+    b.iter(|| counter.increment(INCREMENTS as u64));
 }
 
 fn merge_counters<C: Counter>(b: &mut Bencher<'_>) {

@@ -99,9 +99,9 @@ fn set_rows<E: Element, S: Set<E>>(size: usize) -> Vec<Row> {
 
 fn counter_rows<C: Counter>() -> Vec<Row> {
     let mut counter = C::new(1);
-    counter.add_often(1);
+    counter.increment(1);
     let increment = allocation_rows("increment", INCREMENTS, || {
-        counter.add_often(INCREMENTS as u64);
+        counter.increment(INCREMENTS as u64);
     });
 
     let (once, twice) = counters::<C>(REPLICAS as u64);

@@ -20,8 +20,8 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 const INTERVAL: Duration = Duration::from_secs(1);
-const LOOK: Duration = Duration::from_millis(1);
-const PATIENCE: Duration = Duration::from_secs(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+const TIMEOUT: Duration = Duration::from_secs(300);
 
 fn main() -> Result<()> {
     let numbers = std::env::args().skip(1).map(|number| number.parse());
@@ -133,7 +133,7 @@ impl Nodes {
             handles.push(spawn_chitchat(config, Vec::new(), &transport).await?);
         }
         let nodes = Self { handles, sent };
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         for node in &nodes.handles {
             while node
                 .with_chitchat(|chitchat| chitchat.live_nodes().count() as u64)
@@ -141,9 +141,9 @@ impl Nodes {
                 < count
             {
                 if Instant::now() > deadline {
-                    bail!("the nodes have not all met after {PATIENCE:?}");
+                    bail!("the nodes have not all met after {TIMEOUT:?}");
                 }
-                sleep(LOOK).await;
+                sleep(POLL_INTERVAL).await;
             }
         }
         Ok(nodes)
@@ -161,7 +161,7 @@ impl Nodes {
 
     /// Waits until all nodes have received the first node's writes.
     async fn equal(&self) -> Result<()> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         let first = self.handles[0].chitchat_id();
         let mut newest = None;
         for node in &self.handles {
@@ -175,9 +175,9 @@ impl Nodes {
                     break;
                 }
                 if Instant::now() > deadline {
-                    bail!("the nodes are not equal after {PATIENCE:?}");
+                    bail!("the nodes are not equal after {TIMEOUT:?}");
                 }
-                sleep(LOOK).await;
+                sleep(POLL_INTERVAL).await;
             }
         }
         Ok(())

@@ -68,15 +68,18 @@ macro_rules! subject {
             }
 
             /// `crdts` has no deltas, so the whole state is sent.
-            type News = Orswot<$element, u64>;
+            type Delta = Orswot<$element, u64>;
 
-            fn insert_with_news(&mut self, elements: impl Iterator<Item = $element>) -> Self::News {
+            fn insert_with_delta(
+                &mut self,
+                elements: impl Iterator<Item = $element>,
+            ) -> Self::Delta {
                 self.insert_all(elements);
                 self.set.clone()
             }
 
-            fn merge_news(&mut self, news: Self::News) {
-                self.set.merge(news);
+            fn merge_delta(&mut self, delta: Self::Delta) {
+                self.set.merge(delta);
             }
         }
     };
@@ -107,7 +110,7 @@ impl Counter for CrdtsCounter {
         }
     }
 
-    fn add_often(&mut self, times: u64) {
+    fn increment(&mut self, times: u64) {
         for _ in 0..times {
             let op = self.counter.inc(black_box(self.actor));
             self.counter.apply(op);

@@ -237,7 +237,7 @@ impl Oracle {
             }
         }
         for (path, runs) in &self.runs {
-            for id in runs.0.keys().filter(|id| runs.is_left(**id, context)) {
+            for id in runs.0.keys().filter(|id| runs.is_run_live(**id, context)) {
                 let shown = (id.1, runs.left(*id, context));
                 expected.runs.insert((path.clone(), id.0), shown);
             }
@@ -414,7 +414,7 @@ impl Runs {
     }
 
     /// Returns true if part of run `id` is live in `context` and has not been inherited.
-    fn is_left(&self, id: RunId, context: &Context) -> bool {
+    fn is_run_live(&self, id: RunId, context: &Context) -> bool {
         self.newest(id, context) > self.cut(id, context) && !self.is_inherited(id, context)
     }
 

@@ -16,14 +16,14 @@ const PORTS: Range<u16> = 10_000..30_000;
 ///
 /// Fails if a socket cannot be created or no port is free.
 pub fn free_address() -> io::Result<SocketAddr> {
-    static TOLD: AtomicU16 = AtomicU16::new(0);
+    static HANDED_OUT: AtomicU16 = AtomicU16::new(0);
     let all = u32::from(PORTS.end - PORTS.start);
     // Concurrent processes start at different offsets.
     let begin = std::process::id().wrapping_mul(64);
     let mut last = None;
     for _ in PORTS {
-        let told = TOLD.fetch_add(1, Ordering::Relaxed);
-        let at = begin.wrapping_add(u32::from(told)) % all;
+        let issued = HANDED_OUT.fetch_add(1, Ordering::Relaxed);
+        let at = begin.wrapping_add(u32::from(issued)) % all;
         let at = u16::try_from(at).expect("less than there are ports");
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, PORTS.start + at));
         match UdpSocket::bind(address) {
@@ -39,13 +39,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn none_is_told_twice_nor_handed_out_by_the_system() {
+    fn addresses_are_unique_and_outside_the_ephemeral_range() {
         let taken = free_address().unwrap();
         let _socket = UdpSocket::bind(taken).unwrap();
-        let told: Vec<_> = (0..100).map(|_| free_address().unwrap()).collect();
-        assert!(!told.contains(&taken));
-        let different: std::collections::BTreeSet<_> = told.iter().collect();
-        assert_eq!(different.len(), told.len());
-        assert!(told.iter().all(|address| PORTS.contains(&address.port())));
+        let issued: Vec<_> = (0..100).map(|_| free_address().unwrap()).collect();
+        assert!(!issued.contains(&taken));
+        let different: std::collections::BTreeSet<_> = issued.iter().collect();
+        assert_eq!(different.len(), issued.len());
+        assert!(issued.iter().all(|address| PORTS.contains(&address.port())));
     }
 }

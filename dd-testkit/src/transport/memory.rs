@@ -148,7 +148,7 @@ impl Transport for MemoryTransport {
         if named == self.node {
             return Err(refuse("it is this node itself; leave it out".to_owned()));
         }
-        self.network.with(|network| network.want(self.port, node));
+        self.network.with(|network| network.dial(self.port, node));
         Ok(())
     }
 

@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// Interval at which the relay threads check for shutdown.
-const LOOK: Duration = Duration::from_millis(100);
+const SHUTDOWN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Receive buffer size in bytes, larger than any QUIC datagram.
-const DATAGRAM: usize = 65_536;
+const RECEIVE_BUFFER_SIZE: usize = 65_536;
 
 /// A UDP relay for one node, which the other nodes dial at [`address`](Self::address).
 #[derive(Debug)]
@@ -22,18 +22,18 @@ pub struct Relay {
 #[derive(Debug)]
 struct Shared {
     /// The socket that receives from all diallers.
-    near: UdpSocket,
+    inbound: UdpSocket,
     target: Mutex<Option<SocketAddr>>,
-    wires: Vec<Wire>,
+    routes: Vec<Route>,
     ended: AtomicBool,
 }
 
 /// Forwarding state for one dialler.
 #[derive(Debug)]
-struct Wire {
+struct Route {
     /// Forwards this dialler's datagrams. A socket per dialler identifies the recipient of each
     /// reply.
-    far: UdpSocket,
+    outbound: UdpSocket,
     dialler: Mutex<Option<SocketAddr>>,
     cut: AtomicBool,
     /// Rate limit in bytes per second, or 0 for unlimited.
@@ -47,20 +47,20 @@ impl Relay {
     ///
     /// Fails if a loopback socket cannot be bound.
     pub fn new(diallers: usize) -> io::Result<Self> {
-        let near = socket()?;
-        let address = near.local_addr()?;
-        let wires = (0..diallers).map(|_| Wire::new());
+        let inbound = socket()?;
+        let address = inbound.local_addr()?;
+        let routes = (0..diallers).map(|_| Route::new());
         let shared = Arc::new(Shared {
-            near,
+            inbound,
             target: Mutex::new(None),
-            wires: wires.collect::<io::Result<_>>()?,
+            routes: routes.collect::<io::Result<_>>()?,
             ended: AtomicBool::new(false),
         });
-        let inbound = Arc::clone(&shared);
-        std::thread::spawn(move || inbound.carry_in());
+        let forwarder = Arc::clone(&shared);
+        std::thread::spawn(move || forwarder.forward_inbound());
         for from in 0..diallers {
             let shared = Arc::clone(&shared);
-            std::thread::spawn(move || shared.carry_out(&shared.wires[from]));
+            std::thread::spawn(move || shared.forward_outbound(&shared.routes[from]));
         }
         Ok(Self { address, shared })
     }
@@ -72,12 +72,14 @@ impl Relay {
 
     /// Sets the source address of `dialler`. Packets from unknown addresses are dropped.
     pub fn carry_from(&self, dialler: usize, address: SocketAddr) {
-        *lock(&self.shared.wires[dialler].dialler) = Some(address);
+        *lock(&self.shared.routes[dialler].dialler) = Some(address);
     }
 
     /// Starts or stops dropping all traffic to and from `dialler`.
     pub fn set_cut(&self, dialler: usize, cut: bool) {
-        self.shared.wires[dialler].cut.store(cut, Ordering::Relaxed);
+        self.shared.routes[dialler]
+            .cut
+            .store(cut, Ordering::Relaxed);
     }
 
     /// Limits traffic between the node and `dialler` to `rate` bytes per second, or removes the
@@ -86,7 +88,7 @@ impl Relay {
     /// Throttled inbound datagrams also delay those from other diallers, by roughly 100 ms.
     pub fn set_rate(&self, dialler: usize, rate: Option<u32>) {
         let rate = rate.unwrap_or(0);
-        self.shared.wires[dialler]
+        self.shared.routes[dialler]
             .rate
             .store(rate, Ordering::Relaxed);
     }
@@ -98,10 +100,10 @@ impl Drop for Relay {
     }
 }
 
-impl Wire {
+impl Route {
     fn new() -> io::Result<Self> {
         Ok(Self {
-            far: socket()?,
+            outbound: socket()?,
             dialler: Mutex::new(None),
             cut: AtomicBool::new(false),
             rate: AtomicU32::new(0),
@@ -122,40 +124,40 @@ impl Wire {
 }
 
 impl Shared {
-    fn has_ended(&self) -> bool {
+    fn is_shut_down(&self) -> bool {
         self.ended.load(Ordering::Relaxed)
     }
 
     /// Forwards datagrams from the diallers to the node.
-    fn carry_in(&self) {
-        let mut datagram = vec![0; DATAGRAM];
-        while !self.has_ended() {
+    fn forward_inbound(&self) {
+        let mut datagram = vec![0; RECEIVE_BUFFER_SIZE];
+        while !self.is_shut_down() {
             // Ignore timeouts and "port unreachable" errors.
-            let Ok((len, sender)) = self.near.recv_from(&mut datagram) else {
+            let Ok((len, sender)) = self.inbound.recv_from(&mut datagram) else {
                 continue;
             };
-            let mut wires = self.wires.iter();
-            let wire = wires.find(|wire| *lock(&wire.dialler) == Some(sender));
+            let mut routes = self.routes.iter();
+            let route = routes.find(|route| *lock(&route.dialler) == Some(sender));
             let target = *lock(&self.target);
-            if let (Some(wire), Some(target)) = (wire.filter(|wire| !wire.is_cut()), target) {
+            if let (Some(route), Some(target)) = (route.filter(|route| !route.is_cut()), target) {
                 // Losing a datagram is fine, because QUIC retransmits.
-                let _ = wire.far.send_to(&datagram[..len], target);
-                wire.pace(len);
+                let _ = route.outbound.send_to(&datagram[..len], target);
+                route.pace(len);
             }
         }
     }
 
     /// Forwards datagrams from the node to one dialler.
-    fn carry_out(&self, wire: &Wire) {
-        let mut datagram = vec![0; DATAGRAM];
-        while !self.has_ended() {
-            let Ok((len, _)) = wire.far.recv_from(&mut datagram) else {
+    fn forward_outbound(&self, route: &Route) {
+        let mut datagram = vec![0; RECEIVE_BUFFER_SIZE];
+        while !self.is_shut_down() {
+            let Ok((len, _)) = route.outbound.recv_from(&mut datagram) else {
                 continue;
             };
-            let dialler = *lock(&wire.dialler);
-            if let Some(dialler) = dialler.filter(|_| !wire.is_cut()) {
-                let _ = self.near.send_to(&datagram[..len], dialler);
-                wire.pace(len);
+            let dialler = *lock(&route.dialler);
+            if let Some(dialler) = dialler.filter(|_| !route.is_cut()) {
+                let _ = self.inbound.send_to(&datagram[..len], dialler);
+                route.pace(len);
             }
         }
     }
@@ -163,7 +165,7 @@ impl Shared {
 
 fn socket() -> io::Result<UdpSocket> {
     let socket = UdpSocket::bind("127.0.0.1:0")?;
-    socket.set_read_timeout(Some(LOOK))?;
+    socket.set_read_timeout(Some(SHUTDOWN_POLL_INTERVAL))?;
     Ok(socket)
 }
 

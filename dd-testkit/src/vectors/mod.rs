@@ -119,7 +119,7 @@ pub enum FileError {
     #[error(transparent)]
     Text(LineError),
     /// A line is not a valid case.
-    #[error("line {line} is no case, which is one JSON object: {}", in_its_line(.error))]
+    #[error("line {line} is no case, which is one JSON object: {}", without_line_number(.error))]
     Line {
         /// The 1-based line number.
         line: usize,
@@ -129,7 +129,7 @@ pub enum FileError {
 }
 
 /// Formats `error` without its line number, which is always 1 because lines are parsed separately.
-fn in_its_line(error: &serde_json::Error) -> String {
+fn without_line_number(error: &serde_json::Error) -> String {
     error
         .to_string()
         .replace(" at line 1 column ", " at column ")
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_type_can_not_do_fails() {
+    fn invalid_operations_fail() {
         let case = |type_name: &str, step: &str| {
             format!(
                 r#"{{"id":"x","type":"{type_name}","replicas":["A"],"steps":[{step}],"expect":{{"A":0}}}}"#
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn arguments_may_be_left_out_where_there_are_none() {
+    fn empty_arguments_may_be_omitted() {
         let case = |name: &str| {
             format!(
                 r#"{{"id":"x","type":"pn_counter","replicas":["A"],"steps":[{{"at":"A","do":"{name}"}}],"expect":{{"A":0}}}}"#
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn cases_are_read_however_they_were_saved() {
+    fn bom_crlf_and_utf16_are_accepted() {
         let marked = format!("\u{feff}{}", CASES.replace('\n', "\r\n"));
         let wide: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
         let of = |bytes: &[u8]| run_file_with::<WholeStates>(bytes).expect("cases");
@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_is_no_case_is_an_error() {
+    fn malformed_line_is_an_error() {
         for line in [
             "[]",
             "{}",

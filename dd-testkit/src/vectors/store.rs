@@ -12,11 +12,11 @@ use crate::vectors::{CaseError, Level, Method, Op, VectorType};
 
 const KEY: &[u8] = b"value";
 /// Maximum number of interrupted syncs before one is allowed to complete.
-const CUTS: usize = 3;
+const MAX_INTERRUPTIONS: usize = 3;
 /// Maximum number of frames before a sync is interrupted.
-const CUT_AFTER: usize = 12;
+const MAX_FRAMES_BEFORE_INTERRUPTION: usize = 12;
 /// Virtual-time timeout for an uninterrupted sync.
-const PATIENCE: Duration = Duration::from_secs(600);
+const SYNC_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Replicates through store replicas that connect for each merge. Frames are small, and the
 /// connection breaks at a random frame up to three times before the merge completes.
@@ -76,8 +76,8 @@ impl<T: VectorType> Level for Replicas<T> {
         if from == into {
             return Ok(());
         }
-        for _ in 0..self.rng.below(CUTS + 1) {
-            let frames = 1 + self.rng.below(CUT_AFTER);
+        for _ in 0..self.rng.below(MAX_INTERRUPTIONS + 1) {
+            let frames = 1 + self.rng.below(MAX_FRAMES_BEFORE_INTERRUPTION);
             self.exchange(from, into, Some(frames))?;
         }
         self.exchange(from, into, None)
@@ -100,7 +100,7 @@ impl<T: VectorType> Replicas<T> {
         for (one, other) in [(from, into), (into, from)] {
             self.replicas[one].handle_connected(self.now, &self.names[other]);
         }
-        let deadline = self.now + PATIENCE;
+        let deadline = self.now + SYNC_TIMEOUT;
         let mut left = frames.unwrap_or(usize::MAX);
         while left > 0 && !self.has_all(from, into) {
             let sent = self.send(from, into, true)? + self.send(into, from, false)?;

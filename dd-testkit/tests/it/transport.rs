@@ -49,12 +49,12 @@ async fn check(fault: Fault) -> Result<(), Violation> {
 }
 
 #[tokio::test]
-async fn the_transport_in_memory_keeps_the_contract() {
+async fn memory_transport_passes_the_suite() {
     assert_eq!(check(Fault::None).await, Ok(()));
 }
 
 #[tokio::test]
-async fn the_narrowest_transport_in_memory_keeps_it_too() {
+async fn memory_transport_with_minimal_queues_passes_the_suite() {
     let network = MemoryNetwork::with_queue(1, 1);
     let fault = Fault::None;
     let mut factory = InMemory { network, fault };
@@ -117,7 +117,7 @@ fn disconnected(name: &str, reason: &str) -> TransportEvent {
 }
 
 #[test]
-fn a_cut_loses_what_is_on_its_way_and_heals() {
+fn partition_drops_frames_in_flight_and_can_be_healed() {
     let (a, b) = (id("a"), id("b"));
     let network = MemoryNetwork::new();
     let (mut left, mut right) = (network.transport(a.clone()), network.transport(b.clone()));
@@ -143,7 +143,7 @@ fn a_cut_loses_what_is_on_its_way_and_heals() {
 }
 
 #[test]
-fn queues_stay_bounded_through_cuts_that_nobody_hears_of() {
+fn queues_stay_bounded_across_unpolled_partitions() {
     let (a, b) = (id("a"), id("b"));
     let network = MemoryNetwork::new();
     let (mut left, mut right) = (network.transport(a.clone()), network.transport(b.clone()));
@@ -163,7 +163,7 @@ fn queues_stay_bounded_through_cuts_that_nobody_hears_of() {
 }
 
 #[test]
-fn a_cut_from_the_start_keeps_nodes_apart() {
+fn partition_prevents_the_first_connection() {
     let (a, b) = (id("a"), id("b"));
     let network = MemoryNetwork::new();
     network.cut(&a, &b);
@@ -177,7 +177,7 @@ fn a_cut_from_the_start_keeps_nodes_apart() {
 }
 
 #[test]
-fn a_second_transport_of_a_node_takes_the_place_of_the_first() {
+fn second_transport_replaces_the_first() {
     let (a, b) = (id("a"), id("b"));
     let network = MemoryNetwork::new();
     let (mut left, mut right) = (network.transport(a.clone()), network.transport(b.clone()));
@@ -197,7 +197,7 @@ fn a_second_transport_of_a_node_takes_the_place_of_the_first() {
 }
 
 #[test]
-fn who_waits_is_woken() {
+fn waiting_task_is_woken() {
     struct Count(std::sync::atomic::AtomicUsize);
     impl std::task::Wake for Count {
         fn wake(self: std::sync::Arc<Self>) {

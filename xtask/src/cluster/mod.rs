@@ -1,7 +1,7 @@
 //! A cluster of local `dd-node` processes, with links that can be cut or rate-limited.
 
 mod node;
-mod patience;
+mod timeout;
 mod transcript;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +16,7 @@ use tempfile::TempDir;
 use crate::cargo::{Profile, build};
 
 pub use node::{Addresses, Node, OnChange};
-pub use patience::{LOOK, PATIENCE, Patience};
+pub use timeout::{POLL_INTERVAL, PollTimeout, TIMEOUT};
 pub use transcript::{Transcript, clipped};
 
 /// The available node names. A cluster uses the first [`Settings::nodes`] of them.
@@ -94,7 +94,7 @@ impl Cluster {
     pub fn prepare(mut settings: Settings) -> Result<Self> {
         let program = match settings.program.take() {
             Some(program) => program,
-            None => build("dd-node", Profile::of_this())?,
+            None => build("dd-node", Profile::current())?,
         };
         let certs = make_certificates(&NAMES[..settings.nodes])?;
         let relays = (0..settings.nodes).map(|_| Relay::new(settings.nodes));
@@ -137,7 +137,7 @@ impl Cluster {
     /// as seeds, or bootstraps the cluster if there are none.
     pub fn spawn(&mut self, at: usize) -> Result<()> {
         self.begin(at)?;
-        self.node(at)?.await_begun()
+        self.node(at)?.await_serving()
     }
 
     /// Like [`spawn`](Self::spawn), but does not wait until the node is serving.
@@ -188,14 +188,14 @@ impl Cluster {
 
     /// Kills node `at` without a graceful shutdown and returns its unread responses.
     pub fn kill(&mut self, at: usize) -> Result<Vec<String>> {
-        let said = self.node(at)?.process.kill().context("killing a node")?;
+        let response = self.node(at)?.process.kill().context("killing a node")?;
         self.nodes[at] = None;
-        Ok(said)
+        Ok(response)
     }
 
     /// Makes node `at` leave the cluster permanently and waits for its process to exit.
     pub fn leave(&mut self, at: usize) -> Result<()> {
-        let ended = self.node(at)?.end_by("leave");
+        let ended = self.node(at)?.stop_with("leave");
         self.nodes[at] = None;
         ensure!(ended?, "node {} did not end well", NAMES[at]);
         Ok(())
@@ -214,7 +214,7 @@ impl Cluster {
     }
 
     /// Cuts or heals all links of node `at`.
-    pub fn set_cut_off(&mut self, at: usize, cut: bool) {
+    pub fn set_isolated(&mut self, at: usize, cut: bool) {
         for other in self.all() {
             if other != at {
                 self.set_cut(at, other, cut);
@@ -266,7 +266,7 @@ impl Cluster {
     /// Waits until the nodes in `side` have equal contexts. Fails if their fingerprints then
     /// differ.
     pub fn await_equal(&mut self, side: &[usize]) -> Result<()> {
-        let patience = Patience::begin();
+        let timeout = PollTimeout::begin();
         loop {
             let statuses = side
                 .iter()
@@ -281,7 +281,7 @@ impl Cluster {
                 return Ok(());
             }
             let differences = differences(side, &statuses);
-            patience.wait(format_args!("the nodes are not equal: {differences}"))?;
+            timeout.wait(format_args!("the nodes are not equal: {differences}"))?;
         }
     }
 
@@ -291,16 +291,16 @@ impl Cluster {
         self.await_peers(|peers| is_connected(peers, all - 1))
     }
 
-    /// Waits until `is_so` accepts the `peers` status field of every running node.
-    pub fn await_peers(&mut self, is_so: impl Fn(&str) -> bool) -> Result<()> {
-        let patience = Patience::begin();
+    /// Waits until `accept` accepts the `peers` status field of every running node.
+    pub fn await_peers(&mut self, accept: impl Fn(&str) -> bool) -> Result<()> {
+        let timeout = PollTimeout::begin();
         for at in self.alive() {
             loop {
                 let peers = self.status(at)?["peers"].clone();
-                if is_so(&peers) {
+                if accept(&peers) {
                     break;
                 }
-                patience.wait(format_args!("{} still says {peers}", NAMES[at]))?;
+                timeout.wait(format_args!("{} still says {peers}", NAMES[at]))?;
             }
         }
         Ok(())
@@ -309,7 +309,7 @@ impl Cluster {
     /// Shuts down all nodes gracefully. Fails if a node does not exit successfully.
     pub fn stop(mut self) -> Result<()> {
         for node in self.nodes.iter_mut().flatten() {
-            ensure!(node.end_by("quit")?, "a node did not end well");
+            ensure!(node.stop_with("quit")?, "a node did not end well");
         }
         Ok(())
     }
@@ -332,11 +332,11 @@ pub fn node_named(name: &str) -> Result<usize> {
 /// Formats the replication status of each node, for the error message when nodes do not converge.
 fn differences(nodes: &[usize], statuses: &[BTreeMap<String, String>]) -> String {
     let of = |(at, status): (&usize, &BTreeMap<String, String>)| {
-        let said = ["keys", "events", "records", "context", "peers"].map(|what| {
+        let response = ["keys", "events", "records", "context", "peers"].map(|what| {
             let value = status.get(what).map_or("", String::as_str);
             format!("{what}={value}")
         });
-        format!("{}: {}", NAMES[*at], said.join(" "))
+        format!("{}: {}", NAMES[*at], response.join(" "))
     };
     let all: Vec<String> = nodes.iter().zip(statuses).map(of).collect();
     all.join("; ")

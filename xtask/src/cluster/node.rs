@@ -11,10 +11,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, ensure};
 use dd_testkit::process::{Process, node_command, signal};
 
-use super::{Patience, Settings, Transcript, clipped};
+use super::{PollTimeout, Settings, Transcript, clipped};
 
 /// Probe interval in milliseconds. A fifth of the default, so that failures are detected quickly.
-const PROBE: &str = "200";
+const PROBE_INTERVAL_MS: &str = "200";
 
 /// Callback for changes to watched keys. Receives the node's name and its change notification.
 pub type OnChange = Arc<dyn Fn(&'static str, &str) + Send + Sync>;
@@ -67,7 +67,7 @@ impl Node {
         command
             .arg("--advertise")
             .arg(addresses.advertise.to_string());
-        command.args(["--probe", PROBE]);
+        command.args(["--probe", PROBE_INTERVAL_MS]);
         if addresses.seeds.is_empty() {
             command.arg("--bootstrap");
         }
@@ -120,10 +120,10 @@ impl Node {
     }
 
     /// Waits until the node is serving.
-    pub fn await_begun(&mut self) -> Result<()> {
-        let (name, said) = (self.name, self.answer()?);
-        self.transcript.add(name, &format!(": {said}"));
-        ensure!(said.starts_with("ok "), "node {name} said {said:?}");
+    pub fn await_serving(&mut self) -> Result<()> {
+        let (name, response) = (self.name, self.answer()?);
+        self.transcript.add(name, &format!(": {response}"));
+        ensure!(response.starts_with("ok "), "node {name} said {response:?}");
         if self.has_page {
             self.page = Some(self.address("page http://")?);
         }
@@ -135,9 +135,9 @@ impl Node {
 
     /// Reads the next output line and returns the address that follows the prefix `what`.
     fn address(&mut self, what: &str) -> Result<String> {
-        let said = self.answer()?;
-        let address = said.strip_prefix(what);
-        let address = address.with_context(|| format!("node {} said {said:?}", self.name))?;
+        let response = self.answer()?;
+        let address = response.strip_prefix(what);
+        let address = address.with_context(|| format!("node {} said {response:?}", self.name))?;
         Ok(address.trim_end_matches('/').to_owned())
     }
 
@@ -166,43 +166,46 @@ impl Node {
 
     /// Sends the command `line` and returns the response. Fails if the node rejects the command.
     pub fn ask(&mut self, line: &str) -> Result<String> {
-        let answer = self.try_ask(line)?;
+        let answer = self.try_request(line)?;
         answer.map_err(|error| anyhow!("{}> {}: {error}", self.name, clipped(line)))
     }
 
     /// Sends the command `line` and returns the response. If the node rejects the command, the
     /// inner `Err` holds its error message.
-    pub fn try_ask(&mut self, line: &str) -> Result<Result<String, String>> {
+    pub fn try_request(&mut self, line: &str) -> Result<Result<String, String>> {
         // Keep `status` out of the transcript: it is polled constantly, and every response differs.
         let is_noted = line != "status";
         if is_noted {
             self.transcript.add(self.name, &format!("> {line}"));
         }
         self.give(line)?;
-        let said = self.answer()?;
+        let response = self.answer()?;
         if is_noted {
-            self.transcript.add(self.name, &format!(": {said}"));
+            self.transcript.add(self.name, &format!(": {response}"));
         }
-        Ok(match said.strip_prefix("ok ") {
+        Ok(match response.strip_prefix("ok ") {
             Some(answer) => Ok(answer.to_owned()),
-            None => Err(said.strip_prefix("error ").unwrap_or(&said).to_owned()),
+            None => Err(response
+                .strip_prefix("error ")
+                .unwrap_or(&response)
+                .to_owned()),
         })
     }
 
-    /// Repeats the command `line` until `is_so` accepts the response or error message.
-    pub fn ask_until(
+    /// Repeats the command `line` until `accept` accepts the response or error message.
+    pub fn request_until(
         &mut self,
         line: &str,
-        is_so: impl Fn(Result<&str, &str>) -> bool,
+        accept: impl Fn(Result<&str, &str>) -> bool,
     ) -> Result<()> {
-        let patience = Patience::begin();
+        let timeout = PollTimeout::begin();
         loop {
-            let answer = self.try_ask(line)?;
-            if is_so(answer.as_deref().map_err(String::as_str)) {
+            let answer = self.try_request(line)?;
+            if accept(answer.as_deref().map_err(String::as_str)) {
                 return Ok(());
             }
             let answer = clipped(&format!("{answer:?}"));
-            patience.wait(format_args!("{}> {line}: still {answer}", self.name))?;
+            timeout.wait(format_args!("{}> {line}: still {answer}", self.name))?;
         }
     }
 
@@ -245,17 +248,17 @@ impl Node {
         number.with_context(|| format!("{name}={value} in a status"))
     }
 
-    /// Suspends the process for `lasts`, to simulate an overloaded machine.
-    pub fn stall(&self, lasts: Duration) -> Result<()> {
+    /// Suspends the process for `duration`, to simulate an overloaded machine.
+    pub fn stall(&self, duration: Duration) -> Result<()> {
         let process = self.process.child.id();
         signal(process, "STOP")?;
-        std::thread::sleep(lasts);
+        std::thread::sleep(duration);
         Ok(signal(process, "CONT")?)
     }
 
     /// Sends `line`, a command that stops the node, and returns whether the process exited
     /// successfully.
-    pub fn end_by(&mut self, line: &str) -> Result<bool> {
+    pub fn stop_with(&mut self, line: &str) -> Result<bool> {
         self.ask(line)?;
         let ended = self.process.end();
         let ended = ended.with_context(|| format!("node {} does not end", self.name))?;

@@ -4,12 +4,12 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// Maximum number of lines in the transcript.
-const LINES: usize = 300;
+const MAX_LINES: usize = 300;
 /// Number of recent lines that are checked for duplicates. This keeps polling loops from filling
 /// the transcript with the same command and response.
-const ANEW: usize = 8;
+const DEDUP_WINDOW: usize = 8;
 /// Maximum number of characters kept per line.
-const WIDTH: usize = 300;
+const MAX_WIDTH: usize = 300;
 
 /// The most recent input and output lines of a set of nodes. Clones share the same buffer.
 #[derive(Clone, Debug, Default)]
@@ -20,10 +20,15 @@ impl Transcript {
     pub fn add(&self, node: &str, line: &str) {
         let mut lines = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let line = format!("{node}{}", clipped(line));
-        if lines.iter().rev().take(ANEW).any(|last| *last == line) {
+        if lines
+            .iter()
+            .rev()
+            .take(DEDUP_WINDOW)
+            .any(|last| *last == line)
+        {
             return;
         }
-        if lines.len() == LINES {
+        if lines.len() == MAX_LINES {
             lines.pop_front();
         }
         lines.push_back(line);
@@ -38,7 +43,7 @@ impl Transcript {
 
 /// Truncates `text` if it is long, and appends its original length in that case.
 pub fn clipped(text: &str) -> String {
-    match text.char_indices().nth(WIDTH) {
+    match text.char_indices().nth(MAX_WIDTH) {
         Some((end, _)) => format!("{}… ({} bytes)", &text[..end], text.len()),
         None => text.to_owned(),
     }

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use dd_testkit::Rng;
 
 use super::steps::{PERSISTED, Step};
-use super::tally::Found;
+use super::tally::Findings;
 
 /// Soft limit on the number of live keys. Above it, deletes become more frequent.
-const MOST: usize = 500;
+const KEY_SOFT_LIMIT: usize = 500;
 const NODES: usize = 3;
 
 /// The state at the last checkpoint, and the writes since then.
@@ -51,7 +51,7 @@ impl Ledger {
         let own = self.settled.iter().copied();
         let mut own: Vec<u64> = own.filter(|key| *key as usize % NODES == at).collect();
         random.shuffle(&mut own);
-        let is_full = self.settled.len() > MOST;
+        let is_full = self.settled.len() > KEY_SOFT_LIMIT;
         let mut steps = Vec::new();
         for _ in 0..count {
             let step = match random.below(10) {
@@ -77,12 +77,12 @@ impl Ledger {
         steps
     }
 
-    /// Records the writes that node `at` acknowledged. `said` holds its responses to a prefix of
+    /// Records the writes that node `at` acknowledged. `response` holds its responses to a prefix of
     /// `steps`.
-    pub(super) fn hear(&mut self, at: usize, steps: &[Step], said: &[String]) {
-        let last = said.iter().rposition(|said| said == PERSISTED);
+    pub(super) fn record_responses(&mut self, at: usize, steps: &[Step], response: &[String]) {
+        let last = response.iter().rposition(|response| response == PERSISTED);
         let acknowledged = if self.too_early {
-            said.len()
+            response.len()
         } else {
             last.unwrap_or(0)
         };
@@ -98,9 +98,9 @@ impl Ledger {
 
     /// Checks the `keys` that node `at` has right after a restart against those that it must have
     /// persisted.
-    pub(super) fn check_disk(&self, at: usize, keys: &BTreeSet<u64>) -> Found {
+    pub(super) fn check_disk(&self, at: usize, keys: &BTreeSet<u64>) -> Findings {
         let needed = self.settled.difference(&self.deleting);
-        Found {
+        Findings {
             // `settle` counts the checked writes once the nodes have converged.
             checked: 0,
             lost: needed
@@ -117,7 +117,7 @@ impl Ledger {
 
     /// Checks the converged `keys` and counter value `hits` against the acknowledged writes, then
     /// makes them the new checkpoint.
-    pub(super) fn settle(&mut self, keys: BTreeSet<u64>, hits: u64) -> Found {
+    pub(super) fn settle(&mut self, keys: BTreeSet<u64>, hits: u64) -> Findings {
         let kept: BTreeSet<u64> = self.kept.iter().flatten().copied().collect();
         let deleted: BTreeSet<u64> = self.deleted.iter().flatten().copied().collect();
         let [acknowledged, all] = self.added;
@@ -128,7 +128,7 @@ impl Ledger {
             .union(&deleted)
             .filter(|key| keys.contains(key))
             .count();
-        let found = Found {
+        let found = Findings {
             checked: kept.len() + deleted.len() + acknowledged as usize,
             lost: lost + (self.hits + acknowledged).saturating_sub(hits) as usize,
             // An increment that was applied twice also counts as resurrected.
@@ -160,14 +160,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn writes_count_from_their_persist_on_and_deletes_for_ever() {
+    fn persisted_writes_must_survive_and_deletes_must_stick() {
         let steps = [Step::Set(1), Step::Add, Step::Persist, Step::Set(2)];
-        let said = ["ok written", "ok 1", PERSISTED, "ok written"].map(str::to_owned);
+        let response = ["ok written", "ok 1", PERSISTED, "ok written"].map(str::to_owned);
         for (too_early, lost) in [(false, 0), (true, 1)] {
             let mut ledger = Ledger::new(too_early);
             ledger.added[1] = 1;
             ledger.written = [1, 2].into();
-            ledger.hear(0, &steps, &said);
+            ledger.record_responses(0, &steps, &response);
             assert_eq!(ledger.check_disk(0, &[1].into()).lost, lost);
             assert_eq!(ledger.settle([1].into(), 1).lost, lost);
             // Key 2 was missing at the last checkpoint, so it must not reappear.

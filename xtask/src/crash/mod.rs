@@ -14,7 +14,7 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 use dd_testkit::Rng;
 use tempfile::TempDir;
-use xtask::cluster::{Cluster, NAMES, PATIENCE, Settings, Transcript};
+use xtask::cluster::{Cluster, NAMES, TIMEOUT, Settings, Transcript};
 
 use ledger::Ledger;
 use steps::{BACKED_UP, KEYS, Step};
@@ -22,13 +22,13 @@ use tally::Tally;
 
 /// Number of commands per node and round.
 const STEPS: usize = 60;
-/// Maximum random delay before a kill: after sending commands (`LOAD`), after a snapshot file was
-/// started (`BASE`), and after launching the node (`START`).
-const LOAD: Duration = Duration::from_millis(60);
-const BASE: Duration = Duration::from_millis(20);
-const START: Duration = Duration::from_millis(80);
+/// Maximum random delay before a kill: after sending commands (`MAX_LOAD_DELAY`), after a snapshot file was
+/// started (`MAX_SNAPSHOT_DELAY`), and after launching the node (`MAX_STARTUP_DELAY`).
+const MAX_LOAD_DELAY: Duration = Duration::from_millis(60);
+const MAX_SNAPSHOT_DELAY: Duration = Duration::from_millis(20);
+const MAX_STARTUP_DELAY: Duration = Duration::from_millis(80);
 /// Number of rounds between two progress messages.
-const REPORT: u64 = 100;
+const REPORT_INTERVAL: u64 = 100;
 /// File extension of a snapshot file that is still being written.
 const PARTIAL: &str = "new";
 
@@ -54,7 +54,7 @@ pub(crate) struct Crash {
 
 /// What the nodes are doing when they are killed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Moment {
+enum KillPhase {
     Load,
     Start,
     Backup,
@@ -82,7 +82,7 @@ impl Crash {
         run.settle()?;
         let began = Instant::now();
         let ended = (1..=self.rounds).try_for_each(|round| {
-            if round % REPORT == 0 {
+            if round % REPORT_INTERVAL == 0 {
                 eprintln!("Round {round} of {}.", self.rounds);
             }
             run.round()
@@ -112,33 +112,34 @@ struct Run {
 impl Run {
     fn round(&mut self) -> Result<()> {
         let moment = match self.random.below(10) {
-            0..4 => Moment::Load,
-            4..7 => Moment::Start,
-            7..9 => Moment::Backup,
-            _ => Moment::Base,
+            0..4 => KillPhase::Load,
+            4..7 => KillPhase::Start,
+            7..9 => KillPhase::Backup,
+            _ => KillPhase::Base,
         };
         let mut order = self.cluster.all();
         self.random.shuffle(&mut order);
         let victims = order[..1 + self.random.below(order.len())].to_vec();
-        let former = bases(&self.cluster.data(victims[0]))?;
+        let previous = data_files(&self.cluster.data(victims[0]))?;
         let loads = self.load(moment, &victims)?;
         // Writing a snapshot file is faster than a few commands, so it needs a shorter delay.
-        let most = match moment {
-            Moment::Base => self.await_base(victims[0], &former)?,
-            _ => LOAD,
+        let max = match moment {
+            KillPhase::Base => self.await_snapshot(victims[0], &previous)?,
+            _ => MAX_LOAD_DELAY,
         };
-        self.pause(most);
+        self.pause(max);
         let killed = victims.iter().map(|at| self.cluster.kill(*at));
         let killed = killed.collect::<Result<Vec<_>>>()?;
-        for (at, said) in victims.iter().zip(killed) {
-            self.tally.cut_bases += usize::from(writes_base(&self.cluster.data(*at))?);
-            self.hear(*at, &loads[*at], &said)?;
+        for (at, response) in victims.iter().zip(killed) {
+            self.tally.interrupted_snapshots +=
+                usize::from(is_writing_snapshot(&self.cluster.data(*at))?);
+            self.record_responses(*at, &loads[*at], &response)?;
         }
         for at in self.cluster.alive() {
             let node = self.cluster.node(at)?;
-            let said = loads[at].iter().map(|_| node.answer());
-            let said = said.collect::<Result<Vec<_>>>()?;
-            self.hear(at, &loads[at], &said)?;
+            let response = loads[at].iter().map(|_| node.answer());
+            let response = response.collect::<Result<Vec<_>>>()?;
+            self.record_responses(at, &loads[at], &response)?;
         }
         self.tally.killed(moment, victims.len());
         self.restart(moment, &victims)?;
@@ -148,16 +149,16 @@ impl Run {
     }
 
     /// Sends a batch of commands to every node without waiting for the responses.
-    fn load(&mut self, moment: Moment, victims: &[usize]) -> Result<Vec<Vec<Step>>> {
+    fn load(&mut self, moment: KillPhase, victims: &[usize]) -> Result<Vec<Vec<Step>>> {
         let mut loads = Vec::new();
         for at in self.cluster.all() {
             let mut steps = self.ledger.steps(at, STEPS, &mut self.random);
             // Surviving nodes take backups too. These complete, so they can be verified.
-            if moment == Moment::Backup {
+            if moment == KillPhase::Backup {
                 let folder = self.backups.path().join(NAMES[at]);
                 steps.insert(self.random.below(4), Step::Backup(folder));
             }
-            if moment == Moment::Base && victims[0] == at {
+            if moment == KillPhase::Base && victims[0] == at {
                 let pads = (0..steps::PADS).map(Step::Pad);
                 steps.splice(0..0, pads);
             }
@@ -170,39 +171,39 @@ impl Run {
         Ok(loads)
     }
 
-    /// Waits until node `at` is writing a snapshot file, or its files differ from `former`. Returns
+    /// Waits until node `at` is writing a snapshot file, or its files differ from `previous`. Returns
     /// the maximum delay before the kill.
-    fn await_base(&self, at: usize, former: &[PathBuf]) -> Result<Duration> {
-        let deadline = Instant::now() + PATIENCE;
+    fn await_snapshot(&self, at: usize, previous: &[PathBuf]) -> Result<Duration> {
+        let deadline = Instant::now() + TIMEOUT;
         let data = self.cluster.data(at);
-        while !writes_base(&data)? && bases(&data)? == former {
+        while !is_writing_snapshot(&data)? && data_files(&data)? == previous {
             ensure!(Instant::now() < deadline, "{} writes no base", NAMES[at]);
             sleep(Duration::from_micros(100));
         }
-        Ok(BASE)
+        Ok(MAX_SNAPSHOT_DELAY)
     }
 
-    /// Sleeps for a random duration of up to `most`.
-    fn pause(&mut self, most: Duration) {
-        sleep(most.mul_f64(self.random.below(1000) as f64 / 1000.0));
+    /// Sleeps for a random duration of up to `max`.
+    fn pause(&mut self, max: Duration) {
+        sleep(max.mul_f64(self.random.below(1000) as f64 / 1000.0));
     }
 
     /// Records the responses of node `at` to `steps`, and verifies any completed backup.
-    fn hear(&mut self, at: usize, steps: &[Step], said: &[String]) -> Result<()> {
-        for (step, said) in steps.iter().zip(said) {
+    fn record_responses(&mut self, at: usize, steps: &[Step], response: &[String]) -> Result<()> {
+        for (step, response) in steps.iter().zip(response) {
             ensure!(
-                !said.starts_with("error"),
-                "{}> {}: {said}",
+                !response.starts_with("error"),
+                "{}> {}: {response}",
                 NAMES[at],
                 step.line()
             );
-            if let (Step::Backup(folder), true) = (step, said.starts_with(BACKED_UP)) {
+            if let (Step::Backup(folder), true) = (step, response.starts_with(BACKED_UP)) {
                 let report = dd_extension::verify(folder).context("a backup that was done")?;
                 ensure!(report.is_whole(), "a backup is damaged: {report:?}");
                 self.tally.backups += 1;
             }
         }
-        self.ledger.hear(at, steps, said);
+        self.ledger.record_responses(at, steps, response);
         let folder = self.backups.path().join(NAMES[at]);
         if folder.exists() {
             remove_dir_all(folder)?;
@@ -214,19 +215,19 @@ impl Run {
     ///
     /// A node responds to its first command before it has received much from its peers, so we check
     /// that response against what the node itself persisted.
-    fn restart(&mut self, moment: Moment, victims: &[usize]) -> Result<()> {
+    fn restart(&mut self, moment: KillPhase, victims: &[usize]) -> Result<()> {
         let mut order = victims.to_vec();
         self.random.shuffle(&mut order);
         for at in order {
-            if moment == Moment::Start {
+            if moment == KillPhase::Start {
                 self.cluster.begin(at)?;
-                self.pause(START);
+                self.pause(MAX_STARTUP_DELAY);
                 self.cluster.kill(at)?;
             }
             self.cluster.begin(at)?;
             let node = self.cluster.node(at)?;
             node.say(KEYS)?;
-            node.await_begun()?;
+            node.await_serving()?;
             let keys = steps::read_keys(&node.answer()?)?;
             self.tally.add(self.ledger.check_disk(at, &keys));
         }
@@ -257,7 +258,7 @@ impl Run {
 }
 
 /// Lists the data files in the directory `data`. Each file starts with a snapshot.
-fn bases(data: &Path) -> Result<Vec<PathBuf>> {
+fn data_files(data: &Path) -> Result<Vec<PathBuf>> {
     let paths = read_dir(data)?.map(|entry| Ok(entry?.path()));
     let mut paths = paths.collect::<Result<Vec<_>>>()?;
     paths.retain(|path| path.extension().is_some_and(|end| end == "dd"));
@@ -265,7 +266,7 @@ fn bases(data: &Path) -> Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-fn writes_base(data: &Path) -> Result<bool> {
+fn is_writing_snapshot(data: &Path) -> Result<bool> {
     for entry in read_dir(data)? {
         let path = entry?.path();
         let is_members = path.file_stem().is_some_and(|name| name == "members");

@@ -44,21 +44,21 @@ impl Step {
 }
 
 /// Parses the key numbers from the response to [`KEYS`].
-pub(super) fn read_keys(said: &str) -> Result<BTreeSet<u64>> {
-    let (_, keys) = said
+pub(super) fn read_keys(response: &str) -> Result<BTreeSet<u64>> {
+    let (_, keys) = response
         .split_once(" keys: ")
-        .with_context(|| format!("no keys: {said:?}"))?;
+        .with_context(|| format!("no keys: {response:?}"))?;
     let number = |key: &str| key.strip_prefix("w/")?.parse().ok();
     let numbers = keys.split_whitespace().map(number);
     let numbers: Option<BTreeSet<u64>> = numbers.collect();
-    numbers.with_context(|| format!("other keys: {said:?}"))
+    numbers.with_context(|| format!("other keys: {response:?}"))
 }
 
 /// Parses the counter value from the response to `get hits`.
-pub(super) fn read_hits(said: &str) -> Result<u64> {
-    let value = said.strip_prefix("pn_counter ").map(str::parse);
+pub(super) fn read_hits(response: &str) -> Result<u64> {
+    let value = response.strip_prefix("pn_counter ").map(str::parse);
     match value {
-        Some(value) => value.with_context(|| format!("no count: {said:?}")),
+        Some(value) => value.with_context(|| format!("no count: {response:?}")),
         None => Ok(0),
     }
 }

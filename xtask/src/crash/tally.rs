@@ -2,11 +2,11 @@
 
 use std::fmt;
 
-use super::Moment;
+use super::KillPhase;
 
 /// The number of acknowledged writes checked, and the faults found.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Found {
+pub(super) struct Findings {
     pub(super) checked: usize,
     pub(super) lost: usize,
     pub(super) resurrected: usize,
@@ -20,20 +20,20 @@ pub(super) struct Tally {
     /// Number of rounds in which all nodes were killed together.
     all: usize,
     /// Number of snapshot files left incomplete by a kill, in any kind of round.
-    pub(super) cut_bases: usize,
+    pub(super) interrupted_snapshots: usize,
     /// Number of backups that completed without being interrupted by a kill.
     pub(super) backups: usize,
     pub(super) diverged: usize,
-    found: Found,
+    found: Findings,
 }
 
 impl Tally {
-    pub(super) fn killed(&mut self, moment: Moment, nodes: usize) {
+    pub(super) fn killed(&mut self, moment: KillPhase, nodes: usize) {
         self.kills[moment as usize] += nodes;
         self.all += usize::from(nodes == 3);
     }
 
-    pub(super) fn add(&mut self, found: Found) {
+    pub(super) fn add(&mut self, found: Findings) {
         self.found.checked += found.checked;
         self.found.lost += found.lost;
         self.found.resurrected += found.resurrected;
@@ -47,7 +47,7 @@ impl Tally {
 impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [load, start, backup, base] = self.kills;
-        let Found {
+        let Findings {
             checked,
             lost,
             resurrected,
@@ -58,7 +58,7 @@ impl fmt::Display for Tally {
              backup, {base} around a new base, of which {} were cut off; {} times all at one time",
             self.rounds,
             load + start + backup + base,
-            self.cut_bases,
+            self.interrupted_snapshots,
             self.all
         )?;
         write!(

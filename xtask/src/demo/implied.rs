@@ -13,7 +13,7 @@ use dd_lines::{Command, parse};
 /// A version vector: the number of events seen from each process.
 type Seen = BTreeMap<usize, u64>;
 /// The live writes under one key, grouped by shape and, for sets and maps, by element.
-type Places = BTreeMap<&'static str, BTreeMap<Option<String>, Vec<Live>>>;
+type LiveWrites = BTreeMap<&'static str, BTreeMap<Option<String>, Vec<Live>>>;
 
 /// A write that has not been removed or overwritten by a process that had seen it.
 #[derive(Clone, Debug)]
@@ -53,10 +53,10 @@ pub(super) fn check(line: &str) -> Result<()> {
             repeated(&line, times.saturating_sub(1))?;
         }
         Command::Together(all) if all.iter().any(|one| matches!(one, Command::Expire(..))) => {
-            bail!("\"expire\" {DEPENDS}")
+            bail!("\"expire\" {TIMING_DEPENDENT}")
         }
         Command::Expire(..) | Command::ExpireIdle(..) | Command::Own(..) => {
-            bail!("{verb:?} {DEPENDS}")
+            bail!("{verb:?} {TIMING_DEPENDENT}")
         }
         Command::Get(_)
         | Command::Keys(_)
@@ -71,17 +71,18 @@ pub(super) fn check(line: &str) -> Result<()> {
     Ok(())
 }
 
-const DEPENDS: &str = "can't stand in a file of operations: what becomes of it depends on when";
+const TIMING_DEPENDENT: &str =
+    "can't stand in a file of operations: what becomes of it depends on when";
 
 /// The expected values after the operations so far, and the events that each process has seen.
 #[derive(Debug, Default)]
-pub(crate) struct Implied {
-    keys: BTreeMap<String, Places>,
+pub(crate) struct ExpectedState {
+    keys: BTreeMap<String, LiveWrites>,
     known: BTreeMap<usize, Seen>,
     exchanges: u64,
 }
 
-impl Implied {
+impl ExpectedState {
     /// Applies the command `line` as executed by `process`.
     pub(crate) fn line(&mut self, process: usize, line: &str) -> Result<()> {
         check(line)?;
@@ -214,13 +215,13 @@ impl Implied {
     }
 
     /// Records that `processes` have fully synced with each other.
-    pub(crate) fn exchanged(&mut self, processes: &[usize]) {
+    pub(crate) fn record_sync(&mut self, processes: &[usize]) {
         self.exchanges += 1;
         let mut all = Seen::new();
         for process in processes {
             for (of, n) in self.known.entry(*process).or_default().iter() {
-                let most = all.entry(*of).or_default();
-                *most = (*most).max(*n);
+                let max = all.entry(*of).or_default();
+                *max = (*max).max(*n);
             }
         }
         for process in processes {
@@ -237,7 +238,7 @@ impl Implied {
     }
 }
 
-fn value(places: &Places) -> String {
+fn value(places: &LiveWrites) -> String {
     let shapes = places.iter();
     let texts = shapes.map(|(shape, elements)| format!("{shape} {}", show(shape, elements)));
     texts.collect::<Vec<_>>().join(" | ")
@@ -304,11 +305,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn concurrent_cases_come_out_by_the_definitions() {
-        let mut implied = Implied::default();
+    fn concurrent_writes_follow_crdt_semantics() {
+        let mut implied = ExpectedState::default();
         implied.line(0, "add n 5").unwrap();
         implied.line(0, "insert s x").unwrap();
-        implied.exchanged(&[0, 1]);
+        implied.record_sync(&[0, 1]);
         implied.line(0, "reset n").unwrap();
         implied.line(1, "add n 3").unwrap();
         implied.line(0, "remove s x").unwrap();
@@ -319,7 +320,7 @@ mod tests {
         implied.line(1, "put f k two").unwrap();
         implied.line(0, "assign m b").unwrap();
         implied.line(1, "assign m a").unwrap();
-        implied.exchanged(&[0, 1]);
+        implied.record_sync(&[0, 1]);
         let values = implied.values();
         assert_eq!(values["n"], "pn_counter 3");
         assert_eq!(values["s"], "or_set<str> {x}");
@@ -332,8 +333,8 @@ mod tests {
     }
 
     #[test]
-    fn several_lines_as_one_are_those_lines() {
-        let mut implied = Implied::default();
+    fn compound_commands_apply_each_part() {
+        let mut implied = ExpectedState::default();
         implied.line(0, "insert ready job").unwrap();
         implied
             .line(0, "together remove ready job ; insert taken job")
@@ -356,8 +357,8 @@ mod tests {
 
     /// The model must parse whitespace, quotes and numbers exactly as a node does.
     #[test]
-    fn lines_are_read_as_nodes_read_them() {
-        let mut implied = Implied::default();
+    fn commands_are_parsed_as_on_a_node() {
+        let mut implied = ExpectedState::default();
         for line in [
             "add\thits\t9223372036854775807",
             "add hits 9223372036854775807",
@@ -376,8 +377,8 @@ mod tests {
     /// Each of these commands would take minutes if every write were compared with all earlier
     /// ones.
     #[test]
-    fn many_writes_at_one_key_take_no_longer_than_elsewhere() {
-        let mut implied = Implied::default();
+    fn many_writes_to_one_key_are_not_quadratic() {
+        let mut implied = ExpectedState::default();
         let began = std::time::Instant::now();
         for line in [
             "set motd hello-{i}",

@@ -15,9 +15,9 @@ use clap::Args;
 use dd_lines::read_text;
 use dd_lines::words::as_word;
 
-use implied::Implied;
+use implied::ExpectedState;
 use script::Step;
-use xtask::cluster::{Cluster, LOOK, NODES, Settings, clipped};
+use xtask::cluster::{Cluster, POLL_INTERVAL, NODES, Settings, clipped};
 
 pub(crate) const DEFAULT: &str = include_str!("default.ops");
 
@@ -57,7 +57,7 @@ struct World {
     cluster: Cluster,
     /// Each node's process id in the model. It increases with every restart.
     processes: [usize; 3],
-    implied: Implied,
+    implied: ExpectedState,
     lines: usize,
     /// The keys on which the nodes disagreed at the last call to `show`.
     shown: BTreeSet<String>,
@@ -75,7 +75,7 @@ impl World {
         Ok(Self {
             cluster,
             processes: [0, 1, 2],
-            implied: Implied::default(),
+            implied: ExpectedState::default(),
             lines: 0,
             shown: BTreeSet::new(),
         })
@@ -104,13 +104,13 @@ impl World {
         self.implied.line(self.processes[at], line)?;
         self.lines += 1;
         // Space out the writes, so that timestamps follow script order even across a partition.
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
         self.await_equal()
     }
 
     fn cut(&mut self, at: usize) -> Result<()> {
         self.show("before the cut")?;
-        self.cluster.set_cut_off(at, true);
+        self.cluster.set_isolated(at, true);
         println!(
             "\nCut the wires of {}: both sides go on writing.",
             NODES[at]
@@ -127,7 +127,7 @@ impl World {
         } else {
             claim("Both sides accepted every write while they were apart, and differ now.");
         }
-        self.cluster.set_cut_off(at, false);
+        self.cluster.set_isolated(at, false);
         let healed = Instant::now();
         self.await_equal()?;
         claim(&format!(
@@ -240,7 +240,7 @@ impl World {
                 return Err(error);
             }
             let processes: Vec<usize> = side.iter().map(|at| self.processes[*at]).collect();
-            self.implied.exchanged(&processes);
+            self.implied.record_sync(&processes);
         }
         Ok(())
     }
@@ -267,15 +267,15 @@ impl World {
         let disputed: BTreeSet<String> = disputed.map(|(key, _)| key.clone()).collect();
         let shown = match std::mem::replace(&mut self.shown, disputed) {
             _ if !self.shown.is_empty() => self.shown.clone(),
-            former if former.is_empty() => keys.keys().cloned().collect(),
-            former => former,
+            previous if previous.is_empty() => keys.keys().cloned().collect(),
+            previous => previous,
         };
         for key in shown {
             let values = keys.get(&key).into_iter().flatten();
             for (at, (value, nodes)) in values.enumerate() {
                 let key = if at == 0 { key.as_str() } else { "" };
                 let nodes = nodes.join(", ");
-                println!("    {key:<12} {nodes:<8} {}", beginning(value));
+                println!("    {key:<12} {nodes:<8} {}", truncated(value));
             }
         }
         Ok(())
@@ -283,7 +283,7 @@ impl World {
 }
 
 /// Truncates `value` to fit on one line.
-fn beginning(value: &str) -> String {
+fn truncated(value: &str) -> String {
     const WIDTH: usize = 72;
     match value.char_indices().nth(WIDTH) {
         Some((end, _)) => format!("{}…", &value[..end]),

@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_default_file_is_understood() {
+    fn default_script_parses() {
         let steps = parse(super::super::DEFAULT).unwrap();
         let has = |is| steps.iter().any(|(_, step)| *step == is);
         assert!(has(Step::Cut(2)) && has(Step::Kill(1)));
@@ -85,25 +85,25 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_named() {
-        let said = |text| format!("{:#}", parse(text).unwrap_err());
-        assert!(said("a insert x y").contains("a> insert cart-42 apple"));
-        assert!(said("d> add x 1").contains("no node"));
-        assert!(said("--- cut c").contains("still cut off"));
-        assert!(said("--- kill b\nb> add x 1\n--- restart b").contains("the node is dead"));
-        assert!(said("--- heal a").contains("one node"));
+    fn script_errors_are_reported() {
+        let error_of = |text| format!("{:#}", parse(text).unwrap_err());
+        assert!(error_of("a insert x y").contains("a> insert cart-42 apple"));
+        assert!(error_of("d> add x 1").contains("no node"));
+        assert!(error_of("--- cut c").contains("still cut off"));
+        assert!(error_of("--- kill b\nb> add x 1\n--- restart b").contains("the node is dead"));
+        assert!(error_of("--- heal a").contains("one node"));
         // Typos are reported with their line number, before any node is started.
-        let typo = said("a> add hits 1\n\nb> inser cart x");
+        let typo = error_of("a> add hits 1\n\nb> inser cart x");
         assert!(
             typo.starts_with("line 3: ") && typo.contains("unknown command"),
             "{typo}"
         );
-        assert!(said("a> add hits 1\na> repeat 5 add hits x{i}").starts_with("line 2: "));
-        assert!(said("a> quit").contains("can't stand in a file"));
-        assert!(said("a> members").contains("can't stand in a file"));
-        assert!(said("a>").contains("there is no operation"));
+        assert!(error_of("a> add hits 1\na> repeat 5 add hits x{i}").starts_with("line 2: "));
+        assert!(error_of("a> quit").contains("can't stand in a file"));
+        assert!(error_of("a> members").contains("can't stand in a file"));
+        assert!(error_of("a>").contains("there is no operation"));
         for nothing in ["", "\n", "# a comment\n"] {
-            assert!(said(nothing).contains("no operation in the file"));
+            assert!(error_of(nothing).contains("no operation in the file"));
         }
     }
 }

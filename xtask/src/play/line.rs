@@ -49,7 +49,7 @@ pub(super) enum Line {
     /// A command to forward to a node.
     Node(usize, String),
     /// Makes this node the default target of commands.
-    Turn(usize),
+    SelectNode(usize),
     Watch(String),
     /// Cuts the links between these pairs of nodes.
     Cut(Vec<(usize, usize)>),
@@ -70,10 +70,10 @@ pub(super) fn parse(line: &str, current: usize) -> Result<Option<Line>> {
     if line.is_empty() || line.starts_with('#') {
         return Ok(None);
     }
-    if let Some((node, rest)) = to_a_node(line) {
+    if let Some((node, rest)) = split_node_prefix(line) {
         let rest = rest.trim();
         return if rest.is_empty() {
-            Ok(Some(Line::Turn(node)))
+            Ok(Some(Line::SelectNode(node)))
         } else {
             for_node(node, rest).map(Some)
         };
@@ -105,7 +105,7 @@ pub(super) fn parse(line: &str, current: usize) -> Result<Option<Line>> {
 }
 
 /// Splits off a leading node name, as in `a insert …`, `a> insert …` or `a>`.
-fn to_a_node(line: &str) -> Option<(usize, &str)> {
+fn split_node_prefix(line: &str) -> Option<(usize, &str)> {
     let (at, name) = NODES
         .iter()
         .enumerate()
@@ -157,15 +157,15 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_understood() {
+    fn commands_are_parsed() {
         let insert = || "insert cart apple".to_owned();
         assert_eq!(is("a insert cart apple"), Line::Node(0, insert()));
         assert_eq!(is("c> insert cart apple"), Line::Node(2, insert()));
         assert_eq!(is("c>insert cart apple"), Line::Node(2, insert()));
         assert_eq!(is("insert cart apple"), Line::Node(1, insert()));
         assert_eq!(is("add hits 3"), Line::Node(1, "add hits 3".to_owned()));
-        assert_eq!(is("a>"), Line::Turn(0));
-        assert_eq!(is("c"), Line::Turn(2));
+        assert_eq!(is("a>"), Line::SelectNode(0));
+        assert_eq!(is("c"), Line::SelectNode(2));
         assert_eq!(is("cut c"), Line::Cut(vec![(0, 2), (1, 2)]));
         assert_eq!(is("cut c a"), Line::Cut(vec![(2, 0)]));
         assert_eq!(is("heal"), Line::Heal(all_pairs()));
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_say_how_it_is_done() {
+    fn errors_show_the_usage() {
         let said = |line| format!("{:#}", parse(line, 0).unwrap_err());
         assert!(said("cut").contains("cut c, or cut a c"));
         assert!(said("cut d").contains("they are a, b and c"));

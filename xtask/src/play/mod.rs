@@ -18,7 +18,7 @@ use prompt::{Printer, Prompt};
 use watch::Watch;
 use xtask::cluster::{Cluster, NODES, Settings};
 
-pub(crate) use smoke::{SMOKE, check, say};
+pub(crate) use smoke::{SMOKE, check, run_script};
 
 /// Start three local nodes and control them from a prompt
 ///
@@ -35,14 +35,14 @@ impl Play {
     pub(crate) fn run(&self) -> Result<()> {
         let (mut prompt, print) = Prompt::open()?;
         let watch = Arc::new(Watch::new(Arc::clone(&print)));
-        let told = Arc::clone(&watch);
+        let watcher = Arc::clone(&watch);
         let cluster = Cluster::start(Settings {
             status_pages: true,
             disks: self.disks,
-            on_change: Arc::new(move |node, change| told.changed(node, change)),
+            on_change: Arc::new(move |node, change| watcher.changed(node, change)),
             ..Settings::default()
         })?;
-        let mut game = Game {
+        let mut game = Session {
             cluster,
             watch,
             watched: Vec::new(),
@@ -55,7 +55,7 @@ impl Play {
         let mut failed = 0;
         while let Some(text) = prompt.line(NODES[game.current])? {
             let line = text.map_err(anyhow::Error::from).and_then(|text| {
-                if prompt.is_plain() {
+                if prompt.is_non_interactive() {
                     game.say(&format!("> {}", text.trim()));
                 }
                 parse(&text, game.current)
@@ -69,7 +69,7 @@ impl Play {
                 }
             }
         }
-        let plain = prompt.is_plain();
+        let plain = prompt.is_non_interactive();
         game.cluster.stop()?;
         if plain && failed > 0 {
             bail!("{failed} lines could not be done");
@@ -78,7 +78,7 @@ impl Play {
     }
 }
 
-struct Game {
+struct Session {
     cluster: Cluster,
     watch: Arc<Watch>,
     /// The watched keys. Nodes that are started later watch them too.
@@ -88,7 +88,7 @@ struct Game {
     current: usize,
 }
 
-impl Game {
+impl Session {
     fn say(&self, line: &str) {
         (self.print)(line.to_owned());
     }
@@ -99,7 +99,7 @@ impl Game {
             None => {}
             Some(Line::Quit) => return Ok(false),
             Some(Line::Node(at, line)) => self.line(at, &line)?,
-            Some(Line::Turn(at)) => self.current = at,
+            Some(Line::SelectNode(at)) => self.current = at,
             Some(Line::Watch(key)) => self.watch(key)?,
             Some(Line::Cut(pairs)) => self.wires(&pairs, true),
             Some(Line::Heal(pairs)) => self.wires(&pairs, false),
@@ -263,7 +263,7 @@ fn detours(side: &[usize], is_cut: impl Fn(usize, usize) -> bool) -> String {
     let pairs = side
         .iter()
         .flat_map(|one| side.iter().map(move |other| (*one, *other)));
-    let said = pairs
+    let entry = pairs
         .filter(|(one, other)| one < other && is_cut(*one, *other))
         .map(|(one, other)| {
             let mut through = side.to_vec();
@@ -271,7 +271,7 @@ fn detours(side: &[usize], is_cut: impl Fn(usize, usize) -> bool) -> String {
             let (one, other, through) = (NODES[one], NODES[other], names(&through));
             format!("; {one} and {other} only through {through}: `cut {one}` cuts {one} off")
         });
-    said.collect()
+    entry.collect()
 }
 
 fn are(side: &[usize]) -> String {
@@ -281,26 +281,26 @@ fn are(side: &[usize]) -> String {
 
 /// Formats one entry of the `peers` status field for display. Example entries: `b:up:equal`,
 /// `b:up:behind-3`, `b:down:away-behind-3`, `b:left`.
-fn peer(said: &str) -> String {
-    let (name, said) = said.split_once(':').unwrap_or((said, ""));
-    let (state, has) = said.split_once(':').unwrap_or((said, ""));
-    let lacks = |n: &str| match n.strip_prefix("behind-") {
+fn peer(entry: &str) -> String {
+    let (name, entry) = entry.split_once(':').unwrap_or((entry, ""));
+    let (state, has) = entry.split_once(':').unwrap_or((entry, ""));
+    let missing = |n: &str| match n.strip_prefix("behind-") {
         Some(n) => format!(", lacks {n}"),
         None => String::new(),
     };
     match has.strip_prefix("away") {
         Some(has) => {
-            let lacks = lacks(has.trim_start_matches('-'));
-            let heard = if lacks.is_empty() {
+            let missing = missing(has.trim_start_matches('-'));
+            let heard = if missing.is_empty() {
                 ""
             } else {
                 " as last heard"
             };
             let reached = if state == "up" { ", not connected" } else { "" };
-            format!("{name} {state}{reached}{lacks}{heard}")
+            format!("{name} {state}{reached}{missing}{heard}")
         }
         None if has == "equal" => format!("{name} {state}, has all"),
-        None => format!("{name} {state}{}", lacks(has)),
+        None => format!("{name} {state}{}", missing(has)),
     }
 }
 
@@ -309,7 +309,7 @@ mod tests {
     use super::{detours, peer};
 
     #[test]
-    fn a_wire_that_is_cut_is_said_where_there_is_a_way_round() {
+    fn cut_link_with_a_detour_is_reported() {
         let cut =
             |pairs: &'static [(usize, usize)]| move |one, other| pairs.contains(&(one, other));
         assert_eq!(detours(&[0, 1, 2], cut(&[])), "");
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_node_knows_of_others_is_said_in_words() {
+    fn peer_status_is_formatted() {
         let words = [
             ("b:up:equal", "b up, has all"),
             ("b:up:behind-3", "b up, lacks 3"),
@@ -330,8 +330,8 @@ mod tests {
             ("b:down:away-behind-3", "b down, lacks 3 as last heard"),
             ("b:left", "b left"),
         ];
-        for (said, text) in words {
-            assert_eq!(peer(said), text);
+        for (entry, text) in words {
+            assert_eq!(peer(entry), text);
         }
     }
 }

@@ -27,9 +27,9 @@ pub(super) struct Terminal {
 }
 
 /// A Ctrl-C handler that records whether there is input to discard.
-struct Dropping(Arc<AtomicBool>);
+struct InterruptHandler(Arc<AtomicBool>);
 
-impl ConditionalEventHandler for Dropping {
+impl ConditionalEventHandler for InterruptHandler {
     fn handle(&self, _: &Event, _: RepeatCount, _: bool, at: &EventContext<'_>) -> Option<Cmd> {
         self.0.store(!at.line().is_empty(), Ordering::Relaxed);
         None
@@ -54,14 +54,14 @@ impl Prompt {
             let _ = printer.print(format!("{line}\n"));
         };
         let dropped = Arc::new(AtomicBool::new(false));
-        let dropping = EventHandler::Conditional(Box::new(Dropping(Arc::clone(&dropped))));
+        let dropping = EventHandler::Conditional(Box::new(InterruptHandler(Arc::clone(&dropped))));
         editor.bind_sequence(KeyEvent::ctrl('C'), dropping);
         let terminal = Terminal { editor, dropped };
         Ok((Self::Terminal(Box::new(terminal)), Arc::new(print)))
     }
 
     /// Returns whether the input is non-interactive, so that a failed command cannot be retried.
-    pub(super) fn is_plain(&self) -> bool {
+    pub(super) fn is_non_interactive(&self) -> bool {
         matches!(self, Self::Plain(_))
     }
 
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn an_interrupt_drops_the_line_and_ends_only_without_one() {
+    fn interrupt_clears_the_line_or_exits_if_empty() {
         let terminal = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
         grantpt(&terminal).unwrap();
         unlockpt(&terminal).unwrap();

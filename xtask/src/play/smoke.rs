@@ -48,7 +48,7 @@ a get basket
 ";
 
 /// Strings that must appear in the output, in this order.
-const SAID: [&str; 20] = [
+const EXPECTED_OUTPUT: [&str; 20] = [
     "a: new",
     "a b c are equal",
     "Who can reach whom: a b | c",
@@ -72,7 +72,7 @@ const SAID: [&str; 20] = [
 ];
 
 /// Runs `program play` with `lines` as input and returns its output.
-pub(crate) fn say(program: &Path, lines: &str) -> Result<String> {
+pub(crate) fn run_script(program: &Path, lines: &str) -> Result<String> {
     let mut child = Command::new(program)
         .args(["play", "--disks"])
         .stdin(Stdio::piped())
@@ -84,17 +84,17 @@ pub(crate) fn say(program: &Path, lines: &str) -> Result<String> {
     // Closing stdin makes `play` exit.
     drop(input);
     let output = child.wait_with_output().context("waiting for play")?;
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    ensure!(output.status.success(), "play failed:\n{said}");
-    Ok(said)
+    let transcript = String::from_utf8_lossy(&output.stdout).into_owned();
+    ensure!(output.status.success(), "play failed:\n{transcript}");
+    Ok(transcript)
 }
 
-/// Checks that `said` contains all strings of [`SAID`] in order.
-pub(crate) fn check(said: &str) -> Result<()> {
-    let mut rest = said;
-    for what in SAID {
+/// Checks that `transcript` contains all strings of [`EXPECTED_OUTPUT`] in order.
+pub(crate) fn check(transcript: &str) -> Result<()> {
+    let mut rest = transcript;
+    for what in EXPECTED_OUTPUT {
         let at = rest.find(what);
-        let at = at.with_context(|| format!("play should have said {what:?}:\n{said}"))?;
+        let at = at.with_context(|| format!("play should have said {what:?}:\n{transcript}"))?;
         rest = &rest[at + what.len()..];
     }
     Ok(())

@@ -76,7 +76,7 @@ mod tests {
     use super::written;
 
     #[test]
-    fn the_keys_that_a_line_writes_are_known() {
+    fn written_keys_are_extracted() {
         assert_eq!(written("insert cart apple"), ["cart"]);
         assert_eq!(
             written("together add hits 1 ; set motd hi"),

@@ -5,38 +5,38 @@
 
 use anyhow::{Result, ensure};
 
-use super::{Stage, expect};
-use xtask::cluster::{Cluster, NAMES, Patience};
+use super::{Environment, expect};
+use xtask::cluster::{Cluster, NAMES, PollTimeout};
 
 const ELEMENTS: usize = 20_000;
 const BYTES: usize = 10_000_000;
 /// Bandwidth of a slow link in bytes per second. The large value takes ten seconds to transfer.
-const SLOW: u32 = 1_000_000;
+const SLOW_LINK_RATE: u32 = 1_000_000;
 /// Number of bytes sent after which we assume that the large value is in transit.
-const BEGUN: u64 = 1_000_000;
+const IN_TRANSIT_BYTES: u64 = 1_000_000;
 /// Number of writes to the small key in each phase.
 const WRITES: usize = 10;
 
-pub(super) fn hold_up_no_small_ones(stage: &Stage) -> Result<String> {
-    let mut cluster = stage.cluster(3)?;
+pub(super) fn do_not_delay_small_writes(env: &Environment) -> Result<String> {
+    let mut cluster = env.cluster(3)?;
     let blob = "0123456789".repeat(BYTES / 10);
     // Phase 1: replicate from a to the other nodes.
     let before = sent(&mut cluster, &[0])?;
-    cluster.set_rate(0, Some(SLOW));
+    cluster.set_rate(0, Some(SLOW_LINK_RATE));
     cluster
         .node(0)?
         .ask(&format!("repeat {ELEMENTS} insert ids id-{{i}}"))?;
     cluster.node(0)?.ask(&format!("set blob {blob}"))?;
-    await_sent(&mut cluster, &[0], before, BEGUN)?;
+    await_sent(&mut cluster, &[0], before, IN_TRANSIT_BYTES)?;
     write_small(&mut cluster, 1, 2, 2, 0)?;
     cluster.set_rate(0, None);
     check(&mut cluster, &blob, WRITES)?;
     // Phase 2: c rejoins empty and syncs from the other nodes.
     cluster.kill(2)?;
-    cluster.set_rate(2, Some(SLOW));
+    cluster.set_rate(2, Some(SLOW_LINK_RATE));
     let before = sent(&mut cluster, &[0, 1])?;
     cluster.spawn(2)?;
-    await_sent(&mut cluster, &[0, 1], before, BEGUN)?;
+    await_sent(&mut cluster, &[0, 1], before, IN_TRANSIT_BYTES)?;
     write_small(&mut cluster, 0, 1, 2, WRITES)?;
     cluster.set_rate(2, None);
     cluster.await_connected()?;
@@ -63,7 +63,7 @@ fn write_small(
         let seen = format!("pn_counter {count}");
         cluster
             .node(reader)?
-            .ask_until("get small", |answer| answer == Ok(&seen))?;
+            .request_until("get small", |answer| answer == Ok(&seen))?;
         let blob = cluster.node(lacks)?.ask("get blob")?;
         ensure!(
             blob == "nothing",
@@ -102,12 +102,12 @@ fn sent(cluster: &mut Cluster, nodes: &[usize]) -> Result<u64> {
 
 /// Waits until the total sent by `nodes` exceeds `before` by at least `bytes`.
 fn await_sent(cluster: &mut Cluster, nodes: &[usize], before: u64, bytes: u64) -> Result<()> {
-    let patience = Patience::begin();
+    let timeout = PollTimeout::begin();
     loop {
         let sent = sent(cluster, nodes)?.saturating_sub(before);
         if sent >= bytes {
             return Ok(());
         }
-        patience.wait(format_args!("only {sent} bytes of {bytes} were sent"))?;
+        timeout.wait(format_args!("only {sent} bytes of {bytes} were sent"))?;
     }
 }

@@ -12,8 +12,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use dd_testkit::process::signal;
 
-use super::Stage;
-use xtask::cluster::{Cluster, NAMES, Patience, Settings};
+use super::Environment;
+use xtask::cluster::{Cluster, NAMES, PollTimeout, Settings};
 
 const A: usize = 0;
 const B: usize = 1;
@@ -21,13 +21,13 @@ const C: usize = 2;
 const D: usize = 3;
 const KEYS: u64 = 100;
 
-pub(super) fn lose_nothing(stage: &Stage) -> Result<String> {
+pub(super) fn lose_nothing(env: &Environment) -> Result<String> {
     let place = tempfile::tempdir().context("making a folder")?;
-    let clock = Clock::new(place.path(), &stage.program)?;
+    let clock = Clock::new(place.path(), &env.program)?;
     let mut cluster = Cluster::prepare(Settings {
         disks: true,
         program: Some(clock.program.clone()),
-        ..stage.settings(4)
+        ..env.settings(4)
     })?;
     [A, B, C].iter().try_for_each(|at| cluster.spawn(*at))?;
     cluster.await_connected()?;
@@ -58,17 +58,18 @@ pub(super) fn lose_nothing(stage: &Stage) -> Result<String> {
     paused?;
     written.check(&mut cluster, 5, "a stood still for 18 s")?;
 
-    cluster.set_cut_off(C, true);
+    cluster.set_isolated(C, true);
     written.sessions(&mut cluster, C, "cut-off", 86_400)?;
-    let is_down = |said: Result<&str, &str>| said.is_ok_and(|said| said.contains("c down"));
-    cluster.node(A)?.ask_until("members", is_down)?;
+    let is_down =
+        |response: Result<&str, &str>| response.is_ok_and(|response| response.contains("c down"));
+    cluster.node(A)?.request_until("members", is_down)?;
     cluster.node(A)?.ask("remove-member c")?;
     for at in [A, B] {
         cluster.node(at)?.ask("persist")?;
         cluster.kill(at)?;
         cluster.spawn(at)?;
     }
-    cluster.set_cut_off(C, false);
+    cluster.set_isolated(C, false);
     written.check(
         &mut cluster,
         5,
@@ -90,11 +91,11 @@ struct Written {
 }
 
 impl Written {
-    /// Writes a batch of keys on node `at` with a TTL of `lasts` seconds.
-    fn sessions(&mut self, cluster: &mut Cluster, at: usize, name: &str, lasts: u64) -> Result<()> {
+    /// Writes a batch of keys on node `at` with a TTL of `ttl` seconds.
+    fn sessions(&mut self, cluster: &mut Cluster, at: usize, name: &str, ttl: u64) -> Result<()> {
         let node = cluster.node(at)?;
         node.ask(&format!("repeat {KEYS} set {name}-{{i}} x"))?;
-        node.ask(&format!("repeat {KEYS} expire {name}-{{i}} {lasts}"))?;
+        node.ask(&format!("repeat {KEYS} expire {name}-{{i}} {ttl}"))?;
         self.keys += KEYS;
         Ok(())
     }
@@ -114,7 +115,7 @@ impl Written {
     /// checks that each node has every key.
     fn check(&mut self, cluster: &mut Cluster, seconds: u64, after: &str) -> Result<()> {
         self.fill(cluster, seconds)?;
-        let patience = Patience::begin();
+        let timeout = PollTimeout::begin();
         for at in [A, B, C] {
             loop {
                 let (keys, cart) = (
@@ -125,7 +126,7 @@ impl Written {
                 if is_whole {
                     break;
                 }
-                patience.wait(format_args!(
+                timeout.wait(format_args!(
                     "{after}: {} has {keys} keys of {}, and says {cart:?} of {} additions",
                     NAMES[at], self.keys, self.added
                 ))?;

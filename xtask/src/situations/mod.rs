@@ -33,23 +33,26 @@ pub(crate) struct Situations {
 
 /// A scenario's name, which starts with its number, and the function that runs it and returns a
 /// summary of the result.
-type Situation = (&'static str, fn(&Stage) -> Result<String>);
+type Situation = (&'static str, fn(&Environment) -> Result<String>);
 
 const ALL: &[Situation] = &[
     (
         "22-large-values-hold-up-no-small-ones",
-        large_values::hold_up_no_small_ones,
+        large_values::do_not_delay_small_writes,
     ),
     (
         "30-two-authorities-refuse-each-other",
         two_authorities::refuse_each_other,
     ),
     ("35-pods-restart-in-any-order", pods::restart),
-    ("36-two-processes-of-one-name", namesakes::come_to_rest),
+    (
+        "36-two-processes-of-one-name",
+        namesakes::do_not_disturb_other_nodes,
+    ),
     ("37-all-nodes-restart-from-disk", pods::restart_with_disks),
     (
         "38-windows-end-while-a-node-stalls",
-        windows::end_while_a_node_stalls,
+        windows::expire_while_a_node_stalls,
     ),
     #[cfg(unix)]
     (
@@ -65,22 +68,22 @@ impl Situations {
             chosen.iter().for_each(|(name, _)| println!("{name}"));
             return Ok(());
         }
-        let program = build("dd-node", Profile::of_this())?;
+        let program = build("dd-node", Profile::current())?;
         let mut failed = Vec::new();
         for (name, play) in chosen {
-            let stage = Stage {
+            let env = Environment {
                 program: program.clone(),
                 transcript: Transcript::default(),
             };
             let began = Instant::now();
-            let result = play(&stage);
+            let result = play(&env);
             let took = began.elapsed().as_secs_f64();
             match result {
                 Ok(shown) => println!("  \u{2713} {name} ({took:.1} s): {shown}"),
                 Err(error) => {
                     println!("  \u{2717} {name} ({took:.1} s): {error:#}");
                     println!("    The nodes said last:");
-                    for line in stage.transcript.lines() {
+                    for line in env.transcript.lines() {
                         println!("      {line}");
                     }
                     failed.push(name);
@@ -107,12 +110,12 @@ impl Situations {
 }
 
 /// The environment in which a scenario runs.
-struct Stage {
+struct Environment {
     program: PathBuf,
     transcript: Transcript,
 }
 
-impl Stage {
+impl Environment {
     fn settings(&self, nodes: usize) -> Settings {
         Settings {
             nodes,
@@ -143,21 +146,21 @@ impl Stage {
             seeds: seeds.to_vec(),
         };
         let mut node = Node::begin(&self.program, name, certs, &addresses, &self.settings(0))?;
-        node.await_begun()?;
+        node.await_serving()?;
         Ok((node, listen))
     }
 }
 
 /// Sends `line` to node `at` and checks that the response is `answer`.
 fn expect(cluster: &mut Cluster, at: usize, line: &str, answer: &str) -> Result<()> {
-    let said = cluster.node(at)?.ask(line)?;
+    let response = cluster.node(at)?.ask(line)?;
     ensure!(
-        said == answer,
+        response == answer,
         "{}> {} should have said {}, and said {}",
         NAMES[at],
         clipped(line),
         clipped(answer),
-        clipped(&said)
+        clipped(&response)
     );
     Ok(())
 }

@@ -5,19 +5,19 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 
-use super::Stage;
-use xtask::cluster::{Node, Patience, make_certificates};
+use super::Environment;
+use xtask::cluster::{Node, PollTimeout, make_certificates};
 
 /// Duration of each measurement, without and with the duplicate.
-const LASTS: Duration = Duration::from_secs(10);
+const DURATION: Duration = Duration::from_secs(10);
 /// Delay between two writes on an unaffected node.
-const PAUSE: Duration = Duration::from_millis(50);
+const WRITE_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum factor by which the duplicate may increase another node's traffic.
-const MORE: f64 = 2.0;
+const MAX_TRAFFIC_FACTOR: f64 = 2.0;
 
-pub(super) fn come_to_rest(stage: &Stage) -> Result<String> {
+pub(super) fn do_not_disturb_other_nodes(env: &Environment) -> Result<String> {
     let certs = make_certificates(&["a", "b", "c"])?;
-    let start = |name, seeds: &[SocketAddr]| stage.node(name, certs.path(), seeds);
+    let start = |name, seeds: &[SocketAddr]| env.node(name, certs.path(), seeds);
     let (mut a, at_a) = start("a", &[])?;
     let (mut c, _) = start("c", &[at_a])?;
     let (_b, at_b) = start("b", &[at_a])?;
@@ -25,9 +25,9 @@ pub(super) fn come_to_rest(stage: &Stage) -> Result<String> {
     let alone = measure(&mut a, &mut c)?;
     let (_other, at_other) = start("b", &[at_a])?;
     let addresses = [at_b, at_other].map(|address| address.to_string());
-    let patience = Patience::begin();
+    let timeout = PollTimeout::begin();
     loop {
-        let lines = stage.transcript.lines();
+        let lines = env.transcript.lines();
         let says = |line: &&String| {
             line.starts_with("b: ")
                 && line.contains("ERROR")
@@ -37,11 +37,11 @@ pub(super) fn come_to_rest(stage: &Stage) -> Result<String> {
         if lines.iter().filter(says).count() == 2 {
             break;
         }
-        patience.wait("the two processes have not both said what is wrong")?;
+        timeout.wait("the two processes have not both said what is wrong")?;
     }
     let both = measure(&mut a, &mut c)?;
     ensure!(
-        both.rate < MORE * alone.rate,
+        both.rate < MAX_TRAFFIC_FACTOR * alone.rate,
         "another node had {:.0} B/s, and {:.0} before",
         both.rate,
         alone.rate
@@ -54,7 +54,7 @@ pub(super) fn come_to_rest(stage: &Stage) -> Result<String> {
 }
 
 /// Measurements taken on the unaffected nodes.
-struct Others {
+struct Bystanders {
     /// Bytes per second that one node sends and receives.
     rate: f64,
     /// Median latency of a majority write, in milliseconds.
@@ -62,22 +62,22 @@ struct Others {
     longest: f64,
 }
 
-fn measure(a: &mut Node, c: &mut Node) -> Result<Others> {
+fn measure(a: &mut Node, c: &mut Node) -> Result<Bystanders> {
     let bytes = |node: &mut Node| -> Result<u64> {
         Ok(node.number("wire-sent")? + node.number("wire-received")?)
     };
     let (began, before) = (Instant::now(), bytes(c)?);
     let mut times = Vec::new();
-    while began.elapsed() < LASTS {
+    while began.elapsed() < DURATION {
         let wrote = Instant::now();
         a.ask("add hits 1")?;
         a.ask("confirm")?;
         times.push(wrote.elapsed().as_secs_f64() * 1000.0);
-        std::thread::sleep(PAUSE);
+        std::thread::sleep(WRITE_INTERVAL);
     }
     let rate = (bytes(c)? - before) as f64 / began.elapsed().as_secs_f64();
     times.sort_unstable_by(f64::total_cmp);
-    Ok(Others {
+    Ok(Bystanders {
         rate,
         median: times[times.len() / 2],
         longest: times[times.len() - 1],

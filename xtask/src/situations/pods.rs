@@ -15,8 +15,8 @@ use dd_testkit::{Rng, free_address};
 use serde_json::Value;
 use tempfile::{NamedTempFile, TempDir};
 
-use super::Stage;
-use xtask::cluster::{LOOK, Node, PATIENCE, Patience, Settings};
+use super::Environment;
+use xtask::cluster::{POLL_INTERVAL, Node, TIMEOUT, PollTimeout, Settings};
 
 /// Number of rounds, each of which restarts some of the nodes.
 const ROUNDS: usize = 50;
@@ -31,28 +31,28 @@ const PERSIST: &str = "persist\n";
 
 /// The state needed to launch nodes.
 struct Pods<'a> {
-    stage: &'a Stage,
+    env: &'a Environment,
     lines: NamedTempFile,
     /// The parent of the nodes' data directories, if they are persistent.
     disks: Option<TempDir>,
     addresses: Vec<SocketAddr>,
     /// The current position in `addresses`.
     next: usize,
-    is_first: bool,
+    as_pid_1: bool,
 }
 
 /// Restarts in-memory nodes. At least one node keeps running in every round.
-pub(super) fn restart(stage: &Stage) -> Result<String> {
-    play(stage, None)
+pub(super) fn restart(env: &Environment) -> Result<String> {
+    play(env, None)
 }
 
 /// Restarts persistent nodes. All of them may stop at once, even before they have converged.
-pub(super) fn restart_with_disks(stage: &Stage) -> Result<String> {
-    play(stage, Some(TempDir::new()?))
+pub(super) fn restart_with_disks(env: &Environment) -> Result<String> {
+    play(env, Some(TempDir::new()?))
 }
 
-fn play(stage: &Stage, disks: Option<TempDir>) -> Result<String> {
-    let most = if disks.is_some() { 3 } else { 2 };
+fn play(env: &Environment, disks: Option<TempDir>) -> Result<String> {
+    let max = if disks.is_some() { 3 } else { 2 };
     let mut lines = NamedTempFile::new().context("making a file of lines")?;
     lines.write_all(LINES.as_bytes())?;
     if disks.is_some() {
@@ -60,12 +60,12 @@ fn play(stage: &Stage, disks: Option<TempDir>) -> Result<String> {
     }
     let addresses = (0..ADDRESSES).map(|_| free_address());
     let mut pods = Pods {
-        stage,
+        env,
         lines,
         disks,
         addresses: addresses.collect::<Result<_, _>>()?,
         next: 0,
-        is_first: can_be_first(),
+        as_pid_1: can_run_as_pid_1(),
     };
     let mut running = pods.start(&NAMES)?;
     let mut confirmed = NAMES.len();
@@ -75,7 +75,7 @@ fn play(stage: &Stage, disks: Option<TempDir>) -> Result<String> {
     let mut random = Rng::new(1);
     for _ in 0..ROUNDS {
         let mut again = Vec::new();
-        for _ in 0..1 + random.below(most) {
+        for _ in 0..1 + random.below(max) {
             let mut pod = running.swap_remove(random.below(running.len()));
             let kill = random.below(2) == 0;
             end(&mut pod, kill)?;
@@ -97,7 +97,7 @@ fn play(stage: &Stage, disks: Option<TempDir>) -> Result<String> {
         Some(_) => format!("{killed} after SIGKILL, {all} times all three together"),
         None => format!("{killed} after SIGKILL"),
     };
-    let first = if pods.is_first {
+    let first = if pods.as_pid_1 {
         ", each as process 1"
     } else {
         ""
@@ -115,13 +115,17 @@ impl Pods<'_> {
     fn start(&mut self, names: &[&'static str]) -> Result<Vec<Node>> {
         let pods = names.iter().map(|name| self.spawn(name));
         let mut pods = pods.collect::<Result<Vec<_>>>()?;
-        pods.iter_mut().try_for_each(Node::await_begun)?;
+        pods.iter_mut().try_for_each(Node::await_serving)?;
         let lines = std::fs::read_to_string(self.lines.path())?;
         for pod in &mut pods {
             for line in lines.lines() {
-                let said = pod.answer()?;
-                self.stage.transcript.add(pod.name, &format!(": {said}"));
-                ensure!(said.starts_with("ok "), "{}> {line}: {said}", pod.name);
+                let response = pod.answer()?;
+                self.env.transcript.add(pod.name, &format!(": {response}"));
+                ensure!(
+                    response.starts_with("ok "),
+                    "{}> {line}: {response}",
+                    pod.name
+                );
             }
         }
         Ok(pods)
@@ -136,8 +140,8 @@ impl Pods<'_> {
                 break next;
             }
         };
-        let program = &self.stage.program;
-        let mut command = if self.is_first {
+        let program = &self.env.program;
+        let mut command = if self.as_pid_1 {
             let mut command = node_command("unshare");
             command.args(["--pid", "--fork", "--kill-child"]);
             command.arg(program);
@@ -156,7 +160,7 @@ impl Pods<'_> {
         command.env("DD_NODE_LISTEN", listen.to_string());
         let settings = Settings {
             status_pages: true,
-            ..self.stage.settings(0)
+            ..self.env.settings(0)
         };
         Node::run(name, command.stdin(Stdio::null()), &settings)
     }
@@ -185,7 +189,7 @@ fn end(pod: &mut Node, kill: bool) -> Result<()> {
 fn get(pod: &Node, path: &str) -> Result<Value> {
     let host = pod.page()?;
     let mut stream = TcpStream::connect(host)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     write!(
         stream,
         "GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n"
@@ -217,7 +221,7 @@ fn hits(pod: &Node) -> Result<Option<u64>> {
 
 /// Waits until all three nodes form one cluster and have all `confirmed` writes.
 fn settle(running: &[Node], confirmed: usize) -> Result<()> {
-    let patience = Patience::begin();
+    let timeout = PollTimeout::begin();
     loop {
         let mut seen = Vec::new();
         for pod in running {
@@ -232,15 +236,15 @@ fn settle(running: &[Node], confirmed: usize) -> Result<()> {
         }
         let names: Vec<&str> = running.iter().map(|pod| pod.name).collect();
         // Poll less often than usual, because every poll opens new connections.
-        std::thread::sleep(10 * LOOK);
-        patience.wait(format_args!(
+        std::thread::sleep(10 * POLL_INTERVAL);
+        timeout.wait(format_args!(
             "{names:?} should have 3 members and {confirmed} hits, and have {seen:?}"
         ))?;
     }
 }
 
 /// Returns whether we are allowed to run a process as PID 1 of a new namespace.
-fn can_be_first() -> bool {
+fn can_run_as_pid_1() -> bool {
     let mut command = Command::new("unshare");
     command.args(["--pid", "--fork", "--kill-child", "true"]);
     let status = command.stdout(Stdio::null()).stderr(Stdio::null()).status();

@@ -4,16 +4,16 @@
 use anyhow::{Result, ensure};
 use tempfile::TempDir;
 
-use super::Stage;
-use xtask::cluster::{Patience, make_certificates};
+use super::Environment;
+use xtask::cluster::{PollTimeout, make_certificates};
 
 /// Part of the warning that each side must log about the other.
-const WHY: &str = "configure both nodes with the same authority";
+const EXPECTED_WARNING: &str = "configure both nodes with the same authority";
 
-pub(super) fn refuse_each_other(stage: &Stage) -> Result<String> {
+pub(super) fn refuse_each_other(env: &Environment) -> Result<String> {
     let one = make_certificates(&["a", "b"])?;
     let two = make_certificates(&["c", "d", "e"])?;
-    let start = |name, certs: &TempDir, seeds: &[_]| stage.node(name, certs.path(), seeds);
+    let start = |name, certs: &TempDir, seeds: &[_]| env.node(name, certs.path(), seeds);
     let (a, at_a) = start("a", &one, &[])?;
     let (c, at_c) = start("c", &two, &[])?;
     let (b, _) = start("b", &one, &[at_a, at_c])?;
@@ -28,9 +28,9 @@ pub(super) fn refuse_each_other(stage: &Stage) -> Result<String> {
     for (at, value) in [(1, "one"), (3, "two")] {
         nodes[at].ask("ready")?;
         let value = format!("lww_register {value}");
-        nodes[at].ask_until("get motd", |said| said == Ok(&value))?;
+        nodes[at].request_until("get motd", |response| response == Ok(&value))?;
     }
-    await_refusals(stage, &["a", "b", "c", "d", "e"])?;
+    await_refusals(env, &["a", "b", "c", "d", "e"])?;
     for node in &mut nodes {
         let members = node.ask("members")?;
         let (own, others) = match node.name {
@@ -46,30 +46,30 @@ pub(super) fn refuse_each_other(stage: &Stage) -> Result<String> {
             "{} has other members than its own: {members}",
             node.name
         );
-        ensure!(node.end_by("quit")?, "{} did not end well", node.name);
+        ensure!(node.stop_with("quit")?, "{} did not end well", node.name);
     }
     Ok(format!(
-        "nodes of two authorities refused each other, told each in its warnings to {WHY}, and have members and \
+        "nodes of two authorities refused each other, told each in its warnings to {EXPECTED_WARNING}, and have members and \
          values of their own"
     ))
 }
 
 /// Waits until each node in `names` has logged why a connection was refused.
-fn await_refusals(stage: &Stage, names: &[&str]) -> Result<()> {
-    let patience = Patience::begin();
+fn await_refusals(env: &Environment, names: &[&str]) -> Result<()> {
+    let timeout = PollTimeout::begin();
     loop {
-        let lines = stage.transcript.lines();
+        let lines = env.transcript.lines();
         let has_said = |name: &&&str| {
             let begin = format!("{name}: ");
             lines
                 .iter()
-                .any(|line| line.starts_with(&begin) && line.contains(WHY))
+                .any(|line| line.starts_with(&begin) && line.contains(EXPECTED_WARNING))
         };
         let silent: Vec<_> = names.iter().filter(|name| !has_said(name)).collect();
         if silent.is_empty() {
             return Ok(());
         }
-        patience.wait(format_args!(
+        timeout.wait(format_args!(
             "{silent:?} have not said why they refuse others"
         ))?;
     }

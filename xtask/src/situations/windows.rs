@@ -8,27 +8,27 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail, ensure};
 use dd_testkit::redis::Client;
 
-use super::Stage;
-use xtask::cluster::{Cluster, Patience, Settings};
+use super::Environment;
+use xtask::cluster::{Cluster, PollTimeout, Settings};
 
 /// How long the rate limiters run.
-const LASTS: Duration = Duration::from_secs(120);
+const DURATION: Duration = Duration::from_secs(120);
 /// The last node is alternately suspended and resumed for this duration.
-const STALL: Duration = Duration::from_millis(500);
+const STALL_DURATION: Duration = Duration::from_millis(500);
 /// Number of rate-limited users. Each has a one-second window.
 const USERS: u64 = 200;
 
-pub(super) fn end_while_a_node_stalls(stage: &Stage) -> Result<String> {
+pub(super) fn expire_while_a_node_stalls(env: &Environment) -> Result<String> {
     let mut cluster = Cluster::prepare(Settings {
         redis: true,
-        ..stage.settings(3)
+        ..env.settings(3)
     })?;
     cluster.spawn_all()?;
     let mut clients = Vec::new();
     for at in cluster.all() {
         clients.push(Client::connect(cluster.node(at)?.redis()?)?);
     }
-    let (end, counted) = (Instant::now() + LASTS, AtomicU64::new(0));
+    let (end, counted) = (Instant::now() + DURATION, AtomicU64::new(0));
     let last = cluster.node(2)?;
     scope(|threads| {
         let limit = |client: &mut Client, mut user: u64| -> Result<()> {
@@ -50,8 +50,8 @@ pub(super) fn end_while_a_node_stalls(stage: &Stage) -> Result<String> {
             .map(|(client, user)| threads.spawn(move || limit(client, user)))
             .collect();
         while Instant::now() < end {
-            last.stall(STALL)?;
-            sleep(STALL);
+            last.stall(STALL_DURATION)?;
+            sleep(STALL_DURATION);
         }
         for limiter in limiters {
             match limiter.join() {
@@ -61,7 +61,7 @@ pub(super) fn end_while_a_node_stalls(stage: &Stage) -> Result<String> {
         }
         Ok(())
     })?;
-    let patience = Patience::begin();
+    let timeout = PollTimeout::begin();
     loop {
         let mut left = BTreeSet::new();
         for client in &mut clients {
@@ -71,7 +71,7 @@ pub(super) fn end_while_a_node_stalls(stage: &Stage) -> Result<String> {
         if left.is_empty() {
             break;
         }
-        patience.wait(format_args!("windows have no end: {left:?}"))?;
+        timeout.wait(format_args!("windows have no end: {left:?}"))?;
     }
     cluster.await_equal(&[0, 1, 2])?;
     Ok(format!(

@@ -91,7 +91,7 @@ pub(crate) fn decode<S: Set<u64>>(size: usize) -> usize {
 /// Performs a batch of increments in a single update.
 pub(crate) fn add<C: Counter>() -> usize {
     count(C::new(1), |mut counter| {
-        counter.add_often(BATCH as u64);
+        counter.increment(BATCH as u64);
         counter
     });
     BATCH
@@ -100,7 +100,7 @@ pub(crate) fn add<C: Counter>() -> usize {
 /// Performs a batch of increments, with one update per increment.
 pub(crate) fn add_one<C: Counter>() -> usize {
     count(C::new(1), |mut counter| {
-        (0..BATCH).for_each(|_| counter.add_often(1));
+        (0..BATCH).for_each(|_| counter.increment(1));
         counter
     });
     BATCH

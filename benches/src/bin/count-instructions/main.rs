@@ -7,14 +7,14 @@
 
 #[cfg(feature = "libraries")]
 mod jobs;
-mod passing_on;
+mod replication;
 mod store;
 #[cfg(feature = "libraries")]
 mod types;
 
 use std::process::ExitCode;
 
-use passing_on::{Phase, after_others, increments, overwrites};
+use replication::{Phase, increments, increments_with_sealed_nodes, overwrites};
 #[cfg(feature = "libraries")]
 use types::TYPES;
 
@@ -32,7 +32,7 @@ const TYPES: [(&str, Job, Job); 0] = [];
 /// The store benchmarks, which have no counterpart in other libraries.
 const STORE: [Operation; 29] = [
     ("store: add to a new counter", store::add_new),
-    ("store: add to a counter", store::add_again),
+    ("store: add to a counter", store::add_existing),
     ("store: read a counter", store::value),
     ("store: delete a counter", store::delete),
     ("store: overwrite a register", store::overwrite),
@@ -94,10 +94,10 @@ const STORE: [Operation; 29] = [
         overwrites(keys, Phase::Notice)
     }),
     ("store, 5000 nodes are gone, an increment: push", |_| {
-        after_others(5_000, Phase::Push)
+        increments_with_sealed_nodes(5_000, Phase::Push)
     }),
     ("store, 5000 nodes are gone, an increment: merge", |_| {
-        after_others(5_000, Phase::Merge)
+        increments_with_sealed_nodes(5_000, Phase::Merge)
     }),
 ];
 

@@ -86,7 +86,7 @@ pub(crate) fn add_new(size: u64) -> usize {
     count_each(counters(size), size..size + BATCH, add)
 }
 
-pub(crate) fn add_again(size: u64) -> usize {
+pub(crate) fn add_existing(size: u64) -> usize {
     count_each(counters(size), some(size), add)
 }
 
@@ -156,16 +156,16 @@ pub(crate) fn merge_deleted(size: u64) -> usize {
 
 fn merge(size: u64, numbers: impl Iterator<Item = u64>, one: fn(&mut Replica, u64)) -> usize {
     let mut pair = [counters(size), replica(1)];
-    meet(&mut pair, false);
+    sync_replicas(&mut pair, false);
     let numbers: Vec<u64> = numbers.collect();
     numbers.iter().for_each(|n| one(&mut pair[0], *n));
-    meet(&mut pair, true);
+    sync_replicas(&mut pair, true);
     numbers.len()
 }
 
 /// Connects the replicas, syncs them, and disconnects them. If `counts` is set, counts the second
 /// replica's frame handling.
-fn meet(pair: &mut [Replica; 2], counts: bool) {
+fn sync_replicas(pair: &mut [Replica; 2], counts: bool) {
     let nodes = [pair[0].node().clone(), pair[1].node().clone()];
     let mut now = NOW;
     for at in 0..2 {

@@ -19,17 +19,17 @@ pub enum Outcome {
     /// The key does not exist.
     Gone,
     /// The key has a value with a TTL.
-    Ends,
+    Expires,
     /// The key has a value without a TTL.
-    Stays,
+    Persistent,
 }
 
 impl Outcome {
     pub(super) fn of(state: &State) -> Self {
-        match (state.shows, state.has_deadline) {
+        match (state.is_visible, state.has_deadline) {
             (false, _) => Self::Gone,
-            (true, true) => Self::Ends,
-            (true, false) => Self::Stays,
+            (true, true) => Self::Expires,
+            (true, false) => Self::Persistent,
         }
     }
 }
@@ -61,24 +61,24 @@ macro_rules! cases {
 use Command::{Add, Del, Expire, Incr, Persist, Rem, Set, SetFor};
 
 cases! {
-    "emptied, then written": a(Add), a(Expire(9)), a(Rem), a(Add) => Stays;
+    "emptied, then written": a(Add), a(Expire(9)), a(Rem), a(Add) => Persistent;
     "EXPIRE beside DEL": a(Add), CUT, b(Expire(90)), a(Del), HEAL => Gone;
-    "EXPIRE beside DEL, then written": a(Add), CUT, b(Expire(90)), a(Del), HEAL, b(Add) => Stays;
-    "EXPIRE beside a later DEL and a new value": a(Add), CUT, b(Expire(90)), a(Del), a(Add), HEAL => Stays;
-    "EXPIRE beside an earlier DEL and a new value": a(Add), CUT, a(Del), a(Add), b(Expire(90)), HEAL => Ends;
-    "EXPIRE beside a later SET": a(Add), CUT, b(Expire(9)), LATER, a(Set), HEAL => Stays;
-    "EXPIRE beside a write": a(Add), CUT, b(Expire(90)), a(Add), HEAL => Ends;
-    "a long EXPIRE after a short one": a(Add), CUT, a(Expire(9)), b(Expire(90)), LATER, HEAL => Ends;
+    "EXPIRE beside DEL, then written": a(Add), CUT, b(Expire(90)), a(Del), HEAL, b(Add) => Persistent;
+    "EXPIRE beside a later DEL and a new value": a(Add), CUT, b(Expire(90)), a(Del), a(Add), HEAL => Persistent;
+    "EXPIRE beside an earlier DEL and a new value": a(Add), CUT, a(Del), a(Add), b(Expire(90)), HEAL => Expires;
+    "EXPIRE beside a later SET": a(Add), CUT, b(Expire(9)), LATER, a(Set), HEAL => Persistent;
+    "EXPIRE beside a write": a(Add), CUT, b(Expire(90)), a(Add), HEAL => Expires;
+    "a long EXPIRE after a short one": a(Add), CUT, a(Expire(9)), b(Expire(90)), LATER, HEAL => Expires;
     "a short EXPIRE after a long one": a(Add), CUT, a(Expire(90)), b(Expire(9)), LATER, HEAL => Gone;
-    "EXPIRE, then PERSIST": a(Add), a(Expire(99)), CUT, a(Expire(90)), b(Persist), HEAL => Stays;
-    "PERSIST, then EXPIRE": a(Add), a(Expire(99)), CUT, b(Persist), a(Expire(90)), HEAL => Ends;
-    "DEL beside a write": a(Add), a(Expire(90)), CUT, a(Del), b(Add), HEAL => Ends;
+    "EXPIRE, then PERSIST": a(Add), a(Expire(99)), CUT, a(Expire(90)), b(Persist), HEAL => Persistent;
+    "PERSIST, then EXPIRE": a(Add), a(Expire(99)), CUT, b(Persist), a(Expire(90)), HEAL => Expires;
+    "DEL beside a write": a(Add), a(Expire(90)), CUT, a(Del), b(Add), HEAL => Expires;
     "a write from before the end arrives late": a(Add), a(Expire(9)), CUT, b(Add), LATER, HEAL => Gone;
     "the same, and its writer knew no EXPIRE": a(Add), CUT, a(Expire(9)), b(Add), LATER, HEAL => Gone;
-    "the same, and there is a new value": a(Add), a(Expire(9)), CUT, b(Add), LATER, a(Add), HEAL => Stays;
+    "the same, and there is a new value": a(Add), a(Expire(9)), CUT, b(Add), LATER, a(Add), HEAL => Persistent;
     "the same, and the key was set anew": a(Add), CUT, a(SetFor(9)), b(Add), LATER, HEAL => Gone;
-    "prolonged on one side of a cut": a(Add), a(Expire(9)), CUT, a(Expire(90)), LATER, HEAL => Ends;
-    "EXPIRE beside a later value that was deleted": CUT, b(Add), b(Expire(90)), a(Add), a(Del), HEAL => Ends;
-    "two first INCR with their EXPIRE": CUT, a(Incr), b(Incr), a(Expire(90)), b(Expire(90)), HEAL => Ends;
-    "DEL between INCR and its EXPIRE, beside a write": a(Add), CUT, b(Add), a(Del), a(Expire(90)), HEAL => Stays;
+    "prolonged on one side of a cut": a(Add), a(Expire(9)), CUT, a(Expire(90)), LATER, HEAL => Expires;
+    "EXPIRE beside a later value that was deleted": CUT, b(Add), b(Expire(90)), a(Add), a(Del), HEAL => Expires;
+    "two first INCR with their EXPIRE": CUT, a(Incr), b(Incr), a(Expire(90)), b(Expire(90)), HEAL => Expires;
+    "DEL between INCR and its EXPIRE, beside a write": a(Add), CUT, b(Add), a(Del), a(Expire(90)), HEAL => Persistent;
 }

@@ -21,7 +21,7 @@ use history::History;
 use world::World;
 
 /// Number of steps within which connected nodes receive each other's events.
-const SOON: u64 = 4;
+const SYNC_STEPS: u64 = 4;
 
 /// Runs the random history for `seed` and returns its number of steps.
 ///
@@ -61,7 +61,7 @@ pub fn outcome(case: &Case) -> Result<Outcome, String> {
     let left = Outcome::of(&world.state(0));
     world.finish();
     let stays = !world.state(0).values.is_empty();
-    match stays == (left == Outcome::Stays) {
+    match stays == (left == Outcome::Persistent) {
         true => Ok(left),
         false => Err(format!("{left:?}, and later not")),
     }
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn replicas_do_what_users_mean() {
+    fn hand_written_cases_have_the_expected_outcome() {
         for case in CASES {
             assert_eq!(outcome(case), Ok(case.left), "{}", case.title);
         }

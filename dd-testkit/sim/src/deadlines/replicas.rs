@@ -8,12 +8,12 @@ use dd_gossip::{Config, Member, MemberState, NodeId, Replica, Time, Transaction,
 use crate::deadlines::world::{Command, State};
 
 /// Duration of one step, which is longer than a sync takes.
-const STEP: Duration = Duration::from_secs(10);
+const STEP_DURATION: Duration = Duration::from_secs(10);
 /// Maximum time for connected nodes to sync completely.
-const SYNC: Duration = Duration::from_secs(9);
+const SYNC_TIMEOUT: Duration = Duration::from_secs(9);
 const SLICE: Duration = Duration::from_millis(500);
 /// Initial wall clock time, in milliseconds.
-const START: u64 = 1_700_000_000_000;
+const START_WALL_MILLIS: u64 = 1_700_000_000_000;
 const KEY: &[u8] = b"k";
 
 type Value = OrSet<u64>;
@@ -25,7 +25,7 @@ pub(super) struct Replicas {
     now: Time,
     /// The time at which the steps so far end.
     due: Time,
-    alone: Option<usize>,
+    partitioned: Option<usize>,
     /// Counter for generating unique set elements.
     elements: u64,
 }
@@ -36,7 +36,7 @@ fn name(at: usize) -> NodeId {
 }
 
 fn millis(steps: u64) -> u64 {
-    steps * STEP.as_millis() as u64
+    steps * STEP_DURATION.as_millis() as u64
 }
 
 impl Replicas {
@@ -58,10 +58,10 @@ impl Replicas {
         };
         let mut all = Self {
             nodes: (0..nodes).map(replica).collect(),
-            skew: skew * STEP.as_millis() as i64,
+            skew: skew * STEP_DURATION.as_millis() as i64,
             now: Time::ZERO,
             due: Time::ZERO,
-            alone: None,
+            partitioned: None,
             elements: 0,
         };
         all.cut(None);
@@ -74,24 +74,25 @@ impl Replicas {
         let first = all.nodes[0].update_keys(now, wall, ends);
         first.expect("a small value is within the limits");
         // Let the nodes learn each other's clocks.
-        all.run(all.now + 6 * STEP, &|_, _| true);
+        all.run(all.now + 6 * STEP_DURATION, &|_, _| true);
         all.due = all.now;
         all
     }
 
     fn wall(&self, at: usize) -> u64 {
-        let wall = START + self.now.since_start().as_millis() as u64;
+        let wall = START_WALL_MILLIS + self.now.since_start().as_millis() as u64;
         wall.saturating_add_signed(if at == 0 { self.skew } else { 0 })
     }
 
-    fn is_in_touch(&self, a: usize, b: usize) -> bool {
-        self.alone.is_none_or(|alone| (a == alone) == (b == alone))
+    fn is_connected(&self, a: usize, b: usize) -> bool {
+        self.partitioned
+            .is_none_or(|partitioned| (a == partitioned) == (b == partitioned))
     }
 
     /// Advances time to `until`, delivering frames between the pairs that `hear` allows.
     fn run(&mut self, until: Time, hear: &impl Fn(usize, usize) -> bool) {
         loop {
-            self.carry(hear);
+            self.deliver_frames(hear);
             let next = self.nodes.iter().map(Replica::poll_timeout).min();
             let next = next.unwrap_or(until).max(self.now);
             if next > until {
@@ -111,13 +112,13 @@ impl Replicas {
         }
     }
 
-    fn carry(&mut self, hear: &impl Fn(usize, usize) -> bool) {
+    fn deliver_frames(&mut self, hear: &impl Fn(usize, usize) -> bool) {
         let mut is_quiet = false;
         while !is_quiet {
             is_quiet = true;
             for from in 0..self.nodes.len() {
                 for to in 0..self.nodes.len() {
-                    if from == to || !self.is_in_touch(from, to) || !hear(from, to) {
+                    if from == to || !self.is_connected(from, to) || !hear(from, to) {
                         continue;
                     }
                     while let Some(frame) = self.nodes[from].poll_transmit(self.now, &name(to)) {
@@ -132,12 +133,12 @@ impl Replicas {
 
     fn are_equal(&self, hear: &impl Fn(usize, usize) -> bool) -> bool {
         let pairs = (1..self.nodes.len()).flat_map(|a| (0..a).map(move |b| (a, b)));
-        let mut in_touch = pairs.filter(|(a, b)| self.is_in_touch(*a, *b) && hear(*a, *b));
+        let mut in_touch = pairs.filter(|(a, b)| self.is_connected(*a, *b) && hear(*a, *b));
         in_touch.all(|(a, b)| self.nodes[a].context() == self.nodes[b].context())
     }
 
     fn exchange(&mut self, hear: &impl Fn(usize, usize) -> bool) {
-        let end = self.now + SYNC;
+        let end = self.now + SYNC_TIMEOUT;
         while self.now < end {
             self.run(self.now + SLICE, hear);
             if self.are_equal(hear) {
@@ -151,7 +152,7 @@ impl Replicas {
         let replica = &self.nodes[at];
         let mut state = State {
             seen: replica.context().clone(),
-            shows: replica.values(self.wall(at)).key(KEY).is_some(),
+            is_visible: replica.values(self.wall(at)).key(KEY).is_some(),
             has_deadline: replica.deadline(KEY).is_some(),
             ..State::default()
         };
@@ -162,7 +163,7 @@ impl Replicas {
                 if path.first() == Some(&shape) {
                     state.values.insert(entry.dot);
                 } else {
-                    state.has_word = true;
+                    state.has_expiry_record = true;
                 }
             });
         }
@@ -179,7 +180,7 @@ impl Replicas {
         let ends = |steps| Some(wall + millis(steps));
         let run = |tx: &mut Transaction<'_>| {
             let had_end = tx.values().deadline(KEY).is_some();
-            let shows = tx.values().key(KEY).is_some();
+            let is_visible = tx.values().key(KEY).is_some();
             let replace = |tx: &mut Transaction<'_>, deadline| {
                 let mut value = tx.edit::<Value>(KEY);
                 value.clear();
@@ -205,7 +206,7 @@ impl Replicas {
                     tx.edit::<Value>(KEY).remove(&first.unwrap_or_default());
                 }
             }
-            Ok(usize::from(shows))
+            Ok(usize::from(is_visible))
         };
         let done = self.nodes[at].update_keys::<_, UpdateError>(now, wall, run);
         done.expect("a small value is within the limits")
@@ -219,17 +220,17 @@ impl Replicas {
     /// Advances time by `steps` steps without delivering frames.
     pub(super) fn pass(&mut self, steps: u64) {
         for _ in 0..steps.min(1 << 20) {
-            self.due = self.due + STEP;
+            self.due = self.due + STEP_DURATION;
         }
         self.run(self.due.max(self.now), &|_, _| false);
     }
 
-    /// Partitions the node `alone` from the others, or heals the partition if `None`.
-    pub(super) fn cut(&mut self, alone: Option<usize>) {
-        self.alone = alone;
+    /// Partitions the node `partitioned` from the others, or heals the partition if `None`.
+    pub(super) fn cut(&mut self, partitioned: Option<usize>) {
+        self.partitioned = partitioned;
         for at in 0..self.nodes.len() {
             let member = |other| {
-                let state = match self.is_in_touch(at, other) {
+                let state = match self.is_connected(at, other) {
                     true => MemberState::Up,
                     false => MemberState::Down,
                 };
@@ -239,7 +240,7 @@ impl Replicas {
             for other in (0..self.nodes.len()).filter(|other| *other != at) {
                 let is_up = |peer: &dd_gossip::PeerStatus| peer.node == name(other) && peer.up;
                 let was_up = self.nodes[at].status().peers.iter().any(is_up);
-                if !self.is_in_touch(at, other) {
+                if !self.is_connected(at, other) {
                     self.nodes[at].handle_disconnected(self.now, &name(other));
                 } else if !was_up {
                     self.nodes[at].handle_connected(self.now, &name(other));

@@ -5,7 +5,7 @@ use std::fmt;
 
 use crdt_core::{Context, Dot};
 
-use crate::deadlines::SOON;
+use crate::deadlines::SYNC_STEPS;
 use crate::deadlines::replicas::Replicas;
 
 /// A client command. Durations are in steps.
@@ -52,41 +52,41 @@ pub(super) struct State {
     /// The value's live events, including expired ones.
     pub(super) values: BTreeSet<Dot>,
     /// Whether the key has an expiry record.
-    pub(super) has_word: bool,
+    pub(super) has_expiry_record: bool,
     /// Whether that record holds a deadline.
     pub(super) has_deadline: bool,
     /// Whether clients can see a value.
-    pub(super) shows: bool,
+    pub(super) is_visible: bool,
 }
 
 impl fmt::Display for State {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let word = match (self.has_word, self.has_deadline) {
+        let word = match (self.has_expiry_record, self.has_deadline) {
             (false, _) => "",
             (true, true) => ", ends",
             (true, false) => ", a word",
         };
-        let shows = if self.shows { "" } else { " hidden" };
-        write!(f, "{}{shows}{word}", self.values.len())
+        let is_visible = if self.is_visible { "" } else { " hidden" };
+        write!(f, "{}{is_visible}{word}", self.values.len())
     }
 }
 
 /// An expiry decision as the client intended it, regardless of how the store handled it.
-struct Said {
+struct ExpiryIntent {
     time: u64,
-    ends: bool,
+    expires_at: bool,
     seen: Context,
     values: BTreeSet<Dot>,
     /// Whether a removal that had seen this decision left the key empty.
     is_deleted: bool,
 }
 
-impl Said {
+impl ExpiryIntent {
     /// Returns true if this decision is newer than `other`, or is concurrent and close enough in
     /// time that it may be.
-    fn overrules(&self, other: &Self) -> bool {
+    fn supersedes(&self, other: &Self) -> bool {
         let is_concurrent = !self.seen.is_subset(&other.seen);
-        self.time > other.time || is_concurrent && other.time - self.time <= 2 * SOON
+        self.time > other.time || is_concurrent && other.time - self.time <= 2 * SYNC_STEPS
     }
 }
 
@@ -94,14 +94,14 @@ impl Said {
 pub(super) struct World {
     replicas: Replicas,
     now: u64,
-    alone: Option<usize>,
+    partitioned: Option<usize>,
     /// For each node, whether its client got 1 from `INCR` and must send `EXPIRE` next.
-    owes: Vec<bool>,
-    said: Vec<Said>,
+    pending_expire: Vec<bool>,
+    intents: Vec<ExpiryIntent>,
     /// The value's events that were removed by commands.
     removed: BTreeSet<Dot>,
     /// The writer's context for each event.
-    knew: BTreeMap<Dot, Context>,
+    writer_contexts: BTreeMap<Dot, Context>,
     trace: Vec<String>,
 }
 
@@ -109,13 +109,13 @@ impl World {
     /// Creates `nodes` nodes. The first one's clock is off by `skew` steps.
     pub(super) fn new(nodes: usize, skew: i64) -> Self {
         Self {
-            owes: vec![false; nodes],
+            pending_expire: vec![false; nodes],
             replicas: Replicas::new(nodes, skew),
             now: 0,
-            alone: None,
-            said: Vec::new(),
+            partitioned: None,
+            intents: Vec::new(),
             removed: BTreeSet::new(),
-            knew: BTreeMap::new(),
+            writer_contexts: BTreeMap::new(),
             trace: Vec::new(),
         }
     }
@@ -132,7 +132,7 @@ impl World {
     /// reply.
     pub(super) fn step(&mut self, step: Step) -> usize {
         if let Step::At(at, _) = step
-            && self.owes[at]
+            && self.pending_expire[at]
         {
             self.step_on(Step::At(at, Command::Expire(6)));
         }
@@ -147,28 +147,28 @@ impl World {
             Step::At(at, command) => reply = self.command(at, command),
             Step::Pull(at, from) => {
                 let are_apart = self
-                    .alone
-                    .is_some_and(|alone| (alone == at) != (alone == from));
-                if at != from && !are_apart && !self.owes[at] {
+                    .partitioned
+                    .is_some_and(|partitioned| (partitioned == at) != (partitioned == from));
+                if at != from && !are_apart && !self.pending_expire[at] {
                     self.replicas.pull(at, from);
                 }
             }
             Step::Sleep(steps) => self.pass(steps),
             Step::Cut(at) => {
-                self.alone.get_or_insert(at);
-                self.replicas.cut(self.alone);
+                self.partitioned.get_or_insert(at);
+                self.replicas.cut(self.partitioned);
             }
             Step::Heal => {
                 self.heal();
                 self.sync();
             }
         }
-        let states = (0..self.owes.len()).map(|at| self.state(at).to_string());
+        let states = (0..self.pending_expire.len()).map(|at| self.state(at).to_string());
         let states: Vec<String> = states.collect();
         let states = states.join(" | ");
         self.trace
             .push(format!("{now:5}  {step:?} -> {reply}; then {states}"));
-        if self.now / SOON != (now - 1) / SOON || matches!(step, Step::Sleep(_)) {
+        if self.now / SYNC_STEPS != (now - 1) / SYNC_STEPS || matches!(step, Step::Sleep(_)) {
             self.sync();
         }
         reply
@@ -180,44 +180,44 @@ impl World {
     }
 
     pub(super) fn sync(&mut self) {
-        self.replicas.sync(&self.owes);
+        self.replicas.sync(&self.pending_expire);
     }
 
     fn heal(&mut self) {
-        self.alone = None;
+        self.partitioned = None;
         self.replicas.cut(None);
     }
 
     fn command(&mut self, at: usize, command: Command) -> usize {
         let before = self.replicas.state(at);
         if let Command::Expire(_) = command {
-            self.owes[at] = false;
+            self.pending_expire[at] = false;
         }
         let reply = self.replicas.command(at, command);
         let after = self.replicas.state(at);
         self.removed.extend(before.values.difference(&after.values));
         for dot in after.values.difference(&before.values) {
-            self.knew.insert(*dot, after.seen.clone());
+            self.writer_contexts.insert(*dot, after.seen.clone());
         }
-        let ends = match command {
-            Command::Add | Command::Incr => (!before.shows).then_some(false),
+        let expires_at = match command {
+            Command::Add | Command::Incr => (!before.is_visible).then_some(false),
             Command::Set => Some(false),
             Command::SetFor(_) => Some(true),
-            Command::Expire(_) => before.shows.then_some(true),
+            Command::Expire(_) => before.is_visible.then_some(true),
             Command::Persist => (reply == 1).then_some(false),
             Command::Del | Command::Rem => None,
         };
-        self.owes[at] |= command == Command::Incr && reply == 1;
-        let is_removal = matches!(command, Command::Del | Command::Rem) && before.shows;
+        self.pending_expire[at] |= command == Command::Incr && reply == 1;
+        let is_removal = matches!(command, Command::Del | Command::Rem) && before.is_visible;
         if is_removal && after.values.is_empty() {
-            for said in &mut self.said {
-                said.is_deleted |= said.seen.is_subset(&after.seen);
+            for intents in &mut self.intents {
+                intents.is_deleted |= intents.seen.is_subset(&after.seen);
             }
         }
-        if let Some(ends) = ends {
-            self.said.push(Said {
+        if let Some(expires_at) = expires_at {
+            self.intents.push(ExpiryIntent {
                 time: self.now,
-                ends,
+                expires_at,
                 seen: after.seen,
                 values: after.values,
                 is_deleted: false,
@@ -228,8 +228,8 @@ impl World {
 
     /// Heals the partition and lets a long time pass.
     pub(super) fn finish(&mut self) {
-        for at in 0..self.owes.len() {
-            if self.owes[at] {
+        for at in 0..self.pending_expire.len() {
+            if self.pending_expire[at] {
                 self.step_on(Step::At(at, Command::Expire(6)));
             }
         }
@@ -247,18 +247,19 @@ impl World {
         let first = self.state(0);
         let differs = |at| {
             let other = self.state(at);
-            (other.values, other.has_word) != (first.values.clone(), first.has_word)
+            (other.values, other.has_expiry_record)
+                != (first.values.clone(), first.has_expiry_record)
         };
-        if (1..self.owes.len()).any(differs) {
+        if (1..self.pending_expire.len()).any(differs) {
             return Some("replicas differ");
         }
-        if first.has_word && (!first.has_deadline || first.values.is_empty()) {
+        if first.has_expiry_record && (!first.has_deadline || first.values.is_empty()) {
             return Some("a word that says nothing stays for ever");
         }
-        let stays = self.said.iter().rfind(|said| !said.ends);
-        let ends = self.said.iter().rfind(|said| said.ends);
+        let stays = self.intents.iter().rfind(|intents| !intents.expires_at);
+        let expires_at = self.intents.iter().rfind(|intents| intents.expires_at);
         if let Some(stays) = stays
-            && !self.of(true).any(|other| other.overrules(stays))
+            && !self.of(true).any(|other| other.supersedes(stays))
         {
             let lost = stays.values.difference(&self.removed);
             if lost.into_iter().any(|dot| !first.values.contains(dot)) {
@@ -267,19 +268,23 @@ impl World {
         }
         // A "no TTL" decision that was later deleted only protects the writes that had seen it,
         // unless it replaced this deadline.
-        if let Some(ends) = ends
+        if let Some(expires_at) = expires_at
             && !self
                 .of(false)
-                .any(|other| !other.is_deleted && other.overrules(ends))
-            && !self.of(false).any(|other| ends.seen.is_subset(&other.seen))
-        {
-            let newer: Vec<&Said> = self
+                .any(|other| !other.is_deleted && other.supersedes(expires_at))
+            && !self
                 .of(false)
-                .filter(|other| other.time > ends.time)
+                .any(|other| expires_at.seen.is_subset(&other.seen))
+        {
+            let newer: Vec<&ExpiryIntent> = self
+                .of(false)
+                .filter(|other| other.time > expires_at.time)
                 .collect();
             let is_free = |dot: &&Dot| {
-                let knew = &self.knew[*dot];
-                newer.iter().any(|other| other.seen.is_subset(knew))
+                let writer_contexts = &self.writer_contexts[*dot];
+                newer
+                    .iter()
+                    .any(|other| other.seen.is_subset(writer_contexts))
             };
             if first.values.iter().any(|dot| !is_free(&dot)) {
                 return Some("the last word was a deadline, and a value stays for ever");
@@ -288,8 +293,10 @@ impl World {
         None
     }
 
-    fn of(&self, ends: bool) -> impl Iterator<Item = &Said> {
-        self.said.iter().filter(move |said| said.ends == ends)
+    fn of(&self, expires_at: bool) -> impl Iterator<Item = &ExpiryIntent> {
+        self.intents
+            .iter()
+            .filter(move |intents| intents.expires_at == expires_at)
     }
 }
 

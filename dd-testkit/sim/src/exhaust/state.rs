@@ -18,9 +18,9 @@ use crate::oracle::{self, Oracle};
 use crate::sim::op::{Call, Op};
 
 /// Duration of a wait step. It outlasts every timer except the context comparisons.
-const WAIT: Duration = Duration::from_millis(300);
+const WAIT_DURATION: Duration = Duration::from_millis(300);
 /// Maximum number of waits before the replicas must have converged.
-const PATIENCE: usize = 100;
+const MAX_CONVERGENCE_WAITS: usize = 100;
 
 /// A state transition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,7 +65,7 @@ impl fmt::Display for Step {
 /// Returns the local calls in the order of [`CALLS`](crate::exhaust::CALLS). A call with
 /// several operations is a transaction.
 fn calls() -> Vec<Vec<Op>> {
-    let single = Op::of_each_kind().into_iter().map(|op| vec![op]);
+    let single = Op::one_of_each_kind().into_iter().map(|op| vec![op]);
     single.chain([Op::pair()]).collect()
 }
 
@@ -101,14 +101,14 @@ impl Node {
 
 /// All events created so far, with the oracle built from them.
 #[derive(Clone, Default)]
-struct Made {
+struct EventLog {
     oracle: Oracle,
     transactions: Vec<Vec<Dot>>,
     /// An order-dependent hash of the events.
     hash: u128,
 }
 
-impl Made {
+impl EventLog {
     fn record(&mut self, events: Vec<(Dot, oracle::Event)>) {
         let text = format!("{:x}{events:?}", self.hash);
         self.hash = hash(text.as_bytes());
@@ -130,7 +130,7 @@ pub(super) struct State {
     incarnations: Vec<u64>,
     /// Frames in flight, indexed by sender and receiver.
     wires: Vec<Vec<VecDeque<Bytes>>>,
-    made: Rc<Made>,
+    event_log: Rc<EventLog>,
 }
 
 fn name(at: usize) -> Result<NodeId, String> {
@@ -149,7 +149,7 @@ impl State {
             nodes: Vec::new(),
             incarnations: vec![0; count],
             wires: vec![vec![VecDeque::new(); count]; count],
-            made: Rc::default(),
+            event_log: Rc::default(),
         };
         for at in 0..count {
             let replica = state.start(at, DotStore::new())?;
@@ -175,10 +175,10 @@ impl State {
             timing: Timing {
                 // Time only advances in wait steps, and tombstones are not kept for absent peers.
                 flush: Duration::ZERO,
-                relay: WAIT,
-                hold: WAIT,
-                exchange: WAIT,
-                exchange_idle: WAIT,
+                relay: WAIT_DURATION,
+                hold: WAIT_DURATION,
+                exchange: WAIT_DURATION,
+                exchange_idle: WAIT_DURATION,
                 away: Duration::ZERO,
                 seal: Duration::from_secs(1 << 30),
                 ..Timing::default()
@@ -216,7 +216,7 @@ impl State {
         for at in 0..count {
             if self.left.events > 0 {
                 let calls = self.left.calls.iter().enumerate();
-                let calls = calls.filter(|(_, made)| **made);
+                let calls = calls.filter(|(_, event_log)| **event_log);
                 steps.extend(calls.map(|(op, _)| Step::Call { at, op }));
             }
             if self.left.crashes > 0 {
@@ -262,7 +262,7 @@ impl State {
     pub(super) fn hash(&self, scratch: &mut String) -> u128 {
         let nodes = self.nodes.iter().map(|node| node.hash(scratch));
         let mut bytes: Vec<u8> = nodes.flat_map(u128::to_le_bytes).collect();
-        bytes.extend(self.made.hash.to_le_bytes());
+        bytes.extend(self.event_log.hash.to_le_bytes());
         let left = self.left;
         for number in [left.events, left.cuts, left.crashes, left.waits] {
             bytes.extend((number as u64).to_le_bytes());
@@ -303,15 +303,22 @@ impl State {
     fn check(&self, at: usize) -> Result<(), String> {
         let state = self.nodes[at].replica.state();
         let context = state.context();
-        let made = &self.made;
-        let (actual, expected) = (Oracle::actual(state.root()), made.oracle.expected(context));
+        let event_log = &self.event_log;
+        let (actual, expected) = (
+            Oracle::actual(state.root()),
+            event_log.oracle.expected(context),
+        );
         if actual != expected {
             let difference = actual.difference(&expected);
             return Err(format!("n{at} is not what it should be:\n{difference}"));
         }
-        for dots in &made.transactions {
-            let shows = dots.iter().any(|dot| made.oracle.shows(*dot, context));
-            if shows && !dots.iter().all(|dot| made.oracle.reflects(*dot, context)) {
+        for dots in &event_log.transactions {
+            let shows = dots.iter().any(|dot| event_log.oracle.shows(*dot, context));
+            if shows
+                && !dots
+                    .iter()
+                    .all(|dot| event_log.oracle.reflects(*dot, context))
+            {
                 return Err(format!("n{at} shows a part of the transaction {dots:?}"));
             }
         }
@@ -322,7 +329,7 @@ impl State {
         let ops = calls().swap_remove(op);
         let replica = &self.nodes[at].replica;
         let (id, mut seen) = (replica.replica_id(), replica.context().clone());
-        let made = match ops.as_slice() {
+        let event_log = match ops.as_slice() {
             [op] => self.change(at, |replica, now| {
                 let mut call = Call {
                     replica,
@@ -333,11 +340,11 @@ impl State {
                 let dot = Dot::new(id, seen.max(id) + 1);
                 let state = replica.state();
                 let footprint = op.footprint();
-                let made = state.context().contains(dot).then(|| {
+                let event_log = state.context().contains(dot).then(|| {
                     let place = state.root().get(&footprint.path);
                     (dot, footprint.event(seen, dot, place))
                 });
-                Ok::<_, UpdateError>(made.into_iter().collect())
+                Ok::<_, UpdateError>(event_log.into_iter().collect())
             })?,
             ops => self.change(at, |replica, now| {
                 let mut events = Vec::new();
@@ -358,12 +365,12 @@ impl State {
                 Ok(events)
             })?,
         };
-        let made: Vec<(Dot, oracle::Event)> =
-            made.map_err(|error: UpdateError| error.to_string())?;
-        if made.is_empty() {
+        let event_log: Vec<(Dot, oracle::Event)> =
+            event_log.map_err(|error: UpdateError| error.to_string())?;
+        if event_log.is_empty() {
             return Ok(false);
         }
-        Rc::make_mut(&mut self.made).record(made);
+        Rc::make_mut(&mut self.event_log).record(event_log);
         self.check(at)?;
         Ok(true)
     }
@@ -420,7 +427,7 @@ impl State {
     }
 
     fn wait(&mut self) -> Result<(), String> {
-        self.now = self.now + WAIT;
+        self.now = self.now + WAIT_DURATION;
         for at in 0..self.nodes.len() {
             self.change(at, |replica, now| replica.handle_timeout(now))?;
             self.check(at)?;
@@ -455,7 +462,7 @@ impl State {
     /// Checks that the replicas converge if there are no further faults.
     pub(super) fn converge(&self) -> Result<(), String> {
         let mut state = self.clone();
-        for _ in 0..PATIENCE {
+        for _ in 0..MAX_CONVERGENCE_WAITS {
             if state.is_equal() {
                 return state.check_equal();
             }

@@ -28,7 +28,7 @@ enum Event {
 }
 
 /// A frame that was delivered to a node.
-pub(crate) struct Heard<'a> {
+pub(crate) struct Delivery<'a> {
     pub(crate) now: Time,
     pub(crate) from: usize,
     pub(crate) to: usize,
@@ -38,7 +38,7 @@ pub(crate) struct Heard<'a> {
 }
 
 /// The nodes and the frames in flight between them.
-pub(crate) struct Distant {
+pub(crate) struct WanNetwork {
     pub(crate) now: Time,
     pub(crate) nodes: Vec<Node>,
     names: Vec<NodeId>,
@@ -55,7 +55,7 @@ pub(crate) struct Distant {
     cut_off: BTreeSet<usize>,
 }
 
-impl Distant {
+impl WanNetwork {
     /// Creates an empty network whose one-way delays are given by `delay`. Node names serve as
     /// addresses.
     pub(crate) fn new(delay: impl FnMut(usize, usize) -> Duration + 'static) -> Self {
@@ -132,7 +132,7 @@ impl Distant {
     }
 
     /// Closes a connection on both sides immediately.
-    fn hang_up(&mut self, a: usize, b: usize) -> Result<(), String> {
+    fn disconnect(&mut self, a: usize, b: usize) -> Result<(), String> {
         self.dialled.remove(&(a.min(b), a.max(b)));
         for (x, y) in [(a, b), (b, a)] {
             if self.nodes[x].links.remove(&y) {
@@ -150,13 +150,13 @@ impl Distant {
     pub(crate) fn cut_off(&mut self, nodes: BTreeSet<usize>) -> Result<(), String> {
         self.cut_off = nodes;
         for (a, b) in self.cuts() {
-            self.hang_up(a, b)?;
+            self.disconnect(a, b)?;
         }
         Ok(())
     }
 
     /// Heals the partition and redials immediately.
-    pub(crate) fn mend(&mut self) {
+    pub(crate) fn heal(&mut self) {
         let cuts = self.cuts();
         self.cut_off.clear();
         for (a, b) in cuts {
@@ -182,11 +182,11 @@ impl Distant {
         Ok(result)
     }
 
-    /// Advances time to `end`, calling `heard` for every delivered frame.
+    /// Advances time to `end`, calling `on_delivery` for every delivered frame.
     pub(crate) fn run_until(
         &mut self,
         end: Time,
-        mut heard: impl FnMut(Heard<'_>),
+        mut on_delivery: impl FnMut(Delivery<'_>),
     ) -> Result<(), String> {
         while let Some(Reverse((at, ..))) = self.events.peek()
             && *at <= end
@@ -227,7 +227,7 @@ impl Distant {
                         None => node.replica.handle_frame(now, name, &frame),
                     };
                     handled.map_err(|error| format!("{}: {error}", self.names[to]))?;
-                    heard(Heard {
+                    on_delivery(Delivery {
                         now,
                         from,
                         to,
@@ -293,7 +293,7 @@ impl Distant {
         }
         for node in unwanted {
             if let Some(&to) = self.numbers.get(&node) {
-                self.hang_up(at, to)?;
+                self.disconnect(at, to)?;
             }
         }
         Ok(())

@@ -419,7 +419,7 @@ mod tests {
     /// Closed form for sets: each element crosses every edge in both directions, except back the
     /// way it came.
     #[test]
-    fn the_papers_protocol_sends_what_it_is_known_to_send() {
+    fn bp_rr_traffic_matches_its_closed_form() {
         let (mesh, tree) = (Topology::mesh(), Topology::tree());
         assert_eq!(mesh.edges.len(), 30);
         let sent = bp_rr(&mesh, Workload::GSet).elements;
@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn replicas_send_elements_little_more_often_than_they_have_to() {
+    fn replica_traffic_is_close_to_the_lower_bound() {
         let sent = replicas(&Topology::tree(), Workload::GSet).expect("they converge");
         assert!((1_399.0..1_500.0).contains(&sent.elements), "{sent:?}");
     }

@@ -10,7 +10,7 @@ use crate::measure::mesh::config;
 
 /// The cost of one merge.
 #[derive(Clone, Copy, Debug)]
-pub struct Merged {
+pub struct MergeCost {
     /// The kind of event that was merged.
     pub what: &'static str,
     /// Number of events.
@@ -25,7 +25,7 @@ pub struct Merged {
     pub bytes: u64,
 }
 
-impl Merged {
+impl MergeCost {
     fn new(what: &'static str, events: usize) -> Self {
         Self {
             what,
@@ -64,7 +64,7 @@ pub fn merge(
     keys: usize,
     events: usize,
     chunk: usize,
-    mut each: impl FnMut(Merged),
+    mut each: impl FnMut(MergeCost),
 ) -> Result<(), String> {
     let events = events.min(keys);
     let replica = |at: usize| -> Result<Replica, String> {
@@ -84,26 +84,26 @@ pub fn merge(
         keys,
     };
     (0..keys).try_for_each(|key| pair.count(0, key))?;
-    each(pair.meet(0, "keys, into an empty replica", keys)?);
+    each(pair.sync_replicas(0, "keys, into an empty replica", keys)?);
     (keys..keys + events).try_for_each(|key| pair.count(0, key))?;
-    each(pair.meet(0, "new keys", events)?);
-    pair.count_some(0, events)?;
-    each(pair.meet(0, "changes of keys", events)?);
-    pair.count_some(1, events)?;
-    each(pair.meet(1, "changes by a second writer", events)?);
+    each(pair.sync_replicas(0, "new keys", events)?);
+    pair.increment_random_keys(0, events)?;
+    each(pair.sync_replicas(0, "changes of keys", events)?);
+    pair.increment_random_keys(1, events)?;
+    each(pair.sync_replicas(1, "changes by a second writer", events)?);
     (0..events).try_for_each(|n| pair.change_set(n, true))?;
-    each(pair.meet(0, "insertions into one set", events)?);
+    each(pair.sync_replicas(0, "insertions into one set", events)?);
     (0..events).try_for_each(|n| pair.change_set(n, false))?;
-    each(pair.meet(0, "removals of elements", events)?);
+    each(pair.sync_replicas(0, "removals of elements", events)?);
     (0..events).try_for_each(|key| pair.delete(key))?;
-    each(pair.meet(0, "deletes of keys", events)?);
-    each(pair.forget()?);
+    each(pair.sync_replicas(0, "deletes of keys", events)?);
+    each(pair.collect_tombstones()?);
     Ok(())
 }
 
 impl Pair {
     /// Increments `events` distinct, randomly chosen keys on replica `at`.
-    fn count_some(&mut self, at: usize, events: usize) -> Result<(), String> {
+    fn increment_random_keys(&mut self, at: usize, events: usize) -> Result<(), String> {
         let mut some = std::collections::BTreeSet::new();
         while some.len() < events {
             some.insert(self.rng.below(self.keys));
@@ -143,8 +143,13 @@ impl Pair {
     }
 
     /// Connects the replicas until they converge, then disconnects them.
-    fn meet(&mut self, from: usize, what: &'static str, events: usize) -> Result<Merged, String> {
-        let mut merged = Merged::new(what, events);
+    fn sync_replicas(
+        &mut self,
+        from: usize,
+        what: &'static str,
+        events: usize,
+    ) -> Result<MergeCost, String> {
+        let mut merged = MergeCost::new(what, events);
         for at in 0..2 {
             self.replicas[at].handle_connected(self.now, &self.nodes[1 - at]);
         }
@@ -159,7 +164,9 @@ impl Pair {
                     replica.handle_timeout(self.now);
                 }
             }
-            while self.carry(from, &mut merged)? | self.carry(1 - from, &mut merged)? {}
+            while self.deliver_frame(from, &mut merged)?
+                | self.deliver_frame(1 - from, &mut merged)?
+            {}
         }
         for at in 0..2 {
             self.replicas[at].handle_disconnected(self.now, &self.nodes[1 - at]);
@@ -169,10 +176,10 @@ impl Pair {
 
     /// Connects the replicas until both have collected their tombstones. Both have already seen all
     /// removals.
-    fn forget(&mut self) -> Result<Merged, String> {
+    fn collect_tombstones(&mut self) -> Result<MergeCost, String> {
         let tombstones = |replica: &Replica| replica.state().tombstone_count();
         let kept = tombstones(&self.replicas[1]);
-        let mut merged = Merged::new("what was removed is forgotten", kept);
+        let mut merged = MergeCost::new("what was removed is forgotten", kept);
         for at in 0..2 {
             self.replicas[at].handle_connected(self.now, &self.nodes[1 - at]);
         }
@@ -193,14 +200,14 @@ impl Pair {
                 }
             }
             let mut others = merged;
-            while self.carry(0, &mut others)? | self.carry(1, &mut others)? {}
+            while self.deliver_frame(0, &mut others)? | self.deliver_frame(1, &mut others)? {}
             merged.bytes = others.bytes;
         }
         Ok(merged)
     }
 
     /// Delivers one frame from replica `at`, if there is one, and adds its cost to `merged`.
-    fn carry(&mut self, at: usize, merged: &mut Merged) -> Result<bool, String> {
+    fn deliver_frame(&mut self, at: usize, merged: &mut MergeCost) -> Result<bool, String> {
         let (now, to) = (self.now, 1 - at);
         let began = Instant::now();
         let frame = self.replicas[at].poll_transmit(now, &self.nodes[to]);
@@ -237,7 +244,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_kind_of_events_is_merged() {
+    fn every_event_kind_is_measured() {
         let mut kinds = Vec::new();
         merge(500, 100, 4096, |merged| {
             let costs_bytes = merged.bytes > 2 * merged.events as u64;

@@ -101,12 +101,12 @@ impl Mesh {
         hashes.all(|hash| Some(hash) == first)
     }
 
-    /// Runs until all contexts are equal, or fails after `most`.
-    pub(crate) fn converge(&mut self, most: Duration) -> Result<(), String> {
-        let end = self.now + most;
+    /// Runs until all contexts are equal, or fails after `max`.
+    pub(crate) fn converge(&mut self, max: Duration) -> Result<(), String> {
+        let end = self.now + max;
         while !self.is_equal() {
             if self.now >= end {
-                return Err(format!("not equal after {most:?}"));
+                return Err(format!("not equal after {max:?}"));
             }
             self.run(Duration::from_millis(50))?;
         }

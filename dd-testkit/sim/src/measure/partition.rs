@@ -26,7 +26,7 @@ pub struct Outcome {
 
 /// Two identical, disconnected replicas whose keys each hold a string of [`VALUE`] bytes.
 #[derive(Debug)]
-pub struct Parted {
+pub struct PartitionedPair {
     mesh: Mesh,
     keys: usize,
     rng: Rng,
@@ -34,7 +34,7 @@ pub struct Parted {
     pub whole: Outcome,
 }
 
-impl Parted {
+impl PartitionedPair {
     /// Writes `keys` keys to one replica and syncs the other. Before the sync, keys are overwritten
     /// in random order, `history` times each on average.
     ///
@@ -65,18 +65,18 @@ impl Parted {
             rng,
             whole,
         };
-        parted.whole = parted.meet(keys)?;
+        parted.whole = parted.sync_replicas(keys)?;
         Ok(parted)
     }
 
-    /// Changes `keys` keys during the partition, then reconnects the replicas. If `forgotten` is
+    /// Changes `keys` keys during the partition, then reconnects the replicas. If `collect_tombstone` is
     /// set, also deletes a key and collects its tombstone, which forces a reconciliation.
     ///
     /// # Errors
     ///
     /// Returns a message if a replica fails, the tombstone is not collected, or the replicas do not
     /// converge. None of these is expected.
-    pub fn change(&mut self, keys: usize, forgotten: bool) -> Result<Outcome, String> {
+    pub fn change(&mut self, keys: usize, collect_tombstone: bool) -> Result<Outcome, String> {
         let mut changed = std::collections::BTreeSet::new();
         while changed.len() < keys {
             changed.insert(self.rng.below(self.keys));
@@ -84,7 +84,7 @@ impl Parted {
         for key in changed {
             put(&mut self.mesh, key, usize::MAX)?;
         }
-        if forgotten {
+        if collect_tombstone {
             let now = self.mesh.now;
             let first = &mut self.mesh.replicas[0];
             put_in(first, now, b"gone", "x")?;
@@ -96,10 +96,10 @@ impl Parted {
                 return Err("the removal was not forgotten".to_owned());
             }
         }
-        self.meet(keys)
+        self.sync_replicas(keys)
     }
 
-    fn meet(&mut self, changed: usize) -> Result<Outcome, String> {
+    fn sync_replicas(&mut self, changed: usize) -> Result<Outcome, String> {
         let counts = |mesh: &Mesh| {
             mesh.replicas
                 .iter()

@@ -7,13 +7,13 @@ use crdt_core::{LwwRegister, ReplicaId};
 use dd_gossip::{ReaderMembership, Replica, Swim, SwimTiming, Time, UpdateError};
 use dd_testkit::Rng;
 
-use crate::measure::distant::{Distant, Heard};
+use crate::measure::distant::{Delivery, WanNetwork};
 use crate::measure::mesh::config;
 
 /// Size of each written value, in bytes.
 const VALUE: usize = 1000;
 /// Time allowed for all read replicas to find a source and catch up.
-const START: Duration = Duration::from_secs(60);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Propagation latency and traffic for read replicas.
 #[derive(Clone, Debug)]
@@ -28,12 +28,12 @@ pub struct Spread {
     pub ready: Duration,
 }
 
-/// Returns the one-way delay between two nodes. It is symmetric, constant, and between `least` and
-/// `most`.
-fn delay(a: usize, b: usize, least: Duration, most: Duration) -> Duration {
+/// Returns the one-way delay between two nodes. It is symmetric, constant, and between `min` and
+/// `max`.
+fn delay(a: usize, b: usize, min: Duration, max: Duration) -> Duration {
     let pair = ((a.min(b) as u64) << 32) | a.max(b) as u64;
     let share = Rng::new(pair).below(1000) as u32;
-    least + (most - least) * share / 1000
+    min + (max - min) * share / 1000
 }
 
 /// Tracks which nodes have received which writes.
@@ -43,7 +43,7 @@ struct Progress {
     /// For each node, the number of events it has from each member.
     seen: Vec<Vec<usize>>,
     /// For each member's events, the write time and the number of nodes still missing it.
-    lacking: Vec<Vec<(Time, usize)>>,
+    missing: Vec<Vec<(Time, usize)>>,
     /// The propagation time of each write, in order of completion.
     times: Vec<Duration>,
 }
@@ -53,7 +53,7 @@ impl Progress {
         Self {
             all,
             seen: vec![vec![0; ids.len()]; all],
-            lacking: vec![Vec::new(); ids.len()],
+            missing: vec![Vec::new(); ids.len()],
             times: Vec::new(),
             ids,
         }
@@ -61,17 +61,17 @@ impl Progress {
 
     fn wrote(&mut self, now: Time, at: usize) {
         self.seen[at][at] += 1;
-        self.lacking[at].push((now, self.all - 1));
+        self.missing[at].push((now, self.all - 1));
     }
 
-    fn heard(&mut self, heard: Heard<'_>) {
-        let (now, at, replica) = (heard.now, heard.to, heard.replica);
+    fn on_delivery(&mut self, on_delivery: Delivery<'_>) {
+        let (now, at, replica) = (on_delivery.now, on_delivery.to, on_delivery.replica);
         for (of, id) in self.ids.iter().enumerate() {
             let newest = replica.context().max(*id) as usize;
             for event in self.seen[at][of]..newest {
-                let (written, lacking) = &mut self.lacking[of][event];
-                *lacking -= 1;
-                if *lacking == 0 {
+                let (written, missing) = &mut self.missing[of][event];
+                *missing -= 1;
+                if *missing == 0 {
                     self.times.push(now.since(*written));
                 }
             }
@@ -81,8 +81,12 @@ impl Progress {
 }
 
 /// Starts the members, and read replicas that use them as seeds.
-fn start(members: usize, readers: usize, delays: (Duration, Duration)) -> Result<Distant, String> {
-    let mut net = Distant::new(move |a, b| delay(a, b, delays.0, delays.1));
+fn start(
+    members: usize,
+    readers: usize,
+    delays: (Duration, Duration),
+) -> Result<WanNetwork, String> {
+    let mut net = WanNetwork::new(move |a, b| delay(a, b, delays.0, delays.1));
     for at in 0..members + readers {
         let mut config = config(at, 0)?;
         config.peers.clear();
@@ -101,7 +105,7 @@ fn start(members: usize, readers: usize, delays: (Duration, Duration)) -> Result
     Ok(net)
 }
 
-fn write(net: &mut Distant, progress: &mut Progress, at: usize) -> Result<(), String> {
+fn write(net: &mut WanNetwork, progress: &mut Progress, at: usize) -> Result<(), String> {
     let key = net.nodes[at].replica.node().clone();
     let written = net.with(at, |replica, now| {
         let wall = now.since_start().as_millis() as u64;
@@ -135,25 +139,27 @@ pub fn spread(
     for at in 0..members {
         write(&mut net, &mut progress, at)?;
     }
-    let start = Time::ZERO + START;
-    net.run_until(start, |heard| progress.heard(heard))?;
+    let start = Time::ZERO + STARTUP_TIMEOUT;
+    net.run_until(start, |on_delivery| progress.on_delivery(on_delivery))?;
     if progress.times.len() < members {
-        return Err(format!("after {START:?} some node lacks the first writes"));
+        return Err(format!(
+            "after {STARTUP_TIMEOUT:?} some node lacks the first writes"
+        ));
     }
     let ready = std::mem::take(&mut progress.times).into_iter().max();
     let before = received(&net, members);
     let writes = members * seconds;
     for write_number in 0..writes {
         let now = start + Duration::from_secs(1) * write_number as u32 / members as u32;
-        net.run_until(now, |heard| progress.heard(heard))?;
+        net.run_until(now, |on_delivery| progress.on_delivery(on_delivery))?;
         write(&mut net, &mut progress, write_number % members)?;
     }
     let end = net.now + Duration::from_secs(5);
-    net.run_until(end, |heard| progress.heard(heard))?;
+    net.run_until(end, |on_delivery| progress.on_delivery(on_delivery))?;
     let (after, mut times) = (received(&net, members), progress.times);
     if times.len() != writes {
-        let lacking = writes - times.len();
-        return Err(format!("{lacking} of {writes} writes are not everywhere"));
+        let missing = writes - times.len();
+        return Err(format!("{missing} of {writes} writes are not everywhere"));
     }
     times.sort_unstable();
     Ok(Spread {
@@ -165,7 +171,7 @@ pub fn spread(
 }
 
 /// Returns the total number of events received by read replicas.
-fn received(net: &Distant, members: usize) -> u64 {
+fn received(net: &WanNetwork, members: usize) -> u64 {
     let readers = net.nodes[members..].iter();
     readers
         .map(|node| node.replica.counts().events_received)
@@ -173,7 +179,7 @@ fn received(net: &Distant, members: usize) -> u64 {
 }
 
 /// Returns the maximum number of intermediate read replicas between a read replica and a member.
-fn depth(net: &Distant, members: usize) -> usize {
+fn depth(net: &WanNetwork, members: usize) -> usize {
     let steps = |mut at: usize| {
         let mut steps = 0;
         while let Some(source) = net.source(at).filter(|_| steps < net.nodes.len()) {

@@ -12,20 +12,20 @@ use dd_gossip::{
 };
 use dd_testkit::Rng;
 
-use crate::measure::distant::{Distant, Heard};
+use crate::measure::distant::{Delivery, WanNetwork};
 use crate::measure::mesh::config;
 
-pub use cutoff::{Returned, cut_off};
+pub use cutoff::{HealOutcome, cut_off};
 pub use round_trips::REGIONS;
 
 /// Minimum and maximum value size, in bytes.
 const VALUE: (usize, usize) = (100, 1000);
 /// Minimum one-way delay within a region. The maximum is twice this.
-const NEAR: Duration = Duration::from_micros(250);
+const LOCAL_DELAY: Duration = Duration::from_micros(250);
 /// Time allowed for all nodes to connect and compare contexts.
-const START: Duration = Duration::from_secs(5);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time allowed for the last write to propagate.
-const END: Duration = Duration::from_secs(10);
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Propagation latency and redundancy.
 #[derive(Clone, Debug)]
@@ -38,9 +38,9 @@ pub struct Spread {
 
 /// A static member list.
 #[derive(Debug)]
-struct Fixed(Vec<Member>);
+struct StaticMembers(Vec<Member>);
 
-impl Membership for Fixed {
+impl Membership for StaticMembers {
     fn members(&self) -> Vec<Member> {
         self.0.clone()
     }
@@ -51,37 +51,37 @@ impl Membership for Fixed {
 }
 
 /// A write that has not reached all nodes yet.
-struct Open {
+struct PendingWrite {
     event: Dot,
     written: Time,
     lacks: Vec<bool>,
-    lacking: usize,
+    missing: usize,
 }
 
 /// Tracks pending and fully propagated writes.
 #[derive(Default)]
 struct Progress {
-    open: Vec<Open>,
+    open: Vec<PendingWrite>,
     times: Vec<Duration>,
 }
 
 impl Progress {
-    fn heard(&mut self, heard: Heard<'_>) {
-        let (at, replica) = (heard.to, heard.replica);
+    fn on_delivery(&mut self, on_delivery: Delivery<'_>) {
+        let (at, replica) = (on_delivery.to, on_delivery.replica);
         // Only data frames can deliver events.
-        if carries_data(heard.frame) {
+        if carries_data(on_delivery.frame) {
             for open in &mut self.open {
                 if open.lacks[at] && replica.context().contains(open.event) {
                     open.lacks[at] = false;
-                    open.lacking -= 1;
+                    open.missing -= 1;
                 }
             }
             let times = &mut self.times;
             self.open.retain(|open| {
-                if open.lacking == 0 {
-                    times.push(heard.now.since(open.written));
+                if open.missing == 0 {
+                    times.push(on_delivery.now.since(open.written));
                 }
-                open.lacking > 0
+                open.missing > 0
             });
         }
     }
@@ -99,7 +99,7 @@ fn delay(regions: usize) -> impl FnMut(usize, usize) -> Duration {
     move |a, b| {
         let (a, b) = (a % regions, b % regions);
         let (least, more) = if a == b {
-            (NEAR, NEAR)
+            (LOCAL_DELAY, LOCAL_DELAY)
         } else {
             let least = round_trips::one_way(a, b);
             (least, least / 50)
@@ -109,7 +109,7 @@ fn delay(regions: usize) -> impl FnMut(usize, usize) -> Duration {
 }
 
 /// Returns a node configuration with the longer timeouts of `dd-node --region`.
-fn patient(at: usize) -> Result<Config, String> {
+fn wan_config(at: usize) -> Result<Config, String> {
     let timing = Timing {
         relay: Duration::from_secs(2),
         exchange: Duration::from_secs(3),
@@ -125,10 +125,10 @@ fn patient(at: usize) -> Result<Config, String> {
 }
 
 /// Starts nodes that already know each other.
-fn start(nodes: usize, regions: usize) -> Result<Distant, String> {
+fn start(nodes: usize, regions: usize) -> Result<WanNetwork, String> {
     // Connection setup is not measured, and is much faster to simulate one node at a time.
-    let mut net = Distant::new(|_, _| Duration::ZERO);
-    let configs = (0..nodes).map(patient);
+    let mut net = WanNetwork::new(|_, _| Duration::ZERO);
+    let configs = (0..nodes).map(wan_config);
     let configs: Vec<Config> = configs.collect::<Result<_, _>>()?;
     let member = |(at, config): (usize, &Config)| -> Result<Member, String> {
         let member = Member::new(config.node.clone(), String::new(), 1, MemberState::Up);
@@ -143,7 +143,7 @@ fn start(nodes: usize, regions: usize) -> Result<Distant, String> {
             ..config
         };
         let replica = Replica::new(config, Time::ZERO);
-        net.start(replica, Box::new(Fixed(members.clone())), [])?;
+        net.start(replica, Box::new(StaticMembers(members.clone())), [])?;
         net.run_until(net.now, |_| {})?;
     }
     net.delay = Box::new(delay(regions));
@@ -151,7 +151,7 @@ fn start(nodes: usize, regions: usize) -> Result<Distant, String> {
 }
 
 fn write(
-    net: &mut Distant,
+    net: &mut WanNetwork,
     progress: &mut Progress,
     at: usize,
     bytes: usize,
@@ -171,10 +171,10 @@ fn write(
     written.map_err(|error| error.to_string())?;
     let mut lacks = vec![true; net.nodes.len()];
     lacks[at] = false;
-    progress.open.push(Open {
+    progress.open.push(PendingWrite {
         event,
         written: net.now,
-        lacking: lacks.len() - 1,
+        missing: lacks.len() - 1,
         lacks,
     });
     Ok(())
@@ -191,20 +191,22 @@ fn write(
 pub fn spread(nodes: usize, regions: usize, rate: usize, seconds: usize) -> Result<Spread, String> {
     let mut net = start(nodes, regions)?;
     let (mut progress, mut rng) = (Progress::default(), Rng::new(2));
-    let start = Time::ZERO + START;
-    net.run_until(start, |heard| progress.heard(heard))?;
+    let start = Time::ZERO + STARTUP_TIMEOUT;
+    net.run_until(start, |on_delivery| progress.on_delivery(on_delivery))?;
     let before = received(&net);
     let (writes, writers) = (rate * seconds, nodes.min(rate));
     for number in 0..writes {
         let now = start + Duration::from_secs(1) * number as u32 / rate as u32;
-        net.run_until(now, |heard| progress.heard(heard))?;
+        net.run_until(now, |on_delivery| progress.on_delivery(on_delivery))?;
         let bytes = rng.range(VALUE.0, VALUE.1);
         write(&mut net, &mut progress, rng.below(writers), bytes)?;
     }
-    net.run_until(net.now + END, |heard| progress.heard(heard))?;
+    net.run_until(net.now + CONVERGENCE_TIMEOUT, |on_delivery| {
+        progress.on_delivery(on_delivery)
+    })?;
     if !progress.open.is_empty() {
-        let lacking = progress.open.len();
-        return Err(format!("{lacking} of {writes} writes are not everywhere"));
+        let missing = progress.open.len();
+        return Err(format!("{missing} of {writes} writes are not everywhere"));
     }
     let mut times = progress.times;
     times.sort_unstable();
@@ -218,7 +220,7 @@ pub fn spread(nodes: usize, regions: usize, rate: usize, seconds: usize) -> Resu
 }
 
 /// Returns the total number of events received by all nodes.
-fn received(net: &Distant) -> u64 {
+fn received(net: &WanNetwork) -> u64 {
     let nodes = net.nodes.iter();
     nodes
         .map(|node| node.replica.counts().events_received)

@@ -67,7 +67,7 @@ pub fn write(nodes: usize, writers: usize, seconds: usize) -> Result<Costs, Stri
         work: work / (nodes * seconds) as u32,
         confirmed: 0,
     };
-    let (before, mut confirm) = (questions(&all), None);
+    let (before, mut confirm) = (query_bytes(&all), None);
     for tick in to..end {
         let now = Time::ZERO + TICK * tick as u32;
         // The other nodes keep writing until one write is confirmed.
@@ -83,7 +83,7 @@ pub fn write(nodes: usize, writers: usize, seconds: usize) -> Result<Costs, Stri
         }
         let by = confirm.map_or(0, |confirm| all[0].confirmed_by(confirm).len());
         if !is_confirmed && by >= needed {
-            costs.confirmed = (questions(&all) - before).max(1);
+            costs.confirmed = (query_bytes(&all) - before).max(1);
         }
     }
     if costs.confirmed == 0 {
@@ -103,7 +103,7 @@ fn sent(all: &[Replica]) -> u64 {
 }
 
 /// Returns the total bytes of queries and answers sent by all nodes.
-fn questions(all: &[Replica]) -> u64 {
+fn query_bytes(all: &[Replica]) -> u64 {
     let bytes = |replica: &Replica| {
         let sent = replica.counts().sent;
         sent.query.bytes + sent.answer.bytes

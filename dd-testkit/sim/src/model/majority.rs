@@ -10,7 +10,7 @@
 //! acknowledgement and the first answer. From then on, every majority of voters includes one that
 //! has the write, as long as any process has it.
 //!
-//! [`Break`] disables either the second round or the rule that a new process has no vote.
+//! [`DisabledRule`] disables either the second round or the rule that a new process has no vote.
 
 use std::collections::BTreeMap;
 
@@ -20,9 +20,9 @@ use crate::sim::Failure;
 
 /// A part of the protocol that can be disabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Break {
+pub enum DisabledRule {
     /// Acknowledgements confirm a write without a second round.
-    OneQuestion,
+    OneRound,
     /// A process votes as soon as it starts.
     Vote,
 }
@@ -42,7 +42,7 @@ struct Process {
 ///
 /// Returns a [`Failure`] if a majority read could miss a confirmed write that some process still
 /// has.
-pub fn run(seed: u64, broken: Option<Break>) -> Result<bool, Failure> {
+pub fn run(seed: u64, broken: Option<DisabledRule>) -> Result<bool, Failure> {
     let mut rng = Rng::new(seed);
     let count = [3, 4, 5][rng.below(3)];
     let majority = count / 2 + 1;
@@ -65,7 +65,7 @@ pub fn run(seed: u64, broken: Option<Break>) -> Result<bool, Failure> {
             0 => nodes[b].has |= nodes[a].has,
             1 | 2 if a != 0 => {
                 nonces += 1;
-                let votes = broken == Some(Break::Vote);
+                let votes = broken == Some(DisabledRule::Vote);
                 nodes[a] = Process {
                     nonce: nonces,
                     votes,
@@ -87,7 +87,7 @@ pub fn run(seed: u64, broken: Option<Break>) -> Result<bool, Failure> {
                     if acknowledged.len() + 1 >= majority {
                         // If only one other node is needed, both hold the write at the moment it
                         // acknowledges.
-                        if majority <= 2 || broken == Some(Break::OneQuestion) {
+                        if majority <= 2 || broken == Some(DisabledRule::OneRound) {
                             confirmed = true;
                         } else {
                             again = Some((acknowledged.clone(), 0));
@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_majority_read_sees_what_a_majority_confirmed() {
+    fn majority_read_sees_confirmed_writes() {
         let mut confirmed = 0;
         for seed in 0..200_000 {
             confirmed += u64::from(run(seed, None).unwrap());
@@ -136,8 +136,8 @@ mod tests {
     }
 
     #[test]
-    fn every_part_of_the_rule_is_needed() {
-        for broken in [Break::OneQuestion, Break::Vote] {
+    fn disabling_any_rule_is_detected() {
+        for broken in [DisabledRule::OneRound, DisabledRule::Vote] {
             let failed = (0..500_000).find(|seed| run(*seed, Some(broken)).is_err());
             assert!(failed.is_some(), "without {broken:?} nothing was noticed");
         }

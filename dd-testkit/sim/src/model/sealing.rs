@@ -18,7 +18,7 @@
 //! one, which is part of the comparison, so a member that lacks the previous seal has a different
 //! set.
 //!
-//! [`Break`] disables the second round, the process identity check, or the requirement to be
+//! [`DisabledRule`] disables the second round, the process identity check, or the requirement to be
 //! disconnected from R.
 //!
 //! # Replicas that were not asked
@@ -35,7 +35,7 @@
 //!   but does not hold live is dead.
 //! * If both sides sealed R with different sets, the side with the lesser seal is reset.
 //!
-//! [`SplitBreak`] disables the reset (leaving only the reconciliation), the refusal of data, or the
+//! [`DisabledSplitRule`] disables the reset (leaving only the reconciliation), the refusal of data, or the
 //! comparison of seals.
 
 use std::collections::BTreeSet;
@@ -47,7 +47,7 @@ use crate::sim::Failure;
 
 /// A part of the protocol that can be disabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Break {
+pub enum DisabledRule {
     /// There is only one round.
     OneRound,
     /// Different processes may answer the first and second rounds.
@@ -59,7 +59,7 @@ pub enum Break {
 type Events = BTreeSet<u8>;
 
 /// Number of events that R created.
-const MADE: u8 = 2;
+const EVENT_COUNT: u8 = 2;
 
 struct Member {
     nonce: u64,
@@ -70,13 +70,13 @@ struct Member {
 }
 
 /// The responding process's nonce and its set of events.
-type Answer = (u64, Events);
+type Response = (u64, Events);
 
-struct Question {
-    asker: usize,
+struct Request {
+    requester: usize,
     /// The nonce of the asking process. The request is abandoned if that process restarts.
     nonce: u64,
-    rounds: Vec<Vec<Option<Answer>>>,
+    rounds: Vec<Vec<Option<Response>>>,
 }
 
 /// Runs one history and returns whether R was sealed.
@@ -84,14 +84,14 @@ struct Question {
 /// # Errors
 ///
 /// Returns a [`Failure`] if a member holds an event from R that a seal voids.
-pub fn run(seed: u64, broken: Option<Break>) -> Result<bool, Failure> {
+pub fn run(seed: u64, broken: Option<DisabledRule>) -> Result<bool, Failure> {
     let mut rng = Rng::new(seed);
     let count = rng.range(2, 4);
     let mut nonces = 0;
     let mut members: Vec<Member> = Vec::new();
     for _ in 0..count {
         nonces += 1;
-        let some: Events = (1..=MADE).filter(|_| rng.chance(20)).collect();
+        let some: Events = (1..=EVENT_COUNT).filter(|_| rng.chance(20)).collect();
         members.push(Member {
             nonce: nonces,
             holds: some.clone(),
@@ -100,8 +100,8 @@ pub fn run(seed: u64, broken: Option<Break>) -> Result<bool, Failure> {
             sealed: None,
         });
     }
-    let mut question: Option<Question> = None;
-    let rounds = if broken == Some(Break::OneRound) {
+    let mut question: Option<Request> = None;
+    let rounds = if broken == Some(DisabledRule::OneRound) {
         1
     } else {
         2
@@ -111,7 +111,7 @@ pub fn run(seed: u64, broken: Option<Break>) -> Result<bool, Failure> {
         match rng.below(20) {
             // An in-flight event from R arrives.
             0 if members[a].connected => {
-                let event = rng.range(1, MADE.into()) as u8;
+                let event = rng.range(1, EVENT_COUNT.into()) as u8;
                 members[a].take(&[event].into());
             }
             // A connection only closes after everything received on it has been processed.
@@ -129,25 +129,25 @@ pub fn run(seed: u64, broken: Option<Break>) -> Result<bool, Failure> {
                 members[a].restart(nonces, rng.chance(70));
             }
             12 if question.is_none() => {
-                question = Some(Question {
-                    asker: a,
+                question = Some(Request {
+                    requester: a,
                     nonce: members[a].nonce,
                     rounds: vec![vec![None; count]],
                 });
             }
             _ => {
                 let Some(asked) = &mut question else { continue };
-                if members[asked.asker].nonce != asked.nonce {
+                if members[asked.requester].nonce != asked.nonce {
                     question = None;
                     continue;
                 }
                 let answer = (members[a].nonce, members[a].holds.clone());
-                let may = !members[a].connected || broken == Some(Break::Connected);
+                let may = !members[a].connected || broken == Some(DisabledRule::Connected);
                 let round = asked.rounds.len() - 1;
                 if may && members[a].sealed.is_none() && asked.rounds[round][a].is_none() {
                     asked.rounds[round][a] = Some(answer);
                 }
-                let full = |round: &Vec<Option<Answer>>| round.iter().all(Option::is_some);
+                let full = |round: &Vec<Option<Response>>| round.iter().all(Option::is_some);
                 if !full(&asked.rounds[round]) {
                     continue;
                 }
@@ -155,20 +155,20 @@ pub fn run(seed: u64, broken: Option<Break>) -> Result<bool, Failure> {
                     asked.rounds.push(vec![None; count]);
                     continue;
                 }
-                let own = members[asked.asker].holds.clone();
+                let own = members[asked.requester].holds.clone();
                 let same = asked
                     .rounds
                     .iter()
                     .flatten()
                     .flatten()
                     .all(|(_, set)| *set == own);
-                let processes = |round: &Vec<Option<Answer>>| -> Vec<u64> {
+                let processes = |round: &Vec<Option<Response>>| -> Vec<u64> {
                     round.iter().flatten().map(|(nonce, _)| *nonce).collect()
                 };
                 let first = processes(&asked.rounds[0]);
                 let steady = asked.rounds.iter().all(|round| processes(round) == first);
-                if same && (steady || broken == Some(Break::AnyProcess)) {
-                    members[asked.asker].seal(own);
+                if same && (steady || broken == Some(DisabledRule::AnyProcess)) {
+                    members[asked.requester].seal(own);
                 }
                 question = None;
             }
@@ -222,11 +222,11 @@ fn check(seed: u64, members: &[Member]) -> Result<(), Failure> {
 
 /// A part of the rules for replicas that were not asked that can be disabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SplitBreak {
+pub enum DisabledSplitRule {
     /// A replica with extra events reconciles instead of being reset.
-    NotAnew,
+    NoReset,
     /// Data is accepted from a replica that has extra events and does not know the seal.
-    TakesFromIt,
+    AcceptsSurplus,
     /// Different seals are treated as equal.
     AnySeal,
 }
@@ -238,7 +238,7 @@ type Numbers = BTreeSet<usize>;
 const KEYS: usize = 2;
 
 /// An event at one key: a write, a removal of the events seen there, or both.
-struct Made {
+struct KeyEvent {
     by_r: bool,
     key: usize,
     writes: bool,
@@ -247,7 +247,7 @@ struct Made {
 }
 
 #[derive(Clone, Default)]
-struct Holder {
+struct ModelReplica {
     seen: Numbers,
     live: Numbers,
     /// The removals that this replica still remembers.
@@ -262,15 +262,15 @@ pub struct Split {
     /// Whether R was sealed.
     pub sealed: bool,
     /// Number of replica resets.
-    pub made_anew: u64,
+    pub resets: u64,
     /// Number of reconciliations.
     pub comparisons: u64,
 }
 
 struct SplitRun {
-    made: Vec<Made>,
-    nodes: Vec<Holder>,
-    broken: Option<SplitBreak>,
+    made: Vec<KeyEvent>,
+    nodes: Vec<ModelReplica>,
+    broken: Option<DisabledSplitRule>,
     split: Split,
 }
 
@@ -280,14 +280,14 @@ struct SplitRun {
 /// # Errors
 ///
 /// Returns a [`Failure`] if a replica's live events do not follow from the events it has seen.
-pub fn run_split(seed: u64, broken: Option<SplitBreak>) -> Result<Split, Failure> {
+pub fn run_split(seed: u64, broken: Option<DisabledSplitRule>) -> Result<Split, Failure> {
     let mut rng = Rng::new(seed);
     // The sealers have the lowest indexes, and R has the highest.
     let (sealers, others) = (rng.range(1, 2), rng.range(1, 2));
     let r = sealers + others;
     let mut run = SplitRun {
         made: Vec::new(),
-        nodes: vec![Holder::default(); r + 1],
+        nodes: vec![ModelReplica::default(); r + 1],
         broken,
         split: Split::default(),
     };
@@ -324,7 +324,7 @@ impl SplitRun {
             .copied()
             .collect();
         let (writes, removes) = [(true, false), (true, true), (false, true)][rng.below(3)];
-        self.made.push(Made {
+        self.made.push(KeyEvent {
             by_r,
             key,
             writes,
@@ -369,12 +369,12 @@ impl SplitRun {
         let seen = self.of_r(first);
         let same = nodes.all(|at| self.nodes[at].sealed.is_none() && self.of_r(at) == seen);
         if same && !seen.is_empty() {
-            self.take_seal(first, seen);
+            self.adopt_seal(first, seen);
             self.split.sealed = true;
         }
     }
 
-    fn take_seal(&mut self, at: usize, sealed: Numbers) {
+    fn adopt_seal(&mut self, at: usize, sealed: Numbers) {
         let (made, node) = (&self.made, &mut self.nodes[at]);
         node.seen.retain(|number| !made[*number].by_r);
         // All remaining members have seen these removals.
@@ -389,25 +389,25 @@ impl SplitRun {
             (Some(sealed), None) => {
                 let seen = self.of_r(to);
                 if seen == *sealed {
-                    self.take_seal(to, seen);
-                } else if seen.is_empty() || self.broken == Some(SplitBreak::NotAnew) {
+                    self.adopt_seal(to, seen);
+                } else if seen.is_empty() || self.broken == Some(DisabledSplitRule::NoReset) {
                     return self.compare(&theirs, to);
                 } else {
-                    return self.make_anew(to);
+                    return self.reset(to);
                 }
             }
             (None, Some(sealed)) => {
                 let seen = self.of_r(from);
                 let same = seen.is_empty() || seen == *sealed;
-                if !same && self.broken != Some(SplitBreak::TakesFromIt) {
+                if !same && self.broken != Some(DisabledSplitRule::AcceptsSurplus) {
                     return;
                 }
             }
             (Some(sealed), Some(own))
-                if sealed != own && self.broken != Some(SplitBreak::AnySeal) =>
+                if sealed != own && self.broken != Some(DisabledSplitRule::AnySeal) =>
             {
                 if sealed > own {
-                    self.make_anew(to);
+                    self.reset(to);
                 }
                 return;
             }
@@ -434,12 +434,12 @@ impl SplitRun {
         self.nodes[to].seen.extend(void);
     }
 
-    fn make_anew(&mut self, at: usize) {
-        self.split.made_anew += 1;
-        self.nodes[at] = Holder::default();
+    fn reset(&mut self, at: usize) {
+        self.split.resets += 1;
+        self.nodes[at] = ModelReplica::default();
     }
 
-    fn compare(&mut self, theirs: &Holder, to: usize) {
+    fn compare(&mut self, theirs: &ModelReplica, to: usize) {
         self.split.comparisons += 1;
         let made = &self.made;
         let has_seen = |number: &usize| theirs.seen.contains(number) || made[*number].by_r;
@@ -454,7 +454,7 @@ impl SplitRun {
         }
         self.nodes[to].seen.extend(&theirs.seen);
         if let Some(sealed) = theirs.sealed.clone() {
-            self.take_seal(to, sealed);
+            self.adopt_seal(to, sealed);
         }
     }
 
@@ -481,7 +481,7 @@ impl SplitRun {
                 );
                 return Err(Failure { seed, what });
             }
-            let same = |other: &&Holder| {
+            let same = |other: &&ModelReplica| {
                 other.seen == node.seen && other.sealed.is_some() == node.sealed.is_some()
             };
             if self
@@ -503,7 +503,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_that_a_member_holds_is_ever_void() {
+    fn seal_never_voids_an_event_that_a_member_holds() {
         let mut sealed = 0;
         for seed in 0..40_000 {
             sealed += u64::from(run(seed, None).unwrap());
@@ -512,12 +512,12 @@ mod tests {
     }
 
     #[test]
-    fn every_part_of_the_rule_is_needed() {
+    fn disabling_any_rule_is_detected() {
         // `AnyProcess` rarely fails, so start shortly before a known failing seed.
         let all = [
-            (Break::OneRound, 0),
-            (Break::AnyProcess, 845_000),
-            (Break::Connected, 0),
+            (DisabledRule::OneRound, 0),
+            (DisabledRule::AnyProcess, 845_000),
+            (DisabledRule::Connected, 0),
         ];
         for (broken, first) in all {
             let failed = (first..1_000_000).find(|seed| run(*seed, Some(broken)).is_err());
@@ -526,23 +526,23 @@ mod tests {
     }
 
     #[test]
-    fn who_holds_more_than_was_sealed_is_made_anew() {
+    fn replica_with_events_beyond_a_seal_is_reset() {
         let mut all = Split::default();
         for seed in 0..5_000 {
             let split = run_split(seed, None).unwrap();
-            all.made_anew += split.made_anew;
+            all.resets += split.resets;
             all.comparisons += split.comparisons;
         }
-        assert!(all.made_anew > 130 && all.comparisons > 60, "{all:?}");
+        assert!(all.resets > 130 && all.comparisons > 60, "{all:?}");
     }
 
     #[test]
-    fn every_part_of_the_rule_about_who_holds_more_is_needed() {
+    fn disabling_any_reset_rule_is_detected() {
         // `AnySeal` rarely fails, so start shortly before a known failing seed.
         let all = [
-            (SplitBreak::NotAnew, 0),
-            (SplitBreak::TakesFromIt, 0),
-            (SplitBreak::AnySeal, 38_000),
+            (DisabledSplitRule::NoReset, 0),
+            (DisabledSplitRule::AcceptsSurplus, 0),
+            (DisabledSplitRule::AnySeal, 38_000),
         ];
         for (broken, first) in all {
             let failed = (first..100_000).find(|seed| run_split(*seed, Some(broken)).is_err());

@@ -11,11 +11,11 @@ use crate::oracle::Oracle;
 use crate::sim::world::World;
 
 /// Virtual time allowed for convergence after healing.
-const CONVERGENCE: Duration = Duration::from_secs(120);
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Time allowed for sealing all dead incarnations.
-const SEALING: Duration = Duration::from_secs(200);
+const SEALING_TIMEOUT: Duration = Duration::from_secs(200);
 /// How long to watch converged replicas for unnecessary traffic.
-const QUIESCENCE: Duration = Duration::from_secs(30);
+const QUIESCENCE_WINDOW: Duration = Duration::from_secs(30);
 impl World {
     pub(super) fn check(&mut self, at: usize, after: &str) -> Result<(), String> {
         let Some(replica) = &mut self.nodes[at].replica else {
@@ -34,7 +34,7 @@ impl World {
         }
         node.checked = state.context().clone();
         self.tally.checks += 1;
-        self.note_seals(at, state.context())?;
+        self.record_seals(at, state.context())?;
         let full = self.unsealed(state.context())?;
         let (actual, expected) = (Oracle::actual(state.root()), self.oracle.expected(&full));
         self.nodes[at].full = full;
@@ -62,7 +62,7 @@ impl World {
     ///
     /// A new seal claims that node `at` had seen all the events it covers. No running process may
     /// have seen more, unless it is out of date and will be notified.
-    pub(super) fn note_seals(&mut self, at: usize, context: &Context) -> Result<(), String> {
+    pub(super) fn record_seals(&mut self, at: usize, context: &Context) -> Result<(), String> {
         for (last, digest) in context.seals().iter() {
             if self.sealed.contains_key(&(last, digest)) {
                 continue;
@@ -106,33 +106,33 @@ impl World {
     /// Stops all faults, restarts every node that can return, and checks convergence.
     pub(super) fn heal(&mut self) -> Result<(), String> {
         self.network.stop_faults();
-        self.set_clocks_right();
-        self.end_those_who_left(true);
+        self.correct_clocks();
+        self.stop_departed_nodes(true);
         for at in 0..self.nodes.len() {
-            self.come_back(at)?;
+            self.restart_node(at)?;
         }
-        self.begin_anew()?;
+        self.bootstrap_if_needed()?;
         self.pass(Duration::from_secs(1))?;
-        self.mend_connections();
+        self.restore_connections();
         self.await_agreement()?;
         self.await_convergence()?;
         self.check_equal()?;
         self.await_reader()?;
         // Wait until there is nothing left to seal.
         if self.members.is_some() {
-            self.await_that("what those wrote who are gone", World::unsealed_incarnation)?;
-            self.await_that("who owns what", World::misplaced_owned)?;
+            self.await_condition("what those wrote who are gone", World::unsealed_incarnation)?;
+            self.await_condition("who owns what", World::misplaced_owned)?;
         } else {
-            self.pass(SEALING)?;
+            self.pass(SEALING_TIMEOUT)?;
         }
-        self.await_ends()?;
+        self.await_expiry()?;
         self.await_convergence()?;
         self.check_equal()?;
         self.check_quiet()
     }
 
     fn await_convergence(&mut self) -> Result<(), String> {
-        let deadline = self.now + CONVERGENCE;
+        let deadline = self.now + CONVERGENCE_TIMEOUT;
         while !self.converged() {
             if self.now > deadline {
                 return Err(self.not_converged());
@@ -151,7 +151,7 @@ impl World {
     }
 
     fn not_converged(&mut self) -> String {
-        let mut out = format!("contexts still differ {CONVERGENCE:?} after healing:");
+        let mut out = format!("contexts still differ {CONVERGENCE_TIMEOUT:?} after healing:");
         for node in &mut self.nodes {
             if let Some(replica) = &mut node.replica {
                 let status = replica.status();
@@ -194,10 +194,10 @@ impl World {
         self.pass(Duration::from_secs(10))?;
         loop {
             let (before, sealed) = self.syncs_and_seals();
-            let ending = self.keys_that_end();
-            self.pass(QUIESCENCE)?;
+            let ending = self.expiring_key_count();
+            self.pass(QUIESCENCE_WINDOW)?;
             let (after, sealed_after) = self.syncs_and_seals();
-            if sealed_after > sealed || self.keys_that_end() < ending {
+            if sealed_after > sealed || self.expiring_key_count() < ending {
                 continue;
             }
             if after != before {

@@ -17,11 +17,11 @@ use crate::sim::world::World;
 
 const KEYS: [&str; 2] = ["k", "l"];
 /// Shape name of a key's expiry record.
-const DEADLINE: &[u8] = b"deadline";
+const EXPIRY_SHAPE: &[u8] = b"deadline";
 /// The expiry record value that means "never expires".
 const NEVER: u64 = i64::MAX as u64;
 /// Maximum TTL, in milliseconds.
-const LATEST: usize = 300_000;
+const MAX_TTL_MILLIS: usize = 300_000;
 /// Tolerated error in a node's estimate of another clock, in milliseconds. Covers the drift since
 /// that clock was last reported.
 const SLACK: u64 = 60_000;
@@ -43,7 +43,7 @@ impl Deadlines {
 
 impl World {
     /// Occasionally sets or clears a key's deadline.
-    pub(super) fn end_some(&mut self) -> Result<(), String> {
+    pub(super) fn maybe_change_deadline(&mut self) -> Result<(), String> {
         let since = self.now.since_start().as_millis() as u64;
         let Some(Deadlines { rng, .. }) = &mut self.deadlines else {
             return Ok(());
@@ -52,9 +52,9 @@ impl World {
             return Ok(());
         }
         let (at, key) = (rng.below(self.nodes.len()), KEYS[rng.below(KEYS.len())]);
-        let ends = 1_700_000_000_000 + since + rng.below(LATEST) as u64;
+        let ends = 1_700_000_000_000 + since + rng.below(MAX_TTL_MILLIS) as u64;
         let deadline = (!rng.chance(20)).then_some(ends);
-        self.tell_time(at);
+        self.update_wall_clock(at);
         let (now, wall) = (self.now, self.wall(at));
         let Some(replica) = &mut self.nodes[at].replica else {
             return Ok(());
@@ -63,11 +63,11 @@ impl World {
         replica
             .expire_at(now, wall, key.as_bytes(), deadline)
             .map_err(|error| error.to_string())?;
-        self.tally.deadlines += self.record_made(at, &before)?.len() as u64;
+        self.tally.deadlines += self.record_new_events(at, &before)?.len() as u64;
         self.pump(at, "a deadline")
     }
 
-    pub(super) fn tell_time(&mut self, at: usize) {
+    pub(super) fn update_wall_clock(&mut self, at: usize) {
         let (now, wall) = (self.now, self.wall(at));
         let Some(deadlines) = &mut self.deadlines else {
             return;
@@ -91,34 +91,34 @@ impl World {
         }
         let before = replica.state();
         replica.handle_timeout(now);
-        for (_, path, kind) in self.record_made(at, &before)? {
+        for (_, path, kind) in self.record_new_events(at, &before)? {
             // A replica may rewrite a deadline that was set with a wrong clock.
             let is_word = path
                 .get(1)
-                .is_some_and(|shape| shape.as_bytes() == DEADLINE);
+                .is_some_and(|shape| shape.as_bytes() == EXPIRY_SHAPE);
             if kind == Kind::Write && is_word {
                 continue;
             }
             if kind != Kind::Remove {
                 return Err(format!("node {at} wrote at {path:?} by itself"));
             }
-            self.may_end(&before, &path)?;
+            self.check_expired(&before, &path)?;
             self.tally.ended += 1;
         }
         Ok(())
     }
 
     /// Checks that a value that a node deleted automatically had really expired.
-    fn may_end(&self, before: &DotStore, path: &Path) -> Result<(), String> {
+    fn check_expired(&self, before: &DotStore, path: &Path) -> Result<(), String> {
         let key = before.root().get(&path[..1]);
         let key = key.ok_or("a node removed nothing by itself")?;
-        let is_word = |shape: &[u8]| shape == DEADLINE;
+        let is_word = |shape: &[u8]| shape == EXPIRY_SHAPE;
         let has_value = key.children().iter().any(|(shape, _)| !is_word(shape));
         if !has_value || path.get(1).is_some_and(|shape| is_word(shape)) {
             return Ok(());
         }
-        let word = LwwRegister::<u64>::view(key.children().get(DEADLINE));
-        let ends = word.get().map_err(|error| error.to_string())?;
+        let expiry = LwwRegister::<u64>::view(key.children().get(EXPIRY_SHAPE));
+        let ends = expiry.get().map_err(|error| error.to_string())?;
         let ends = ends.ok_or("a key without a deadline ended")?;
         let latest = self
             .deadlines
@@ -140,7 +140,7 @@ impl World {
     }
 
     /// Removes all clock offsets and drift for the end of the run.
-    pub(super) fn set_clocks_right(&mut self) {
+    pub(super) fn correct_clocks(&mut self) {
         if self.deadlines.is_some() {
             for node in &mut self.nodes {
                 (node.wall_offset, node.wall_drift) = (0, 0);
@@ -149,22 +149,26 @@ impl World {
     }
 
     /// Counts the keys with an expiry record, summed over all nodes.
-    pub(super) fn keys_that_end(&self) -> usize {
+    pub(super) fn expiring_key_count(&self) -> usize {
         let replicas = self.nodes.iter().filter_map(|node| node.replica.as_ref());
         let count = |replica: &Replica| {
             let state = replica.state();
-            let word = |key: &&str| state.root().get(&[Name::from(*key), Name::new(DEADLINE)]);
-            KEYS.iter().filter(|key| word(key).is_some()).count()
+            let expiry = |key: &&str| {
+                state
+                    .root()
+                    .get(&[Name::from(*key), Name::new(EXPIRY_SHAPE)])
+            };
+            KEYS.iter().filter(|key| expiry(key).is_some()).count()
         };
         replicas.map(count).sum()
     }
 
     /// Waits until all deadlines have passed, then checks that the expired keys are gone.
-    pub(super) fn await_ends(&mut self) -> Result<(), String> {
+    pub(super) fn await_expiry(&mut self) -> Result<(), String> {
         if self.deadlines.is_none() {
             return Ok(());
         }
-        self.pass(Duration::from_millis(LATEST as u64 * 2))?;
+        self.pass(Duration::from_millis(MAX_TTL_MILLIS as u64 * 2))?;
         // An absent node may still hold events for a key.
         let is_whole = self.nodes.iter().all(|node| node.replica.is_some());
         // A process only expires other nodes' writes once it knows a majority of the clocks.
@@ -178,18 +182,19 @@ impl World {
             let state = replica.state();
             for key in KEYS {
                 let place = state.root().get(&[Name::from(key)]);
-                let Some(place) = place.and_then(|place| place.children().get(DEADLINE)) else {
+                let Some(place) = place.and_then(|place| place.children().get(EXPIRY_SHAPE)) else {
                     continue;
                 };
-                let word = LwwRegister::<u64>::view(Some(place)).get();
-                let word = word.map_err(|error| error.to_string())?;
+                let expiry = LwwRegister::<u64>::view(Some(place)).get();
+                let expiry = expiry.map_err(|error| error.to_string())?;
                 // An isolated node sets deadlines by its own clock, which may have been far ahead.
                 // Such a key expires later, or has only just expired.
-                let is_later = word.is_some_and(|word| word + SLACK > right && word < NEVER);
+                let is_later =
+                    expiry.is_some_and(|expiry| expiry + SLACK > right && expiry < NEVER);
                 let is_shown = replica.deadline(key.as_bytes()).is_some();
                 if !is_later && (is_whole || is_shown && are_most) {
                     return Err(format!(
-                        "node {at} has the key {key} with the word {word:?}, which should have been cleared by {right}"
+                        "node {at} has the key {key} with the word {expiry:?}, which should have been cleared by {right}"
                     ));
                 }
             }

@@ -13,7 +13,7 @@ use crate::sim::Tally;
 
 /// Write-ahead log size in bytes that triggers a new snapshot file. Small, so that compaction is
 /// frequent.
-const COMMITS: u64 = 2000;
+const COMPACTION_THRESHOLD: u64 = 2000;
 
 /// The disks of a run. They use a separate RNG so that they do not affect other runs.
 pub(super) struct Disks {
@@ -86,7 +86,7 @@ impl Disks {
         let room = self.rng.chance(5).then(|| {
             let files = disk.files.files().into_values();
             let used: usize = files.map(|bytes| bytes.len()).sum();
-            (used + self.rng.below(COMMITS as usize)) as u64
+            (used + self.rng.below(COMPACTION_THRESHOLD as usize)) as u64
         });
         disk.files.set_room(room);
         disk.files
@@ -169,7 +169,7 @@ impl Disks {
             disk.log = opened.and_then(Result::ok).map(|opened| opened.log);
         }
         if let Some(log) = &mut disk.log {
-            log.compact_from(COMMITS);
+            log.compact_from(COMPACTION_THRESHOLD);
             log.adopt(&replica.disk_snapshot());
             replica.handle_kept(now, &log.kept());
         }

@@ -45,8 +45,8 @@ pub(super) fn attack(victim: &mut Replica, now: Time, rng: &mut Rng) -> Result<O
         attack.round()?;
     }
     attack.flood()?;
-    attack.go_on()?;
-    attack.in_earnest(victim)?;
+    attack.check_still_works()?;
+    attack.replay_rejected(victim)?;
     Ok(attack.outcome)
 }
 
@@ -83,7 +83,7 @@ impl<'r> Attack<'r> {
                 nonce,
             )
         };
-        let mut peer = Replica::restore(config, made_up(victim, rng), now);
+        let mut peer = Replica::restore(config, fabricated_state(victim, rng), now);
         for _ in 0..rng.below(6) {
             let mut call = Call {
                 replica: &mut peer,
@@ -137,7 +137,7 @@ impl<'r> Attack<'r> {
 
     fn send(&mut self, frame: Bytes) -> Result<(), String> {
         self.outcome.frames += 1;
-        if refuses(&mut self.victim, self.now, &self.name, &frame)? {
+        if rejects(&mut self.victim, self.now, &self.name, &frame)? {
             self.outcome.refused += 1;
             self.refused.push(frame);
             self.connect();
@@ -157,8 +157,8 @@ impl<'r> Attack<'r> {
             received += frame.len();
             self.send(frame)?;
         }
-        let (after, most) = (size(&self.victim), before + received * GROWTH.0 + GROWTH.1);
-        if after > most {
+        let (after, max) = (size(&self.victim), before + received * GROWTH.0 + GROWTH.1);
+        if after > max {
             return Err(format!(
                 "{received} bytes made a replica grow from {before} to {after}"
             ));
@@ -167,7 +167,7 @@ impl<'r> Attack<'r> {
     }
 
     /// Checks that the victim still works with whatever it accepted.
-    fn go_on(&mut self) -> Result<(), String> {
+    fn check_still_works(&mut self) -> Result<(), String> {
         let now = self.now;
         self.victim.handle_disconnected(now, &self.name);
         let mut call = Call {
@@ -186,11 +186,11 @@ impl<'r> Attack<'r> {
     }
 
     /// Replays the rejected frames to the real victim.
-    fn in_earnest(&mut self, victim: &mut Replica) -> Result<(), String> {
+    fn replay_rejected(&mut self, victim: &mut Replica) -> Result<(), String> {
         for frame in &self.refused {
             victim.handle_connected(self.now, &self.name);
-            if refuses(&mut victim.fork(), self.now, &self.name, frame)? {
-                refuses(victim, self.now, &self.name, frame)?;
+            if rejects(&mut victim.fork(), self.now, &self.name, frame)? {
+                rejects(victim, self.now, &self.name, frame)?;
             }
             victim.handle_disconnected(self.now, &self.name);
         }
@@ -200,7 +200,7 @@ impl<'r> Attack<'r> {
 
 /// Delivers `frame` and returns true if it was rejected. Fails if a rejected frame changed the
 /// state.
-fn refuses(victim: &mut Replica, now: Time, from: &NodeId, frame: &Bytes) -> Result<bool, String> {
+fn rejects(victim: &mut Replica, now: Time, from: &NodeId, frame: &Bytes) -> Result<bool, String> {
     let (before, kept) = (victim.state(), victim.status().fingerprint);
     if victim.handle_frame(now, from, frame).is_ok() {
         return Ok(false);
@@ -212,7 +212,7 @@ fn refuses(victim: &mut Replica, now: Time, from: &NodeId, frame: &Bytes) -> Res
 }
 
 /// Builds a state with fabricated events, seals and floors.
-fn made_up(victim: &Replica, rng: &mut Rng) -> DotStore {
+fn fabricated_state(victim: &Replica, rng: &mut Rng) -> DotStore {
     let mut state = match rng.below(2) {
         0 => DotStore::new(),
         _ => victim.state(),

@@ -30,24 +30,24 @@ use crate::sim::quorum::View;
 use crate::sim::world::{Node, World, name};
 
 /// Maximum link delay. On slower links, responses would miss the probe timeouts.
-pub(super) const SLOWEST: Duration = Duration::from_millis(20);
+pub(super) const MAX_LINK_DELAY: Duration = Duration::from_millis(20);
 /// How long a removed member may return. A real cluster uses one day.
 const DAY: Duration = Duration::from_secs(5);
 /// Replaces `DAY` in runs where replaced nodes are removed automatically, so that they all return
 /// in time.
 const LONG_DAY: Duration = Duration::from_secs(200);
 /// Maximum time by which a partition outlasts [`DAY`], in milliseconds.
-const CUT: usize = 10_000;
+const MAX_PARTITION_EXCESS: usize = 10_000;
 /// Maximum time that a node keeps running after it leaves, in milliseconds. Others may delete its
 /// owned keys in the meantime.
-const FAREWELL: usize = 3_000;
+const MAX_EXIT_DELAY: usize = 3_000;
 
 pub(super) struct Members {
     rng: Rng,
     timing: SwimTiming,
     /// The configured cluster size, if any.
-    said: Option<usize>,
-    lives: Vec<Life>,
+    configured_size: Option<usize>,
+    lives: Vec<NodeMembership>,
     /// The most recently assigned generation.
     generations: u64,
     /// Number of member list changes across all replicas.
@@ -63,7 +63,7 @@ pub(super) struct Members {
 
 /// The membership state of one node.
 #[derive(Default)]
-struct Life {
+struct NodeMembership {
     swim: Option<Swim>,
     /// Whether the replica still has to be started once the node has joined.
     starts: bool,
@@ -80,7 +80,7 @@ struct Life {
     /// When the process exits, if it has left the cluster.
     ends: Option<Time>,
     /// Whether the node has left permanently.
-    for_good: bool,
+    left_permanently: bool,
     /// Whether the node was removed while running and does not know it yet.
     removed: bool,
 }
@@ -88,23 +88,27 @@ struct Life {
 impl Members {
     pub(super) fn new(seed: u64, nodes: usize, network: &mut Network) -> Self {
         let mut rng = Rng::new(seed.rotate_left(48) ^ 0x5EED);
-        network.quicken(SLOWEST);
+        network.cap_delays(MAX_LINK_DELAY);
         // With a size one below the real one, any node that appears down is removed immediately,
         // even if it is only partitioned.
-        let said = (seed / 8 % 4 == 3 && nodes > 2).then_some(nodes - 1);
+        let configured_size = (seed / 8 % 4 == 3 && nodes > 2).then_some(nodes - 1);
         let timing = SwimTiming {
             probe: Duration::from_millis(400),
             answer: Duration::from_millis(120),
             suspect: Duration::from_millis(1_500),
             gossip: Duration::from_millis(500),
-            remove_after: if said.is_some() { LONG_DAY } else { DAY },
+            remove_after: if configured_size.is_some() {
+                LONG_DAY
+            } else {
+                DAY
+            },
         };
         let removes = rng.chance(50);
         Self {
             rng,
             timing,
-            said,
-            lives: (0..nodes).map(|_| Life::default()).collect(),
+            configured_size,
+            lives: (0..nodes).map(|_| NodeMembership::default()).collect(),
             generations: 0,
             changes: 0,
             healing: false,
@@ -114,7 +118,7 @@ impl Members {
     }
 
     /// Decides whether node `at` runs from the start.
-    pub(super) fn begins_with(&mut self, at: usize) -> bool {
+    pub(super) fn runs_initially(&mut self, at: usize) -> bool {
         at == 0 || self.rng.chance(60)
     }
 
@@ -127,8 +131,8 @@ impl Members {
         self.lives[at].swim.is_some()
     }
 
-    pub(super) fn is_gone_for_good(&self, at: usize) -> bool {
-        self.lives[at].for_good
+    pub(super) fn is_permanently_gone(&self, at: usize) -> bool {
+        self.lives[at].left_permanently
     }
 
     fn has_joined(&self, at: usize) -> bool {
@@ -146,7 +150,7 @@ impl Members {
     }
 
     /// Returns true if node `at` considers `other` alive.
-    pub(super) fn takes_for_alive(&self, at: usize, other: usize) -> bool {
+    pub(super) fn considers_alive(&self, at: usize, other: usize) -> bool {
         let state = self.lives[at].states.get(&other);
         state.is_some_and(|state| state.is_alive())
     }
@@ -208,10 +212,10 @@ impl Members {
     /// Clears the membership state of node `at` when its process exits.
     pub(super) fn end(&mut self, at: usize) {
         let life = &mut self.lives[at];
-        *life = Life {
+        *life = NodeMembership {
             changes: life.changes,
-            for_good: life.for_good,
-            ..Life::default()
+            left_permanently: life.left_permanently,
+            ..NodeMembership::default()
         };
     }
 }
@@ -251,23 +255,23 @@ impl World {
         let (seed, address) = (members.rng.next_u64(), format!("host{at}:7400"));
         let id = self.nodes[at].id.clone();
         let mut swim = Swim::new(id, address, generation, founds, members.timing, seed);
-        if let Some(nodes) = members.said {
+        if let Some(nodes) = members.configured_size {
             swim = swim.of_nodes(nodes);
         }
         members.lives[at].swim = Some(swim.in_region(region));
         members.lives[at].starts = true;
         self.tally.joins += 1;
-        self.turn(at)?;
+        self.tick(at)?;
         for other in 0..self.nodes.len() {
             if other != at && self.rng.chance(80) {
-                self.mend_connection(at, other);
+                self.restore_connection(at, other);
             }
         }
         Ok(())
     }
 
     /// Has one node bootstrap a cluster if all running nodes are waiting to join one.
-    pub(super) fn begin_anew(&mut self) -> Result<(), String> {
+    pub(super) fn bootstrap_if_needed(&mut self) -> Result<(), String> {
         let Some(members) = self.members.as_mut().filter(|members| !members.is_there()) else {
             return Ok(());
         };
@@ -277,12 +281,12 @@ impl World {
         if let Some(swim) = &mut members.lives[first].swim {
             swim.found();
         }
-        self.turn(first)
+        self.tick(first)
     }
 
     /// Passes `arrival` to the membership protocol. Returns true if the replica does not need to
     /// see it.
-    pub(super) fn arrive_at_members(
+    pub(super) fn handle_membership_arrival(
         &mut self,
         at: usize,
         arrival: &Arrival,
@@ -333,12 +337,12 @@ impl World {
             }
             _ => return Ok(false),
         }
-        self.turn(at)?;
+        self.tick(at)?;
         Ok(only)
     }
 
     /// Sends pending membership messages, and notifies the replica if the members changed.
-    pub(super) fn turn(&mut self, at: usize) -> Result<(), String> {
+    pub(super) fn tick(&mut self, at: usize) -> Result<(), String> {
         let now = self.now;
         let Some(members) = &mut self.members else {
             return Ok(());
@@ -365,7 +369,7 @@ impl World {
                 let Some(frame) = waiting.pop_front() else {
                     break;
                 };
-                self.network.send_surely(now, at, *to, frame);
+                self.network.send_reliable(now, at, *to, frame);
             }
         }
         let changed = life.version.replace(swim.version()) != Some(swim.version());
@@ -419,15 +423,15 @@ impl World {
         }
         if starts {
             self.start_replica(at, DotStore::new())?;
-            self.tell_members(at, &all)?;
-            self.tell_who_is_connected(at);
+            self.update_members(at, &all)?;
+            self.replay_connections(at);
             self.pump(at, "start")?;
         } else {
-            self.tell_members(at, &all)?;
+            self.update_members(at, &all)?;
         }
         for other in new {
             if other != at && self.rng.chance(80) {
-                self.mend_connection(at, other);
+                self.restore_connection(at, other);
             }
         }
         Ok(())
@@ -435,7 +439,7 @@ impl World {
 
     /// Passes the member list to the replica, and checks that it computes majorities over that
     /// list.
-    fn tell_members(&mut self, at: usize, all: &[Member]) -> Result<(), String> {
+    fn update_members(&mut self, at: usize, all: &[Member]) -> Result<(), String> {
         let now = self.now;
         let Some(replica) = &mut self.nodes[at].replica else {
             return Ok(());
@@ -449,12 +453,12 @@ impl World {
                 "node {at} counts majorities over {counted} nodes, and has {members} members"
             ));
         }
-        self.record_made(at, &before)?;
-        self.weigh_promises();
+        self.record_new_events(at, &before)?;
+        self.reevaluate_guarantees();
         self.pump(at, "a change of members")
     }
 
-    fn tell_who_is_connected(&mut self, at: usize) {
+    fn replay_connections(&mut self, at: usize) {
         let now = self.now;
         for other in (0..self.nodes.len()).filter(|other| *other != at) {
             if self.network.link(at, other).connection != 0
@@ -466,7 +470,7 @@ impl World {
     }
 
     /// Re-evaluates the guarantees of confirmed writes after a membership change.
-    fn weigh_promises(&mut self) {
+    fn reevaluate_guarantees(&mut self) {
         let Some(members) = &self.members else {
             return;
         };
@@ -475,22 +479,22 @@ impl World {
     }
 
     /// Evaluates the guarantees of newly confirmed writes.
-    pub(super) fn weigh_new_promises(&mut self) -> Result<(), String> {
+    pub(super) fn evaluate_new_guarantees(&mut self) -> Result<(), String> {
         match &self.members {
             None => Ok(()),
-            Some(members) => self.quorum.weigh_new(&members.views(&self.nodes)),
+            Some(members) => self.quorum.evaluate_new(&members.views(&self.nodes)),
         }
     }
 
     /// Restores a replica's members and connections after a reset.
-    pub(super) fn tell_again(&mut self, at: usize) -> Result<(), String> {
+    pub(super) fn restore_after_reset(&mut self, at: usize) -> Result<(), String> {
         if let Some(members) = &mut self.members {
             let life = &mut members.lives[at];
             life.removed = false;
             let all = life.swim.as_ref().map(Swim::members);
-            self.tell_members(at, &all.unwrap_or_default())?;
+            self.update_members(at, &all.unwrap_or_default())?;
         }
-        self.tell_who_is_connected(at);
+        self.replay_connections(at);
         Ok(())
     }
 
@@ -498,7 +502,7 @@ impl World {
 
     /// Occasionally makes a node join, leave or be removed, and lets time pass for others to
     /// notice.
-    pub(super) fn come_and_go(&mut self) -> Result<(), String> {
+    pub(super) fn churn_members(&mut self) -> Result<(), String> {
         let now = self.now;
         let Some(members) = &mut self.members else {
             return Ok(());
@@ -508,13 +512,13 @@ impl World {
         let (what, wait) = (members.rng.below(100), members.rng.below(2_000));
         let passes = members.rng.chance(25);
         match what {
-            0..=7 => self.come_back(at)?,
+            0..=7 => self.restart_node(at)?,
             8..=11 => self.leave(at)?,
-            12..=17 => self.remove_somebody(at)?,
-            18..=19 => self.cut_in_two(),
+            12..=17 => self.remove_down_member(at)?,
+            18..=19 => self.split_cluster(),
             _ => {}
         }
-        self.end_those_who_left(false);
+        self.stop_departed_nodes(false);
         if passes {
             self.pass(Duration::from_millis(wait as u64))?;
         }
@@ -522,7 +526,7 @@ impl World {
     }
 
     /// Splits the cluster in two for longer than a removed member may return.
-    fn cut_in_two(&mut self) {
+    fn split_cluster(&mut self) {
         let now = self.now;
         let Some(members) = self.members.as_mut().filter(|m| m.apart.is_none()) else {
             return;
@@ -532,7 +536,7 @@ impl World {
         if side.is_empty() || side.len() == nodes {
             return;
         }
-        let more = Duration::from_millis(members.rng.below(CUT) as u64);
+        let more = Duration::from_millis(members.rng.below(MAX_PARTITION_EXCESS) as u64);
         members.apart = Some((side.clone(), now + DAY + more));
         self.tally.long_cuts += 1;
         for a in &side {
@@ -544,12 +548,12 @@ impl World {
 
     fn leave(&mut self, at: usize) -> Result<(), String> {
         let now = self.now;
-        let stay = self.not_gone();
+        let stay = self.remaining_node_count();
         let Some(members) = &mut self.members else {
             return Ok(());
         };
-        let for_good = stay > 2 && members.rng.chance(50);
-        let after = Duration::from_millis(members.rng.below(FAREWELL) as u64);
+        let left_permanently = stay > 2 && members.rng.chance(50);
+        let after = Duration::from_millis(members.rng.below(MAX_EXIT_DELAY) as u64);
         let running = (0..members.lives.len()).filter(|at| members.has_joined(*at));
         let running = running.count();
         let life = &mut members.lives[at];
@@ -561,21 +565,25 @@ impl World {
         }
         swim.leave(now);
         life.ends = Some(now + after);
-        life.for_good = for_good;
+        life.left_permanently = left_permanently;
         self.tally.leaves += 1;
-        self.turn(at)
+        self.tick(at)
     }
 
     /// Counts the nodes that are neither lost nor permanently gone.
-    pub(super) fn not_gone(&self) -> usize {
-        let gone = |at: usize| self.members.as_ref().is_some_and(|m| m.lives[at].for_good);
+    pub(super) fn remaining_node_count(&self) -> usize {
+        let gone = |at: usize| {
+            self.members
+                .as_ref()
+                .is_some_and(|m| m.lives[at].left_permanently)
+        };
         let nodes = self.nodes.iter().enumerate();
         nodes.filter(|(at, node)| !node.lost && !gone(*at)).count()
     }
 
     /// Stops the nodes that have left and are due to exit, or every node that has left if `all` is
     /// set.
-    pub(super) fn end_those_who_left(&mut self, all: bool) {
+    pub(super) fn stop_departed_nodes(&mut self, all: bool) {
         for at in 0..self.nodes.len() {
             let ends = self.members.as_ref().and_then(|m| m.lives[at].ends);
             if ends.is_some_and(|ends| all || ends <= self.now) {
@@ -585,7 +593,7 @@ impl World {
     }
 
     /// Has node `at` remove a member that it considers down.
-    fn remove_somebody(&mut self, at: usize) -> Result<(), String> {
+    fn remove_down_member(&mut self, at: usize) -> Result<(), String> {
         let now = self.now;
         let Some(members) = &mut self.members else {
             return Ok(());
@@ -604,7 +612,7 @@ impl World {
             self.tally.removals += 1;
             members.lives[whom].removed = members.lives[whom].swim.is_some();
         }
-        self.turn(at)
+        self.tick(at)
     }
 }
 

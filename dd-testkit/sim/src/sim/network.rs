@@ -121,7 +121,7 @@ impl Network {
         }
         self.queue.pop();
         let arrival = self.arrivals.remove(&id)?;
-        self.note(at, node, &arrival);
+        self.record_trace(at, node, &arrival);
         match &arrival {
             Arrival::Frame {
                 from, connection, ..
@@ -145,7 +145,7 @@ impl Network {
         Some((at, node, arrival))
     }
 
-    fn note(&mut self, at: Time, node: usize, arrival: &Arrival) {
+    fn record_trace(&mut self, at: Time, node: usize, arrival: &Arrival) {
         let (kind, other, frame) = match arrival {
             Arrival::Connected { with, .. } => (1, *with, None),
             Arrival::Disconnected { with } => (2, *with, None),
@@ -276,7 +276,7 @@ impl Network {
     }
 
     /// Sends `frame` reliably and in order, for as long as the connection lasts.
-    pub(super) fn send_surely(&mut self, now: Time, from: usize, to: usize, frame: Bytes) {
+    pub(super) fn send_reliable(&mut self, now: Time, from: usize, to: usize, frame: Bytes) {
         self.sent += 1;
         let link = self.link(from, to);
         let connection = link.connection;
@@ -297,7 +297,7 @@ impl Network {
     }
 
     /// Caps the delay of every link at `slowest`.
-    pub(super) fn quicken(&mut self, slowest: Duration) {
+    pub(super) fn cap_delays(&mut self, slowest: Duration) {
         for link in self.links.values_mut() {
             link.delay = link.delay.min(slowest);
         }

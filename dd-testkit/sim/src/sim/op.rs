@@ -61,7 +61,7 @@ pub(crate) fn runs_of(node: u64, place: Option<NodeRef<'_>>) -> Vec<(ReplicaId, 
 }
 
 /// Number of sequence numbers consumed by an increment that inherits runs.
-pub(crate) const HEIRS_NUMBERS: u64 = 3;
+pub(crate) const HEIR_SEQUENCE_NUMBERS: u64 = 3;
 
 impl Footprint {
     /// Builds the oracle event. `place` is the subtree at the operation's path after it executed.
@@ -77,7 +77,7 @@ impl Footprint {
 impl Op {
     /// Returns one operation of each kind on a single key: insert, remove, increment, reset and
     /// delete.
-    pub(crate) fn of_each_kind() -> Vec<Self> {
+    pub(crate) fn one_of_each_kind() -> Vec<Self> {
         let e = ELEMENTS[0];
         let whats = [
             What::Insert(e),
@@ -100,11 +100,11 @@ impl Op {
     }
 
     /// Returns a random increment or removal of a single counter that all nodes share.
-    pub(crate) fn of_one_counter(rng: &mut Rng) -> Self {
+    pub(crate) fn on_shared_counter(rng: &mut Rng) -> Self {
         Self::count_or_remove(rng, 10)
     }
 
-    /// Like `of_one_counter`, with a removal probability of 3 in `of`.
+    /// Like `on_shared_counter`, with a removal probability of 3 in `of`.
     pub(crate) fn count_or_remove(rng: &mut Rng, of: usize) -> Self {
         let [a, b] = [ELEMENTS[0], ELEMENTS[1]];
         let what = match of - 1 - rng.below(of) {

@@ -17,7 +17,7 @@ impl World {
     ///
     /// An event that is missing from the state was overwritten by a later one before it could be
     /// observed.
-    pub(super) fn record_made(
+    pub(super) fn record_new_events(
         &mut self,
         at: usize,
         before: &DotStore,
@@ -46,16 +46,16 @@ impl World {
             let kind = match entry.value {
                 ValueRef::Run(run) => {
                     let place = before.root().get(path);
-                    let former = place.and_then(|place| place.run(id));
-                    let former = former.filter(|(_, former)| former.start == run.start);
-                    let mut former = former.map_or(0, |(_, former)| former.amount());
+                    let previous = place.and_then(|place| place.run(id));
+                    let previous = previous.filter(|(_, previous)| previous.start == run.start);
+                    let mut previous = previous.map_or(0, |(_, previous)| previous.amount());
                     let mut tombstones = state.tombstones_at(path).into_iter();
                     if let Some(heir) = tombstones.find(|r| r.dot == entry.dot && r.is_heirs()) {
-                        former = heir.cuts.iter().map(|(_, cut)| cut.total).sum();
+                        previous = heir.cuts.iter().map(|(_, cut)| cut.total).sum();
                         heirs.insert(entry.dot.seq, runs_of(id.node(), place));
                     }
                     Kind::Count {
-                        n: run.amount() - former,
+                        n: run.amount() - previous,
                         start: run.start,
                     }
                 }
@@ -63,7 +63,7 @@ impl World {
             };
             made.insert(entry.dot.seq, (path.into(), kind));
         });
-        self.note_seals(at, state.context())?;
+        self.record_seals(at, state.context())?;
         let full = self.unsealed(state.context())?;
         for (seq, (path, kind)) in &made {
             let mut seen = full.clone();
@@ -112,9 +112,9 @@ impl World {
         (node.timer, node.forgotten, node.damaged) = (None, 0, false);
         self.process_ended();
         // The reset replica starts with the keys that its process owns.
-        self.tally.owned_put_right += self.record_made(at, &DotStore::new())?.len() as u64;
-        self.tell_again(at)?;
-        self.tell_regions(at);
+        self.tally.owned_put_right += self.record_new_events(at, &DotStore::new())?.len() as u64;
+        self.restore_after_reset(at)?;
+        self.assign_regions(at);
         self.pump(at, "it was made anew")
     }
 }

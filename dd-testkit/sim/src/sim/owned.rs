@@ -15,8 +15,8 @@ use dd_testkit::Rng;
 use crate::oracle::Kind;
 use crate::sim::world::World;
 
-const FAMILIES: [&str; 2] = ["own/", "p/"];
-const RESTS: [&str; 2] = ["a", "b"];
+const PREFIXES: [&str; 2] = ["own/", "p/"];
+const SUFFIXES: [&str; 2] = ["a", "b"];
 
 pub(super) struct Owned {
     rng: Rng,
@@ -107,7 +107,7 @@ impl Change {
         }
     }
 
-    fn note(&self, value: &mut Value) {
+    fn record(&self, value: &mut Value) {
         match self {
             Self::Set(to) => value.register = Some(*to),
             Self::Insert(tag) => drop(value.tags.insert(tag.clone())),
@@ -150,10 +150,10 @@ impl World {
         // Writes by other nodes are either reverted by the owner or deleted along with its keys.
         let other = rng.below(self.nodes.len());
         let members = self.members.as_ref();
-        let lives = members.is_some_and(|members| members.takes_for_alive(at, other));
+        let lives = members.is_some_and(|members| members.considers_alive(at, other));
         let owner = if lives && rng.chance(10) { other } else { at };
-        let family = FAMILIES[rng.below(FAMILIES.len())];
-        let rest = RESTS[rng.below(RESTS.len())];
+        let family = PREFIXES[rng.below(PREFIXES.len())];
+        let rest = SUFFIXES[rng.below(SUFFIXES.len())];
         let key = format!("{family}{}/{rest}", self.nodes[owner].id);
         let change = Change::random(rng);
         let (now, wall) = (
@@ -170,7 +170,7 @@ impl World {
             .map_err(|error| format!("{change:?} at {key} was refused: {error}"))?;
         if owner == at {
             let value = wrote[at].entry(key.clone()).or_default();
-            change.note(value);
+            change.record(value);
             let stands = Value::of(replica, &key);
             if stands != *value {
                 return Err(format!(
@@ -178,21 +178,21 @@ impl World {
                 ));
             }
         }
-        self.tally.owned_writes += self.record_made(at, &before)?.len() as u64;
+        self.tally.owned_writes += self.record_new_events(at, &before)?.len() as u64;
         self.pump(at, "a write of an owned key")
     }
 
     /// Records and counts the automatic changes that replica `at` made to owned keys since the
     /// state `before`.
-    pub(super) fn record_own_doing(
+    pub(super) fn record_automatic_changes(
         &mut self,
         at: usize,
         before: &crdt_core::kernel::DotStore,
     ) -> Result<(), String> {
         let own = format!("{}/", self.nodes[at].id);
-        for (_, path, kind) in self.record_made(at, before)? {
+        for (_, path, kind) in self.record_new_events(at, before)? {
             let key = path.first().map(|key| key.as_bytes()).unwrap_or_default();
-            let family = FAMILIES.iter().find_map(|f| key.strip_prefix(f.as_bytes()));
+            let family = PREFIXES.iter().find_map(|f| key.strip_prefix(f.as_bytes()));
             let rest = family.ok_or("a node made an event by itself at a key that is nobody's")?;
             if rest.starts_with(own.as_bytes()) {
                 self.tally.owned_put_right += 1;
@@ -214,7 +214,7 @@ impl World {
         let wanted: BTreeMap<&String, &Value> = wrote.collect();
         self.nodes.iter().find_map(|node| {
             let replica = node.replica.as_ref()?;
-            let keys = FAMILIES.map(|family| replica.keys(family.as_bytes(), None, usize::MAX));
+            let keys = PREFIXES.map(|family| replica.keys(family.as_bytes(), None, usize::MAX));
             let keys = keys.iter().flatten();
             let keys: Vec<_> = keys.map(|key| String::from_utf8_lossy(key)).collect();
             let stands: Vec<(String, Value)> = keys

@@ -32,19 +32,19 @@ struct Barrier<B> {
 /// A write that was confirmed by a majority.
 struct Confirmed {
     events: Context,
-    promise: Promise,
+    promise: Guarantee,
     /// The confirming node, and whether all member lists were unchanged since the write. `None`
     /// once the guarantee has been evaluated.
     fresh: Option<(usize, bool)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Promise {
+enum Guarantee {
     /// The guarantee holds. A restarted node receives the write before it votes.
-    Stands,
-    /// The nodes missing the write are too many for `Stands` but not a majority. The guarantee
+    Holds,
+    /// The nodes missing the write are too many for `Holds` but not a majority. The guarantee
     /// holds until a process exits.
-    UntilNextEnd,
+    UntilNextExit,
     /// At some point no process had the write, or the membership changed too quickly.
     Withdrawn,
 }
@@ -65,7 +65,7 @@ pub(super) struct Quorum {
     confirmed: Vec<Confirmed>,
 }
 
-/// Numbers of operations that completed in one call to `look`.
+/// Numbers of operations that completed in one call to `poll_barriers`.
 #[derive(Default)]
 pub(super) struct Done {
     pub(super) writes: u64,
@@ -116,7 +116,7 @@ impl Quorum {
 
     /// Completes the operations of `node` that have reached their quorum, and checks its reads.
     /// `changes` holds the cluster-wide and local numbers of membership changes.
-    pub(super) fn look(
+    pub(super) fn poll_barriers(
         &mut self,
         node: usize,
         replica: &mut Replica,
@@ -136,7 +136,7 @@ impl Quorum {
                 replica.end_confirm(write.barrier);
                 confirmed.push(Confirmed {
                     events: events.clone(),
-                    promise: Promise::Stands,
+                    promise: Guarantee::Holds,
                     fresh: Some((node, write.changes == changes.0)),
                 });
             }
@@ -156,11 +156,11 @@ impl Quorum {
                 let checked = read.changes == changes.1;
                 let promised = before
                     .iter()
-                    .filter(|write| checked && write.promise != Promise::Withdrawn);
-                let mut lacking = promised.filter(|write| !replica.has_seen(&write.events));
+                    .filter(|write| checked && write.promise != Guarantee::Withdrawn);
+                let mut missing = promised.filter(|write| !replica.has_seen(&write.events));
                 missed = missed
                     .take()
-                    .or(lacking.next().map(|write| write.events.clone()));
+                    .or(missing.next().map(|write| write.events.clone()));
             }
             !reached && read.incarnation == incarnation
         });
@@ -183,10 +183,10 @@ impl Quorum {
         for write in &mut self.confirmed {
             let has = |replica: &&Replica| replica.has_seen(&write.events);
             if !running.iter().any(has) {
-                write.promise = Promise::Withdrawn;
+                write.promise = Guarantee::Withdrawn;
             }
-            if write.promise == Promise::UntilNextEnd {
-                write.promise = weigh(&write.events, views, None);
+            if write.promise == Guarantee::UntilNextExit {
+                write.promise = evaluate(&write.events, views, None);
             }
         }
     }
@@ -195,9 +195,9 @@ impl Quorum {
     pub(super) fn members_changed(&mut self, views: &[View<'_>]) -> u64 {
         let mut withdrawn = 0;
         for write in &mut self.confirmed {
-            if write.promise != Promise::Withdrawn && write.fresh.is_none() {
-                write.promise = weigh(&write.events, views, None);
-                withdrawn += u64::from(write.promise == Promise::Withdrawn);
+            if write.promise != Guarantee::Withdrawn && write.fresh.is_none() {
+                write.promise = evaluate(&write.events, views, None);
+                withdrawn += u64::from(write.promise == Guarantee::Withdrawn);
             }
         }
         withdrawn
@@ -205,7 +205,7 @@ impl Quorum {
 
     /// Evaluates newly confirmed writes. If no member list has changed, checks that the voters
     /// missing a write do not form a majority.
-    pub(super) fn weigh_new(&mut self, views: &[View<'_>]) -> Result<(), String> {
+    pub(super) fn evaluate_new(&mut self, views: &[View<'_>]) -> Result<(), String> {
         for write in &mut self.confirmed {
             let Some((node, steady)) = write.fresh.take() else {
                 continue;
@@ -214,17 +214,17 @@ impl Quorum {
             let own = own.filter(|_| steady).map(|view| view.members);
             if let Some(own) = own {
                 let voters = views.iter().filter(|view| own.contains(&view.node));
-                let lacking = voters
+                let missing = voters
                     .filter(|view| view.replica.votes() && !view.replica.has_seen(&write.events));
-                let (lacking, most) = (lacking.count(), own.len() - majority(own.len()));
-                if lacking > most {
+                let (missing, max) = (missing.count(), own.len() - majority(own.len()));
+                if missing > max {
                     return Err(format!(
-                        "{:?} is confirmed, and {lacking} of {own:?} vote without it",
+                        "{:?} is confirmed, and {missing} of {own:?} vote without it",
                         write.events
                     ));
                 }
             }
-            write.promise = weigh(&write.events, views, own);
+            write.promise = evaluate(&write.events, views, own);
         }
         Ok(())
     }
@@ -236,10 +236,10 @@ pub(super) fn majority(nodes: usize) -> usize {
 
 /// Determines the guarantee for a write from now on. It is already known to hold for the member set
 /// `sure`.
-fn weigh(events: &Context, views: &[View<'_>], sure: Option<&BTreeSet<usize>>) -> Promise {
+fn evaluate(events: &Context, views: &[View<'_>], sure: Option<&BTreeSet<usize>>) -> Guarantee {
     let find = |node: &usize| views.iter().find(|view| view.node == *node);
     let has = |view: &View<'_>| view.replica.has_seen(events);
-    let mut promise = Promise::Stands;
+    let mut promise = Guarantee::Holds;
     for members in views.iter().map(|view| view.members) {
         let running = members.iter().filter_map(find);
         let running_without = running.filter(|view| !has(view)).count();
@@ -250,9 +250,9 @@ fn weigh(events: &Context, views: &[View<'_>], sure: Option<&BTreeSet<usize>>) -
             continue;
         }
         if without >= majority {
-            return Promise::Withdrawn;
+            return Guarantee::Withdrawn;
         }
-        promise = Promise::UntilNextEnd;
+        promise = Guarantee::UntilNextExit;
     }
     promise
 }

@@ -16,7 +16,7 @@ use crate::sim::world::World;
 const WINDOW: usize = 8;
 /// Time allowed for the read replica to catch up after faults stop. A read replica that is ahead of
 /// its source first waits for a minute.
-const PATIENCE: Duration = Duration::from_secs(200);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(200);
 
 pub(super) struct Reader {
     rng: Rng,
@@ -43,11 +43,11 @@ impl Reader {
             to_source: VecDeque::new(),
             checked: Context::new(),
         };
-        reader.tell_members(Time::ZERO, None);
+        reader.update_members(Time::ZERO, None);
         reader
     }
 
-    fn tell_members(&mut self, now: Time, source: Option<&NodeId>) {
+    fn update_members(&mut self, now: Time, source: Option<&NodeId>) {
         let up = |node: &NodeId| Member::new(node.clone(), String::new(), 0, MemberState::Up);
         let members: Vec<Member> = source.into_iter().chain([&self.node]).map(up).collect();
         self.replica.set_members(now, &members);
@@ -62,7 +62,7 @@ fn config(node: &NodeId, incarnation: u64) -> Config {
 
 impl World {
     /// Drives the read replica, occasionally switching its source or resetting it.
-    pub(super) fn read_on(&mut self) -> Result<(), String> {
+    pub(super) fn drive_reader(&mut self) -> Result<(), String> {
         let Some(mut reader) = self.reader.take() else {
             return Ok(());
         };
@@ -80,22 +80,22 @@ impl World {
             8..11 => self.choose_source(reader, None)?,
             11 => {
                 self.choose_source(reader, None)?;
-                self.begin_reader_anew(reader);
+                self.reset_reader(reader);
             }
             _ => {}
         }
         for _ in 0..reader.rng.below(30) {
-            self.carry_for_reader(reader)?;
+            self.deliver_reader_frames(reader)?;
         }
         Ok(())
     }
 
-    fn begin_reader_anew(&mut self, reader: &mut Reader) {
+    fn reset_reader(&mut self, reader: &mut Reader) {
         reader.incarnation += 1;
         let config = config(&reader.node, reader.incarnation);
         reader.replica = reader.replica.reset(config.replica, config.nonce, self.now);
         reader.checked = Context::new();
-        reader.tell_members(self.now, None);
+        reader.update_members(self.now, None);
         self.tally.readers_made_anew += 1;
     }
 
@@ -112,11 +112,11 @@ impl World {
         }
         (reader.to_reader, reader.to_source) = Default::default();
         let Some(at) = to.filter(|at| self.nodes[*at].replica.is_some()) else {
-            reader.tell_members(now, None);
+            reader.update_members(now, None);
             return Ok(());
         };
         let id = self.nodes[at].id.clone();
-        reader.tell_members(now, Some(&id));
+        reader.update_members(now, Some(&id));
         reader.replica.handle_connected(now, &id);
         if let Some(source) = &mut self.nodes[at].replica {
             source.handle_connected(now, &reader.node);
@@ -131,7 +131,7 @@ impl World {
     }
 
     /// Queues outgoing frames and delivers at most one in each direction.
-    fn carry_for_reader(&mut self, reader: &mut Reader) -> Result<(), String> {
+    fn deliver_reader_frames(&mut self, reader: &mut Reader) -> Result<(), String> {
         let now = self.now;
         if reader.replica.poll_timeout() <= now {
             reader.replica.handle_timeout(now);
@@ -168,7 +168,7 @@ impl World {
             match event {
                 Event::Damaged(_) => {
                     self.choose_source(reader, None)?;
-                    self.begin_reader_anew(reader);
+                    self.reset_reader(reader);
                     return Ok(());
                 }
                 Event::Diverged(peer) => return Err(format!("the reader finds {peer} diverged")),
@@ -202,12 +202,12 @@ impl World {
         let Some(mut reader) = self.reader.take() else {
             return Ok(());
         };
-        let deadline = self.now + PATIENCE;
+        let deadline = self.now + CATCH_UP_TIMEOUT;
         let mut result = Ok(());
         while result.is_ok() && !self.has_all(&reader) {
             if self.now > deadline {
                 result = Err(format!(
-                    "the reader lacks something {PATIENCE:?} after healing: {:?}",
+                    "the reader lacks something {CATCH_UP_TIMEOUT:?} after healing: {:?}",
                     reader.replica.status()
                 ));
                 break;
@@ -217,7 +217,7 @@ impl World {
                 result = self.choose_source(&mut reader, first);
             }
             for _ in 0..100 {
-                result = result.and_then(|()| self.carry_for_reader(&mut reader));
+                result = result.and_then(|()| self.deliver_reader_frames(&mut reader));
             }
             result = result.and_then(|()| self.pass(Duration::from_millis(100)));
         }

@@ -39,9 +39,9 @@ impl Versions {
 }
 
 /// A data type that only the newer version knows, with leaves of every kind at any depth.
-struct Later;
+struct NewerType;
 
-impl Crdt for Later {
+impl Crdt for NewerType {
     type View<'a> = Option<NodeRef<'a>>;
     type Edit<'a> = Cursor<'a>;
 
@@ -84,7 +84,7 @@ impl World {
     }
 
     /// Occasionally has a newer process write an unknown shape or send an unknown frame.
-    pub(super) fn do_something_later(&mut self) -> Result<(), String> {
+    pub(super) fn maybe_use_newer_feature(&mut self) -> Result<(), String> {
         let Some(Versions { rng, later }) = &mut self.versions else {
             return Ok(());
         };
@@ -93,14 +93,14 @@ impl World {
             return Ok(());
         }
         if rng.chance(50) {
-            self.write_later_value(at)
+            self.write_newer_value(at)
         } else {
-            self.send_later_frame(at);
+            self.send_newer_frame(at);
             Ok(())
         }
     }
 
-    fn write_later_value(&mut self, at: usize) -> Result<(), String> {
+    fn write_newer_value(&mut self, at: usize) -> Result<(), String> {
         let (now, wall) = (self.now, self.wall(at));
         let (Some(Versions { rng, .. }), Some(replica)) =
             (&mut self.versions, &mut self.nodes[at].replica)
@@ -111,17 +111,17 @@ impl World {
         let key = KEYS[rng.below(KEYS.len())].as_bytes();
         let levels = rng.below(4);
         replica
-            .update::<Later, _, UpdateError>(now, wall, key, |cursor| {
+            .update::<NewerType, _, UpdateError>(now, wall, key, |cursor| {
                 change(cursor.reborrow(), levels, rng);
                 Ok(())
             })
             .map_err(|error| format!("a later value was refused: {error}"))?;
-        let made = self.record_made(at, &before)?;
+        let made = self.record_new_events(at, &before)?;
         self.tally.later_values += made.len() as u64;
         self.pump(at, "a later value")
     }
 
-    fn send_later_frame(&mut self, at: usize) {
+    fn send_newer_frame(&mut self, at: usize) {
         let Some(Versions { rng, .. }) = &mut self.versions else {
             return;
         };

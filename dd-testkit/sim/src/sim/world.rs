@@ -17,7 +17,7 @@ use crate::sim::disks::Disks;
 use crate::sim::hostile;
 use crate::sim::members::Members;
 use crate::sim::network::{Arrival, Network};
-use crate::sim::op::{Call, HEIRS_NUMBERS, Op, runs_of};
+use crate::sim::op::{Call, HEIR_SEQUENCE_NUMBERS, Op, runs_of};
 use crate::sim::owned::Owned;
 use crate::sim::quorum::{Quorum, View, majority};
 use crate::sim::readers::Reader;
@@ -63,7 +63,7 @@ pub(super) struct World {
     /// Whether all writes target one counter, which makes otherwise rare cases frequent.
     pub(super) one_counter: bool,
     /// Whether the run continues after convergence.
-    goes_on: bool,
+    continues_after_convergence: bool,
 }
 
 pub(super) struct Node {
@@ -138,32 +138,32 @@ impl World {
             regions: (seed % 9 == 7).then(|| 2 + seed as usize / 9 % 3),
             reader: (seed % 7 == 3).then(|| Reader::new(seed)),
             one_counter,
-            goes_on: options.crashes && seed % 6 == 1,
+            continues_after_convergence: options.crashes && seed % 6 == 1,
         }
     }
 
     pub(super) fn run(mut self) -> Result<Tally, String> {
         for at in 0..self.nodes.len() {
-            if self.members.as_mut().is_none_or(|m| m.begins_with(at)) {
+            if self.members.as_mut().is_none_or(|m| m.runs_initially(at)) {
                 self.start(at, DotStore::new())?;
             }
         }
         for _ in 0..self.rng.below(self.options.steps) + self.options.steps / 4 {
             self.step()?;
             self.attack()?;
-            self.end_some()?;
-            self.do_something_later()?;
+            self.maybe_change_deadline()?;
+            self.maybe_use_newer_feature()?;
             self.write_owned()?;
-            self.come_and_go()?;
+            self.churn_members()?;
             self.commit_to_disks();
-            self.read_on()?;
+            self.drive_reader()?;
             let wait = [0, 0, 200, 2_000, 30_000, 400_000][self.rng.below(6)];
             let wait = Duration::from_micros(self.rng.below(wait + 1) as u64);
             self.pass(wait)?;
         }
         self.heal()?;
-        if self.goes_on {
-            self.go_on()?;
+        if self.continues_after_convergence {
+            self.continue_after_sealing()?;
         }
         for at in 0..self.nodes.len() {
             if let Some(replica) = self.nodes[at].replica.take() {
@@ -188,7 +188,7 @@ impl World {
 
     /// Continues the run after all dead incarnations are sealed. Nodes inherit the counter runs of
     /// their earlier incarnations while other nodes remove the counter.
-    fn go_on(&mut self) -> Result<(), String> {
+    fn continue_after_sealing(&mut self) -> Result<(), String> {
         self.one_counter = true;
         for _ in 0..ROUNDS {
             for at in 0..self.nodes.len() {
@@ -242,7 +242,7 @@ impl World {
                 let (a, b) = busiest.unwrap_or((at, to));
                 self.break_connection(a, b);
             }
-            73..=82 => self.mend_connection(at, to),
+            73..=82 => self.restore_connection(at, to),
             83..=84 => {
                 let both = self.rng.chance(50);
                 self.network.link(at, to).silent = true;
@@ -256,7 +256,7 @@ impl World {
             }
             87..=89 => self.snapshot(at),
             90..=92 if self.options.crashes => self.crash(at),
-            93..=97 if self.options.crashes => self.come_back(at)?,
+            93..=97 if self.options.crashes => self.restart_node(at)?,
             98 if self.options.losses => self.lose(at),
             99 => {
                 let hours = self.rng.below(20_000) as i64 - 10_000;
@@ -270,7 +270,7 @@ impl World {
 
     fn local(&mut self, at: usize) -> Result<(), String> {
         let op = if self.one_counter {
-            Op::of_one_counter(&mut self.rng)
+            Op::on_shared_counter(&mut self.rng)
         } else {
             Op::random(&mut self.rng)
         };
@@ -286,7 +286,7 @@ impl World {
             let before = replica.state();
             op.run(&mut Call { replica, now, wall })
                 .map_err(|error| format!("{op:?} was refused: {error}"))?;
-            if !self.record_made(at, &before)?.is_empty() {
+            if !self.record_new_events(at, &before)?.is_empty() {
                 self.promise(at);
             }
             return self.pump(at, &format!("{op:?}"));
@@ -304,7 +304,7 @@ impl World {
             let dot = Dot::new(id, bare.max(id) + made);
             let place = state.root().get(&footprint.path);
             let event = footprint.event(self.unsealed(&bare)?, dot, place);
-            if made == HEIRS_NUMBERS {
+            if made == HEIR_SEQUENCE_NUMBERS {
                 self.tally.inherited += 1;
                 self.oracle.record_heir(dot, event, &runs);
             } else {
@@ -360,7 +360,7 @@ impl World {
                     let dot = Dot::new(id, seen.max(id) + more);
                     let value = shape.and_then(|shape| tx.value(&key, &shape));
                     let place = value.and_then(|value| value.get(&footprint.path[2..]));
-                    let runs = if more == HEIRS_NUMBERS {
+                    let runs = if more == HEIR_SEQUENCE_NUMBERS {
                         runs
                     } else {
                         Vec::new()
@@ -383,7 +383,7 @@ impl World {
             return Ok(());
         }
         let dots: Vec<Dot> = if has_deadlines {
-            let made = self.record_made(at, &before)?;
+            let made = self.record_new_events(at, &before)?;
             made.into_iter().map(|(dot, ..)| dot).collect()
         } else if *replica.state().context() != seen {
             return Err(format!("{ops:?} made other events than it said"));
@@ -442,7 +442,7 @@ impl World {
         }
     }
 
-    pub(super) fn mend_connection(&mut self, a: usize, b: usize) {
+    pub(super) fn restore_connection(&mut self, a: usize, b: usize) {
         if self.would_connect(a, b) && !self.network.is_connected(a, b) {
             // Connect only after any delayed notification of the previous disconnect.
             self.network
@@ -450,9 +450,9 @@ impl World {
         }
     }
 
-    pub(super) fn mend_connections(&mut self) {
+    pub(super) fn restore_connections(&mut self) {
         for a in 0..self.nodes.len() {
-            (0..a).for_each(|b| self.mend_connection(a, b));
+            (0..a).for_each(|b| self.restore_connection(a, b));
         }
     }
 
@@ -501,9 +501,9 @@ impl World {
         }
     }
 
-    pub(super) fn come_back(&mut self, at: usize) -> Result<(), String> {
+    pub(super) fn restart_node(&mut self, at: usize) -> Result<(), String> {
         let left = self.members.as_ref();
-        let left = left.is_some_and(|members| members.is_gone_for_good(at));
+        let left = left.is_some_and(|members| members.is_permanently_gone(at));
         if self.runs(at) || self.nodes[at].lost || left {
             return Ok(());
         }
@@ -535,7 +535,7 @@ impl World {
     }
 
     fn lose(&mut self, at: usize) {
-        if self.not_gone() > 2 && self.rng.chance(30) {
+        if self.remaining_node_count() > 2 && self.rng.chance(30) {
             self.crash(at);
             self.nodes[at].lost = true;
             self.tally.nodes_lost += 1;
@@ -550,7 +550,7 @@ impl World {
         self.start_replica(at, state)?;
         for other in 0..self.nodes.len() {
             if other != at && self.rng.chance(80) {
-                self.mend_connection(at, other);
+                self.restore_connection(at, other);
             }
         }
         self.pump(at, "start")
@@ -609,9 +609,9 @@ impl World {
             disks.adopt(self.now, at, &mut replica);
         }
         self.nodes[at].replica = Some(replica);
-        self.tell_regions(at);
+        self.assign_regions(at);
         match self.owned {
-            Some(_) => self.record_own_doing(at, &state),
+            Some(_) => self.record_automatic_changes(at, &state),
             None => Ok(()),
         }
     }
@@ -625,7 +625,7 @@ impl World {
     }
 
     /// Gives the replica a static member list with regions, in runs without dynamic membership.
-    pub(super) fn tell_regions(&mut self, at: usize) {
+    pub(super) fn assign_regions(&mut self, at: usize) {
         if self.regions.is_none() || self.members.is_some() {
             return;
         }
@@ -682,8 +682,8 @@ impl World {
         };
         let peer_id = peer.map(|peer| self.nodes[peer].id.clone());
         let current = peer.map_or(0, |peer| self.network.link(at, peer).connection);
-        self.tell_time(at);
-        if self.arrive_at_members(at, &arrival, current)? {
+        self.update_wall_clock(at);
+        if self.handle_membership_arrival(at, &arrival, current)? {
             return Ok(());
         }
         let Some(replica) = &mut self.nodes[at].replica else {
@@ -715,7 +715,7 @@ impl World {
             _ => {}
         }
         if let Some(before) = before {
-            self.record_own_doing(at, &before)?;
+            self.record_automatic_changes(at, &before)?;
         }
         self.pump(at, "input")?;
         // A delivered frame frees space in the sender's window.
@@ -754,7 +754,7 @@ impl World {
                 ));
             }
         }
-        let done = self.quorum.look(at, replica, changes)?;
+        let done = self.quorum.poll_barriers(at, replica, changes)?;
         self.tally.majority_writes += done.writes;
         self.tally.majority_reads += done.reads;
         let due = replica.poll_timeout().max(now + Duration::from_micros(1));
@@ -763,7 +763,7 @@ impl World {
             self.network.schedule(due, at, Arrival::Timer);
         }
         if done.writes > 0 {
-            self.weigh_new_promises()?;
+            self.evaluate_new_guarantees()?;
         }
         self.check(at, after)?;
         self.repair(at, damaged)

@@ -3,19 +3,19 @@
 use dd_sim::sim::machines::{HISTORIES, play, run, run_sale};
 
 #[test]
-fn nothing_is_lost_by_what_a_node_decides_alone() {
+fn named_histories_have_the_expected_outcome() {
     let wrong = HISTORIES.iter().filter_map(|history| {
         let outcome = play(history);
-        let goes_wrong = outcome.is_err();
+        let failed = outcome.is_err();
         let text = outcome.err().unwrap_or_default();
-        (goes_wrong != history.goes_wrong).then(|| format!("{}:\n{text}", history.name))
+        (failed != history.is_known_failure).then(|| format!("{}:\n{text}", history.name))
     });
     let wrong: Vec<String> = wrong.collect();
     assert!(wrong.is_empty(), "{}", wrong.join("\n\n"));
 }
 
 #[test]
-fn a_seed_gives_the_same_history_each_time() {
+fn machine_runs_are_deterministic() {
     for seed in 0..3 {
         assert_eq!(run(seed), run(seed));
         assert_eq!(run_sale(seed), run_sale(seed));
@@ -23,7 +23,7 @@ fn a_seed_gives_the_same_history_each_time() {
 }
 
 #[test]
-fn no_more_tickets_are_sold_than_there_are() {
+fn tickets_are_never_oversold() {
     // The extra seeds cover, in order: all data directories are lost; one node loses its data
     // directory and has a wrong clock; a node is killed before it persists a start with a wrong
     // clock.

@@ -168,7 +168,7 @@ fn random_history(rng: &mut Rng) -> (Oracle, Literal) {
 }
 
 #[test]
-fn it_says_what_its_words_say() {
+fn oracle_matches_a_literal_implementation_of_its_rules() {
     for seed in 0..300 {
         let mut rng = Rng::new(seed);
         let (oracle, literal) = random_history(&mut rng);
@@ -201,7 +201,7 @@ fn count(n: i128) -> Kind {
 }
 
 #[test]
-fn an_increment_that_a_removal_had_not_seen_survives_it() {
+fn increment_survives_a_concurrent_removal() {
     let (a, removal, later) = (dot(0, 1), dot(1, 1), dot(0, 2));
     let hits = path(["k", "c"]);
     let oracle = of([
@@ -230,7 +230,7 @@ fn an_increment_stays_void_after_a_removal_that_saw_another_removal() {
 /// Contexts need not be transitively closed: seeing an event does not imply seeing what it had
 /// seen.
 #[test]
-fn a_write_is_removed_only_by_what_had_seen_it_directly() {
+fn write_is_removed_only_by_events_that_saw_it() {
     let (a, first, second) = (dot(0, 1), dot(1, 1), dot(2, 1));
     let element = path(["k", "e"]);
     let oracle = of([
@@ -256,7 +256,7 @@ fn half_a_transaction_is_not_reflected() {
 
 #[test]
 #[should_panic(expected = "recorded twice")]
-fn a_dot_names_one_event() {
+fn recording_a_dot_twice_panics() {
     of([
         (dot(0, 1), path(["a"]), Kind::Write, &[]),
         (dot(0, 1), path(["b"]), Kind::Write, &[]),

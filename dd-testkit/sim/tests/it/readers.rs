@@ -5,7 +5,7 @@ use std::time::Duration;
 use dd_sim::readers;
 
 #[test]
-fn a_write_reaches_all_as_fast_as_packets_travel() {
+fn write_latency_is_bounded_by_network_delay() {
     let delays = (Duration::from_millis(20), Duration::from_millis(150));
     let spread = readers::spread(4, 20, 4, delays).unwrap();
     // One hop to another member and one to its read replica. A push may also wait for an earlier
@@ -17,7 +17,7 @@ fn a_write_reaches_all_as_fast_as_packets_travel() {
 }
 
 #[test]
-fn readers_feed_those_for_whom_members_have_no_room() {
+fn read_replicas_feed_others_when_members_are_full() {
     let delays = (Duration::from_millis(1), Duration::from_millis(10));
     let spread = readers::spread(1, 50, 1, delays).unwrap();
     assert_eq!((spread.depth, spread.copies), (1, 1.0));

@@ -9,7 +9,7 @@ use dd_sim::sim::{Options, Tally, run};
 /// Detects nondeterminism across machines or runs, such as hash map iteration order. Any change to
 /// the traffic also changes these hashes, and they must then be updated.
 #[test]
-fn the_trace_of_a_seed_is_always_the_same() {
+fn traces_match_the_pinned_hashes() {
     // The last four seeds cover dynamic membership, mixed versions, both together, and regions.
     let traces =
         [0, 1, 2, 8, 77, 4096, 6, 4, 14, 7].map(|seed| match run(seed, Options::default()) {
@@ -51,7 +51,7 @@ fn run_all(seeds: &[u64]) -> Vec<(u64, Tally)> {
 
 /// Each optional feature is exercised, and only by the seeds that select it.
 #[test]
-fn every_kind_of_run_comes_in_its_turn() {
+fn seeds_exercise_every_optional_feature() {
     let seeds: Vec<u64> = (0..96).collect();
     let (mut all, mut with_deadlines) = (Tally::default(), 0);
     for (seed, tally) in run_all(&seeds) {
@@ -87,7 +87,7 @@ fn every_kind_of_run_comes_in_its_turn() {
 /// has seen more of its events. This is rare. If the traces change, search for new seeds with `seed
 /// % 8 == 6`.
 #[test]
-fn who_holds_more_than_was_sealed_does_not_keep_what_that_removed() {
+fn replica_with_events_beyond_a_seal_is_reset() {
     let made_anew = run_all(&[8_270, 8_310]).into_iter();
     assert!(made_anew.map(|(_, tally)| tally.made_anew).sum::<u64>() > 0);
 }

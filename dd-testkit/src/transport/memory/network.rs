@@ -27,7 +27,7 @@ pub(super) struct Network {
 
 struct Port {
     node: NodeId,
-    wants: BTreeSet<NodeId>,
+    dialling: BTreeSet<NodeId>,
     links: BTreeMap<NodeId, Link>,
     events: VecDeque<TransportEvent>,
     closed: bool,
@@ -43,9 +43,9 @@ struct Link {
     frames: usize,
     bytes: usize,
     /// Whether a send failed because the peer's queue was full.
-    waits: bool,
+    is_blocked: bool,
     /// Whether a `Writable` event is queued.
-    told: bool,
+    writable_queued: bool,
 }
 
 fn pair(a: &NodeId, b: &NodeId) -> (NodeId, NodeId) {
@@ -70,14 +70,14 @@ impl Network {
     }
 
     pub(super) fn open(&mut self, node: &NodeId) -> PortId {
-        if let Some(former) = self.names.remove(node) {
-            self.lose_all(former, "another transport took the place of this node's");
+        if let Some(previous) = self.names.remove(node) {
+            self.drop_all_connections(previous, "another transport took the place of this node's");
         }
         let id = self.next_port;
         self.next_port += 1;
         let port = Port {
             node: node.clone(),
-            wants: BTreeSet::new(),
+            dialling: BTreeSet::new(),
             links: BTreeMap::new(),
             events: VecDeque::new(),
             closed: false,
@@ -89,7 +89,7 @@ impl Network {
         self.names.insert(node.clone(), id);
         let others: Vec<NodeId> = self.names.keys().cloned().collect();
         for other in others {
-            self.settle(node, &other);
+            self.try_connect(node, &other);
         }
         id
     }
@@ -97,28 +97,28 @@ impl Network {
     pub(super) fn cut(&mut self, a: &NodeId, b: &NodeId) {
         self.cuts.insert(pair(a, b));
         if let Some(&port) = self.names.get(a) {
-            self.lose(port, b, "the network is cut");
+            self.drop_connection(port, b, "the network is cut");
         }
     }
 
     pub(super) fn heal(&mut self, a: &NodeId, b: &NodeId) {
         self.cuts.remove(&pair(a, b));
-        self.settle(a, b);
+        self.try_connect(a, b);
     }
 
-    pub(super) fn want(&mut self, id: PortId, node: &NodeId) {
+    pub(super) fn dial(&mut self, id: PortId, node: &NodeId) {
         let Some(port) = self.ports.get_mut(&id).filter(|port| !port.closed) else {
             return;
         };
-        port.wants.insert(node.clone());
+        port.dialling.insert(node.clone());
         let own = port.node.clone();
-        self.settle(&own, node);
+        self.try_connect(&own, node);
     }
 
     pub(super) fn forget(&mut self, id: PortId, node: &NodeId) {
         if let Some(port) = self.ports.get_mut(&id) {
-            port.wants.remove(node);
-            self.lose(id, node, "it is no peer any more");
+            port.dialling.remove(node);
+            self.drop_connection(id, node, "it is no peer any more");
         }
     }
 
@@ -137,7 +137,7 @@ impl Network {
         let length = frame.len();
         let full = there.frames >= self.queue_frames || there.bytes + length > self.queue_bytes;
         if full && there.frames > 0 {
-            self.note_full(id, peer);
+            self.mark_blocked(id, peer);
             return Err(SendError::Full);
         }
         there.frames += 1;
@@ -152,13 +152,13 @@ impl Network {
     }
 
     /// Marks the sender as blocked and withdraws any queued `Writable`, which is now stale.
-    fn note_full(&mut self, id: PortId, peer: &NodeId) {
+    fn mark_blocked(&mut self, id: PortId, peer: &NodeId) {
         let Some(port) = self.ports.get_mut(&id) else {
             return;
         };
         if let Some(link) = port.links.get_mut(peer) {
-            link.waits = true;
-            if std::mem::take(&mut link.told) {
+            link.is_blocked = true;
+            if std::mem::take(&mut link.writable_queued) {
                 let stale = TransportEvent::Writable { peer: peer.clone() };
                 port.events.retain(|event| *event != stale);
             }
@@ -166,7 +166,7 @@ impl Network {
     }
 
     pub(super) fn disconnect(&mut self, id: PortId, peer: &NodeId, reason: &str) {
-        self.lose(id, peer, reason);
+        self.drop_connection(id, peer, reason);
     }
 
     pub(super) fn next_event(&mut self, id: PortId) -> Option<TransportEvent> {
@@ -184,18 +184,18 @@ impl Network {
                         link.frames <= self.queue_frames / 2 && link.bytes <= self.queue_bytes / 2;
                     if half_free || link.frames == 0 {
                         let sender = link.peer;
-                        self.tell_room(sender, &own);
+                        self.notify_writable(sender, &own);
                     }
                 }
             }
             TransportEvent::Writable { peer } => {
                 if let Some(link) = port.links.get_mut(peer) {
-                    link.told = false;
+                    link.writable_queued = false;
                 }
             }
             TransportEvent::Disconnected { peer, .. } => {
                 let peer = peer.clone();
-                self.settle(&own, &peer);
+                self.try_connect(&own, &peer);
             }
             _ => {}
         }
@@ -203,15 +203,15 @@ impl Network {
     }
 
     /// Queues `Writable` for `sender` if it is blocked on `receiver`.
-    fn tell_room(&mut self, sender: PortId, receiver: &NodeId) {
+    fn notify_writable(&mut self, sender: PortId, receiver: &NodeId) {
         let Some(port) = self.ports.get_mut(&sender) else {
             return;
         };
         let Some(link) = port.links.get_mut(receiver) else {
             return;
         };
-        if std::mem::take(&mut link.waits) {
-            link.told = true;
+        if std::mem::take(&mut link.is_blocked) {
+            link.writable_queued = true;
             let peer = receiver.clone();
             port.push(TransportEvent::Writable { peer }, &mut self.wakers);
         }
@@ -237,7 +237,7 @@ impl Network {
 
     /// Removes a dropped transport.
     pub(super) fn remove(&mut self, id: PortId) {
-        self.lose_all(id, "the peer is gone without a clean close");
+        self.drop_all_connections(id, "the peer is gone without a clean close");
         if let Some(port) = self.ports.remove(&id)
             && self.names.get(&port.node) == Some(&id)
         {
@@ -269,7 +269,7 @@ impl Network {
     }
 
     /// Connects `a` and `b` if either is dialling the other and nothing prevents it.
-    fn settle(&mut self, a: &NodeId, b: &NodeId) {
+    fn try_connect(&mut self, a: &NodeId, b: &NodeId) {
         if a == b || self.cuts.contains(&pair(a, b)) {
             return;
         }
@@ -279,8 +279,8 @@ impl Network {
         let (Some(at_a), Some(at_b)) = (self.ports.get(&left), self.ports.get(&right)) else {
             return;
         };
-        let wanted = at_a.wants.contains(b) || at_b.wants.contains(a);
-        if wanted && at_a.is_free_of(b) && at_b.is_free_of(a) {
+        let wanted = at_a.dialling.contains(b) || at_b.dialling.contains(a);
+        if wanted && at_a.can_connect_to(b) && at_b.can_connect_to(a) {
             self.link(left, b, right);
             self.link(right, a, left);
         }
@@ -292,8 +292,8 @@ impl Network {
                 peer: far,
                 frames: 0,
                 bytes: 0,
-                waits: false,
-                told: false,
+                is_blocked: false,
+                writable_queued: false,
             };
             port.links.insert(peer.clone(), link);
             let peer = peer.clone();
@@ -301,15 +301,15 @@ impl Network {
         }
     }
 
-    fn lose_all(&mut self, id: PortId, reason: &str) {
+    fn drop_all_connections(&mut self, id: PortId, reason: &str) {
         let peers = self.ports.get(&id).map(|port| port.links.keys().cloned());
         for peer in peers.into_iter().flatten().collect::<Vec<_>>() {
-            self.lose(id, &peer, reason);
+            self.drop_connection(id, &peer, reason);
         }
     }
 
     /// Closes a connection and discards its unpolled frames.
-    fn lose(&mut self, id: PortId, peer: &NodeId, reason: &str) {
+    fn drop_connection(&mut self, id: PortId, peer: &NodeId, reason: &str) {
         let Some(port) = self.ports.get_mut(&id) else {
             return;
         };
@@ -333,7 +333,7 @@ impl Network {
             return;
         };
         if let Some(link) = port.links.remove(peer) {
-            if link.told {
+            if link.writable_queued {
                 let stale = TransportEvent::Writable { peer: peer.clone() };
                 port.events.retain(|event| *event != stale);
             }
@@ -352,7 +352,7 @@ impl Port {
 
     /// Returns true if the port is open and has neither a connection to `peer` nor a queued
     /// `Disconnected` for it.
-    fn is_free_of(&self, peer: &NodeId) -> bool {
+    fn can_connect_to(&self, peer: &NodeId) -> bool {
         let lost = |event: &TransportEvent| matches!(event, TransportEvent::Disconnected { peer: whose, .. } if whose == peer);
         !self.closed && !self.links.contains_key(peer) && !self.events.iter().any(lost)
     }

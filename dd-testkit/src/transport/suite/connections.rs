@@ -16,7 +16,7 @@ const ROUND_TRIPS: usize = 20;
 ///
 /// Returns a [`Violation`] if the transport fails the check.
 pub async fn not_connected<F: TransportFactory>(factory: &mut F) -> Result<(), Violation> {
-    let mut pair = Pair::strangers(factory)?;
+    let mut pair = Pair::unconnected(factory)?;
     let stranger = node("c")?;
     refused(&mut pair.left, "before any connect")?;
     pair.left.transport.disconnect(&stranger, "no reason");
@@ -49,7 +49,7 @@ fn refused<T: Transport>(end: &mut End<T>, when: &str) -> Result<(), Violation> 
 ///
 /// Returns a [`Violation`] if the transport fails the check.
 pub async fn addresses<F: TransportFactory>(factory: &mut F) -> Result<(), Violation> {
-    let mut pair = Pair::strangers(factory)?;
+    let mut pair = Pair::unconnected(factory)?;
     let bad = factory.bad_address();
     let other = pair.right.node.clone();
     if pair.left.transport.connect(&other, &bad).is_ok() {
@@ -57,11 +57,11 @@ pub async fn addresses<F: TransportFactory>(factory: &mut F) -> Result<(), Viola
         return Err(Violation::new(Clause::Addresses, what));
     }
     // Restart the right side, then dial its old address followed by its new one.
-    let former = std::mem::take(&mut pair.right.address);
+    let previous = std::mem::take(&mut pair.right.address);
     let End { transport, .. } = pair.right;
     drop(transport);
     pair.right = End::make(factory, "b", "a")?;
-    pair.left.dial(&former)?;
+    pair.left.dial(&previous)?;
     let address = pair.right.address.clone();
     pair.left.dial(&address)?;
     pair.await_connected(factory, Clause::Addresses).await?;
@@ -77,7 +77,7 @@ pub async fn addresses<F: TransportFactory>(factory: &mut F) -> Result<(), Viola
 /// Returns a [`Violation`] if the transport fails the check.
 pub async fn both_dial<F: TransportFactory>(factory: &mut F) -> Result<(), Violation> {
     for _ in 0..DIALS {
-        let mut pair = Pair::strangers(factory)?;
+        let mut pair = Pair::unconnected(factory)?;
         let (left, right) = (pair.left.address.clone(), pair.right.address.clone());
         pair.left.dial(&right)?;
         pair.right.dial(&left)?;
@@ -113,21 +113,21 @@ pub async fn reconnects<F: TransportFactory>(factory: &mut F) -> Result<(), Viol
 
     let mut pair = Pair::connected(factory).await?;
     for side in [Side::Left, Side::Right] {
-        let former = &b"of the former connection"[..];
-        accept(Clause::Reconnects, pair.left.send(former))?;
-        accept(Clause::Reconnects, pair.right.send(former))?;
+        let previous = &b"of the former connection"[..];
+        accept(Clause::Reconnects, pair.left.send(previous))?;
+        accept(Clause::Reconnects, pair.right.send(previous))?;
         let end = pair.end(side);
         let peer = match side {
             Side::Left => node("b")?,
             Side::Right => node("a")?,
         };
         end.transport.disconnect(&peer, REASON);
-        for (at, told) in [
+        for (at, expects_reason) in [
             (Side::Left, side != Side::Left),
             (Side::Right, side != Side::Right),
         ] {
-            let reason = await_end(factory, &mut pair, at).await?;
-            if told && !reason.contains(REASON) {
+            let reason = await_disconnect(factory, &mut pair, at).await?;
+            if expects_reason && !reason.contains(REASON) {
                 let what = format!("the peer was told {reason:?}, not the reason {REASON:?}");
                 return Err(Violation::new(Clause::Reconnects, what));
             }
@@ -140,7 +140,7 @@ pub async fn reconnects<F: TransportFactory>(factory: &mut F) -> Result<(), Viol
 }
 
 /// Waits for the next `Disconnected`, skipping frames, and returns its reason.
-async fn await_end<F: TransportFactory>(
+async fn await_disconnect<F: TransportFactory>(
     factory: &F,
     pair: &mut Pair<F::Transport>,
     side: Side,

@@ -12,7 +12,7 @@ use super::{Clause, TransportFactory, Violation};
 const CLAUSE: Clause = Clause::BackPressure;
 const LENGTH: usize = 4096;
 /// Number of frames to send once the receiver reads, several times the capacity of a 1 MiB queue.
-const MORE: u32 = 1000;
+const EXTRA_FRAMES: u32 = 1000;
 /// Number of `send` attempts against a full queue. Together they must produce only one `Writable`.
 const TRIES: usize = 3;
 
@@ -36,7 +36,7 @@ async fn fill<F: TransportFactory>(
 ) -> Result<u32, Violation> {
     let mut sent = 0;
     loop {
-        while !pair.left.waits {
+        while !pair.left.is_blocked {
             if sent as usize * LENGTH > factory.in_flight() {
                 let what = format!("{sent} frames of {LENGTH} bytes were accepted, none was read");
                 return Err(Violation::new(CLAUSE, what));
@@ -92,8 +92,8 @@ async fn read<F: TransportFactory>(
     held: u32,
 ) -> Result<(), Violation> {
     let (mut sent, mut received) = (held, 0);
-    while received < held + MORE || pair.left.waits {
-        while sent < held + MORE && !pair.left.waits {
+    while received < held + EXTRA_FRAMES || pair.left.is_blocked {
+        while sent < held + EXTRA_FRAMES && !pair.left.is_blocked {
             sent += send_or_wait(pair, sent)?;
         }
         match pair.either(factory).await? {
@@ -106,7 +106,7 @@ async fn read<F: TransportFactory>(
             }
             Some((Side::Left, TransportEvent::Writable { .. })) => {}
             Some((_, other)) => return Err(super::pair::unexpected(CLAUSE, &other, "a frame")),
-            None if pair.left.waits => {
+            None if pair.left.is_blocked => {
                 let what = format!("no Writable after Full, although {received} frames were read");
                 return Err(Violation::new(CLAUSE, what));
             }

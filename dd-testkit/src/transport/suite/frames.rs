@@ -20,7 +20,7 @@ pub async fn in_order<F: TransportFactory>(factory: &mut F) -> Result<(), Violat
         let mut sent = 0;
         let mut received = Vec::new();
         while received.len() < FRAMES as usize {
-            while sent < FRAMES && !pair.end(from).waits {
+            while sent < FRAMES && !pair.end(from).is_blocked {
                 match pair.end(from).send(numbered(sent, LENGTH)) {
                     Ok(()) => sent += 1,
                     Err(SendError::Full) => {}
@@ -41,13 +41,13 @@ pub async fn in_order<F: TransportFactory>(factory: &mut F) -> Result<(), Violat
                 None => break,
             }
         }
-        judge(received)?;
+        check_sequence(received)?;
     }
     pair.round_trip(factory, Clause::FramesInOrder).await
 }
 
 /// Checks the received frame numbers, distinguishing loss from duplication and reordering.
-fn judge(received: Vec<u32>) -> Result<(), Violation> {
+fn check_sequence(received: Vec<u32>) -> Result<(), Violation> {
     if received.iter().copied().eq(0..FRAMES) {
         return Ok(());
     }

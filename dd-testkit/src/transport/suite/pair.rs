@@ -27,7 +27,7 @@ pub(super) struct End<T> {
     other: NodeId,
     connected: bool,
     /// Whether `send` returned `Full` and no `Writable` has arrived since.
-    pub(super) waits: bool,
+    pub(super) is_blocked: bool,
     events: VecDeque<TransportEvent>,
 }
 
@@ -68,7 +68,7 @@ impl<T: Transport> End<T> {
             address,
             other,
             connected: false,
-            waits: false,
+            is_blocked: false,
             events: VecDeque::new(),
         })
     }
@@ -83,7 +83,7 @@ impl<T: Transport> End<T> {
     /// Sends `frame` to the other side.
     pub(super) fn send(&mut self, frame: impl Into<Bytes>) -> Result<(), SendError> {
         let result = self.transport.send(&self.other, frame.into());
-        self.waits |= result == Err(SendError::Full);
+        self.is_blocked |= result == Err(SendError::Full);
         result
     }
 
@@ -107,7 +107,7 @@ impl<T: Transport> End<T> {
 
     fn check(&mut self, event: &TransportEvent) -> Result<(), Violation> {
         let wrong = |clause, what: &str| {
-            let event = in_words(event);
+            let event = describe(event);
             Err(Violation::new(
                 clause,
                 format!("{}: {event} {what}", self.node),
@@ -135,14 +135,14 @@ impl<T: Transport> End<T> {
                 }
             }
             TransportEvent::Writable { .. } => {
-                if !self.waits {
+                if !self.is_blocked {
                     return wrong(Clause::BackPressure, "without Full since the last one");
                 }
-                self.waits = false;
+                self.is_blocked = false;
             }
             _ => {
                 self.connected = opens;
-                self.waits = false;
+                self.is_blocked = false;
             }
         }
         Ok(())
@@ -151,7 +151,7 @@ impl<T: Transport> End<T> {
 
 impl<T: Transport> Pair<T> {
     /// Creates two unconnected transports.
-    pub(super) fn strangers<F>(factory: &mut F) -> Result<Self, Violation>
+    pub(super) fn unconnected<F>(factory: &mut F) -> Result<Self, Violation>
     where
         F: TransportFactory<Transport = T>,
     {
@@ -166,7 +166,7 @@ impl<T: Transport> Pair<T> {
     where
         F: TransportFactory<Transport = T>,
     {
-        let mut pair = Self::strangers(factory)?;
+        let mut pair = Self::unconnected(factory)?;
         let address = pair.right.address.clone();
         pair.left.dial(&address)?;
         pair.await_connected(factory, Clause::Connects).await?;
@@ -296,11 +296,11 @@ pub(super) fn accept(clause: Clause, sent: Result<(), SendError>) -> Result<(), 
 }
 
 pub(super) fn unexpected(clause: Clause, event: &TransportEvent, awaited: &str) -> Violation {
-    let event = in_words(event);
+    let event = describe(event);
     Violation::new(clause, format!("{event} came instead of {awaited}"))
 }
 
-fn in_words(event: &TransportEvent) -> String {
+fn describe(event: &TransportEvent) -> String {
     match event {
         TransportEvent::Frame { peer, frame } => {
             format!("a frame of {} bytes from {peer}", frame.len())

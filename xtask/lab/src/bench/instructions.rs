@@ -133,15 +133,15 @@ fn count(program: &Path, name: &str, library: &str, keys: u64) -> Result<Option<
         .args([name, library, &keys.to_string()])
         .output()
         .context("starting valgrind")?;
-    let (said, report) = (
+    let (output_text, report) = (
         String::from_utf8_lossy(&output.stdout),
         String::from_utf8_lossy(&output.stderr),
     );
     ensure!(output.status.success(), "{name} of {library}:\n{report}");
-    let operations: f64 = said
+    let operations: f64 = output_text
         .trim()
         .parse()
-        .with_context(|| format!("{name}: {said}"))?;
+        .with_context(|| format!("{name}: {output_text}"))?;
     if operations == 0.0 {
         return Ok(None);
     }

@@ -18,7 +18,7 @@ use tokio::time::sleep;
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 const NODES: usize = 3;
-const PATIENCE: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 const SETS: Keys<OrSet<String>> = Keys::with_prefix("key-");
 
 fn main() -> Result<()> {
@@ -56,18 +56,18 @@ async fn churn(keys: usize, at_once: usize, rounds: usize) -> Result<()> {
     let writer = &stores[0];
     // Warm up, so that one-time allocations are part of the baseline.
     create_and_delete(writer, "warm", 1000).await?;
-    forgotten(&stores).await?;
+    await_tombstone_gc(&stores).await?;
     let empty = live();
     row("empty", empty, empty)?;
     for round in 1..=rounds {
-        let (mut left, mut most) = (keys, 0);
+        let (mut left, mut peak) = (keys, 0);
         while left > 0 {
             let count = left.min(at_once);
-            most = most.max(create_and_delete(writer, &format!("{round}-{left}"), count).await?);
+            peak = peak.max(create_and_delete(writer, &format!("{round}-{left}"), count).await?);
             left -= count;
         }
-        row(&format!("the most, round {round}"), most, empty)?;
-        forgotten(&stores).await?;
+        row(&format!("the most, round {round}"), peak, empty)?;
+        await_tombstone_gc(&stores).await?;
         row(&format!("forgotten, round {round}"), live(), empty)?;
     }
     for data in &data {
@@ -82,25 +82,25 @@ async fn create_and_delete(store: &Store, name: &str, count: usize) -> Result<us
         store.update(&SETS.key(format!("{name}-{n}")), |set| {
             set.insert("element")
         })?;
-        give_way(n).await;
+        yield_periodically(n).await;
     }
-    let most = live();
+    let peak = live();
     for n in 0..count {
         store.delete(&SETS.key(format!("{name}-{n}")))?;
-        give_way(n).await;
+        yield_periodically(n).await;
     }
-    Ok(most)
+    Ok(peak)
 }
 
 /// Yields periodically, so that the stores can send pushes and handle incoming frames.
-async fn give_way(n: usize) {
+async fn yield_periodically(n: usize) {
     if n % 64 == 63 {
         yield_now().await;
     }
 }
 
 /// Waits until all keys are deleted and their tombstones collected on every store.
-async fn forgotten(stores: &[Store]) -> Result<()> {
+async fn await_tombstone_gc(stores: &[Store]) -> Result<()> {
     let seen = stores[0].status()?.replica.context;
     until("empty", stores, |store| {
         let replica = store.status()?.replica;
@@ -113,10 +113,10 @@ async fn forgotten(stores: &[Store]) -> Result<()> {
 }
 
 async fn until(what: &str, stores: &[Store], is: impl Fn(&Store) -> Result<bool>) -> Result<()> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     for store in stores {
         while !is(store)? {
-            ensure!(Instant::now() < deadline, "not {what} after {PATIENCE:?}");
+            ensure!(Instant::now() < deadline, "not {what} after {TIMEOUT:?}");
             sleep(Duration::from_millis(20)).await;
         }
     }

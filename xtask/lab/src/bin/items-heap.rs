@@ -64,20 +64,20 @@ async fn count_all(count: usize) -> Result<Vec<Value>> {
     row("a counter", 20, count, &region).await;
     for n in 0..CHANGES * count {
         add(&store, spread(n) as usize % count)?;
-        give_way(n).await;
+        yield_periodically(n).await;
     }
     row("a counter, changed again in no order", 20, count, &region).await;
     let region = Region::new(ALLOCATOR);
     for at in 0..count {
         let element = format!("element:{at:012}");
         store.update(&TEXTS, |set| set.insert(element.as_str()))?;
-        give_way(at).await;
+        yield_periodically(at).await;
     }
     row("a text in one set", 20, count, &region).await;
     let region = Region::new(ALLOCATOR);
     for at in 0..count {
         store.update(&NUMBERS, |set| set.insert(&spread(at)))?;
-        give_way(at).await;
+        yield_periodically(at).await;
     }
     row("a number in one set", 8, count, &region).await;
     let region = Region::new(ALLOCATOR);
@@ -85,14 +85,14 @@ async fn count_all(count: usize) -> Result<Vec<Value>> {
         for n in 0..SMALL {
             store.update(&small(at), |set| set.insert(&spread(n)))?;
         }
-        give_way(at).await;
+        yield_periodically(at).await;
     }
     row("a number in a set of ten, keys of 16 B", 8, count, &region).await;
     let region = Region::new(ALLOCATOR);
     for at in 0..count {
         let value = format!("{at:016}");
         store.update(&register(at), |register| register.set(&value))?;
-        give_way(at).await;
+        yield_periodically(at).await;
     }
     row("a register with a text of 16 B", 20, count, &region).await;
     for at in 0..count {
@@ -101,7 +101,7 @@ async fn count_all(count: usize) -> Result<Vec<Value>> {
         if at % SMALL == 0 {
             store.delete(&small(at / SMALL))?;
         }
-        give_way(at).await;
+        yield_periodically(at).await;
     }
     store.delete(&TEXTS)?;
     store.delete(&NUMBERS)?;
@@ -118,7 +118,7 @@ async fn count_all(count: usize) -> Result<Vec<Value>> {
 }
 
 /// Sleeps periodically, because the store's background tasks run on this thread too.
-async fn give_way(n: usize) {
+async fn yield_periodically(n: usize) {
     if n.is_multiple_of(1024) {
         sleep(Duration::from_millis(2)).await;
     }

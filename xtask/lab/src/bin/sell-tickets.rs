@@ -52,8 +52,8 @@ fn main() -> Result<()> {
     let tickets = store.budgets(&TICKETS)?;
     let mut lines = stdin().lines();
     while let Some(line) = lines.next().transpose()? {
-        let said = runtime.block_on(answer(&store, &tickets, &line, &mut lines))?;
-        println!("{said}");
+        let output_text = runtime.block_on(answer(&store, &tickets, &line, &mut lines))?;
+        println!("{output_text}");
     }
     Ok(runtime.block_on(data.stop())?)
 }
@@ -64,7 +64,7 @@ async fn answer(
     line: &str,
     lines: &mut Lines<StdinLock<'static>>,
 ) -> Result<String> {
-    let said = match line {
+    let output_text = match line {
         "buy" => match tickets.spend("gala", 1).await {
             Ok(()) => "sold".to_owned(),
             Err(SpendError::Store(error)) => return Err(error.into()),
@@ -89,8 +89,8 @@ async fn answer(
             if is_sold { "sold" } else { "sold out" }.to_owned()
         }
         "rates" => {
-            let most = u64::MAX >> 8;
-            tickets.count("rated", async || most).await?;
+            let max = u64::MAX >> 8;
+            tickets.count("rated", async || max).await?;
             // Warm up, because the lease takes a moment to grow large enough.
             rate(async || Ok(tickets.spend("rated", 1).await?)).await?;
             let spends = rate(async || Ok(tickets.spend("rated", 1).await?)).await?;
@@ -106,7 +106,7 @@ async fn answer(
             None => bail!("{line}: no such line"),
         },
     };
-    Ok(said)
+    Ok(output_text)
 }
 
 /// Measures how many sequential invocations of `call` complete per second.

@@ -43,7 +43,7 @@ mod tests {
     use super::Conformance;
 
     #[test]
-    fn a_file_without_a_case_is_no_success() {
+    fn file_without_cases_fails() {
         let mut file = tempfile::NamedTempFile::new().unwrap();
         let run = |file: &tempfile::NamedTempFile| {
             let file = file.path().to_owned();

@@ -56,7 +56,7 @@ impl Mutants {
         std::fs::create_dir_all(root().join(OUTPUT)).context("making a folder for the outcome")?;
         let status = cargo().args(args).status().context("starting cargo")?;
         summarize()?;
-        ensure!(status.success(), "{}", meaning(status));
+        ensure!(status.success(), "{}", describe_status(status));
         println!("every mutant was noticed");
         Ok(())
     }
@@ -89,7 +89,7 @@ fn summarize() -> Result<()> {
 }
 
 /// Describes an exit status of cargo-mutants.
-fn meaning(status: ExitStatus) -> String {
+fn describe_status(status: ExitStatus) -> String {
     match status.code() {
         Some(2) => "no test noticed some mutants".into(),
         Some(3) => "some mutants ran into the time limit, or were not noticed".into(),

@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_are_understood_and_empty_ones_refused() {
+    fn ranges_are_parsed_and_empty_ones_rejected() {
         assert_eq!(parse("5..7"), Ok(5..7));
         for wrong in ["", "5", "7..7", "8..7", "a..b", "1..=2"] {
             assert!(parse(wrong).is_err(), "{wrong}");
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn enough_failures_end_it() {
+    fn run_stops_at_the_failure_limit() {
         let all = run(0..1_000_000, 2, |seed| {
             if seed % 2 == 0 { Ok(()) } else { Err(()) }
         });

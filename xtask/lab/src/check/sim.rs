@@ -12,7 +12,7 @@ use serde_json::{Map, json};
 use crate::check::seeds;
 
 /// Number of failures after which the run stops and prints them.
-const STOP: usize = 5;
+const MAX_FAILURES: usize = 5;
 
 /// Simulate networks, crashes and clocks from seeds, checking every replica against the oracle
 /// after each step
@@ -53,7 +53,7 @@ impl Sim {
             Self { disks: true, .. } => " --disks",
             _ => "",
         };
-        let outcomes = seeds::run(self.seeds.clone(), STOP, run);
+        let outcomes = seeds::run(self.seeds.clone(), MAX_FAILURES, run);
         let (mut tally, mut failures) = (Tally::default(), Vec::new());
         for (_, outcome) in outcomes {
             match outcome {
@@ -87,7 +87,7 @@ impl Sim {
 impl Sim {
     fn run_deadlines(&self) -> Result<()> {
         let (mut steps, mut failed) = (0, 0);
-        for (_, outcome) in seeds::run(self.seeds.clone(), STOP, deadlines::run) {
+        for (_, outcome) in seeds::run(self.seeds.clone(), MAX_FAILURES, deadlines::run) {
             match outcome {
                 Ok(some) => steps += some,
                 Err(failure) => {

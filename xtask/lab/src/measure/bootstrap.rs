@@ -13,7 +13,7 @@ use super::small_writes::{COLUMNS, SmallWrites, row};
 use super::threads::{self, Node, equal, until};
 
 const VALUES: Keys<LwwRegister<String>> = Keys::with_prefix("value/");
-const GONE: Keys<LwwRegister<u64>> = Keys::with_prefix("gone/");
+const REMOVED: Keys<LwwRegister<u64>> = Keys::with_prefix("gone/");
 const BLOB: Key<LwwRegister<Vec<u8>>> = Key::new("blob");
 const SET: Key<OrSet<u64>> = Key::new("set");
 /// Size of a regular value in bytes.
@@ -81,14 +81,14 @@ impl Bootstrap {
         let joined = Instant::now();
         let joiner = Node::start(full.len(), &addresses)?;
         let mut took = Duration::ZERO;
-        let meanwhile = small.meanwhile((writer, reader), || {
+        let measure_during = small.measure_during((writer, reader), || {
             until("it has caught up", || {
                 Ok(joiner.store.status()?.replica.keys >= self.keys)
             })?;
             took = joined.elapsed();
             Ok(())
         })?;
-        report.row(row("small writes meanwhile", &meanwhile))?;
+        report.row(row("small writes meanwhile", &measure_during))?;
         let status = joiner.store.status()?.replica;
         let brought = status.peers.iter().map(|peer| peer.brought);
         let all = brought.clone().sum::<u64>().max(1);
@@ -116,7 +116,7 @@ impl Bootstrap {
 
     /// Creates and deletes keys, then waits until every node has collected the tombstones.
     fn remove(&self, full: &[Node]) -> Result<()> {
-        let gone = |at| GONE.key(format!("{at:08}"));
+        let gone = |at| REMOVED.key(format!("{at:08}"));
         for at in 0..self.removed {
             full[0].store.update(&gone(at), |value| value.set(&0))?;
         }

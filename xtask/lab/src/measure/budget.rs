@@ -131,7 +131,7 @@ impl Budget {
 impl Shop {
     fn open() -> Result<Self> {
         let mut shop = Self {
-            program: build("sell-tickets", Profile::of_this())?,
+            program: build("sell-tickets", Profile::current())?,
             relays: threads::relays(NODES, None)?,
             sellers: Vec::new(),
         };
@@ -157,8 +157,8 @@ impl Shop {
     }
 
     fn await_ready(&mut self, at: usize) -> Result<()> {
-        let said = self.sellers[at].line()?;
-        ensure!(said == "ready", "a seller says {said}");
+        let output_text = self.sellers[at].line()?;
+        ensure!(output_text == "ready", "a seller says {output_text}");
         Ok(())
     }
 
@@ -176,10 +176,10 @@ impl Shop {
 
     /// Recounts the stock on node `at`. No sales are in progress, so `left` is exact.
     fn count(&mut self, at: usize, left: u64) -> Result<()> {
-        let said = self.ask(at, "count")?;
-        ensure!(said == "left?", "a seller says {said}");
-        let said = self.ask(at, &left.to_string())?;
-        ensure!(said == "counted", "a seller says {said}");
+        let output_text = self.ask(at, "count")?;
+        ensure!(output_text == "left?", "a seller says {output_text}");
+        let output_text = self.ask(at, &left.to_string())?;
+        ensure!(output_text == "counted", "a seller says {output_text}");
         Ok(())
     }
 
@@ -219,8 +219,8 @@ fn buy(seller: &mut Process, line: &str, buyers: u64, pause: Duration) -> Sold {
     for sold in 0..buyers {
         sleep(next.saturating_duration_since(Instant::now()));
         next += pause;
-        let said = seller.say(line).and_then(|()| seller.line());
-        if said.is_ok_and(|said| said == "sold") {
+        let output_text = seller.say(line).and_then(|()| seller.line());
+        if output_text.is_ok_and(|output_text| output_text == "sold") {
             last = Instant::now();
         } else {
             return (sold, last);

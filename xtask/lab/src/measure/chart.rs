@@ -21,7 +21,7 @@ const COLOURS: [RGBColor; 6] = [
 ];
 const FONT: &str = "sans-serif";
 /// Approximate width of a label character, in pixels.
-const LETTER: usize = 6;
+const CHAR_WIDTH: usize = 6;
 
 type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 
@@ -93,15 +93,15 @@ struct Scale {
 impl Scale {
     /// Returns a scale that covers all `values`.
     fn of(log: bool, values: impl Iterator<Item = f64> + Clone) -> Self {
-        let most = values.clone().fold(f64::MIN, f64::max);
+        let max = values.clone().fold(f64::MIN, f64::max);
         let values = values.filter(|value| *value > 0.0);
-        let least = values.fold(f64::MAX, f64::min).min(most.max(1e-9));
+        let min = values.fold(f64::MAX, f64::min).min(max.max(1e-9));
         let range = match log {
             true => {
-                let (low, high) = (least.log10().floor(), most.max(least).log10().ceil());
+                let (low, high) = (min.log10().floor(), max.max(min).log10().ceil());
                 low..high.max(low + 1.0)
             }
-            false => 0.0..if most > 0.0 { most * 1.1 } else { 1.0 },
+            false => 0.0..if max > 0.0 { max * 1.1 } else { 1.0 },
         };
         Self { log, range }
     }
@@ -234,7 +234,7 @@ fn paint(report: &Report<'_>, area: &Area<'_>) -> Result<()> {
         let width = SIZE.0 as usize * 85 / 100 / groups.len().max(1);
         for (number, name) in groups.iter().enumerate() {
             let (x, y) = plot.backend_coord(&(number as f64 + 0.5, up.range.start));
-            for (line, text) in wrap(name, width / LETTER).into_iter().enumerate() {
+            for (line, text) in wrap(name, width / CHAR_WIDTH).into_iter().enumerate() {
                 area.draw(&Text::new(
                     text,
                     (x, y + 6 + 13 * line as i32),

@@ -15,9 +15,9 @@ use xtask::cargo::cargo;
 
 const VALUES: Keys<LwwRegister<String>> = Keys::with_prefix("value/");
 /// Time for the anti-entropy interval to back off to its maximum.
-const SETTLE: Duration = Duration::from_secs(15);
+const SETTLE_TIME: Duration = Duration::from_secs(15);
 /// Time for the other nodes to acknowledge a change.
-const ACKNOWLEDGED: Duration = Duration::from_millis(100);
+const ACK_DELAY: Duration = Duration::from_millis(100);
 const COLUMNS: [Column; 11] = [
     text("", 24),
     number("nodes", "", 0),
@@ -120,11 +120,11 @@ impl Chitchat {
             nodes.sent().await?.since(before),
         );
 
-        sleep(SETTLE).await;
+        sleep(SETTLE_TIME).await;
         let idle = nodes.idle(Duration::from_secs(self.seconds)).await?;
         let change = |store: &Store, at: usize| set(store, at * 7919 % self.keys, at);
         let [time, frames, udp] = nodes
-            .changes(4 * self.changes, ACKNOWLEDGED, &idle, change)
+            .changes(4 * self.changes, ACK_DELAY, &idle, change)
             .await?;
         nodes.stop().await?;
         let (each, receivers) = (count as f64, count as f64 - 1.0);

@@ -8,11 +8,11 @@ use clap::Args;
 use super::chart::Chart;
 use super::report::{About, Cell, Column, Output, Report, cells, number, text};
 use xtask::cargo::cargo;
-use xtask::cluster::{Cluster, LOOK, NODES, Settings};
+use xtask::cluster::{Cluster, NODES, POLL_INTERVAL, Settings};
 use xtask::resident;
 
 /// Timeout for all tombstones to be collected.
-const PATIENCE: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 
 const PROCESSES: [Column; 8] = [
     text("", 20),
@@ -90,7 +90,7 @@ impl Churn {
         let memory = || processes.iter().map(resident).collect::<Result<Vec<_>>>();
         // Warm up, so that one-time allocations are part of the baseline.
         self.batch(&mut cluster, "warm", 1000)?;
-        await_forgotten(&mut cluster)?;
+        await_tombstone_gc(&mut cluster)?;
         let before = memory()?;
         let mut line = |what: String, each: &[f64], took: Option<f64>| {
             let mut row = cells![what];
@@ -102,7 +102,7 @@ impl Churn {
         };
         line("empty".to_owned(), &before, None)?;
         for round in 1..=self.rounds {
-            let mut most = before.clone();
+            let mut peak = before.clone();
             let began = Instant::now();
             let mut left = self.keys;
             while left > 0 {
@@ -110,10 +110,10 @@ impl Churn {
                 self.batch(&mut cluster, &format!("r{round}-{left}"), count)?;
                 left -= count;
                 let now = memory()?;
-                most = most.iter().zip(now).map(|(a, b)| b.max(*a)).collect();
+                peak = peak.iter().zip(now).map(|(a, b)| b.max(*a)).collect();
             }
-            await_forgotten(&mut cluster)?;
-            line(format!("the most, round {round}"), &most, None)?;
+            await_tombstone_gc(&mut cluster)?;
+            line(format!("the most, round {round}"), &peak, None)?;
             let took = began.elapsed().as_secs_f64();
             line(format!("forgotten, round {round}"), &memory()?, Some(took))?;
         }
@@ -139,12 +139,12 @@ impl Churn {
 }
 
 /// Waits until no node has any keys or tombstones left.
-fn await_forgotten(cluster: &mut Cluster) -> Result<()> {
+fn await_tombstone_gc(cluster: &mut Cluster) -> Result<()> {
     let began = Instant::now();
     for at in cluster.all() {
         while cluster.number(at, "keys")? + cluster.number(at, "records")? > 0 {
-            ensure!(began.elapsed() < PATIENCE, "keys or tombstones are left");
-            std::thread::sleep(LOOK);
+            ensure!(began.elapsed() < TIMEOUT, "keys or tombstones are left");
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
     // Let the last frames arrive and buffers drain.

@@ -10,12 +10,12 @@ use tokio::time::{Instant, sleep};
 use super::report::median;
 use super::threads::{addresses, are_equal, identity, name};
 
-const PATIENCE: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 /// Time allowed for a node to wake up and handle pending work.
-const TURN: Duration = Duration::from_millis(20);
+const WAKEUP_DELAY: Duration = Duration::from_millis(20);
 /// A key that is never written.
-const NOTHING: Key<PnCounter> = Key::new("nothing");
-const LOOK: Duration = Duration::from_millis(1);
+const UNUSED_KEY: Key<PnCounter> = Key::new("nothing");
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// A set of connected nodes.
 #[derive(Default)]
@@ -121,12 +121,12 @@ impl Nodes {
     }
 
     async fn until(&self, what: &str, is: impl Fn(&[Store]) -> Result<bool>) -> Result<()> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while !is(&self.stores)? {
             if Instant::now() > deadline {
-                bail!("the nodes are not {what} after {PATIENCE:?}");
+                bail!("the nodes are not {what} after {TIMEOUT:?}");
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
@@ -136,10 +136,10 @@ impl Nodes {
         // wakes it, provided that the key has a subscriber.
         let mut subscribers = Vec::new();
         for store in &self.stores {
-            subscribers.push(store.subscribe(&NOTHING)?);
-            store.delete(&NOTHING)?;
+            subscribers.push(store.subscribe(&UNUSED_KEY)?);
+            store.delete(&UNUSED_KEY)?;
         }
-        sleep(TURN).await;
+        sleep(WAKEUP_DELAY).await;
         drop(subscribers);
         let mut sum = Sent::default();
         for store in &self.stores {

@@ -14,10 +14,10 @@ use super::report::{About, Cell, Column, Output, Report, cells, number, text};
 
 const LIMITS: Keys<PnCounter> = Keys::with_prefix("limit/");
 const CARTS: Keys<PnCounter> = Keys::with_prefix("cart/");
-const LIFE: Duration = Duration::from_secs(2);
-const TURN: Duration = Duration::from_millis(100);
+const TTL: Duration = Duration::from_secs(2);
+const WAKEUP_DELAY: Duration = Duration::from_millis(100);
 /// Warm-up time, until the first keys have expired and been deleted.
-const SETTLE: Duration = Duration::from_secs(10);
+const SETTLE_TIME: Duration = Duration::from_secs(10);
 const COLUMNS: [Column; 5] = [
     text("node", 10),
     number("questions", "/s", 1),
@@ -49,7 +49,7 @@ impl Ending {
                  and deletes as many others; watched for {} s. Frames, without transport and encryption.",
                 self.nodes,
                 self.keys,
-                LIFE.as_secs(),
+                TTL.as_secs(),
                 self.seconds
             ),
             columns: &COLUMNS,
@@ -63,7 +63,7 @@ impl Ending {
 
     async fn measure(&self) -> Result<Vec<Vec<Cell>>> {
         let nodes = Nodes::members(self.nodes, StoreConfig::default()).await?;
-        self.write(&nodes.stores[0], SETTLE).await?;
+        self.write(&nodes.stores[0], SETTLE_TIME).await?;
         let before = sent(&nodes.stores)?;
         let began = Instant::now();
         self.write(&nodes.stores[0], Duration::from_secs(self.seconds))
@@ -90,14 +90,14 @@ impl Ending {
     }
 
     async fn write(&self, store: &Store, span: Duration) -> Result<()> {
-        let (end, mut turns, mut at) = (Instant::now() + span, interval(TURN), 0);
+        let (end, mut turns, mut at) = (Instant::now() + span, interval(WAKEUP_DELAY), 0);
         while Instant::now() < end {
             turns.tick().await;
             for _ in 0..self.keys.div_ceil(10) {
                 let limit = LIMITS.key(format!("{at}"));
                 store.update_together(|tx| {
                     tx.edit(&limit).add(1);
-                    tx.expire_at(&limit, Some(SystemTime::now() + LIFE));
+                    tx.expire_at(&limit, Some(SystemTime::now() + TTL));
                 })?;
                 store.update(&CARTS.key(format!("{at}")), |cart| cart.add(1))?;
                 if let Some(old) = usize::checked_sub(at, self.keys) {
@@ -106,7 +106,7 @@ impl Ending {
                 at += 1;
             }
         }
-        sleep(TURN).await;
+        sleep(WAKEUP_DELAY).await;
         Ok(())
     }
 }

@@ -18,7 +18,7 @@ use super::report::{About, Column, Output, Report, cells, number};
 use super::times::Times;
 
 /// Timeout for the next notification from any feed.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 const COLUMNS: [Column; 7] = [
     number("feeds", "", 0),
@@ -81,15 +81,15 @@ impl Feeds {
         let address = node.page()?.to_owned();
         node.ask("add hits 1")?;
         let before = memory(&address).await?;
-        let (tell, told) = unbounded_channel();
-        let mut told = Told {
-            news: told,
+        let (sender, items) = unbounded_channel();
+        let mut collector = FeedCollector {
+            items,
             ids: vec![String::new(); feeds],
         };
 
         let began = Instant::now();
-        let mut all = follow(&address, &told.ids, &tell).await?;
-        told.await_value(1).await?;
+        let mut all = follow(&address, &collector.ids, &sender).await?;
+        collector.await_value(1).await?;
         let begun = began.elapsed();
         let each = memory(&address).await?.saturating_sub(before) / feeds as u64;
 
@@ -97,7 +97,7 @@ impl Feeds {
         for n in 2..self.changes + 2 {
             let written = Instant::now();
             node.ask("add hits 1")?;
-            let seen = told.await_value(n).await?;
+            let seen = collector.await_value(n).await?;
             last.push(written.elapsed());
             times.extend(
                 seen.into_iter()
@@ -108,18 +108,23 @@ impl Feeds {
         // Give the clients time to report their last event id before they are stopped.
         tokio::time::sleep(Duration::from_secs(1)).await;
         all.shutdown().await;
-        while let Ok(news) = told.news.try_recv() {
-            told.note(news);
+        while let Ok(items) = collector.items.try_recv() {
+            collector.record(items);
         }
-        ensure!(told.ids.iter().all(|id| !id.is_empty()), "a feed has no id");
+        ensure!(
+            collector.ids.iter().all(|id| !id.is_empty()),
+            "a feed has no id"
+        );
         for n in 0..self.away {
             node.ask(&format!("add away-{n} 1"))?;
         }
-        let all = follow(&address, &told.ids, &tell).await?;
+        let all = follow(&address, &collector.ids, &sender).await?;
         let mut missed = feeds * self.away as usize;
         while missed > 0 {
-            match timeout(PATIENCE, told.news.recv()).await {
-                Ok(Some(News::Key(_, event))) if event.contains("\"key\":\"away-") => missed -= 1,
+            match timeout(TIMEOUT, collector.items.recv()).await {
+                Ok(Some(FeedItem::Key(_, event))) if event.contains("\"key\":\"away-") => {
+                    missed -= 1
+                }
                 Ok(Some(_)) => {}
                 _ => break,
             }
@@ -139,7 +144,7 @@ impl Feeds {
 }
 
 /// An item received from a feed.
-enum News {
+enum FeedItem {
     Key(Instant, String),
     Id(usize, String),
 }
@@ -149,7 +154,7 @@ enum News {
 async fn follow(
     address: &str,
     ids: &[String],
-    tell: &UnboundedSender<News>,
+    sender: &UnboundedSender<FeedItem>,
 ) -> Result<JoinSet<Result<()>>> {
     let mut all = JoinSet::new();
     for (feed, id) in ids.iter().enumerate() {
@@ -160,19 +165,19 @@ async fn follow(
         };
         let request = format!("GET /changes HTTP/1.1\r\nHost: localhost\r\n{since}\r\n");
         stream.write_all(request.as_bytes()).await?;
-        let tell = tell.clone();
+        let sender = sender.clone();
         all.spawn(async move {
             let mut lines = BufReader::with_capacity(1024, stream).lines();
             while let Some(line) = lines.next_line().await? {
-                let news = if let Some(event) = line.strip_prefix("data: ") {
-                    News::Key(Instant::now(), event.to_owned())
+                let items = if let Some(event) = line.strip_prefix("data: ") {
+                    FeedItem::Key(Instant::now(), event.to_owned())
                 } else if let Some(id) = line.strip_prefix("id: ") {
-                    News::Id(feed, id.to_owned())
+                    FeedItem::Id(feed, id.to_owned())
                 } else {
                     continue;
                 };
                 // The receiver is dropped at the end of the experiment.
-                let _ = tell.send(news);
+                let _ = sender.send(items);
             }
             Ok(())
         });
@@ -181,17 +186,17 @@ async fn follow(
 }
 
 /// Collects the items from all feeds.
-struct Told {
-    news: UnboundedReceiver<News>,
+struct FeedCollector {
+    items: UnboundedReceiver<FeedItem>,
     /// The last event id of each feed.
     ids: Vec<String>,
 }
 
-impl Told {
-    fn note(&mut self, news: News) -> Option<(Instant, String)> {
-        match news {
-            News::Key(at, event) => Some((at, event)),
-            News::Id(feed, id) => {
+impl FeedCollector {
+    fn record(&mut self, items: FeedItem) -> Option<(Instant, String)> {
+        match items {
+            FeedItem::Key(at, event) => Some((at, event)),
+            FeedItem::Id(feed, id) => {
                 self.ids[feed] = id;
                 None
             }
@@ -204,10 +209,11 @@ impl Told {
         let value = format!("\"value\":{value},");
         let mut seen = Vec::with_capacity(self.ids.len());
         while seen.len() < self.ids.len() {
-            let news = timeout(PATIENCE, self.news.recv()).await;
-            let news = news.with_context(|| format!("only {} were told of {value}", seen.len()))?;
-            let told = self.note(news.context("no feed is left")?);
-            if let Some((at, event)) = told
+            let items = timeout(TIMEOUT, self.items.recv()).await;
+            let items =
+                items.with_context(|| format!("only {} were told of {value}", seen.len()))?;
+            let collector = self.record(items.context("no feed is left")?);
+            if let Some((at, event)) = collector
                 && event.contains("\"key\":\"hits\"")
                 && event.contains(&value)
             {

@@ -20,9 +20,9 @@ use super::report::{About, Column, Output, Report, cells, number};
 /// Number of nodes that serve as seeds for all others.
 const SEEDS: usize = 3;
 /// Timeout for the cluster to form or to converge.
-const PATIENCE: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 /// Delay between two polls of the nodes' member lists.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Number of nodes that each poll asks for members that are down.
 const WATCHERS: usize = 5;
 
@@ -59,7 +59,7 @@ impl Hosts {
         for nodes in &self.nodes {
             ensure!((6..=1000).contains(nodes), "give 6 to 1000 --nodes");
         }
-        let program = build("dd-node", Profile::of_this())?;
+        let program = build("dd-node", Profile::current())?;
         let mut report = output.begin(About {
             title: "Node processes on hosts of their own".to_owned(),
             counted: format!(
@@ -164,7 +164,7 @@ impl Cluster {
 
     /// Waits until every node considers all others up.
     fn await_all(&mut self) -> Result<()> {
-        let (all, deadline) = (self.hosts.len(), Instant::now() + PATIENCE);
+        let (all, deadline) = (self.hosts.len(), Instant::now() + TIMEOUT);
         for (at, host) in self.hosts.iter_mut().enumerate() {
             // A node prints its listen address once it has joined.
             let first = host
@@ -175,7 +175,7 @@ impl Cluster {
         for (at, host) in self.hosts.iter_mut().enumerate() {
             while ask(host, "members")?.matches(" up ").count() < all {
                 ensure!(Instant::now() < deadline, "n{at} does not find all others");
-                sleep(LOOK);
+                sleep(POLL_INTERVAL);
             }
         }
         Ok(())
@@ -198,13 +198,13 @@ impl Cluster {
     fn watch(&mut self, span: Duration) -> Result<()> {
         let began = Instant::now();
         while began.elapsed() < span {
-            self.note_dead(&BTreeSet::new())?;
-            sleep(LOOK);
+            self.record_false_failures(&BTreeSet::new())?;
+            sleep(POLL_INTERVAL);
         }
         Ok(())
     }
 
-    fn note_dead(&mut self, stopped: &BTreeSet<String>) -> Result<()> {
+    fn record_false_failures(&mut self, stopped: &BTreeSet<String>) -> Result<()> {
         let step = self.hosts.len().div_ceil(WATCHERS);
         for host in self.hosts.iter_mut().step_by(step) {
             let members = ask(host, "members")?;
@@ -253,8 +253,8 @@ impl Cluster {
             let first = self.hosts[*at].line()?;
             ensure!(first.starts_with("ok"), "n{at}: {first}");
         }
-        while began.elapsed() < PATIENCE {
-            self.note_dead(&stopped)?;
+        while began.elapsed() < TIMEOUT {
+            self.record_false_failures(&stopped)?;
             let mut is_whole = true;
             for host in &mut self.hosts {
                 is_whole &= ask(host, "members")?.matches(" up ").count() == all;
@@ -262,7 +262,7 @@ impl Cluster {
             if is_whole {
                 return Ok(began.elapsed());
             }
-            sleep(LOOK);
+            sleep(POLL_INTERVAL);
         }
         bail!("after a restart the nodes do not find each other")
     }
@@ -279,7 +279,7 @@ impl Cluster {
             self.network.cut(*at, false)?;
         }
         let began = Instant::now();
-        while began.elapsed() < PATIENCE {
+        while began.elapsed() < TIMEOUT {
             let mut contexts = BTreeSet::new();
             for host in &mut self.hosts {
                 let status = ask(host, "status")?;
@@ -293,8 +293,8 @@ impl Cluster {
             if contexts.len() == 1 {
                 return Ok(began.elapsed());
             }
-            sleep(LOOK);
+            sleep(POLL_INTERVAL);
         }
-        bail!("the nodes are not equal {PATIENCE:?} after a cut")
+        bail!("the nodes are not equal {TIMEOUT:?} after a cut")
     }
 }

@@ -15,9 +15,9 @@ use super::report::{About, Cell, Column, Output, Report, cells, number};
 const COUNTERS: Keys<PnCounter> = Keys::with_prefix("counter/");
 /// Time after convergence for the last acknowledgements to arrive and for the anti-entropy interval
 /// to back off to its maximum.
-pub(super) const SETTLE: Duration = Duration::from_secs(20);
+pub(super) const SETTLE_TIME: Duration = Duration::from_secs(20);
 /// Time for a change to be acknowledged.
-const ACKNOWLEDGED: Duration = Duration::from_millis(100);
+const ACK_DELAY: Duration = Duration::from_millis(100);
 const COLUMNS: [Column; 10] = [
     number("keys", "", 0),
     number("nodes", "", 0),
@@ -89,14 +89,14 @@ impl Idle {
 
     async fn measure(&self, keys: usize, count: usize) -> Result<Vec<Cell>> {
         let nodes = filled(keys, count).await?;
-        sleep(SETTLE).await;
+        sleep(SETTLE_TIME).await;
         let idle = nodes.idle(Duration::from_secs(self.seconds)).await?;
         let change = |store: &Store, at: usize| {
             let key = COUNTERS.key(format!("{:08}", at * 7919 % keys.max(1)));
             Ok(store.update(&key, |c| c.add(1))?)
         };
         let [_, frames, udp] = nodes
-            .changes(self.changes, ACKNOWLEDGED, &idle, change)
+            .changes(self.changes, ACK_DELAY, &idle, change)
             .await?;
         let known = nodes.stores[0].status()?.replica.context.origins();
         nodes.stop().await?;
@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_in_which_nothing_is_said_is_refused() {
+    fn too_short_duration_is_rejected() {
         let check = |seconds| {
             let idle = Idle {
                 keys: Vec::new(),

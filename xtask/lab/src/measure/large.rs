@@ -67,13 +67,13 @@ impl Large {
             }
             self.arrive(&b, letter)
         };
-        let times = small.meanwhile((&a, &b), || overwrite("x"))?;
+        let times = small.measure_during((&a, &b), || overwrite("x"))?;
         self.row(&mut report, "a to b: a writes the values", &times, None)?;
-        let times = small.meanwhile((&b, &a), || overwrite("y"))?;
+        let times = small.measure_during((&b, &a), || overwrite("y"))?;
         self.row(&mut report, "b to a: a writes them once more", &times, None)?;
 
         let c = start(2)?;
-        let times = small.meanwhile((&a, &c), || self.arrive(&c, "y"))?;
+        let times = small.measure_during((&a, &c), || self.arrive(&c, "y"))?;
         let received = c.store.status()?.replica.counts.bytes_received;
         self.row(&mut report, "a to c: c joins", &times, Some(received))?;
         equal([&a, &b, &c])?;

@@ -117,13 +117,13 @@ pub(super) fn write(store: &Store, began: Instant, key: u32) -> Result<()> {
 pub(super) fn watch(
     store: Store,
     began: Instant,
-    most: u32,
+    max: u32,
 ) -> Result<impl Future<Output = Result<Vec<Duration>>> + use<>> {
     let since = began.elapsed().as_nanos() as u64;
     let mut changes = store.subscribe_all(&WRITTEN)?;
     Ok(async move {
         let last = WRITTEN.key(u32::MAX.to_string());
-        let mut times = Vec::with_capacity(most as usize);
+        let mut times = Vec::with_capacity(max as usize);
         loop {
             let (key, change) = changes.next().await.context("the store was stopped")?;
             let now = began.elapsed();

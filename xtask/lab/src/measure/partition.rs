@@ -2,7 +2,7 @@
 
 use anyhow::{Result, anyhow, ensure};
 use clap::Args;
-use dd_sim::partition::{Outcome, Parted, VALUE};
+use dd_sim::partition::{Outcome, PartitionedPair, VALUE};
 
 use super::chart::Chart;
 use super::report::{About, Cell, Column, Output, Report, cells, number, text};
@@ -54,7 +54,8 @@ impl Partition {
             columns: &COLUMNS,
             chart: Chart::lines(&["changed"], &["bytes"]).by("how").log(),
         });
-        let mut parted = Parted::new(self.keys, self.history).map_err(|what| anyhow!(what))?;
+        let mut parted =
+            PartitionedPair::new(self.keys, self.history).map_err(|what| anyhow!(what))?;
         report.row(row("an empty replica", self.keys, &parted.whole))?;
         for (what, forgotten) in [("by events", false), ("by reconciliation", true)] {
             for changed in &self.changed {
@@ -100,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn more_changed_keys_than_there_are_and_none_are_refused() {
+    fn out_of_range_changed_counts_are_rejected() {
         let check = |keys, changed| {
             let partition = Partition {
                 keys,

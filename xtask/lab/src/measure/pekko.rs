@@ -26,7 +26,7 @@ const IN_FLIGHT: usize = 64;
 const RATE: u32 = 1000;
 const SPAN: u32 = 2;
 /// Time for Pekko, which gossips every two seconds, to send its last changes.
-const SETTLE: Duration = Duration::from_secs(3);
+const SETTLE_TIME: Duration = Duration::from_secs(3);
 /// The minimum Java version, which the Java benchmark is compiled for.
 const JAVA: u32 = 17;
 const COLUMNS: [Column; 5] = [
@@ -111,7 +111,7 @@ impl Pekko {
         let change = "one set changed, until both others are told, p50";
         row("change", change, "ms", ours.change)?;
         // Measure both idle clusters concurrently.
-        std::thread::sleep(idle::SETTLE.saturating_sub(filled.elapsed()));
+        std::thread::sleep(idle::SETTLE_TIME.saturating_sub(filled.elapsed()));
         let rates = runtime.block_on(resting.idle(Duration::from_secs(seconds.into())))?;
         runtime.block_on(resting.stop())?;
         let idle = format!("idle with {keys} keys, each node");
@@ -196,7 +196,7 @@ impl Java {
             ("elements", ELEMENTS),
             ("rounds", experiment.rounds as usize),
             ("changes", experiment.changes()),
-            ("settle", SETTLE.as_secs() as usize),
+            ("settle", SETTLE_TIME.as_secs() as usize),
             ("seconds", experiment.seconds as usize),
             ("counters", majority::KEYS),
             ("writes", experiment.writes()),
@@ -245,9 +245,9 @@ impl Java {
 fn build() -> Result<PathBuf> {
     check(|program, version| {
         let output = Command::new(program).arg(version).output().ok()?;
-        let said = [output.stdout, output.stderr].concat();
-        let said = String::from_utf8_lossy(&said).into_owned();
-        output.status.success().then_some(said)
+        let output_text = [output.stdout, output.stderr].concat();
+        let output_text = String::from_utf8_lossy(&output_text).into_owned();
+        output.status.success().then_some(output_text)
     })?;
     let root = xtask::cargo::root();
     let output = Command::new("mvn")
@@ -267,7 +267,7 @@ fn build() -> Result<PathBuf> {
 /// Checks that the required tools are installed. `ask` runs a program with one option and returns
 /// its output, or `None` if the program is missing.
 fn check(ask: impl Fn(&str, &str) -> Option<String>) -> Result<()> {
-    let java = ask("java", "-version").and_then(|said| java_version(&said));
+    let java = ask("java", "-version").and_then(|output_text| java_version(&output_text));
     let needed = [
         (
             java.is_some_and(|version| version >= JAVA),
@@ -295,8 +295,8 @@ fn check(ask: impl Fn(&str, &str) -> Option<String>) -> Result<()> {
 }
 
 /// Parses the major Java version, such as 17 from `openjdk version "17.0.15" 2025-04-15`.
-fn java_version(said: &str) -> Option<u32> {
-    let (_, version) = said.split_once("version \"")?;
+fn java_version(output_text: &str) -> Option<u32> {
+    let (_, version) = output_text.split_once("version \"")?;
     let digits = version.split(|sign: char| !sign.is_ascii_digit()).next()?;
     digits.parse().ok()
 }
@@ -314,7 +314,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn programs_that_are_missing_are_named() {
+    fn missing_tools_are_reported() {
         let with = |java: &'static str, others: &'static [&'static str]| {
             let checked = check(|program, _| match program {
                 "java" => (!java.is_empty()).then(|| java.to_owned()),

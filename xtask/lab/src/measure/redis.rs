@@ -11,7 +11,7 @@ use dd_testkit::redis::Redis as Server;
 
 use super::chart::Chart;
 use super::cluster::Nodes;
-use super::redis_client::{ask, calls_a_second, info, start, version};
+use super::redis_client::{ask, calls_per_second, info, start, version};
 use super::report::{About, Cell, Column, Output, Report, cells, median, number, text};
 
 const COUNTERS: Keys<PnCounter> = Keys::with_prefix("counter:");
@@ -193,7 +193,7 @@ impl Redis {
             "-s", socket, "-c", "1", "-P", &pipeline, "-n", &calls, "-r", &items,
         ];
         let words: Vec<&str> = how.into_iter().chain(command.split(' ')).collect();
-        calls_a_second(&words)
+        calls_per_second(&words)
     }
 }
 

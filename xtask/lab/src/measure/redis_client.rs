@@ -86,16 +86,16 @@ pub(super) fn fill(
 }
 
 /// Runs `redis-benchmark` with `arguments` and returns the calls per second.
-pub(super) fn calls_a_second(arguments: &[&str]) -> Result<f64> {
+pub(super) fn calls_per_second(arguments: &[&str]) -> Result<f64> {
     let mut command = Command::new("redis-benchmark");
     let output = command.arg("--csv").args(arguments).output();
     let output = output.map_err(not_installed)?;
-    let said = String::from_utf8_lossy(&output.stdout);
-    ensure!(output.status.success(), "{command:?} failed: {said}");
+    let output_text = String::from_utf8_lossy(&output.stdout);
+    ensure!(output.status.success(), "{command:?} failed: {output_text}");
     // The test name and every number are quoted in the CSV output.
-    let line = said.lines().last();
+    let line = output_text.lines().last();
     let rate = line.and_then(|line| line.split("\",\"").nth(1));
-    let rate = rate.with_context(|| format!("redis-benchmark printed {said}"))?;
+    let rate = rate.with_context(|| format!("redis-benchmark printed {output_text}"))?;
     Ok(rate.trim_matches('"').parse()?)
 }
 

@@ -4,7 +4,7 @@ use anyhow::Result;
 use clap::Args;
 
 use super::chart::Chart;
-use super::redis_client::{Programs, ask, calls_a_second, start, version};
+use super::redis_client::{Programs, ask, calls_per_second, start, version};
 use super::report::{About, Column, Output, Report, cells, median, number, text};
 
 /// The `redis-benchmark` test names, plus a script call.
@@ -17,7 +17,7 @@ const TEXT: &str = "return redis.call('INCR', KEYS[1])";
 /// Pipeline depth: the number of commands sent before the first reply is read.
 const PIPELINE: usize = 16;
 /// Timeout in milliseconds for the other nodes to catch up after a run.
-const CATCH_UP: &str = "5000";
+const CATCH_UP_TIMEOUT_MS: &str = "5000";
 const COLUMNS: [Column; 10] = [
     text("", 16),
     number("Redis", "/s", 0),
@@ -104,7 +104,7 @@ impl RedisServer {
                             rates.push(self.benchmark(address, (call, &digest), *pipeline)?);
                             // Wait for replication, so that busy peers do not take CPU time from
                             // the next run.
-                            ask(address, &["WAIT", peers, CATCH_UP])?;
+                            ask(address, &["WAIT", peers, CATCH_UP_TIMEOUT_MS])?;
                         }
                     }
                 }
@@ -155,6 +155,6 @@ impl RedisServer {
             SCRIPT => vec!["EVALSHA", digest, "1", "counter:__rand_int__"],
             _ => vec!["-t", call],
         };
-        calls_a_second(&[&how[..], &what].concat())
+        calls_per_second(&[&how[..], &what].concat())
     }
 }

@@ -23,13 +23,13 @@ const COLUMNS: [Column; 6] = [
     number("at most", "ms", 1),
 ];
 /// Delay between two calls of the measured client.
-const PAUSE: Duration = Duration::from_micros(200);
+const CALL_INTERVAL: Duration = Duration::from_micros(200);
 /// Number of `SET` commands with a deadline per pipelined batch.
 const BATCH: usize = 1000;
-/// The keys expire `SET_IN` after we start setting them. Latency is measured for `ENDING`, from
+/// The keys expire `EXPIRY_DELAY` after we start setting them. Latency is measured for `EXPIRY_WINDOW`, from
 /// shortly before they expire.
-const SET_IN: Duration = Duration::from_secs(10);
-const ENDING: Duration = Duration::from_secs(3);
+const EXPIRY_DELAY: Duration = Duration::from_secs(10);
+const EXPIRY_WINDOW: Duration = Duration::from_secs(3);
 /// Size of the long string in bytes (and, below, the number of appends to it).
 const STRING: usize = 10_000_000;
 const APPENDS: usize = 20;
@@ -105,14 +105,14 @@ impl RedisWaits {
             let mut measure = |what: &str, work: &mut dyn FnMut() -> Result<usize>| {
                 let Found { rate, waits } = measure(address, work)?;
                 let p99 = waits.len() * 99 / 100;
-                let most = waits.last().copied();
+                let max = waits.last().copied();
                 report.row(cells![
                     what,
                     *name,
                     rate,
                     waits[waits.len() / 2],
                     waits[p99],
-                    most
+                    max
                 ])
             };
             call(&mut client, "SET small 1")?;
@@ -161,7 +161,7 @@ impl RedisWaits {
                     Ok(times)
                 })?;
             }
-            let ends = SystemTime::now().duration_since(UNIX_EPOCH)? + SET_IN;
+            let ends = SystemTime::now().duration_since(UNIX_EPOCH)? + EXPIRY_DELAY;
             for first in (0..self.keys).step_by(BATCH) {
                 let keys = first..self.keys.min(first + BATCH);
                 let set = |at| format!("SET key{at} 1 PXAT {}\r\n", ends.as_millis());
@@ -170,11 +170,14 @@ impl RedisWaits {
             }
             let soon = ends.saturating_sub(SystemTime::now().duration_since(UNIX_EPOCH)?);
             if soon.is_zero() {
-                bail!("it takes longer than {SET_IN:?} to set {} keys", self.keys);
+                bail!(
+                    "it takes longer than {EXPIRY_DELAY:?} to set {} keys",
+                    self.keys
+                );
             }
-            sleep(soon.saturating_sub(ENDING / 10));
+            sleep(soon.saturating_sub(EXPIRY_WINDOW / 10));
             measure("keys that end at one time", &mut || {
-                sleep(ENDING);
+                sleep(EXPIRY_WINDOW);
                 Ok(0)
             })?;
         }
@@ -207,7 +210,7 @@ fn measure(address: &str, work: &mut dyn FnMut() -> Result<usize>) -> Result<Fou
                 let began = Instant::now();
                 call(&mut client, "GET small")?;
                 waits.push(began.elapsed().as_secs_f64() * 1e3);
-                sleep(PAUSE);
+                sleep(CALL_INTERVAL);
             }
             anyhow::Ok(waits)
         });

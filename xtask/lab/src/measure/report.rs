@@ -13,9 +13,9 @@ use serde_json::{Value, json};
 use super::chart::{self, Chart};
 
 /// Width in characters at which terminal output is wrapped.
-const LINE: usize = 110;
+const LINE_WIDTH: usize = 110;
 /// Width in characters of a numeric column and its header.
-const HEAD: usize = 11;
+const COLUMN_WIDTH: usize = 11;
 
 /// Output options.
 #[derive(Debug, Args)]
@@ -222,7 +222,7 @@ impl Report<'_> {
 
     fn print_head(&self) {
         for line in [&self.about.title, &self.about.counted] {
-            println!("{}", wrap(line, LINE).join("\n"));
+            println!("{}", wrap(line, LINE_WIDTH).join("\n"));
         }
         println!();
         let names: Vec<_> = self.about.columns.iter().map(Column::head).collect();
@@ -250,7 +250,7 @@ impl Report<'_> {
         if self.output.json {
             println!("{}", self.json(name));
         } else if !self.note.is_empty() {
-            println!("\n{}\n", wrap(&self.note, LINE).join("\n"));
+            println!("\n{}\n", wrap(&self.note, LINE_WIDTH).join("\n"));
         } else {
             println!();
         }
@@ -301,9 +301,9 @@ impl Column {
 
     fn head(&self) -> Vec<String> {
         match self.shape {
-            Shape::Text(width) => wrap(self.name, width.max(HEAD)),
+            Shape::Text(width) => wrap(self.name, width.max(COLUMN_WIDTH)),
             Shape::Number(_) => {
-                let mut lines = wrap(self.name, HEAD);
+                let mut lines = wrap(self.name, COLUMN_WIDTH);
                 lines.push(self.unit.to_owned());
                 lines
             }
@@ -314,7 +314,7 @@ impl Column {
 fn print_line<'a>(cells: impl Iterator<Item = (&'a Column, String)>) {
     let shown = cells.map(|(column, cell)| match column.shape {
         Shape::Text(width) => format!("{cell:<width$}"),
-        Shape::Number(_) => format!("{cell:>HEAD$}"),
+        Shape::Number(_) => format!("{cell:>COLUMN_WIDTH$}"),
     });
     let line = shown.collect::<Vec<_>>().join(" ");
     println!("{}", line.trim_end());

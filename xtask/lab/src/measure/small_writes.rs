@@ -32,24 +32,24 @@ pub(super) struct SmallWrites {
 }
 
 /// The small writes of one experiment. All their timestamps are relative to `began`.
-pub(super) struct Begun {
+pub(super) struct WriteProbe {
     rate: u32,
     began: Instant,
 }
 
 impl SmallWrites {
-    pub(super) fn begin(&self) -> Begun {
-        Begun {
+    pub(super) fn begin(&self) -> WriteProbe {
+        WriteProbe {
             rate: self.rate,
             began: Instant::now(),
         }
     }
 }
 
-impl Begun {
+impl WriteProbe {
     /// Runs `act` while measuring the latency of small writes from `writer` to `reader`. The result
     /// also holds the duration of `act`.
-    pub(super) fn meanwhile(
+    pub(super) fn measure_during(
         &self,
         (writer, reader): (&Node, &Node),
         act: impl FnOnce() -> Result<()>,
@@ -85,9 +85,9 @@ impl Begun {
         Ok(Times::of(times.context("the watcher panicked")??, took))
     }
 
-    /// Like [`meanwhile`](Self::meanwhile), but without any other load.
+    /// Like [`measure_during`](Self::meanwhile), but without any other load.
     pub(super) fn alone(&self, nodes: (&Node, &Node)) -> Result<Times> {
-        self.meanwhile(nodes, || {
+        self.measure_during(nodes, || {
             std::thread::sleep(Duration::from_secs(2));
             Ok(())
         })

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Duration, Instant};
 
 /// Timeout for any wait.
-const PATIENCE: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// A node and the thread that runs it.
 pub(super) struct Node {
@@ -73,10 +73,10 @@ pub(super) fn start(count: usize) -> Result<Vec<Node>> {
 
 /// Polls until `holds` returns `true`. `what` describes the condition in the timeout error.
 pub(super) fn until(what: &str, mut holds: impl FnMut() -> Result<bool>) -> Result<()> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !holds()? {
         if Instant::now() > deadline {
-            bail!("{what}: not after {PATIENCE:?}");
+            bail!("{what}: not after {TIMEOUT:?}");
         }
         std::thread::sleep(Duration::from_millis(20));
     }

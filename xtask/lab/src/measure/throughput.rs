@@ -152,12 +152,12 @@ impl Throughput {
         })?;
         row("set: contains, in one snapshot", rate, None)?;
         drop(set);
-        let rate = of_calls(ELEMENTS, |at| {
+        let rate = call_rate(ELEMENTS, |at| {
             store.update(&SET, |set| set.insert(&spread(ELEMENTS + at)))?;
             Ok(())
         })?;
         row("set: insert a new element", rate, None)?;
-        let (rate, longest) = while_deleted(store)?;
+        let (rate, longest) = read_during_delete(store)?;
         report.row(cells![
             "set: contains, while it is deleted",
             rate,
@@ -169,13 +169,13 @@ impl Throughput {
     }
 
     fn rate(&self, call: impl FnMut(usize) -> Result<()>) -> Result<f64> {
-        of_calls(self.calls, call)
+        call_rate(self.calls, call)
     }
 }
 
 /// Reads the set from another thread while it is being deleted. Returns the rate in millions of
 /// reads per second, and the longest read in milliseconds.
-fn while_deleted(store: &Store) -> Result<(f64, f64)> {
+fn read_during_delete(store: &Store) -> Result<(f64, f64)> {
     let gone = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let reader = scope.spawn(|| -> Result<_> {
@@ -202,7 +202,7 @@ fn while_deleted(store: &Store) -> Result<(f64, f64)> {
 }
 
 /// Invokes `call` `calls` times and returns the rate in millions per second.
-fn of_calls(calls: usize, mut call: impl FnMut(usize) -> Result<()>) -> Result<f64> {
+fn call_rate(calls: usize, mut call: impl FnMut(usize) -> Result<()>) -> Result<f64> {
     let began = Instant::now();
     (0..calls).try_for_each(&mut call)?;
     Ok(calls as f64 / began.elapsed().as_secs_f64() / 1e6)

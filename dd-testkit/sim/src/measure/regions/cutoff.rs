@@ -9,17 +9,17 @@ use dd_gossip::{
 };
 use dd_testkit::Rng;
 
-use super::{VALUE, delay, patient, region};
-use crate::measure::distant::Distant;
+use super::{VALUE, delay, region, wan_config};
+use crate::measure::distant::WanNetwork;
 
 const REGIONS: usize = 3;
 const NODES: usize = 9;
 /// Time allowed for all nodes to join and receive the initial data.
-const START: Duration = Duration::from_secs(60);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval between writes.
-const PAUSE: Duration = Duration::from_secs(60);
+const WRITE_INTERVAL: Duration = Duration::from_secs(60);
 /// Time allowed for convergence after the partition heals.
-const END: Duration = Duration::from_secs(600);
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(600);
 /// Interval between convergence checks.
 const TICK: Duration = Duration::from_millis(1);
 
@@ -31,7 +31,7 @@ type Names = OrSet<String>;
 
 /// The result of healing the partition.
 #[derive(Clone, Copy, Debug)]
-pub struct Returned {
+pub struct HealOutcome {
     /// Number of writes, made on either side during the partition, that a node is missing at the
     /// end.
     pub lost: usize,
@@ -47,23 +47,23 @@ pub struct Returned {
 /// # Errors
 ///
 /// Returns a message if a node fails or the nodes do not converge.
-pub fn cut_off(span: Duration) -> Result<Returned, String> {
-    let mut net = Distant::new(delay(REGIONS));
+pub fn cut_off(span: Duration) -> Result<HealOutcome, String> {
+    let mut net = WanNetwork::new(delay(REGIONS));
     for at in 0..NODES {
-        let config = patient(at)?;
+        let config = wan_config(at)?;
         let (node, seed) = (config.node.clone(), at as u64 + 1);
         let address = node.to_string();
         let swim = Swim::new(node, address, seed, at == 0, SwimTiming::default(), seed);
         let swim: Box<dyn Membership> = Box::new(swim.in_region(Some(region(at % REGIONS)?)));
         net.start(Replica::new(config, Time::ZERO), swim, 0..at.min(1))?;
     }
-    let writes = (span.as_secs() / PAUSE.as_secs()) as usize;
+    let writes = (span.as_secs() / WRITE_INTERVAL.as_secs()) as usize;
     for number in 0..writes {
         act(&mut net, 0, |tx| prepare(tx, number))?;
     }
-    net.run_until(Time::ZERO + START, |_| {})?;
+    net.run_until(Time::ZERO + STARTUP_TIMEOUT, |_| {})?;
     if !is_equal(&net) {
-        return Err(format!("not equal after {START:?}"));
+        return Err(format!("not equal after {STARTUP_TIMEOUT:?}"));
     }
 
     let away: BTreeSet<usize> = (0..NODES)
@@ -72,7 +72,7 @@ pub fn cut_off(span: Duration) -> Result<Returned, String> {
     net.cut_off(away.clone())?;
     let (began, mut rng, mut lacked) = (net.now, Rng::new(3), 0);
     for number in 0..writes {
-        net.run_until(began + PAUSE * number as u32, |_| {})?;
+        net.run_until(began + WRITE_INTERVAL * number as u32, |_| {})?;
         let (at, bytes) = (rng.below(NODES), rng.range(VALUE.0, VALUE.1));
         let written = act(&mut net, at, |tx| write(tx, number, bytes))?;
         lacked += if away.contains(&at) {
@@ -84,34 +84,36 @@ pub fn cut_off(span: Duration) -> Result<Returned, String> {
     net.run_until(began + span, |_| {})?;
 
     let (mended, mut bytes) = (net.now, 0);
-    net.mend();
+    net.heal();
     while !is_equal(&net) {
-        if net.now.since(mended) > END {
-            return Err(format!("not equal {END:?} after the region returned"));
+        if net.now.since(mended) > CONVERGENCE_TIMEOUT {
+            return Err(format!(
+                "not equal {CONVERGENCE_TIMEOUT:?} after the region returned"
+            ));
         }
-        net.run_until(net.now + TICK, |heard| {
-            let comes = away.contains(&heard.to) && !away.contains(&heard.from);
-            if comes && membership_message(heard.frame).is_none() {
-                bytes += heard.frame.len() as u64;
+        net.run_until(net.now + TICK, |on_delivery| {
+            let comes = away.contains(&on_delivery.to) && !away.contains(&on_delivery.from);
+            if comes && membership_message(on_delivery.frame).is_none() {
+                bytes += on_delivery.frame.len() as u64;
             }
         })?;
     }
     let lost = net.nodes.iter().map(|node| lost(&node.replica, writes));
-    Ok(Returned {
+    Ok(HealOutcome {
         lost: lost.max().unwrap_or(0),
         bytes,
         lacked,
     })
 }
 
-fn is_equal(net: &Distant) -> bool {
+fn is_equal(net: &WanNetwork) -> bool {
     let mut contexts = net.nodes.iter().map(|node| node.replica.context());
     let first = contexts.next();
     contexts.all(|context| Some(context) == first)
 }
 
 fn act<R>(
-    net: &mut Distant,
+    net: &mut WanNetwork,
     at: usize,
     act: impl FnOnce(&mut Transaction<'_>) -> R,
 ) -> Result<R, String> {

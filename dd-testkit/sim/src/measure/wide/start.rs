@@ -15,9 +15,9 @@ use crate::measure::mesh::config;
 /// Number of seed nodes.
 const SEEDS: usize = 3;
 /// Timeout for the cluster to become ready.
-const MOST: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Length of the window for measuring traffic, both when idle and after a join.
-const QUIET: Duration = Duration::from_secs(5);
+const TRAFFIC_WINDOW: Duration = Duration::from_secs(5);
 
 /// The cost of starting a cluster.
 #[derive(Clone, Copy, Debug)]
@@ -42,15 +42,15 @@ pub fn start(nodes: usize) -> Result<Started, String> {
     }
     let after = cluster.run_until_ready()?;
     let bytes = cluster.sent(nodes);
-    cluster.run(QUIET)?;
+    cluster.run(TRAFFIC_WINDOW)?;
     let before = cluster.sent(nodes);
-    cluster.run(QUIET)?;
+    cluster.run(TRAFFIC_WINDOW)?;
     let idle = cluster.sent(nodes) - before;
     cluster.add(nodes)?;
     let before = cluster.sent(nodes);
     let joined_after = cluster.run_until_ready()?;
-    cluster.run(QUIET.saturating_sub(joined_after))?;
-    let spans = joined_after.max(QUIET).as_secs_f64() / QUIET.as_secs_f64();
+    cluster.run(TRAFFIC_WINDOW.saturating_sub(joined_after))?;
+    let spans = joined_after.max(TRAFFIC_WINDOW).as_secs_f64() / TRAFFIC_WINDOW.as_secs_f64();
     Ok(Started {
         after,
         bytes,
@@ -72,7 +72,7 @@ struct Node {
 struct Cluster {
     now: Time,
     nodes: Vec<Node>,
-    places: BTreeMap<NodeId, usize>,
+    indexes: BTreeMap<NodeId, usize>,
     frames: Vec<Sent>,
     dials: Vec<(usize, usize)>,
 }
@@ -85,7 +85,7 @@ impl Cluster {
             SwimTiming::default(),
         );
         let swim = Swim::new(node.clone(), address, 1, at == 0, timing, nonce);
-        self.places.insert(node, at);
+        self.indexes.insert(node, at);
         self.nodes.push(Node {
             swim,
             replica: None,
@@ -117,7 +117,7 @@ impl Cluster {
 
     fn run_until_ready(&mut self) -> Result<Duration, String> {
         let began = self.now;
-        while self.now.since(began) < MOST {
+        while self.now.since(began) < READY_TIMEOUT {
             self.run(TICK * 50)?;
             let all = self.nodes.len();
             let is_ready = |node: &Node| {
@@ -130,7 +130,7 @@ impl Cluster {
                 return Ok(self.now.since(began));
             }
         }
-        Err(format!("not ready after {MOST:?}"))
+        Err(format!("not ready after {READY_TIMEOUT:?}"))
     }
 
     fn step(&mut self) -> Result<(), String> {
@@ -156,7 +156,7 @@ impl Cluster {
         }
         for at in 0..self.nodes.len() {
             if self.nodes[at].wakes_at <= now {
-                self.turn(at)?;
+                self.tick(at)?;
             }
         }
         Ok(())
@@ -182,8 +182,8 @@ impl Cluster {
     }
 
     /// Runs one iteration of the driver loop of node `at`.
-    fn turn(&mut self, at: usize) -> Result<(), String> {
-        let (now, places) = (self.now, &self.places);
+    fn tick(&mut self, at: usize) -> Result<(), String> {
+        let (now, indexes) = (self.now, &self.indexes);
         let node = &mut self.nodes[at];
         if node.swim.poll_timeout().is_some_and(|due| due <= now) {
             node.swim.handle_timeout(now);
@@ -191,12 +191,12 @@ impl Cluster {
         while let Some(message) = node.swim.poll_message() {
             let frame: Bytes = membership_frame(&message.bytes);
             node.bytes += frame.len() as u64;
-            self.frames.push((at, places[&message.to], frame));
+            self.frames.push((at, indexes[&message.to], frame));
         }
         if node.version.replace(node.swim.version()) != Some(node.swim.version()) {
             let members = node.swim.members();
             for member in members.iter().filter(|member| member.state.is_member()) {
-                let to = places[&member.node];
+                let to = indexes[&member.node];
                 let is_connected = node.is_connected.get(to) == Some(&true);
                 if to != at && !is_connected {
                     self.dials.push((at, to));
@@ -211,7 +211,7 @@ impl Cluster {
                         ..config(at, 0)?
                     };
                     let mut replica = Replica::new(config, now);
-                    let connected = places
+                    let connected = indexes
                         .iter()
                         .filter(|(_, to)| node.is_connected.get(**to) == Some(&true));
                     connected.for_each(|(peer, _)| replica.handle_connected(now, peer));
@@ -231,12 +231,12 @@ impl Cluster {
             let ready: Vec<NodeId> = replica.ready_peers().cloned().collect();
             for peer in ready {
                 while let Some(frame) = replica.poll_transmit(now, &peer) {
-                    self.frames.push((at, places[&peer], frame));
+                    self.frames.push((at, indexes[&peer], frame));
                 }
             }
             due = due.into_iter().chain([replica.poll_timeout()]).min();
         }
-        node.wakes_at = due.unwrap_or(now + MOST);
+        node.wakes_at = due.unwrap_or(now + READY_TIMEOUT);
         Ok(())
     }
 }

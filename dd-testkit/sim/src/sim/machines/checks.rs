@@ -9,25 +9,25 @@ use dd_gossip::{Member, MemberState, Replica, Time};
 
 use crate::sim::machines::clients::{CART, Key, ONLINE, shown};
 use crate::sim::machines::history::Command;
-use crate::sim::machines::machine::Begin;
+use crate::sim::machines::machine::StartRole;
 use crate::sim::machines::world::{DAY, World};
 
 /// Time allowed for connected nodes to sync completely.
-const MEETING: Duration = Duration::from_secs(60);
-/// Replaces `MEETING` if clients wrote nothing that could be lost. `HEARD` is the time allowed for
+const SYNC_TIMEOUT: Duration = Duration::from_secs(60);
+/// Replaces `SYNC_TIMEOUT` if clients wrote nothing that could be lost. `MEMBERSHIP_TIMEOUT` is the time allowed for
 /// membership to propagate.
-const GREETING: Duration = Duration::from_secs(1);
-const HEARD: Duration = Duration::from_secs(15);
+const SHORT_SYNC_TIMEOUT: Duration = Duration::from_secs(1);
+const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time allowed for cleanup after all deadlines have passed.
-const CLEARING: Duration = Duration::from_secs(3 * 60 * 60);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(3 * 60 * 60);
 /// Keys with a longer remaining TTL are deleted by a client at the end, to avoid waiting for them.
-const LONG: Duration = Duration::from_secs(5 * 60);
+const LONG_TTL: Duration = Duration::from_secs(5 * 60);
 /// Minimum uptime of a node that replaces another.
-const STEADY: Duration = Duration::from_secs(30);
+const MIN_REPLACEMENT_UPTIME: Duration = Duration::from_secs(30);
 /// Time within which all nodes notice that a process has exited.
-const NOTICED: Duration = Duration::from_secs(20);
+const FAILURE_DETECTION_TIME: Duration = Duration::from_secs(20);
 /// Shape name of a key's expiry record.
-const DEADLINE: &[u8] = b"deadline";
+const EXPIRY_SHAPE: &[u8] = b"deadline";
 
 impl World {
     /// Stops all faults, then checks the state both after convergence and after cleanup.
@@ -35,29 +35,29 @@ impl World {
         if self.is_lost {
             return Ok(());
         }
-        self.say("all machines run and reach each other".to_owned());
+        self.log_line("all machines run and reach each other".to_owned());
         self.heal()?;
         for at in 0..self.machines.len() {
             self.resume(at)?;
             let process = self.machines[at].process.as_ref();
             let is_there = process.is_some_and(|process| !process.membership.is_reader());
             if self.machines[at].belongs && !is_there {
-                self.start(at, Begin::Member)?;
+                self.start(at, StartRole::Member)?;
             }
         }
-        self.look_at_wires()?;
-        self.check_meeting()?;
+        self.update_connections()?;
+        self.check_convergence()?;
         if self.machines.iter().any(|machine| machine.ahead != 0) {
-            self.say("all clocks are set right".to_owned());
+            self.log_line("all clocks are set right".to_owned());
             self.machines
                 .iter_mut()
                 .for_each(|machine| machine.ahead = 0);
-            self.check_meeting()?;
+            self.check_convergence()?;
         }
         self.clients.regular.clear();
-        self.end_long_keys()?;
-        if self.is_anybody_away() {
-            self.pass(HEARD)?;
+        self.delete_long_lived_keys()?;
+        if self.any_member_absent() {
+            self.pass(MEMBERSHIP_TIMEOUT)?;
         }
         // The cluster cannot know that these nodes will not return, so remove them explicitly.
         for at in 0..self.machines.len() {
@@ -66,8 +66,8 @@ impl World {
             }
         }
         self.sell_out()?;
-        let deadline = self.now + LONG + DAY * 2 + CLEARING;
-        while let Err(left) = self.check_rest() {
+        let deadline = self.now + LONG_TTL + DAY * 2 + CLEANUP_TIMEOUT;
+        while let Err(left) = self.check_cleanup() {
             if self.now > deadline {
                 return Err(format!("after hours {left}"));
             }
@@ -77,11 +77,15 @@ impl World {
     }
 
     /// Checks that connected nodes converge without losing writes.
-    fn check_meeting(&mut self) -> Result<(), String> {
+    fn check_convergence(&mut self) -> Result<(), String> {
         let has_keys = self.clients.keys().next().is_some();
-        self.pass(if has_keys { MEETING } else { GREETING })?;
+        self.pass(if has_keys {
+            SYNC_TIMEOUT
+        } else {
+            SHORT_SYNC_TIMEOUT
+        })?;
         // Clients keep writing, so the replicas are only equal intermittently.
-        let deadline = self.now + MEETING;
+        let deadline = self.now + SYNC_TIMEOUT;
         while let Err(differs) = self.check_equal() {
             if self.now > deadline {
                 return Err(differs);
@@ -112,13 +116,13 @@ impl World {
 
     /// Checks that every node has the values that clients expect.
     fn check_writes(&self) -> Result<(), String> {
-        let is_anybody_away = self.is_anybody_away();
+        let any_member_absent = self.any_member_absent();
         for (at, machine) in self.machines.iter().enumerate() {
             let (wall, Some(replica)) = (self.wall(at), machine.replica()) else {
                 continue;
             };
             for (name, key) in self.clients.keys() {
-                let Some([due, possible]) = key.expected(name, self.now, is_anybody_away) else {
+                let Some([due, possible]) = key.expected(name, self.now, any_member_absent) else {
                     continue;
                 };
                 let (node, shown) = (replica.node(), shown(replica, wall, name));
@@ -135,7 +139,7 @@ impl World {
     }
 
     /// Returns true if any node knows a member that is not running, and so might hold unknown data.
-    fn is_anybody_away(&self) -> bool {
+    fn any_member_absent(&self) -> bool {
         let processes = self.machines.iter().filter_map(|m| m.process.as_ref());
         let mut members = processes.flat_map(|process| process.membership.members());
         members.any(|member| {
@@ -145,14 +149,17 @@ impl World {
         })
     }
 
-    fn end_long_keys(&mut self) -> Result<(), String> {
-        let is_long = |ends: Option<Time>| ends.is_some_and(|ends| ends > self.now + LONG);
+    fn delete_long_lived_keys(&mut self) -> Result<(), String> {
+        let is_long = |expires_at: Option<Time>| {
+            expires_at.is_some_and(|expires_at| expires_at > self.now + LONG_TTL)
+        };
         let is_wrong = |name: &str, key: &Key| {
-            let ends = self.replicas().filter_map(|r| r.deadline(name.as_bytes()));
-            key.is_unsure && ends.max() > Some(self.wall(0) + LONG.as_millis() as u64)
+            let expires_at = self.replicas().filter_map(|r| r.deadline(name.as_bytes()));
+            key.is_indeterminate
+                && expires_at.max() > Some(self.wall(0) + LONG_TTL.as_millis() as u64)
         };
         let keys = self.clients.keys();
-        let keys = keys.filter(|(name, key)| is_long(key.ends()) || is_wrong(name, key));
+        let keys = keys.filter(|(name, key)| is_long(key.expires_at()) || is_wrong(name, key));
         let keys: Vec<String> = keys.map(|(name, _)| name.clone()).collect();
         let mut deletes = keys
             .into_iter()
@@ -162,7 +169,7 @@ impl World {
 
     /// Checks that expired keys, context entries of dead processes and tombstones have all been
     /// cleaned up.
-    fn check_rest(&self) -> Result<(), String> {
+    fn check_cleanup(&self) -> Result<(), String> {
         self.check_equal()?;
         let running: Vec<_> = self.replicas().map(Replica::replica_id).collect();
         // A node killed just after starting has no data directory yet. This is only common in
@@ -184,7 +191,7 @@ impl World {
                     return Err(format!("{node} has {text}, which nobody writes"));
                 }
                 let is_reserved = dd_gossip::is_reserved(name);
-                if !is_reserved && key.children().get(DEADLINE).is_some() {
+                if !is_reserved && key.children().get(EXPIRY_SHAPE).is_some() {
                     return Err(format!("{node} has a word about the end of {text}"));
                 }
             }
@@ -232,7 +239,7 @@ impl World {
 
     /// Checks that a member is only removed automatically once it has been replaced: the expected
     /// number of other nodes must have been running for a while.
-    pub(super) fn weigh_removals(&mut self, at: usize, members: &[Member]) -> Result<(), String> {
+    pub(super) fn check_removals(&mut self, at: usize, members: &[Member]) -> Result<(), String> {
         let now = self.now;
         let removed = members.iter().filter(|m| m.state == MemberState::Removed);
         for member in removed {
@@ -248,15 +255,17 @@ impl World {
                 continue;
             }
             let (by, whom) = (&self.machines[at].name, &member.node);
-            self.say(format!("{by} has removed {whom}"));
+            self.log_line(format!("{by} has removed {whom}"));
             let others = self.machines.iter().filter(|other| other.name != *whom);
             let steady = others.filter(|other| {
                 let store = other.process.as_ref().and_then(|p| p.store.as_ref());
-                let ran = other.ran.filter(|(_, end)| now.since(*end) < NOTICED);
+                let ran = other
+                    .ran
+                    .filter(|(_, end)| now.since(*end) < FAILURE_DETECTION_TIME);
                 let began = store
                     .map(|store| store.began)
                     .or(ran.map(|(began, _)| began));
-                began.is_some_and(|began| now.since(began) >= STEADY)
+                began.is_some_and(|began| now.since(began) >= MIN_REPLACEMENT_UPTIME)
             });
             if steady.count() < self.setting.nodes.unwrap_or(usize::MAX) {
                 return Err(format!("{whom} is removed, and nobody has taken its place"));

@@ -28,12 +28,12 @@ pub(super) struct Clients {
     keys: BTreeMap<String, Key>,
     writes: u64,
     /// The first deadline set on any key. A node that has not seen it assumes that no key expires.
-    first_word: Option<Dot>,
-    pub(super) regular: Vec<Regular>,
+    first_expiry: Option<Dot>,
+    pub(super) regular: Vec<PeriodicCommand>,
 }
 
 /// A command that is repeated periodically.
-pub(super) struct Regular {
+pub(super) struct PeriodicCommand {
     pub(super) every: Duration,
     pub(super) next: Time,
     pub(super) at: usize,
@@ -45,11 +45,11 @@ pub(super) struct Regular {
 pub(super) struct Key {
     writes: Vec<Write>,
     /// The latest expiry record.
-    word: Option<Word>,
+    expiry: Option<ExpiryRecord>,
     /// When the key was last modified through each node.
     touched: BTreeMap<usize, Time>,
     /// Whether the expected value is indeterminate.
-    pub(super) is_unsure: bool,
+    pub(super) is_indeterminate: bool,
 }
 
 struct Write {
@@ -64,18 +64,18 @@ struct Write {
     counts: bool,
 }
 
-struct Word {
+struct ExpiryRecord {
     dot: Dot,
     at: Time,
-    ends: Option<Time>,
+    expires_at: Option<Time>,
     /// Whether this record and all earlier ones were written with correct clocks.
     is_timely: bool,
 }
 
 impl Key {
     /// Returns the key's deadline, if any.
-    pub(super) fn ends(&self) -> Option<Time> {
-        self.word.as_ref()?.ends
+    pub(super) fn expires_at(&self) -> Option<Time> {
+        self.expiry.as_ref()?.expires_at
     }
 
     /// Returns the numbers that must be present and the numbers that may be, or `None` if this is
@@ -84,19 +84,19 @@ impl Key {
         &self,
         name: &str,
         now: Time,
-        is_anybody_away: bool,
+        any_member_absent: bool,
     ) -> Option<[BTreeSet<u64>; 2]> {
         let last = self.writes.iter().map(|write| write.kept).max()?;
-        let (lasts, mut is_over) = match self.ends() {
-            Some(ends) => (now + SLACK < ends, ends + SLACK < now),
+        let (duration, mut is_over) = match self.expires_at() {
+            Some(expires_at) => (now + SLACK < expires_at, expires_at + SLACK < now),
             None => (true, false),
         };
         let is_cart = name.starts_with(CART);
         // An absent member may still be keeping the cart alive.
-        is_over |= is_cart && !is_anybody_away && now.since(last) > IDLE + SLACK * 6;
+        is_over |= is_cart && !any_member_absent && now.since(last) > IDLE + SLACK * 6;
         let stands = |write: &&Write| !write.is_deleted && !is_over;
         let is_due = |write: &&Write| {
-            write.counts && lasts && (!is_cart || now.since(write.kept) + SLACK < IDLE)
+            write.counts && duration && (!is_cart || now.since(write.kept) + SLACK < IDLE)
         };
         let all = self.writes.iter().filter(stands);
         let due = all.clone().filter(is_due);
@@ -104,7 +104,7 @@ impl Key {
             due.map(|w| w.number).collect(),
             all.map(|w| w.number).collect(),
         ];
-        (!self.is_unsure).then_some(numbers)
+        (!self.is_indeterminate).then_some(numbers)
     }
 }
 
@@ -149,11 +149,11 @@ impl World {
             Add, Buy, Count, CountTickets, Delete, Expire, Open, Persist, Set as Replace,
         };
         let command = match command {
-            Open(lasts) => Replace("", Some(lasts)),
+            Open(duration) => Replace("", Some(duration)),
             _ => command,
         };
         let (now, wall) = (self.now, self.wall(at));
-        let is_sure_of_time = self.is_sure_of_time(at);
+        let knows_time = self.knows_time(at);
         let members: Vec<usize> = (0..self.machines.len())
             .filter(|other| *other != at && self.machines[*other].belongs)
             .collect();
@@ -176,17 +176,17 @@ impl World {
         let before = shown(&store.replica, wall, &name);
         let key = name.as_bytes();
         let has_end = store.replica.deadline(key).is_some();
-        let ends = |lasts: u64| wall + lasts * 1000;
+        let expires_at = |duration: u64| wall + duration * 1000;
         let run = |tx: &mut Transaction<'_>| {
             match command {
                 Add(_) | Open(_) => drop(tx.edit::<Set>(key).insert(&number)),
-                Replace(_, lasts) => {
+                Replace(_, duration) => {
                     let mut set = tx.edit::<Set>(key);
                     set.clear();
                     set.insert(&number);
-                    tx.begin_life(key, lasts.map(ends));
+                    tx.begin_life(key, duration.map(expires_at));
                 }
-                Expire(_, lasts) => drop(tx.expire_at(key, Some(ends(lasts)))),
+                Expire(_, duration) => drop(tx.expire_at(key, Some(expires_at(duration)))),
                 Persist(_) => drop(tx.expire_at(key, None)),
                 Count(_) => tx.edit::<PnCounter>(key).add(1_i64 << number),
                 Delete(_) => drop(tx.delete(key)),
@@ -208,10 +208,10 @@ impl World {
         // expiry record may have been deleted.
         let has_compared = !process.wires.is_empty() && now.since(store.began) >= SLACK * 3;
         let knows_word = known
-            .word
+            .expiry
             .as_ref()
-            .is_none_or(|word| context.contains(word.dot));
-        known.is_unsure |= writes && !before.is_empty() && !has_compared && !knows_word;
+            .is_none_or(|expiry| context.contains(expiry.dot));
+        known.is_indeterminate |= writes && !before.is_empty() && !has_compared && !knows_word;
         known.touched.insert(at, now);
         if removes {
             let removed = known.writes.iter_mut();
@@ -219,20 +219,21 @@ impl World {
             removed.for_each(|write| write.is_deleted = true);
         }
         // Writing to an empty key starts a new lifetime.
-        let begins = writes && before.is_empty() && known.word.is_some();
+        let begins = writes && before.is_empty() && known.expiry.is_some();
         let says = match command {
-            Replace(_, lasts) => Some(lasts),
-            Expire(_, lasts) if !before.is_empty() => Some(Some(lasts)),
+            Replace(_, duration) => Some(duration),
+            Expire(_, duration) if !before.is_empty() => Some(Some(duration)),
             Persist(_) if !before.is_empty() && has_end => Some(None),
             Add(_) | Count(_) if begins => Some(None),
             _ => None,
         };
         // A value that is not visible on this node may have expired already.
-        let ends = known.ends().filter(|_| says.is_some());
-        let had_ended = ends.is_some_and(|ends| ends < now + SLACK);
-        if let Some(lasts) = says {
+        let expires_at = known.expires_at().filter(|_| says.is_some());
+        let had_ended = expires_at.is_some_and(|expires_at| expires_at < now + SLACK);
+        if let Some(duration) = says {
             // A record is timestamped after the one it replaces, so it inherits any clock error.
-            let is_timely = ahead.abs() < 1_000 && known.word.as_ref().is_none_or(|w| w.is_timely);
+            let is_timely =
+                ahead.abs() < 1_000 && known.expiry.as_ref().is_none_or(|w| w.is_timely);
             // A new lifetime only writes a "no TTL" record if a member is absent. Otherwise a
             // record that is still in flight applies.
             let is_away = || {
@@ -240,22 +241,22 @@ impl World {
                     .iter()
                     .any(|other| !process.wires.contains_key(other))
             };
-            if lasts.is_some() {
-                self.clients.first_word.get_or_insert(dot);
+            if duration.is_some() {
+                self.clients.first_expiry.get_or_insert(dot);
             }
-            let first = self.clients.first_word;
+            let first = self.clients.first_expiry;
             let is_away = || is_away() && first.is_some_and(|first| context.contains(first));
-            let follows = known.word.as_ref().is_none_or(|word| {
-                let is_later = now.since(word.at) > SLACK && (!begins || is_away());
-                let is_later = is_later && word.is_timely && is_timely;
-                context.contains(word.dot) || is_later
+            let follows = known.expiry.as_ref().is_none_or(|expiry| {
+                let is_later = now.since(expiry.at) > SLACK && (!begins || is_away());
+                let is_later = is_later && expiry.is_timely && is_timely;
+                context.contains(expiry.dot) || is_later
             });
-            known.is_unsure |= !follows || is_hidden || lasts.is_some() && !is_sure_of_time;
-            let ends = lasts.map(|lasts| now + Duration::from_secs(lasts));
-            known.word = Some(Word {
+            known.is_indeterminate |= !follows || is_hidden || duration.is_some() && !knows_time;
+            let expires_at = duration.map(|duration| now + Duration::from_secs(duration));
+            known.expiry = Some(ExpiryRecord {
                 dot,
                 at: now,
-                ends,
+                expires_at,
                 is_timely,
             });
         }
@@ -288,12 +289,12 @@ impl World {
                 counts: true,
             });
         }
-        self.turn(at)
+        self.tick(at)
     }
 
     /// Returns true if node `at` can determine the time. With only two clocks that disagree, it
     /// cannot tell which is right.
-    fn is_sure_of_time(&self, at: usize) -> bool {
+    fn knows_time(&self, at: usize) -> bool {
         let is_right = |at: usize| self.machines[at].ahead.abs() < 1_000;
         let process = self.machines[at].process.as_ref();
         let others = process.map_or(0, |process| process.wires.len());
@@ -302,19 +303,19 @@ impl World {
 
     /// Stops checking the keys that node `at` modified if it was removed and returns too late,
     /// because its unreplicated writes may be lost.
-    pub(super) fn forgive_if_late(&mut self, at: usize) {
+    pub(super) fn exempt_if_late(&mut self, at: usize) {
         let removed = self.removed.iter().filter(|((whom, _), _)| *whom == at);
         let since = removed.map(|(_, since)| self.now.since(*since)).min();
         if since >= Some(self.setting.shorten(DAY)) {
-            self.forgive(at, Time::ZERO);
+            self.exempt_keys(at, Time::ZERO);
         }
     }
 
     /// Stops checking the keys that node `at` modified at or after `since`, because it may have
     /// lost those writes.
-    pub(super) fn forgive(&mut self, at: usize, since: Time) {
+    pub(super) fn exempt_keys(&mut self, at: usize, since: Time) {
         for key in self.clients.keys.values_mut() {
-            key.is_unsure |= key.touched.get(&at).is_some_and(|then| *then >= since);
+            key.is_indeterminate |= key.touched.get(&at).is_some_and(|then| *then >= since);
         }
     }
 }

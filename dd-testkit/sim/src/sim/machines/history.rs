@@ -97,7 +97,7 @@ pub struct History {
     /// The steps to run.
     pub steps: &'static [Step],
     /// Whether the store is known to fail this history.
-    pub goes_wrong: bool,
+    pub is_known_failure: bool,
 }
 
 const HOUR: u64 = 3_600;
@@ -126,7 +126,7 @@ pub const HISTORIES: &[History] = &[
             Stop(C),
             Start(C),
         ],
-        goes_wrong: false,
+        is_known_failure: false,
     },
     History {
         name: "a node is cut off for hours, and returns with its writes",
@@ -142,7 +142,7 @@ pub const HISTORIES: &[History] = &[
             Pass(2 * HOUR),
             At(A, Add("set")),
         ],
-        goes_wrong: false,
+        is_known_failure: false,
     },
     History {
         name: "a node restarts with its clock two days ahead, and sessions of a day are deleted",
@@ -156,7 +156,7 @@ pub const HISTORIES: &[History] = &[
             Start(A),
             Pass(30),
         ],
-        goes_wrong: false,
+        is_known_failure: false,
     },
     History {
         name: "a node starts with its clock behind, and the sessions that it opens end at once",
@@ -169,7 +169,7 @@ pub const HISTORIES: &[History] = &[
             Every(1, A, Open(1_800)),
             Pass(60),
         ],
-        goes_wrong: false,
+        is_known_failure: false,
     },
     History {
         name: "a node stands still, goes on, and deletes a cart that others fill",
@@ -182,7 +182,7 @@ pub const HISTORIES: &[History] = &[
             Resume(A),
             Pass(2),
         ],
-        goes_wrong: false,
+        is_known_failure: false,
     },
     History {
         name: "a node stands still after it asked about an idle cart, and deletes another one by the old answers",
@@ -196,19 +196,19 @@ pub const HISTORIES: &[History] = &[
             Resume(A),
             Pass(2),
         ],
-        goes_wrong: false,
+        is_known_failure: false,
     },
     History {
         name: "the clock of a machine is set while it sleeps, and its node acts before it wakes up",
         nodes: None,
         steps: &[Sleep(B), Pass(60), Clock(B, 3_000), Pass(5)],
-        goes_wrong: false,
+        is_known_failure: false,
     },
     History {
         name: "a cart is filled on the lesser side of a cut, and the others delete it",
         nodes: None,
         steps: &[Every(3, C, Add("cart-1")), Pass(30), Cut(C), Pass(60)],
-        goes_wrong: false,
+        is_known_failure: false,
     },
     History {
         name: "a node writes alone with its clock behind, and that ends when it met the others and its clock is set right",
@@ -222,7 +222,7 @@ pub const HISTORIES: &[History] = &[
             At(A, Set("session", Some(200))),
             Pass(10),
         ],
-        goes_wrong: false,
+        is_known_failure: false,
     },
     History {
         name: "a node writes alone with its clock behind, and that ends when its clock is set right",
@@ -238,7 +238,7 @@ pub const HISTORIES: &[History] = &[
             Clock(A, 0),
             Pass(10),
         ],
-        goes_wrong: false,
+        is_known_failure: false,
     },
     History {
         name: "a node restarts alone, and EXPIRE there brings back a session that has ended",
@@ -252,7 +252,7 @@ pub const HISTORIES: &[History] = &[
             Pass(300),
             At(A, Expire("session", 2 * HOUR)),
         ],
-        goes_wrong: false,
+        is_known_failure: false,
     },
     History {
         name: "a node is removed while it is cut off, the others restart, and it returns in time",
@@ -271,7 +271,7 @@ pub const HISTORIES: &[History] = &[
             Start(B),
             Pass(200),
         ],
-        goes_wrong: false,
+        is_known_failure: false,
     },
     History {
         name: "a node prolongs a session while it is cut off and removed, and returns in time",
@@ -285,7 +285,7 @@ pub const HISTORIES: &[History] = &[
             Remove(A, C),
             Pass(60),
         ],
-        goes_wrong: false,
+        is_known_failure: false,
     },
     History {
         name: "a node adds to a session while it is cut off and removed, and that stays for ever",
@@ -299,7 +299,7 @@ pub const HISTORIES: &[History] = &[
             Remove(A, C),
             Pass(60),
         ],
-        goes_wrong: false,
+        is_known_failure: false,
     },
     History {
         name: "a node lets a value end while it is cut off and removed, and a later value ends by that",
@@ -317,7 +317,7 @@ pub const HISTORIES: &[History] = &[
             At(A, Add("session")),
             Pass(60),
         ],
-        goes_wrong: false,
+        is_known_failure: false,
     },
     History {
         name: "a counter is deleted on a node that is cut off, and a restarted one has inherited its counts",
@@ -336,13 +336,13 @@ pub const HISTORIES: &[History] = &[
             At(B, Delete("count-1")),
             Pass(3 * HOUR),
         ],
-        goes_wrong: false,
+        is_known_failure: false,
     },
     History {
         name: "a node starts without its folder and with its clock behind, and its former process stays in contexts",
         nodes: None,
         steps: &[Wipe(C), Clock(C, -3_000), Start(C), Pass(10)],
-        goes_wrong: true,
+        is_known_failure: true,
     },
     History {
         name: "its former process is gone once it starts with its clock right",
@@ -356,18 +356,18 @@ pub const HISTORIES: &[History] = &[
             Stop(C),
             Start(C),
         ],
-        goes_wrong: false,
+        is_known_failure: false,
     },
     History {
         name: "a node joins, fails to start, and takes the place of one that is down",
         nodes: Some(3),
         steps: &[Kill(C), Pass(30), FailToStart(D, 35), Pass(10)],
-        goes_wrong: false,
+        is_known_failure: false,
     },
     History {
         name: "a member is started as a reader, and counts as down for ever",
         nodes: None,
         steps: &[Stop(C), StartReader(C), Pass(60)],
-        goes_wrong: false,
+        is_known_failure: false,
     },
 ];

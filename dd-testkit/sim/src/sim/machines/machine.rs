@@ -9,7 +9,7 @@ use dd_gossip::{
 use dd_testkit::FaultyDisk;
 
 use crate::sim::machines::history::Node;
-use crate::sim::machines::store::{Store, WRITE};
+use crate::sim::machines::store::{Store, WRITE_DELAY};
 use crate::sim::machines::wires::Input;
 use crate::sim::machines::world::{DAY, World};
 
@@ -30,7 +30,7 @@ pub(super) struct Machine {
     pub(super) ahead: i64,
     pub(super) process: Option<Process>,
     /// Set while the process is paused.
-    pub(super) still: Option<Still>,
+    pub(super) pause: Option<PauseState>,
     /// Input that is queued until the process resumes.
     pub(super) inbox: Vec<Input>,
     /// When the process's next timer fires.
@@ -51,7 +51,7 @@ pub(super) struct Machine {
 
 /// Describes a process pause.
 #[derive(Clone, Copy)]
-pub(super) struct Still {
+pub(super) struct PauseState {
     pub(super) since: Time,
     /// Whether the monotonic clock is stopped too.
     pub(super) sleeps: bool,
@@ -62,7 +62,7 @@ pub(super) struct Process {
     /// Total time that the monotonic clock missed while suspended.
     pub(super) uncounted: Duration,
     /// When the driver loop last ran, in process time.
-    last_turn: Time,
+    last_tick: Time,
     pub(super) membership: Box<dyn Membership>,
     pub(super) store: Option<Store>,
     /// When the store's next timer fires, in process time.
@@ -77,7 +77,7 @@ pub(super) struct Process {
 
 /// The role in which a process starts.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Begin {
+pub(super) enum StartRole {
     /// Bootstraps the cluster.
     Founder,
     Member,
@@ -93,7 +93,7 @@ impl Machine {
             name: name.parse().expect("a letter names a node"),
             ahead: 0,
             process: None,
-            still: None,
+            pause: None,
             inbox: Vec::new(),
             due: Time::ZERO,
             belongs: false,
@@ -108,14 +108,14 @@ impl Machine {
 
     /// Returns true if the process is running and not paused.
     pub(super) fn is_awake(&self) -> bool {
-        self.process.is_some() && self.still.is_none()
+        self.process.is_some() && self.pause.is_none()
     }
 
     /// Kills the process, and deletes the data directory if `is_wiped` is set.
     pub(super) fn kill(&mut self, now: Time, is_wiped: bool) {
         let store = self.process.take().and_then(|process| process.store);
         self.ran = store.map(|store| (store.began, now)).or(self.ran);
-        self.still = None;
+        self.pause = None;
         self.inbox.clear();
         if is_wiped {
             (self.files, self.members) = (FaultyDisk::new(), Vec::new());
@@ -146,7 +146,7 @@ impl Process {
         Some(self.began + self.uncounted + due.since_start())
     }
 
-    fn note_store_due(&mut self) {
+    fn update_store_timer(&mut self) {
         self.store_due = self.store.as_ref().map(Store::due);
     }
 }
@@ -158,7 +158,7 @@ impl World {
     }
 
     /// Starts a process in the same way as `Cluster::join`.
-    pub(super) fn start(&mut self, at: usize, begin: Begin) -> Result<(), String> {
+    pub(super) fn start(&mut self, at: usize, begin: StartRole) -> Result<(), String> {
         self.end(at)?;
         let (wall, random) = (self.wall(at), self.rng.next_u64());
         let region = self.region(at);
@@ -168,12 +168,12 @@ impl World {
         if wall > machine.started {
             (machine.started, machine.keeps_start) = (wall, false);
         }
-        let membership: Box<dyn Membership> = if begin == Begin::Reader {
+        let membership: Box<dyn Membership> = if begin == StartRole::Reader {
             let reader = ReaderMembership::new(name, address, random);
             Box::new(reader.in_region(region))
         } else {
             let generation = wall << 16 | random & 0xffff;
-            let founds = begin == Begin::Founder;
+            let founds = begin == StartRole::Founder;
             let timing = SwimTiming {
                 remove_after: self.setting.shorten(DAY),
                 ..PROBES
@@ -192,17 +192,17 @@ impl World {
         machine.process = Some(Process {
             began: self.now,
             uncounted: Duration::ZERO,
-            last_turn: Time::ZERO,
+            last_tick: Time::ZERO,
             membership,
             store: None,
             store_due: None,
             wires: BTreeMap::new(),
             version: None,
-            has_store: begin != Begin::Joiner,
-            founds: begin == Begin::Founder,
+            has_store: begin != StartRole::Joiner,
+            founds: begin == StartRole::Founder,
         });
-        self.turn(at)?;
-        self.look_at_wires()
+        self.tick(at)?;
+        self.update_connections()
     }
 
     /// Returns the time up to which the machine's writes are certain to be on disk, and on any
@@ -210,19 +210,19 @@ impl World {
     pub(super) fn written_until(&self, at: usize) -> Time {
         let machine = &self.machines[at];
         let ended = machine.ran.filter(|_| machine.process.is_none());
-        let last = machine.still.map(|still| still.since);
+        let last = machine.pause.map(|pause| pause.since);
         let last = last.or(ended.map(|(_, end)| end)).unwrap_or(self.now);
-        last.before(WRITE * 2)
+        last.before(WRITE_DELAY * 2)
     }
 
     /// Stops checking keys written by an isolated process with a wrong clock. Its deadlines are
     /// never corrected if it exits before reaching a peer.
-    pub(super) fn forgive_deadlines(&mut self, at: usize) {
+    pub(super) fn exempt_deadlines(&mut self, at: usize) {
         let machine = &self.machines[at];
         let is_wrong = machine.ahead.abs() >= 1_000;
         let process = machine.process.as_ref().filter(|_| is_wrong);
         if let Some(process) = process.filter(|process| process.wires.is_empty()) {
-            self.forgive(at, process.began);
+            self.exempt_keys(at, process.began);
         }
     }
 
@@ -232,42 +232,46 @@ impl World {
         if self.machines[at].is_awake() {
             self.write(at)?;
         } else if self.machines[at].process.is_some() {
-            self.forgive(at, self.written_until(at));
+            self.exempt_keys(at, self.written_until(at));
         }
-        self.forgive_deadlines(at);
+        self.exempt_deadlines(at);
         self.machines[at].kill(self.now, false);
         for other in 0..self.machines.len() {
-            self.end_wire(at, other)?;
+            self.close_connection(at, other)?;
         }
         Ok(())
     }
 
     /// Runs one iteration of the driver loop, in the same order as the real driver. Does nothing
     /// while the process is paused.
-    pub(super) fn turn(&mut self, at: usize) -> Result<(), String> {
-        self.turn_after(at, true)
+    pub(super) fn tick(&mut self, at: usize) -> Result<(), String> {
+        self.tick_after_input(at, true)
     }
 
-    /// Like `turn`, after an input. `was_for_store` is false if the input only concerned
+    /// Like `tick`, after an input. `was_for_store` is false if the input only concerned
     /// membership.
-    pub(super) fn turn_after(&mut self, at: usize, was_for_store: bool) -> Result<(), String> {
+    pub(super) fn tick_after_input(
+        &mut self,
+        at: usize,
+        was_for_store: bool,
+    ) -> Result<(), String> {
         let machine = &mut self.machines[at];
         let is_awake = machine.is_awake();
         let Some(process) = machine.process.as_mut().filter(|_| is_awake) else {
             return Ok(());
         };
         let time = process.time(self.now);
-        if time < std::mem::replace(&mut process.last_turn, time) {
+        if time < std::mem::replace(&mut process.last_tick, time) {
             return Err(format!("time goes back for {}", machine.name));
         }
-        let has_changed = self.turn_of_members(at)?;
+        let has_changed = self.tick_membership(at)?;
         let process = self.machines[at].process.as_ref();
         let store_due = process.and_then(|process| process.store_due);
         let is_due = store_due.is_some_and(|due| due <= time);
         if was_for_store || has_changed || is_due {
-            self.turn_of_store(at, is_due)?;
+            self.tick_store(at, is_due)?;
             if let Some(process) = &mut self.machines[at].process {
-                process.note_store_due();
+                process.update_store_timer();
             }
         }
         let machine = &mut self.machines[at];
@@ -278,7 +282,7 @@ impl World {
     }
 
     /// Drives the membership protocol and returns true if the member list changed.
-    fn turn_of_members(&mut self, at: usize) -> Result<bool, String> {
+    fn tick_membership(&mut self, at: usize) -> Result<bool, String> {
         let now = self.now;
         let Some(process) = &mut self.machines[at].process else {
             return Ok(false);
@@ -304,7 +308,7 @@ impl World {
         }
         for node in unwanted {
             if let Some(other) = self.number(&node) {
-                self.end_wire(at, other)?;
+                self.close_connection(at, other)?;
             }
         }
         if has_changed {
@@ -323,13 +327,13 @@ impl World {
         match &mut process.store {
             Some(store) => {
                 store.replica.set_members(time, &members);
-                store.write_at.get_or_insert(time + WRITE);
+                store.write_at.get_or_insert(time + WRITE_DELAY);
             }
             None if process.has_store && process.membership.has_joined() => {
                 self.start_store(at, &members)?;
             }
             None => {}
         }
-        self.weigh_removals(at, &members)
+        self.check_removals(at, &members)
     }
 }

@@ -25,8 +25,8 @@ pub use history::{Command, HISTORIES, History, Node, Step};
 use dd_testkit::Rng;
 
 use crate::sim::{Failure, Tally};
-use random::Use;
-use world::{Setting, World};
+use random::Workload;
+use world::{RunConfig, World};
 
 /// Runs `history` and checks the final state.
 ///
@@ -34,9 +34,9 @@ use world::{Setting, World};
 ///
 /// Returns a description of the failure, with a log of the preceding steps.
 pub fn play(history: &History) -> Result<Tally, String> {
-    let setting = Setting {
+    let setting = RunConfig {
         nodes: history.nodes,
-        ..Setting::default()
+        ..RunConfig::default()
     };
     World::new(0, setting).play(history.steps)
 }
@@ -47,7 +47,7 @@ pub fn play(history: &History) -> Result<Tally, String> {
 ///
 /// Returns a [`Failure`] with a minimized failing history.
 pub fn run(seed: u64) -> Result<Tally, Failure> {
-    run_with(seed, Use::Sessions)
+    run_with(seed, Workload::Sessions)
 }
 
 /// Runs a random history in which clients buy tickets from a [budget](dd_gossip::Budget).
@@ -56,13 +56,13 @@ pub fn run(seed: u64) -> Result<Tally, Failure> {
 ///
 /// Returns a [`Failure`] with a minimized failing history.
 pub fn run_sale(seed: u64) -> Result<Tally, Failure> {
-    run_with(seed, Use::Tickets)
+    run_with(seed, Workload::Tickets)
 }
 
-fn run_with(seed: u64, clients: Use) -> Result<Tally, Failure> {
+fn run_with(seed: u64, clients: Workload) -> Result<Tally, Failure> {
     let mut rng = Rng::new(seed);
-    let tickets = matches!(clients, Use::Tickets).then(|| sales::supply(&mut rng));
-    let setting = Setting {
+    let tickets = matches!(clients, Workload::Tickets).then(|| sales::supply(&mut rng));
+    let setting = RunConfig {
         tickets,
         nodes: rng.chance(50).then_some(3),
         are_in_regions: rng.chance(20),

@@ -4,28 +4,28 @@
 use dd_testkit::Rng;
 
 use crate::sim::machines::history::{Command, Node, Step};
-use crate::sim::machines::world::HASTE;
+use crate::sim::machines::world::SALE_SPEEDUP;
 
 /// Fault durations in seconds. The longest exceeds the time within which a removed member may
 /// return.
-const LASTS: [u64; 7] = [2, 5, 15, 60, 120, 250, 400];
+const FAULT_DURATIONS: [u64; 7] = [2, 5, 15, 60, 120, 250, 400];
 
 /// Generates the steps of a random history.
-pub(super) fn steps(rng: &mut Rng, clients: Use) -> Vec<Step> {
-    let first = [Use::Sessions, Use::Carts, Use::Counters][rng.below(3)];
+pub(super) fn steps(rng: &mut Rng, clients: Workload) -> Vec<Step> {
+    let first = [Workload::Sessions, Workload::Carts, Workload::Counters][rng.below(3)];
     let haste = match clients {
-        Use::Tickets => HASTE as usize,
+        Workload::Tickets => SALE_SPEEDUP as usize,
         _ => 1,
     };
     let mut plan = Plan {
         length: [60, 200, 400][rng.below(3)] / haste,
-        lasts: LASTS.map(|lasts| lasts.div_ceil(haste as u64)),
+        duration: FAULT_DURATIONS.map(|duration| duration.div_ceil(haste as u64)),
         nodes: if rng.chance(25) { 4 } else { 3 },
         uses: match clients {
-            Use::Tickets => vec![Use::Tickets],
-            _ => vec![first, Use::Sessions][..1 + rng.below(2)].to_vec(),
+            Workload::Tickets => vec![Workload::Tickets],
+            _ => vec![first, Workload::Sessions][..1 + rng.below(2)].to_vec(),
         },
-        loses_folders: rng.chance(30),
+        loses_data_directories: rng.chance(30),
         has_wrong_clock: false,
         rng,
         steps: Vec::new(),
@@ -48,7 +48,7 @@ pub(super) fn steps(rng: &mut Rng, clients: Use) -> Vec<Step> {
 
 /// A client workload.
 #[derive(Clone, Copy)]
-pub(super) enum Use {
+pub(super) enum Workload {
     Sessions,
     Carts,
     Counters,
@@ -59,12 +59,12 @@ pub(super) enum Use {
 struct Plan<'r> {
     rng: &'r mut Rng,
     length: usize,
-    lasts: [u64; LASTS.len()],
+    duration: [u64; FAULT_DURATIONS.len()],
     nodes: usize,
-    uses: Vec<Use>,
+    uses: Vec<Workload>,
     /// Whether nodes lose their data directories. If so, clocks stay correct, because a node that
     /// loses both would start with an earlier incarnation.
-    loses_folders: bool,
+    loses_data_directories: bool,
     has_wrong_clock: bool,
     steps: Vec<(u64, Step)>,
 }
@@ -74,73 +74,73 @@ impl Plan<'_> {
         self.steps.push((at, step));
     }
 
-    fn some_time(&mut self) -> u64 {
+    fn random_time(&mut self) -> u64 {
         self.rng.below(self.length) as u64
     }
 
-    fn some_node(&mut self) -> Node {
+    fn random_node(&mut self) -> Node {
         Node::ALL[self.rng.below(self.nodes)]
     }
 
-    fn command(&mut self, kind: Use) -> Command {
-        let lasts = [30, 120, 900, 7_200][self.rng.below(4)];
+    fn command(&mut self, kind: Workload) -> Command {
+        let duration = [30, 120, 900, 7_200][self.rng.below(4)];
         match (kind, self.rng.below(8)) {
-            (Use::Tickets, 0) => Command::CountTickets,
-            (Use::Tickets, n) => Command::Buy(n as u64),
-            (Use::Carts, _) => Command::Add("cart-1"),
-            (Use::Counters, 0) => Command::Delete("count-1"),
-            (Use::Counters, _) => Command::Count("count-1"),
-            (Use::Sessions, 0..=2) => Command::Expire("session", lasts),
-            (Use::Sessions, 3) => Command::Persist("session"),
-            (Use::Sessions, 4..=5) => Command::Add("session"),
-            (Use::Sessions, 6) => Command::Set("session", Some(lasts)),
-            (Use::Sessions, _) => Command::Delete("session"),
+            (Workload::Tickets, 0) => Command::CountTickets,
+            (Workload::Tickets, n) => Command::Buy(n as u64),
+            (Workload::Carts, _) => Command::Add("cart-1"),
+            (Workload::Counters, 0) => Command::Delete("count-1"),
+            (Workload::Counters, _) => Command::Count("count-1"),
+            (Workload::Sessions, 0..=2) => Command::Expire("session", duration),
+            (Workload::Sessions, 3) => Command::Persist("session"),
+            (Workload::Sessions, 4..=5) => Command::Add("session"),
+            (Workload::Sessions, 6) => Command::Set("session", Some(duration)),
+            (Workload::Sessions, _) => Command::Delete("session"),
         }
     }
 
-    fn add_clients(&mut self, kind: Use) {
-        let (mut at, node) = (self.rng.below(20) as u64, self.some_node());
+    fn add_clients(&mut self, kind: Workload) {
+        let (mut at, node) = (self.rng.below(20) as u64, self.random_node());
         match kind {
-            Use::Sessions => {
-                let lasts = [None, Some(60), Some(900), Some(7_200)][self.rng.below(4)];
-                self.add(at, Step::At(node, Command::Set("session", lasts)));
+            Workload::Sessions => {
+                let duration = [None, Some(60), Some(900), Some(7_200)][self.rng.below(4)];
+                self.add(at, Step::At(node, Command::Set("session", duration)));
             }
-            Use::Carts => {
+            Workload::Carts => {
                 let every = 3 + self.rng.below(4) as u64;
                 let command = self.command(kind);
                 return self.add(at, Step::Every(every, node, command));
             }
-            Use::Tickets => {
+            Workload::Tickets => {
                 self.add(0, Step::At(node, Command::CountTickets));
                 let command = Command::Buy(1 + self.rng.below(3) as u64);
                 let every = 1 + self.rng.below(6) as u64;
                 self.add(1, Step::Every(every, node, command));
             }
-            Use::Counters => {}
+            Workload::Counters => {}
         }
         for _ in 0..self.rng.below(7) {
             at += self.rng.below(self.length / 4) as u64;
-            let (node, command) = (self.some_node(), self.command(kind));
+            let (node, command) = (self.random_node(), self.command(kind));
             self.add(at, Step::At(node, command));
         }
     }
 
     /// Partitions `node` for a while. Its clients may keep sending commands.
     fn add_absence(&mut self, at: u64, node: Node, cut: Step) {
-        let lasts = self.lasts[self.rng.below(LASTS.len())];
+        let duration = self.duration[self.rng.below(FAULT_DURATIONS.len())];
         self.add(at, cut);
-        self.add(at + lasts, Step::Heal);
+        self.add(at + duration, Step::Heal);
         for kind in self.uses.clone() {
-            let (later, command) = (self.rng.below(lasts as usize) as u64, self.command(kind));
+            let (later, command) = (self.rng.below(duration as usize) as u64, self.command(kind));
             self.add(at + later, Step::At(node, command));
         }
     }
 
     fn add_fault(&mut self) {
-        let (at, node) = (self.some_time(), self.some_node());
-        let end = at + self.lasts[self.rng.below(LASTS.len())];
+        let (at, node) = (self.random_time(), self.random_node());
+        let end = at + self.duration[self.rng.below(FAULT_DURATIONS.len())];
         let other = Node::ALL[(node as usize + 1 + self.rng.below(2)) % 3];
-        let kinds = if self.loses_folders { 3 } else { 2 };
+        let kinds = if self.loses_data_directories { 3 } else { 2 };
         let ends = [Step::Stop(node), Step::Kill(node), Step::Wipe(node)][self.rng.below(kinds)];
         match self.rng.below(11) {
             0..=1 => {
@@ -156,8 +156,8 @@ impl Plan<'_> {
                 }
             }
             3..=4 => {
-                let still = [Step::Pause(node), Step::Sleep(node)][self.rng.below(2)];
-                self.add(at, still);
+                let pause = [Step::Pause(node), Step::Sleep(node)][self.rng.below(2)];
+                self.add(at, pause);
                 self.add(end, Step::Resume(node));
             }
             5 => {
@@ -169,7 +169,10 @@ impl Plan<'_> {
                 let later = self.rng.below(20) as u64;
                 self.add(at + later, Step::Remove(other, node));
             }
-            8..=9 if !self.loses_folders && !std::mem::replace(&mut self.has_wrong_clock, true) => {
+            8..=9
+                if !self.loses_data_directories
+                    && !std::mem::replace(&mut self.has_wrong_clock, true) =>
+            {
                 let ahead = [-100_000, -3_000, 3_000, 200_000][self.rng.below(4)];
                 self.add(at, Step::Clock(node, ahead));
                 if self.rng.chance(70) {

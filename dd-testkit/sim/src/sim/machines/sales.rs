@@ -17,10 +17,10 @@ const TICKETS: u64 = 20;
 /// Length of a window, in milliseconds.
 const WINDOW: u64 = 10_000;
 /// Time allowed at the end for selling the remaining tickets.
-const SELLS_OUT: Duration = Duration::from_secs(5 * 60);
+const SELL_OUT_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 /// Timeout for a count. A count waits for removed nodes, so this exceeds the time within which they
 /// may return.
-const COUNTS: Duration = Duration::from_secs(90);
+const COUNT_TIMEOUT: Duration = Duration::from_secs(90);
 /// Number of counts or windows within which everything must sell, if buying is possible at all.
 /// More attempts would hide lost units by replenishing them.
 const TRIES: usize = 2;
@@ -110,7 +110,7 @@ impl World {
         if let Some(store) = self.open_store(at) {
             store.tickets.buyers += tickets;
         }
-        self.turn(at)
+        self.tick(at)
     }
 
     /// Opens the sale and, for a fixed stock, starts counting the remaining tickets on node `at`.
@@ -122,13 +122,13 @@ impl World {
         };
         let time = self.machines[at].process.as_ref().map(|p| p.time(now));
         if let (Some(time), Some(store)) = (time, self.open_store(at)) {
-            if let Some(former) = store.tickets.count.take() {
-                former.end(&mut store.replica);
+            if let Some(previous) = store.tickets.count.take() {
+                previous.end(&mut store.replica);
             }
             let count = Count::begin(&mut store.replica, time, wall, budget(supply));
             store.tickets.count = Some(count.map_err(|error| error.to_string())?);
         }
-        self.turn(at)
+        self.tick(at)
     }
 
     /// Records whether a removal by node `at` creates two majorities, which voids the budget's
@@ -136,7 +136,7 @@ impl World {
     ///
     /// This happens if `at` cannot reach a majority, or if the unreachable nodes form a majority of
     /// the members that one of them knows.
-    pub(super) fn weigh_removal(&mut self, at: usize) {
+    pub(super) fn record_removal(&mut self, at: usize) {
         let is_there = |other: &usize| self.machines[*other].is_awake() && self.reach(at, *other);
         let sides = |by: usize| {
             let members = self.machines[by].process.as_ref()?.membership.members();
@@ -186,8 +186,8 @@ impl World {
                 (sale.buyers, sale.claim) = (0, None);
                 break;
             }
-            let goes_on = sale.hand.claim(replica, time, wall, 1);
-            if !goes_on.map_err(refused)? {
+            let continues_after_convergence = sale.hand.claim(replica, time, wall, 1);
+            if !continues_after_convergence.map_err(refused)? {
                 (sale.buyers, sale.claim) = (0, None);
             } else if sale.hand.units(replica, time) == 0 {
                 sale.claim = sale.claim.or(Some(ended + 1));
@@ -235,10 +235,10 @@ impl World {
         if !self.sales.is_on || self.tally.two_majorities > 0 {
             return Ok(());
         }
-        let until = self.now + SELLS_OUT;
+        let until = self.now + SELL_OUT_TIMEOUT;
         let (mut sold, mut failed) = (0, 0);
         while self.now < until && failed < TRIES {
-            let window = self.begin_to_sell()?;
+            let window = self.start_selling()?;
             for _ in 0..ROUNDS {
                 for at in 0..self.machines.len() {
                     self.buy(at, 3)?;
@@ -267,7 +267,7 @@ impl World {
     }
 
     /// Counts the stock or waits for the next window. Returns the window's number.
-    fn begin_to_sell(&mut self) -> Result<u64, String> {
+    fn start_selling(&mut self) -> Result<u64, String> {
         if self.setting.tickets != Some(Supply::Stock) {
             let rest = WINDOW - self.wall(0) % WINDOW;
             // The window starts slightly later on some clocks.
@@ -275,7 +275,7 @@ impl World {
             return Ok(self.wall(0) / WINDOW);
         }
         self.count_tickets(0)?;
-        let until = self.now + COUNTS;
+        let until = self.now + COUNT_TIMEOUT;
         let is_counting = |world: &mut Self| {
             let store = world.open_store(0);
             store.is_some_and(|store| store.tickets.count.is_some())

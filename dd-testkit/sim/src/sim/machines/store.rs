@@ -13,7 +13,7 @@ use crate::sim::machines::sales::Counter;
 use crate::sim::machines::world::World;
 
 /// Delay between a change and writing it to disk.
-pub(super) const WRITE: Duration = Duration::from_secs(1);
+pub(super) const WRITE_DELAY: Duration = Duration::from_secs(1);
 
 pub(super) struct Store {
     pub(super) replica: Replica,
@@ -101,7 +101,7 @@ impl World {
         process.store = Some(Store {
             replica,
             log,
-            write_at: Some(time + WRITE),
+            write_at: Some(time + WRITE_DELAY),
             began: now,
             damage: None,
             tickets: Counter::new(setting.tickets.unwrap_or(Supply::Stock)),
@@ -119,7 +119,7 @@ impl World {
     }
 
     /// Runs the store's part of the driver loop. `is_due` is true if a timer has fired.
-    pub(super) fn turn_of_store(&mut self, at: usize, is_due: bool) -> Result<(), String> {
+    pub(super) fn tick_store(&mut self, at: usize, is_due: bool) -> Result<(), String> {
         let (now, wall) = (self.now, self.wall(at));
         let Some(process) = &mut self.machines[at].process else {
             return Ok(());
@@ -145,7 +145,7 @@ impl World {
         };
         let has_news = store.write_at.is_none() && !store.log.has(&store.replica.disk_snapshot());
         if has_news {
-            store.write_at = Some(time + WRITE);
+            store.write_at = Some(time + WRITE_DELAY);
         }
         let is_due = store.write_at.is_some_and(|due| due <= time);
         let mends = store.damage.is_some() && store.replica.can_catch_up();
@@ -195,7 +195,7 @@ impl World {
         store.write_at = None;
         let snapshot = store.replica.disk_snapshot();
         if !store.replica.is_caught_up() && !store.log.is_contained_in(&snapshot) {
-            store.write_at = Some(time + WRITE);
+            store.write_at = Some(time + WRITE_DELAY);
             return Ok(());
         }
         if !store.replica.is_reader() {
@@ -233,9 +233,9 @@ impl World {
         for other in process.wires.keys() {
             store.replica.handle_connected(time, &names[*other]);
         }
-        self.say(format!("{name} begins anew: {damage:?}"));
+        self.log_line(format!("{name} begins anew: {damage:?}"));
         self.tally.made_anew += 1;
-        self.forgive_if_late(at);
+        self.exempt_if_late(at);
         Ok(())
     }
 }

@@ -7,17 +7,17 @@ use dd_gossip::{MemberState, NodeId, Region, Time, membership_message};
 
 use crate::sim::machines::world::World;
 
-/// One-way delay within a region (`NEAR`) and between regions (`FAR`).
-const NEAR: Duration = Duration::from_millis(1);
-const FAR: Duration = Duration::from_millis(40);
+/// One-way delay within a region (`LOCAL_DELAY`) and between regions (`CROSS_REGION_DELAY`).
+const LOCAL_DELAY: Duration = Duration::from_millis(1);
+const CROSS_REGION_DELAY: Duration = Duration::from_millis(40);
 /// Idle timeout of a connection, matching `QuicConfig::idle_timeout`.
-const SILENCE: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of frames that the driver handles before checking its timers again.
 const BATCH: usize = 64;
 
 /// A connection between two processes.
 #[derive(Default)]
-pub(super) struct Wire {
+pub(super) struct Connection {
     number: u64,
     /// When the connection stopped carrying traffic, if it has.
     silent: Option<Time>,
@@ -48,8 +48,8 @@ impl World {
     }
 
     pub(super) fn reach(&self, a: usize, b: usize) -> bool {
-        let is_parted = self.parted.contains(&(a.min(b), a.max(b)));
-        self.apart.contains(&a) == self.apart.contains(&b) && !is_parted
+        let is_parted = self.broken_links.contains(&(a.min(b), a.max(b)));
+        self.partitioned.contains(&a) == self.partitioned.contains(&b) && !is_parted
     }
 
     /// Returns the region of machine `at`, if regions are enabled.
@@ -61,7 +61,11 @@ impl World {
     /// Schedules the delivery of `frame`.
     fn launch(&mut self, frame: Frame) {
         let is_near = !self.setting.are_in_regions || frame.from % 2 == frame.to % 2;
-        let delay = if is_near { NEAR } else { FAR };
+        let delay = if is_near {
+            LOCAL_DELAY
+        } else {
+            CROSS_REGION_DELAY
+        };
         self.order += 1;
         self.frames.insert((self.now + delay, self.order), frame);
     }
@@ -80,7 +84,7 @@ impl World {
     }
 
     /// Connects reachable nodes and closes connections that have timed out.
-    pub(super) fn look_at_wires(&mut self) -> Result<(), String> {
+    pub(super) fn update_connections(&mut self) -> Result<(), String> {
         for b in 0..self.machines.len() {
             for a in 0..b {
                 let both = self.machines[a].is_awake() && self.machines[b].is_awake();
@@ -95,8 +99,8 @@ impl World {
                     wire.silent = None;
                     let stalled = std::mem::take(&mut wire.stalled);
                     stalled.into_iter().for_each(|frame| self.launch(frame));
-                } else if self.now.since(*wire.silent.get_or_insert(self.now)) >= SILENCE {
-                    self.end_wire(a, b)?;
+                } else if self.now.since(*wire.silent.get_or_insert(self.now)) >= IDLE_TIMEOUT {
+                    self.close_connection(a, b)?;
                 }
             }
         }
@@ -117,9 +121,9 @@ impl World {
     fn connect(&mut self, a: usize, b: usize) -> Result<(), String> {
         self.order += 1;
         let (now, number) = (self.now, self.order);
-        let wire = Wire {
+        let wire = Connection {
             number,
-            ..Wire::default()
+            ..Connection::default()
         };
         self.wires.insert((a, b), wire);
         for (own, other) in [(a, b), (b, a)] {
@@ -127,7 +131,7 @@ impl World {
             if process.is_some_and(|process| process.wires.is_empty())
                 || self.has_removed(other, own)
             {
-                self.forgive_if_late(own);
+                self.exempt_if_late(own);
             }
             let name = self.machines[other].name.clone();
             if let Some(process) = &mut self.machines[own].process {
@@ -139,12 +143,12 @@ impl World {
                 }
             }
         }
-        self.turn(a)?;
-        self.turn(b)
+        self.tick(a)?;
+        self.tick(b)
     }
 
     /// Closes a connection and notifies both sides. A paused process is notified when it resumes.
-    pub(super) fn end_wire(&mut self, a: usize, b: usize) -> Result<(), String> {
+    pub(super) fn close_connection(&mut self, a: usize, b: usize) -> Result<(), String> {
         let Some(wire) = self.wires.remove(&(a.min(b), a.max(b))) else {
             return Ok(());
         };
@@ -187,28 +191,28 @@ impl World {
     }
 
     fn hand(&mut self, to: usize, input: Input) -> Result<(), String> {
-        if self.machines[to].still.is_some() {
+        if self.machines[to].pause.is_some() {
             self.machines[to].inbox.push(input);
             return Ok(());
         }
         let was_for_store = self.take(to, input)?;
-        self.turn_after(to, was_for_store)
+        self.tick_after_input(to, was_for_store)
     }
 
     /// Resumes a paused process. Its timers fire before it reads queued frames, unless
     /// `reads_first` is set.
-    pub(super) fn go_on(&mut self, at: usize) -> Result<(), String> {
+    pub(super) fn resume_process(&mut self, at: usize) -> Result<(), String> {
         if !self.setting.reads_first {
-            self.turn(at)?;
+            self.tick(at)?;
         }
         let mut waiting = std::mem::take(&mut self.machines[at].inbox).into_iter();
         while waiting.len() > 0 {
             for input in waiting.by_ref().take(BATCH) {
                 self.take(at, input)?;
             }
-            self.turn(at)?;
+            self.tick(at)?;
         }
-        self.look_at_wires()
+        self.update_connections()
     }
 
     /// Handles `input`. Returns false if it did not concern the store.
@@ -245,8 +249,8 @@ impl World {
                 };
                 if let Err(error) = taken {
                     let own = &self.machines[at].name;
-                    self.say(format!("{own} refuses a frame of {name}: {error}"));
-                    self.end_wire(at, other)?;
+                    self.log_line(format!("{own} refuses a frame of {name}: {error}"));
+                    self.close_connection(at, other)?;
                 }
             }
             _ => {}

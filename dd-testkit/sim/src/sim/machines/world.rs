@@ -7,11 +7,11 @@ use dd_gossip::{Supply, Time, Timing};
 use dd_testkit::Rng;
 
 use crate::sim::Tally;
-use crate::sim::machines::clients::{Clients, Regular};
+use crate::sim::machines::clients::{Clients, PeriodicCommand};
 use crate::sim::machines::history::{Node, Step};
-use crate::sim::machines::machine::{Begin, Machine, Still};
+use crate::sim::machines::machine::{Machine, PauseState, StartRole};
 use crate::sim::machines::sales::Sales;
-use crate::sim::machines::wires::{Frame, Wire};
+use crate::sim::machines::wires::{Connection, Frame};
 use crate::trace::Trace;
 
 /// How long a removed member may return, and how long tombstones are kept for an absent one. A real
@@ -19,16 +19,16 @@ use crate::trace::Trace;
 pub(super) const DAY: Duration = Duration::from_secs(5 * 60);
 /// Factor by which days, faults and quiet periods are shortened in ticket sales. A claim takes only
 /// milliseconds, and that is when it can go wrong.
-pub(super) const HASTE: u32 = 8;
+pub(super) const SALE_SPEEDUP: u32 = 8;
 /// Interval between reachability checks.
-const LOOK: Duration = Duration::from_secs(1);
-/// Initial cluster size (`FIRST`), and the time allowed for the cluster to form (`BEGINNING`).
-const FIRST: usize = 3;
-const BEGINNING: Duration = Duration::from_secs(20);
+const REACHABILITY_INTERVAL: Duration = Duration::from_secs(1);
+/// Initial cluster size (`INITIAL_NODES`), and the time allowed for the cluster to form (`FORMATION_TIME`).
+const INITIAL_NODES: usize = 3;
+const FORMATION_TIME: Duration = Duration::from_secs(20);
 
 /// The configuration of a run.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Setting {
+pub(super) struct RunConfig {
     /// The configured cluster size, if any.
     pub(super) nodes: Option<usize>,
     /// Whether machines alternate between two regions.
@@ -40,10 +40,10 @@ pub(super) struct Setting {
     pub(super) tickets: Option<Supply>,
 }
 
-impl Setting {
+impl RunConfig {
     /// Scales a day or a quiet period to its length in this run.
     pub(super) fn shorten(&self, time: Duration) -> Duration {
-        time / self.tickets.map_or(1, |_| HASTE)
+        time / self.tickets.map_or(1, |_| SALE_SPEEDUP)
     }
 
     /// Returns the timing configuration of the stores.
@@ -69,18 +69,18 @@ pub(super) struct World {
     pub(super) rng: Rng,
     pub(super) now: Time,
     pub(super) machines: Vec<Machine>,
-    pub(super) setting: Setting,
+    pub(super) setting: RunConfig,
     /// Frames in flight, keyed by arrival time and send order.
     pub(super) frames: BTreeMap<(Time, u64), Frame>,
     pub(super) order: u64,
     pub(super) carried: u64,
     /// Open connections, keyed by their pair of machines.
-    pub(super) wires: BTreeMap<(usize, usize), Wire>,
-    look_at: Time,
+    pub(super) wires: BTreeMap<(usize, usize), Connection>,
+    next_reachability_check: Time,
     /// Machines that are partitioned from the rest.
-    pub(super) apart: BTreeSet<usize>,
+    pub(super) partitioned: BTreeSet<usize>,
     /// Pairs of machines whose link is broken.
-    pub(super) parted: BTreeSet<(usize, usize)>,
+    pub(super) broken_links: BTreeSet<(usize, usize)>,
     pub(super) clients: Clients,
     pub(super) sales: Sales,
     /// Whether all nodes lost their data directories at once, so that a new cluster would have to
@@ -94,11 +94,11 @@ pub(super) struct World {
     pub(super) tally: Tally,
     /// A hash of all delivered frames.
     pub(super) trace: Trace,
-    said: Vec<String>,
+    log_lines: Vec<String>,
 }
 
 impl World {
-    pub(super) fn new(seed: u64, setting: Setting) -> Self {
+    pub(super) fn new(seed: u64, setting: RunConfig) -> Self {
         Self {
             rng: Rng::new(seed),
             now: Time::ZERO,
@@ -108,9 +108,9 @@ impl World {
             order: 0,
             carried: 0,
             wires: BTreeMap::new(),
-            look_at: Time::ZERO,
-            apart: BTreeSet::new(),
-            parted: BTreeSet::new(),
+            next_reachability_check: Time::ZERO,
+            partitioned: BTreeSet::new(),
+            broken_links: BTreeSet::new(),
             clients: Clients::default(),
             sales: Sales::default(),
             is_lost: false,
@@ -118,20 +118,20 @@ impl World {
             removed: BTreeMap::new(),
             tally: Tally::default(),
             trace: Trace::default(),
-            said: Vec::new(),
+            log_lines: Vec::new(),
         }
     }
 
     /// Appends a line to the log that is shown on failure.
-    pub(super) fn say(&mut self, what: String) {
+    pub(super) fn log_line(&mut self, what: String) {
         let seconds = self.now.since_start().as_secs_f32();
-        self.said.push(format!("{seconds:9.1}  {what}"));
+        self.log_lines.push(format!("{seconds:9.1}  {what}"));
     }
 
     /// Runs `steps` and checks the final state.
     pub(super) fn play(mut self, steps: &[Step]) -> Result<Tally, String> {
         let done = self.play_on(steps);
-        done.map_err(|what| format!("{}\n=> {what}", self.said.join("\n")))?;
+        done.map_err(|what| format!("{}\n=> {what}", self.log_lines.join("\n")))?;
         Ok(Tally {
             runs: 1,
             frames: self.carried,
@@ -142,19 +142,19 @@ impl World {
     }
 
     fn play_on(&mut self, steps: &[Step]) -> Result<(), String> {
-        for at in 0..FIRST {
+        for at in 0..INITIAL_NODES {
             let begin = if at == 0 {
-                Begin::Founder
+                StartRole::Founder
             } else {
-                Begin::Member
+                StartRole::Member
             };
             self.machines[at].belongs = true;
             self.start(at, begin)?;
         }
-        self.pass(self.setting.shorten(BEGINNING))?;
+        self.pass(self.setting.shorten(FORMATION_TIME))?;
         for step in steps {
             if !matches!(step, Step::Pass(_)) {
-                self.say(format!("{step:?}"));
+                self.log_line(format!("{step:?}"));
             }
             self.step(*step)?;
         }
@@ -169,7 +169,7 @@ impl World {
             Step::Every(seconds, node, command) => {
                 let every = Duration::from_secs(seconds);
                 let (next, at) = (now + every, node as usize);
-                self.clients.regular.push(Regular {
+                self.clients.regular.push(PeriodicCommand {
                     every,
                     next,
                     at,
@@ -179,11 +179,11 @@ impl World {
             }
             Step::Start(node) => {
                 self.machines[node as usize].belongs = true;
-                self.start(node as usize, Begin::Member)
+                self.start(node as usize, StartRole::Member)
             }
-            Step::StartReader(node) => self.start(node as usize, Begin::Reader),
+            Step::StartReader(node) => self.start(node as usize, StartRole::Reader),
             Step::FailToStart(node, millis) => {
-                self.start(node as usize, Begin::Joiner)?;
+                self.start(node as usize, StartRole::Joiner)?;
                 self.pass(Duration::from_millis(millis))?;
                 self.end(node as usize)
             }
@@ -193,16 +193,16 @@ impl World {
                 self.tally.crashes += 1;
                 // The last second of writes is not on disk yet. A wipe also loses all writes made
                 // while partitioned.
-                let is_alone = !self.apart.is_empty() || !self.parted.is_empty();
+                let is_alone = !self.partitioned.is_empty() || !self.broken_links.is_empty();
                 let since = if is_wiped && is_alone {
                     Time::ZERO
                 } else {
                     self.written_until(at)
                 };
                 if is_wiped || self.machines[at].process.is_some() {
-                    self.forgive(at, since);
+                    self.exempt_keys(at, since);
                 }
-                self.forgive_deadlines(at);
+                self.exempt_deadlines(at);
                 self.machines[at].kill(now, is_wiped);
                 let mut machines = self.machines.iter();
                 self.is_lost |= machines.all(Machine::has_nothing);
@@ -212,25 +212,25 @@ impl World {
                 let sleeps = matches!(step, Step::Sleep(_));
                 let machine = &mut self.machines[node as usize];
                 let runs = machine.is_awake();
-                machine.still = machine
-                    .still
-                    .or(runs.then_some(Still { since: now, sleeps }));
+                machine.pause = machine
+                    .pause
+                    .or(runs.then_some(PauseState { since: now, sleeps }));
                 Ok(())
             }
             Step::Resume(node) => self.resume(node as usize),
             Step::Clock(node, seconds) => {
                 self.tally.clock_jumps += 1;
                 self.machines[node as usize].ahead = seconds * 1000;
-                self.turn(node as usize)
+                self.tick(node as usize)
             }
             Step::Cut(node) => {
-                self.apart.insert(node as usize);
-                self.look_at_wires()
+                self.partitioned.insert(node as usize);
+                self.update_connections()
             }
             Step::Part(a, b) => {
                 let pair = (a.min(b) as usize, a.max(b) as usize);
-                self.parted.insert(pair);
-                self.look_at_wires()
+                self.broken_links.insert(pair);
+                self.update_connections()
             }
             Step::Heal => self.heal(),
             Step::Remove(node, whom) => self.remove(node as usize, whom as usize),
@@ -238,25 +238,25 @@ impl World {
     }
 
     pub(super) fn heal(&mut self) -> Result<(), String> {
-        self.apart.clear();
-        self.parted.clear();
-        self.look_at_wires()
+        self.partitioned.clear();
+        self.broken_links.clear();
+        self.update_connections()
     }
 
     pub(super) fn resume(&mut self, at: usize) -> Result<(), String> {
         let machine = &mut self.machines[at];
-        let Some(still) = machine.still.take() else {
+        let Some(pause) = machine.pause.take() else {
             return Ok(());
         };
-        if let Some(process) = machine.process.as_mut().filter(|_| still.sleeps) {
-            process.uncounted += self.now.since(still.since);
+        if let Some(process) = machine.process.as_mut().filter(|_| pause.sleeps) {
+            process.uncounted += self.now.since(pause.since);
         }
-        self.go_on(at)
+        self.resume_process(at)
     }
 
     /// Has node `at` remove `whom` from the cluster.
     pub(super) fn remove(&mut self, at: usize, whom: usize) -> Result<(), String> {
-        self.weigh_removal(at);
+        self.record_removal(at);
         let (now, name) = (self.now, self.machines[whom].name.clone());
         let machine = &mut self.machines[at];
         let is_awake = machine.is_awake();
@@ -271,12 +271,12 @@ impl World {
             let lives = lives.map(|member| ((whom, member.generation), now));
             self.removed.extend(lives);
         }
-        self.turn(at)
+        self.tick(at)
     }
 
-    /// Advances time by `lasts`, processing events in order.
-    pub(super) fn pass(&mut self, lasts: Duration) -> Result<(), String> {
-        let until = self.now + lasts;
+    /// Advances time by `duration`, processing events in order.
+    pub(super) fn pass(&mut self, duration: Duration) -> Result<(), String> {
+        let until = self.now + duration;
         loop {
             let frame = self.frames.first_key_value().map(|((at, _), _)| *at);
             let awake = self.machines.iter().enumerate();
@@ -288,7 +288,7 @@ impl World {
                 frame,
                 machine.map(|(due, _)| due),
                 client,
-                Some(self.look_at),
+                Some(self.next_reachability_check),
             ];
             let next = dues.into_iter().flatten().min().unwrap_or(until);
             if next > until {
@@ -301,18 +301,18 @@ impl World {
                     self.arrive(frame)?;
                 }
             } else if client == Some(next) {
-                self.send_regular_commands()?;
-            } else if self.look_at == next {
-                self.look_at = self.now + LOOK;
-                self.look_at_wires()?;
+                self.send_periodic_commands()?;
+            } else if self.next_reachability_check == next {
+                self.next_reachability_check = self.now + REACHABILITY_INTERVAL;
+                self.update_connections()?;
                 self.check_readers()?;
             } else if let Some((_, at)) = machine {
-                self.turn_after(at, false)?;
+                self.tick_after_input(at, false)?;
             }
         }
     }
 
-    fn send_regular_commands(&mut self) -> Result<(), String> {
+    fn send_periodic_commands(&mut self) -> Result<(), String> {
         let now = self.now;
         let mut due = Vec::new();
         for regular in &mut self.clients.regular {

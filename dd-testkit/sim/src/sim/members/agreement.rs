@@ -9,7 +9,7 @@ use dd_gossip::Membership;
 use crate::sim::world::{World, name};
 
 /// Time allowed for agreeing on liveness after healing.
-const AGREEMENT: Duration = Duration::from_secs(120);
+const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(120);
 
 impl World {
     /// Reconnects the nodes until they agree on liveness, then removes those that will not return.
@@ -19,8 +19,8 @@ impl World {
             None => return Ok(()),
         }
         // This also ends partitions whose two sides still consider each other alive.
-        self.mend_connections();
-        self.await_that("who lives", World::disagreement)?;
+        self.restore_connections();
+        self.await_condition("who lives", World::disagreement)?;
         let gone = (0..self.nodes.len()).filter(|at| !self.runs(*at));
         let gone: Vec<usize> = gone.collect();
         let first = (0..self.nodes.len()).find(|at| self.runs(*at));
@@ -32,27 +32,27 @@ impl World {
                     self.tally.removals += u64::from(swim.remove(now, &name(whom)));
                 }
             }
-            self.turn(first)?;
+            self.tick(first)?;
         }
-        self.await_that("who belongs to the cluster", World::dead_member)
+        self.await_condition("who belongs to the cluster", World::dead_member)
     }
 
     /// Advances time until `wrong` returns `None`, or fails after a timeout.
-    pub(in crate::sim) fn await_that(
+    pub(in crate::sim) fn await_condition(
         &mut self,
         what: &str,
         wrong: impl Fn(&Self) -> Option<String>,
     ) -> Result<(), String> {
         let members = self.members.as_ref();
         let day = members.map_or(Duration::ZERO, |members| members.timing.remove_after);
-        let deadline = self.now + AGREEMENT + day;
+        let deadline = self.now + AGREEMENT_TIMEOUT + day;
         while let Some(wrong) = wrong(self) {
             if self.now > deadline {
                 return Err(format!(
                     "long after healing it is not settled {what}: {wrong}"
                 ));
             }
-            self.mend_connections();
+            self.restore_connections();
             self.pass(Duration::from_millis(500))?;
         }
         Ok(())

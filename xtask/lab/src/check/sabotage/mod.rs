@@ -133,13 +133,13 @@ fn test(mutant: &Mutant, package: &str, target: &[&str], name: &str) -> Result<(
         .args(["--", name])
         .output()
         .context("running the test")?;
-    let said = String::from_utf8_lossy(&output.stdout);
-    if said.contains("test result: FAILED") {
+    let output_text = String::from_utf8_lossy(&output.stdout);
+    if output_text.contains("test result: FAILED") {
         return Ok((1, 1));
     }
     ensure!(
-        output.status.success() && said.contains("1 passed"),
-        "the test {name} was not run:\n{said}{}",
+        output.status.success() && output_text.contains("1 passed"),
+        "the test {name} was not run:\n{output_text}{}",
         String::from_utf8_lossy(&output.stderr)
     );
     Ok((0, 1))

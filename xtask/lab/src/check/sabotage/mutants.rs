@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn the_code_asks_for_these_rules_and_no_others() {
+    fn listed_rules_match_those_in_the_code() {
         let code =
             ["crdt-core", "dd-gossip", "dd-extension/store"].map(|package| read(package, "src"));
         let asked = code.iter().flat_map(|code| code.split("holds!(").skip(1));
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn the_tests_that_find_them_are_there() {
+    fn referenced_tests_exist() {
         for mutant in MUTANTS {
             let (package, folder, name) = match mutant.found_by {
                 Test(package, name) => (package, "tests/it", name),

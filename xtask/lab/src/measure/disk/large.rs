@@ -20,7 +20,7 @@ const VALUE: usize = 100;
 /// Number of commits over which one write per key is spread.
 const COMMITS: usize = 50;
 /// Duration of the baseline measurement of `persisted` latency.
-const QUIET: Duration = Duration::from_secs(2);
+const BASELINE_DURATION: Duration = Duration::from_secs(2);
 
 pub(super) fn measure(keys: usize, row: Row<'_>) -> Result<()> {
     let place = tempfile::tempdir()?;
@@ -66,13 +66,13 @@ pub(super) fn measure(keys: usize, row: Row<'_>) -> Result<()> {
         None,
     )?;
 
-    let quiet = waits(&node, |began| Ok(began.elapsed() > QUIET))?;
-    let (done, most) = (AtomicBool::new(false), AtomicU64::new(0));
-    let meanwhile = std::thread::scope(|scope| {
+    let quiet = waits(&node, |began| Ok(began.elapsed() > BASELINE_DURATION))?;
+    let (done, peak) = (AtomicBool::new(false), AtomicU64::new(0));
+    let measure_during = std::thread::scope(|scope| {
         scope.spawn(|| {
             while !done.load(Ordering::Relaxed) {
                 let size = size(folder).unwrap_or_default();
-                most.fetch_max((size * 1e6) as u64, Ordering::Relaxed);
+                peak.fetch_max((size * 1e6) as u64, Ordering::Relaxed);
                 std::thread::sleep(Duration::from_millis(5));
             }
         });
@@ -87,15 +87,15 @@ pub(super) fn measure(keys: usize, row: Row<'_>) -> Result<()> {
         done.store(true, Ordering::Relaxed);
         written
     })?;
-    let most = most.into_inner() as f64 / 1e6;
+    let peak = peak.into_inner() as f64 / 1e6;
     row(
         "the most while a base is written; payload",
         "MB",
-        most,
+        peak,
         Some(payload),
     )?;
     let [longest, p99] =
-        [(&meanwhile, 100.0), (&quiet, 99.0)].map(|(times, at)| times.micros(at) / 1e3);
+        [(&measure_during, 100.0), (&quiet, 99.0)].map(|(times, at)| times.micros(at) / 1e3);
     row(
         "the longest wait while a base is written; p99 without",
         "ms",

@@ -24,11 +24,11 @@ pub(super) fn measure(keys: usize, row: Row<'_>) -> Result<()> {
     let mut state = 1;
     for node in [&plain, &kept] {
         for at in 0..keys {
-            raise(&node.store, at)?;
+            increment(&node.store, at)?;
         }
         // Persist twice, so that the snapshot after the first commit is written too.
         for _ in 0..2 {
-            raise(&node.store, 0)?;
+            increment(&node.store, 0)?;
             persist(node, &kept)?;
         }
     }
@@ -38,7 +38,7 @@ pub(super) fn measure(keys: usize, row: Row<'_>) -> Result<()> {
         for (node, at) in [(&plain, 0), (&kept, 1)] {
             let (own, disk) = (cpu(Path::new("/proc/thread-self"))?, disk_cpu()?);
             for _ in 0..count {
-                raise(&node.store, next(&mut state) % keys)?;
+                increment(&node.store, next(&mut state) % keys)?;
             }
             let each = |since: f64, now: f64| (now - since) / count as f64;
             times[at].push(each(own, cpu(Path::new("/proc/thread-self"))?));
@@ -65,7 +65,7 @@ pub(super) fn measure(keys: usize, row: Row<'_>) -> Result<()> {
     kept.stop()
 }
 
-fn raise(store: &Store, at: usize) -> Result<()> {
+fn increment(store: &Store, at: usize) -> Result<()> {
     Ok(store.update(&COUNTERS.key(at), |counter| counter.add(1))?)
 }
 

@@ -7,15 +7,15 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 
 /// Timeout for nodes to converge or connect.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 /// Delay between two polls.
-pub const LOOK: Duration = Duration::from_millis(2);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// The state of a polling loop that times out after [`PATIENCE`].
+/// The state of a polling loop that times out after [`TIMEOUT`].
 #[derive(Debug)]
-pub struct Patience(Instant);
+pub struct PollTimeout(Instant);
 
-impl Patience {
+impl PollTimeout {
     /// Starts the timeout.
     pub fn begin() -> Self {
         Self(Instant::now())
@@ -24,8 +24,8 @@ impl Patience {
     /// Sleeps until the next poll. After the timeout, fails instead with `wrong`, a description of
     /// the unmet condition.
     pub fn wait(&self, wrong: impl Display) -> Result<()> {
-        ensure!(self.0.elapsed() < PATIENCE, "after {PATIENCE:?} {wrong}");
-        sleep(LOOK);
+        ensure!(self.0.elapsed() < TIMEOUT, "after {TIMEOUT:?} {wrong}");
+        sleep(POLL_INTERVAL);
         Ok(())
     }
 }

@@ -35,7 +35,7 @@ pub(crate) enum Phase {
 pub(crate) fn increments(keys: u64, phase: Phase) -> usize {
     let mut pair = Pair::new(keys, add, phase);
     pair.write(some(keys), add);
-    pair.pass_on();
+    pair.replicate();
     BATCH as usize
 }
 
@@ -45,17 +45,17 @@ pub(crate) fn overwrites(keys: u64, phase: Phase) -> usize {
     let mut pair = Pair::new(keys, set, phase);
     for n in some(keys) {
         pair.write([n].into_iter(), set);
-        pair.pass_on();
+        pair.replicate();
     }
     while pair.has_tombstones() {
-        pair.pass_on();
+        pair.replicate();
     }
     BATCH as usize
 }
 
 /// Increments one counter repeatedly, with a push and a commit each time, in a store whose context
 /// has seals for `gone` departed nodes.
-pub(crate) fn after_others(gone: u64, phase: Phase) -> usize {
+pub(crate) fn increments_with_sealed_nodes(gone: u64, phase: Phase) -> usize {
     let seen = || {
         let mut seen = Context::new();
         (0..gone).for_each(|node| seen.seal(ReplicaId::new(spread(node), 1), node));
@@ -65,7 +65,7 @@ pub(crate) fn after_others(gone: u64, phase: Phase) -> usize {
     let mut pair = Pair::of(nodes, 1, add, phase);
     for _ in 0..BATCH {
         pair.write(0..1, add);
-        pair.pass_on();
+        pair.replicate();
     }
     BATCH as usize
 }
@@ -73,7 +73,7 @@ pub(crate) fn after_others(gone: u64, phase: Phase) -> usize {
 /// A writing node with its disk, and a peer that receives its pushes.
 struct Pair {
     nodes: [Replica; 2],
-    disk: DiskLog<Nowhere>,
+    disk: DiskLog<NullStorage>,
     now: Time,
     phase: Option<Phase>,
 }
@@ -86,7 +86,7 @@ impl Pair {
 
     fn of(nodes: [Replica; 2], keys: u64, one: fn(&mut Replica, u64), phase: Phase) -> Self {
         let (cluster, node) = (nodes[0].cluster(), nodes[0].node());
-        let opened = DiskLog::open(Nowhere, cluster, node, 1);
+        let opened = DiskLog::open(NullStorage, cluster, node, 1);
         let mut pair = Self {
             disk: opened.expect("no files").log,
             nodes,
@@ -99,10 +99,10 @@ impl Pair {
         for (node, other) in pair.nodes.iter_mut().zip(&others) {
             node.handle_connected(pair.now, other);
         }
-        pair.pass_on();
+        pair.replicate();
         pair.write(0..keys, one);
         while pair.nodes[0].status().context_hash != pair.nodes[1].status().context_hash {
-            pair.pass_on();
+            pair.replicate();
         }
         pair.phase = Some(phase);
         pair
@@ -129,7 +129,7 @@ impl Pair {
     }
 
     /// Advances the time, then runs all due timers, transfers, notifications and disk commits.
-    fn pass_on(&mut self) {
+    fn replicate(&mut self) {
         self.now = self.now + Duration::from_millis(2);
         let now = self.now;
         self.step(Phase::Tombstones, |pair| {
@@ -176,9 +176,9 @@ impl Pair {
 }
 
 /// Storage that discards all writes, so that only the work before the I/O is counted.
-struct Nowhere;
+struct NullStorage;
 
-impl Storage for Nowhere {
+impl Storage for NullStorage {
     fn list(&mut self) -> io::Result<Vec<(String, u64)>> {
         Ok(Vec::new())
     }
