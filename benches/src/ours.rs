@@ -18,7 +18,7 @@ fn fork<T: Crdt>(value: &Ours<T>, replica: u64) -> Ours<T> {
         value
             .0
             .fork(ReplicaId::new(replica, 1))
-            .expect("an id of its own"),
+            .expect("the replica ids differ"),
     )
 }
 
@@ -37,12 +37,14 @@ impl<E: Element> Set<E> for Ours<OrSet<E>> {
                 set.insert(&element);
             }
         };
-        self.0.update(insert).expect("elements are short");
+        self.0
+            .update(insert)
+            .expect("the elements are within the limits");
     }
 
     fn remove(&mut self, element: &E) {
         let removed = self.0.update(|set| set.remove(element));
-        black_box(removed.expect("elements are short"));
+        black_box(removed.expect("the elements are within the limits"));
     }
 
     fn contains(&self, element: &E) -> bool {
@@ -54,7 +56,7 @@ impl<E: Element> Set<E> for Ours<OrSet<E>> {
     }
 
     fn merge(&mut self, other: Self) {
-        self.0.merge(&other.0).expect("an id of its own");
+        self.0.merge(&other.0).expect("the replica ids differ");
     }
 
     fn encode(&self) -> Vec<u8> {
@@ -62,7 +64,7 @@ impl<E: Element> Set<E> for Ours<OrSet<E>> {
     }
 
     fn decode(bytes: &[u8]) -> Self {
-        Self(Causal::load(bytes, ReplicaId::new(9, 1)).expect("bytes that were just made"))
+        Self(Causal::load(bytes, ReplicaId::new(9, 1)).expect("the bytes are valid"))
     }
 
     type Delta = Delta<OrSet<E>>;
@@ -75,7 +77,9 @@ impl<E: Element> Set<E> for Ours<OrSet<E>> {
     }
 
     fn merge_delta(&mut self, delta: Self::Delta) {
-        self.0.apply(&delta).expect("it has the rest");
+        self.0
+            .apply(&delta)
+            .expect("the receiver has all earlier events");
     }
 }
 
@@ -96,11 +100,11 @@ impl Counter for Ours<PnCounter> {
     }
 
     fn merge(&mut self, other: Self) {
-        self.0.merge(&other.0).expect("an id of its own");
+        self.0.merge(&other.0).expect("the replica ids differ");
     }
 
     fn value(&self) -> u64 {
-        u64::try_from(self.0.view().value()).expect("it counts up")
+        u64::try_from(self.0.view().value()).expect("the counter is never decremented")
     }
 }
 
@@ -111,7 +115,7 @@ impl Register for Ours<LwwRegister<u64>> {
 
     fn set(&mut self, value: u64) {
         let set = self.0.update(|register| register.set(&value));
-        black_box(set.expect("numbers are short"));
+        black_box(set.expect("the value is within the limits"));
     }
 }
 
@@ -122,7 +126,7 @@ impl Register for Ours<MvRegister<u64>> {
 
     fn set(&mut self, value: u64) {
         let set = self.0.update(|register| register.set(&value));
-        black_box(set.expect("numbers are short"));
+        black_box(set.expect("the value is within the limits"));
     }
 }
 
@@ -137,6 +141,8 @@ impl Map for Ours<OrMap<String, MvRegister<u64>>> {
                 map.entry(key).set(value);
             }
         };
-        self.0.update(set).expect("keys and numbers are short");
+        self.0
+            .update(set)
+            .expect("the entries are within the limits");
     }
 }

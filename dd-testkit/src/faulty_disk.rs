@@ -19,7 +19,7 @@ pub struct FaultyDisk(Arc<Mutex<Disk>>);
 
 /// Counts of the faults that have occurred on a disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[allow(missing_docs, reason = "the names say what was counted")]
+#[allow(missing_docs, reason = "the field names describe the counters")]
 pub struct DiskFaults {
     pub torn_tails: u64,
     pub flipped_bits: u64,
@@ -255,7 +255,7 @@ impl Disk {
         self.calls += 1;
         if self.failing.remove(&self.calls) {
             *failures(&mut self.faults) += 1;
-            return Err(io::Error::other("this call was to fail"));
+            return Err(io::Error::other("injected I/O error"));
         }
         Ok(())
     }
@@ -352,7 +352,7 @@ impl Storage for FaultyDisk {
             return result;
         }
         if disk.fails_after_renaming {
-            result = Err(io::Error::other("the folder can't be synced"));
+            result = Err(io::Error::other("failed to sync the directory"));
         }
         if disk.files.contains_key(to) {
             return Err(ErrorKind::AlreadyExists.into());

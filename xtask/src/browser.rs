@@ -33,13 +33,13 @@ pub(crate) fn find(given: Option<&Path>) -> Result<PathBuf> {
         version.is_ok_and(|output| output.status.success())
     };
     if let Some(program) = given {
-        ensure!(runs(program), "{} does not run", program.display());
+        ensure!(runs(program), "failed to run {}", program.display());
         return Ok(program.to_owned());
     }
     let found = BROWSERS.iter().map(PathBuf::from).find(|name| runs(name));
     found.context(
-        "there is no Chromium: install the package `chromium` (Debian: apt-get install chromium; \
-         Fedora: dnf install chromium), or give another one with --browser",
+        "Chromium was not found: install the `chromium` package (Debian: apt-get install \
+         chromium; Fedora: dnf install chromium), or pass another browser with --browser",
     )
 }
 
@@ -59,7 +59,8 @@ pub(crate) struct Tab(Value);
 impl Browser {
     /// Starts a headless browser with a temporary profile.
     pub(crate) fn open(program: &Path) -> Result<Self> {
-        let profile = tempfile::tempdir().context("making a folder for the browser")?;
+        let profile =
+            tempfile::tempdir().context("creating a profile directory for the browser")?;
         // Chromium reads commands from file descriptor 3 and writes responses to descriptor 4.
         let mut command = Command::new("sh");
         command
@@ -73,7 +74,7 @@ impl Browser {
             .stdout(Stdio::piped())
             .stderr(Stdio::null());
         let mut child = command.spawn().context("starting the browser")?;
-        let output = child.stdout.take().context("the browser has no output")?;
+        let output = child.stdout.take().context("the browser has no stdout")?;
         let (message, lines) = channel();
         spawn(move || {
             let messages = BufReader::new(output).split(0).map_while(Result::ok);
@@ -123,7 +124,7 @@ impl Browser {
             }
             ensure!(
                 begun.elapsed() < TIMEOUT,
-                "{script} should come to {wanted}, and is {found:?}"
+                "{script} should evaluate to {wanted}, but is {found:?}"
             );
             sleep(POLL_INTERVAL);
         }
@@ -147,10 +148,12 @@ impl Browser {
             json!({ "width": width, "height": height, "deviceScaleFactor": 1, "mobile": false });
         self.call("Emulation.setDeviceMetricsOverride", size, Some(tab))?;
         let taken = self.call("Page.captureScreenshot", json!({}), Some(tab))?;
-        let screenshot = taken["data"].as_str().context("there is no picture")?;
+        let screenshot = taken["data"]
+            .as_str()
+            .context("the browser returned no screenshot")?;
         BASE64_STANDARD
             .decode(screenshot)
-            .context("reading a picture")
+            .context("decoding a screenshot")
     }
 
     fn call(&mut self, method: &str, params: Value, tab: Option<&Tab>) -> Result<Value> {
@@ -160,11 +163,12 @@ impl Browser {
             message["sessionId"] = session.clone();
         }
         let input = self.process.child.stdin.as_mut();
-        let input = input.context("the browser has no input")?;
+        let input = input.context("the browser has no stdin")?;
         input.write_all(format!("{message}\0").as_bytes())?;
         loop {
-            let said = self.process.line().context("the browser says nothing")?;
-            let mut said: Value = serde_json::from_str(&said).context("reading its answer")?;
+            let said = self.process.line().context("the browser did not respond")?;
+            let mut said: Value =
+                serde_json::from_str(&said).context("parsing the browser's response")?;
             if said["id"] == self.last {
                 ensure!(said.get("error").is_none(), "{method}: {}", said["error"]);
                 return Ok(said["result"].take());

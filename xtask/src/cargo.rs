@@ -79,14 +79,14 @@ pub fn build(program: &str, profile: Profile) -> Result<PathBuf> {
         .stderr(Stdio::inherit())
         .output()
         .context("running cargo")?;
-    ensure!(output.status.success(), "{program} does not build");
+    ensure!(output.status.success(), "failed to build {program}");
     let messages = String::from_utf8_lossy(&output.stdout);
     let path = messages.lines().rev().find_map(|line| {
         let message: Value = serde_json::from_str(line).ok()?;
         let is_it = message["target"]["name"] == program && message["profile"]["test"] == false;
         Some(PathBuf::from(message["executable"].as_str()?)).filter(|_| is_it)
     });
-    path.with_context(|| format!("cargo does not say where {program} is"))
+    path.with_context(|| format!("cargo did not report the path of {program}"))
 }
 
 /// Installs `target` with rustup if necessary, and returns whether it is available.

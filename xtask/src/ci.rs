@@ -95,7 +95,7 @@ fn programs() -> Result<()> {
             xtask(&["offline-list"])?;
         }
     } else {
-        println!("No Chromium is here: no page was looked at.");
+        println!("Chromium was not found; skipping the browser tests.");
     }
     report(&lab_program)?;
     lab(&["experiment", "original", "--keys", "200", "--changes", "5"])?;
@@ -153,14 +153,14 @@ fn packages() -> Result<()> {
 
 /// Runs this binary with `args` in a subprocess, as a user would.
 fn xtask(args: &[&str]) -> Result<()> {
-    let this = std::env::current_exe().context("finding this program")?;
+    let this = std::env::current_exe().context("locating the xtask binary")?;
     run(Command::new(this).args(args), args)
 }
 
 /// Checks the machine-readable output of a short experiment: stdout must contain only JSON, and the
 /// CSV and SVG files must be written.
 fn report(lab: &Path) -> Result<()> {
-    let folder = tempfile::tempdir().context("making a folder for a report")?;
+    let folder = tempfile::tempdir().context("creating a directory for the report")?;
     let args = ["idle", "--keys", "10", "--nodes", "2", "--seconds", "10"];
     println!("\n$ experiment {} --json", args.join(" "));
     let output = Command::new(lab)
@@ -171,25 +171,32 @@ fn report(lab: &Path) -> Result<()> {
         .stderr(Stdio::inherit())
         .output()
         .context("starting an experiment")?;
-    ensure!(output.status.success(), "it failed: {}", output.status);
-    let json: Value = serde_json::from_slice(&output.stdout).context("reading its JSON")?;
-    let rows = json["rows"].as_array().context("it has no rows")?;
-    ensure!(!rows.is_empty(), "it has no rows");
+    ensure!(
+        output.status.success(),
+        "the experiment failed: {}",
+        output.status
+    );
+    let json: Value = serde_json::from_slice(&output.stdout).context("parsing the JSON report")?;
+    let rows = json["rows"].as_array().context("the report has no rows")?;
+    ensure!(!rows.is_empty(), "the report has no rows");
     let read = |name| std::fs::read_to_string(folder.path().join(name));
-    let csv = read("idle.csv").context("reading its CSV")?;
-    ensure!(csv.lines().count() == rows.len() + 1, "rows lack: {csv}");
-    let svg = read("idle.svg").context("reading its picture")?;
+    let csv = read("idle.csv").context("reading the CSV report")?;
+    ensure!(
+        csv.lines().count() == rows.len() + 1,
+        "the CSV report has the wrong number of rows: {csv}"
+    );
+    let svg = read("idle.svg").context("reading the chart")?;
     ensure!(
         svg.starts_with("<svg") && svg.matches("<rect").count() > 1,
-        "no bars"
+        "the chart has no bars"
     );
     Ok(())
 }
 
 /// Creates a conflict at the `play` prompt and checks how it is resolved.
 fn play() -> Result<()> {
-    let this = std::env::current_exe().context("finding this program")?;
-    println!("\n$ play < a few lines");
+    let this = std::env::current_exe().context("locating the xtask binary")?;
+    println!("\n$ play < smoke test script");
     let said = play::run_script(&this, play::SMOKE)?;
     print!("{said}");
     play::check(&said)

@@ -52,7 +52,7 @@ enum Command {
 }
 
 const LAB: &str = "\
-Long checks and measurements, built for speed at their first use (`cargo xtask lab --help` has them all):
+Long-running checks and benchmarks, built in release mode on first use (see `cargo xtask lab --help`):
   sim, faults, sabotage, exhaust, laws, mutants, conformance, no-std, experiment, bench";
 
 fn main() -> ExitCode {

@@ -10,6 +10,6 @@ pub fn resident(process: impl Display) -> Result<f64> {
     let status = std::fs::read_to_string(&path).with_context(|| format!("reading {path}"))?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
     let number = line.and_then(|line| line.split_whitespace().next());
-    let number = number.with_context(|| format!("{path} does not say VmRSS"))?;
+    let number = number.with_context(|| format!("{path} has no VmRSS field"))?;
     Ok(number.parse::<f64>()? / 1024.0)
 }

@@ -41,7 +41,7 @@ pub(crate) struct OfflineList {
 impl OfflineList {
     pub(crate) fn run(&self) -> Result<()> {
         let program = browser::find(self.browser.as_deref())?;
-        eprintln!("Building the example offline_list.");
+        eprintln!("Building the offline_list example.");
         let example = ["--quiet", "--example", "offline_list"];
         let build = |what| {
             let mut command = cargo::cargo();
@@ -53,13 +53,13 @@ impl OfflineList {
             command
         };
         let built = build("build").status().context("running cargo")?;
-        ensure!(built.success(), "the example does not build");
+        ensure!(built.success(), "failed to build the example");
         let mut run = build("run");
         run.env("HTTP", "127.0.0.1:0").stdout(Stdio::piped());
         let server = Process::start(&mut run, Some).context("starting the example")?;
         // The example first builds the WebAssembly module, which is slow without cached artifacts.
         let page = server.lines.recv_timeout(BUILD_TIMEOUT);
-        let page = page.context("the example does not start")?;
+        let page = page.context("the example did not start")?;
         Lists {
             browser: Browser::open(&program)?,
             page,
@@ -81,8 +81,8 @@ impl Lists {
         self.shows(&[&at_ann, &at_bob], json!([MARKUP]))?;
         let images = "document.querySelectorAll('img').length + document.title";
         let found = self.browser.run(&at_bob, images)?;
-        ensure!(found == "0Tasks", "a task was taken for markup: {found}");
-        done("a task with markup is text");
+        ensure!(found == "0Tasks", "a task was rendered as HTML: {found}");
+        done("a task containing markup is shown as text");
 
         self.browser.block(&at_ann, &[SERVER])?;
         self.add(&at_ann, "bread")?;
@@ -93,7 +93,7 @@ impl Lists {
         self.shows(&[&at_bob], json!([MARKUP, "x milk"]))?;
         self.browser.block(&at_ann, &[])?;
         self.shows(&[&at_ann, &at_bob], json!(["bread", "x milk"]))?;
-        done("two edit, one of them without the server, and then have the same");
+        done("two browsers edit, one of them offline, and then converge");
 
         let ids = self.browser.run(&at_ann, IDS)?;
         self.browser.reload(&at_ann)?;
@@ -102,8 +102,11 @@ impl Lists {
         let all = json!(["bread", "x milk", "rice"]);
         self.shows(&[&at_ann, &at_bob], all.clone())?;
         let now = self.browser.run(&at_ann, IDS)?;
-        ensure!(now == ids, "a reload took another id: {ids}, then {now}");
-        done("a reload goes on under the same id");
+        ensure!(
+            now == ids,
+            "a reload changed the replica id from {ids} to {now}"
+        );
+        done("a reload keeps the replica id");
 
         let beside = self.open(&ann)?;
         self.shows(&[&beside], all)?;
@@ -118,7 +121,7 @@ impl Lists {
             self.browser.block(tab, &[])?;
         }
         self.shows(&[&at_ann, &beside, &at_bob], all)?;
-        done("two tabs with one storage write under two ids");
+        done("two tabs that share storage write under different ids");
 
         self.older_copy(&at_bob, &at_ann)
     }
@@ -142,8 +145,11 @@ impl Lists {
         let all = json!(["bread", "x milk", "rice", "salt", "tea", "unsaved", "wine"]);
         self.shows(&[tab, other], all)?;
         let now = self.browser.run(tab, IDS)?;
-        ensure!(now != id, "two wrote under {id}, and nobody noticed");
-        done("an older copy of what was saved goes on under another id, and nothing is lost");
+        ensure!(
+            now != id,
+            "two writers used the id {id} without detecting it"
+        );
+        done("a browser restored from older storage switches to a new id and loses nothing");
         Ok(())
     }
 

@@ -47,13 +47,13 @@ impl Package {
         let missing = missing();
         ensure!(
             missing.is_empty(),
-            "something is missing:\n{}",
+            "missing prerequisites:\n{}",
             missing.join("\n")
         );
         create_dir_all(&self.out).with_context(|| format!("making {}", self.out.display()))?;
         let program = build("dd-node", Profile::Static)?;
         for made in [self.archive(&program)?, self.debian(&program)?] {
-            let bytes = metadata(&made).context("looking at a package")?.len();
+            let bytes = metadata(&made).context("reading the package's size")?.len();
             println!("{} ({:.1} MB)", made.display(), bytes as f64 / 1e6);
         }
         Ok(())
@@ -61,13 +61,13 @@ impl Package {
 
     /// Creates a tarball with all files in a single directory.
     fn archive(&self, program: &Path) -> Result<PathBuf> {
-        let place = tempfile::tempdir().context("making a folder for the archive")?;
+        let place = tempfile::tempdir().context("creating a directory for the archive")?;
         let name = format!("dd-node-{VERSION}-x86_64-linux");
         let folder = place.path().join(&name);
         install(program, &folder.join("dd-node"), EXECUTABLE_MODE)?;
         for (file, _) in FILES {
             let file = root().join(file);
-            let name = file.file_name().context("a file without a name")?;
+            let name = file.file_name().context("the path has no file name")?;
             install(&file, &folder.join(name), FILE_MODE)?;
         }
         let archive = self.out.join(format!("{name}.tar.gz"));
@@ -82,7 +82,7 @@ impl Package {
     }
 
     fn debian(&self, program: &Path) -> Result<PathBuf> {
-        let place = tempfile::tempdir().context("making a folder for the package")?;
+        let place = tempfile::tempdir().context("creating a directory for the package")?;
         let tree = place.path().join("tree");
         install(program, &tree.join("usr/bin/dd-node"), EXECUTABLE_MODE)?;
         for (file, to) in FILES {
@@ -96,7 +96,7 @@ impl Package {
                 EXECUTABLE_MODE,
             )?;
         }
-        let control = read_to_string(debian.join("control")).context("reading control")?;
+        let control = read_to_string(debian.join("control")).context("reading the control file")?;
         let control = format!("{control}Version: {VERSION}\n");
         for (name, text) in [("control", control.as_str()), ("conffiles", CONFFILES)] {
             let made = place.path().join(name);
@@ -116,7 +116,7 @@ fn missing() -> Vec<String> {
     let mut missing = Vec::new();
     if !has_target() {
         missing.push(format!(
-            "  Rust's library for {STATIC_TARGET}: rustup target add {STATIC_TARGET}"
+            "  Rust standard library for {STATIC_TARGET}: rustup target add {STATIC_TARGET}"
         ));
     }
     for (program, debian, fedora) in [

@@ -72,7 +72,10 @@ impl Language {
         for step in install {
             let status = command(&folder, step).status();
             if !status.is_ok_and(|status| status.success()) {
-                println!("{name}: left out, since this failed: {}", step.join(" "));
+                println!(
+                    "{name}: skipped, because this command failed: {}",
+                    step.join(" ")
+                );
                 return Ok(false);
             }
         }
@@ -83,7 +86,7 @@ impl Language {
             "{name}: {} failed: {status}",
             run.join(" ")
         );
-        println!("{name}: all replies were right.");
+        println!("{name}: all replies were correct.");
         Ok(true)
     }
 }
@@ -127,7 +130,7 @@ impl RedisClients {
             done += usize::from(language.run(&addresses)?);
         }
         if done == 0 {
-            bail!("none of the languages is here: install one of them, or redis-cli");
+            bail!("none of the languages is installed; install one of them, or redis-cli");
         }
         Ok(())
     }

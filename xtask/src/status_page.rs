@@ -67,7 +67,7 @@ impl StatusPage {
         checker.situations(disk.as_ref())?;
         checker.cluster.stop()?;
         println!(
-            "All pages and nodes said what they should; pictures and texts are in {}.",
+            "All pages and nodes reported the expected status. Screenshots and reports are in {}.",
             self.out.display()
         );
         Ok(())
@@ -112,7 +112,7 @@ impl PageChecker<'_> {
             self.cluster.node(2)?.ask(&large)?;
             self.at("disk", 2, "c can't write to its disk")?;
         } else {
-            println!("  - a full disk is left out: this user may not mount a small one");
+            println!("  - skipping the full disk: this user may not mount a tmpfs");
         }
 
         self.cluster.kill(2)?;
@@ -143,13 +143,15 @@ impl PageChecker<'_> {
                 let mut command = Command::new(&self.program);
                 let status = command.arg("status").arg("--data").arg(&data).output();
                 let status = status.context("running dd-node status")?;
-                report_text = String::from_utf8(status.stdout).context("reading its answer")?;
+                report_text = String::from_utf8(status.stdout)
+                    .context("reading the output of dd-node status")?;
                 if is_same(&shown, &report_text) {
                     break;
                 }
             }
             timeout.wait(format_args!(
-                "{name}, {when}: the page should say {headline:?}, and the same as the node: {shown:?}, {report_text}"
+                "{name}, {when}: the page should show {headline:?} and match the node: \
+                 {shown:?}, {report_text}"
             ))?;
         }
         // The key list loads slightly later.
@@ -216,7 +218,7 @@ struct SmallDisk(TempDir);
 impl SmallDisk {
     /// Mounts the file system. Returns `None` if the user is not allowed to.
     fn mount() -> Result<Option<Self>> {
-        let folder = tempfile::tempdir().context("making a folder for a disk")?;
+        let folder = tempfile::tempdir().context("creating a mount point")?;
         let mut mount = Command::new("mount");
         mount.args(["-t", "tmpfs", "-o", "size=24m,mode=700", "tmpfs"]);
         let done = mount.arg(folder.path()).stderr(Stdio::null()).status();
@@ -252,7 +254,7 @@ impl SmallDisk {
     }
 
     fn free_space(&self) -> Result<()> {
-        std::fs::remove_file(self.other_file()).context("making room on a disk")
+        std::fs::remove_file(self.other_file()).context("freeing space on a disk")
     }
 }
 
@@ -299,7 +301,7 @@ fn write_during_partition(cluster: &mut Cluster) -> Result<()> {
 fn check(html: &str) -> Result<()> {
     ensure!(
         html.contains("certificate expires"),
-        "it does not say until when the certificate is valid"
+        "the page does not show the certificate's expiry"
     );
     ensure!(
         html.contains("&lt;img/src=x/onerror"),
@@ -307,7 +309,7 @@ fn check(html: &str) -> Result<()> {
     );
     ensure!(
         !html.contains("<img"),
-        "a key or a value was taken for markup"
+        "a key or value was rendered as HTML"
     );
     Ok(())
 }

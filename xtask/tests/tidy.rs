@@ -213,6 +213,6 @@ fn tests_and_programs_share_one_build_of_dependencies() {
     let differ: Vec<_> = programs.difference(&all).collect();
     assert!(
         differ.is_empty(),
-        "state in xtask/Cargo.toml what tests add to {differ:#?}"
+        "add the features that tests enable to xtask/Cargo.toml: {differ:#?}"
     );
 }

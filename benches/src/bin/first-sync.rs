@@ -16,7 +16,10 @@ fn main() {
         "counters", "sender", "receiver", "longest step", "longest step"
     );
     for size in sizes {
-        let keys = size.replace('_', "").parse().expect("a number of counters");
+        let keys = size
+            .replace('_', "")
+            .parse()
+            .expect("the argument must be a number of counters");
         let [sender, receiver] = sync(keys);
         let each = |side: &Side| side.all.as_secs_f64() * 1e6 / keys as f64;
         let longest = |side: &Side| side.longest.as_secs_f64() * 1e3;

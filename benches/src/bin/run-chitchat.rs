@@ -27,12 +27,12 @@ fn main() -> Result<()> {
     let numbers = std::env::args().skip(1).map(|number| number.parse());
     let numbers: Vec<u64> = numbers.collect::<Result<_, _>>()?;
     let [version, nodes, keys, seconds, settle, changes] = numbers[..] else {
-        bail!("run it by cargo xtask experiment chitchat");
+        bail!("run this through `cargo xtask experiment chitchat`");
     };
     let version = match version {
         0 => ProtocolVersion::V0,
         1 => ProtocolVersion::V1,
-        _ => bail!("there is no version {version} of its protocol"),
+        _ => bail!("unknown chitchat protocol version {version}"),
     };
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -141,7 +141,7 @@ impl Nodes {
                 < count
             {
                 if Instant::now() > deadline {
-                    bail!("the nodes have not all met after {TIMEOUT:?}");
+                    bail!("the nodes did not discover each other within {TIMEOUT:?}");
                 }
                 sleep(POLL_INTERVAL).await;
             }
@@ -175,7 +175,7 @@ impl Nodes {
                     break;
                 }
                 if Instant::now() > deadline {
-                    bail!("the nodes are not equal after {TIMEOUT:?}");
+                    bail!("the nodes did not converge within {TIMEOUT:?}");
                 }
                 sleep(POLL_INTERVAL).await;
             }

@@ -57,12 +57,12 @@ macro_rules! subject {
             }
 
             fn encode(&self) -> Vec<u8> {
-                postcard::to_allocvec(&self.set).expect("a set of numbers or bytes")
+                postcard::to_allocvec(&self.set).expect("the elements are serializable")
             }
 
             fn decode(bytes: &[u8]) -> Self {
                 Self {
-                    set: postcard::from_bytes(bytes).expect("bytes that were just made"),
+                    set: postcard::from_bytes(bytes).expect("the bytes are valid"),
                     actor: 9,
                 }
             }
@@ -122,7 +122,7 @@ impl Counter for CrdtsCounter {
     }
 
     fn value(&self) -> u64 {
-        u64::try_from(self.counter.read()).expect("few were counted")
+        u64::try_from(self.counter.read()).expect("the count fits in a u64")
     }
 }
 

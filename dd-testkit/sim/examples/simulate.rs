@@ -27,7 +27,7 @@ fn main() -> ExitCode {
     });
     let stop = args.get(1).map_or(Ok(1), |stop| stop.parse());
     let (Some(seeds), Ok(stop)) = (seeds, stop) else {
-        eprintln!("seeds and a number of failures, for instance: 0..1000 20");
+        eprintln!("expected a seed range and a failure limit, for example: 0..1000 20");
         return ExitCode::FAILURE;
     };
     let campaign = match args.get(2).map(String::as_str) {
@@ -58,7 +58,7 @@ fn main() -> ExitCode {
             return ExitCode::SUCCESS;
         }
         Some(other) => {
-            eprintln!("{other:?} is none of disks, deadlines, machines and budgets");
+            eprintln!("unknown mode {other:?}; expected disks, deadlines, machines or budgets");
             return ExitCode::FAILURE;
         }
     };

@@ -93,13 +93,13 @@ impl Visible {
         for path in self.live.keys().chain(expected.live.keys()) {
             let (a, e) = (self.live.get(path), expected.live.get(path));
             if a != e {
-                out += &format!("  {path:?}: has {a:?}, should have {e:?}\n");
+                out += &format!("  {path:?}: found {a:?}, expected {e:?}\n");
             }
         }
         for run in self.runs.keys().chain(expected.runs.keys()) {
             let (a, e) = (self.runs.get(run), expected.runs.get(run));
             if a != e {
-                out += &format!("  run {run:?}: has {a:?}, should have {e:?}\n");
+                out += &format!("  run {run:?}: found {a:?}, expected {e:?}\n");
             }
         }
         out

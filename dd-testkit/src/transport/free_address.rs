@@ -24,7 +24,7 @@ pub fn free_address() -> io::Result<SocketAddr> {
     for _ in PORTS {
         let issued = HANDED_OUT.fetch_add(1, Ordering::Relaxed);
         let at = begin.wrapping_add(u32::from(issued)) % all;
-        let at = u16::try_from(at).expect("less than there are ports");
+        let at = u16::try_from(at).expect("the offset is within the port range");
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, PORTS.start + at));
         match UdpSocket::bind(address) {
             Ok(_) => return Ok(address),

@@ -141,12 +141,16 @@ impl Transport for MemoryTransport {
         };
         let named: NodeId = address
             .parse()
-            .map_err(|error| refuse(format!("it must be the name of a node: {error}")))?;
+            .map_err(|error| refuse(format!("the address must be a node name: {error}")))?;
         if named != *node {
-            return Err(refuse(format!("it must be the name of the node, {node}")));
+            return Err(refuse(format!(
+                "the address must be the node's name, {node}"
+            )));
         }
         if named == self.node {
-            return Err(refuse("it is this node itself; leave it out".to_owned()));
+            return Err(refuse(
+                "the address belongs to the local node; remove it".to_owned(),
+            ));
         }
         self.network.with(|network| network.dial(self.port, node));
         Ok(())
@@ -158,7 +162,7 @@ impl Transport for MemoryTransport {
             Ok(node) => self.connect(&node, address),
             Err(error) => Err(AddressError {
                 address: address.to_owned(),
-                reason: format!("it must be the name of a node: {error}"),
+                reason: format!("the address must be a node name: {error}"),
             }),
         }
     }

@@ -133,21 +133,23 @@ pub enum Clause {
 impl fmt::Display for Clause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Connects => "a node given to connect is connected",
-            Self::FramesWhole => "a frame arrives as it was sent",
-            Self::FramesArrive => "what was accepted arrives while the connection stands",
-            Self::FramesInOrder => "frames arrive in order and once",
+            Self::Connects => "`connect` establishes a connection",
+            Self::FramesWhole => "frames arrive unmodified",
+            Self::FramesArrive => "accepted frames arrive while the connection is up",
+            Self::FramesInOrder => "frames arrive in order and exactly once",
             Self::FrameSizes => "frames have 1 to MAX_FRAME bytes",
-            Self::NotConnected => "without a connection a frame is refused as NotConnected",
-            Self::EventOrder => "events of a peer are Connected, then frames, then Disconnected",
-            Self::BackPressure => "Full, then Writable once, and nothing is lost",
-            Self::OneConnection => "nodes that dial each other at once are connected once",
-            Self::Reconnects => "a lost connection comes again",
-            Self::CleanClose => "a clean close delivers what was accepted, and ends",
-            Self::DropEnds => "dropping a transport ends its connections",
-            Self::AfterClose => "after close there are no events and nothing is accepted",
-            Self::Addresses => "a bad address is an error, a later one replaces the former",
-            Self::Stats => "what is accepted and delivered is counted",
+            Self::NotConnected => "sending without a connection fails with NotConnected",
+            Self::EventOrder => "a peer's events are Connected, then frames, then Disconnected",
+            Self::BackPressure => "Full is followed by one Writable, and no frames are lost",
+            Self::OneConnection => "nodes that dial each other simultaneously get one connection",
+            Self::Reconnects => "a lost connection is re-established",
+            Self::CleanClose => "a clean close delivers all accepted frames and completes",
+            Self::DropEnds => "dropping a transport closes its connections",
+            Self::AfterClose => "a closed transport emits no events and accepts no frames",
+            Self::Addresses => {
+                "a malformed address is an error, and a new address replaces the previous one"
+            }
+            Self::Stats => "accepted and delivered frames are counted",
         })
     }
 }

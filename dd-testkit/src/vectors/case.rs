@@ -131,25 +131,25 @@ fn number<N: TryFrom<i64>>(value: &Value) -> Result<N, CaseError> {
 #[non_exhaustive]
 pub enum CaseError {
     /// The case uses a replica that it does not declare.
-    #[error("there is no replica {0}")]
+    #[error("unknown replica {0}")]
     Replica(String),
     /// The type does not support the operation.
-    #[error("there is no operation {0}")]
+    #[error("unknown operation {0}")]
     Op(String),
     /// The operation's arguments are invalid.
     #[error("wrong arguments")]
     Arguments,
     /// An update was rejected.
-    #[error("an update was refused: {0}")]
+    #[error("an update was rejected: {0}")]
     Edit(#[from] EditError),
     /// A delta was rejected.
-    #[error("a delta was refused: {0}")]
+    #[error("a delta was rejected: {0}")]
     Apply(#[from] ApplyError),
     /// An encoded state or delta could not be loaded.
-    #[error("what was sent was refused: {0}")]
+    #[error("failed to load a state or delta: {0}")]
     Load(#[from] LoadError),
     /// A payload could not be decoded.
-    #[error("a payload can't be read: {0}")]
+    #[error("failed to decode a payload: {0}")]
     Payload(#[from] PayloadError),
     /// Any other error, such as one from a custom replication method.
     #[error("{0}")]

@@ -119,7 +119,7 @@ pub enum FileError {
     #[error(transparent)]
     Text(LineError),
     /// A line is not a valid case.
-    #[error("line {line} is no case, which is one JSON object: {}", without_line_number(.error))]
+    #[error("line {line} is not a valid case (expected one JSON object): {}", without_line_number(.error))]
     Line {
         /// The 1-based line number.
         line: usize,
@@ -369,7 +369,7 @@ mod tests {
             r#"{"id":"x","type":"g_counter","replicas":[],"steps":[{}],"expect":{}}"#,
         ] {
             let lines = format!("\n{line}\n");
-            let error = run_file(lines.as_bytes()).expect_err("no case");
+            let error = run_file(lines.as_bytes()).expect_err("the line is malformed");
             assert!(matches!(error, FileError::Line { line: 2, .. }), "{error}");
         }
     }

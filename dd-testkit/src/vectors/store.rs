@@ -112,7 +112,7 @@ impl<T: VectorType> Replicas<T> {
                 }
             }
             if self.now > deadline {
-                return Err(CaseError::Other("the exchange does not end".to_owned()));
+                return Err(CaseError::Other("the sync did not finish".to_owned()));
             }
         }
         for (one, other) in [(from, into), (into, from)] {
@@ -133,7 +133,7 @@ impl<T: VectorType> Replicas<T> {
             return Ok(0);
         };
         if data || !carries_data(&frame) {
-            let refused = |error| CaseError::Other(format!("a frame was refused: {error}"));
+            let refused = |error| CaseError::Other(format!("a frame was rejected: {error}"));
             self.replicas[to]
                 .handle_frame(self.now, &self.names[from], &frame)
                 .map_err(refused)?;
@@ -157,7 +157,7 @@ impl From<Refused> for CaseError {
     fn from(refused: Refused) -> Self {
         match refused {
             Refused::Case(error) => error,
-            Refused::Update(error) => Self::Other(format!("an update was refused: {error}")),
+            Refused::Update(error) => Self::Other(format!("an update was rejected: {error}")),
         }
     }
 }

@@ -44,7 +44,9 @@ impl<T: VectorType> Level for Replicas<T> {
         let sent = self.0[from].encode();
         // Load the state under a replica id that never writes.
         let received = Causal::load(&sent, ReplicaId::new(u64::MAX, 1))?;
-        self.0[into].merge(&received).expect("an id of its own");
+        self.0[into]
+            .merge(&received)
+            .expect("the replica ids differ");
         Ok(())
     }
 

@@ -82,7 +82,7 @@ impl<T: Transport> Broken<T> {
             (Fault::ConnectsTwiceIfBothDial, Connected { peer })
                 if self.dialled && self.node.as_str() == "b" =>
             {
-                let (peer, reason) = (peer.clone(), "another connection stands".to_owned());
+                let (peer, reason) = (peer.clone(), "already connected".to_owned());
                 self.next.push_back(Disconnected { peer, reason });
                 self.next.push_back(event.clone());
             }

@@ -126,10 +126,13 @@ fn partition_drops_frames_in_flight_and_can_be_healed() {
     assert_eq!(events(&mut right), [connected("a")]);
     left.send(&b, Bytes::from_static(b"lost")).unwrap();
     network.cut(&b, &a);
-    assert_eq!(events(&mut left), [disconnected("b", "the network is cut")]);
+    assert_eq!(
+        events(&mut left),
+        [disconnected("b", "the network is partitioned")]
+    );
     assert_eq!(
         events(&mut right),
-        [disconnected("a", "the network is cut")]
+        [disconnected("a", "the network is partitioned")]
     );
     network.heal(&a, &b);
     assert_eq!(events(&mut left), [connected("b")]);
@@ -152,7 +155,7 @@ fn queues_stay_bounded_across_unpolled_partitions() {
         network.cut(&a, &b);
         network.heal(&a, &b);
     }
-    let cut = "the network is cut";
+    let cut = "the network is partitioned";
     assert_eq!(events(&mut left), [connected("b"), disconnected("b", cut)]);
     // The nodes only reconnect now that both have polled `Disconnected`.
     assert_eq!(
@@ -183,7 +186,7 @@ fn second_transport_replaces_the_first() {
     let (mut left, mut right) = (network.transport(a.clone()), network.transport(b.clone()));
     right.connect(&a, "a").unwrap();
     let mut again = network.transport(a);
-    let former = "another transport took the place of this node's";
+    let former = "replaced by another transport for this node";
     assert_eq!(
         events(&mut left),
         [connected("b"), disconnected("b", former)]

@@ -83,7 +83,7 @@ impl Cluster {
         let all = settings.nodes;
         let mut cluster = Self::prepare(settings)?;
         println!(
-            "Made a cluster authority and a certificate for each of {}.",
+            "Created a certificate authority and a certificate for each of {}.",
             NAMES[..all].join(", ")
         );
         cluster.spawn_all()?;
@@ -98,7 +98,9 @@ impl Cluster {
         };
         let certs = make_certificates(&NAMES[..settings.nodes])?;
         let relays = (0..settings.nodes).map(|_| Relay::new(settings.nodes));
-        let relays = relays.collect::<Result<_, _>>().context("making wires")?;
+        let relays = relays
+            .collect::<Result<_, _>>()
+            .context("creating relays")?;
         Ok(Self {
             program,
             certs,
@@ -147,7 +149,7 @@ impl Cluster {
         let seeds: Vec<_> = reached.map(|other| self.relays[*other].address).collect();
         ensure!(
             alive.is_empty() || !seeds.is_empty(),
-            "{} can reach nobody through whom to join: heal its wires first",
+            "{} cannot reach any node to join through; heal its links first",
             NAMES[at]
         );
         // Relays identify nodes by source address, so choose the address before starting the node.
@@ -197,7 +199,7 @@ impl Cluster {
     pub fn leave(&mut self, at: usize) -> Result<()> {
         let ended = self.node(at)?.stop_with("leave");
         self.nodes[at] = None;
-        ensure!(ended?, "node {} did not end well", NAMES[at]);
+        ensure!(ended?, "node {} did not exit cleanly", NAMES[at]);
         Ok(())
     }
 
@@ -276,12 +278,12 @@ impl Cluster {
             if same("context") {
                 ensure!(
                     same("fingerprint"),
-                    "equal contexts with unequal fingerprints"
+                    "nodes with equal contexts have different fingerprints"
                 );
                 return Ok(());
             }
             let differences = differences(side, &statuses);
-            timeout.wait(format_args!("the nodes are not equal: {differences}"))?;
+            timeout.wait(format_args!("the nodes did not converge: {differences}"))?;
         }
     }
 
@@ -300,7 +302,10 @@ impl Cluster {
                 if accept(&peers) {
                     break;
                 }
-                timeout.wait(format_args!("{} still says {peers}", NAMES[at]))?;
+                timeout.wait(format_args!(
+                    "{} still reports the peers {peers}",
+                    NAMES[at]
+                ))?;
             }
         }
         Ok(())
@@ -309,7 +314,7 @@ impl Cluster {
     /// Shuts down all nodes gracefully. Fails if a node does not exit successfully.
     pub fn stop(mut self) -> Result<()> {
         for node in self.nodes.iter_mut().flatten() {
-            ensure!(node.stop_with("quit")?, "a node did not end well");
+            ensure!(node.stop_with("quit")?, "a node did not exit cleanly");
         }
         Ok(())
     }
@@ -326,7 +331,7 @@ pub fn is_connected(peers: &str, others: usize) -> bool {
 /// Returns the index of `name` in [`NODES`].
 pub fn node_named(name: &str) -> Result<usize> {
     let at = NODES.iter().position(|node| *node == name.trim());
-    at.with_context(|| format!("{name:?} is no node; they are a, b and c"))
+    at.with_context(|| format!("unknown node {name:?}; the nodes are a, b and c"))
 }
 
 /// Formats the replication status of each node, for the error message when nodes do not converge.
@@ -345,7 +350,7 @@ fn differences(nodes: &[usize], statuses: &[BTreeMap<String, String>]) -> String
 /// Creates a temporary directory with a certificate authority and a certificate for each of
 /// `names`.
 pub fn make_certificates(names: &[&str]) -> Result<TempDir> {
-    let certs = tempfile::tempdir().context("making a folder for certificates")?;
+    let certs = tempfile::tempdir().context("creating a directory for certificates")?;
     let nodes = names.iter().map(|name| name.parse());
     let nodes = nodes.collect::<Result<Vec<_>, _>>()?;
     CertificateFolder::new(certs.path()).issue(&"demo".parse()?, &nodes)?;

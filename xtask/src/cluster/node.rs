@@ -101,7 +101,7 @@ impl Node {
         });
         let mut process = process.with_context(|| format!("starting {command:?}"))?;
         let warnings = process.child.stderr.take();
-        let warnings = warnings.context("the node has no standard error")?;
+        let warnings = warnings.context("the node has no stderr")?;
         let warned = settings.transcript.clone();
         std::thread::spawn(move || {
             for line in BufReader::new(warnings).lines().map_while(Result::ok) {
@@ -123,7 +123,10 @@ impl Node {
     pub fn await_serving(&mut self) -> Result<()> {
         let (name, response) = (self.name, self.answer()?);
         self.transcript.add(name, &format!(": {response}"));
-        ensure!(response.starts_with("ok "), "node {name} said {response:?}");
+        ensure!(
+            response.starts_with("ok "),
+            "unexpected output from node {name}: {response:?}"
+        );
         if self.has_page {
             self.page = Some(self.address("page http://")?);
         }
@@ -137,20 +140,21 @@ impl Node {
     fn address(&mut self, what: &str) -> Result<String> {
         let response = self.answer()?;
         let address = response.strip_prefix(what);
-        let address = address.with_context(|| format!("node {} said {response:?}", self.name))?;
+        let address = address
+            .with_context(|| format!("unexpected output from node {}: {response:?}", self.name))?;
         Ok(address.trim_end_matches('/').to_owned())
     }
 
     /// Returns the address of the node's status page.
     pub fn page(&self) -> Result<&str> {
         let page = self.page.as_deref();
-        page.with_context(|| format!("node {} serves no page", self.name))
+        page.with_context(|| format!("node {} has no status page", self.name))
     }
 
     /// Returns the address on which the node accepts Redis clients.
     pub fn redis(&self) -> Result<&str> {
         let redis = self.redis.as_deref();
-        redis.with_context(|| format!("node {} serves no clients of Redis", self.name))
+        redis.with_context(|| format!("node {} does not accept Redis clients", self.name))
     }
 
     /// Sends the command `line` without waiting for the response.
@@ -161,7 +165,7 @@ impl Node {
 
     fn give(&mut self, line: &str) -> Result<()> {
         let given = self.process.say(line);
-        given.with_context(|| format!("node {} is gone", self.name))
+        given.with_context(|| format!("node {} has exited", self.name))
     }
 
     /// Sends the command `line` and returns the response. Fails if the node rejects the command.
@@ -225,7 +229,7 @@ impl Node {
     /// Waits for the node's next response.
     pub fn answer(&mut self) -> Result<String> {
         let answer = self.process.line();
-        answer.with_context(|| format!("node {} does not answer", self.name))
+        answer.with_context(|| format!("node {} did not respond", self.name))
     }
 
     /// Returns the node's status fields, by name.
@@ -243,9 +247,9 @@ impl Node {
     pub fn number(&mut self, name: &str) -> Result<u64> {
         let status = self.status()?;
         let value = status.get(name);
-        let value = value.with_context(|| format!("a status without {name}"))?;
+        let value = value.with_context(|| format!("the status has no field {name}"))?;
         let number = value.parse();
-        number.with_context(|| format!("{name}={value} in a status"))
+        number.with_context(|| format!("invalid status field {name}={value}"))
     }
 
     /// Suspends the process for `duration`, to simulate an overloaded machine.
@@ -261,7 +265,7 @@ impl Node {
     pub fn stop_with(&mut self, line: &str) -> Result<bool> {
         self.ask(line)?;
         let ended = self.process.end();
-        let ended = ended.with_context(|| format!("node {} does not end", self.name))?;
+        let ended = ended.with_context(|| format!("node {} did not exit", self.name))?;
         Ok(ended.success())
     }
 }

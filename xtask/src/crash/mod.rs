@@ -76,7 +76,7 @@ impl Crash {
             random: Rng::new(self.seed),
             ledger: Ledger::new(self.broken.is_some()),
             tally: Tally::default(),
-            backups: TempDir::new().context("making a folder for backups")?,
+            backups: TempDir::new().context("creating a directory for backups")?,
         };
         // Make sure that every node has persisted the member list.
         run.settle()?;
@@ -89,13 +89,16 @@ impl Crash {
         });
         println!("{} in {:.0} s", run.tally, began.elapsed().as_secs_f64());
         if ended.is_err() || !run.tally.is_clean() {
-            println!("The nodes said last:");
+            println!("Latest output of the nodes:");
             for line in transcript.lines() {
                 println!("  {line}");
             }
         }
         ended?;
-        ensure!(run.tally.is_clean(), "acknowledged writes were not kept");
+        ensure!(
+            run.tally.is_clean(),
+            "acknowledged writes were not preserved"
+        );
         run.cluster.stop()
     }
 }
@@ -177,7 +180,11 @@ impl Run {
         let deadline = Instant::now() + TIMEOUT;
         let data = self.cluster.data(at);
         while !is_writing_snapshot(&data)? && data_files(&data)? == previous {
-            ensure!(Instant::now() < deadline, "{} writes no base", NAMES[at]);
+            ensure!(
+                Instant::now() < deadline,
+                "{} did not write a snapshot file",
+                NAMES[at]
+            );
             sleep(Duration::from_micros(100));
         }
         Ok(MAX_SNAPSHOT_DELAY)
@@ -198,7 +205,7 @@ impl Run {
                 step.line()
             );
             if let (Step::Backup(folder), true) = (step, response.starts_with(BACKED_UP)) {
-                let report = dd_extension::verify(folder).context("a backup that was done")?;
+                let report = dd_extension::verify(folder).context("checking a completed backup")?;
                 ensure!(report.is_whole(), "a backup is damaged: {report:?}");
                 self.tally.backups += 1;
             }

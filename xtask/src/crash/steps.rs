@@ -47,18 +47,18 @@ impl Step {
 pub(super) fn read_keys(response: &str) -> Result<BTreeSet<u64>> {
     let (_, keys) = response
         .split_once(" keys: ")
-        .with_context(|| format!("no keys: {response:?}"))?;
+        .with_context(|| format!("expected a key list: {response:?}"))?;
     let number = |key: &str| key.strip_prefix("w/")?.parse().ok();
     let numbers = keys.split_whitespace().map(number);
     let numbers: Option<BTreeSet<u64>> = numbers.collect();
-    numbers.with_context(|| format!("other keys: {response:?}"))
+    numbers.with_context(|| format!("unexpected keys: {response:?}"))
 }
 
 /// Parses the counter value from the response to `get hits`.
 pub(super) fn read_hits(response: &str) -> Result<u64> {
     let value = response.strip_prefix("pn_counter ").map(str::parse);
     match value {
-        Some(value) => value.with_context(|| format!("no count: {response:?}")),
+        Some(value) => value.with_context(|| format!("expected a counter value: {response:?}")),
         None => Ok(0),
     }
 }

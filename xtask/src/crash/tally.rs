@@ -54,8 +54,9 @@ impl fmt::Display for Tally {
         } = self.found;
         writeln!(
             f,
-            "{} rounds; {} nodes killed: {load} under load, {start} under load and again at their start, {backup} during a \
-             backup, {base} around a new base, of which {} were cut off; {} times all at one time",
+            "{} rounds; {} nodes killed: {load} under load, {start} under load and again during \
+             startup, {backup} during a backup, {base} around a snapshot, of which {} were \
+             interrupted; all nodes were killed at once {} times",
             self.rounds,
             load + start + backup + base,
             self.interrupted_snapshots,
@@ -63,7 +64,8 @@ impl fmt::Display for Tally {
         )?;
         write!(
             f,
-            "{checked} acknowledged writes checked, {lost} lost, {} diverged, {resurrected} resurrected; {} backups whole",
+            "{checked} acknowledged writes checked, {lost} lost, {} diverged, {resurrected} \
+             resurrected; {} backups intact",
             self.diverged, self.backups
         )
     }

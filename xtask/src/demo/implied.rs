@@ -43,7 +43,7 @@ const COUNTS: &str = "or_map<str,pn_counter>";
 /// Checks that `line` is a valid command whose result the script alone determines.
 pub(super) fn check(line: &str) -> Result<()> {
     let Some(command) = parse(line)? else {
-        bail!("there is no operation");
+        bail!("missing operation");
     };
     let verb = line.split_whitespace().next().unwrap_or_default();
     match command {
@@ -66,13 +66,13 @@ pub(super) fn check(line: &str) -> Result<()> {
         | Command::Ready
         | Command::Together(_) => {}
         one if one.writes().is_some() => {}
-        _ => bail!("{verb:?} can't stand in a file of operations"),
+        _ => bail!("{verb:?} is not allowed in a script"),
     }
     Ok(())
 }
 
 const TIMING_DEPENDENT: &str =
-    "can't stand in a file of operations: what becomes of it depends on when";
+    "this command is not allowed in a script, because its result depends on timing";
 
 /// The expected values after the operations so far, and the events that each process has seen.
 #[derive(Debug, Default)]
@@ -349,7 +349,7 @@ mod tests {
         ] {
             let error = implied.line(0, line).unwrap_err();
             assert!(
-                error.to_string().contains("depends on when"),
+                error.to_string().contains("depends on timing"),
                 "{line}: {error}"
             );
         }

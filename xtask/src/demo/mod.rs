@@ -46,7 +46,7 @@ impl Demo {
         world.run(&steps)?;
         world.finish()?;
         println!(
-            "\nAll of it held, in {:.1} s.",
+            "\nAll checks passed in {:.1} s.",
             began.elapsed().as_secs_f64()
         );
         Ok(())
@@ -70,7 +70,8 @@ impl World {
             ..Settings::default()
         })?;
         claim(
-            "One process began the cluster, two joined it through it; all authenticated each other and are connected.",
+            "One node bootstrapped the cluster and two joined it. All are authenticated and \
+             connected.",
         );
         Ok(Self {
             cluster,
@@ -109,29 +110,29 @@ impl World {
     }
 
     fn cut(&mut self, at: usize) -> Result<()> {
-        self.show("before the cut")?;
+        self.show("before the partition")?;
         self.cluster.set_isolated(at, true);
         println!(
-            "\nCut the wires of {}: both sides go on writing.",
+            "\nPartitioned {} from the others. Both sides keep writing.",
             NODES[at]
         );
         Ok(())
     }
 
     fn heal(&mut self, at: usize) -> Result<()> {
-        self.show(&format!("while {} is cut off", NODES[at]))?;
+        self.show(&format!("while {} is partitioned", NODES[at]))?;
         let here = self.cluster.status(at)?;
         let there = self.cluster.status((at + 1) % NODES.len())?;
         if here["context"] == there["context"] {
-            println!("  Nothing was written while they were apart.");
+            println!("  Nothing was written during the partition.");
         } else {
-            claim("Both sides accepted every write while they were apart, and differ now.");
+            claim("Both sides accepted every write during the partition, and now differ.");
         }
         self.cluster.set_isolated(at, false);
         let healed = Instant::now();
         self.await_equal()?;
         claim(&format!(
-            "Healed: all three hold the same again after {:.2} s.",
+            "Healed the partition. All three nodes converged in {:.2} s.",
             healed.elapsed().as_secs_f64()
         ));
         self.show("after healing")
@@ -140,14 +141,14 @@ impl World {
     fn kill(&mut self, at: usize) -> Result<()> {
         self.cluster.kill(at)?;
         println!(
-            "\nKilled {} with SIGKILL: the others go on writing.",
+            "\nKilled {} with SIGKILL. The others keep writing.",
             NODES[at]
         );
         Ok(())
     }
 
     fn restart(&mut self, at: usize) -> Result<()> {
-        claim("The two that are left accepted every write and agree.");
+        claim("The two remaining nodes accepted every write and agree.");
         self.show(&format!("while {} is dead", NODES[at]))?;
         let started = Instant::now();
         self.cluster.spawn(at)?;
@@ -155,7 +156,7 @@ impl World {
         self.cluster.node(at)?.ask("ready")?;
         self.await_equal()?;
         claim(&format!(
-            "{} came back with what was on its disk, as a new incarnation, and has everything after {:.2} s.",
+            "{} restarted from its disk as a new incarnation, and caught up in {:.2} s.",
             NODES[at],
             started.elapsed().as_secs_f64()
         ));
@@ -171,11 +172,11 @@ impl World {
             self.check_values(at, &implied)?;
         }
         claim(&format!(
-            "On each node every one of the {} keys holds what the {} lines of the file imply.",
+            "On every node, all {} keys have the values expected from the script's {} lines.",
             implied.len(),
             self.lines
         ));
-        claim("Nothing that was deleted came back, nothing that survived a conflict is missing.");
+        claim("No deleted data reappeared, and no write that won a conflict is missing.");
         self.restart_all(&implied)?;
         self.cluster.stop()?;
         claim("All nodes stopped cleanly.");
@@ -190,7 +191,7 @@ impl World {
         for at in 0..NODES.len() {
             self.cluster.kill(at)?;
         }
-        println!("\nKilled all three: nothing is left in memory.");
+        println!("\nKilled all three nodes, discarding their in-memory state.");
         let started = Instant::now();
         self.cluster.spawn_all()?;
         self.await_equal()?;
@@ -198,7 +199,7 @@ impl World {
             self.check_values(at, implied)?;
         }
         claim(&format!(
-            "All three came back from their disks with every key, after {:.2} s.",
+            "All three recovered every key from disk in {:.2} s.",
             started.elapsed().as_secs_f64()
         ));
         Ok(())
@@ -215,7 +216,7 @@ impl World {
         let has_more = answer.contains(" keys and more: ") && expected.starts_with(keys);
         ensure!(
             (has_more || expected == keys) && count == implied.len().to_string(),
-            "node {} has {count} keys: {}\nthe file implies {}: {}",
+            "node {} has {count} keys: {}\nexpected {}: {}",
             NODES[at],
             clipped(keys),
             implied.len(),
@@ -225,7 +226,7 @@ impl World {
             let actual = node.ask(&format!("get {}", as_word(key)))?;
             ensure!(
                 actual == *value,
-                "node {}: {key} is {actual}\nthe file implies {value}",
+                "node {}: {key} is {actual}\nexpected {value}",
                 NODES[at]
             );
         }
@@ -236,7 +237,7 @@ impl World {
     fn await_equal(&mut self) -> Result<()> {
         for side in self.cluster.sides() {
             if let Err(error) = self.cluster.await_equal(&side) {
-                self.show("when patience ended")?;
+                self.show("at the timeout")?;
                 return Err(error);
             }
             let processes: Vec<usize> = side.iter().map(|at| self.processes[*at]).collect();

@@ -32,19 +32,20 @@ pub(crate) fn parse(text: &str) -> Result<Vec<(usize, Step)>> {
             Step::Kill(node) if cut.is_none() && dead.is_none() => dead = Some(node),
             Step::Restart(node) if dead == Some(node) => dead = None,
             Step::Line(node, _) if dead != Some(node) => {}
-            Step::Line(..) => bail!("line {number}: the node is dead: restart it first"),
+            Step::Line(..) => bail!("line {number}: the node is dead; restart it first"),
             _ => bail!(
-                "line {number}: {line}: one node is cut off or dead at a time, and heals or restarts after it was"
+                "line {number}: {line}: only one node may be partitioned or dead at a time, and \
+                 `heal` or `restart` must follow its `cut` or `kill`"
             ),
         }
         steps.push((number, step));
     }
     if cut.is_some() || dead.is_some() {
-        bail!("at the end of the file a node is still cut off or dead: heal or restart it");
+        bail!("a node is still partitioned or dead at the end of the file; heal or restart it");
     }
     ensure!(
         !steps.is_empty(),
-        "there is no operation in the file; example: a> insert cart-42 apple"
+        "no operation in the file; expected lines such as: a> insert cart-42 apple"
     );
     Ok(steps)
 }
@@ -59,12 +60,12 @@ fn step(line: &str) -> Result<Step> {
             "heal" => Step::Heal(node(name)?),
             "kill" => Step::Kill(node(name)?),
             "restart" => Step::Restart(node(name)?),
-            _ => bail!("--- goes with cut, heal, kill or restart and a node: --- cut c"),
+            _ => bail!("--- takes cut, heal, kill or restart and a node, for example: --- cut c"),
         });
     }
     let (name, line) = line
         .split_once('>')
-        .context("example: a> insert cart-42 apple")?;
+        .context("expected a line such as: a> insert cart-42 apple")?;
     let node = node(name)?;
     check(line)?;
     Ok(Step::Line(node, line.trim().to_owned()))
@@ -88,8 +89,8 @@ mod tests {
     fn script_errors_are_reported() {
         let error_of = |text| format!("{:#}", parse(text).unwrap_err());
         assert!(error_of("a insert x y").contains("a> insert cart-42 apple"));
-        assert!(error_of("d> add x 1").contains("no node"));
-        assert!(error_of("--- cut c").contains("still cut off"));
+        assert!(error_of("d> add x 1").contains("unknown node"));
+        assert!(error_of("--- cut c").contains("still partitioned"));
         assert!(error_of("--- kill b\nb> add x 1\n--- restart b").contains("the node is dead"));
         assert!(error_of("--- heal a").contains("one node"));
         // Typos are reported with their line number, before any node is started.
@@ -99,9 +100,9 @@ mod tests {
             "{typo}"
         );
         assert!(error_of("a> add hits 1\na> repeat 5 add hits x{i}").starts_with("line 2: "));
-        assert!(error_of("a> quit").contains("can't stand in a file"));
-        assert!(error_of("a> members").contains("can't stand in a file"));
-        assert!(error_of("a>").contains("there is no operation"));
+        assert!(error_of("a> quit").contains("not allowed in a script"));
+        assert!(error_of("a> members").contains("not allowed in a script"));
+        assert!(error_of("a>").contains("missing operation"));
         for nothing in ["", "\n", "# a comment\n"] {
             assert!(error_of(nothing).contains("no operation in the file"));
         }

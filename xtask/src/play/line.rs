@@ -9,38 +9,42 @@ use xtask::cluster::{NODES, node_named};
 pub(super) const USAGE: [(&str, &str); 13] = [
     (
         "a insert cart apple",
-        "has node a do something; below is what nodes can do",
+        "sends a command to node a; node commands are listed below",
     ),
-    ("a>", "lines without a node go to a from now on"),
+    ("a>", "makes a the default node for commands"),
     (
         "watch cart",
-        "prints the changes of a key on every node, and how long after the write",
+        "prints the changes to a key on every node, with the time since the write",
     ),
     (
         "cut c",
-        "cuts node c off; `cut a c` cuts the wires of this pair alone, who still hear of each other through b",
+        "partitions node c; `cut a c` cuts only the link between a and c, which still \
+         communicate through b",
     ),
     (
         "heal",
-        "heals all wires; `heal c` those of c, `heal a c` those of the pair",
+        "heals all links; `heal c` heals those of c, and `heal a c` the one between a and c",
     ),
-    ("kill b", "kills node b, with all that it holds in memory"),
+    ("kill b", "kills node b, discarding its in-memory state"),
     (
         "start b",
-        "starts it again, with nothing, or with what its disk has; it joins through a node that lives",
+        "restarts node b, empty or from its disk; it joins through a running node",
     ),
-    ("leave b", "has node b leave the cluster for good, and end"),
+    (
+        "leave b",
+        "makes node b leave the cluster permanently and exit",
+    ),
     (
         "wait",
-        "waits until all nodes that can reach each other are equal",
+        "waits until all nodes that can reach each other have converged",
     ),
     (
         "lag",
-        "shows how nodes see each other, and which lacks how much of which",
+        "shows each node's view of its peers, and how many writes each is missing",
     ),
-    ("status", "prints where the status page of each node is"),
-    ("help", "prints this"),
-    ("quit", "ends all nodes; so does the end of the input"),
+    ("status", "prints the address of each node's status page"),
+    ("help", "prints this help"),
+    ("quit", "stops all nodes, as does the end of the input"),
 ];
 
 /// A parsed command.
@@ -83,7 +87,7 @@ pub(super) fn parse(line: &str, current: usize) -> Result<Option<Line>> {
     Ok(Some(match (verb, &words[..]) {
         ("watch", _) => match first_word(rest)? {
             Some((key, "")) => Line::Watch(key.text),
-            _ => bail!("watch goes with one key: watch cart"),
+            _ => bail!("watch takes one key: watch cart"),
         },
         ("cut", words) => Line::Cut(pairs(words, "cut c, or cut a c")?),
         ("heal", []) => Line::Heal(all_pairs()),
@@ -91,14 +95,14 @@ pub(super) fn parse(line: &str, current: usize) -> Result<Option<Line>> {
         ("kill", [node]) => Line::Kill(node_named(node)?),
         ("start" | "restart", [node]) => Line::Start(node_named(node)?),
         ("leave", [node]) => Line::Leave(node_named(node)?),
-        ("kill" | "start" | "restart" | "leave", _) => bail!("{verb} goes with one node: {verb} b"),
+        ("kill" | "start" | "restart" | "leave", _) => bail!("{verb} takes one node: {verb} b"),
         ("wait", []) => Line::Wait,
         ("lag", []) => Line::Lag,
         ("status", []) => Line::Status,
         ("help", []) => Line::Help,
         ("quit" | "exit", []) => Line::Quit,
         ("wait" | "lag" | "status" | "help" | "quit" | "exit", _) => {
-            bail!("{verb} stands by itself")
+            bail!("{verb} takes no arguments")
         }
         _ => return for_node(current, line).map(Some),
     }))
@@ -119,9 +123,9 @@ fn split_node_prefix(line: &str) -> Option<(usize, &str)> {
 fn for_node(node: usize, line: &str) -> Result<Line> {
     let name = NODES[node];
     match line.split_whitespace().next().unwrap_or_default() {
-        "quit" => bail!("`kill {name}` ends that node, `quit` all"),
+        "quit" => bail!("use `kill {name}` to stop that node, or `quit` to stop all"),
         "leave" => Ok(Line::Leave(node)),
-        "ready" => bail!("`ready` would hold up the prompt; `wait` waits for all nodes"),
+        "ready" => bail!("`ready` would block the prompt; use `wait` to wait for all nodes"),
         "help" => Ok(Line::Help),
         _ => Ok(Line::Node(node, line.to_owned())),
     }
@@ -141,10 +145,10 @@ fn pairs(words: &[&str], usage: &str) -> Result<Vec<(usize, usize)>> {
         }
         [one, other] => {
             let (one, other) = (node_named(one)?, node_named(other)?);
-            ensure!(one != other, "a node has no wire to itself: {usage}");
+            ensure!(one != other, "a node has no link to itself: {usage}");
             Ok(vec![(one, other)])
         }
-        _ => bail!("it looks like: {usage}"),
+        _ => bail!("usage: {usage}"),
     }
 }
 
@@ -186,12 +190,12 @@ mod tests {
     fn errors_show_the_usage() {
         let said = |line| format!("{:#}", parse(line, 0).unwrap_err());
         assert!(said("cut").contains("cut c, or cut a c"));
-        assert!(said("cut d").contains("they are a, b and c"));
-        assert!(said("cut a a").contains("no wire to itself"));
+        assert!(said("cut d").contains("the nodes are a, b and c"));
+        assert!(said("cut a a").contains("no link to itself"));
         assert!(said("kill").contains("kill b"));
         assert!(said("watch").contains("watch cart"));
         assert!(said("a quit").contains("kill a"));
         assert!(said("a ready").contains("wait"));
-        assert!(said("lag now").contains("by itself"));
+        assert!(said("lag now").contains("takes no arguments"));
     }
 }

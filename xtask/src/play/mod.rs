@@ -50,7 +50,8 @@ impl Play {
             current: 0,
         };
         game.say(
-            "Nodes a, b and c run and are connected. `help` lists what they do, `quit` ends them.",
+            "Nodes a, b and c are running and connected. Type `help` for commands, or `quit` to \
+             stop.",
         );
         let mut failed = 0;
         while let Some(text) = prompt.line(NODES[game.current])? {
@@ -72,7 +73,7 @@ impl Play {
         let plain = prompt.is_non_interactive();
         game.cluster.stop()?;
         if plain && failed > 0 {
-            bail!("{failed} lines could not be done");
+            bail!("{failed} commands failed");
         }
         Ok(())
     }
@@ -106,8 +107,8 @@ impl Session {
             Some(Line::Kill(at)) => {
                 self.cluster.kill(at)?;
                 let lost = match self.cluster.settings.disks {
-                    true => "what it had not written to its disk is lost",
-                    false => "what only it had is lost",
+                    true => "writes that it had neither persisted nor replicated are lost",
+                    false => "writes that it had not replicated are lost",
                 };
                 self.say(&format!("{} is dead; {lost}.", NODES[at]));
             }
@@ -115,7 +116,7 @@ impl Session {
             Some(Line::Leave(at)) => {
                 self.cluster.leave(at)?;
                 self.say(&format!(
-                    "{} has left; `start` has it join again.",
+                    "{} has left; use `start` to make it rejoin.",
                     NODES[at]
                 ));
             }
@@ -132,7 +133,7 @@ impl Session {
         let name = NODES[at];
         ensure!(
             self.cluster.is_alive(at),
-            "node {name} is dead; `start {name}` starts it"
+            "node {name} is dead; restart it with `start {name}`"
         );
         let answer = self.cluster.node(at)?.ask(line)?;
         self.say(&format!("{name}: {answer}"));
@@ -140,7 +141,10 @@ impl Session {
     }
 
     fn watch(&mut self, key: String) -> Result<()> {
-        ensure!(!self.watched.contains(&key), "{key} is watched already");
+        ensure!(
+            !self.watched.contains(&key),
+            "{key} is already being watched"
+        );
         for at in self.alive() {
             self.cluster
                 .node(at)?
@@ -165,7 +169,11 @@ impl Session {
     }
 
     fn start(&mut self, at: usize) -> Result<()> {
-        ensure!(!self.cluster.is_alive(at), "{} runs already", NODES[at]);
+        ensure!(
+            !self.cluster.is_alive(at),
+            "{} is already running",
+            NODES[at]
+        );
         self.cluster.spawn(at)?;
         for key in &self.watched {
             self.cluster
@@ -173,10 +181,10 @@ impl Session {
                 .ask(&format!("watch {}", as_word(key)))?;
         }
         let has = match self.cluster.settings.disks {
-            true => "what its disk has",
-            false => "nothing so far",
+            true => "the data from its disk",
+            false => "no data yet",
         };
-        self.say(&format!("{} runs again, with {has}.", NODES[at]));
+        self.say(&format!("{} restarted with {has}.", NODES[at]));
         Ok(())
     }
 
@@ -194,7 +202,7 @@ impl Session {
     fn lag(&mut self) -> Result<()> {
         self.say(&format!(
             "{:<5} {:>8}  {:<10}  {}",
-            "node", "events", "context", "the others, as it knows them"
+            "node", "events", "context", "its view of the peers"
         ));
         let mut contexts: BTreeMap<String, Vec<usize>> = BTreeMap::new();
         for (at, name) in NODES.iter().enumerate() {
@@ -210,7 +218,7 @@ impl Session {
             let short = context.get(..10).unwrap_or(context);
             let mut others = peers.join("; ");
             if let Some(behind) = status.get("disk-behind") {
-                others += &format!("; its disk lacks {behind}");
+                others += &format!("; not yet on disk: {behind}");
             }
             self.say(&format!("{name:<5} {events:>8}  {short:<10}  {others}"));
             contexts.entry(context.to_owned()).or_default().push(at);
@@ -237,7 +245,7 @@ impl Session {
         for (usage, what) in USAGE {
             self.say(&format!("     {usage:<32} {what}"));
         }
-        self.say("What nodes can do:");
+        self.say("Node commands:");
         if let Some(at) = self.alive().first() {
             for line in self.cluster.node(*at)?.help()? {
                 self.say(&line);
@@ -269,7 +277,7 @@ fn detours(side: &[usize], is_cut: impl Fn(usize, usize) -> bool) -> String {
             let mut through = side.to_vec();
             through.retain(|at| ![one, other].contains(at));
             let (one, other, through) = (NODES[one], NODES[other], names(&through));
-            format!("; {one} and {other} only through {through}: `cut {one}` cuts {one} off")
+            format!("; {one} and {other} only through {through}: use `cut {one}` to isolate {one}")
         });
     entry.collect()
 }
@@ -285,7 +293,7 @@ fn peer(entry: &str) -> String {
     let (name, entry) = entry.split_once(':').unwrap_or((entry, ""));
     let (state, has) = entry.split_once(':').unwrap_or((entry, ""));
     let missing = |n: &str| match n.strip_prefix("behind-") {
-        Some(n) => format!(", lacks {n}"),
+        Some(n) => format!(", missing {n}"),
         None => String::new(),
     };
     match has.strip_prefix("away") {
@@ -294,12 +302,12 @@ fn peer(entry: &str) -> String {
             let heard = if missing.is_empty() {
                 ""
             } else {
-                " as last heard"
+                " at last contact"
             };
             let reached = if state == "up" { ", not connected" } else { "" };
             format!("{name} {state}{reached}{missing}{heard}")
         }
-        None if has == "equal" => format!("{name} {state}, has all"),
+        None if has == "equal" => format!("{name} {state}, up to date"),
         None => format!("{name} {state}{}", missing(has)),
     }
 }
@@ -315,7 +323,7 @@ mod tests {
         assert_eq!(detours(&[0, 1, 2], cut(&[])), "");
         assert_eq!(
             detours(&[0, 1, 2], cut(&[(0, 1)])),
-            "; a and b only through c: `cut a` cuts a off"
+            "; a and b only through c: use `cut a` to isolate a"
         );
         assert_eq!(detours(&[0, 1], cut(&[(0, 2), (1, 2)])), "");
     }
@@ -323,11 +331,11 @@ mod tests {
     #[test]
     fn peer_status_is_formatted() {
         let words = [
-            ("b:up:equal", "b up, has all"),
-            ("b:up:behind-3", "b up, lacks 3"),
+            ("b:up:equal", "b up, up to date"),
+            ("b:up:behind-3", "b up, missing 3"),
             ("b:up:away", "b up, not connected"),
             ("b:down:away", "b down"),
-            ("b:down:away-behind-3", "b down, lacks 3 as last heard"),
+            ("b:down:away-behind-3", "b down, missing 3 at last contact"),
             ("b:left", "b left"),
         ];
         for (entry, text) in words {

@@ -86,7 +86,7 @@ impl Terminal {
                 }
                 Err(ReadlineError::Interrupted) if self.dropped.load(Ordering::Relaxed) => {
                     println!(
-                        "The line is dropped. Ctrl-C without a line ends all nodes, as `quit` does."
+                        "Line discarded. Ctrl-C on an empty line stops all nodes, like `quit`."
                     );
                 }
                 Err(ReadlineError::Eof | ReadlineError::Interrupted) => return Ok(None),
@@ -162,7 +162,7 @@ mod tests {
         keys.write_all(b"insert cart").unwrap();
         until("cart");
         keys.write_all(b"\x03").unwrap();
-        until("The line is dropped");
+        until("Line discarded");
         until("a> ");
         keys.write_all(b"add hits 1\r").unwrap();
         until("read \"add hits 1\"");

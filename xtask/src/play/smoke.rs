@@ -64,10 +64,10 @@ const EXPECTED_OUTPUT: [&str; 20] = [
     "a: or_set<str> {apple}",
     "a: or_set<str> {ann}",
     "a: in ",
-    "its disk lacks",
+    "not yet on disk",
     "Equal: a b c",
     "c is dead",
-    "a runs again, with what its disk has",
+    "a restarted with the data from its disk",
     "a: or_set<str> {apple}",
 ];
 
@@ -79,7 +79,7 @@ pub(crate) fn run_script(program: &Path, lines: &str) -> Result<String> {
         .stdout(Stdio::piped())
         .spawn()
         .context("starting play")?;
-    let mut input = child.stdin.take().context("play has no input")?;
+    let mut input = child.stdin.take().context("play has no stdin")?;
     input.write_all(lines.as_bytes()).context("writing lines")?;
     // Closing stdin makes `play` exit.
     drop(input);
@@ -94,7 +94,8 @@ pub(crate) fn check(transcript: &str) -> Result<()> {
     let mut rest = transcript;
     for what in EXPECTED_OUTPUT {
         let at = rest.find(what);
-        let at = at.with_context(|| format!("play should have said {what:?}:\n{transcript}"))?;
+        let at =
+            at.with_context(|| format!("expected {what:?} in the output of play:\n{transcript}"))?;
         rest = &rest[at + what.len()..];
     }
     Ok(())

@@ -43,8 +43,8 @@ pub(super) fn do_not_delay_small_writes(env: &Environment) -> Result<String> {
     check(&mut cluster, &blob, 2 * WRITES)?;
     cluster.stop()?;
     Ok(format!(
-        "a set of {ELEMENTS} and a value of {BYTES} bytes arrived on all and on a node that joined; before them \
-         arrived each of {} writes of a small key",
+        "a set of {ELEMENTS} elements and a value of {BYTES} bytes reached all nodes, including \
+         one that joined; each of {} small writes overtook them",
         2 * WRITES
     ))
 }
@@ -67,7 +67,7 @@ fn write_small(
         let blob = cluster.node(lacks)?.ask("get blob")?;
         ensure!(
             blob == "nothing",
-            "{} had the large value before {} saw write {count} of the small key",
+            "{} received the large value before {} saw write {count} of the small key",
             NAMES[lacks],
             NAMES[reader]
         );
@@ -87,7 +87,7 @@ fn check(cluster: &mut Cluster, blob: &str, small: usize) -> Result<()> {
         let count = ids.trim_end_matches('}').split(", ").count();
         ensure!(
             count == ELEMENTS,
-            "{} has {count} elements of {ELEMENTS}",
+            "{} has {count} of {ELEMENTS} elements",
             NAMES[at]
         );
     }
@@ -108,6 +108,6 @@ fn await_sent(cluster: &mut Cluster, nodes: &[usize], before: u64, bytes: u64) -
         if sent >= bytes {
             return Ok(());
         }
-        timeout.wait(format_args!("only {sent} bytes of {bytes} were sent"))?;
+        timeout.wait(format_args!("only {sent} of {bytes} bytes were sent"))?;
     }
 }

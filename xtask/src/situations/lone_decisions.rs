@@ -22,7 +22,7 @@ const D: usize = 3;
 const KEYS: u64 = 100;
 
 pub(super) fn lose_nothing(env: &Environment) -> Result<String> {
-    let place = tempfile::tempdir().context("making a folder")?;
+    let place = tempfile::tempdir().context("creating a directory")?;
     let clock = Clock::new(place.path(), &env.program)?;
     let mut cluster = Cluster::prepare(Settings {
         disks: true,
@@ -46,7 +46,7 @@ pub(super) fn lose_nothing(env: &Environment) -> Result<String> {
         written.check(
             &mut cluster,
             8,
-            &format!("the clock of a was {ahead} at its start"),
+            &format!("a started with a clock offset of {ahead}"),
         )?;
     }
 
@@ -56,7 +56,7 @@ pub(super) fn lose_nothing(env: &Environment) -> Result<String> {
     let paused = written.fill(&mut cluster, 18);
     signal(process, "CONT")?;
     paused?;
-    written.check(&mut cluster, 5, "a stood still for 18 s")?;
+    written.check(&mut cluster, 5, "a was paused for 18 s")?;
 
     cluster.set_isolated(C, true);
     written.sessions(&mut cluster, C, "cut-off", 86_400)?;
@@ -73,14 +73,14 @@ pub(super) fn lose_nothing(env: &Environment) -> Result<String> {
     written.check(
         &mut cluster,
         5,
-        "c was removed while it was cut off, and a and b restarted",
+        "c was removed while partitioned, and a and b restarted",
     )?;
 
     cluster.begin(D)?;
     sleep(Duration::from_millis(50));
     cluster.kill(D)?;
-    written.check(&mut cluster, 5, "d was killed while it started")?;
-    Ok(format!("of {} keys none was lost", written.keys))
+    written.check(&mut cluster, 5, "d was killed during startup")?;
+    Ok(format!("none of {} keys was lost", written.keys))
 }
 
 /// The expected number of keys, and the number of increments to the cart.
@@ -127,7 +127,7 @@ impl Written {
                     break;
                 }
                 timeout.wait(format_args!(
-                    "{after}: {} has {keys} keys of {}, and says {cart:?} of {} additions",
+                    "{after}: {} has {keys} of {} keys, and reports {cart:?} after {} increments",
                     NAMES[at], self.keys, self.added
                 ))?;
             }
@@ -149,7 +149,8 @@ impl Clock {
         let library = folders.flatten().map(|folder| folder.path());
         let mut library = library.map(|folder| folder.join("faketime/libfaketime.so.1"));
         let library = library.find(|library| library.exists());
-        let library = library.context("this needs libfaketime: `apt-get install faketime`")?;
+        let library =
+            library.context("this scenario requires libfaketime: `apt-get install faketime`")?;
         let (program, ahead) = (folder.join("dd-node"), folder.join("ahead"));
         let (library, node) = (library.display(), node.display());
         let script = format!(

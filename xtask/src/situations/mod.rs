@@ -82,7 +82,7 @@ impl Situations {
                 Ok(shown) => println!("  \u{2713} {name} ({took:.1} s): {shown}"),
                 Err(error) => {
                     println!("  \u{2717} {name} ({took:.1} s): {error:#}");
-                    println!("    The nodes said last:");
+                    println!("    Latest output of the nodes:");
                     for line in env.transcript.lines() {
                         println!("      {line}");
                     }
@@ -98,7 +98,10 @@ impl Situations {
         for name in &self.names {
             if !ALL.iter().any(|(known, _)| known.contains(name.as_str())) {
                 let all: Vec<&str> = ALL.iter().map(|(name, _)| *name).collect();
-                bail!("{name:?} is no situation; they are\n  {}", all.join("\n  "));
+                bail!(
+                    "unknown situation {name:?}; expected one of\n  {}",
+                    all.join("\n  ")
+                );
             }
         }
         let is_chosen = |name: &str| self.names.iter().any(|part| name.contains(part.as_str()));
@@ -156,7 +159,7 @@ fn expect(cluster: &mut Cluster, at: usize, line: &str, answer: &str) -> Result<
     let response = cluster.node(at)?.ask(line)?;
     ensure!(
         response == answer,
-        "{}> {} should have said {}, and said {}",
+        "{}> {}: expected {}, got {}",
         NAMES[at],
         clipped(line),
         clipped(answer),

@@ -37,18 +37,19 @@ pub(super) fn do_not_disturb_other_nodes(env: &Environment) -> Result<String> {
         if lines.iter().filter(says).count() == 2 {
             break;
         }
-        timeout.wait("the two processes have not both said what is wrong")?;
+        timeout.wait("the two processes did not both report the duplicate name")?;
     }
     let both = measure(&mut a, &mut c)?;
     ensure!(
         both.rate < MAX_TRAFFIC_FACTOR * alone.rate,
-        "another node had {:.0} B/s, and {:.0} before",
+        "another node's traffic rose to {:.0} B/s from {:.0}",
         both.rate,
         alone.rate
     );
     Ok(format!(
-        "both said so, with both addresses; another node has {:.0} B/s (before: {:.0}), and writes are confirmed within \
-         {:.1} ms, at most {:.1} (before: {:.1}, {:.1})",
+        "both reported the duplicate with both addresses; another node's traffic is {:.0} B/s \
+         (before: {:.0}), and writes are confirmed in {:.1} ms, at most {:.1} (before: {:.1}, \
+         {:.1})",
         both.rate, alone.rate, both.median, both.longest, alone.median, alone.longest
     ))
 }

@@ -53,7 +53,7 @@ pub(super) fn restart_with_disks(env: &Environment) -> Result<String> {
 
 fn play(env: &Environment, disks: Option<TempDir>) -> Result<String> {
     let max = if disks.is_some() { 3 } else { 2 };
-    let mut lines = NamedTempFile::new().context("making a file of lines")?;
+    let mut lines = NamedTempFile::new().context("creating the command file")?;
     lines.write_all(LINES.as_bytes())?;
     if disks.is_some() {
         lines.write_all(PERSIST.as_bytes())?;
@@ -97,14 +97,10 @@ fn play(env: &Environment, disks: Option<TempDir>) -> Result<String> {
         Some(_) => format!("{killed} after SIGKILL, {all} times all three together"),
         None => format!("{killed} after SIGKILL"),
     };
-    let first = if pods.as_pid_1 {
-        ", each as process 1"
-    } else {
-        ""
-    };
+    let first = if pods.as_pid_1 { ", each as PID 1" } else { "" };
     Ok(format!(
-        "{} starts by one command line{first}, {ended}: one cluster of 3 each time, {confirmed} \
-         confirmed writes there; at most {:.1} s until all three were equal",
+        "{} starts with the same command line{first}, {ended}: one cluster of 3 each time, with \
+         all {confirmed} confirmed writes; all three converged within {:.1} s",
         confirmed,
         slowest.as_secs_f64()
     ))
@@ -177,7 +173,7 @@ fn end(pod: &mut Node, kill: bool) -> Result<()> {
         .unwrap_or(own);
     signal(node, if kill { "KILL" } else { "TERM" })?;
     let status = pod.process.end();
-    let status = status.with_context(|| format!("{} does not stop", pod.name))?;
+    let status = status.with_context(|| format!("{} did not stop", pod.name))?;
     ensure!(
         kill || status.success(),
         "{} stopped with {status}",
@@ -196,7 +192,9 @@ fn get(pod: &Node, path: &str) -> Result<Value> {
     )?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer)?;
-    let (_, body) = answer.split_once("\r\n\r\n").context("no answer of HTTP")?;
+    let (_, body) = answer
+        .split_once("\r\n\r\n")
+        .context("invalid HTTP response")?;
     serde_json::from_str(body).with_context(|| format!("{path}: {body}"))
 }
 
@@ -238,7 +236,7 @@ fn settle(running: &[Node], confirmed: usize) -> Result<()> {
         // Poll less often than usual, because every poll opens new connections.
         std::thread::sleep(10 * POLL_INTERVAL);
         timeout.wait(format_args!(
-            "{names:?} should have 3 members and {confirmed} hits, and have {seen:?}"
+            "{names:?} should have 3 members and {confirmed} hits, but have {seen:?}"
         ))?;
     }
 }

@@ -20,7 +20,10 @@ pub(super) fn refuse_each_other(env: &Environment) -> Result<String> {
     let (d, _) = start("d", &two, &[at_c, at_a])?;
     // The only seed of e is in the other cluster, so e fails to join.
     let joined = start("e", &two, &[at_a]);
-    ensure!(joined.is_err(), "e joined a cluster of another authority");
+    ensure!(
+        joined.is_err(),
+        "e joined a cluster with a different certificate authority"
+    );
     let mut nodes = [a, b, c, d];
     for (at, line) in [(0, "set motd one"), (2, "set motd two")] {
         nodes[at].ask(line)?;
@@ -43,14 +46,18 @@ pub(super) fn refuse_each_other(env: &Environment) -> Result<String> {
         };
         ensure!(
             own.iter().all(|member| has(member)) && !others.iter().any(|member| has(member)),
-            "{} has other members than its own: {members}",
+            "{} has unexpected members: {members}",
             node.name
         );
-        ensure!(node.stop_with("quit")?, "{} did not end well", node.name);
+        ensure!(
+            node.stop_with("quit")?,
+            "{} did not exit cleanly",
+            node.name
+        );
     }
     Ok(format!(
-        "nodes of two authorities refused each other, told each in its warnings to {EXPECTED_WARNING}, and have members and \
-         values of their own"
+        "nodes with different certificate authorities rejected each other, logged the advice to \
+         {EXPECTED_WARNING}, and kept separate members and values"
     ))
 }
 
@@ -70,7 +77,7 @@ fn await_refusals(env: &Environment, names: &[&str]) -> Result<()> {
             return Ok(());
         }
         timeout.wait(format_args!(
-            "{silent:?} have not said why they refuse others"
+            "{silent:?} did not log why they reject connections"
         ))?;
     }
 }

@@ -36,7 +36,7 @@ pub(super) fn expire_while_a_node_stalls(env: &Environment) -> Result<String> {
                 user = user * 7 % (USERS + 11);
                 let key = format!("window:{user}");
                 let count = client.ask(&format!("INCR {key}"))?;
-                ensure!(count.starts_with(':'), "INCR was answered {count}");
+                ensure!(count.starts_with(':'), "unexpected reply to INCR: {count}");
                 if count == ":1" {
                     client.ask(&format!("EXPIRE {key} 1"))?;
                 }
@@ -71,11 +71,11 @@ pub(super) fn expire_while_a_node_stalls(env: &Environment) -> Result<String> {
         if left.is_empty() {
             break;
         }
-        timeout.wait(format_args!("windows have no end: {left:?}"))?;
+        timeout.wait(format_args!("these windows never expired: {left:?}"))?;
     }
     cluster.await_equal(&[0, 1, 2])?;
     Ok(format!(
-        "{} calls were counted, and every window has ended on every node",
+        "{} calls were counted, and every window expired on every node",
         counted.into_inner()
     ))
 }

@@ -126,7 +126,7 @@ fn main() -> ExitCode {
         ("crdts", Some((_, _, theirs)), ..) => theirs(),
         ("crdts", None, Some(_), _) => 0,
         _ => {
-            eprintln!("error: no operation is called {name:?}, or {keys:?} is no number of keys");
+            eprintln!("error: unknown operation {name:?}, or invalid number of keys {keys:?}");
             return ExitCode::FAILURE;
         }
     };

@@ -125,7 +125,7 @@ impl Pair {
         } else {
             run();
         }
-        result.expect("it ran")
+        result.expect("the phase ran")
     }
 
     /// Advances the time, then runs all due timers, transfers, notifications and disk commits.
@@ -144,7 +144,10 @@ impl Pair {
         });
         self.step(Phase::Disk, |pair| {
             let snapshot = pair.nodes[0].disk_snapshot();
-            let kept = pair.disk.commit(&snapshot).expect("it takes everything");
+            let kept = pair
+                .disk
+                .commit(&snapshot)
+                .expect("the null storage never fails");
             pair.nodes[0].handle_kept(now, &kept);
         });
     }

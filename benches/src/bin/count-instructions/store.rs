@@ -52,13 +52,13 @@ pub(crate) fn set(replica: &mut Replica, n: u64) {
         register.set(&n);
         Ok(())
     });
-    set.expect("a number is short");
+    set.expect("the value is within the limits");
 }
 
 fn insert(replica: &mut Replica, n: u64) {
     let inserted =
         replica.update::<OrSet<u64>, _, UpdateError>(NOW, 0, SET, |set| Ok(set.insert(&spread(n))));
-    inserted.expect("a number is short");
+    inserted.expect("the value is within the limits");
 }
 
 fn counters(size: u64) -> Replica {
@@ -98,7 +98,11 @@ pub(crate) fn value(size: u64) -> usize {
 
 pub(crate) fn delete(size: u64) -> usize {
     count_each(counters(size), some(size), |replica, n| {
-        black_box(replica.delete(NOW, &key(n)).expect("a short key"));
+        black_box(
+            replica
+                .delete(NOW, &key(n))
+                .expect("the key is within the limits"),
+        );
     })
 }
 
@@ -150,7 +154,9 @@ pub(crate) fn merge_changed(size: u64) -> usize {
 
 pub(crate) fn merge_deleted(size: u64) -> usize {
     merge(size, some(size), |replica, n| {
-        replica.delete(NOW, &key(n)).expect("a short key");
+        replica
+            .delete(NOW, &key(n))
+            .expect("the key is within the limits");
     })
 }
 

@@ -62,23 +62,23 @@ use Command::{Add, Del, Expire, Incr, Persist, Rem, Set, SetFor};
 
 cases! {
     "emptied, then written": a(Add), a(Expire(9)), a(Rem), a(Add) => Persistent;
-    "EXPIRE beside DEL": a(Add), CUT, b(Expire(90)), a(Del), HEAL => Gone;
-    "EXPIRE beside DEL, then written": a(Add), CUT, b(Expire(90)), a(Del), HEAL, b(Add) => Persistent;
-    "EXPIRE beside a later DEL and a new value": a(Add), CUT, b(Expire(90)), a(Del), a(Add), HEAL => Persistent;
-    "EXPIRE beside an earlier DEL and a new value": a(Add), CUT, a(Del), a(Add), b(Expire(90)), HEAL => Expires;
-    "EXPIRE beside a later SET": a(Add), CUT, b(Expire(9)), LATER, a(Set), HEAL => Persistent;
-    "EXPIRE beside a write": a(Add), CUT, b(Expire(90)), a(Add), HEAL => Expires;
+    "EXPIRE concurrent with DEL": a(Add), CUT, b(Expire(90)), a(Del), HEAL => Gone;
+    "EXPIRE concurrent with DEL, then written": a(Add), CUT, b(Expire(90)), a(Del), HEAL, b(Add) => Persistent;
+    "EXPIRE concurrent with a later DEL and a new value": a(Add), CUT, b(Expire(90)), a(Del), a(Add), HEAL => Persistent;
+    "EXPIRE concurrent with an earlier DEL and a new value": a(Add), CUT, a(Del), a(Add), b(Expire(90)), HEAL => Expires;
+    "EXPIRE concurrent with a later SET": a(Add), CUT, b(Expire(9)), LATER, a(Set), HEAL => Persistent;
+    "EXPIRE concurrent with a write": a(Add), CUT, b(Expire(90)), a(Add), HEAL => Expires;
     "a long EXPIRE after a short one": a(Add), CUT, a(Expire(9)), b(Expire(90)), LATER, HEAL => Expires;
     "a short EXPIRE after a long one": a(Add), CUT, a(Expire(90)), b(Expire(9)), LATER, HEAL => Gone;
     "EXPIRE, then PERSIST": a(Add), a(Expire(99)), CUT, a(Expire(90)), b(Persist), HEAL => Persistent;
     "PERSIST, then EXPIRE": a(Add), a(Expire(99)), CUT, b(Persist), a(Expire(90)), HEAL => Expires;
-    "DEL beside a write": a(Add), a(Expire(90)), CUT, a(Del), b(Add), HEAL => Expires;
-    "a write from before the end arrives late": a(Add), a(Expire(9)), CUT, b(Add), LATER, HEAL => Gone;
-    "the same, and its writer knew no EXPIRE": a(Add), CUT, a(Expire(9)), b(Add), LATER, HEAL => Gone;
-    "the same, and there is a new value": a(Add), a(Expire(9)), CUT, b(Add), LATER, a(Add), HEAL => Persistent;
-    "the same, and the key was set anew": a(Add), CUT, a(SetFor(9)), b(Add), LATER, HEAL => Gone;
-    "prolonged on one side of a cut": a(Add), a(Expire(9)), CUT, a(Expire(90)), LATER, HEAL => Expires;
-    "EXPIRE beside a later value that was deleted": CUT, b(Add), b(Expire(90)), a(Add), a(Del), HEAL => Expires;
-    "two first INCR with their EXPIRE": CUT, a(Incr), b(Incr), a(Expire(90)), b(Expire(90)), HEAL => Expires;
-    "DEL between INCR and its EXPIRE, beside a write": a(Add), CUT, b(Add), a(Del), a(Expire(90)), HEAL => Persistent;
+    "DEL concurrent with a write": a(Add), a(Expire(90)), CUT, a(Del), b(Add), HEAL => Expires;
+    "a write from before the deadline arrives late": a(Add), a(Expire(9)), CUT, b(Add), LATER, HEAL => Gone;
+    "a late write whose writer had not seen the EXPIRE": a(Add), CUT, a(Expire(9)), b(Add), LATER, HEAL => Gone;
+    "a late write after a new value was written": a(Add), a(Expire(9)), CUT, b(Add), LATER, a(Add), HEAL => Persistent;
+    "a late write after the key was SET again": a(Add), CUT, a(SetFor(9)), b(Add), LATER, HEAL => Gone;
+    "TTL extended on one side of a partition": a(Add), a(Expire(9)), CUT, a(Expire(90)), LATER, HEAL => Expires;
+    "EXPIRE concurrent with a later value that was deleted": CUT, b(Add), b(Expire(90)), a(Add), a(Del), HEAL => Expires;
+    "two concurrent first INCRs, each with its EXPIRE": CUT, a(Incr), b(Incr), a(Expire(90)), b(Expire(90)), HEAL => Expires;
+    "DEL between INCR and its EXPIRE, concurrent with a write": a(Add), CUT, b(Add), a(Del), a(Expire(90)), HEAL => Persistent;
 }

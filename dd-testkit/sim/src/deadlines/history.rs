@@ -91,7 +91,7 @@ impl History {
             if let Step::At(_, command) = step {
                 let expected = redis.command(*command, world.now());
                 if reply != expected {
-                    return fails(&world, &format!("Redis replies {expected}"));
+                    return fails(&world, &format!("Redis would reply {expected}"));
                 }
             }
         }
@@ -100,7 +100,7 @@ impl History {
         }
         world.finish();
         let stays = self.kind == Kind::Limiter && !world.state(0).values.is_empty();
-        let fault = stays.then_some("a counter stays for ever");
+        let fault = stays.then_some("a counter never expires");
         match world.fault().or(fault) {
             Some(fault) => fails(&world, fault),
             None => Ok(()),

@@ -63,7 +63,7 @@ pub fn outcome(case: &Case) -> Result<Outcome, String> {
     let stays = !world.state(0).values.is_empty();
     match stays == (left == Outcome::Persistent) {
         true => Ok(left),
-        false => Err(format!("{left:?}, and later not")),
+        false => Err(format!("the outcome was {left:?}, but changed later")),
     }
 }
 

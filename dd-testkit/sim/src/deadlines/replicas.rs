@@ -32,7 +32,7 @@ pub(super) struct Replicas {
 
 fn name(at: usize) -> NodeId {
     let name = ["a", "b", "c"][at];
-    name.parse().expect("a letter names a node")
+    name.parse().expect("the node name is valid")
 }
 
 fn millis(steps: u64) -> u64 {
@@ -48,7 +48,7 @@ impl Replicas {
                 peers: (0..nodes).map(name).collect(),
                 bootstrap: true,
                 ..Config::new(
-                    "keys".parse().expect("letters name a cluster"),
+                    "keys".parse().expect("the cluster name is valid"),
                     name(at),
                     ReplicaId::new(number, 1),
                     number,

@@ -251,10 +251,10 @@ impl World {
                 != (first.values.clone(), first.has_expiry_record)
         };
         if (1..self.pending_expire.len()).any(differs) {
-            return Some("replicas differ");
+            return Some("the replicas diverged");
         }
         if first.has_expiry_record && (!first.has_deadline || first.values.is_empty()) {
-            return Some("a word that says nothing stays for ever");
+            return Some("an obsolete expiry record is never collected");
         }
         let stays = self.intents.iter().rfind(|intents| !intents.expires_at);
         let expires_at = self.intents.iter().rfind(|intents| intents.expires_at);
@@ -263,7 +263,7 @@ impl World {
         {
             let lost = stays.values.difference(&self.removed);
             if lost.into_iter().any(|dot| !first.values.contains(dot)) {
-                return Some("the last word was 'no deadline', and a value is gone");
+                return Some("the latest decision was 'no deadline', but a value expired");
             }
         }
         // A "no TTL" decision that was later deleted only protects the writes that had seen it,
@@ -287,7 +287,7 @@ impl World {
                     .any(|other| other.seen.is_subset(writer_contexts))
             };
             if first.values.iter().any(|dot| !is_free(&dot)) {
-                return Some("the last word was a deadline, and a value stays for ever");
+                return Some("the latest decision was a deadline, but a value never expires");
             }
         }
         None

@@ -53,10 +53,12 @@ impl fmt::Display for Step {
                 None => write!(f, "n{at} does nothing"),
             },
             Self::Send { from, to } => write!(f, "n{from} sends n{to} a frame"),
-            Self::Arrive { from, to } => write!(f, "a frame of n{from} arrives at n{to}"),
-            Self::Cut { a, b } => write!(f, "the connection of n{a} and n{b} breaks"),
-            Self::Crash { at, empty: true } => write!(f, "n{at} crashes and returns empty"),
-            Self::Crash { at, empty: false } => write!(f, "n{at} crashes and returns as it was"),
+            Self::Arrive { from, to } => write!(f, "a frame from n{from} arrives at n{to}"),
+            Self::Cut { a, b } => write!(f, "the connection between n{a} and n{b} breaks"),
+            Self::Crash { at, empty: true } => write!(f, "n{at} crashes and restarts empty"),
+            Self::Crash { at, empty: false } => {
+                write!(f, "n{at} crashes and restarts with its state")
+            }
             Self::Wait => f.write_str("time passes"),
         }
     }
@@ -290,7 +292,7 @@ impl State {
         let result = change(&mut replica, self.now);
         while let Some(event) = replica.poll_event() {
             if let Event::Diverged(peer) = event {
-                return Err(format!("n{at} finds {peer} diverged"));
+                return Err(format!("n{at} reports that {peer} has diverged"));
             }
         }
         if !before.is_subset(replica.context()) {
@@ -310,7 +312,7 @@ impl State {
         );
         if actual != expected {
             let difference = actual.difference(&expected);
-            return Err(format!("n{at} is not what it should be:\n{difference}"));
+            return Err(format!("n{at} differs from the oracle:\n{difference}"));
         }
         for dots in &event_log.transactions {
             let shows = dots.iter().any(|dot| event_log.oracle.shows(*dot, context));
@@ -319,7 +321,7 @@ impl State {
                     .iter()
                     .all(|dot| event_log.oracle.reflects(*dot, context))
             {
-                return Err(format!("n{at} shows a part of the transaction {dots:?}"));
+                return Err(format!("n{at} exposes part of the transaction {dots:?}"));
             }
         }
         Ok(())
@@ -394,7 +396,7 @@ impl State {
         };
         let peer = name(from)?;
         self.change(to, |replica, now| replica.handle_frame(now, &peer, &frame))?
-            .map_err(|error| format!("n{to} refused a frame of n{from}: {error}"))?;
+            .map_err(|error| format!("n{to} rejected a frame from n{from}: {error}"))?;
         self.check(to)?;
         Ok(true)
     }
@@ -449,7 +451,7 @@ impl State {
                 return Ok(());
             }
         }
-        Err("the replicas never come to rest".to_owned())
+        Err("the replicas never become quiescent".to_owned())
     }
 
     fn is_equal(&self) -> bool {
@@ -481,14 +483,14 @@ impl State {
             let mut replica = node.replica.fork();
             if replica.recompute_fingerprint() != replica.status().fingerprint {
                 return Err(format!(
-                    "n{at}: the kept fingerprint is not the computed one"
+                    "n{at}: the stored fingerprint does not match the live events"
                 ));
             }
             roots.push(replica.state().root().clone());
         }
         match roots.windows(2).all(|two| two[0] == two[1]) {
             true => Ok(()),
-            false => Err("equal contexts, different states".to_owned()),
+            false => Err("replicas with equal contexts have different states".to_owned()),
         }
     }
 }

@@ -430,7 +430,7 @@ mod tests {
 
     #[test]
     fn replica_traffic_is_close_to_the_lower_bound() {
-        let sent = replicas(&Topology::tree(), Workload::GSet).expect("they converge");
+        let sent = replicas(&Topology::tree(), Workload::GSet).expect("the replicas converge");
         assert!((1_399.0..1_500.0).contains(&sent.elements), "{sent:?}");
     }
 }

@@ -56,9 +56,7 @@ impl Members {
 
     /// Returns the name of node `at`.
     pub fn name(at: usize) -> NodeId {
-        format!("n{at}")
-            .parse()
-            .expect("a letter and a number name a node")
+        format!("n{at}").parse().expect("the node name is valid")
     }
 
     fn number(name: &NodeId) -> Option<usize> {
@@ -207,7 +205,7 @@ impl Members {
             });
             assert!(
                 handled.is_none_or(|handled| handled.is_ok()),
-                "an honest message was refused"
+                "a valid message was rejected"
             );
         }
     }

@@ -88,15 +88,15 @@ pub fn merge(
     (keys..keys + events).try_for_each(|key| pair.count(0, key))?;
     each(pair.sync_replicas(0, "new keys", events)?);
     pair.increment_random_keys(0, events)?;
-    each(pair.sync_replicas(0, "changes of keys", events)?);
+    each(pair.sync_replicas(0, "updates of existing keys", events)?);
     pair.increment_random_keys(1, events)?;
-    each(pair.sync_replicas(1, "changes by a second writer", events)?);
+    each(pair.sync_replicas(1, "updates by a second writer", events)?);
     (0..events).try_for_each(|n| pair.change_set(n, true))?;
     each(pair.sync_replicas(0, "insertions into one set", events)?);
     (0..events).try_for_each(|n| pair.change_set(n, false))?;
-    each(pair.sync_replicas(0, "removals of elements", events)?);
+    each(pair.sync_replicas(0, "element removals", events)?);
     (0..events).try_for_each(|key| pair.delete(key))?;
-    each(pair.sync_replicas(0, "deletes of keys", events)?);
+    each(pair.sync_replicas(0, "key deletes", events)?);
     each(pair.collect_tombstones()?);
     Ok(())
 }
@@ -156,7 +156,9 @@ impl Pair {
         let end = self.now + Duration::from_secs(60);
         while self.replicas[0].status().context_hash != self.replicas[1].status().context_hash {
             if self.now > end {
-                return Err(format!("{what}: not equal after a minute"));
+                return Err(format!(
+                    "{what}: the replicas did not converge within a minute"
+                ));
             }
             self.now = self.now + Duration::from_millis(50);
             for replica in &mut self.replicas {
@@ -179,14 +181,14 @@ impl Pair {
     fn collect_tombstones(&mut self) -> Result<MergeCost, String> {
         let tombstones = |replica: &Replica| replica.state().tombstone_count();
         let kept = tombstones(&self.replicas[1]);
-        let mut merged = MergeCost::new("what was removed is forgotten", kept);
+        let mut merged = MergeCost::new("tombstone collection", kept);
         for at in 0..2 {
             self.replicas[at].handle_connected(self.now, &self.nodes[1 - at]);
         }
         let end = self.now + Duration::from_secs(3600);
         while self.replicas.iter().any(|replica| tombstones(replica) > 0) {
             if self.now > end {
-                return Err("tombstones are kept after an hour".to_owned());
+                return Err("tombstones were not collected within an hour".to_owned());
             }
             let next = self.replicas.iter().map(Replica::poll_timeout).min();
             self.now = next.map_or(self.now, |next| next.max(self.now));
@@ -249,7 +251,7 @@ mod tests {
         merge(500, 100, 4096, |merged| {
             let costs_bytes = merged.bytes > 2 * merged.events as u64;
             assert!(
-                costs_bytes || merged.what.ends_with("forgotten"),
+                costs_bytes || merged.what == "tombstone collection",
                 "{merged:?}"
             );
             kinds.push((merged.what, merged.events));

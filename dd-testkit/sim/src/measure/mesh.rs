@@ -106,7 +106,7 @@ impl Mesh {
         let end = self.now + max;
         while !self.is_equal() {
             if self.now >= end {
-                return Err(format!("not equal after {max:?}"));
+                return Err(format!("the replicas did not converge within {max:?}"));
             }
             self.run(Duration::from_millis(50))?;
         }

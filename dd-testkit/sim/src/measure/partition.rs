@@ -93,7 +93,7 @@ impl PartitionedPair {
                 .map_err(|error| error.to_string())?;
             self.mesh.run(Duration::from_secs(1))?;
             if self.mesh.replicas[0].status().records > 0 {
-                return Err("the removal was not forgotten".to_owned());
+                return Err("the tombstone was not collected".to_owned());
             }
         }
         self.sync_replicas(keys)

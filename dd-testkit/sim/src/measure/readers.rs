@@ -143,7 +143,7 @@ pub fn spread(
     net.run_until(start, |on_delivery| progress.on_delivery(on_delivery))?;
     if progress.times.len() < members {
         return Err(format!(
-            "after {STARTUP_TIMEOUT:?} some node lacks the first writes"
+            "a node is still missing the initial writes after {STARTUP_TIMEOUT:?}"
         ));
     }
     let ready = std::mem::take(&mut progress.times).into_iter().max();
@@ -159,7 +159,9 @@ pub fn spread(
     let (after, mut times) = (received(&net, members), progress.times);
     if times.len() != writes {
         let missing = writes - times.len();
-        return Err(format!("{missing} of {writes} writes are not everywhere"));
+        return Err(format!(
+            "{missing} of {writes} writes did not reach all nodes"
+        ));
     }
     times.sort_unstable();
     Ok(Spread {

@@ -206,7 +206,9 @@ pub fn spread(nodes: usize, regions: usize, rate: usize, seconds: usize) -> Resu
     })?;
     if !progress.open.is_empty() {
         let missing = progress.open.len();
-        return Err(format!("{missing} of {writes} writes are not everywhere"));
+        return Err(format!(
+            "{missing} of {writes} writes did not reach all nodes"
+        ));
     }
     let mut times = progress.times;
     times.sort_unstable();
@@ -215,7 +217,7 @@ pub fn spread(nodes: usize, regions: usize, rate: usize, seconds: usize) -> Resu
     let mut contexts = net.nodes.iter().map(|node| node.replica.context());
     match contexts.all(|context| context == first) {
         true => Ok(Spread { times, copies }),
-        false => Err("the nodes are not equal at the end".to_owned()),
+        false => Err("the nodes did not converge".to_owned()),
     }
 }
 

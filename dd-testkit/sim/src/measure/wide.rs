@@ -93,7 +93,7 @@ pub fn write(nodes: usize, writers: usize, seconds: usize) -> Result<Costs, Stri
     let first = hashes.next();
     match hashes.all(|hash| Some(hash) == first) {
         true => Ok(costs),
-        false => Err("the nodes are not equal at the end".to_owned()),
+        false => Err("the nodes did not converge".to_owned()),
     }
 }
 

@@ -115,7 +115,7 @@ pub fn run(seed: u64, broken: Option<DisabledRule>) -> Result<bool, Failure> {
         let blind = nodes.iter().filter(|node| node.votes && !node.has).count();
         if confirmed && somebody && blind >= majority && nodes[0].nonce == writer {
             let what =
-                format!("{blind} of {count} that vote do not have what a majority confirmed");
+                format!("{blind} of {count} voters are missing a write that a majority confirmed");
             return Err(Failure { seed, what });
         }
     }
@@ -132,14 +132,17 @@ mod tests {
         for seed in 0..200_000 {
             confirmed += u64::from(run(seed, None).unwrap());
         }
-        assert!(confirmed > 50_000, "confirmed in {confirmed} runs only");
+        assert!(
+            confirmed > 50_000,
+            "the write was confirmed in only {confirmed} runs"
+        );
     }
 
     #[test]
     fn disabling_any_rule_is_detected() {
         for broken in [DisabledRule::OneRound, DisabledRule::Vote] {
             let failed = (0..500_000).find(|seed| run(*seed, Some(broken)).is_err());
-            assert!(failed.is_some(), "without {broken:?} nothing was noticed");
+            assert!(failed.is_some(), "disabling {broken:?} was not detected");
         }
     }
 }

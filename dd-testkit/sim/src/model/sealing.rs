@@ -213,7 +213,7 @@ fn check(seed: u64, members: &[Member]) -> Result<(), Failure> {
     for (at, member) in members.iter().enumerate() {
         if let Some(lost) = member.holds.difference(sealed).next() {
             let what =
-                format!("member {at} holds event {lost}, which a seal with {sealed:?} calls void");
+                format!("member {at} holds event {lost}, which the seal over {sealed:?} voids");
             return Err(Failure { seed, what });
         }
     }
@@ -476,7 +476,7 @@ impl SplitRun {
             let live: Numbers = live.collect();
             if live != node.live {
                 let what = format!(
-                    "node {at} has {:?} live, and should have {live:?}",
+                    "node {at} has the live events {:?}, expected {live:?}",
                     node.live
                 );
                 return Err(Failure { seed, what });
@@ -490,7 +490,7 @@ impl SplitRun {
                 .filter(same)
                 .any(|other| other.live != node.live)
             {
-                let what = format!("node {at} has another state than one of an equal context");
+                let what = format!("node {at} differs from a node with an equal context");
                 return Err(Failure { seed, what });
             }
         }
@@ -508,7 +508,7 @@ mod tests {
         for seed in 0..40_000 {
             sealed += u64::from(run(seed, None).unwrap());
         }
-        assert!(sealed > 1_000, "sealed in {sealed} runs only");
+        assert!(sealed > 1_000, "only {sealed} runs produced a seal");
     }
 
     #[test]
@@ -521,7 +521,7 @@ mod tests {
         ];
         for (broken, first) in all {
             let failed = (first..1_000_000).find(|seed| run(*seed, Some(broken)).is_err());
-            assert!(failed.is_some(), "without {broken:?} nothing was noticed");
+            assert!(failed.is_some(), "disabling {broken:?} was not detected");
         }
     }
 
@@ -546,7 +546,7 @@ mod tests {
         ];
         for (broken, first) in all {
             let failed = (first..100_000).find(|seed| run_split(*seed, Some(broken)).is_err());
-            assert!(failed.is_some(), "without {broken:?} nothing was noticed");
+            assert!(failed.is_some(), "disabling {broken:?} was not detected");
         }
     }
 }

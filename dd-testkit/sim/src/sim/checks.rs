@@ -40,7 +40,7 @@ impl World {
         self.nodes[at].full = full;
         if actual != expected {
             return Err(format!(
-                "at {:?} after {after} node {at} is not what it should be:\n{}",
+                "at {:?}, after {after}: node {at} differs from the oracle:\n{}",
                 self.now,
                 actual.difference(&expected)
             ));
@@ -50,7 +50,7 @@ impl World {
             let shows = dots.iter().any(|dot| self.oracle.shows(*dot, context));
             if shows && !dots.iter().all(|dot| self.oracle.reflects(*dot, context)) {
                 return Err(format!(
-                    "at {:?} after {after} node {at} shows a part of the transaction {dots:?}",
+                    "at {:?}, after {after}: node {at} exposes part of the transaction {dots:?}",
                     self.now
                 ));
             }
@@ -80,7 +80,8 @@ impl World {
                 let counts = members.is_none_or(|members| members.of(at).contains(&other));
                 if counts && node.replica.is_some() && !of_it(&node.full).is_subset(&seen) {
                     return Err(format!(
-                        "node {at} sealed {last} with {seen:?}, and node {other} has {:?}",
+                        "node {at} sealed {last} having seen {seen:?}, but node {other} has seen \
+                         {:?}",
                         of_it(&node.full)
                     ));
                 }
@@ -97,7 +98,10 @@ impl World {
             full.set(origin, seqs.clone());
         }
         for seal in context.seals().iter() {
-            let sealed = self.sealed.get(&seal).ok_or("a seal that was not noted")?;
+            let sealed = self
+                .sealed
+                .get(&seal)
+                .ok_or("every seal has been recorded")?;
             full.union(sealed);
         }
         Ok(full)
@@ -120,8 +124,11 @@ impl World {
         self.await_reader()?;
         // Wait until there is nothing left to seal.
         if self.members.is_some() {
-            self.await_condition("what those wrote who are gone", World::unsealed_incarnation)?;
-            self.await_condition("who owns what", World::misplaced_owned)?;
+            self.await_condition(
+                "the sealing of dead incarnations",
+                World::unsealed_incarnation,
+            )?;
+            self.await_condition("the owned keys", World::misplaced_owned)?;
         } else {
             self.pass(SEALING_TIMEOUT)?;
         }
@@ -172,13 +179,15 @@ impl World {
             self.tally.gateways += u64::from(regions.iter().any(|other| other.source.is_some()));
             if replica.recompute_fingerprint() != kept {
                 return Err(format!(
-                    "node {at}: the kept fingerprint is not the computed one"
+                    "node {at}: the stored fingerprint does not match the live events"
                 ));
             }
             match &first {
                 Some((other, fingerprint)) => {
                     if other.root() != state.root() || *fingerprint != kept {
-                        return Err(format!("node {at}: equal contexts, another state"));
+                        return Err(format!(
+                            "node {at} differs from a node with an equal context"
+                        ));
                     }
                 }
                 None => first = Some((state, kept)),
@@ -202,7 +211,7 @@ impl World {
             }
             if after != before {
                 return Err(format!(
-                    "{} sessions were sent between equal replicas",
+                    "{} syncs were sent between converged replicas",
                     after - before
                 ));
             }

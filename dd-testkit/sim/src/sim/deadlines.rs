@@ -100,7 +100,9 @@ impl World {
                 continue;
             }
             if kind != Kind::Remove {
-                return Err(format!("node {at} wrote at {path:?} by itself"));
+                return Err(format!(
+                    "node {at} made an unexpected automatic write at {path:?}"
+                ));
             }
             self.check_expired(&before, &path)?;
             self.tally.ended += 1;
@@ -111,7 +113,7 @@ impl World {
     /// Checks that a value that a node deleted automatically had really expired.
     fn check_expired(&self, before: &DotStore, path: &Path) -> Result<(), String> {
         let key = before.root().get(&path[..1]);
-        let key = key.ok_or("a node removed nothing by itself")?;
+        let key = key.ok_or("an automatic delete removed nothing")?;
         let is_word = |shape: &[u8]| shape == EXPIRY_SHAPE;
         let has_value = key.children().iter().any(|(shape, _)| !is_word(shape));
         if !has_value || path.get(1).is_some_and(|shape| is_word(shape)) {
@@ -119,7 +121,7 @@ impl World {
         }
         let expiry = LwwRegister::<u64>::view(key.children().get(EXPIRY_SHAPE));
         let ends = expiry.get().map_err(|error| error.to_string())?;
-        let ends = ends.ok_or("a key without a deadline ended")?;
+        let ends = ends.ok_or("a key without a deadline expired")?;
         let latest = self
             .deadlines
             .iter()
@@ -134,7 +136,7 @@ impl World {
             Ok(())
         } else {
             Err(format!(
-                "{path:?} ended when {passed} clocks had passed its deadline"
+                "{path:?} expired when only {passed} clocks had passed its deadline"
             ))
         }
     }
@@ -194,7 +196,8 @@ impl World {
                 let is_shown = replica.deadline(key.as_bytes()).is_some();
                 if !is_later && (is_whole || is_shown && are_most) {
                     return Err(format!(
-                        "node {at} has the key {key} with the word {expiry:?}, which should have been cleared by {right}"
+                        "node {at} still has the key {key} with the expiry record {expiry:?}, \
+                         which should have been cleared by {right}"
                     ));
                 }
             }

@@ -160,7 +160,7 @@ impl<'r> Attack<'r> {
         let (after, max) = (size(&self.victim), before + received * GROWTH.0 + GROWTH.1);
         if after > max {
             return Err(format!(
-                "{received} bytes made a replica grow from {before} to {after}"
+                "receiving {received} bytes grew a replica from {before} to {after}"
             ));
         }
         Ok(())
@@ -180,7 +180,7 @@ impl<'r> Attack<'r> {
         self.victim.handle_timeout(now);
         let kept = self.victim.status().fingerprint;
         if self.victim.recompute_fingerprint() != kept {
-            return Err("a hostile peer made the kept fingerprint wrong".to_owned());
+            return Err("a hostile peer corrupted the stored fingerprint".to_owned());
         }
         Ok(())
     }
@@ -206,7 +206,7 @@ fn rejects(victim: &mut Replica, now: Time, from: &NodeId, frame: &Bytes) -> Res
         return Ok(false);
     }
     if victim.state() != before || victim.status().fingerprint != kept {
-        return Err(format!("a refused frame changed the state: {frame:02x?}"));
+        return Err(format!("a rejected frame changed the state: {frame:02x?}"));
     }
     Ok(true)
 }

@@ -324,7 +324,9 @@ impl World {
                     only = true;
                     let handled = message
                         .and_then(|message| swim.handle_message(now, &name(*from), &message));
-                    handled.map_err(|error| format!("node {at} refused n{from}: {error}"))?;
+                    handled.map_err(|error| {
+                        format!("node {at} rejected a message from n{from}: {error}")
+                    })?;
                 }
             }
             Arrival::MemberTimer => {
@@ -450,12 +452,12 @@ impl World {
         let members = self.members.as_ref().map_or(0, |all| all.of(at).len());
         if counted != members {
             return Err(format!(
-                "node {at} counts majorities over {counted} nodes, and has {members} members"
+                "node {at} computes majorities over {counted} nodes, but has {members} members"
             ));
         }
         self.record_new_events(at, &before)?;
         self.reevaluate_guarantees();
-        self.pump(at, "a change of members")
+        self.pump(at, "a membership change")
     }
 
     fn replay_connections(&mut self, at: usize) {

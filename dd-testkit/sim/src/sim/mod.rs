@@ -96,7 +96,7 @@ macro_rules! tally {
     ($($name:ident,)*) => {
         /// Statistics of one or more runs.
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-        #[allow(missing_docs, reason = "the names say what was counted")]
+        #[allow(missing_docs, reason = "the field names describe the counters")]
         pub struct Tally {
             $(pub $name: u64,)*
             /// A platform-independent hash of everything sent and delivered, with timestamps. For

@@ -91,7 +91,7 @@ impl World {
             .filter(|other| self.network.link(at, *other).connection != 0)
             .count();
         if damaged && self.members.is_some() && self.tally.removals == 0 {
-            let what = "loses what it wrote, and nobody had removed a node";
+            let what = "loses its own writes, although no node was removed";
             return Err(format!("at {now:?} node {at} {what}"));
         }
         self.nodes[at].damaged |= damaged;
@@ -115,6 +115,6 @@ impl World {
         self.tally.owned_put_right += self.record_new_events(at, &DotStore::new())?.len() as u64;
         self.restore_after_reset(at)?;
         self.assign_regions(at);
-        self.pump(at, "it was made anew")
+        self.pump(at, "a reset")
     }
 }

@@ -167,19 +167,19 @@ impl World {
         replica
             .own(now, family.as_bytes())
             .and_then(|()| change.make(replica, now, wall, &key))
-            .map_err(|error| format!("{change:?} at {key} was refused: {error}"))?;
+            .map_err(|error| format!("{change:?} at {key} was rejected: {error}"))?;
         if owner == at {
             let value = wrote[at].entry(key.clone()).or_default();
             change.record(value);
             let stands = Value::of(replica, &key);
             if stands != *value {
                 return Err(format!(
-                    "after {change:?} its owner has {stands:?} at {key}, and wrote {value:?}"
+                    "after {change:?}, the owner has {stands:?} at {key}, but wrote {value:?}"
                 ));
             }
         }
         self.tally.owned_writes += self.record_new_events(at, &before)?.len() as u64;
-        self.pump(at, "a write of an owned key")
+        self.pump(at, "a write to an owned key")
     }
 
     /// Records and counts the automatic changes that replica `at` made to owned keys since the
@@ -193,13 +193,16 @@ impl World {
         for (_, path, kind) in self.record_new_events(at, before)? {
             let key = path.first().map(|key| key.as_bytes()).unwrap_or_default();
             let family = PREFIXES.iter().find_map(|f| key.strip_prefix(f.as_bytes()));
-            let rest = family.ok_or("a node made an event by itself at a key that is nobody's")?;
+            let rest =
+                family.ok_or("a node made an automatic change to a key that has no owner")?;
             if rest.starts_with(own.as_bytes()) {
                 self.tally.owned_put_right += 1;
             } else if kind == Kind::Remove {
                 self.tally.owned_deleted += 1;
             } else {
-                return Err(format!("node {at} wrote at {path:?} by itself"));
+                return Err(format!(
+                    "node {at} made an unexpected automatic write at {path:?}"
+                ));
             }
         }
         Ok(())
@@ -225,7 +228,7 @@ impl World {
                 .iter()
                 .map(|(key, value)| (key, value))
                 .eq(wanted.clone());
-            (!equal).then(|| format!("{} has {stands:?}, wanted {wanted:?}", node.id))
+            (!equal).then(|| format!("{} has {stands:?}, expected {wanted:?}", node.id))
         })
     }
 }

@@ -166,7 +166,8 @@ impl Quorum {
         });
         match missed {
             Some(events) => Err(format!(
-                "node {node} read from a majority and misses {events:?}, which a majority had confirmed"
+                "a majority read on node {node} is missing {events:?}, which a majority had \
+                 confirmed"
             )),
             None => Ok(done),
         }
@@ -219,7 +220,7 @@ impl Quorum {
                 let (missing, max) = (missing.count(), own.len() - majority(own.len()));
                 if missing > max {
                     return Err(format!(
-                        "{:?} is confirmed, and {missing} of {own:?} vote without it",
+                        "{:?} is confirmed, but {missing} voters among {own:?} are missing it",
                         write.events
                     ));
                 }

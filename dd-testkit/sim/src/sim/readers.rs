@@ -32,7 +32,7 @@ pub(super) struct Reader {
 
 impl Reader {
     pub(super) fn new(seed: u64) -> Self {
-        let node: NodeId = "reader".parse().expect("letters are a name");
+        let node: NodeId = "reader".parse().expect("the node name is valid");
         let mut reader = Self {
             rng: Rng::new(!seed),
             replica: Replica::reader(config(&node, 1), None, Time::ZERO),
@@ -55,7 +55,7 @@ impl Reader {
 }
 
 fn config(node: &NodeId, incarnation: u64) -> Config {
-    let cluster = "sim".parse().expect("letters are a name");
+    let cluster = "sim".parse().expect("the node name is valid");
     let replica = ReplicaId::new(u64::MAX, incarnation);
     Config::new(cluster, node.clone(), replica, u64::MAX - incarnation)
 }
@@ -107,7 +107,7 @@ impl World {
             reader.replica.handle_disconnected(now, &id);
             if let Some(source) = self.running(at, process) {
                 source.handle_disconnected(now, &reader.node);
-                self.pump(at, "a reader that goes")?;
+                self.pump(at, "a read replica disconnecting")?;
             }
         }
         (reader.to_reader, reader.to_source) = Default::default();
@@ -122,7 +122,7 @@ impl World {
             source.handle_connected(now, &reader.node);
             reader.source = Some((at, source.replica_id()));
         }
-        self.pump(at, "a reader that comes")
+        self.pump(at, "a read replica connecting")
     }
 
     fn running(&mut self, at: usize, process: ReplicaId) -> Option<&mut Replica> {
@@ -151,12 +151,15 @@ impl World {
         }
         if let Some(frame) = reader.to_source.pop_front() {
             let handled = source.handle_frame(now, &name, &frame);
-            handled.map_err(|error| format!("node {at} refused a frame of the reader: {error}"))?;
-            self.pump(at, "a frame of the reader")?;
+            handled.map_err(|error| {
+                format!("node {at} rejected a frame from the read replica: {error}")
+            })?;
+            self.pump(at, "a frame from the read replica")?;
         }
         if let Some(frame) = reader.to_reader.pop_front() {
             let handled = reader.replica.handle_frame(now, &id, &frame);
-            handled.map_err(|error| format!("the reader refused a frame of {id}: {error}"))?;
+            handled
+                .map_err(|error| format!("the read replica rejected a frame from {id}: {error}"))?;
         }
         while reader.to_source.len() < WINDOW
             && let Some(frame) = reader.replica.poll_transmit(now, &id)
@@ -171,7 +174,9 @@ impl World {
                     self.reset_reader(reader);
                     return Ok(());
                 }
-                Event::Diverged(peer) => return Err(format!("the reader finds {peer} diverged")),
+                Event::Diverged(peer) => {
+                    return Err(format!("the read replica reports that {peer} has diverged"));
+                }
                 _ => {}
             }
         }
@@ -189,7 +194,7 @@ impl World {
         if actual != expected {
             let difference = actual.difference(&expected);
             return Err(format!(
-                "at {:?} the reader is not what it should be:\n{difference}",
+                "at {:?}: the read replica differs from the oracle:\n{difference}",
                 self.now
             ));
         }
@@ -207,7 +212,7 @@ impl World {
         while result.is_ok() && !self.has_all(&reader) {
             if self.now > deadline {
                 result = Err(format!(
-                    "the reader lacks something {CATCH_UP_TIMEOUT:?} after healing: {:?}",
+                    "the read replica has not caught up {CATCH_UP_TIMEOUT:?} after healing: {:?}",
                     reader.replica.status()
                 ));
                 break;

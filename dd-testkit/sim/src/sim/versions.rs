@@ -115,10 +115,10 @@ impl World {
                 change(cursor.reborrow(), levels, rng);
                 Ok(())
             })
-            .map_err(|error| format!("a later value was refused: {error}"))?;
+            .map_err(|error| format!("a value of a newer type was rejected: {error}"))?;
         let made = self.record_new_events(at, &before)?;
         self.tally.later_values += made.len() as u64;
-        self.pump(at, "a later value")
+        self.pump(at, "a write of a newer type")
     }
 
     fn send_newer_frame(&mut self, at: usize) {

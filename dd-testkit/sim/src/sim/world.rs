@@ -285,7 +285,7 @@ impl World {
         if self.deadlines.is_some() {
             let before = replica.state();
             op.run(&mut Call { replica, now, wall })
-                .map_err(|error| format!("{op:?} was refused: {error}"))?;
+                .map_err(|error| format!("{op:?} was rejected: {error}"))?;
             if !self.record_new_events(at, &before)?.is_empty() {
                 self.promise(at);
             }
@@ -297,7 +297,7 @@ impl World {
         let runs = runs_of(id.node(), replica.state().root().get(&footprint.path));
         let mut call = Call { replica, now, wall };
         op.run(&mut call)
-            .map_err(|error| format!("{op:?} was refused: {error}"))?;
+            .map_err(|error| format!("{op:?} was rejected: {error}"))?;
         let state = replica.state();
         let made = state.context().max(id) - bare.max(id);
         if made > 0 {
@@ -378,7 +378,7 @@ impl World {
         });
         if gives_up || outcome.is_err() {
             if outcome != Err(UpdateError::Key(0)) || replica.state() != before {
-                return Err(format!("{ops:?} was to give up: {outcome:?}"));
+                return Err(format!("{ops:?} should have been aborted: {outcome:?}"));
             }
             return Ok(());
         }
@@ -386,7 +386,7 @@ impl World {
             let made = self.record_new_events(at, &before)?;
             made.into_iter().map(|(dot, ..)| dot).collect()
         } else if *replica.state().context() != seen {
-            return Err(format!("{ops:?} made other events than it said"));
+            return Err(format!("{ops:?} created different events than it reported"));
         } else {
             events.iter().map(|event| event.0).collect()
         };
@@ -703,7 +703,7 @@ impl World {
             ) if connection == current => {
                 replica
                     .handle_frame(now, &id, &frame)
-                    .map_err(|error| format!("node {at} refused a frame of {id}: {error}"))?;
+                    .map_err(|error| format!("node {at} rejected a frame from {id}: {error}"))?;
             }
             (Arrival::Timer, _) => {
                 if self.nodes[at].timer != Some(now) {
@@ -720,7 +720,7 @@ impl World {
         self.pump(at, "input")?;
         // A delivered frame frees space in the sender's window.
         if let Some(peer) = peer {
-            self.pump(peer, "room")?;
+            self.pump(peer, "a link becoming writable")?;
         }
         Ok(())
     }
@@ -750,7 +750,7 @@ impl World {
             damaged |= matches!(event, dd_gossip::Event::Damaged(_));
             if let dd_gossip::Event::Diverged(peer) = event {
                 return Err(format!(
-                    "at {now:?} node {at} finds {peer} diverged after {after}"
+                    "at {now:?}: node {at} reports that {peer} has diverged after {after}"
                 ));
             }
         }
@@ -796,7 +796,5 @@ impl World {
 }
 
 pub(super) fn name(at: usize) -> NodeId {
-    format!("n{at}")
-        .parse()
-        .expect("a letter and a number name a node")
+    format!("n{at}").parse().expect("the node name is valid")
 }

@@ -71,7 +71,7 @@ impl Network {
 
     pub(super) fn open(&mut self, node: &NodeId) -> PortId {
         if let Some(previous) = self.names.remove(node) {
-            self.drop_all_connections(previous, "another transport took the place of this node's");
+            self.drop_all_connections(previous, "replaced by another transport for this node");
         }
         let id = self.next_port;
         self.next_port += 1;
@@ -97,7 +97,7 @@ impl Network {
     pub(super) fn cut(&mut self, a: &NodeId, b: &NodeId) {
         self.cuts.insert(pair(a, b));
         if let Some(&port) = self.names.get(a) {
-            self.drop_connection(port, b, "the network is cut");
+            self.drop_connection(port, b, "the network is partitioned");
         }
     }
 
@@ -118,7 +118,7 @@ impl Network {
     pub(super) fn forget(&mut self, id: PortId, node: &NodeId) {
         if let Some(port) = self.ports.get_mut(&id) {
             port.dialling.remove(node);
-            self.drop_connection(id, node, "it is no peer any more");
+            self.drop_connection(id, node, "the peer was removed");
         }
     }
 
@@ -237,7 +237,7 @@ impl Network {
 
     /// Removes a dropped transport.
     pub(super) fn remove(&mut self, id: PortId) {
-        self.drop_all_connections(id, "the peer is gone without a clean close");
+        self.drop_all_connections(id, "the peer disappeared without a clean close");
         if let Some(port) = self.ports.remove(&id)
             && self.names.get(&port.node) == Some(&id)
         {

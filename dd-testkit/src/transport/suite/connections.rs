@@ -25,7 +25,7 @@ pub async fn not_connected<F: TransportFactory>(factory: &mut F) -> Result<(), V
     pair.await_connected(factory, Clause::Connects).await?;
     let answer = pair.left.transport.send(&stranger, vec![1].into());
     if answer != Err(SendError::NotConnected) {
-        let what = format!("a frame for an unknown node was answered with {answer:?}");
+        let what = format!("sending to an unknown node returned {answer:?}");
         return Err(Violation::new(Clause::NotConnected, what));
     }
     pair.left.transport.disconnect(&stranger, "no reason");
@@ -36,7 +36,7 @@ fn refused<T: Transport>(end: &mut End<T>, when: &str) -> Result<(), Violation> 
     match end.send(&b"x"[..]) {
         Err(SendError::NotConnected) => Ok(()),
         answer => {
-            let what = format!("a frame {when} was answered with {answer:?}");
+            let what = format!("sending {when} returned {answer:?}");
             Err(Violation::new(Clause::NotConnected, what))
         }
     }
@@ -109,7 +109,7 @@ async fn once<F: TransportFactory>(
 ///
 /// Returns a [`Violation`] if the transport fails the check.
 pub async fn reconnects<F: TransportFactory>(factory: &mut F) -> Result<(), Violation> {
-    const REASON: &str = "a frame that can't be accepted";
+    const REASON: &str = "a frame that must be rejected";
 
     let mut pair = Pair::connected(factory).await?;
     for side in [Side::Left, Side::Right] {
@@ -128,7 +128,7 @@ pub async fn reconnects<F: TransportFactory>(factory: &mut F) -> Result<(), Viol
         ] {
             let reason = await_disconnect(factory, &mut pair, at).await?;
             if expects_reason && !reason.contains(REASON) {
-                let what = format!("the peer was told {reason:?}, not the reason {REASON:?}");
+                let what = format!("the peer got the reason {reason:?}, expected {REASON:?}");
                 return Err(Violation::new(Clause::Reconnects, what));
             }
         }

@@ -48,7 +48,7 @@ pub async fn clean_close<F: TransportFactory>(factory: &mut F) -> Result<(), Vio
             Some(Some(event)) => match event? {
                 TransportEvent::Frame { frame, .. } => {
                     if number_of(&frame, LENGTH) != Some(received) {
-                        let what = format!("another frame came in the place of frame {received}");
+                        let what = format!("expected frame {received}, got a different frame");
                         return Err(Violation::new(clause, what));
                     }
                     received += 1;
@@ -58,15 +58,16 @@ pub async fn clean_close<F: TransportFactory>(factory: &mut F) -> Result<(), Vio
             },
             None => {
                 let what = format!(
-                    "{received} of {sent} frames arrived; closing ended: {closed}; \
-                     the peer was told: {ended}"
+                    "{received} of {sent} frames arrived; close completed: {closed}; peer \
+                     notified: {ended}"
                 );
                 return Err(Violation::new(clause, what));
             }
         }
     }
     if received != sent {
-        let what = format!("{sent} frames were accepted and {received} arrived before the end");
+        let what =
+            format!("{sent} frames were accepted, but {received} arrived before the disconnect");
         return Err(Violation::new(clause, what));
     }
     Ok(())
@@ -92,7 +93,7 @@ pub async fn after_close<F: TransportFactory>(factory: &mut F) -> Result<(), Vio
     pair.left.transport.close();
     let answer = pair.left.send(&b"late"[..]);
     if answer != Err(SendError::NotConnected) {
-        let what = format!("a frame after close was answered with {answer:?}");
+        let what = format!("sending after close returned {answer:?}");
         return Err(Violation::new(clause, what));
     }
     let peer = pair.right.node.clone();
@@ -118,7 +119,7 @@ pub async fn after_close<F: TransportFactory>(factory: &mut F) -> Result<(), Vio
     });
     match within(factory, step).await {
         Some(()) => Ok(()),
-        None => Err(Violation::new(clause, "closing did not end")),
+        None => Err(Violation::new(clause, "close did not complete")),
     }
 }
 
@@ -136,11 +137,11 @@ pub async fn drop_ends<F: TransportFactory>(factory: &mut F) -> Result<(), Viola
     match event.transpose()? {
         Some(TransportEvent::Disconnected { .. }) => {}
         Some(other) => return Err(unexpected(clause, &other, "Disconnected")),
-        None => return Err(Violation::new(clause, "the peer was not told")),
+        None => return Err(Violation::new(clause, "the peer was not notified")),
     }
     let answer = right.send(&b"x"[..]);
     if answer != Err(SendError::NotConnected) {
-        let what = format!("a frame after Disconnected was answered with {answer:?}");
+        let what = format!("sending after Disconnected returned {answer:?}");
         return Err(Violation::new(Clause::NotConnected, what));
     }
     let left = End::make(factory, "a", "b")?;

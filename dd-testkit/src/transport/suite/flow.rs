@@ -38,7 +38,8 @@ async fn fill<F: TransportFactory>(
     loop {
         while !pair.left.is_blocked {
             if sent as usize * LENGTH > factory.in_flight() {
-                let what = format!("{sent} frames of {LENGTH} bytes were accepted, none was read");
+                let what =
+                    format!("{sent} frames of {LENGTH} bytes were accepted although none was read");
                 return Err(Violation::new(CLAUSE, what));
             }
             sent += send_or_wait(pair, sent)?;
@@ -61,7 +62,7 @@ fn send_or_wait<T: dd_gossip::Transport>(
         Ok(()) => Ok(1),
         Err(SendError::Full) => Ok(0),
         Err(error) => {
-            let what = format!("frame {number} was refused: {error}");
+            let what = format!("frame {number} was rejected: {error}");
             Err(Violation::new(CLAUSE, what))
         }
     }
@@ -99,7 +100,7 @@ async fn read<F: TransportFactory>(
         match pair.either(factory).await? {
             Some((Side::Right, TransportEvent::Frame { frame, .. })) => {
                 if number_of(&frame, LENGTH) != Some(received) {
-                    let what = format!("another frame came in the place of frame {received}");
+                    let what = format!("expected frame {received}, got a different frame");
                     return Err(Violation::new(CLAUSE, what));
                 }
                 received += 1;
@@ -111,7 +112,7 @@ async fn read<F: TransportFactory>(
                 return Err(Violation::new(CLAUSE, what));
             }
             None => {
-                let what = format!("{sent} frames were accepted and {received} arrived");
+                let what = format!("{sent} frames were accepted, but {received} arrived");
                 return Err(Violation::new(CLAUSE, what));
             }
         }

@@ -30,7 +30,10 @@ pub async fn in_order<F: TransportFactory>(factory: &mut F) -> Result<(), Violat
             match pair.either(factory).await? {
                 Some((side, TransportEvent::Frame { frame, .. })) if side == to => {
                     received.push(number_of(&frame, LENGTH).ok_or_else(|| {
-                        Violation::new(Clause::FramesWhole, "a frame has other bytes than any sent")
+                        Violation::new(
+                            Clause::FramesWhole,
+                            "a frame does not match any that was sent",
+                        )
                     })?);
                 }
                 Some((_, TransportEvent::Writable { .. })) => {}
@@ -65,7 +68,7 @@ fn check_sequence(received: Vec<u32>) -> Result<(), Violation> {
         return Err(Violation::new(Clause::FramesArrive, what));
     }
     let at = received.iter().zip(0..).find(|(got, at)| **got != *at);
-    let what = at.map(|(got, at)| format!("frame {got} arrived in the place of frame {at}"));
+    let what = at.map(|(got, at)| format!("frame {got} arrived instead of frame {at}"));
     Err(Violation::new(
         Clause::FramesInOrder,
         what.unwrap_or_default(),
@@ -83,7 +86,7 @@ pub async fn sizes<F: TransportFactory>(factory: &mut F) -> Result<(), Violation
     for length in [0, MAX_FRAME + 1] {
         let answer = pair.left.send(vec![7; length]);
         if answer != Err(SendError::Size(length)) {
-            let what = format!("a frame of {length} bytes was answered with {answer:?}");
+            let what = format!("sending a frame of {length} bytes returned {answer:?}");
             return Err(Violation::new(Clause::FrameSizes, what));
         }
     }
@@ -92,7 +95,7 @@ pub async fn sizes<F: TransportFactory>(factory: &mut F) -> Result<(), Violation
         accept(Clause::FrameSizes, pair.left.send(frame.clone()))?;
         let arrived = pair.frame(factory, Side::Right, Clause::FrameSizes).await?;
         if arrived != frame {
-            let what = format!("a frame of {length} bytes arrived with other bytes");
+            let what = format!("a frame of {length} bytes arrived corrupted");
             return Err(Violation::new(Clause::FramesWhole, what));
         }
     }
@@ -127,7 +130,7 @@ pub async fn stats<F: TransportFactory>(factory: &mut F) -> Result<(), Violation
     ];
     for (name, counted, actual) in counts {
         if counted != actual {
-            let what = format!("{name} is {counted} after {actual}");
+            let what = format!("{name} is {counted}, expected {actual}");
             return Err(Violation::new(Clause::Stats, what));
         }
     }

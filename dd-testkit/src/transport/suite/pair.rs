@@ -121,7 +121,7 @@ impl<T: Transport> End<T> {
             _ => return Ok(()),
         };
         if *peer != self.other {
-            return wrong(Clause::EventOrder, "of a node that nobody made");
+            return wrong(Clause::EventOrder, "from an unknown node");
         }
         match (opens, self.connected) {
             (true, true) => return wrong(Clause::EventOrder, "while connected"),
@@ -131,7 +131,7 @@ impl<T: Transport> End<T> {
         match event {
             TransportEvent::Frame { frame, .. } => {
                 if frame.is_empty() || frame.len() > dd_gossip::MAX_FRAME {
-                    return wrong(Clause::FrameSizes, "of a forbidden size");
+                    return wrong(Clause::FrameSizes, "with an invalid size");
                 }
             }
             TransportEvent::Writable { .. } => {
@@ -212,7 +212,10 @@ impl<T: Transport> Pair<T> {
         let event = within(factory, poll_fn(|cx| self.poll_side(side, cx))).await;
         event.unwrap_or_else(|| {
             let node = &self.end(side).node;
-            Err(Violation::new(clause, format!("{node}: no {awaited} came")))
+            Err(Violation::new(
+                clause,
+                format!("{node}: timed out waiting for {awaited}"),
+            ))
         })
     }
 
@@ -282,7 +285,7 @@ impl<T: Transport> Pair<T> {
             accept(clause, self.end(from).send(&b"marker"[..]))?;
             let frame = self.frame(factory, to, clause).await?;
             if frame != b"marker"[..] {
-                let what = format!("a frame of {} bytes that was not sent now", frame.len());
+                let what = format!("an unexpected frame of {} bytes", frame.len());
                 return Err(Violation::new(clause, what));
             }
         }
@@ -292,12 +295,12 @@ impl<T: Transport> Pair<T> {
 
 /// Turns a send error into a violation of `clause`.
 pub(super) fn accept(clause: Clause, sent: Result<(), SendError>) -> Result<(), Violation> {
-    sent.map_err(|error| Violation::new(clause, format!("a frame was refused: {error}")))
+    sent.map_err(|error| Violation::new(clause, format!("a frame was rejected: {error}")))
 }
 
 pub(super) fn unexpected(clause: Clause, event: &TransportEvent, awaited: &str) -> Violation {
     let event = describe(event);
-    Violation::new(clause, format!("{event} came instead of {awaited}"))
+    Violation::new(clause, format!("got {event}, expected {awaited}"))
 }
 
 fn describe(event: &TransportEvent) -> String {

@@ -47,7 +47,11 @@ impl Instructions {
             .lines()
             .filter(|name| name.contains(&self.only))
             .collect();
-        ensure!(!operations.is_empty(), "no operation has {:?}", self.only);
+        ensure!(
+            !operations.is_empty(),
+            "no operation matches {:?}",
+            self.only
+        );
         if self.check {
             check(&program, &operations, self.keys)
         } else if self.record {
@@ -64,7 +68,8 @@ fn compare(program: &Path, operations: &[&str], keys: u64) -> Result<()> {
         "instructions per operation", "crdt-core", "crdts", "ratio"
     );
     for name in operations {
-        let ours = count(program, name, "ours", keys)?.context("ours has every operation")?;
+        let ours = count(program, name, "ours", keys)?
+            .context("every operation is implemented for this store")?;
         match count(program, name, "crdts", keys)? {
             Some(theirs) => println!(
                 "  {name:<48} {ours:>12.1} {theirs:>12.1} {:>8.2}",
@@ -79,7 +84,8 @@ fn compare(program: &Path, operations: &[&str], keys: u64) -> Result<()> {
 fn record(program: &Path, operations: &[&str], keys: u64) -> Result<()> {
     let mut counts = BTreeMap::new();
     for name in operations {
-        let count = count(program, name, "ours", keys)?.context("ours has every operation")?;
+        let count = count(program, name, "ours", keys)?
+            .context("every operation is implemented for this store")?;
         let count = count.round() as u64;
         println!("  {name:<48} {count:>12}");
         counts.insert(*name, count);
@@ -101,9 +107,10 @@ fn check(program: &Path, operations: &[&str], keys: u64) -> Result<()> {
     );
     let mut failed = Vec::new();
     for name in operations {
-        let now = count(program, name, "ours", keys)?.context("ours has every operation")?;
+        let now = count(program, name, "ours", keys)?
+            .context("every operation is implemented for this store")?;
         let Some(before) = recorded.get(*name).map(|count| *count as f64) else {
-            failed.push(format!("{name}: not recorded yet, takes {now:.0}"));
+            failed.push(format!("{name}: no baseline yet, takes {now:.0}"));
             continue;
         };
         let change = (now / before - 1.0) * 100.0;
@@ -116,9 +123,9 @@ fn check(program: &Path, operations: &[&str], keys: u64) -> Result<()> {
         return Ok(());
     }
     bail!(
-        "operations that take over {TOLERANCE} % more instructions than recorded in {RECORD}:\n  {}\n\
-         If that is meant, or the compiler is another one, record anew with \
-         `cargo xtask bench instructions --record`, and say why in the commit.",
+        "operations that take over {TOLERANCE} % more instructions than recorded in {RECORD}:\n  \
+         {}\nIf this is intended or the compiler has changed, update the baseline with `cargo \
+         xtask bench instructions --record` and explain why in the commit.",
         failed.join("\n  ")
     )
 }
@@ -149,10 +156,10 @@ fn count(program: &Path, name: &str, library: &str, keys: u64) -> Result<Option<
         .lines()
         .find_map(|line| line.split_once("Collected : "))
         .and_then(|(_, count)| count.trim().parse().ok())
-        .with_context(|| format!("{name}: valgrind says no count:\n{report}"))?;
+        .with_context(|| format!("{name}: valgrind reported no count:\n{report}"))?;
     ensure!(
         instructions > 0.0,
-        "{name}: nothing was counted; is {COUNTED} still what the function is called?"
+        "{name}: no instructions were counted; does {COUNTED} still match the function's name?"
     );
     Ok(Some(instructions / operations))
 }
@@ -160,8 +167,8 @@ fn count(program: &Path, name: &str, library: &str, keys: u64) -> Result<Option<
 fn find_valgrind() -> Result<()> {
     ensure!(
         is_installed("valgrind"),
-        "valgrind is missing: `apt-get install valgrind`, `dnf install valgrind`, or as your system \
-         installs packages"
+        "valgrind is not installed: run `apt-get install valgrind`, `dnf install valgrind` or \
+         your system's equivalent"
     );
     Ok(())
 }
@@ -184,13 +191,13 @@ fn build(without_libraries: bool) -> Result<PathBuf> {
         .lines()
         .filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok())
         .find_map(|message| Some(PathBuf::from(message["executable"].as_str()?)))
-        .context("cargo does not say where count-instructions is")
+        .context("cargo did not report the path of count-instructions")
 }
 
 fn list(program: &Path) -> Result<String> {
     let output = Command::new(program)
         .output()
-        .context("asking for the operations")?;
+        .context("listing the operations")?;
     Ok(String::from_utf8(output.stdout)?)
 }
 

@@ -25,7 +25,7 @@ fn main() -> Result<()> {
     let numbers = std::env::args().skip(1).map(|number| number.parse());
     let numbers: Vec<usize> = numbers.collect::<Result<_, _>>()?;
     let [keys, at_once, rounds] = numbers[..] else {
-        bail!("run it by cargo xtask experiment churn --heap");
+        bail!("run this through `cargo xtask experiment churn --heap`");
     };
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -44,7 +44,9 @@ async fn churn(keys: usize, at_once: usize, rounds: usize) -> Result<()> {
             None => Cluster::bootstrap(config).await?,
             Some(seed) => Cluster::join(config.seed(seed)).await?,
         };
-        let address = cluster.local_addr().context("it listens nowhere")?;
+        let address = cluster
+            .local_addr()
+            .context("the node has no listen address")?;
         first.get_or_insert(address.to_string());
         stores.push(data.start(&cluster, StoreConfig::default()).await?);
     }
@@ -66,9 +68,9 @@ async fn churn(keys: usize, at_once: usize, rounds: usize) -> Result<()> {
             peak = peak.max(create_and_delete(writer, &format!("{round}-{left}"), count).await?);
             left -= count;
         }
-        row(&format!("the most, round {round}"), peak, empty)?;
+        row(&format!("peak, round {round}"), peak, empty)?;
         await_tombstone_gc(&stores).await?;
-        row(&format!("forgotten, round {round}"), live(), empty)?;
+        row(&format!("after GC, round {round}"), live(), empty)?;
     }
     for data in &data {
         data.stop().await?;
@@ -116,7 +118,10 @@ async fn until(what: &str, stores: &[Store], is: impl Fn(&Store) -> Result<bool>
     let deadline = Instant::now() + TIMEOUT;
     for store in stores {
         while !is(store)? {
-            ensure!(Instant::now() < deadline, "not {what} after {TIMEOUT:?}");
+            ensure!(
+                Instant::now() < deadline,
+                "the stores are still not {what} after {TIMEOUT:?}"
+            );
             sleep(Duration::from_millis(20)).await;
         }
     }

@@ -31,7 +31,7 @@ const CHANGES: usize = 5;
 
 fn main() -> Result<()> {
     let count = std::env::args().nth(1);
-    let count = count.context("run it by cargo xtask experiment memory")?;
+    let count = count.context("run this through `cargo xtask experiment memory`")?;
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let rows = runtime
         .enable_all()
@@ -66,7 +66,13 @@ async fn count_all(count: usize) -> Result<Vec<Value>> {
         add(&store, spread(n) as usize % count)?;
         yield_periodically(n).await;
     }
-    row("a counter, changed again in no order", 20, count, &region).await;
+    row(
+        "a counter, after updates in random order",
+        20,
+        count,
+        &region,
+    )
+    .await;
     let region = Region::new(ALLOCATOR);
     for at in 0..count {
         let element = format!("element:{at:012}");
@@ -107,7 +113,7 @@ async fn count_all(count: usize) -> Result<Vec<Value>> {
     store.delete(&NUMBERS)?;
     sleep(Duration::from_secs(2)).await;
     row(
-        "what is left of each after all were deleted",
+        "remainder per item after deleting all",
         0,
         5 * count,
         &whole,

@@ -26,13 +26,15 @@ const CALLS: u64 = 1000;
 fn main() -> Result<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let [name, listen, advertise, peers @ ..] = &args[..] else {
-        bail!("run it by cargo xtask experiment budget");
+        bail!("run this through `cargo xtask experiment budget`");
     };
     let identity = Identity::dev(&"bench".parse()?, &name.parse()?, "loopback")?;
     let config = ClusterConfig::new(listen.parse()?).identity(identity);
     let mut config = config.advertise(advertise);
     for peer in peers {
-        let (name, address) = peer.split_once('=').context("a peer is NAME=ADDRESS")?;
+        let (name, address) = peer
+            .split_once('=')
+            .context("expected a peer as NAME=ADDRESS")?;
         config = config.peer(name, address);
     }
     let runtime = tokio::runtime::Runtime::new()?;
@@ -103,7 +105,7 @@ async fn answer(
                 store.update(&PLAIN, |left| left.add(units))?;
                 "put".to_owned()
             }
-            None => bail!("{line}: no such line"),
+            None => bail!("unknown command: {line}"),
         },
     };
     Ok(output_text)

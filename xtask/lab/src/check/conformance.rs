@@ -24,14 +24,14 @@ impl Conformance {
         print!("{report}");
         ensure!(
             report != Report::default(),
-            "{name}: there is no case in the file; a case is one line, as dd-testkit/src/vectors/mod.rs describes it"
+            "{name}: the file contains no cases; see dd-testkit/src/vectors/mod.rs for the format"
         );
         let passed: usize = report.passed.values().sum();
         println!("{passed} passed, {} failed", report.failed.len());
         if report.is_good() {
             Ok(())
         } else {
-            bail!("{name}: not every case passed, or none was run")
+            bail!("{name}: some cases failed, or none was run")
         }
     }
 }
@@ -53,10 +53,14 @@ mod tests {
         assert!(
             run(&file)
                 .unwrap_err()
-                .contains("there is no case in the file")
+                .contains("the file contains no cases")
         );
         writeln!(file, "\n{{}}").unwrap();
-        assert!(run(&file).unwrap_err().contains("line 2 is no case"));
+        assert!(
+            run(&file)
+                .unwrap_err()
+                .contains("line 2 is not a valid case")
+        );
         let case = r#"{"id":"x","type":"pn_counter","replicas":["A"],"steps":[{"at":"A","do":"reset"}],"expect":{"A":0}}"#;
         std::fs::write(file.path(), format!("\u{feff}{case}\r\n")).unwrap();
         assert_eq!(run(&file), Ok(()));

@@ -64,7 +64,8 @@ impl Exhaust {
             Err(fault) => bail!("a fault:\n{fault}"),
         };
         println!(
-            "{} replicas, up to {} events ({}), {} cuts, {} crashes and {} times that time passes, {} frames on their way:",
+            "{} replicas, up to {} events ({}), {} disconnects, {} crashes, {} clock advances \
+             and {} frames in flight:",
             self.replicas,
             self.events,
             self.calls.join(", "),
@@ -73,15 +74,15 @@ impl Exhaust {
             self.waits,
             self.in_flight
         );
-        println!("{:<28} {:>12}", "different states", covered.states);
-        println!("{:<28} {:>12}", "steps between them", covered.steps);
-        println!("{:<28} {:>12}", "at rest, and then equal", covered.at_rest);
-        println!("{:<28} {:>12}", "longest way, in steps", covered.depth);
+        println!("{:<28} {:>12}", "distinct states", covered.states);
+        println!("{:<28} {:>12}", "transitions", covered.steps);
+        println!("{:<28} {:>12}", "quiescent and converged", covered.at_rest);
+        println!("{:<28} {:>12}", "longest path, in steps", covered.depth);
         println!("{:<28} {:>12.1}", "seconds", began.elapsed().as_secs_f64());
         if covered.complete {
-            println!("No fault, and that was all that there is within these bounds.");
+            println!("No violation found. The search was exhaustive within these bounds.");
         } else {
-            println!("No fault so far; it was given up at the greatest number of states.");
+            println!("No violation found so far. The search stopped at the state limit.");
         }
         Ok(())
     }

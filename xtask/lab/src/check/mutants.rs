@@ -53,11 +53,11 @@ impl Mutants {
             args.extend(sharding.map(String::from));
         }
         println!("$ cargo {}", args.join(" "));
-        std::fs::create_dir_all(root().join(OUTPUT)).context("making a folder for the outcome")?;
+        std::fs::create_dir_all(root().join(OUTPUT)).context("creating the output directory")?;
         let status = cargo().args(args).status().context("starting cargo")?;
         summarize()?;
         ensure!(status.success(), "{}", describe_status(status));
-        println!("every mutant was noticed");
+        println!("all mutants were caught");
         Ok(())
     }
 }
@@ -91,8 +91,8 @@ fn summarize() -> Result<()> {
 /// Describes an exit status of cargo-mutants.
 fn describe_status(status: ExitStatus) -> String {
     match status.code() {
-        Some(2) => "no test noticed some mutants".into(),
-        Some(3) => "some mutants ran into the time limit, or were not noticed".into(),
+        Some(2) => "some mutants were not caught by any test".into(),
+        Some(3) => "some mutants timed out or were not caught".into(),
         Some(4) => "the tests fail without any mutation".into(),
         _ => format!("cargo-mutants failed: {status}"),
     }

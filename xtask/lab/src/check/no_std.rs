@@ -68,18 +68,16 @@ impl NoStd {
             )?;
             println!("crdt-core builds for {TARGET}.");
         } else {
-            println!(
-                "The target {TARGET} is not to be had here; the check below goes on without it."
-            );
+            println!("The target {TARGET} is unavailable; continuing without it.");
         }
         let dir = root.join("target/no-std");
-        std::fs::create_dir_all(dir.join("src")).context("making a folder for the check")?;
+        std::fs::create_dir_all(dir.join("src")).context("creating a directory for the check")?;
         let core = root.join("crdt-core");
         let manifest = MANIFEST.replace("CRDT_CORE", &core.to_string_lossy().replace('\\', "/"));
         std::fs::write(dir.join("Cargo.toml"), manifest).context("writing the check")?;
         std::fs::write(dir.join("src/lib.rs"), SOURCE).context("writing the check")?;
         cargo(&dir, &["build", "--quiet"])?;
-        println!("A library without std that uses crdt-core builds.");
+        println!("A no_std library that uses crdt-core builds.");
         Ok(())
     }
 }

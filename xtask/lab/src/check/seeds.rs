@@ -15,7 +15,7 @@ pub(crate) fn parse(text: &str) -> Result<Range<u64>, String> {
         .and_then(|(from, to)| Some(from.trim().parse().ok()?..to.trim().parse().ok()?));
     match seeds {
         Some(seeds) if seeds.start < seeds.end => Ok(seeds),
-        _ => Err("seeds look like 0..1000, the last one excluded".to_owned()),
+        _ => Err("expected a half-open seed range, such as 0..1000".to_owned()),
     }
 }
 

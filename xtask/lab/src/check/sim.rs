@@ -73,7 +73,7 @@ impl Sim {
         match failures.first() {
             None => Ok(()),
             Some(first) => bail!(
-                "{} of {} runs failed; repeat the first with: cargo xtask sim{} --seeds {}..{}",
+                "{} of {} runs failed; replay the first with: cargo xtask sim{} --seeds {}..{}",
                 failures.len(),
                 tally.runs,
                 option,
@@ -98,7 +98,7 @@ impl Sim {
         }
         let runs = self.seeds.end - self.seeds.start;
         println!("{runs} histories of {steps} steps, {failed} failures");
-        ensure!(failed == 0, "{failed} histories went wrong");
+        ensure!(failed == 0, "{failed} histories failed");
         Ok(())
     }
 }

@@ -44,16 +44,18 @@ impl Bootstrap {
     pub(crate) fn run<'a>(&self, output: &'a Output) -> Result<Report<'a>> {
         let mut report = output.begin(About {
             title: format!(
-                "An empty node joins {} that hold {} keys: small writes before and meanwhile",
+                "An empty node joins {} nodes that hold {} keys: small writes before and during \
+                 the sync",
                 self.full, self.keys
             ),
             counted: format!(
-                "{} nodes of this process over QUIC on loopback, each with a runtime and a \
-                 thread of its own ({} processors). All but one hold keys with {VALUE} bytes, a value of \
-                 {} bytes and a set of {MEMBERS} elements, and have removed {} others and forgotten that; that one \
-                 starts with nothing. \
-                 Payload: keys, values and elements. Received: frames. In brackets: what share of the events \
-                 each sent. Meanwhile the first writes {} times a second, which the second notes.",
+                "{} in-process nodes over QUIC on loopback, each with its own runtime and thread \
+                 ({} processors). All but one hold keys with {VALUE}-byte values, one value of \
+                 {} bytes and a set of {MEMBERS} elements, and have deleted and \
+                 garbage-collected {} other keys. The remaining node starts empty. Payload: \
+                 keys, values and elements. Received: frames. In brackets: each peer's share of \
+                 the events sent. Meanwhile, the first node writes {} times per second and the \
+                 second measures the latency.",
                 self.full + 1,
                 processors(),
                 self.blob,
@@ -71,7 +73,7 @@ impl Bootstrap {
         equal(&full)?;
         self.remove(&full)?;
         let [writer, reader, ..] = &full[..] else {
-            bail!("two full nodes at least");
+            bail!("at least two populated nodes are required");
         };
         let small = self.small.begin();
         let quiet = small.alone((writer, reader))?;
@@ -82,13 +84,13 @@ impl Bootstrap {
         let joiner = Node::start(full.len(), &addresses)?;
         let mut took = Duration::ZERO;
         let measure_during = small.measure_during((writer, reader), || {
-            until("it has caught up", || {
+            until("the new node has caught up", || {
                 Ok(joiner.store.status()?.replica.keys >= self.keys)
             })?;
             took = joined.elapsed();
             Ok(())
         })?;
-        report.row(row("small writes meanwhile", &measure_during))?;
+        report.row(row("small writes during the sync", &measure_during))?;
         let status = joiner.store.status()?.replica;
         let brought = status.peers.iter().map(|peer| peer.brought);
         let all = brought.clone().sum::<u64>().max(1);
@@ -124,7 +126,7 @@ impl Bootstrap {
             full[0].store.delete(&gone(at))?;
         }
         for node in full {
-            until("removals are forgotten", || {
+            until("the tombstones are collected", || {
                 let replica = node.store.status()?.replica;
                 let forgotten = replica.counts.records_forgotten >= self.removed as u64;
                 Ok(forgotten && replica.records == 0)

@@ -51,12 +51,14 @@ type Sold = (u64, Instant);
 impl Budget {
     pub(crate) fn run<'a>(&self, output: &'a Output) -> Result<Report<'a>> {
         let mut report = output.begin(About {
-            title: format!("{} tickets, sold at three nodes", self.tickets),
+            title: format!("{} tickets, sold on three nodes", self.tickets),
             counted: format!(
-                "Three node processes over QUIC on loopback, and {} buyers a second at each, who note what they got. One node is \
-                 killed while it sells, and starts again; later one is cut off, and its buyers go after ten more tickets. Locked: \
-                 tickets that nobody can buy, and how long. In the end the stock is counted by the buyers' notes. Then the same cut \
-                 with a plain counter; and what one node does a second, one call after the other.",
+                "Three node processes over QUIC on loopback, each with {} buyers per second who \
+                 record their purchases. One node is killed while selling and restarts. Later, \
+                 one is partitioned and its buyers leave after ten more tickets. Locked: tickets \
+                 that nobody can buy, and for how long. At the end, the stock is recounted from \
+                 the buyers' records. The partition is then repeated with a plain counter. The \
+                 last rows show sequential calls per second on one node.",
                 self.rate
             ),
             columns: &COLUMNS,
@@ -76,7 +78,7 @@ impl Budget {
         });
         sold += shop.sell(&ALL, "buy", total / 10, pause)?.0;
         let Ok(killed) = killed.join() else {
-            bail!("nobody was killed")
+            bail!("no node was killed")
         };
         let killed = killed?;
         shop.sellers[1] = shop.start(1)?;
@@ -99,13 +101,18 @@ impl Budget {
         ensure!(sold == total, "{sold} of {total} tickets are sold");
         let none = None::<f64>;
         let seconds = |from, to: Instant| Some(to.duration_since(from).as_secs_f64());
-        report.row(cells!["sold in the end", sold, took, none])?;
-        let what = "in hand of the killed process: locked until the count";
+        report.row(cells!["sold in total", sold, took, none])?;
+        let what = "leased by the killed process: locked until the recount";
         report.row(cells![what, lost, seconds(killed, counted), none])?;
-        report.row(cells!["the count", lost, seconds(counting, counted), none])?;
-        let what = "sold by the node that was cut off, alone";
+        report.row(cells![
+            "the recount",
+            lost,
+            seconds(counting, counted),
+            none
+        ])?;
+        let what = "sold by the partitioned node";
         report.row(cells![what, alone, none, none])?;
-        let what = "the rest of its hand: locked until it was back";
+        let what = "the rest of its lease: locked until healing";
         report.row(cells![what, late, seconds(cut, locked), none])?;
 
         shop.ask(0, &format!("put plain {total}"))?;
@@ -115,15 +122,18 @@ impl Budget {
         shop.cut_off(2, true);
         sold += shop.sell(&ALL, "buy plain", total, Duration::ZERO)?.0;
         shop.cut_off(2, false);
-        let what = "sold with a plain `PnCounter`, in such a cut";
+        let what = "sold with a plain `PnCounter` in the same partition";
         report.row(cells![what, sold, none, none])?;
 
         let rates = shop.ask(0, "rates")?;
-        let rates = rates.split_once(' ').context("two rates")?;
+        let rates = rates.split_once(' ').context("expected two rates")?;
         let row =
             |what: &str, rate: &str| anyhow::Ok(cells![what, none, none, rate.parse::<f64>()?]);
-        report.row(row("spends at one node", rates.0)?)?;
-        report.row(row("increments of a plain `PnCounter` there", rates.1)?)?;
+        report.row(row("spends on one node", rates.0)?)?;
+        report.row(row(
+            "increments of a plain `PnCounter` on one node",
+            rates.1,
+        )?)?;
         Ok(report)
     }
 }
@@ -158,7 +168,10 @@ impl Shop {
 
     fn await_ready(&mut self, at: usize) -> Result<()> {
         let output_text = self.sellers[at].line()?;
-        ensure!(output_text == "ready", "a seller says {output_text}");
+        ensure!(
+            output_text == "ready",
+            "unexpected response from a seller: {output_text}"
+        );
         Ok(())
     }
 
@@ -177,9 +190,15 @@ impl Shop {
     /// Recounts the stock on node `at`. No sales are in progress, so `left` is exact.
     fn count(&mut self, at: usize, left: u64) -> Result<()> {
         let output_text = self.ask(at, "count")?;
-        ensure!(output_text == "left?", "a seller says {output_text}");
+        ensure!(
+            output_text == "left?",
+            "unexpected response from a seller: {output_text}"
+        );
         let output_text = self.ask(at, &left.to_string())?;
-        ensure!(output_text == "counted", "a seller says {output_text}");
+        ensure!(
+            output_text == "counted",
+            "unexpected response from a seller: {output_text}"
+        );
         Ok(())
     }
 

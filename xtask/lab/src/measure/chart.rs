@@ -307,5 +307,5 @@ fn find_or_add<T>(all: &mut Vec<T>, is: impl Fn(&T) -> bool, make: impl Fn() -> 
 fn column(report: &Report<'_>, name: &str) -> Result<usize> {
     let mut names = report.about.columns.iter().map(|column| column.name);
     let at = names.position(|has| has == name);
-    at.with_context(|| format!("no column is named {name}"))
+    at.with_context(|| format!("unknown column {name}"))
 }

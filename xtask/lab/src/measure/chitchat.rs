@@ -55,17 +55,18 @@ pub(crate) struct Chitchat {
 impl Chitchat {
     pub(crate) fn run<'a>(&self, output: &'a Output) -> Result<Report<'a>> {
         let mut report = output.begin(About {
-            title: "chitchat and this store, idle: bytes a second and node".to_owned(),
+            title: "chitchat and this store, idle: bytes per second and node".to_owned(),
             counted: format!(
-                "Nodes in one process on loopback with default settings, rounds of gossip every \
-                 second; ours back off to 8 s while they find nothing, and a second row is \
-                 without that. {} keys of 22 bytes with texts of 16, in no order, written by the \
-                 first node. UDP: payload of datagrams, with failure detection; ours with TLS, \
-                 QUIC, acknowledgements and keep-alive, in a full mesh. Frames: what our replicas \
-                 hand to QUIC. Idle with all keys, watched for {} s. Change: medians over {} of \
-                 one key (of ours 4 times as many), bytes over idle, by the receivers, until {} s \
-                 after all have it (0.1 s, after which ours say no more of it). V1 compresses \
-                 digests, V0 is what versions before it read.",
+                "In-process nodes on loopback with default settings, gossiping every second. \
+                 This store backs off to 8 s while nothing changes; a second row disables the \
+                 backoff. The first node writes {} keys of 22 bytes with 16-byte values, in \
+                 random order. UDP: datagram payload, including failure detection, and for this \
+                 store TLS, QUIC, acknowledgements and keep-alives in a full mesh. Frames: what \
+                 our replicas pass to QUIC. Idle: measured with all keys present, for {} s. \
+                 Change: median over {} single-key changes (4 times as many for this store) of \
+                 the bytes above idle per receiver, until {} s after all nodes have the change \
+                 (0.1 s for this store, which sends nothing about it after that). V1 compresses \
+                 digests; V0 is the format that older versions read.",
                 self.keys, self.seconds, self.changes, self.settle
             ),
             columns: &COLUMNS,
@@ -90,13 +91,12 @@ impl Chitchat {
             }
         }
         report.note(
-            "What chitchat does otherwise. It compresses keys and values together, and as each \
-             key has one node that writes it, nothing like a dot goes along. It needs no \
-             connections, so that there is nothing of TLS, acknowledgements and keep-alive (and \
-             everything is in the clear, and taken from whoever sends a packet). A change is \
-             passed on from node to node, a round each, where ours goes from its writer to each \
-             at once, and each acknowledges it. Which of these makes how much of a difference is \
-             not measured here.",
+            "How chitchat differs: it compresses keys and values together, and sends no dots \
+             because each key has a single writer. It is connectionless, so it has no TLS, \
+             acknowledgements or keep-alives (its traffic is unencrypted and accepted from any \
+             sender). It forwards a change from node to node, one hop per round, whereas this \
+             store sends it from the writer to every node at once and each acknowledges it. This \
+             experiment does not measure how much each of these contributes.",
         );
         Ok(report)
     }

@@ -53,14 +53,14 @@ impl Churn {
     pub(crate) fn run<'a>(&self, output: &'a Output) -> Result<Report<'a>> {
         let (counted, columns, values): (_, &[Column], &[&str]) = match self.heap {
             true => (
-                "Three stores of one program. What they have allocated and not freed, all three \
-                 together, and resident memory, which has what the allocator keeps",
+                "Three stores in one process. Shows their combined live heap bytes, and resident \
+                 memory, which includes what the allocator retains",
                 &HEAP,
                 &["not freed"],
             ),
             false => (
-                "Three node processes. Resident memory of each (VmRSS, which has what the \
-                 allocator keeps; --heap shows what is allocated)",
+                "Three node processes. Shows the resident memory of each (VmRSS, which includes \
+                 what the allocator retains; --heap shows live heap bytes)",
                 &PROCESSES,
                 &["a", "b", "c"],
             ),
@@ -68,9 +68,9 @@ impl Churn {
         let mut report = output.begin(About {
             title: format!("Memory while {} keys are created and deleted", self.keys),
             counted: format!(
-                "{counted}: with nothing in it, at the most, and when all is forgotten. Over QUIC \
-                 on loopback; the first node creates and deletes keys, each a set of one element, \
-                 {} at a time.",
+                "{counted}: when empty, at the peak, and after tombstone collection. Over QUIC \
+                 on loopback. The first node creates and deletes keys, each a set of one \
+                 element, {} at a time.",
                 self.at_once
             ),
             columns,
@@ -113,9 +113,9 @@ impl Churn {
                 peak = peak.iter().zip(now).map(|(a, b)| b.max(*a)).collect();
             }
             await_tombstone_gc(&mut cluster)?;
-            line(format!("the most, round {round}"), &peak, None)?;
+            line(format!("peak, round {round}"), &peak, None)?;
             let took = began.elapsed().as_secs_f64();
-            line(format!("forgotten, round {round}"), &memory()?, Some(took))?;
+            line(format!("after GC, round {round}"), &memory()?, Some(took))?;
         }
         cluster.stop()
     }
@@ -143,7 +143,7 @@ fn await_tombstone_gc(cluster: &mut Cluster) -> Result<()> {
     let began = Instant::now();
     for at in cluster.all() {
         while cluster.number(at, "keys")? + cluster.number(at, "records")? > 0 {
-            ensure!(began.elapsed() < TIMEOUT, "keys or tombstones are left");
+            ensure!(began.elapsed() < TIMEOUT, "keys or tombstones remain");
             std::thread::sleep(POLL_INTERVAL);
         }
     }

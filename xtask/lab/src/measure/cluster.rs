@@ -86,7 +86,9 @@ impl Nodes {
                 None => Cluster::bootstrap(member).await?,
                 Some(seed) => Cluster::join(member.seed(seed)).await?,
             };
-            let address = cluster.local_addr().context("it listens nowhere")?;
+            let address = cluster
+                .local_addr()
+                .context("the node has no listen address")?;
             seed.get_or_insert(address.to_string());
             nodes.add(&cluster, config).await?;
         }
@@ -124,7 +126,7 @@ impl Nodes {
         let deadline = Instant::now() + TIMEOUT;
         while !is(&self.stores)? {
             if Instant::now() > deadline {
-                bail!("the nodes are not {what} after {TIMEOUT:?}");
+                bail!("the nodes are still not {what} after {TIMEOUT:?}");
             }
             sleep(POLL_INTERVAL).await;
         }

@@ -43,10 +43,11 @@ pub(crate) struct Ending {
 impl Ending {
     pub(crate) fn run<'a>(&self, output: &'a Output) -> Result<Report<'a>> {
         let mut report = output.begin(About {
-            title: "What is asked before keys are gone for good".to_owned(),
+            title: "Coordination traffic for cleaning up expired and deleted keys".to_owned(),
             counted: format!(
-                "{} nodes of this process over QUIC on loopback. Each second the first writes {} counters that end after {} s, \
-                 and deletes as many others; watched for {} s. Frames, without transport and encryption.",
+                "{} in-process nodes over QUIC on loopback. Each second, the first writes {} \
+                 counters with a TTL of {} s and deletes as many others. Measured for {} s. \
+                 Counts frames, excluding transport and encryption overhead.",
                 self.nodes,
                 self.keys,
                 TTL.as_secs(),

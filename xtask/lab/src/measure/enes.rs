@@ -32,10 +32,11 @@ impl Enes {
         let mut report = output.begin(About {
             title: "Elements that each node sends in the experiments of Enes et al.".to_owned(),
             counted: format!(
-                "Each node makes one event a second for {} s, in virtual time. For each node: \
-                 elements sent, and everything else in numbers of 8 bytes. BP+RR: the paper's \
-                 best, counted by its rules in the same run, two numbers for each message. Every \
-                 element has to arrive at every other node once: the least.",
+                "Each node creates one event per second for {} s, in virtual time. Per node: \
+                 elements sent, and all other traffic in 8-byte words. BP+RR: the paper's best \
+                 protocol, computed by its rules in the same run, with two words per message. \
+                 Least: the lower bound, in which every element reaches every other node exactly \
+                 once.",
                 enes::EVENTS
             ),
             columns: &COLUMNS,

@@ -48,12 +48,14 @@ pub(crate) struct Feeds {
 impl Feeds {
     pub(crate) fn run<'a>(&self, output: &'a Output) -> Result<Report<'a>> {
         let mut report = output.begin(About {
-            title: "Programs that follow the changes of one node over HTTP".to_owned(),
+            title: "Clients that follow one node's change feed over HTTP".to_owned(),
             counted: format!(
-                "A node process, and connections of this process to its /changes. Memory: resident, over that \
-                 without feeds. Told: from the write of a counter until a program has its value, over {} writes; \
-                 all told: the median of the last. Missed: all break off, {} keys are written, and \
-                 all come back with their last id; keys of which one was not told then.",
+                "One node process, with connections from this process to its /changes endpoint. \
+                 Memory: resident memory above that without feeds. Told: latency from a counter \
+                 write until a client has the value, over {} writes. All told: median latency of \
+                 the slowest client. Missed: all clients disconnect, {} keys are written, and \
+                 all reconnect with their last event id; counts the keys that were then not \
+                 delivered.",
                 self.changes, self.away
             ),
             columns: &COLUMNS,
@@ -211,8 +213,8 @@ impl FeedCollector {
         while seen.len() < self.ids.len() {
             let items = timeout(TIMEOUT, self.items.recv()).await;
             let items =
-                items.with_context(|| format!("only {} were told of {value}", seen.len()))?;
-            let collector = self.record(items.context("no feed is left")?);
+                items.with_context(|| format!("only {} feeds delivered {value}", seen.len()))?;
+            let collector = self.record(items.context("all feeds have closed")?);
             if let Some((at, event)) = collector
                 && event.contains("\"key\":\"hits\"")
                 && event.contains(&value)
@@ -235,8 +237,8 @@ async fn memory(address: &str) -> Result<u64> {
             let status: Value = serde_json::from_str(&line).context("reading the status")?;
             return status["memory_bytes"]
                 .as_u64()
-                .context("the system does not say");
+                .context("the node does not report its memory usage");
         }
     }
-    anyhow::bail!("the node says no status")
+    anyhow::bail!("the node returned no status")
 }

@@ -57,15 +57,20 @@ pub(crate) struct Hosts {
 impl Hosts {
     pub(crate) fn run<'a>(&self, output: &'a Output) -> Result<Report<'a>> {
         for nodes in &self.nodes {
-            ensure!((6..=1000).contains(nodes), "give 6 to 1000 --nodes");
+            ensure!(
+                (6..=1000).contains(nodes),
+                "--nodes must be between 6 and 1000"
+            );
         }
         let program = build("dd-node", Profile::current())?;
         let mut report = output.begin(About {
-            title: "Node processes on hosts of their own".to_owned(),
+            title: "Node processes in separate network namespaces".to_owned(),
             counted: format!(
-                "Processes of dd-node on one machine, each in a network namespace, over QUIC. Each writes once a second. Memory: \
-                 resident, on average. All start: at once, until each knows all others as up. Taken for dead: running nodes that \
-                 another one calls down while all run for {} s, and while a third restarts. Equal again: after a third was cut off.",
+                "dd-node processes on one machine, each in its own network namespace, over QUIC. \
+                 Each writes once per second. Memory: average resident memory. All start: time \
+                 from a simultaneous start until each considers all others up. Taken for dead: \
+                 running nodes that a peer reports as down, while all run for {} s and while a \
+                 third restarts. Equal again: time to converge after a third was partitioned.",
                 self.seconds
             ),
             columns: &COLUMNS,
@@ -79,7 +84,7 @@ impl Hosts {
             made.args(["certs", "--cluster", "hosts", "--out"]);
             made.arg(certs.path());
             made.args((0..*nodes).map(|at| format!("n{at}")));
-            ensure!(made.output()?.status.success(), "there are no certificates");
+            ensure!(made.output()?.status.success(), "no certificates");
             let mut cluster = Cluster {
                 certs,
                 network: Network::new(*nodes)?,
@@ -167,14 +172,15 @@ impl Cluster {
         let (all, deadline) = (self.hosts.len(), Instant::now() + TIMEOUT);
         for (at, host) in self.hosts.iter_mut().enumerate() {
             // A node prints its listen address once it has joined.
-            let first = host
-                .line()
-                .with_context(|| format!("n{at} does not join"))?;
+            let first = host.line().with_context(|| format!("n{at} did not join"))?;
             ensure!(first.starts_with("ok"), "n{at}: {first}");
         }
         for (at, host) in self.hosts.iter_mut().enumerate() {
             while ask(host, "members")?.matches(" up ").count() < all {
-                ensure!(Instant::now() < deadline, "n{at} does not find all others");
+                ensure!(
+                    Instant::now() < deadline,
+                    "n{at} did not discover all other nodes"
+                );
                 sleep(POLL_INTERVAL);
             }
         }
@@ -227,7 +233,7 @@ impl Cluster {
             let resident = sizes
                 .split(' ')
                 .nth(1)
-                .context("a process without memory")?;
+                .context("no memory usage for the process")?;
             pages += resident.parse::<u64>()?;
         }
         Ok(pages as f64 * 4096.0 / self.hosts.len() as f64)
@@ -242,7 +248,7 @@ impl Cluster {
             self.hosts[*at].say("quit")?;
         }
         for at in &nodes {
-            ensure!(self.hosts[*at].end()?.success(), "n{at} does not stop");
+            ensure!(self.hosts[*at].end()?.success(), "n{at} did not stop");
         }
         for at in &nodes {
             self.hosts[*at] = self.start(*at)?;
@@ -264,7 +270,7 @@ impl Cluster {
             }
             sleep(POLL_INTERVAL);
         }
-        bail!("after a restart the nodes do not find each other")
+        bail!("the nodes did not rediscover each other after a restart")
     }
 
     /// Disconnects `nodes` for `span` while all nodes write. Returns the time from healing to
@@ -295,6 +301,6 @@ impl Cluster {
             }
             sleep(POLL_INTERVAL);
         }
-        bail!("the nodes are not equal {TIMEOUT:?} after a cut")
+        bail!("the nodes did not converge within {TIMEOUT:?} of healing")
     }
 }

@@ -52,16 +52,16 @@ impl Idle {
     pub(crate) fn run<'a>(&self, output: &'a Output) -> Result<Report<'a>> {
         self.check()?;
         let mut report = output.begin(About {
-            title: "Idle nodes that have converged: bytes a second and node".to_owned(),
+            title: "Idle, converged nodes: bytes per second and node".to_owned(),
             counted: format!(
-                "Nodes of this process over QUIC on loopback, members of one cluster with default \
-                 settings, watched for {} s; all keys were written by the first. Frames: what the \
-                 replicas hand to the transport; SWIM: packets of membership, in front of QUIC; \
-                 UDP: datagrams with everything, what QUIC adds (keep-alive every 3 s, \
-                 acknowledgements) too. An exchange: a digest and its answer, as frames; goal: 64 \
-                 B and 16 B for each replica in the context. Change: median over the bytes of all \
-                 nodes for one changed key until a tenth of a second after all have it, by the \
-                 receivers, of UDP what is over idle.",
+                "In-process members of one cluster over QUIC on loopback, with default settings, \
+                 measured for {} s. The first node wrote all keys. Frames: what the replicas \
+                 pass to the transport. SWIM: membership packets, excluding QUIC overhead. UDP: \
+                 whole datagrams, including QUIC's acknowledgements and keep-alives every 3 s. \
+                 An exchange: the frames of a digest and its response; the goal is 64 B plus 16 \
+                 B per replica in the context. Change: median bytes per receiver that all nodes \
+                 send for one changed key, until 0.1 s after all have it; for UDP, the bytes \
+                 above idle.",
                 self.seconds
             ),
             columns: &COLUMNS,
@@ -81,7 +81,7 @@ impl Idle {
         let silent = StoreConfig::default().timing.exchange_idle.mul_f64(1.25);
         ensure!(
             Duration::from_secs(self.seconds) >= silent,
-            "idle nodes say nothing for up to {silent:?}: give --seconds {} or more",
+            "idle nodes are silent for up to {silent:?}: use --seconds {} or more",
             silent.as_secs_f64().ceil()
         );
         Ok(())

@@ -33,13 +33,17 @@ pub(crate) struct Large {
 impl Large {
     pub(crate) fn run<'a>(&self, output: &'a Output) -> Result<Report<'a>> {
         let mut report = output.begin(About {
-            title: format!("{} values of {} bytes on three nodes", self.keys, self.value),
+            title: format!(
+                "{} values of {} bytes on three nodes",
+                self.keys, self.value
+            ),
             counted: format!(
-                "Three nodes of this process over QUIC on loopback, each with a runtime and a thread of \
-                 its own ({} processors). One writes the values, two have them, the third starts with nothing. \
-                 Received: frames of the last. Meanwhile one writes {} times a second, which another notes: the \
-                 one that writes the values or gives them, or another. What the same one writes after it comes \
-                 after it: order is causal.",
+                "Three in-process nodes over QUIC on loopback, each with its own runtime and \
+                 thread ({} processors). One writes the values and a second receives them; the \
+                 third then joins empty. Received: frames at the last receiver. Meanwhile, one \
+                 node makes {} small writes per second and another measures their latency. \
+                 Delivery is causal, so a small write waits for earlier large writes by the same \
+                 node.",
                 processors(),
                 self.small.rate
             ),
@@ -56,7 +60,7 @@ impl Large {
         };
         let (a, b) = (start(0)?, start(1)?);
         let small = self.small.begin();
-        report.row(row("a to b: nothing else", &small.alone((&a, &b))?))?;
+        report.row(row("a to b: no other load", &small.alone((&a, &b))?))?;
 
         let value = |letter: &str| letter.repeat(self.value);
         let overwrite = |letter| {
@@ -70,7 +74,7 @@ impl Large {
         let times = small.measure_during((&a, &b), || overwrite("x"))?;
         self.row(&mut report, "a to b: a writes the values", &times, None)?;
         let times = small.measure_during((&b, &a), || overwrite("y"))?;
-        self.row(&mut report, "b to a: a writes them once more", &times, None)?;
+        self.row(&mut report, "b to a: a rewrites the values", &times, None)?;
 
         let c = start(2)?;
         let times = small.measure_during((&a, &c), || self.arrive(&c, "y"))?;
@@ -85,7 +89,7 @@ impl Large {
         let mut keys = (0..self.keys)
             .map(|at| LARGE.key(format!("{at:08}")))
             .peekable();
-        until("the values are there", || {
+        until("the values have arrived", || {
             while let Some(key) = keys.peek() {
                 let large = node.store.get(key)?;
                 let large = large.view().get()?;

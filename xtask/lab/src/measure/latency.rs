@@ -43,13 +43,13 @@ pub(crate) struct Latency {
 impl Latency {
     pub(crate) fn run<'a>(&self, output: &'a Output) -> Result<Report<'a>> {
         let mut report = output.begin(About {
-            title: "From a write on one of three nodes until subscribers on the others were told"
+            title: "Latency from a write on one of three nodes to subscribers on the others"
                 .to_owned(),
             counted: format!(
-                "Three nodes of this process over QUIC on loopback, each with a runtime and a \
-                 thread of its own ({} processors). One writes {} keys in turn; a subscriber on \
-                 each other node notes when it is told of a write. A write that comes before its \
-                 subscriber has been told of the one before is not counted by itself.",
+                "Three in-process nodes over QUIC on loopback, each with its own runtime and \
+                 thread ({} processors). One writes {} keys round-robin, and a subscriber on \
+                 each other node records when it is notified. Writes that are coalesced into one \
+                 notification are counted once.",
                 processors(),
                 self.keys
             ),

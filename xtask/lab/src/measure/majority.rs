@@ -48,16 +48,15 @@ pub(crate) struct Majority {
 impl Majority {
     pub(crate) fn run<'a>(&self, output: &'a Output) -> Result<Report<'a>> {
         let mut report = output.begin(About {
-            title: "A write that a majority of three has confirmed".to_owned(),
+            title: "Writes confirmed by a majority of three nodes".to_owned(),
             counted: format!(
-                "Three nodes of this process over QUIC on loopback, each with a runtime and a \
-                 thread of its own ({} processors). A write: one counter of {KEYS} raised, and \
-                 confirmed by a majority. Bytes: frames that all three handed to the transport, \
-                 acknowledgements too, by writes and by the two peers. Round trip: a frame of \
-                 {PING} bytes between transports without a store, on as many threads, asked for \
-                 by one task of another one that has the transport: to one peer and back; to two \
-                 peers, until the first has answered, which is what the transport does for a \
-                 write.",
+                "Three in-process nodes over QUIC on loopback, each with its own runtime and \
+                 thread ({} processors). A write increments one of {KEYS} counters and waits for \
+                 a majority to confirm it. Bytes: frames that all three nodes passed to the \
+                 transport, including acknowledgements, per write and peer. Round trip: a frame \
+                 of {PING} bytes between bare transports on the same number of threads, \
+                 requested through the task that owns the transport. It goes either to one peer, \
+                 or to two until the first responds, as for a write.",
                 processors()
             ),
             columns: &COLUMNS,

@@ -29,11 +29,14 @@ pub(crate) struct Memory {
 impl Memory {
     pub(crate) fn run<'a>(&self, output: &'a Output) -> Result<Report<'a>> {
         let mut report = output.begin(About {
-            title: format!("Memory of {} keys or elements of each kind", self.items),
+            title: format!(
+                "Memory usage of {} keys or elements of each kind",
+                self.items
+            ),
             counted:
-                "What is allocated in a process and not freed, as asked of the allocator, with \
-                      all that the store keeps for it: index, fingerprints, shapes. One writer, no \
-                      peers. Its name: of the key or element as it is stored."
+                "Live heap bytes as requested from the allocator, including all of the store's \
+                 overhead: index, fingerprints and shapes. One writer, no peers. Its name: the \
+                 stored size of the key or element."
                     .to_owned(),
             columns: &COLUMNS,
             chart: Chart::bars(&[""], &["over its name"]),
@@ -61,16 +64,14 @@ pub(super) fn heap(items: usize) -> Result<Vec<(String, f64, u32)>> {
         .stderr(Stdio::inherit())
         .output()
         .context("running cargo")?;
-    ensure!(
-        output.status.success(),
-        "the program that counts has failed"
-    );
-    let rows: Vec<Value> = serde_json::from_slice(&output.stdout).context("what it counted")?;
+    ensure!(output.status.success(), "items-heap failed");
+    let rows: Vec<Value> =
+        serde_json::from_slice(&output.stdout).context("parsing the output of items-heap")?;
     let row = |row: &Value| {
         let (what, each) = (row[0].as_str()?, row[1].as_f64()?);
         let name = u32::try_from(row[2].as_u64()?).ok()?;
         Some((what.to_owned(), each, name))
     };
     let rows: Option<Vec<_>> = rows.iter().map(row).collect();
-    rows.context("it printed no rows")
+    rows.context("items-heap printed no rows")
 }

@@ -54,10 +54,10 @@ const COLUMNS: [Column; 9] = [
 impl Original {
     pub(crate) fn run<'a>(&self, output: &'a Output) -> Result<Report<'a>> {
         let mut report = output.begin(About {
-            title: "Sets written on one of three nodes, until all three have all".to_owned(),
-            counted: "Bytes: frames handed to the transport by all three, and UDP datagrams with \
-                 everything that QUIC adds. Then one set changed, until subscribers on both \
-                 others were told."
+            title: "Sets written on one of three nodes, until all three have converged".to_owned(),
+            counted: "Bytes: frames that all three nodes passed to the transport, and whole UDP \
+                      datagrams including QUIC overhead. Afterwards, one set is changed and \
+                      timed until subscribers on both other nodes are notified."
                 .to_owned(),
             columns: &COLUMNS,
             chart: Chart::bars(&["keys"], &["written locally", "all have all"]),

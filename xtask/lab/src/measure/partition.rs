@@ -41,14 +41,15 @@ impl Partition {
         self.check()?;
         let mut report = output.begin(About {
             title: format!(
-                "Two replicas of {} keys, some changed while apart: until they are equal again",
+                "Two replicas with {} keys, some changed during a partition: the cost of \
+                 converging",
                 self.keys
             ),
             counted: format!(
-                "Two replicas in one thread, without a network: keys of 12 bytes, each a register \
-                 with a text of {VALUE} bytes, each written {} times. Payload: changed keys and \
-                 values. Bytes: frames in both directions. Over: bytes beyond the payload, for \
-                 each changed key. Time: the work of both, in turn.",
+                "Two replicas on one thread, without a network. Keys are 12 bytes, and each is a \
+                 register with a {VALUE}-byte string that was written {} times. Payload: changed \
+                 keys and values. Bytes: frames in both directions. Over: bytes beyond the \
+                 payload, per changed key. Time: combined processing time of both replicas.",
                 self.history + 1
             ),
             columns: &COLUMNS,
@@ -75,7 +76,7 @@ impl Partition {
         for changed in &self.changed {
             ensure!(
                 (1..=self.keys).contains(changed),
-                "of {} keys {changed} can't be changed: give --keys and --changed that fit",
+                "with {} keys, {changed} can't be changed: --changed must be between 1 and --keys",
                 self.keys
             );
         }

@@ -71,16 +71,17 @@ impl Pekko {
         let program = build()?;
         let (keys, seconds) = (self.keys, self.seconds);
         let mut report = output.begin(About {
-            title: "The same work done by Pekko Distributed Data and by this store".to_owned(),
+            title: "The same workloads on Pekko Distributed Data and on this store".to_owned(),
             counted: format!(
-                "Three nodes each, on loopback, first of this store and then of Pekko. Pekko: a \
-                 JVM of 1 GiB for each node, TCP without TLS, default settings{}. This store: all \
-                 nodes in this process, QUIC with TLS, default settings. Sets and majority writes: \
-                 medians of {} rounds, of Pekko after one to warm up. Idle: payload of TCP or UDP, \
-                 watched for {seconds} s. Seen: when a subscriber on each other node is told.",
+                "Three nodes each on loopback, first this store and then Pekko. Pekko: one 1 GiB \
+                 JVM per node, TCP without TLS, default settings{}. This store: all nodes in \
+                 this process, QUIC with TLS, default settings. Sets and majority writes: \
+                 medians of {} rounds, after a warm-up round for Pekko. Idle: TCP or UDP \
+                 payload, measured for {seconds} s. Seen: when a subscriber on each other node \
+                 is notified.",
                 match self.settings.as_slice() {
                     [] => String::new(),
-                    settings => format!(" but for {}", settings.join(", ")),
+                    settings => format!(" except for {}", settings.join(", ")),
                 },
                 self.rounds
             ),
@@ -106,24 +107,24 @@ impl Pekko {
             let better = Some(better).filter(|times| times.is_finite());
             report.row(cells![what, unit, shown(theirs), shown(ours), better])
         };
-        let sets = format!("{keys} sets of {ELEMENTS}, until all three nodes have all");
+        let sets = format!("{keys} sets of {ELEMENTS}, until all nodes converge");
         row("sets", &sets, "s", ours.sets)?;
-        let change = "one set changed, until both others are told, p50";
+        let change = "one set changed, until both peers see it, p50";
         row("change", change, "ms", ours.change)?;
         // Measure both idle clusters concurrently.
         std::thread::sleep(idle::SETTLE_TIME.saturating_sub(filled.elapsed()));
         let rates = runtime.block_on(resting.idle(Duration::from_secs(seconds.into())))?;
         runtime.block_on(resting.stop())?;
-        let idle = format!("idle with {keys} keys, each node");
+        let idle = format!("idle with {keys} keys, per node");
         row("idle", &idle, "B/s", rates.udp / NODES as f64)?;
         row("one", "majority writes, one at a time", "/s", ours.one)?;
         let many = format!("majority writes, {IN_FLIGHT} in flight");
         row("many", &many, "/s", ours.many)?;
-        let seen = format!("{RATE} writes a second, until seen, p50");
+        let seen = format!("{RATE} writes per second, until seen, p50");
         row("seen", &seen, "ms", ours.seen)?;
         report.note(&format!(
-            "Apache Pekko {}. By default it tells subscribers every 500 ms, and drops changes that \
-             are over 256 KiB together, which then come by gossip. --set changes both: \
+            "Apache Pekko {}. By default, it notifies subscribers every 500 ms and drops deltas \
+             that total more than 256 KiB, which then arrive by gossip. Use --set to change \
              notify-subscribers-interval and maximum-frame-size.",
             pekko.version
         ));
@@ -227,16 +228,16 @@ impl Java {
     fn figure(&mut self, name: &str) -> Result<f64> {
         let answer = self.answer(name)?;
         let figure = answer.parse().ok().filter(|figure: &f64| *figure > 0.0);
-        figure.with_context(|| format!("Pekko printed no figure for {name}, but {answer}"))
+        figure.with_context(|| format!("expected a figure for {name} from Pekko, got {answer}"))
     }
 
     fn answer(&mut self, name: &str) -> Result<String> {
         let line = self.process.lines.recv().with_context(|| {
-            format!("Pekko ended before it told its {name}: the reason is printed above")
+            format!("Pekko exited before reporting its {name}; see its output above")
         })?;
         match line.split_once(' ') {
             Some((has, answer)) if has == name => Ok(answer.to_owned()),
-            _ => bail!("Pekko printed no {name}, but {line}"),
+            _ => bail!("expected {name} from Pekko, got {line}"),
         }
     }
 }
@@ -257,8 +258,8 @@ fn build() -> Result<PathBuf> {
         .context("starting mvn")?;
     ensure!(
         output.status.success(),
-        "mvn can't build benches/pekko. It needs a JDK, and the first time a network, to get \
-         Pekko. It says:\n{}",
+        "mvn failed to build benches/pekko. It needs a JDK, and network access on the first run \
+         to download Pekko. Its output:\n{}",
         String::from_utf8_lossy(&output.stdout).trim()
     );
     Ok(root.join("target/pekko/bench.jar"))
@@ -277,7 +278,7 @@ fn check(ask: impl Fn(&str, &str) -> Option<String>) -> Result<()> {
         (ask("mvn", "--version").is_some(), "mvn".to_owned(), "maven"),
         (
             ask("ss", "--version").is_some(),
-            "ss, which Linux alone has".to_owned(),
+            "ss, which is only available on Linux".to_owned(),
             "iproute2",
         ),
     ];
@@ -305,7 +306,7 @@ fn java_version(output_text: &str) -> Option<u32> {
 fn setting(text: &str) -> Result<String, String> {
     match text.split_once('=') {
         Some((name, _)) if name.starts_with("pekko.") => Ok(text.to_owned()),
-        _ => Err("give it as pekko.…=VALUE".to_owned()),
+        _ => Err("expected pekko.…=VALUE".to_owned()),
     }
 }
 

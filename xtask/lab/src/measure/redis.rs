@@ -45,21 +45,20 @@ pub(crate) struct Redis {
 
 impl Redis {
     pub(crate) fn run<'a>(&self, output: &'a Output) -> Result<Report<'a>> {
-        let folder = tempfile::tempdir().context("making a folder for Redis")?;
+        let folder = tempfile::tempdir().context("creating a directory for Redis")?;
         let socket = folder.path().join("redis.sock");
-        let socket = socket.to_str().context("the folder for Redis")?;
+        let socket = socket.to_str().context("the directory for Redis")?;
         let server = start(&["--unixsocket", socket])?;
         let mut report = output.begin(About {
-            title: "Redis over a Unix socket, and this store in the process: calls a second"
+            title: "Redis over a Unix socket, and this store in-process: calls per second"
                 .to_owned(),
             counted: format!(
-                "{} and {} of this store, each alone, without disks and without replication. \
-                 Calls: items in no order, of {} counters with names of 20 bytes and of one set \
-                 of as many texts of 20 bytes, by one client: redis-benchmark, and a thread; \
-                 medians of {} rounds. Redis answers one call after the other, or {PIPELINE} that \
-                 were sent together; this store is called one at a time in both. Memory for each: \
-                 of Redis used_memory as INFO has it, of this store what is allocated and not \
-                 freed.",
+                "{} and version {} of this store, each without persistence or replication. \
+                 Calls: one client (redis-benchmark, or one thread) accesses random items among \
+                 {} counters with 20-byte names and one set of as many 20-byte strings; medians \
+                 of {} rounds. Redis handles calls sequentially or in pipelines of {PIPELINE}; \
+                 this store is called sequentially in both cases. Memory per item: used_memory \
+                 from INFO for Redis, and live heap bytes for this store.",
                 version(&server)?,
                 env!("CARGO_PKG_VERSION"),
                 self.items,
@@ -74,8 +73,8 @@ impl Redis {
         fill(&server, "sadd set", "element:%012d", self.items)?;
         let all = used_memory(&server)?;
         let calls = [
-            ("counter raised", "INCR counter:__rand_int__"),
-            ("counter read", "GET counter:__rand_int__"),
+            ("counter: increment", "INCR counter:__rand_int__"),
+            ("counter: read", "GET counter:__rand_int__"),
             ("set: insert", "SADD set element:__rand_int__"),
             ("set: contains", "SISMEMBER set element:__rand_int__"),
         ];
@@ -119,9 +118,10 @@ impl Redis {
             None,
         )?;
         report.note(
-            "They promise other things. Redis is one server that many processes ask, its counters \
-             are one number, and it evicts, expires and stores what it has. Each node of this \
-             store has all of it in its own process, with what merging needs, and goes on alone.",
+            "The two systems make different guarantees. Redis is a single server shared by many \
+             processes; its counters are plain numbers, and it evicts, expires and persists its \
+             data. Each node of this store holds all data in its own process, along with the \
+             metadata for merging, and keeps working when isolated.",
         );
         Ok(report)
     }
@@ -175,7 +175,7 @@ impl Redis {
                 .wrapping_mul(6364136223846793005)
                 .wrapping_add(1442695040888963407);
             let found = call(store, (state >> 33) as usize % self.items)?;
-            ensure!(found, "something is missing in the store");
+            ensure!(found, "an item is missing from the store");
         }
         Ok(calls as f64 / began.elapsed().as_secs_f64())
     }
@@ -215,7 +215,7 @@ fn fill(server: &Server, command: &str, name: &str, count: usize) -> Result<()> 
          'filled'"
     );
     let answer = ask(server.address(), &["EVAL", &script, "0"])?;
-    ensure!(answer == "filled", "Redis answered {answer}");
+    ensure!(answer == "filled", "unexpected reply from Redis: {answer}");
     Ok(())
 }
 

@@ -21,9 +21,8 @@ pub(super) fn start(options: &[&str]) -> Result<Redis> {
 fn not_installed(error: io::Error) -> anyhow::Error {
     match error.kind() {
         ErrorKind::NotFound => anyhow!(
-            "redis-server and redis-benchmark are needed: on Debian and Ubuntu \
-             `apt-get install redis-server`, on macOS `brew install redis`, others: \
-             https://redis.io"
+            "redis-server and redis-benchmark are required: `apt-get install redis-server` on \
+             Debian and Ubuntu, `brew install redis` on macOS, or see https://redis.io"
         ),
         _ => anyhow!("starting Redis: {error}"),
     }
@@ -39,7 +38,7 @@ pub(super) fn info(redis: &Redis, name: &str) -> Result<String> {
     let all = ask(redis.address(), &["INFO"])?;
     let mut lines = all.split("\\r\\n");
     let value = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-    let value = value.with_context(|| format!("Redis does not tell its {name}"))?;
+    let value = value.with_context(|| format!("Redis did not report its {name}"))?;
     Ok(value.to_owned())
 }
 
@@ -60,7 +59,10 @@ pub(super) fn connect(address: impl ToSocketAddrs) -> Result<Client> {
 pub(super) fn send(client: &mut Client, command: &[u8]) -> Result<String> {
     client.send(command)?;
     let reply = client.reply()?;
-    ensure!(!reply.starts_with('-'), "the server says {reply}");
+    ensure!(
+        !reply.starts_with('-'),
+        "error reply from the server: {reply}"
+    );
     Ok(reply)
 }
 
@@ -95,7 +97,8 @@ pub(super) fn calls_per_second(arguments: &[&str]) -> Result<f64> {
     // The test name and every number are quoted in the CSV output.
     let line = output_text.lines().last();
     let rate = line.and_then(|line| line.split("\",\"").nth(1));
-    let rate = rate.with_context(|| format!("redis-benchmark printed {output_text}"))?;
+    let rate =
+        rate.with_context(|| format!("unexpected output from redis-benchmark: {output_text}"))?;
     Ok(rate.trim_matches('"').parse()?)
 }
 

@@ -57,11 +57,11 @@ impl RedisServer {
     pub(crate) fn run<'a>(&self, output: &'a Output) -> Result<Report<'a>> {
         let redis = start(&[])?;
         let mut report = output.begin(About {
-            title: "redis-benchmark: calls a second".to_owned(),
+            title: "redis-benchmark: calls per second".to_owned(),
             counted: format!(
-                "{} and node processes, over TCP on loopback, without disks: 50 clients, {} items, one call \
-                 at a time and {PIPELINE} that are sent together; medians of {} rounds in turns. The three \
-                 nodes, redis-benchmark and Redis share this machine.",
+                "{} and node processes over TCP on loopback, without persistence: 50 clients and \
+                 {} items, unpipelined and in pipelines of {PIPELINE}; medians of {} alternating \
+                 rounds. The three nodes, redis-benchmark and Redis share this machine.",
                 version(&redis)?,
                 self.items,
                 self.rounds

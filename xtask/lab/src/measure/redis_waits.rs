@@ -83,9 +83,10 @@ impl RedisWaits {
     pub(crate) fn run<'a>(&self, output: &'a Output) -> Result<Report<'a>> {
         let redis = start(&[])?;
         let mut report = output.begin(About {
-            title: "A client that waits while others are at work".to_owned(),
+            title: "GET latency while another client keeps the server busy".to_owned(),
             counted: format!(
-                "{} and node processes, over TCP on loopback, without disks. The sorted set has {} members; {} keys end at one time.",
+                "{} and node processes over TCP on loopback, without persistence. The sorted set \
+                 has {} members, and {} keys expire at once.",
                 version(&redis)?,
                 self.members,
                 self.keys
@@ -171,12 +172,12 @@ impl RedisWaits {
             let soon = ends.saturating_sub(SystemTime::now().duration_since(UNIX_EPOCH)?);
             if soon.is_zero() {
                 bail!(
-                    "it takes longer than {EXPIRY_DELAY:?} to set {} keys",
+                    "it took longer than {EXPIRY_DELAY:?} to set {} keys",
                     self.keys
                 );
             }
             sleep(soon.saturating_sub(EXPIRY_WINDOW / 10));
-            measure("keys that end at one time", &mut || {
+            measure("keys that expire at once", &mut || {
                 sleep(EXPIRY_WINDOW);
                 Ok(0)
             })?;
@@ -219,7 +220,7 @@ fn measure(address: &str, work: &mut dyn FnMut() -> Result<usize>) -> Result<Fou
         let took = began.elapsed().as_secs_f64();
         is_over.store(true, Ordering::Relaxed);
         let Ok(waits) = waits.join() else {
-            bail!("the client that waits panicked")
+            bail!("the measured client panicked")
         };
         let (mut waits, done) = (waits?, done?);
         waits.sort_unstable_by(f64::total_cmp);

@@ -202,11 +202,11 @@ impl Report<'_> {
             .stdout(Stdio::piped())
             .spawn()
             .with_context(|| format!("starting {shown}"))?;
-        let stdout = child.stdout.take().context("it has no output")?;
+        let stdout = child.stdout.take().context("the command has no stdout")?;
         for line in BufReader::new(stdout).lines() {
             let line = line?;
             let Ok(Value::Array(cells)) = serde_json::from_str(&line) else {
-                bail!("{shown} printed what is no row: {line}");
+                bail!("{shown} printed an invalid row: {line}");
             };
             self.row(cells.iter().map(Cell::of).collect())?;
         }

@@ -33,12 +33,16 @@ pub(crate) struct Scale {
 
 impl Scale {
     pub(crate) fn run<'a>(&self, output: &'a Output) -> Result<Report<'a>> {
-        ensure!((20..=500).contains(&self.nodes), "give 20 to 500 --nodes");
+        ensure!(
+            (20..=500).contains(&self.nodes),
+            "--nodes must be between 20 and 500"
+        );
         let mut report = output.begin(About {
-            title: format!("Wide clusters of {} nodes", self.nodes),
-            counted: "Replicas in virtual time and one thread. Bytes are those of frames, without transport and encryption. \
-                      A packet takes 20 to 150 ms to a reader, and half of the median round trip between two regions of \
-                      Azure to another region."
+            title: format!("Large clusters of {} nodes", self.nodes),
+            counted: "Replicas in virtual time on one thread. Bytes are frame sizes, excluding \
+                      transport and encryption overhead. A packet takes 20 to 150 ms to reach a \
+                      read replica, and half the median round trip between two Azure regions to \
+                      reach another region."
                 .to_owned(),
             columns: &COLUMNS,
             chart: Chart::bars(&["of"], &["measured"]),
@@ -58,37 +62,37 @@ impl Scale {
         let all_regions = regions::REGIONS.min(nodes / 5);
         for (of, measured, unit) in [
             (
-                format!("{nodes} write once a second: sent by each"),
+                format!("{nodes} nodes write once per second: sent per node"),
                 all.bytes / 1e3,
                 "kB/s",
             ),
             (
-                "work of each replica for that".to_owned(),
+                "processing time per replica".to_owned(),
                 all.work.as_secs_f64() * 100.0,
                 "% core",
             ),
             (
-                format!("{few} of them write: sent by each on average"),
+                format!("{few} of the nodes write: average sent per node"),
                 some.bytes / 1e3,
                 "kB/s",
             ),
             (
-                "a write that a majority confirms meanwhile".to_owned(),
+                "one majority write under that load".to_owned(),
                 some.confirmed as f64 / 1e3,
                 "kB",
             ),
             (
-                format!("{nodes} start at once: until all are ready"),
+                format!("{nodes} nodes start at once: until all are ready"),
                 started.after.as_secs_f64(),
                 "s",
             ),
             (
-                "sent by each for that".to_owned(),
+                "sent per node during startup".to_owned(),
                 started.bytes / 1e3,
                 "kB",
             ),
             (
-                "one more joins them: sent by each other".to_owned(),
+                "one more node joins: sent per existing node".to_owned(),
                 started.joined_bytes / 1e3,
                 "kB",
             ),
@@ -96,20 +100,20 @@ impl Scale {
             report.row(cells![of, measured, unit])?;
         }
         let read = readers::spread(MEMBERS, of_readers, 5, DELAYS).map_err(failed)?;
-        let of = format!("{MEMBERS} write to {of_readers} readers: until all have it, p99");
+        let of = format!("{MEMBERS} writers, {of_readers} read replicas: latency to all, p99");
         report.row(cells![of, share(&read.times), "ms"])?;
-        report.row(cells!["copies that a reader receives", read.copies, ""])?;
+        report.row(cells!["copies received per read replica", read.copies, ""])?;
         let spread = regions::spread(of_regions, all_regions, 100, 5).map_err(failed)?;
-        let of = format!("{of_regions} in {all_regions} regions: until all have a write, p99");
+        let of = format!("{of_regions} nodes in {all_regions} regions: latency to all, p99");
         report.row(cells![of, share(&spread.times), "ms"])?;
-        report.row(cells!["copies that a node receives", spread.copies, ""])?;
+        report.row(cells!["copies received per node", spread.copies, ""])?;
         let hours = self.hours;
         let cut = regions::cut_off(Duration::from_secs(60 * 60) * hours).map_err(failed)?;
-        let of = format!("a region is cut off for {hours} hours: lost writes");
+        let of = format!("a region is partitioned for {hours} hours: lost writes");
         report.row(cells![of, cut.lost, ""])?;
-        let of = "received by it then, for each byte that it lacked";
+        let of = "bytes received after healing, per missing byte";
         report.row(cells![of, cut.bytes as f64 / cut.lacked as f64, ""])?;
-        ensure!(cut.lost == 0, "{} writes are lost", cut.lost);
+        ensure!(cut.lost == 0, "{} writes were lost", cut.lost);
         Ok(report)
     }
 }

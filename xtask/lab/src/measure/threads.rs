@@ -76,7 +76,7 @@ pub(super) fn until(what: &str, mut holds: impl FnMut() -> Result<bool>) -> Resu
     let deadline = Instant::now() + TIMEOUT;
     while !holds()? {
         if Instant::now() > deadline {
-            bail!("{what}: not after {TIMEOUT:?}");
+            bail!("timed out after {TIMEOUT:?} waiting until {what}");
         }
         std::thread::sleep(Duration::from_millis(20));
     }
@@ -85,7 +85,7 @@ pub(super) fn until(what: &str, mut holds: impl FnMut() -> Result<bool>) -> Resu
 
 /// Waits until all `nodes` have seen the same events. Fails if their states then differ.
 pub(super) fn equal<'a>(nodes: impl IntoIterator<Item = &'a Node> + Clone) -> Result<()> {
-    until("the nodes are equal", || {
+    until("the nodes have converged", || {
         are_equal(nodes.clone().into_iter().map(|node| &node.store))
     })
 }
@@ -101,7 +101,7 @@ pub(super) fn are_equal<'a>(stores: impl IntoIterator<Item = &'a Store>) -> Resu
     }
     ensure!(
         all.iter().all(|one| one.fingerprint == first.fingerprint),
-        "equal contexts with unequal fingerprints"
+        "nodes with equal contexts have different fingerprints"
     );
     Ok(true)
 }

@@ -51,18 +51,19 @@ impl Throughput {
     pub(crate) fn run<'a>(&self, output: &'a Output) -> Result<Report<'a>> {
         let mut report = output.begin(About {
             title: format!(
-                "Calls of one thread into a store of {} counters and a set of {ELEMENTS} numbers, \
-                 and events merged into as many counters",
+                "Single-threaded calls on a store with {} counters and a set of {ELEMENTS} \
+                 numbers, and events merged into as many counters",
                 self.keys
             ),
-            counted: "Calls: of a store without peers, its driver running; names are made by the \
-                      caller and count; new elements come into the set until it has twice as many. A map's: the calls a second beside those of a HashMap of \
-                      the standard library with the same names, adding to a number or getting it. \
-                      Events: what a replica's handle_frame takes, and of tombstone_gc its \
-                      handle_timeout, in one thread without a \
-                      network; longest: one frame, or one step of tombstone_gc, for which readers wait \
-                      at most; of reads while a set of twice as many is deleted, one read, of a thread of its own. \
-                      Sending: the same events of what the sender's poll_transmit takes."
+            counted: "Calls: on a store without peers, with its driver running. Times include \
+                      building the key names, and the set grows to twice its size. Of a map's: \
+                      the call rate relative to incrementing or reading a number in a standard \
+                      HashMap with the same keys. Events: time spent in a replica's handle_frame \
+                      (handle_timeout for tombstone collection), on one thread without a \
+                      network. Longest: the slowest frame or collection step, which bounds how \
+                      long readers wait; for reads on another thread while the doubled set is \
+                      deleted, the slowest read. Sending: the same events, by time spent in the \
+                      sender's poll_transmit."
                 .to_owned(),
             columns: &COLUMNS,
             chart: Chart::bars(&[""], &["calls or events"]).log(),
@@ -128,23 +129,23 @@ impl Throughput {
                 Cell::None
             ])
         };
-        row("HashMap: add to a number, in no order", adding, None)?;
-        row("HashMap: get, in no order", getting, None)?;
+        row("HashMap: increment, random keys", adding, None)?;
+        row("HashMap: get, random keys", getting, None)?;
         let key = counter(7);
         let rate = self.rate(|_| Ok(store.update(&key, |counter| counter.add(1))?))?;
         row("counter: add, one key", rate, Some(adding_hot))?;
         let rate = self.rate(|at| Ok(store.update(&counter(some(at)), |c| c.add(1))?))?;
-        row("counter: add, keys in no order", rate, Some(adding))?;
+        row("counter: add, random keys", rate, Some(adding))?;
         let rate = self.rate(|at| {
             black_box(store.read(&counter(some(at)), |counter| counter.value())?);
             Ok(())
         })?;
-        row("counter: read, keys in no order", rate, Some(getting))?;
+        row("counter: read, random keys", rate, Some(getting))?;
         let rate = self.rate(|at| {
             black_box(store.read(&SET, |set| set.contains(&spread(at % ELEMENTS)))?);
             Ok(())
         })?;
-        row("set: contains, each by a read", rate, None)?;
+        row("set: contains, one read each", rate, None)?;
         let set = store.get(&SET)?;
         let rate = self.rate(|at| {
             black_box(set.view().contains(&spread(at % ELEMENTS)));

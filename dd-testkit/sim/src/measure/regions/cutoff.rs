@@ -63,7 +63,9 @@ pub fn cut_off(span: Duration) -> Result<HealOutcome, String> {
     }
     net.run_until(Time::ZERO + STARTUP_TIMEOUT, |_| {})?;
     if !is_equal(&net) {
-        return Err(format!("not equal after {STARTUP_TIMEOUT:?}"));
+        return Err(format!(
+            "the nodes did not converge within {STARTUP_TIMEOUT:?}"
+        ));
     }
 
     let away: BTreeSet<usize> = (0..NODES)
@@ -88,7 +90,8 @@ pub fn cut_off(span: Duration) -> Result<HealOutcome, String> {
     while !is_equal(&net) {
         if net.now.since(mended) > CONVERGENCE_TIMEOUT {
             return Err(format!(
-                "not equal {CONVERGENCE_TIMEOUT:?} after the region returned"
+                "the nodes did not converge within {CONVERGENCE_TIMEOUT:?} of healing the \
+                 partition"
             ));
         }
         net.run_until(net.now + TICK, |on_delivery| {

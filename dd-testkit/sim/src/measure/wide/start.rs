@@ -130,7 +130,9 @@ impl Cluster {
                 return Ok(self.now.since(began));
             }
         }
-        Err(format!("not ready after {READY_TIMEOUT:?}"))
+        Err(format!(
+            "the cluster was not ready within {READY_TIMEOUT:?}"
+        ))
     }
 
     fn step(&mut self) -> Result<(), String> {

@@ -35,7 +35,7 @@ impl World {
         if self.is_lost {
             return Ok(());
         }
-        self.log_line("all machines run and reach each other".to_owned());
+        self.log_line("all machines are running and connected".to_owned());
         self.heal()?;
         for at in 0..self.machines.len() {
             self.resume(at)?;
@@ -48,7 +48,7 @@ impl World {
         self.update_connections()?;
         self.check_convergence()?;
         if self.machines.iter().any(|machine| machine.ahead != 0) {
-            self.log_line("all clocks are set right".to_owned());
+            self.log_line("all clocks are corrected".to_owned());
             self.machines
                 .iter_mut()
                 .for_each(|machine| machine.ahead = 0);
@@ -69,7 +69,7 @@ impl World {
         let deadline = self.now + LONG_TTL + DAY * 2 + CLEANUP_TIMEOUT;
         while let Err(left) = self.check_cleanup() {
             if self.now > deadline {
-                return Err(format!("after hours {left}"));
+                return Err(format!("after cleanup, {left}"));
             }
             self.pass(Duration::from_secs(5))?;
         }
@@ -130,7 +130,7 @@ impl World {
                     return Err(format!("{node} has lost write {lost} of {name}"));
                 }
                 if let Some(more) = shown.difference(&possible).next() {
-                    let why = "which was deleted or has ended";
+                    let why = "which was deleted or has expired";
                     return Err(format!("{node} shows write {more} of {name}, {why}"));
                 }
             }
@@ -178,21 +178,23 @@ impl World {
         for replica in self.replicas() {
             let (node, state) = (replica.node(), replica.state());
             if state.tombstone_count() > 0 {
-                return Err(format!("{node} keeps a tombstone"));
+                return Err(format!("{node} still has a tombstone"));
             }
             let mut origins = state.context().iter().map(|(origin, _)| origin);
             let gone = origins.find(|origin| !running.contains(origin) && !may_stay);
             if let Some(gone) = gone {
-                return Err(format!("{node} has {gone}, which is gone, in its context"));
+                return Err(format!(
+                    "{node} still has the dead incarnation {gone} in its context"
+                ));
             }
             for (name, key) in state.root().children().iter() {
                 let text = String::from_utf8_lossy(name);
                 if text.starts_with(CART) {
-                    return Err(format!("{node} has {text}, which nobody writes"));
+                    return Err(format!("{node} still has the idle key {text}"));
                 }
                 let is_reserved = dd_gossip::is_reserved(name);
                 if !is_reserved && key.children().get(EXPIRY_SHAPE).is_some() {
-                    return Err(format!("{node} has a word about the end of {text}"));
+                    return Err(format!("{node} still has an expiry record for {text}"));
                 }
             }
         }
@@ -216,7 +218,9 @@ impl World {
                 .is_some_and(|replica| !replica.is_reader());
             if is_there != runs {
                 let name = &machine.name;
-                return Err(format!("{name} runs: {runs}, and has its key: {is_there}"));
+                return Err(format!(
+                    "wrong owned key for {name}: running: {runs}, key exists: {is_there}"
+                ));
             }
         }
         Ok(())
@@ -229,7 +233,7 @@ impl World {
             let machine = self.machines.iter().find(|m| m.name == *reader.node());
             if machine.is_some_and(|machine| machine.belongs) {
                 return Err(format!(
-                    "{} is a member, and is fed as a reader",
+                    "{} is a member, but is served as a read replica",
                     reader.node()
                 ));
             }
@@ -268,7 +272,7 @@ impl World {
                 began.is_some_and(|began| now.since(began) >= MIN_REPLACEMENT_UPTIME)
             });
             if steady.count() < self.setting.nodes.unwrap_or(usize::MAX) {
-                return Err(format!("{whom} is removed, and nobody has taken its place"));
+                return Err(format!("{whom} was removed without having been replaced"));
             }
         }
         Ok(())

@@ -195,7 +195,7 @@ impl World {
             Ok(())
         };
         let done = store.replica.update_keys::<_, UpdateError>(time, wall, run);
-        done.map_err(|error| format!("{command:?} was refused: {error}"))?;
+        done.map_err(|error| format!("{command:?} was rejected: {error}"))?;
         let (id, context) = (store.replica.replica_id(), store.replica.context());
         let dot = Dot::new(id, context.max(id));
         // A node that has just started knows only its own clock. It adds to a value that it hides,

@@ -9,7 +9,7 @@ use Step::{
 
 /// A machine and the node that runs on it. The first three form the initial cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[allow(missing_docs, reason = "they are names")]
+#[allow(missing_docs, reason = "the key is valid UTF-8")]
 pub enum Node {
     A,
     B,
@@ -106,7 +106,7 @@ const DAY: u64 = 24 * HOUR;
 /// Histories in which a node could act too early.
 pub const HISTORIES: &[History] = &[
     History {
-        name: "nodes restart one after the other while clients write",
+        name: "rolling restart while clients write",
         nodes: None,
         steps: &[
             At(A, Set("session", Some(90))),
@@ -129,7 +129,7 @@ pub const HISTORIES: &[History] = &[
         is_known_failure: false,
     },
     History {
-        name: "a node is cut off for hours, and returns with its writes",
+        name: "a node is partitioned for hours and returns with its writes",
         nodes: None,
         steps: &[
             At(A, Add("set")),
@@ -145,7 +145,8 @@ pub const HISTORIES: &[History] = &[
         is_known_failure: false,
     },
     History {
-        name: "a node restarts with its clock two days ahead, and sessions of a day are deleted",
+        name: "a node restarts with its clock two days ahead, and sessions with a one-day TTL \
+               are deleted",
         nodes: None,
         steps: &[
             At(A, Open(DAY)),
@@ -159,7 +160,8 @@ pub const HISTORIES: &[History] = &[
         is_known_failure: false,
     },
     History {
-        name: "a node starts with its clock behind, and the sessions that it opens end at once",
+        name: "a node starts with its clock behind, and the sessions that it opens expire \
+               immediately",
         nodes: None,
         steps: &[
             Stop(A),
@@ -172,7 +174,7 @@ pub const HISTORIES: &[History] = &[
         is_known_failure: false,
     },
     History {
-        name: "a node stands still, goes on, and deletes a cart that others fill",
+        name: "a paused node resumes and deletes a cart that other nodes are filling",
         nodes: None,
         steps: &[
             Every(3, B, Add("cart-1")),
@@ -185,7 +187,8 @@ pub const HISTORIES: &[History] = &[
         is_known_failure: false,
     },
     History {
-        name: "a node stands still after it asked about an idle cart, and deletes another one by the old answers",
+        name: "a node is paused after asking about an idle cart, then uses the stale responses \
+               to delete another",
         nodes: None,
         steps: &[
             At(B, Add("cart-2")),
@@ -199,19 +202,21 @@ pub const HISTORIES: &[History] = &[
         is_known_failure: false,
     },
     History {
-        name: "the clock of a machine is set while it sleeps, and its node acts before it wakes up",
+        name: "a suspended machine's clock is changed, and its node acts before it notices the \
+               suspension",
         nodes: None,
         steps: &[Sleep(B), Pass(60), Clock(B, 3_000), Pass(5)],
         is_known_failure: false,
     },
     History {
-        name: "a cart is filled on the lesser side of a cut, and the others delete it",
+        name: "a cart is filled on the minority side of a partition, and the majority deletes it",
         nodes: None,
         steps: &[Every(3, C, Add("cart-1")), Pass(30), Cut(C), Pass(60)],
         is_known_failure: false,
     },
     History {
-        name: "a node writes alone with its clock behind, and that ends when it met the others and its clock is set right",
+        name: "an isolated node writes with its clock behind, and the keys expire once it has \
+               reconnected and its clock is corrected",
         nodes: None,
         steps: &[
             Stop(A),
@@ -225,7 +230,8 @@ pub const HISTORIES: &[History] = &[
         is_known_failure: false,
     },
     History {
-        name: "a node writes alone with its clock behind, and that ends when its clock is set right",
+        name: "an isolated node writes with its clock behind, and the keys expire once its clock \
+               is corrected",
         nodes: None,
         steps: &[
             Stop(A),
@@ -241,7 +247,7 @@ pub const HISTORIES: &[History] = &[
         is_known_failure: false,
     },
     History {
-        name: "a node restarts alone, and EXPIRE there brings back a session that has ended",
+        name: "a node restarts in isolation, and an EXPIRE on it resurrects an expired session",
         nodes: None,
         steps: &[
             At(B, Set("session", Some(30))),
@@ -255,7 +261,7 @@ pub const HISTORIES: &[History] = &[
         is_known_failure: false,
     },
     History {
-        name: "a node is removed while it is cut off, the others restart, and it returns in time",
+        name: "a partitioned node is removed, the others restart, and it returns in time",
         nodes: None,
         steps: &[
             At(C, Add("set")),
@@ -274,7 +280,7 @@ pub const HISTORIES: &[History] = &[
         is_known_failure: false,
     },
     History {
-        name: "a node prolongs a session while it is cut off and removed, and returns in time",
+        name: "a partitioned and removed node extends a session, and returns in time",
         nodes: None,
         steps: &[
             At(A, Set("session", Some(40))),
@@ -288,7 +294,7 @@ pub const HISTORIES: &[History] = &[
         is_known_failure: false,
     },
     History {
-        name: "a node adds to a session while it is cut off and removed, and that stays for ever",
+        name: "a partitioned and removed node adds to a session, and the addition never expires",
         nodes: None,
         steps: &[
             At(A, Set("session", Some(40))),
@@ -302,7 +308,7 @@ pub const HISTORIES: &[History] = &[
         is_known_failure: false,
     },
     History {
-        name: "a node lets a value end while it is cut off and removed, and a later value ends by that",
+        name: "a partitioned and removed node sets a TTL, which expires a later value",
         nodes: None,
         steps: &[
             At(A, Set("session", Some(1_000))),
@@ -320,7 +326,7 @@ pub const HISTORIES: &[History] = &[
         is_known_failure: false,
     },
     History {
-        name: "a counter is deleted on a node that is cut off, and a restarted one has inherited its counts",
+        name: "a partitioned node deletes a counter whose runs a restarted node has inherited",
         nodes: None,
         steps: &[
             At(A, Count("count-1")),
@@ -339,13 +345,14 @@ pub const HISTORIES: &[History] = &[
         is_known_failure: false,
     },
     History {
-        name: "a node starts without its folder and with its clock behind, and its former process stays in contexts",
+        name: "a node starts without its data directory and with its clock behind, and its \
+               previous incarnation stays in contexts",
         nodes: None,
         steps: &[Wipe(C), Clock(C, -3_000), Start(C), Pass(10)],
         is_known_failure: true,
     },
     History {
-        name: "its former process is gone once it starts with its clock right",
+        name: "the previous incarnation is sealed once the node starts with a correct clock",
         nodes: None,
         steps: &[
             Wipe(C),
@@ -359,13 +366,13 @@ pub const HISTORIES: &[History] = &[
         is_known_failure: false,
     },
     History {
-        name: "a node joins, fails to start, and takes the place of one that is down",
+        name: "a node joins, fails to start, and replaces a node that is down",
         nodes: Some(3),
         steps: &[Kill(C), Pass(30), FailToStart(D, 35), Pass(10)],
         is_known_failure: false,
     },
     History {
-        name: "a member is started as a reader, and counts as down for ever",
+        name: "a member is restarted as a read replica, and counts as down forever",
         nodes: None,
         steps: &[Stop(C), StartReader(C), Pass(60)],
         is_known_failure: false,

@@ -90,7 +90,7 @@ impl Machine {
     pub(super) fn new(node: Node) -> Self {
         let name = format!("{node:?}").to_lowercase();
         Self {
-            name: name.parse().expect("a letter names a node"),
+            name: name.parse().expect("the node name is valid"),
             ahead: 0,
             process: None,
             pause: None,
@@ -262,7 +262,7 @@ impl World {
         };
         let time = process.time(self.now);
         if time < std::mem::replace(&mut process.last_tick, time) {
-            return Err(format!("time goes back for {}", machine.name));
+            return Err(format!("time went backwards on {}", machine.name));
         }
         let has_changed = self.tick_membership(at)?;
         let process = self.machines[at].process.as_ref();

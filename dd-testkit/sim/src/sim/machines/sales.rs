@@ -162,7 +162,7 @@ impl World {
             return Ok(());
         };
         let (replica, sale) = (&mut store.replica, &mut store.tickets);
-        let refused = |error: UpdateError| format!("a sale is refused: {error}");
+        let refused = |error: UpdateError| format!("a sale was rejected: {error}");
         if let Some(count) = sale.count.take_if(|count| count.is_known(replica)) {
             let left = TICKETS.saturating_sub(sold_before);
             match count.fill(replica, time, wall, left) {
@@ -224,7 +224,7 @@ impl World {
         }
         match sold.values().max() {
             Some(sold) if *sold > TICKETS && self.tally.two_majorities == 0 => {
-                Err(format!("{sold} of {TICKETS} tickets are sold, or in hand"))
+                Err(format!("{sold} of {TICKETS} tickets are sold or leased"))
             }
             _ => Ok(()),
         }
@@ -253,7 +253,7 @@ impl World {
             // return or a majority lost its state.
             failed += usize::from(self.is_selling(0));
         }
-        Err(format!("only {sold} of {TICKETS} tickets can be sold"))
+        Err(format!("only {sold} of {TICKETS} tickets could be sold"))
     }
 
     /// Returns true if node `at` knows how many tickets are left.

@@ -233,7 +233,7 @@ impl World {
         for other in process.wires.keys() {
             store.replica.handle_connected(time, &names[*other]);
         }
-        self.log_line(format!("{name} begins anew: {damage:?}"));
+        self.log_line(format!("{name} resets its replica: {damage:?}"));
         self.tally.made_anew += 1;
         self.exempt_if_late(at);
         Ok(())

@@ -249,7 +249,7 @@ impl World {
                 };
                 if let Err(error) = taken {
                     let own = &self.machines[at].name;
-                    self.log_line(format!("{own} refuses a frame of {name}: {error}"));
+                    self.log_line(format!("{own} rejected a frame from {name}: {error}"));
                     self.close_connection(at, other)?;
                 }
             }

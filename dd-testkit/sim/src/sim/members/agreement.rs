@@ -20,7 +20,7 @@ impl World {
         }
         // This also ends partitions whose two sides still consider each other alive.
         self.restore_connections();
-        self.await_condition("who lives", World::disagreement)?;
+        self.await_condition("liveness", World::disagreement)?;
         let gone = (0..self.nodes.len()).filter(|at| !self.runs(*at));
         let gone: Vec<usize> = gone.collect();
         let first = (0..self.nodes.len()).find(|at| self.runs(*at));
@@ -34,7 +34,7 @@ impl World {
             }
             self.tick(first)?;
         }
-        self.await_condition("who belongs to the cluster", World::dead_member)
+        self.await_condition("cluster membership", World::dead_member)
     }
 
     /// Advances time until `wrong` returns `None`, or fails after a timeout.
@@ -49,7 +49,7 @@ impl World {
         while let Some(wrong) = wrong(self) {
             if self.now > deadline {
                 return Err(format!(
-                    "long after healing it is not settled {what}: {wrong}"
+                    "no agreement on {what} long after healing: {wrong}"
                 ));
             }
             self.restore_connections();
@@ -71,7 +71,7 @@ impl World {
             let works = self.nodes[*at].replica.is_some();
             (alive != running || !works).then(|| format!("to n{at}: {states:?}"))
         });
-        wrong.map(|wrong| format!("{wrong}; those run: {running:?}"))
+        wrong.map(|wrong| format!("{wrong}; running nodes: {running:?}"))
     }
 
     /// Describes a process that still counts a permanently gone node as a member, if there is one.
@@ -81,7 +81,7 @@ impl World {
             let running = (0..self.nodes.len()).filter(|at| members.runs(*at));
             let mut counts = running.map(|at| (at, members.of(at)));
             let counts = counts.find(|(_, of)| of.iter().any(|node| !members.runs(*node)));
-            counts.map(|(at, of)| format!("to n{at} those are members: {of:?}"))
+            counts.map(|(at, of)| format!("n{at} has the members {of:?}"))
         })
     }
 

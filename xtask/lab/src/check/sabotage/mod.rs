@@ -39,7 +39,10 @@ impl Sabotage {
     pub(crate) fn run(&self) -> Result<()> {
         let chosen = self.chosen()?;
         let mut survivors = Vec::new();
-        println!("{:<44} {:>10} {:>10}  left out", "name", "found in", "runs");
+        println!(
+            "{:<44} {:>10} {:>10}  disabled rule",
+            "name", "found in", "runs"
+        );
         for mutant in chosen {
             let began = Instant::now();
             let (failed, runs) = self.try_one(mutant)?;
@@ -54,7 +57,11 @@ impl Sabotage {
                 survivors.push(mutant.name);
             }
         }
-        ensure!(survivors.is_empty(), "not found: {}", survivors.join(", "));
+        ensure!(
+            survivors.is_empty(),
+            "not detected: {}",
+            survivors.join(", ")
+        );
         Ok(())
     }
 
@@ -71,7 +78,7 @@ impl Sabotage {
                 .collect::<Vec<_>>()
                 .join(", ");
             let mutant = MUTANTS.iter().find(|mutant| mutant.name == name);
-            mutant.with_context(|| format!("{name:?} is none of {known}"))
+            mutant.with_context(|| format!("unknown rule {name:?}; expected one of {known}"))
         };
         self.names.iter().map(find).collect()
     }
@@ -88,7 +95,7 @@ impl Sabotage {
             FoundBy::Test(package, name) => test(mutant, package, &["--test", "it"], name),
             FoundBy::UnitTest(package, name) => test(mutant, package, &["--lib"], name),
         };
-        outcome.with_context(|| format!("the mutant {}", mutant.name))
+        outcome.with_context(|| format!("disabling the rule {}", mutant.name))
     }
 
     fn simulate(&self, mutant: &Mutant, more: &[&str]) -> Result<(usize, u64)> {

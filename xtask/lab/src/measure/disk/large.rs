@@ -39,7 +39,7 @@ pub(super) fn measure(keys: usize, row: Row<'_>) -> Result<()> {
     row("after compaction; payload", "MB", base, Some(payload))?;
     node.stop()?;
     let (node, took) = start(folder, keys)?;
-    row("a start after compaction", "s", took, None)?;
+    row("startup after compaction", "s", took, None)?;
 
     // Grow the write-ahead log to just below the size that triggers a new snapshot.
     let mut state = 1;
@@ -52,19 +52,14 @@ pub(super) fn measure(keys: usize, row: Row<'_>) -> Result<()> {
         node.persist()?;
     }
     row(
-        "with half a base of commits; payload",
+        "with a log of half the snapshot; payload",
         "MB",
         size(folder)?,
         Some(payload),
     )?;
     node.stop()?;
     let (node, took) = start(folder, keys)?;
-    row(
-        "a start with half a base of commits behind it",
-        "s",
-        took,
-        None,
-    )?;
+    row("startup with a log of half the snapshot", "s", took, None)?;
 
     let quiet = waits(&node, |began| Ok(began.elapsed() > BASELINE_DURATION))?;
     let (done, peak) = (AtomicBool::new(false), AtomicU64::new(0));
@@ -89,7 +84,7 @@ pub(super) fn measure(keys: usize, row: Row<'_>) -> Result<()> {
     })?;
     let peak = peak.into_inner() as f64 / 1e6;
     row(
-        "the most while a base is written; payload",
+        "peak while writing a snapshot; payload",
         "MB",
         peak,
         Some(payload),
@@ -97,7 +92,7 @@ pub(super) fn measure(keys: usize, row: Row<'_>) -> Result<()> {
     let [longest, p99] =
         [(&measure_during, 100.0), (&quiet, 99.0)].map(|(times, at)| times.micros(at) / 1e3);
     row(
-        "the longest wait while a base is written; p99 without",
+        "longest wait during a snapshot; p99 otherwise",
         "ms",
         longest,
         Some(p99),
@@ -119,7 +114,7 @@ fn start(folder: &Path, keys: usize) -> Result<(Node, f64)> {
     let found = node.store.status()?.replica.keys;
     ensure!(
         found == keys,
-        "{found} keys of {keys} are there after a start"
+        "only {found} of {keys} keys exist after a restart"
     );
     Ok((node, took))
 }

@@ -31,10 +31,12 @@ pub(crate) struct Disk {
 impl Disk {
     pub(crate) fn run<'a>(&self, output: &'a Output) -> Result<Report<'a>> {
         let mut report = output.begin(About {
-            title: format!("Stores on disk, with {} keys", self.keys),
+            title: format!("Persistent store with {} keys", self.keys),
             counted: format!(
-                "One node of this process ({} processors) with a folder under {}. Beside: the same without a folder, or \
-                 the payload, as each line says. CPU is that of the one thread. The first lines raise counters in no order.",
+                "One in-process node ({} processors) with a data directory under {}. Each row \
+                 names its baseline after the semicolon: the same without a data directory, or \
+                 the payload size. CPU time is per thread. The first rows increment counters in \
+                 random order.",
                 processors(),
                 std::env::temp_dir().display()
             ),

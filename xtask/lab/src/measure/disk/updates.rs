@@ -50,13 +50,13 @@ pub(super) fn measure(keys: usize, row: Row<'_>) -> Result<()> {
     }
     let [without, with, disk] = times.map(median);
     row(
-        "an update of any key; without a folder",
+        "update of a random key; in memory only",
         "us CPU",
         with,
         Some(without),
     )?;
     row(
-        "the disk's thread for it; an update without a folder",
+        "disk thread per update; update in memory only",
         "us CPU",
         disk,
         Some(without),
@@ -87,14 +87,15 @@ pub(super) fn next(state: &mut u64) -> usize {
 
 /// Returns the CPU time in microseconds of the thread with the `/proc` directory `thread`.
 fn cpu(thread: &Path) -> Result<f64> {
-    let text = read_to_string(thread.join("schedstat")).context("CPU by thread needs Linux")?;
-    let nanos = text.split(' ').next().context("an empty schedstat")?;
+    let text =
+        read_to_string(thread.join("schedstat")).context("per-thread CPU time requires Linux")?;
+    let nanos = text.split(' ').next().context("schedstat is empty")?;
     Ok(nanos.parse::<f64>()? / 1e3)
 }
 
 fn disk_cpu() -> Result<f64> {
     let mut sum = 0.0;
-    for thread in read_dir("/proc/self/task").context("threads are listed by Linux")? {
+    for thread in read_dir("/proc/self/task").context("listing threads requires Linux")? {
         let thread = thread?.path();
         // Ignore read errors, because other threads may exit while we iterate.
         if read_to_string(thread.join("comm")).is_ok_and(|name| name.trim() == DISK) {

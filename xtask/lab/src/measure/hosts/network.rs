@@ -20,11 +20,11 @@ fn ip(namespace: Option<&str>, lines: &str) -> Result<()> {
         command.args(["-netns", namespace]);
     }
     let child = command.args(["-batch", "-"]).stdin(Stdio::piped()).spawn();
-    let mut child = child.context("starting ip, which the package iproute2 has")?;
-    let mut input = child.stdin.take().context("ip takes no lines")?;
+    let mut child = child.context("starting ip (from the iproute2 package)")?;
+    let mut input = child.stdin.take().context("ip has no stdin")?;
     input.write_all(lines.as_bytes())?;
     drop(input);
-    ensure!(child.wait()?.success(), "ip can't do that: it needs root");
+    ensure!(child.wait()?.success(), "ip failed; it requires root");
     Ok(())
 }
 
