@@ -15,11 +15,11 @@ pub struct MergeCost {
     pub what: &'static str,
     /// Number of events.
     pub events: usize,
-    /// Total time spent in calls to the receiver.
+    /// Total time spent handling frames, including acknowledgements on the sender.
     pub receiving: Duration,
     /// The longest of these calls, which is how long a reader may be blocked.
     pub longest: Duration,
-    /// Total time spent in calls to the sender.
+    /// Total time spent building frames, including acknowledgements on the receiver.
     pub sending: Duration,
     /// Bytes sent in both directions.
     pub bytes: u64,
