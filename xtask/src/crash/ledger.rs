@@ -25,13 +25,15 @@ pub(super) struct Ledger {
     /// Keys that were deleted or lost by the checkpoint, and must not reappear.
     gone: BTreeSet<u64>,
     hits: u64,
-    /// Keys written (and, below, deleted) since the checkpoint, whether acknowledged or not.
+    /// Keys written since the checkpoint, whether acknowledged or not.
     written: BTreeSet<u64>,
+    /// Keys deleted since the checkpoint, whether acknowledged or not.
     deleting: BTreeSet<u64>,
     /// Counter increments since the checkpoint, as `[acknowledged, total]`.
     added: [u64; 2],
-    /// Acknowledged writes (and, below, deletes) since the checkpoint, per node.
+    /// Acknowledged writes since the checkpoint, per node.
     kept: [BTreeSet<u64>; NODES],
+    /// Acknowledged deletes since the checkpoint, per node.
     deleted: [BTreeSet<u64>; NODES],
 }
 
@@ -77,8 +79,8 @@ impl Ledger {
         steps
     }
 
-    /// Records the writes that node `at` acknowledged. `response` holds its responses to a prefix of
-    /// `steps`.
+    /// Records the writes that node `at` acknowledged. `response` holds its responses to a prefix
+    /// of `steps`.
     pub(super) fn record_responses(&mut self, at: usize, steps: &[Step], response: &[String]) {
         let last = response.iter().rposition(|response| response == PERSISTED);
         let acknowledged = if self.too_early {

@@ -14,7 +14,7 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 use dd_testkit::Rng;
 use tempfile::TempDir;
-use xtask::cluster::{Cluster, NAMES, TIMEOUT, Settings, Transcript};
+use xtask::cluster::{Cluster, NAMES, Settings, TIMEOUT, Transcript};
 
 use ledger::Ledger;
 use steps::{BACKED_UP, KEYS, Step};
@@ -22,10 +22,11 @@ use tally::Tally;
 
 /// Number of commands per node and round.
 const STEPS: usize = 60;
-/// Maximum random delay before a kill: after sending commands (`MAX_LOAD_DELAY`), after a snapshot file was
-/// started (`MAX_SNAPSHOT_DELAY`), and after launching the node (`MAX_STARTUP_DELAY`).
+/// Maximum random delay between sending commands and killing a node.
 const MAX_LOAD_DELAY: Duration = Duration::from_millis(60);
+/// Maximum random delay between the start of a snapshot file and killing the node.
 const MAX_SNAPSHOT_DELAY: Duration = Duration::from_millis(20);
+/// Maximum random delay between launching a node and killing it.
 const MAX_STARTUP_DELAY: Duration = Duration::from_millis(80);
 /// Number of rounds between two progress messages.
 const REPORT_INTERVAL: u64 = 100;
@@ -174,8 +175,8 @@ impl Run {
         Ok(loads)
     }
 
-    /// Waits until node `at` is writing a snapshot file, or its files differ from `previous`. Returns
-    /// the maximum delay before the kill.
+    /// Waits until node `at` is writing a snapshot file, or its files differ from `previous`.
+    /// Returns the maximum delay before the kill.
     fn await_snapshot(&self, at: usize, previous: &[PathBuf]) -> Result<Duration> {
         let deadline = Instant::now() + TIMEOUT;
         let data = self.cluster.data(at);

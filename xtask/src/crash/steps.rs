@@ -11,9 +11,10 @@ pub(super) const KEYS: &str = "keys w/";
 pub(super) const PERSISTED: &str = "ok persisted";
 /// The prefix of the response to a completed backup.
 pub(super) const BACKED_UP: &str = "ok everything is in ";
-/// Number (and, below, size in bytes) of the large values that force a new snapshot file. A node
-/// writes one after 16 MiB of write-ahead log.
+/// Number of large values that force a new snapshot file. A node writes one after 16 MiB of
+/// write-ahead log.
 pub(super) const PADS: usize = 5;
+/// Size of each large value, in bytes.
 const PAD: usize = 3_600_000;
 
 /// A command for a node.

@@ -17,7 +17,7 @@ use dd_lines::words::as_word;
 
 use implied::ExpectedState;
 use script::Step;
-use xtask::cluster::{Cluster, POLL_INTERVAL, NODES, Settings, clipped};
+use xtask::cluster::{Cluster, NODES, POLL_INTERVAL, Settings, clipped};
 
 pub(crate) const DEFAULT: &str = include_str!("default.ops");
 

@@ -16,7 +16,7 @@ use serde_json::Value;
 use tempfile::{NamedTempFile, TempDir};
 
 use super::Environment;
-use xtask::cluster::{POLL_INTERVAL, Node, TIMEOUT, PollTimeout, Settings};
+use xtask::cluster::{Node, POLL_INTERVAL, PollTimeout, Settings, TIMEOUT};
 
 /// Number of rounds, each of which restarts some of the nodes.
 const ROUNDS: usize = 50;

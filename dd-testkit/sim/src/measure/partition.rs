@@ -69,8 +69,9 @@ impl PartitionedPair {
         Ok(parted)
     }
 
-    /// Changes `keys` keys during the partition, then reconnects the replicas. If `collect_tombstone` is
-    /// set, also deletes a key and collects its tombstone, which forces a reconciliation.
+    /// Changes `keys` keys during the partition, then reconnects the replicas. If
+    /// `collect_tombstone` is set, also deletes a key and collects its tombstone, which forces a
+    /// reconciliation.
     ///
     /// # Errors
     ///

@@ -35,8 +35,8 @@
 //!   but does not hold live is dead.
 //! * If both sides sealed R with different sets, the side with the lesser seal is reset.
 //!
-//! [`DisabledSplitRule`] disables the reset (leaving only the reconciliation), the refusal of data, or the
-//! comparison of seals.
+//! [`DisabledSplitRule`] disables the reset (leaving only the reconciliation), the refusal of data,
+//! or the comparison of seals.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

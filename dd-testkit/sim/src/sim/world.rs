@@ -50,8 +50,7 @@ pub(super) struct World {
     pub(super) hostile_done: hostile::Outcome,
     /// Key expiry state, if enabled.
     pub(super) deadlines: Option<Deadlines>,
-    /// Dynamic membership state, if enabled. The next fields do the same for other optional
-    /// features.
+    /// Dynamic membership state, if enabled.
     pub(super) members: Option<Members>,
     pub(super) owned: Option<Owned>,
     pub(super) versions: Option<Versions>,

@@ -22,8 +22,9 @@ const CHANGES: usize = 40;
 /// Number of concurrent majority writes in the second phase, which performs ten times as many
 /// writes.
 const IN_FLIGHT: usize = 64;
-/// Writes per second in the last phase (and, below, its duration in seconds).
+/// Writes per second in the last phase.
 const RATE: u32 = 1000;
+/// Duration of the last phase, in seconds.
 const SPAN: u32 = 2;
 /// Time for Pekko, which gossips every two seconds, to send its last changes.
 const SETTLE_TIME: Duration = Duration::from_secs(3);

@@ -26,12 +26,13 @@ const COLUMNS: [Column; 6] = [
 const CALL_INTERVAL: Duration = Duration::from_micros(200);
 /// Number of `SET` commands with a deadline per pipelined batch.
 const BATCH: usize = 1000;
-/// The keys expire `EXPIRY_DELAY` after we start setting them. Latency is measured for `EXPIRY_WINDOW`, from
-/// shortly before they expire.
+/// Time from when we start setting the keys until they expire.
 const EXPIRY_DELAY: Duration = Duration::from_secs(10);
+/// Duration of the latency measurement, which starts shortly before the keys expire.
 const EXPIRY_WINDOW: Duration = Duration::from_secs(3);
-/// Size of the long string in bytes (and, below, the number of appends to it).
+/// Size of the long string, in bytes.
 const STRING: usize = 10_000_000;
+/// Number of appends to the long string.
 const APPENDS: usize = 20;
 
 /// Compare GET latency with Redis while the server is busy

@@ -14,9 +14,9 @@ use crate::sim::machines::world::{DAY, World};
 
 /// Time allowed for connected nodes to sync completely.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(60);
-/// Replaces `SYNC_TIMEOUT` if clients wrote nothing that could be lost. `MEMBERSHIP_TIMEOUT` is the time allowed for
-/// membership to propagate.
+/// Replaces `SYNC_TIMEOUT` if clients wrote nothing that could be lost.
 const SHORT_SYNC_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time allowed for membership changes to propagate.
 const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time allowed for cleanup after all deadlines have passed.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(3 * 60 * 60);

@@ -7,8 +7,9 @@ use dd_gossip::{MemberState, NodeId, Region, Time, membership_message};
 
 use crate::sim::machines::world::World;
 
-/// One-way delay within a region (`LOCAL_DELAY`) and between regions (`CROSS_REGION_DELAY`).
+/// One-way delay within a region.
 const LOCAL_DELAY: Duration = Duration::from_millis(1);
+/// One-way delay between regions.
 const CROSS_REGION_DELAY: Duration = Duration::from_millis(40);
 /// Idle timeout of a connection, matching `QuicConfig::idle_timeout`.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -22,8 +22,9 @@ pub(super) const DAY: Duration = Duration::from_secs(5 * 60);
 pub(super) const SALE_SPEEDUP: u32 = 8;
 /// Interval between reachability checks.
 const REACHABILITY_INTERVAL: Duration = Duration::from_secs(1);
-/// Initial cluster size (`INITIAL_NODES`), and the time allowed for the cluster to form (`FORMATION_TIME`).
+/// Initial cluster size.
 const INITIAL_NODES: usize = 3;
+/// Time allowed for the initial cluster to form.
 const FORMATION_TIME: Duration = Duration::from_secs(20);
 
 /// The configuration of a run.

@@ -1,9 +1,9 @@
 //! `cargo xtask sabotage`: disables rules in the real code, one at a time. The simulator must
 //! detect each missing rule, or a test must where the simulator cannot.
 //!
-//! The code guards each rule by name, as in `holds!("adopt-context-after-last-piece")`. A single special build covers all
-//! rules: at run time it disables the one that `DD_LEFT_OUT` names. Other builds always follow
-//! every rule, with no overhead.
+//! The code guards each rule by name, as in `holds!("adopt-context-after-last-piece")`. A single
+//! special build covers all rules: at run time it disables the one that `DD_LEFT_OUT` names. Other
+//! builds always follow every rule, with no overhead.
 
 mod mutants;
 

@@ -1,6 +1,7 @@
 //! The replication rules that can be disabled, each with the check that detects its absence.
 //!
-//! The code refers to a rule by name at the place that implements it: `holds!("adopt-context-after-last-piece")`.
+//! The code refers to a rule by name at the place that implements it:
+//! `holds!("adopt-context-after-last-piece")`.
 
 use std::fmt;
 
