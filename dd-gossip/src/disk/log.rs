@@ -66,8 +66,12 @@ impl ActiveFile {
     /// Returns true if `snapshot` has all events in the file, either because it is a later snapshot
     /// of the same replica or because its context includes them.
     fn is_contained_in(&self, snapshot: &DiskSnapshot) -> bool {
-        let replica = self.kept.leaps.map(|leaps| leaps.nonce);
-        replica == Some(snapshot.leaps.nonce) || has_all(snapshot.context(), &self.kept.context)
+        let replica = self
+            .kept
+            .rewrite_epoch
+            .map(|rewrite_epoch| rewrite_epoch.nonce);
+        replica == Some(snapshot.rewrite_epoch.nonce)
+            || has_all(snapshot.context(), &self.kept.context)
     }
 
     /// Returns true if a commit can bring the file up to date.
@@ -295,7 +299,7 @@ impl<F: Storage> DiskLog<F> {
             kept: PersistedState {
                 context: found.restored.keys.context().clone(),
                 floor: found.restored.keys.store().floor().clone(),
-                leaps: None,
+                rewrite_epoch: None,
             },
             vote: found.vote,
             needs_rewrite: false,
@@ -315,7 +319,7 @@ impl<F: Storage> DiskLog<F> {
         if let Some(current) = &mut self.current
             && current.kept.context == *snapshot.context()
         {
-            current.kept.leaps = Some(snapshot.leaps);
+            current.kept.rewrite_epoch = Some(snapshot.rewrite_epoch);
         }
     }
 
@@ -496,7 +500,7 @@ impl<F: Storage> DiskLog<F> {
         let (files, current, max) = (&mut self.files, &mut self.current, self.max_record);
         let mut step = |files: &mut dyn Storage| {
             hook(&mut |newer| {
-                let follows = newer.leaps == snapshot.leaps;
+                let follows = newer.rewrite_epoch == snapshot.rewrite_epoch;
                 let current = current.as_mut().filter(|_| follows);
                 let current = current.filter(|current| current.can_append(newer))?;
                 let kept = append(files, current, newer, max).ok()?;

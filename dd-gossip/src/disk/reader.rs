@@ -7,7 +7,7 @@ use crdt_core::kernel::{DotStore, StoreParts, Unit};
 use crdt_core::{Context, Dot, Limits, Name, VersionVector};
 
 use crate::disk::record::{FORMAT, FileMarker, HEAD_LEN, Record, checksum_of, head};
-use crate::disk::snapshot::{DiskSnapshot, Leaps};
+use crate::disk::snapshot::{DiskSnapshot, RewriteEpoch};
 use crate::disk::tail::Tail;
 use crate::keyspace::fingerprint::Hashes;
 use crate::keyspace::key_space::KeySpace;
@@ -59,10 +59,10 @@ impl Restored {
     /// Returns a snapshot of the state, for writing to other files.
     pub fn snapshot(&self) -> DiskSnapshot {
         DiskSnapshot {
-            snapshot: self.keys.freeze(),
+            snapshot: self.keys.snapshot(),
             fingerprint: self.keys.fingerprint(),
             // No process owns this snapshot, so no commit can follow it.
-            leaps: Leaps { nonce: 0, count: 0 },
+            rewrite_epoch: RewriteEpoch { nonce: 0, count: 0 },
             votes: false,
             replaced: Vec::new(),
         }

@@ -20,7 +20,7 @@ const UNIT_SIZE: usize = 48 * 1024;
 pub struct DiskSnapshot {
     pub(crate) snapshot: Snapshot,
     pub(crate) fingerprint: u128,
-    pub(crate) leaps: Leaps,
+    pub(crate) rewrite_epoch: RewriteEpoch,
     /// Whether the snapshot has everything that the node ever acknowledged.
     pub(crate) votes: bool,
     /// Writes that another node overwrote before they reached the disk, as key and writer.
@@ -29,7 +29,7 @@ pub struct DiskSnapshot {
 
 /// Identifies a process, and counts its state changes that a commit can't express.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Leaps {
+pub(crate) struct RewriteEpoch {
     pub(crate) nonce: u64,
     pub(crate) count: u64,
 }
@@ -42,11 +42,8 @@ pub struct PersistedState {
     /// Marks which tombstones have been collected.
     pub(crate) floor: VersionVector,
     /// The process that wrote the file, if it is still running.
-    pub(crate) leaps: Option<Leaps>,
+    pub(crate) rewrite_epoch: Option<RewriteEpoch>,
 }
-
-/// The name under which `replica` refers to [`PersistedState`].
-pub(crate) type Kept = PersistedState;
 
 impl PersistedState {
     /// Returns the events that are on disk.
@@ -75,13 +72,13 @@ impl DiskSnapshot {
         PersistedState {
             context: self.context().clone(),
             floor: self.snapshot.store.floor().clone(),
-            leaps: Some(self.leaps),
+            rewrite_epoch: Some(self.rewrite_epoch),
         }
     }
 
     /// Returns whether appending a commit can bring the file described by `kept` up to date.
     pub(crate) fn follows(&self, kept: &PersistedState) -> bool {
-        kept.leaps == Some(self.leaps)
+        kept.rewrite_epoch == Some(self.rewrite_epoch)
     }
 
     /// Passes each record of a full snapshot to `write`.

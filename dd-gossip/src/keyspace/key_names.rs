@@ -5,7 +5,8 @@ use std::ops::Bound;
 use crdt_core::Name;
 use crdt_core::kernel::Node;
 
-/// The shape that holds a key's expiry record; see [`lifetime`](crate::keyspace::lifetime).
+/// The shape that holds a key's expiry record; see
+/// [`expiry_record`](crate::keyspace::expiry_record).
 pub(crate) const DEADLINE: &[u8] = b"deadline";
 /// The key that holds the idle timeout of each key prefix, in milliseconds.
 pub(crate) const IDLE: &[u8] = b"\0idle";
@@ -13,7 +14,7 @@ pub(crate) const IDLE: &[u8] = b"\0idle";
 /// nodes track key expiry.
 pub(crate) const DEADLINES: &[u8] = b"\0deadlines";
 /// The key that holds the prefixes of owned keys. All keys that start with this name are reserved.
-pub(crate) const FAMILIES: &[u8] = b"\0owned";
+pub(crate) const OWNED_PREFIXES: &[u8] = b"\0owned";
 /// The key that counts [gaps](crate::replica): occasions on which the cluster may have lost
 /// confirmed writes.
 pub(crate) const GAPS: &[u8] = b"\0gaps";

@@ -14,12 +14,12 @@ use crdt_core::{Context, Dot, Limits, Name, Path, ReplicaId, Shape, Timestamp, V
 
 use crate::keyspace::changed_keys::{Changed, Changes};
 use crate::keyspace::fingerprint::Hashes;
-use crate::keyspace::followed::KeyObserver;
 use crate::keyspace::key_names::{DEADLINE, keys_of};
+use crate::keyspace::observer::KeyObserver;
 use crate::keyspace::paths::Paths;
 use crate::keyspace::snapshot::Snapshot;
 use crate::keyspace::stale_view::{LONG_STEP_EVENTS, StaleViewGuard, StaleViews, is_large};
-use crate::keyspace::values::{Moment, Values};
+use crate::keyspace::values::{ReadTime, Values};
 
 /// Maximum number of keys with conflicting shapes to remember until they are taken.
 const MAX_CONFLICTS: usize = 1024;
@@ -27,7 +27,7 @@ const MAX_CONFLICTS: usize = 1024;
 #[derive(Clone, Debug)]
 pub(crate) struct KeySpace {
     store: DotStore,
-    followed: KeyObserver,
+    observer: KeyObserver,
     context_hash: Option<u128>,
     changes: Changes,
     /// Keys that have gained values of several shapes since the last `take_conflicts`.
@@ -38,7 +38,7 @@ pub(crate) struct KeySpace {
     stale_views: StaleViews,
     /// The read time for stale views. Once any key has had a deadline, changes to keys with an
     /// expiry record are also added to `watched_changes`.
-    moment: Moment,
+    read_time: ReadTime,
     pub(crate) paths: Paths,
     /// Counts changes that cannot be expressed as events: reconciliations, and tombstones that were
     /// dropped early. Each of them requires a new snapshot file.
@@ -48,46 +48,46 @@ pub(crate) struct KeySpace {
 impl KeySpace {
     /// Builds a key space from a saved `store` and computes its fingerprint.
     pub(crate) fn restore(mut store: DotStore, hashes: Hashes) -> Self {
-        let mut followed = KeyObserver::new(hashes);
-        store.sum_up(&mut followed);
-        followed.roll_back(store.context());
+        let mut observer = KeyObserver::new(hashes);
+        store.sum_up(&mut observer);
+        observer.roll_back(store.context());
         Self {
             store,
-            followed,
+            observer,
             context_hash: None,
             changes: Changes::default(),
             conflicts: BTreeSet::new(),
             watched_prefixes: Vec::new(),
             watched_changes: BTreeSet::new(),
             stale_views: StaleViews::default(),
-            moment: Moment::default(),
+            read_time: ReadTime::default(),
             paths: Paths::default(),
             rewrites: 0,
         }
     }
 
     pub(crate) fn hashes(&self) -> Hashes {
-        self.followed.hashes
+        self.observer.hashes
     }
 
-    pub(crate) fn followed(&self) -> &KeyObserver {
-        &self.followed
+    pub(crate) fn observer(&self) -> &KeyObserver {
+        &self.observer
     }
 
-    pub(crate) fn followed_mut(&mut self) -> &mut KeyObserver {
-        &mut self.followed
+    pub(crate) fn observer_mut(&mut self) -> &mut KeyObserver {
+        &mut self.observer
     }
 
     /// Sets the time that stale views use to decide which keys have expired.
-    pub(crate) fn set_moment(&mut self, moment: Moment) {
-        self.moment = moment;
+    pub(crate) fn set_read_time(&mut self, read_time: ReadTime) {
+        self.read_time = read_time;
     }
 
     pub(crate) fn rewrites(&self) -> u64 {
         self.rewrites
     }
 
-    pub(crate) fn note_rewrite(&mut self) {
+    pub(crate) fn record_rewrite(&mut self) {
         self.rewrites += 1;
     }
 
@@ -97,26 +97,29 @@ impl KeySpace {
 
     /// Adopts the `stale_views` of the replica that this one replaces, so that existing readers
     /// keep working.
-    pub(crate) fn take_stale_views_over(&mut self, stale_views: &StaleViews) {
+    pub(crate) fn adopt_stale_views(&mut self, stale_views: &StaleViews) {
         self.stale_views = stale_views.clone();
     }
 
     /// Publishes the current state as the stale view until the returned guard is dropped. Call this
     /// before a long step.
-    pub(crate) fn show(&self) -> StaleViewGuard {
-        self.stale_views.show(self.store(), self.moment)
+    pub(crate) fn publish_stale_view(&self) -> StaleViewGuard {
+        self.stale_views
+            .publish_stale_view(self.store(), self.read_time)
     }
 
-    /// Like `show`, but only if the value at `path` is large.
-    pub(crate) fn show_if_large(&self, path: &[Name]) -> Option<StaleViewGuard> {
+    /// Like `publish_stale_view`, but only if the value at `path` is large.
+    pub(crate) fn publish_stale_view_if_large(&self, path: &[Name]) -> Option<StaleViewGuard> {
         let large = is_large(self.store().root().get(path));
-        large.then(|| self.show())
+        large.then(|| self.publish_stale_view())
     }
 
-    /// Like `show`, but only if [readers need a view](StaleViews::is_wanted) while a message of
-    /// size `bytes` is applied.
-    pub(crate) fn show_for(&self, bytes: usize) -> Option<StaleViewGuard> {
-        self.stale_views.is_wanted(bytes).then(|| self.show())
+    /// Like `publish_stale_view`, but only if [readers need a view](StaleViews::is_wanted) while a
+    /// message of size `bytes` is applied.
+    pub(crate) fn publish_stale_view_for(&self, bytes: usize) -> Option<StaleViewGuard> {
+        self.stale_views
+            .is_wanted(bytes)
+            .then(|| self.publish_stale_view())
     }
 
     pub(crate) fn store(&self) -> &DotStore {
@@ -125,7 +128,7 @@ impl KeySpace {
 
     /// Returns the number of user keys, including expired ones.
     pub(crate) fn key_count(&self) -> usize {
-        Values::new(Some(self.store.root().as_ref()), Moment::default()).len()
+        Values::new(Some(self.store.root().as_ref()), ReadTime::default()).len()
     }
 
     pub(crate) fn context(&self) -> &Context {
@@ -138,7 +141,7 @@ impl KeySpace {
         self.store.keep_recent_places();
     }
 
-    pub(crate) fn freeze(&self) -> Snapshot {
+    pub(crate) fn snapshot(&self) -> Snapshot {
         Snapshot::of(self.store.clone())
     }
 
@@ -149,12 +152,12 @@ impl KeySpace {
     /// Recomputes the fingerprint from all live events, to verify the stored one.
     pub(crate) fn recompute_fingerprint(&self) -> u128 {
         let mut store = self.store.clone();
-        store.sum_up(&mut KeyObserver::new(self.followed.hashes));
+        store.sum_up(&mut KeyObserver::new(self.observer.hashes));
         store.sum()
     }
 
     pub(crate) fn context_hash(&mut self) -> u128 {
-        let (hashes, context) = (self.followed.hashes, self.store.context());
+        let (hashes, context) = (self.observer.hashes, self.store.context());
         *self
             .context_hash
             .get_or_insert_with(|| hashes.context(context))
@@ -204,10 +207,10 @@ impl KeySpace {
         limits: Limits,
         update: impl FnOnce(&mut Transaction<'_>) -> Result<R, E>,
     ) -> Result<R, E> {
-        let (store, followed) = (&mut self.store, &mut self.followed);
-        let done = store.transact_in_place(replica, clock, limits, update, followed);
+        let (store, observer) = (&mut self.store, &mut self.observer);
+        let done = store.transact_in_place(replica, clock, limits, update, observer);
         if done.is_err() {
-            self.followed.roll_back(self.store.context());
+            self.observer.roll_back(self.store.context());
         }
         self.record_changes();
         done
@@ -217,11 +220,11 @@ impl KeySpace {
     pub(crate) fn apply(&mut self, unit: &Unit, events: &[Dot]) {
         let root = self.store().root();
         // Data types write at leaves, so only a removal without a value can delete a large subtree.
-        // For push-sized units, the byte count decides instead (see `show_for`).
+        // For push-sized units, the byte count decides instead (see `publish_stale_view_for`).
         let removes_many = |(path, _): (&Path, _)| is_large(root.get(path));
         let long = events.len() > 4 * LONG_STEP_EVENTS || unit.removals().any(removes_many);
-        let _view_guard = long.then(|| self.show());
-        self.store.apply_events(unit, events, &mut self.followed);
+        let _view_guard = long.then(|| self.publish_stale_view());
+        self.store.apply_events(unit, events, &mut self.observer);
         self.record_changes();
     }
 
@@ -238,7 +241,7 @@ impl KeySpace {
 
     /// Returns whether every seal that only `other` has covers exactly the events that we have
     /// seen.
-    pub(crate) fn may_take_over_seals(&self, other: &Context) -> bool {
+    pub(crate) fn can_adopt_seals(&self, other: &Context) -> bool {
         let local = self.context();
         let same = |(last, digest)| local.is_sealed(last) || local.digest_up_to(last) == digest;
         other.seals().iter().all(same)
@@ -265,11 +268,11 @@ impl KeySpace {
         floor: &VersionVector,
     ) {
         self.rewrites += 1;
-        let _view_guard = self.show();
+        let _view_guard = self.publish_stale_view();
         let unlisted = self.unlisted(comparison, context);
-        let followed = &mut self.followed;
+        let observer = &mut self.observer;
         self.store
-            .commit(comparison, context, floor, unlisted, followed);
+            .commit(comparison, context, floor, unlisted, observer);
         self.record_changes();
     }
 
@@ -343,20 +346,21 @@ impl KeySpace {
     /// Drains the keys that the observer collected and records one change for each.
     fn record_changes(&mut self) {
         self.context_hash = None;
-        if !self.followed.expiry_changes.is_empty() {
+        if !self.observer.expiry_changes.is_empty() {
             self.watched_changes
-                .append(&mut self.followed.expiry_changes);
+                .append(&mut self.observer.expiry_changes);
         }
-        self.followed.dedup_keys();
+        self.observer.dedup_keys();
         let keys = self.store.root().children();
-        while let Some((key, is_new)) = self.followed.keys.pop() {
+        while let Some((key, is_new)) = self.observer.keys.pop() {
             let has_prefix =
                 |prefix: &Name| key.first() == prefix.first() && key.starts_with(prefix);
             let has_expiry = || {
                 let node = keys.get(&key);
                 node.is_some_and(|node| node.children().contains(DEADLINE))
             };
-            if self.watched_prefixes.iter().any(has_prefix) || self.moment.wall > 0 && has_expiry()
+            if self.watched_prefixes.iter().any(has_prefix)
+                || self.read_time.wall > 0 && has_expiry()
             {
                 self.watched_changes.insert(key.clone());
             }
@@ -368,19 +372,19 @@ impl KeySpace {
     }
 
     /// Reports `key` as changed when its visible value changed without a write.
-    pub(crate) fn note_change(&mut self, key: Name) {
+    pub(crate) fn record_change(&mut self, key: Name) {
         self.changes.record(key);
     }
 
     #[cfg(test)]
-    pub(crate) fn plant_wrong_sum(&mut self) {
+    pub(crate) fn corrupt_fingerprint(&mut self) {
         let wrong = Hashes::new(&"another".parse().expect("valid name"));
         self.store.sum_up(&mut KeyObserver::new(wrong));
     }
 
     /// Injects corruption by removing the live event `dot` from the context.
     #[cfg(test)]
-    pub(crate) fn plant_unseen(&mut self, dot: Dot) {
+    pub(crate) fn corrupt_context(&mut self, dot: Dot) {
         let one = Context::from_iter([dot]);
         let seen = self.store.context().difference(&one);
         self.store.end_replay(seen, self.store.floor().clone());
@@ -412,9 +416,12 @@ mod tests {
         write(&mut keys, |tx| {
             (1..LONG_STEP_EVENTS).for_each(|n| tx.at(&element(n)).add(Value::Unit));
         });
-        assert!(keys.show_if_large(std::slice::from_ref(&key)).is_none());
+        assert!(
+            keys.publish_stale_view_if_large(std::slice::from_ref(&key))
+                .is_none()
+        );
         write(&mut keys, |tx| tx.at(&element(0)).add(Value::Unit));
-        let shown = keys.show_if_large(std::slice::from_ref(&key));
+        let shown = keys.publish_stale_view_if_large(std::slice::from_ref(&key));
         write(&mut keys, |tx| {
             assert!(tx.at(std::slice::from_ref(&key)).remove());
         });
@@ -433,12 +440,12 @@ mod tests {
     fn nested_long_steps_keep_the_outermost_view() {
         let hashes = Hashes::new(&"shop".parse().unwrap());
         let mut keys = KeySpace::restore(DotStore::new(), hashes);
-        let flush = keys.show();
+        let flush = keys.publish_stale_view();
         write(&mut keys, |tx| {
             tx.at(&[Name::from("first"), Name::from("or_set<u64>")])
                 .add(Value::Unit)
         });
-        let unit = keys.show();
+        let unit = keys.publish_stale_view();
         let seen = |keys: &KeySpace| {
             keys.stale_views()
                 .view()

@@ -3,12 +3,12 @@
 pub(crate) mod changed_keys;
 pub(crate) mod event_range;
 pub(crate) mod event_sums;
+pub(crate) mod expiry_record;
 pub(crate) mod fingerprint;
-pub(crate) mod followed;
 pub(crate) mod key_names;
 pub(crate) mod key_space;
-pub(crate) mod lifetime;
 pub(crate) mod live_events;
+pub(crate) mod observer;
 pub(crate) mod paths;
 pub(crate) mod snapshot;
 pub(crate) mod stale_view;

@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use crdt_core::kernel::{DotStore, Node, NodeRef};
 use crdt_core::{Context, Name, Shape};
 
-use crate::keyspace::values::{Moment, Values};
+use crate::keyspace::values::{ReadTime, Values};
 
 /// Number of affected events above which a step counts as long.
 pub(crate) const LONG_STEP_EVENTS: usize = 1024;
@@ -23,7 +23,7 @@ pub(crate) const LONG_STEP_EVENTS: usize = 1024;
 /// few tenths of a millisecond.
 const MEDIUM_MESSAGE: usize = 4 * 1024;
 /// Message size in bytes above which applying a message can take several milliseconds.
-pub(crate) const LARGE: usize = 256 * 1024;
+pub(crate) const LARGE_MESSAGE: usize = 256 * 1024;
 /// Number of medium messages for which a view is published after a reader has requested one.
 const VIEWS_PER_REQUEST: u32 = 4096;
 
@@ -52,7 +52,7 @@ pub struct View {
     root: Arc<Node>,
     context: Context,
     /// The time at which the view was taken.
-    moment: Moment,
+    read_time: ReadTime,
 }
 
 /// Maximum number of retired views that are kept until their readers finish. Beyond this limit, the
@@ -73,19 +73,23 @@ impl StaleViews {
     /// We therefore only publish one for a medium message if a reader has recently found the
     /// replica locked. Otherwise readers wait for this one message.
     pub(crate) fn is_wanted(&self, bytes: usize) -> bool {
-        if bytes <= MEDIUM_MESSAGE || bytes > LARGE {
-            return bytes > LARGE;
+        if bytes <= MEDIUM_MESSAGE || bytes > LARGE_MESSAGE {
+            return bytes > LARGE_MESSAGE;
         }
         let wanted = &mut self.slot().wanted;
         std::mem::replace(wanted, wanted.saturating_sub(1)) > 0
     }
 
     /// Starts a long step, which lasts until the returned guard is dropped.
-    pub(crate) fn show(&self, store: &DotStore, moment: Moment) -> StaleViewGuard {
+    pub(crate) fn publish_stale_view(
+        &self,
+        store: &DotStore,
+        read_time: ReadTime,
+    ) -> StaleViewGuard {
         let mut slot = self.slot();
         slot.depth += 1;
         if slot.depth == 1 {
-            slot.view = Some(View::of(store, moment));
+            slot.view = Some(View::of(store, read_time));
         }
         #[cfg(test)]
         {
@@ -151,12 +155,12 @@ impl Drop for StaleViewGuard {
 }
 
 impl View {
-    pub(crate) fn of(store: &DotStore, moment: Moment) -> Self {
+    pub(crate) fn of(store: &DotStore, read_time: ReadTime) -> Self {
         let root = Arc::new(store.root().clone());
         Self {
             root,
             context: store.context().clone(),
-            moment,
+            read_time,
         }
     }
 
@@ -173,20 +177,20 @@ impl View {
 
     /// Returns all values as of the wall-clock time `wall`, in milliseconds since the Unix epoch.
     pub fn values(&self, wall: u64) -> Values<'_> {
-        let moment = Moment {
-            wall: match self.moment.wall {
+        let read_time = ReadTime {
+            wall: match self.read_time.wall {
                 0 => 0,
                 // Zero is reserved for stores without deadlines.
-                _ => self.moment.clock.to_members(wall).max(1),
+                _ => self.read_time.clock.to_cluster_time(wall).max(1),
             },
-            ..self.moment
+            ..self.read_time
         };
-        Values::new(Some(Node::as_ref(&self.root)), moment)
+        Values::new(Some(Node::as_ref(&self.root)), read_time)
     }
 
     /// Lists the keys of this view, like [`Replica::keys`](crate::Replica::keys).
     pub fn keys(&self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Vec<Name> {
-        let values = Values::new(Some(Node::as_ref(&self.root)), self.moment);
+        let values = Values::new(Some(Node::as_ref(&self.root)), self.read_time);
         values.page(prefix, after, limit)
     }
 }
@@ -206,7 +210,7 @@ mod tests {
     #[test]
     fn retired_views_are_freed_by_sweep_and_not_by_readers() {
         let (stale_views, store) = (StaleViews::default(), DotStore::new());
-        let shown = stale_views.show(&store, Moment::default());
+        let shown = stale_views.publish_stale_view(&store, ReadTime::default());
         let read = [stale_views.view().unwrap(), stale_views.view().unwrap()];
         drop(shown);
         assert!(stale_views.view().is_none());
@@ -222,15 +226,17 @@ mod tests {
         stale_views.sweep();
         assert_eq!(stale_views.slot().retired.len(), 0);
         // A view without readers is not retained.
-        drop(stale_views.show(&store, Moment::default()));
+        drop(stale_views.publish_stale_view(&store, ReadTime::default()));
         assert_eq!(stale_views.slot().retired.len(), 0);
     }
 
     #[test]
     fn medium_messages_publish_views_only_after_a_reader_asked() {
         let stale_views = StaleViews::default();
-        let wanted =
-            || [MEDIUM_MESSAGE, LARGE, LARGE + 1].map(|bytes| stale_views.is_wanted(bytes));
+        let wanted = || {
+            [MEDIUM_MESSAGE, LARGE_MESSAGE, LARGE_MESSAGE + 1]
+                .map(|bytes| stale_views.is_wanted(bytes))
+        };
         assert_eq!(wanted(), [false, false, true]);
         assert!(stale_views.view().is_none());
         (0..VIEWS_PER_REQUEST).for_each(|_| assert_eq!(wanted(), [false, true, true]));
@@ -242,7 +248,7 @@ mod tests {
         let (stale_views, store) = (StaleViews::default(), DotStore::new());
         let mut read = Vec::new();
         for n in 1..=MAX_RETIRED + 1 {
-            let shown = stale_views.show(&store, Moment::default());
+            let shown = stale_views.publish_stale_view(&store, ReadTime::default());
             read.extend(stale_views.view());
             drop(shown);
             assert_eq!(stale_views.slot().retired.len(), n.min(MAX_RETIRED));

@@ -6,8 +6,8 @@ use std::ops::Bound;
 use crdt_core::kernel::{ChildrenRef, NodeRef};
 use crdt_core::{Crdt, Name, Shape};
 
+use crate::keyspace::expiry_record::{ClockOffset, deadline_of, has_value};
 use crate::keyspace::key_names::{DEADLINE, USER_KEYS_START};
-use crate::keyspace::lifetime::{MembersClock, deadline_of, has_value};
 
 /// Characters that end a key prefix, as in `cart/ann` and `session:8f3a`.
 const SEPARATORS: &[u8] = b"/:|-._";
@@ -23,7 +23,7 @@ const KEYS_PER_PREFIX: usize = 8;
 #[derive(Clone, Copy, Debug)]
 pub struct Values<'a> {
     keys: ChildrenRef<'a>,
-    moment: Moment,
+    read_time: ReadTime,
     /// The keys with a deadline that the transaction has changed, and whether each was hidden
     /// before it.
     touched: Option<&'a BTreeMap<Name, bool>>,
@@ -31,11 +31,11 @@ pub struct Values<'a> {
 
 /// The time at which values are read, with the state needed to hide expired keys.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Moment {
+pub(crate) struct ReadTime {
     /// [Cluster time](MembersClock) in milliseconds since the Unix epoch, or zero if no key has a
     /// deadline.
     pub(crate) wall: u64,
-    pub(crate) clock: MembersClock,
+    pub(crate) clock: ClockOffset,
     /// Number of keys that are in the tree but have no visible value.
     pub(crate) hidden: usize,
 }
@@ -49,10 +49,10 @@ pub struct KeyValues<'a> {
 
 impl<'a> Values<'a> {
     #[inline]
-    pub(crate) fn new(root: Option<NodeRef<'a>>, moment: Moment) -> Self {
+    pub(crate) fn new(root: Option<NodeRef<'a>>, read_time: ReadTime) -> Self {
         Self {
             keys: root.map_or(ChildrenRef::none(), NodeRef::children),
-            moment,
+            read_time,
             touched: None,
         }
     }
@@ -65,21 +65,21 @@ impl<'a> Values<'a> {
 
     /// Returns whether a key with these `children` has a visible value.
     fn is_visible(self, children: ChildrenRef<'_>) -> bool {
-        let is_expired = || deadline_of(children).is_some_and(|at| at <= self.moment.wall);
-        self.moment.wall == 0 || has_value(children) && !is_expired()
+        let is_expired = || deadline_of(children).is_some_and(|at| at <= self.read_time.wall);
+        self.read_time.wall == 0 || has_value(children) && !is_expired()
     }
 
     /// Looks up `key`. Use this to read several of its properties with a single lookup.
     #[inline]
     pub fn key(self, key: &[u8]) -> Option<KeyValues<'a>> {
         let children = self.keys.get(key)?.children();
-        if self.moment.wall == 0 {
+        if self.read_time.wall == 0 {
             let deadline = None;
             return Some(KeyValues { children, deadline });
         }
         let deadline = deadline_of(children);
-        let is_expired = deadline.is_some_and(|at| at <= self.moment.wall);
-        let deadline = deadline.map(|at| self.moment.clock.to_own(at));
+        let is_expired = deadline.is_some_and(|at| at <= self.read_time.wall);
+        let deadline = deadline.map(|at| self.read_time.clock.to_local_time(at));
         (!is_expired && has_value(children)).then_some(KeyValues { children, deadline })
     }
 
@@ -128,7 +128,7 @@ impl<'a> Values<'a> {
     /// Returns the number of keys that [`keys`](Self::keys) lists.
     pub fn len(self) -> usize {
         let all = self.keys.len().saturating_sub(self.internal_key_count());
-        let (mut hidden, touched) = (self.moment.hidden, self.touched.into_iter().flatten());
+        let (mut hidden, touched) = (self.read_time.hidden, self.touched.into_iter().flatten());
         for (key, was_hidden) in touched {
             let place = self.keys.get(key);
             let is_hidden = place.is_some_and(|place| !self.is_visible(place.children()));

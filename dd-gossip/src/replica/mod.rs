@@ -384,11 +384,11 @@ mod tests {
 
     use super::*;
     use crate::MAX_CHUNK;
-    use crate::keyspace::stale_view::LARGE;
+    use crate::keyspace::stale_view::LARGE_MESSAGE;
 
     #[test]
     fn stale_view_is_published_while_large_message_is_encoded_and_applied() {
-        for (bytes, shown) in [(LARGE / 2, 0), (LARGE + MAX_CHUNK, 1)] {
+        for (bytes, shown) in [(LARGE_MESSAGE / 2, 0), (LARGE_MESSAGE + MAX_CHUNK, 1)] {
             let names: [NodeId; 2] = ["a", "b"].map(|name| name.parse().unwrap());
             let mut nodes = [0, 1].map(|at: usize| {
                 let config = Config {

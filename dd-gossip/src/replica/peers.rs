@@ -17,7 +17,7 @@ use crate::wire::frame::FrameError;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mark {
     /// The peer's pushes are buffered until pushes from other peers arrive.
-    Held,
+    BufferedPush,
     /// We will soon check whether the peer is missing events that other peers sent us.
     Relayed,
     /// We forward events to the peer, which is a read replica or another region's gateway.

@@ -35,7 +35,7 @@ enum Timer {
     /// The peer has not responded to a request in our outgoing sync.
     Answer,
     /// The peer's buffered pushes are still waiting for an earlier one.
-    Held,
+    BufferedPush,
     /// We requested missing events, but the peer is not sending any.
     Asked,
 }
@@ -61,7 +61,7 @@ impl Peer {
             let sync = process.outgoing.sync.as_ref();
             [
                 (Timer::Confirm, confirm.map(|asked| asked.at), retry),
-                (Timer::Stuck, incoming.burdens_since(), retry * 5),
+                (Timer::Stuck, incoming.holds_memory_since(), retry * 5),
                 (Timer::Push, process.push.due_at, Duration::ZERO),
                 (Timer::Relay, process.push.relay_at, Duration::ZERO),
                 (
@@ -75,7 +75,7 @@ impl Peer {
                     sync.and_then(OutgoingSync::waits_since),
                     retry,
                 ),
-                (Timer::Held, incoming.held_since(), hold),
+                (Timer::BufferedPush, incoming.buffered_since(), hold),
                 (Timer::Asked, catch_up.asked, retry),
             ]
         });
@@ -230,7 +230,7 @@ impl Replica {
                 process.control.add(ControlFrame::Digest);
                 self.counts.sessions_broken += 1;
             }
-            Timer::Held => {
+            Timer::BufferedPush => {
                 self.counts.sessions_broken += 1;
                 // The peer is up, so this can't fail.
                 let _ = self.restart_sync(now, node);

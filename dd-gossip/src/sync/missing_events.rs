@@ -550,7 +550,7 @@ mod tests {
             }
         }
         peer.insert(Dot::new(local, events - 1));
-        (keys.freeze(), peer)
+        (keys.snapshot(), peer)
     }
 
     #[test]
@@ -598,7 +598,7 @@ mod tests {
         }
         let peer = keys.context().clone();
         write(&mut keys, "here", false);
-        let snapshot = keys.freeze();
+        let snapshot = keys.snapshot();
         assert_eq!(snapshot.store.tombstone_count(), 100);
         // With this low a weight, the tombstones alone would fill a part if they were counted.
         let mut walk = MissingEvents::atomic(VecDeque::new());

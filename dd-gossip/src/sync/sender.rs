@@ -21,9 +21,9 @@ use crate::sync::atomic_groups::{ConnectedGroups, SearchBudget};
 use crate::sync::missing_events::MissingEvents;
 use crate::sync::reconciliation::Reconciliation;
 use crate::time::Time;
+use crate::wire::context_delta::ContextDelta;
 use crate::wire::frame::{Data, Ends, SyncKind};
 use crate::wire::message::{CarriedOrigins, Message, PushEnd, SeenEvents};
-use crate::wire::moved::Moved;
 
 /// Budget for finding connected atomic groups in a rebase. A sync that exceeds it is not rebased,
 /// because every rebase repeats the search.
@@ -116,7 +116,7 @@ struct Rebasing {
 #[derive(Clone, Debug)]
 pub(crate) struct SharedPush {
     base: Base,
-    brings: Brings,
+    brings: PushOrigins,
     push: OutgoingSync,
 }
 
@@ -125,7 +125,7 @@ pub(crate) struct SharedPush {
 pub struct DuePush {
     pub(crate) snapshot: Snapshot,
     pub(crate) base: Base,
-    pub(crate) brings: Brings,
+    pub(crate) brings: PushOrigins,
     pub(crate) sizes: Sizes,
     pub(crate) hashes: Hashes,
 }
@@ -144,7 +144,7 @@ impl DuePush {
 /// The origins whose events a push carries. Events from other origins are only listed as
 /// dependencies.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Brings {
+pub(crate) enum PushOrigins {
     /// Only this replica.
     Own(ReplicaId),
     /// A sorted list of origins, for pushes to the nodes of a region.
@@ -153,7 +153,7 @@ pub(crate) enum Brings {
     All,
 }
 
-impl Brings {
+impl PushOrigins {
     /// Returns the listed origins, or an empty slice for `All`.
     fn origins(&self) -> &[ReplicaId] {
         match self {
@@ -181,7 +181,7 @@ pub(crate) struct Base {
     /// it.
     pub(crate) context: Context,
     pub(crate) floor: VersionVector,
-    /// Our context at the end of the previous sync, if the peer supports [`SeenEvents::Moved`]. A
+    /// Our context at the end of the previous sync, if the peer supports [`SeenEvents::Delta`]. A
     /// later point of equality cannot serve as the baseline, because the two sides learn of it at
     /// different times.
     pub(crate) last_end: Option<Context>,
@@ -198,7 +198,7 @@ impl SharedPush {
     }
 
     /// Returns true if this push suits a peer that needs the origins `brings` on top of `base`.
-    pub(crate) fn fits(&self, brings: &Brings, base: &Base) -> bool {
+    pub(crate) fn fits(&self, brings: &PushOrigins, base: &Base) -> bool {
         self.brings == *brings && self.base == *base
     }
 
@@ -208,7 +208,7 @@ impl SharedPush {
         let then = self.push.context();
         match self.brings {
             // Events from other origins do not matter, and newer local events go in the next push.
-            Brings::Own(own) => {
+            PushOrigins::Own(own) => {
                 let newest = then.max(own);
                 newest == here.max(own) || newest >= self.base.context.max(own) + LARGE_PUSH
             }
@@ -262,7 +262,7 @@ impl OutgoingSync {
         let before = &base.context;
         let context = snapshot.store.context();
         let mut peer_context = match brings {
-            Brings::All => before.clone(),
+            PushOrigins::All => before.clone(),
             _ => context.clone(),
         };
         for origin in brings.origins() {
@@ -282,10 +282,10 @@ impl OutgoingSync {
         let last_end = base.last_end.as_ref();
         let moved = last_end.and_then(|end| {
             let news = context.difference(end);
-            Some((Moved::of(&news, end)?, brings.of(&news)))
+            Some((ContextDelta::of(&news, end)?, brings.of(&news)))
         });
         let (news, carried) = match moved {
-            Some((moved, carried)) => (SeenEvents::Moved(moved), carried),
+            Some((moved, carried)) => (SeenEvents::Delta(moved), carried),
             None => {
                 let news = context.difference(before);
                 let carried = brings.of(&news);
@@ -351,7 +351,7 @@ impl OutgoingSync {
     }
 
     /// Returns true if the last message has been encoded, so that the remaining frames are cheap.
-    pub(crate) fn is_made(&self) -> bool {
+    pub(crate) fn is_encoded(&self) -> bool {
         self.ended
     }
 

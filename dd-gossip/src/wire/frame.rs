@@ -47,7 +47,7 @@ use crdt_core::{Context, ReplicaId, holds};
 
 use crate::MAX_FRAME;
 use crate::keyspace::event_range::MAX_COMPARED;
-use crate::wire::moved::Moved;
+use crate::wire::context_delta::ContextDelta;
 use crate::wire::node_state::NodeState;
 
 /// The version of the frame format that this crate writes.
@@ -137,7 +137,7 @@ pub(crate) enum SyncKind {
 
 /// A request to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ask {
+pub(crate) enum WantKind {
     Nothing,
     /// Send all missing events.
     Everything,
@@ -173,7 +173,7 @@ pub(crate) enum Body {
     /// Reports that the context with this hash equals the sender's.
     Same(u64),
     Want {
-        ask: Ask,
+        ask: WantKind,
         context: Context,
     },
     Data(Data),
@@ -192,12 +192,12 @@ pub(crate) enum Body {
     },
     /// Requests digests of the events seen from each incarnation in `last` and from the earlier
     /// incarnations of its node.
-    SealAsk {
+    SealRequest {
         number: u64,
         last: Vec<ReplicaId>,
     },
     /// One digest per requested incarnation, or `None` if that process may still be running.
-    SealAnswer {
+    SealResponse {
         number: u64,
         digests: Vec<Option<u64>>,
     },
@@ -220,7 +220,7 @@ pub(crate) enum Body {
     },
 }
 
-/// The responder's context. `Has` and `Moved` are only sent to peers that support `reply` frames.
+/// The responder's context. `Has` and `Delta` are only sent to peers that support `reply` frames.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
     Equal,
@@ -229,9 +229,9 @@ pub(crate) enum Answer {
     /// The responder has the requested events.
     Has,
     /// The events added since a context that both sides know, and a hash of the full context.
-    Moved {
+    Delta {
         since: u64,
-        moved: Moved,
+        moved: ContextDelta,
         hash: u64,
     },
 }
@@ -375,12 +375,12 @@ impl Body {
                     Answer::Context(_) => (ANSWER, 1),
                     Answer::TooLong => (ANSWER, 2),
                     Answer::Has => (REPLY, 0),
-                    Answer::Moved { .. } => (REPLY, 1),
+                    Answer::Delta { .. } => (REPLY, 1),
                 };
                 w.byte(tag);
                 match answer {
                     Answer::Context(context) => context.encode(w),
-                    Answer::Moved { since, moved, hash } => {
+                    Answer::Delta { since, moved, hash } => {
                         w.raw(&since.to_be_bytes());
                         moved.encode(w);
                         w.raw(&hash.to_be_bytes());
@@ -389,7 +389,7 @@ impl Body {
                 }
                 kind
             }
-            Body::SealAsk { number, last } => {
+            Body::SealRequest { number, last } => {
                 w.varint(*number);
                 w.count(last.len());
                 for replica in last {
@@ -397,7 +397,7 @@ impl Body {
                 }
                 SEAL_REQUEST
             }
-            Body::SealAnswer { number, digests } => {
+            Body::SealResponse { number, digests } => {
                 w.varint(*number);
                 w.count(digests.len());
                 for digest in digests {
@@ -444,7 +444,7 @@ impl Body {
             },
             SAME => Body::Same(u64::from_be_bytes(r.array()?)),
             WANT => Body::Want {
-                ask: Ask::decode(&mut r)?,
+                ask: WantKind::decode(&mut r)?,
                 context: Context::decode(&mut r)?,
             },
             DATA => return Ok(Some(Body::Data(Data::decode(r, frame)?))),
@@ -461,19 +461,19 @@ impl Body {
                     (ANSWER, 1) => Answer::Context(Context::decode(&mut r)?),
                     (ANSWER, 2) => Answer::TooLong,
                     (REPLY, 0) => Answer::Has,
-                    (REPLY, 1) => Answer::Moved {
+                    (REPLY, 1) => Answer::Delta {
                         since: u64::from_be_bytes(r.array()?),
-                        moved: Moved::decode(&mut r)?,
+                        moved: ContextDelta::decode(&mut r)?,
                         hash: u64::from_be_bytes(r.array()?),
                     },
                     _ => return Err(DecodeError::Invalid("response kind").into()),
                 },
             },
-            SEAL_REQUEST => Body::SealAsk {
+            SEAL_REQUEST => Body::SealRequest {
                 number: r.varint()?,
                 last: read_seal_list(&mut r, |r| Ok(ReplicaId::from_bytes(r.array()?)))?,
             },
-            SEAL_RESPONSE => Body::SealAnswer {
+            SEAL_RESPONSE => Body::SealResponse {
                 number: r.varint()?,
                 digests: read_seal_list(&mut r, |r| {
                     let digest = flag(r)?.then(|| r.array()).transpose()?;
@@ -506,7 +506,7 @@ impl Body {
     }
 }
 
-impl Ask {
+impl WantKind {
     fn encode(self, w: &mut Writer) {
         match self {
             Self::Nothing => w.byte(WANT_NOTHING),
@@ -671,13 +671,13 @@ mod tests {
 
     #[test]
     fn want_frames_of_all_versions_decode() {
-        let asks: [(&[u8], Ask); 6] = [
-            (&[0], Ask::Nothing),
-            (&[1], Ask::Everything),
-            (&[2, 7, 32], Ask::Everything),
-            (&[3], Ask::Stop),
-            (&[4], Ask::Rest),
-            (&[5], Ask::Rest),
+        let asks: [(&[u8], WantKind); 6] = [
+            (&[0], WantKind::Nothing),
+            (&[1], WantKind::Everything),
+            (&[2, 7, 32], WantKind::Everything),
+            (&[3], WantKind::Stop),
+            (&[4], WantKind::Rest),
+            (&[5], WantKind::Rest),
         ];
         for (golden, ask) in asks {
             let (bind, context) = (1, Context::new());

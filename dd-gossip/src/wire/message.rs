@@ -27,7 +27,7 @@
 //! * `push` is the last message of a push. It contains the events that the sender has seen since
 //!   its previous sync, a hash of its whole context, the increase of its floor, and a unit. If the
 //!   peer supports it, the hash covers a sum of the seals instead of each seal.
-//! * `short` is a compact `push`, for peers that support it. See `moved.rs`.
+//! * `short` is a compact `push`, for peers that support it. See `context_delta.rs`.
 //! * `feed` is a push to a read replica, and carries the events of all origins.
 //! * `regional` is a push that carries the events of some origins. `origins` has one bit per origin
 //!   with new events, which indicates whether they are carried or only listed.
@@ -38,8 +38,8 @@ use crdt_core::kernel::{ComparisonPart, Unit};
 use crdt_core::{Context, Limits, VersionVector};
 
 use crate::keyspace::event_range::{self, Range, RangeFingerprint};
+use crate::wire::context_delta::{ContextDelta, MAX_STEPS};
 use crate::wire::frame::{FrameError, read_bits, write_bits};
-use crate::wire::moved::{MAX_STEPS, Moved};
 
 /// Maximum size of a message in bytes, excluding a payload. A payload larger than
 /// [`MAX_PART`](crate::MAX_PART) is sent in its own message, and so are the counter cuts of a
@@ -115,7 +115,7 @@ pub(crate) enum CarriedOrigins {
 pub(crate) enum SeenEvents {
     Listed(Context),
     /// Encoded as per-origin increments over the context at the end of that sync.
-    Moved(Moved),
+    Delta(ContextDelta),
 }
 
 /// Initial capacity of the encoding buffer in bytes. Most messages carry only a few writes.
@@ -155,15 +155,15 @@ impl Message {
             Message::Push { end, unit } => {
                 w.byte(match (&end.news, &end.carried) {
                     (SeenEvents::Listed(_), CarriedOrigins::Own) => PUSH,
-                    (SeenEvents::Moved(_), CarriedOrigins::Own) => COMPACT_PUSH,
+                    (SeenEvents::Delta(_), CarriedOrigins::Own) => COMPACT_PUSH,
                     (SeenEvents::Listed(_), CarriedOrigins::All) => LISTED_FEED,
-                    (SeenEvents::Moved(_), CarriedOrigins::All) => FEED,
+                    (SeenEvents::Delta(_), CarriedOrigins::All) => FEED,
                     (SeenEvents::Listed(_), CarriedOrigins::Some(_)) => LISTED_REGIONAL,
-                    (SeenEvents::Moved(_), CarriedOrigins::Some(_)) => REGIONAL,
+                    (SeenEvents::Delta(_), CarriedOrigins::Some(_)) => REGIONAL,
                 });
                 match &end.news {
                     SeenEvents::Listed(news) => news.encode(&mut w),
-                    SeenEvents::Moved(moved) => moved.encode(&mut w),
+                    SeenEvents::Delta(moved) => moved.encode(&mut w),
                 }
                 if let CarriedOrigins::Some(origins) = &end.carried {
                     write_bits(origins, &mut w);
@@ -205,7 +205,7 @@ impl Message {
                         PUSH | LISTED_FEED | LISTED_REGIONAL => {
                             SeenEvents::Listed(Context::decode(&mut r)?)
                         }
-                        _ => SeenEvents::Moved(Moved::decode(&mut r)?),
+                        _ => SeenEvents::Delta(ContextDelta::decode(&mut r)?),
                     },
                     carried: match kind {
                         PUSH | COMPACT_PUSH => CarriedOrigins::Own,

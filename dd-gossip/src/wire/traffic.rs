@@ -87,7 +87,7 @@ impl TrafficByKind {
             Body::Ack(_) | Body::Kept(_) => &mut self.ack,
             Body::Query { .. } | Body::Confirm { .. } => &mut self.query,
             Body::Answer { .. } => &mut self.answer,
-            Body::SealAsk { .. } | Body::SealAnswer { .. } => &mut self.seal,
+            Body::SealRequest { .. } | Body::SealResponse { .. } => &mut self.seal,
         }
     }
 }

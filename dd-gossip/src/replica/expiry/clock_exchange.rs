@@ -70,7 +70,7 @@ impl Replica {
             }
             self.update_cluster_clock(now, step);
         }
-        self.keys.set_moment(self.latest_moment());
+        self.keys.set_read_time(self.latest_moment());
     }
 
     /// Returns the cluster clock, in milliseconds since 1970, once it is known.

@@ -14,8 +14,8 @@ use std::time::Duration;
 use crdt_core::holds;
 
 use crate::NodeId;
-use crate::keyspace::lifetime::MembersClock;
-use crate::keyspace::values::Moment;
+use crate::keyspace::expiry_record::ClockOffset;
+use crate::keyspace::values::ReadTime;
 use crate::replica::peer::Peer;
 use crate::replica::peer::clock::Reading;
 use crate::replica::peer::control_queue::ControlFrame;
@@ -41,7 +41,7 @@ pub(crate) struct ClusterClock {
     origin: Option<i128>,
     /// The local wall clock as it was last set.
     latest: u64,
-    offset: MembersClock,
+    offset: ClockOffset,
     /// When the clock was first compared with a majority, or adopted from a peer.
     compared: Option<Time>,
     is_confirmed: bool,
@@ -80,14 +80,14 @@ impl ClusterClock {
     }
 
     /// Returns the conversion between local time and cluster time.
-    pub(crate) fn offset(&self) -> MembersClock {
+    pub(crate) fn offset(&self) -> ClockOffset {
         self.offset
     }
 
     /// Returns the moment at which values are read, given the local wall clock.
-    pub(crate) fn moment(&self, wall: u64) -> Moment {
-        Moment {
-            wall: self.offset.to_members(wall).max(1),
+    pub(crate) fn read_time(&self, wall: u64) -> ReadTime {
+        ReadTime {
+            wall: self.offset.to_cluster_time(wall).max(1),
             clock: self.offset,
             hidden: 0,
         }
@@ -100,7 +100,7 @@ impl ClusterClock {
 
     /// Returns the monotonic time at which the cluster clock reaches `deadline`.
     pub(crate) fn time_of(&self, deadline: u64) -> Option<Time> {
-        let since = i128::from(self.offset.to_own(deadline)) - self.origin?;
+        let since = i128::from(self.offset.to_local_time(deadline)) - self.origin?;
         let since = u64::try_from(since).unwrap_or(0);
         Some(Time::from_start(Duration::from_millis(since)))
     }
@@ -216,7 +216,7 @@ impl ClusterClock {
 
     /// Returns the cluster time, in milliseconds since 1970, once it is known.
     pub(crate) fn cluster_time(&self, now: Time, peers: &Peers) -> Option<u64> {
-        let time = self.offset.to_members(self.wall(now)?);
+        let time = self.offset.to_cluster_time(self.wall(now)?);
         self.is_known(peers).then_some(time)
     }
 

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crdt_core::Name;
 
+use crate::keyspace::expiry_record::{NEVER, expiry_of, has_value};
 use crate::keyspace::key_names::DEADLINES;
 use crate::keyspace::key_space::KeySpace;
-use crate::keyspace::lifetime::{NEVER, has_value, word_of};
-use crate::keyspace::values::Moment;
+use crate::keyspace::values::ReadTime;
 use crate::replica::expiry::cluster_clock::ClusterClock;
 use crate::replica::expiry::local_deadlines::LocalDeadlines;
 use crate::replica::local::transaction::ExpiryContext;
@@ -90,7 +90,7 @@ impl Deadlines {
         clock: &ClusterClock,
         peers: &Peers,
     ) -> Option<Name> {
-        let wall = clock.offset().to_members(clock.wall(now)?);
+        let wall = clock.offset().to_cluster_time(clock.wall(now)?);
         if !clock.is_known(peers)
             && let Some(key) = self.local.take_passed(wall)
         {
@@ -144,13 +144,16 @@ impl Deadlines {
     }
 
     /// Returns the moment at which values are read, given the local wall clock `wall`.
-    pub(crate) fn moment(&self, clock: &ClusterClock, wall: u64) -> Moment {
+    pub(crate) fn read_time(&self, clock: &ClusterClock, wall: u64) -> ReadTime {
         if !self.is_used {
-            return Moment::default();
+            return ReadTime::default();
         }
         let hidden = self.hidden;
-        let moment = clock.moment(wall);
-        Moment { hidden, ..moment }
+        let read_time = clock.read_time(wall);
+        ReadTime {
+            hidden,
+            ..read_time
+        }
     }
 
     /// Returns whether the deadline `at` of `key` has passed. While the cluster time is unknown,
@@ -166,7 +169,7 @@ impl Deadlines {
         let is_own = || self.local.contains(key, at);
         let wall = clock.wall(now);
         let wall = wall.filter(|_| clock.knows_time(now, peers) || is_own());
-        wall.is_some_and(|wall| at <= clock.offset().to_members(wall))
+        wall.is_some_and(|wall| at <= clock.offset().to_cluster_time(wall))
     }
 
     /// Returns whether an expired value may be deleted without a trusted clock. A deadline that
@@ -203,7 +206,7 @@ impl Deadlines {
         peers: &Peers,
     ) -> ExpiryContext {
         ExpiryContext {
-            wall: clock.offset().to_members(wall),
+            wall: clock.offset().to_cluster_time(wall),
             is_clock_known: clock.is_known(peers),
             trusts_clock: clock.allows_deletion(peers),
             knows_time: clock.knows_time(now, peers),
@@ -230,7 +233,7 @@ impl Deadlines {
         }
         let place = keys.store().root().children().get(key);
         let record = place.and_then(|place| {
-            let at = word_of(place.children())?;
+            let at = expiry_of(place.children())?;
             let is_visible =
                 has_value(place.children()) && !self.has_passed(now, key, at, clock, peers);
             Some((at, is_visible))

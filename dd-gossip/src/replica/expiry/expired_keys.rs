@@ -16,8 +16,8 @@ use crdt_core::kernel::{NodeRef, ValueRef};
 use crdt_core::{Context, Dot, Name, holds};
 
 use crate::config::Config;
+use crate::keyspace::expiry_record::{NEVER, expiry_of, has_value};
 use crate::keyspace::key_names::DEADLINE;
-use crate::keyspace::lifetime::{NEVER, has_value, word_of};
 use crate::replica::Replica;
 use crate::replica::expiry::deadlines::{ByTime, Deadlines};
 use crate::replica::expiry::delete_barrier::Clearance;
@@ -190,7 +190,7 @@ impl Replica {
     /// Removes the expired value or obsolete deadline at `key`, unless another node owns the key.
     fn clear(&mut self, now: Time, key: &Name) {
         let place = self.keys.store().root().children().get(key);
-        let record = place.and_then(|place| word_of(place.children()));
+        let record = place.and_then(|place| expiry_of(place.children()));
         let is_visible = place.is_some_and(|place| has_value(place.children()));
         let has_passed = |at| {
             self.deadlines
@@ -223,7 +223,7 @@ impl Replica {
         for (_, key) in &due {
             let place = self.keys.store().root().children().get(key);
             let may_delete = place.is_some_and(|place| {
-                let record = word_of(place.children());
+                let record = expiry_of(place.children());
                 let is_certain = |at| {
                     trusts_clock
                         || self

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use crdt_core::{Crdt, LwwMap, LwwMapEdit, Name, Shape};
 
+use crate::keyspace::expiry_record::has_value;
 use crate::keyspace::key_names::IDLE;
 use crate::keyspace::key_space::KeySpace;
-use crate::keyspace::lifetime::has_value;
 use crate::replica::Replica;
 use crate::replica::expiry::deadlines::ByTime;
 use crate::replica::local::update_error::{MAX_FAMILY, MIN_IDLE, UpdateError, check_prefix};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crdt_core::Name;
 
-use crate::keyspace::lifetime::NEVER;
+use crate::keyspace::expiry_record::NEVER;
 use crate::replica::expiry::cluster_clock::agree;
 
 /// Deadlines by key, as originally written. Shared with transactions to avoid a copy.

@@ -2,11 +2,11 @@
 //!
 //! # Deadlines
 //!
-//! A key's deadline is stored next to its values, in an [expiry record](crate::keyspace::lifetime)
-//! and indexed in [`deadlines`]. Once the deadline passes, the key is hidden. Its values are
-//! [deleted](expired_keys) later, when no more events for them can arrive. All members use the
-//! [cluster clock](cluster_clock), so a single wrong clock can neither expire a key nor keep it
-//! alive.
+//! A key's deadline is stored next to its values, in an [expiry
+//! record](crate::keyspace::expiry_record) and indexed in [`deadlines`]. Once the deadline passes,
+//! the key is hidden. Its values are [deleted](expired_keys) later, when no more events for them
+//! can arrive. All members use the [cluster clock](cluster_clock), so a single wrong clock can
+//! neither expire a key nor keep it alive.
 //!
 //! A newly started process may have a wrong clock. Until it has compared clocks with a majority of
 //! members, or has run for ten seconds, it only expires keys whose deadlines it wrote itself. Reads
@@ -38,9 +38,9 @@ pub(super) mod owned;
 
 use crdt_core::{Name, Timestamp, holds};
 
+use crate::keyspace::expiry_record::write_expiry;
 use crate::keyspace::key_names::{DEADLINE, IDLE};
-use crate::keyspace::lifetime::write_word;
-use crate::keyspace::values::Moment;
+use crate::keyspace::values::ReadTime;
 use crate::replica::Replica;
 use crate::replica::expiry::local_deadlines::LocalDeadlines;
 use crate::replica::local::update_error::{UpdateError, check_key};
@@ -66,9 +66,9 @@ impl Replica {
     }
 
     /// Returns the moment at which values are read, using the wall clock as it was last set.
-    pub(crate) fn latest_moment(&self) -> Moment {
+    pub(crate) fn latest_moment(&self) -> ReadTime {
         let clock = &self.cluster_clock;
-        self.deadlines.moment(clock, clock.latest())
+        self.deadlines.read_time(clock, clock.latest())
     }
 
     /// Re-evaluates every deadline after the cluster clock has changed.
@@ -94,7 +94,7 @@ impl Replica {
             // Don't advance the record's timestamp to the present, so that later writes from other
             // nodes still win.
             let written: Result<(), UpdateError> = self.write(now, Timestamp::ZERO, |tx| {
-                write_word(tx, key, at);
+                write_expiry(tx, key, at);
                 Ok(())
             });
             match written {
@@ -132,14 +132,14 @@ impl Replica {
     /// `None` if the key has no deadline or no visible value.
     pub fn deadline(&self, key: &[u8]) -> Option<u64> {
         let at = self.deadlines.visible_deadline(key)?;
-        Some(self.cluster_clock.offset().to_own(at))
+        Some(self.cluster_clock.offset().to_local_time(at))
     }
 
     /// Returns whether the deadline of `key` has passed at the local time `wall`, in which case the
     /// key must be hidden.
     pub fn is_expired(&self, key: &[u8], wall: u64) -> bool {
         let expires_at = self.deadlines.expires_at(key);
-        expires_at.is_some_and(|at| at <= self.cluster_clock.offset().to_members(wall))
+        expires_at.is_some_and(|at| at <= self.cluster_clock.offset().to_cluster_time(wall))
     }
 
     /// Starts the wait for other members' clocks, and builds the expiry indexes from the stored
@@ -212,7 +212,7 @@ impl Replica {
                 break;
             };
             self.reindex_expiry(now, &key);
-            self.keys.note_change(key);
+            self.keys.record_change(key);
         }
     }
 
@@ -222,6 +222,6 @@ impl Replica {
             self.deadlines
                 .reindex(now, key, &self.cluster_clock, &self.keys, &self.peers);
         self.counts.keys_expired += u64::from(has_expired);
-        self.keys.set_moment(self.latest_moment());
+        self.keys.set_read_time(self.latest_moment());
     }
 }

@@ -12,7 +12,7 @@
 //! * An owned key holds exactly the values that the owner's current process wrote. A returning
 //!   owner deletes the values of its previous processes, and restores those that the other side of
 //!   a partition deleted because it considered the owner dead. A node that deliberately deletes
-//!   another node's key leaves a [marker](crate::keyspace::lifetime::TAKEN).
+//!   another node's key leaves a [marker](crate::keyspace::expiry_record::TAKEN).
 //!
 //! Both rules use ordinary events, so the state remains a function of the context.
 
@@ -22,8 +22,8 @@ use crdt_core::kernel::{Entry, Node, NodeRef, Transaction, Value};
 use crdt_core::{GSet, GSetEdit, Name, Path, Timestamp, holds};
 
 use crate::config::Config;
-use crate::keyspace::key_names::{DEADLINE, FAMILIES};
-use crate::keyspace::lifetime::{TAKEN, word_of};
+use crate::keyspace::expiry_record::{DELETED_BY_PEER, expiry_of};
+use crate::keyspace::key_names::{DEADLINE, OWNED_PREFIXES};
 use crate::membership::Member;
 use crate::replica::Replica;
 use crate::replica::local::update_error::{MAX_FAMILY, UpdateError, check_prefix};
@@ -150,7 +150,7 @@ impl Replica {
             prefixes.insert(&prefix.to_vec());
             Ok::<_, UpdateError>(())
         };
-        self.write_at::<GSet<Vec<u8>>, _, _>(now, Timestamp::ZERO, FAMILIES, insert)
+        self.write_at::<GSet<Vec<u8>>, _, _>(now, Timestamp::ZERO, OWNED_PREFIXES, insert)
     }
 
     /// Deletes a batch of this process's owned keys, and returns whether any remain.
@@ -255,7 +255,7 @@ impl Replica {
             return;
         }
         for key in self.keys.take_watched() {
-            if key.as_bytes() == FAMILIES {
+            if key.as_bytes() == OWNED_PREFIXES {
                 self.load_owned_prefixes();
                 continue;
             }
@@ -272,7 +272,7 @@ impl Replica {
     /// Restores our owned keys to their intended state after applying remote events.
     pub(crate) fn handle_remote_changes(&mut self, now: Time) {
         let mut marked = self.keys.take_watched();
-        if marked.iter().any(|key| key.as_bytes() == FAMILIES) {
+        if marked.iter().any(|key| key.as_bytes() == OWNED_PREFIXES) {
             self.load_owned_prefixes();
             self.owned
                 .schedule_orphan_check(now, &self.config, &self.peers);
@@ -327,10 +327,10 @@ impl Replica {
             return;
         }
         let stored = self.keys.store().root().get(std::slice::from_ref(key));
-        let record = stored.and_then(|stored| word_of(stored.children()));
+        let record = stored.and_then(|stored| expiry_of(stored.children()));
         let stored = stored.map(NodeRef::to_node);
         let wanted = self.owned.local_values.get(key);
-        let is_taken = record == Some(TAKEN) && stored.as_ref() != wanted;
+        let is_taken = record == Some(DELETED_BY_PEER) && stored.as_ref() != wanted;
         if wanted.is_some() && is_taken && holds!("owner-accepts-explicit-delete") {
             // Remove only the marker, so that our concurrent writes survive.
             let record = [key.clone(), Name::new(DEADLINE)];
@@ -385,7 +385,7 @@ impl Replica {
 
     /// Loads the owned key prefixes from the store.
     pub(crate) fn load_owned_prefixes(&mut self) {
-        let all = self.view::<GSet<Vec<u8>>>(FAMILIES);
+        let all = self.view::<GSet<Vec<u8>>>(OWNED_PREFIXES);
         let usable = |prefix: &Vec<u8>| (1..=MAX_FAMILY).contains(&prefix.len());
         let usable = all.iter().filter(usable).take(MAX_FAMILIES);
         let prefixes = usable.map(|prefix| Name::new(prefix.as_slice()));
@@ -397,7 +397,7 @@ impl Replica {
     pub(crate) fn update_watched_prefixes(&mut self) {
         let own = self.owned.prefixes.iter();
         let own = own.map(|prefix| Name::new(keys_of(prefix, &self.config.node).as_slice()));
-        let all = own.chain([Name::new(FAMILIES)]);
+        let all = own.chain([Name::new(OWNED_PREFIXES)]);
         let all = all.chain(self.idle.prefixes()).collect();
         self.keys.watch_prefixes(all);
     }

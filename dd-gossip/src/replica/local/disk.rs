@@ -6,7 +6,7 @@ use crdt_core::{Context, ReplicaId, holds};
 use crate::ClusterId;
 use crate::config::Config;
 use crate::disk::reader::Restored;
-use crate::disk::snapshot::{DiskSnapshot, Kept, Leaps};
+use crate::disk::snapshot::{DiskSnapshot, PersistedState, RewriteEpoch};
 use crate::replica::Replica;
 use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::topology::read_replicas::Role;
@@ -72,9 +72,9 @@ impl Replica {
     /// Takes a snapshot of the whole state for writing to disk. O(1).
     pub fn disk_snapshot(&self) -> DiskSnapshot {
         DiskSnapshot {
-            snapshot: self.keys.freeze(),
+            snapshot: self.keys.snapshot(),
             fingerprint: self.keys.fingerprint(),
-            leaps: Leaps {
+            rewrite_epoch: RewriteEpoch {
                 nonce: self.config.nonce,
                 // No event in the file records the removals made by a reconciliation. Without this
                 // count, a restart would load the removed values again.
@@ -85,15 +85,15 @@ impl Replica {
                 },
             },
             votes: false,
-            replaced: self.keys.followed().replaced_beyond(&self.disk.written),
+            replaced: self.keys.observer().replaced_beyond(&self.disk.written),
         }
     }
 
     /// Makes every later [snapshot](Self::disk_snapshot) list the writes that other nodes overwrote
     /// before they reached the disk. They are reported to
-    /// [`Files::note_replaced`](crate::Files::note_replaced).
+    /// [`Storage::note_replaced`](crate::Storage::note_replaced).
     pub fn note_replaced(&mut self) {
-        self.keys.followed_mut().note_replaced();
+        self.keys.observer_mut().track_replaced();
     }
 
     /// Returns the ID of this replica's cluster.
@@ -105,7 +105,7 @@ impl Replica {
     ///
     /// The replica only starts waiting for the disk after the first call. Make that call before any
     /// write, passing the result of [`DiskLog::kept`](crate::DiskLog::kept).
-    pub fn handle_kept(&mut self, now: Time, kept: &Kept) {
+    pub fn handle_kept(&mut self, now: Time, kept: &PersistedState) {
         if predates_reset(kept, self.config.nonce) {
             return;
         }
@@ -116,12 +116,12 @@ impl Replica {
 
     /// Records that `kept` has been persisted while a new snapshot file is being written. This
     /// confirms writes, but tombstones are still retained for the snapshot file.
-    pub fn handle_written(&mut self, kept: &Kept) {
+    pub fn handle_written(&mut self, kept: &PersistedState) {
         if predates_reset(kept, self.config.nonce) {
             return;
         }
         self.disk.written = kept.context().clone();
-        self.keys.followed_mut().forget_replaced(&self.disk.written);
+        self.keys.observer_mut().prune_replaced(&self.disk.written);
         if self.disk.acknowledges {
             self.peers.queue_for_all(&ControlFrame::Kept);
             self.quorum
@@ -181,6 +181,7 @@ impl Replica {
 
 /// Returns `true` if `kept` comes from a disk write that started before a reset, and so describes
 /// a process other than the one with `nonce`.
-fn predates_reset(kept: &Kept, nonce: u64) -> bool {
-    kept.leaps.is_some_and(|leaps| leaps.nonce != nonce)
+fn predates_reset(kept: &PersistedState, nonce: u64) -> bool {
+    kept.rewrite_epoch
+        .is_some_and(|rewrite_epoch| rewrite_epoch.nonce != nonce)
 }

@@ -13,12 +13,13 @@ use std::sync::Arc;
 use crdt_core::kernel::{self, NodeRef, Savepoint};
 use crdt_core::{Crdt, Name, Shape, Timestamp, holds};
 
-use crate::keyspace::key_names::{DEADLINE, DEADLINES};
-use crate::keyspace::lifetime::{
-    MembersClock, NEVER, TAKEN, has_value, remove_values, repeat_word, word_of, write_word,
+use crate::keyspace::expiry_record::{
+    ClockOffset, DELETED_BY_PEER, NEVER, expiry_of, has_value, remove_values, rewrite_expiry,
+    write_expiry,
 };
+use crate::keyspace::key_names::{DEADLINE, DEADLINES};
 use crate::keyspace::paths::Paths;
-use crate::keyspace::values::{KeyValues, Moment, Values};
+use crate::keyspace::values::{KeyValues, ReadTime, Values};
 use crate::replica::Replica;
 use crate::replica::expiry::local_deadlines::ByKey;
 use crate::replica::local::update_error::{UpdateError, check_key};
@@ -43,7 +44,7 @@ pub(crate) struct ExpiryContext {
     pub(crate) trusts_clock: bool,
     /// Whether any deadline may expire, rather than only those written by this process.
     pub(crate) knows_time: bool,
-    pub(crate) clock: MembersClock,
+    pub(crate) clock: ClockOffset,
     /// Number of keys with no visible value.
     pub(crate) hidden: usize,
     /// Whether any key in the store has ever had a deadline.
@@ -144,12 +145,12 @@ impl Transaction<'_> {
     #[inline]
     pub fn values(&self) -> Values<'_> {
         let expiry = self.bookkeeping.expiry.filter(|expiry| expiry.is_used);
-        let moment = expiry.map(|expiry| Moment {
+        let read_time = expiry.map(|expiry| ReadTime {
             wall: expiry.wall.max(1),
             clock: expiry.clock,
             hidden: expiry.hidden,
         });
-        let values = Values::new(self.inner.node(&[]), moment.unwrap_or_default());
+        let values = Values::new(self.inner.node(&[]), read_time.unwrap_or_default());
         values.with_touched(&self.bookkeeping.touched)
     }
 
@@ -166,12 +167,12 @@ impl Transaction<'_> {
         remove_values(&mut self.inner, key)
     }
 
-    /// Like [`delete`](Self::delete), for a key owned by another member. Writes `TAKEN`, so that
-    /// the owner knows the deletion is intentional.
+    /// Like [`delete`](Self::delete), for a key owned by another member. Writes `DELETED_BY_PEER`,
+    /// so that the owner knows the deletion is intentional.
     pub(crate) fn take(&mut self, key: &[u8]) -> bool {
         let was_there = self.delete(key);
         if was_there {
-            self.write_record(key, None, TAKEN);
+            self.write_record(key, None, DELETED_BY_PEER);
         }
         was_there
     }
@@ -281,11 +282,11 @@ impl Transaction<'_> {
             return;
         }
         self.touch(key);
-        write_word(&mut self.inner, key, record);
+        write_expiry(&mut self.inner, key, record);
         if let Some(expiry) = &mut self.bookkeeping.expiry
             && !std::mem::replace(&mut expiry.is_used, true)
         {
-            write_word(&mut self.inner, DEADLINES, NEVER);
+            write_expiry(&mut self.inner, DEADLINES, NEVER);
         }
     }
 
@@ -293,7 +294,7 @@ impl Transaction<'_> {
     fn to_cluster_time(&mut self, key: &[u8], own: u64) -> u64 {
         let expiry = self.bookkeeping.expiry;
         let clock = expiry.map(|expiry| expiry.clock).unwrap_or_default();
-        let at = clock.to_members(own);
+        let at = clock.to_cluster_time(own);
         // Remember the deadline, so that it can be rewritten if the clock is corrected.
         if expiry.is_some_and(ExpiryContext::may_be_wrong) {
             self.bookkeeping.new_deadlines.push((Name::new(key), at));
@@ -307,7 +308,7 @@ impl Transaction<'_> {
             return KeyState::default();
         };
         let places = place.children();
-        let (has_value, record) = (has_value(places), word_of(places));
+        let (has_value, record) = (has_value(places), expiry_of(places));
         let expiry = self.bookkeeping.expiry.filter(|expiry| expiry.is_used);
         let is_hidden = expiry.is_some_and(|expiry| record.is_some_and(|at| at <= expiry.wall));
         let is_own = || self.bookkeeping.local_deadlines.get(key).copied() == record;
@@ -389,7 +390,7 @@ impl Transaction<'_> {
         {
             // The key may already have expired and been cleared on another node. Without a
             // deadline, this write would stay there forever.
-            repeat_word(&mut self.inner, &open.key);
+            rewrite_expiry(&mut self.inner, &open.key);
         } else if !state.has_value && state.record.is_some_and(|record| record >= NEVER) {
             let record = [open.key, Name::new(DEADLINE)];
             self.inner.at(&record).remove();

@@ -6,7 +6,7 @@ use crdt_core::kernel::{self, EditError, NodeRef};
 use crdt_core::{Crdt, Name, Shape, Timestamp};
 
 use crate::disk::reader::Restored;
-use crate::keyspace::lifetime::remove_values;
+use crate::keyspace::expiry_record::remove_values;
 use crate::keyspace::stale_view::{StaleViews, View};
 use crate::keyspace::values::Values;
 use crate::replica::Replica;
@@ -123,13 +123,13 @@ impl Replica {
 
     /// Removes the values at `key` without validating it.
     pub(crate) fn remove_key(&mut self, now: Time, key: &[u8]) -> Result<bool, UpdateError> {
-        let _shown = self.keys.show_if_large(&[Name::new(key)]);
+        let _shown = self.keys.publish_stale_view_if_large(&[Name::new(key)]);
         self.write(now, Timestamp::ZERO, |tx| Ok(remove_values(tx, key)))
     }
 
     /// Removes the subtree at `path`.
     pub(crate) fn remove_at(&mut self, now: Time, path: &[Name]) -> Result<bool, UpdateError> {
-        let _shown = self.keys.show_if_large(path);
+        let _shown = self.keys.publish_stale_view_if_large(path);
         self.write(now, Timestamp::ZERO, |tx| Ok(tx.at(path).remove()))
     }
 
@@ -145,21 +145,21 @@ impl Replica {
 
     /// Returns all values that are unexpired at `wall`, in milliseconds since the Unix epoch.
     pub fn values(&self, wall: u64) -> Values<'_> {
-        let moment = self.deadlines.moment(&self.cluster_clock, wall);
-        Values::new(Some(self.keys.store().root().as_ref()), moment)
+        let read_time = self.deadlines.read_time(&self.cluster_clock, wall);
+        Values::new(Some(self.keys.store().root().as_ref()), read_time)
     }
 
     /// Returns the values in `restored`, such as a backup, except those expired at `wall`.
     pub fn former_values<'a>(&self, restored: &'a Restored, wall: u64) -> Values<'a> {
-        let moment = self.cluster_clock.moment(wall);
-        Values::new(Some(restored.keys.store().root().as_ref()), moment)
+        let read_time = self.cluster_clock.read_time(wall);
+        Values::new(Some(restored.keys.store().root().as_ref()), read_time)
     }
 
     /// Publishes the current state to [`stale_views`](Self::stale_views) until the returned guard
     /// is dropped. Use this to keep serving reads during a long transaction.
     #[must_use = "the view is withdrawn when the guard is dropped"]
     pub fn show(&self) -> impl Sized + use<> {
-        self.keys.show()
+        self.keys.publish_stale_view()
     }
 
     /// Returns a snapshot of the current state for later reads. O(1).

@@ -147,7 +147,7 @@ impl Scrub {
         if now < self.due || self.damaged {
             return None;
         }
-        let (snapshot, expected) = (keys.freeze(), keys.fingerprint());
+        let (snapshot, expected) = (keys.snapshot(), keys.fingerprint());
         let hashes = keys.hashes();
         let new = || ScrubPass {
             snapshot,
@@ -247,8 +247,8 @@ impl Replica {
         next.syncing.continue_from(&self.syncing);
         // The process is still running, so it keeps its owned keys.
         next.inherit_owned_keys(now, &self.owned);
-        next.keys.take_stale_views_over(self.keys.stale_views());
-        if self.keys.followed().notes_replaced() {
+        next.keys.adopt_stale_views(self.keys.stale_views());
+        if self.keys.observer().tracks_replaced() {
             next.note_replaced();
         }
         next.quorum = self.quorum.reset();
@@ -422,7 +422,7 @@ mod tests {
     #[test]
     fn scrub_detects_wrong_fingerprint() {
         let mut replica = replica(10);
-        replica.keys.plant_wrong_sum();
+        replica.keys.corrupt_fingerprint();
         assert_eq!(scrubbed(&mut replica).1, Some(Damage::Sum));
         assert!(replica.is_damaged());
         let mut after = replica.reset(ReplicaId::new(1, 2), 2, Time::ZERO);
@@ -444,7 +444,7 @@ mod tests {
     fn scrub_detects_live_event_missing_from_context() {
         let mut replica = replica(2 * EVENTS_PER_STEP);
         let dot = crdt_core::Dot::new(ReplicaId::new(1, 1), EVENTS_PER_STEP as u64 + 5);
-        replica.keys.plant_unseen(dot);
+        replica.keys.corrupt_context(dot);
         assert_eq!(scrubbed(&mut replica).1, Some(Damage::Index));
     }
 }

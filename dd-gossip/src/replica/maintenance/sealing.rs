@@ -109,7 +109,7 @@ impl Sealing {
         let mut pending = BTreeSet::new();
         for peer in peers.values_mut() {
             if let Some(process) = peer.process.as_mut().filter(|of| !of.is_reader()) {
-                process.control.add(ControlFrame::SealAsk(number));
+                process.control.add(ControlFrame::SealRequest(number));
                 pending.insert(peer.node.clone());
             }
         }
@@ -242,7 +242,7 @@ impl Replica {
             digest.or_else(|| (!context.is_sealed(*last)).then(|| context.digest_up_to(*last)))
         };
         let digests = last.iter().map(digest).collect();
-        let answer = ControlFrame::SealAnswer { number, digests };
+        let answer = ControlFrame::SealResponse { number, digests };
         self.peers.process_mut(node)?.control.add(answer);
         Ok(())
     }

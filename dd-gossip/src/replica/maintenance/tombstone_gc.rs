@@ -261,7 +261,7 @@ impl Replica {
             rest
         };
         if needs_snapshot.get() {
-            self.keys.note_rewrite();
+            self.keys.record_rewrite();
         }
         self.counts.records_forgotten += collected as u64;
         self.tombstone_gc.pass = next.map(|from| GcPass {

@@ -27,13 +27,13 @@ pub(crate) enum ControlFrame {
         number: u64,
         bits: Vec<bool>,
     },
-    /// Responds to the peer's [`ControlFrame::SealAsk`].
-    SealAnswer {
+    /// Responds to the peer's [`ControlFrame::SealRequest`].
+    SealResponse {
         number: u64,
         digests: Vec<Option<u64>>,
     },
     /// Requests the peer's digests of the seal candidates in this round.
-    SealAsk(u64),
+    SealRequest(u64),
     /// Asks the peer to confirm that it has our events up to `newest`.
     Confirm { number: u64, newest: u64 },
     /// Requests the peer's context.

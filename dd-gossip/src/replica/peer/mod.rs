@@ -27,7 +27,7 @@ use crate::{NodeId, Region};
 /// bits of [`Body::Features`](crate::wire::frame::Body::Features).
 pub(crate) const CARRIES_CUTS: u64 = 1;
 /// The peer accepts pushes encoded relative to the end of the previous sync
-/// ([`Moved`](crate::wire::moved::Moved)).
+/// ([`ContextDelta`](crate::wire::context_delta::Moved)).
 pub(crate) const COUNTS_FROM_LAST: u64 = 2;
 /// The peer is a read replica.
 pub(crate) const READS: u64 = 4;
@@ -35,7 +35,7 @@ pub(crate) const READS: u64 = 4;
 /// regions.
 pub(crate) const FED: u64 = 8;
 /// The peer can answer with a context delta instead of its whole context
-/// ([`Answer::Moved`](crate::wire::frame::Answer::Moved)).
+/// ([`Answer::Delta`](crate::wire::frame::Answer::Delta)).
 pub(crate) const REPLIES: u64 = 16;
 /// The peer accepts pushes that end with a [sum-based
 /// hash](crate::keyspace::fingerprint::Hashes::context_by_sum) of the seals.

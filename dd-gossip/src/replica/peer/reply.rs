@@ -4,8 +4,8 @@ use crdt_core::Context;
 
 use crate::keyspace::fingerprint::Hashes;
 use crate::replica::peer::{Process, REPLIES};
+use crate::wire::context_delta::ContextDelta;
 use crate::wire::frame::{Answer, MAX_CONTEXT};
-use crate::wire::moved::Moved;
 
 impl Process {
     /// Returns a delta-encoded response to query `number`, whose sender has the context hash
@@ -34,9 +34,9 @@ impl Process {
         let (last_end, delivered_response) =
             (&self.outgoing.last_end, &self.comparison.delivered_response);
         let previous = last_end.as_ref().or(delivered_response.as_ref())?;
-        let moved = Moved::of(&context.difference(previous), previous);
+        let moved = ContextDelta::of(&context.difference(previous), previous);
         let moved = moved.filter(|moved| moved.size() <= MAX_CONTEXT)?;
-        Some(Answer::Moved {
+        Some(Answer::Delta {
             since: hashes.context(previous) as u64,
             moved,
             hash: context_hash as u64,
@@ -48,7 +48,7 @@ impl Process {
     pub(crate) fn decode_delta(
         &self,
         since: u64,
-        moved: &Moved,
+        moved: &ContextDelta,
         hash: u64,
         hashes: &Hashes,
     ) -> Option<Context> {

@@ -366,7 +366,7 @@ impl Replica {
         let process = self.peers.process_mut(node)?;
         let answer = match answer {
             Answer::Has => return self.handle_confirm_response(now, node, number),
-            Answer::Moved { since, moved, hash } => {
+            Answer::Delta { since, moved, hash } => {
                 let Some(context) = process.decode_delta(since, &moved, hash, &hashes) else {
                     return Ok(()); // The query is retried after a timeout.
                 };

@@ -14,20 +14,26 @@ use crate::replica::replication::validation::unknown_local;
 use crate::replica::topology::read_replicas::Role;
 use crate::replica::{Event, Replica};
 use crate::time::Time;
-use crate::wire::frame::{Ask, Body, Frame, FrameError, SyncKind};
+use crate::wire::frame::{Body, Frame, FrameError, SyncKind, WantKind};
 
 /// Log filters refer to this name, so it does not follow the module path.
 const LOG_TARGET: &str = "dd_gossip::replica::inbound";
 
 impl Process {
     /// Starts or cancels a sync to the peer, as requested by `ask`.
-    fn handle_sync_request(&mut self, ask: Ask, snapshot: Snapshot, config: &Config, role: Role) {
+    fn handle_sync_request(
+        &mut self,
+        ask: WantKind,
+        snapshot: Snapshot,
+        config: &Config,
+        role: Role,
+    ) {
         let (chunk, is_reader) = (frame_sizes(config).chunk, role.is_reader());
 
         match ask {
             // A source never accepts events from its read replica.
-            Ask::Everything if !is_reader => self.begin_sync(snapshot, chunk),
-            Ask::Stop => {
+            WantKind::Everything if !is_reader => self.begin_sync(snapshot, chunk),
+            WantKind::Stop => {
                 self.outgoing.sync = None;
                 self.push.unacknowledged.clear();
             }
@@ -244,8 +250,8 @@ impl Replica {
                     self.quorum.record_voter(node, &self.peers);
                 }
             }
-            Body::SealAsk { number, last } => self.handle_seal_request(node, number, &last)?,
-            Body::SealAnswer { number, digests } => {
+            Body::SealRequest { number, last } => self.handle_seal_request(node, number, &last)?,
+            Body::SealResponse { number, digests } => {
                 if self.sealing.handle_response(node, number, digests)? {
                     self.finish_seal_round(now);
                 }
@@ -407,10 +413,10 @@ impl Replica {
         &mut self,
         now: Time,
         node: &NodeId,
-        ask: Ask,
+        ask: WantKind,
         context: Context,
     ) -> Result<(), FrameError> {
-        if ask == Ask::Rest {
+        if ask == WantKind::Rest {
             tracing::warn!(target: LOG_TARGET, peer = %node, "peer runs an older version and requested a partial sync, which is not supported; it must sync from a node of its own version or be upgraded");
             return Ok(());
         }
@@ -423,7 +429,7 @@ impl Replica {
         self.validator().check_context(&context)?;
         self.keys.adopt_seals(&context);
         self.shorten_anti_entropy_interval(now);
-        let snapshot = self.keys.freeze();
+        let snapshot = self.keys.snapshot();
         let process = self.peers.process_mut(node)?;
         process.record_reported(&context);
         process.comparison.digest = None;
@@ -457,7 +463,7 @@ impl Replica {
         if missing && !process.catch_up.is_under_way(then) {
             // Otherwise two replicas that are both catching up from a third would exchange contexts
             // endlessly.
-            let answers = asks || ask != Ask::Nothing;
+            let answers = asks || ask != WantKind::Nothing;
             let asks_now = asks || process.control.asks();
             let due = ControlFrame::Context { asks: asks_now };
             process.control.add_if(answers, due);

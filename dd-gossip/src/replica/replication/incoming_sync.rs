@@ -9,7 +9,7 @@ use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peers::{Mark, Peers};
 use crate::replica::{Counts, Damage, Replica};
 use crate::rng::Rng;
-use crate::sync::receiver::{End, Held, IncomingSync, Step};
+use crate::sync::receiver::{BufferedPush, End, IncomingSync, Step};
 use crate::time::Time;
 use crate::wire::frame::{Data, FrameError, SyncKind};
 
@@ -28,7 +28,11 @@ impl Peers {
     /// Removes and returns the buffered pushes that depend only on each other. Such cycles arise
     /// when two nodes write and their frames reach a third late: each push depends on part of a
     /// push from the other node.
-    fn take_entangled_pushes(&mut self, nodes: &[NodeId], here: &Context) -> Vec<(NodeId, Held)> {
+    fn take_entangled_pushes(
+        &mut self,
+        nodes: &[NodeId],
+        here: &Context,
+    ) -> Vec<(NodeId, BufferedPush)> {
         let incoming = |node: &NodeId| {
             let process = self.process(node);
             process.map(|process| &process.catch_up.incoming)
@@ -47,7 +51,8 @@ impl Peers {
             }) {
                 held.for_each(|held| merged.union(&held.brings()));
             }
-            let is_due = |held: &&Held| held.needs_only(&merged) && !held.context.contradicts(here);
+            let is_due =
+                |held: &&BufferedPush| held.needs_only(&merged) && !held.context.contradicts(here);
             let due = pushes.iter().map(|(node, max)| {
                 let held = incoming(node).into_iter().flat_map(IncomingSync::held);
                 (*node, held.take(*max).take_while(is_due).count())
@@ -71,7 +76,7 @@ impl Peers {
     }
 
     /// Removes and returns the next buffered push from `node`, if its dependencies are met.
-    fn take_ready_push(&mut self, node: &NodeId, here: &Context) -> Option<Held> {
+    fn take_ready_push(&mut self, node: &NodeId, here: &Context) -> Option<BufferedPush> {
         let incoming = &self.process(node)?.catch_up.incoming;
         if !incoming.is_due(here) {
             return None;
@@ -141,7 +146,7 @@ impl Replica {
             .catch_up
             .incoming
             .bytes_completed_by(data);
-        let _shown = self.keys.show_for(bytes);
+        let _shown = self.keys.publish_stale_view_for(bytes);
         let here = self.keys.context().clone();
         let process = self.peers.process_mut(node)?;
         let (from, incoming) = ((process.replica, &here), &mut process.catch_up.incoming);
@@ -155,7 +160,7 @@ impl Replica {
         }
         match step {
             Step::Wait => {}
-            Step::Ask => {
+            Step::RequestSync => {
                 self.counts.sessions_broken += 1;
                 self.restart_sync(now, node)?;
             }
@@ -187,9 +192,9 @@ impl Replica {
                     return Ok(());
                 }
                 self.validator().check_context(&context)?;
-                let view = self.keys.freeze();
+                let view = self.keys.snapshot();
                 // The comparison may scan many events, so let readers use a stale view.
-                let _shown = self.keys.show();
+                let _shown = self.keys.publish_stale_view();
                 let process = self.peers.process_mut(node)?;
                 let answer = process.catch_up.incoming.compare(|| view, context, &ranges);
                 if let Some((number, bits)) = answer {
@@ -200,11 +205,11 @@ impl Replica {
                 self.counts.ranges_compared += ranges.len() as u64;
             }
             Step::End(end) => self.finish_sync(now, node, end)?,
-            Step::Held => {
-                self.peers.mark(Mark::Held, node, true);
+            Step::BufferedPush => {
+                self.peers.mark(Mark::BufferedPush, node, true);
                 let process = self.peers.process_mut(node)?;
                 process.push.heard = Some(now);
-                let held = process.catch_up.incoming.newest_held();
+                let held = process.catch_up.incoming.newest_buffered();
                 let context = held.map(|held| held.context.clone()).unwrap_or_default();
                 if self.is_sealed_by(node, &context) {
                     self.abandon_incoming(node);
@@ -212,7 +217,7 @@ impl Replica {
                 }
                 let process = self.peers.process(node);
                 if let Some(push) =
-                    process.and_then(|process| process.catch_up.incoming.newest_held())
+                    process.and_then(|process| process.catch_up.incoming.newest_buffered())
                 {
                     self.validator().check_push(push)?;
                 }
@@ -236,7 +241,7 @@ impl Replica {
             .incoming
             .take_deferred();
         // One large unit would otherwise show readers the state between two units.
-        let _shown = (units.len() > 1).then(|| self.keys.show());
+        let _shown = (units.len() > 1).then(|| self.keys.publish_stale_view());
         for (unit, events) in &units {
             self.syncing.add(events, self.keys.context());
             self.counts.count_events(events, self.keys.context());
@@ -272,7 +277,7 @@ impl Replica {
             // removed values, which the source still has.
             if self.is_reader()
                 && self.keys.context().contradicts(context)
-                && !self.keys.freeze().live().has_all(comparison.kept())
+                && !self.keys.snapshot().live().has_all(comparison.kept())
                 && holds!("lost-delete-resets-read-replica")
             {
                 self.stop_replicating(Damage::Ahead);
@@ -283,7 +288,7 @@ impl Replica {
             self.counts.comparisons_received += 1;
             self.peers.process_mut(node)?.catch_up.brought += events.len() as u64;
         } else {
-            if !self.keys.may_take_over_seals(context) || context.contradicts(self.keys.context()) {
+            if !self.keys.can_adopt_seals(context) || context.contradicts(self.keys.context()) {
                 // The events we have seen from a dead incarnation may have changed since the sync
                 // started.
                 return self.restart_sync(now, node);
@@ -327,7 +332,12 @@ impl Replica {
 
     /// Applies buffered pushes whose dependencies are met, until none is left that can be applied.
     fn apply_due_pushes(&mut self, now: Time) -> Result<(), FrameError> {
-        let nodes: Vec<NodeId> = self.peers.marked(Mark::Held).iter().cloned().collect();
+        let nodes: Vec<NodeId> = self
+            .peers
+            .marked(Mark::BufferedPush)
+            .iter()
+            .cloned()
+            .collect();
         let mut progress = true;
         while std::mem::take(&mut progress) {
             for node in &nodes {
@@ -352,20 +362,24 @@ impl Replica {
         }
         for node in &nodes {
             let process = self.peers.process(node);
-            if process.is_none_or(|process| process.catch_up.incoming.newest_held().is_none()) {
-                self.peers.mark(Mark::Held, node, false);
+            if process.is_none_or(|process| process.catch_up.incoming.newest_buffered().is_none()) {
+                self.peers.mark(Mark::BufferedPush, node, false);
             }
         }
         Ok(())
     }
 
     /// Applies a batch of pushes whose dependencies are met when they are applied together.
-    fn apply_pushes(&mut self, now: Time, pushes: &[(NodeId, Held)]) -> Result<(), FrameError> {
+    fn apply_pushes(
+        &mut self,
+        now: Time,
+        pushes: &[(NodeId, BufferedPush)],
+    ) -> Result<(), FrameError> {
         let _shown = match pushes {
-            [(_, only)] if only.units.len() == 1 => self.keys.show_for(only.bytes),
+            [(_, only)] if only.units.len() == 1 => self.keys.publish_stale_view_for(only.bytes),
             // With several units, any one may be slow, and publishing a view at that point would
             // expose a partly applied push.
-            _ => Some(self.keys.show()),
+            _ => Some(self.keys.publish_stale_view()),
         };
         // A push's context may cover events of the other pushes, so apply all events first.
         for (node, held) in pushes {

@@ -14,7 +14,7 @@ use crate::replica::{Counts, Replica};
 use crate::sync::sender::Sizes;
 use crate::time::Time;
 use crate::wire::context_chunks;
-use crate::wire::frame::{Answer, Ask, Body, Data, Ends, Frame, MAX_CONTEXT, SyncKind};
+use crate::wire::frame::{Answer, Body, Data, Ends, Frame, MAX_CONTEXT, SyncKind, WantKind};
 use crate::wire::node_state::{ClockState, NodeState};
 
 /// Number of origins or peers above which we advertise our features, which allow shorter pushes and
@@ -98,8 +98,8 @@ impl Process {
             .add_if(!is_last, ControlFrame::Context { asks });
         Body::Want {
             ask: match is_last && asks {
-                true => Ask::Everything,
-                false => Ask::Nothing,
+                true => WantKind::Everything,
+                false => WantKind::Nothing,
             },
             context: part,
         }
@@ -114,7 +114,7 @@ impl Process {
         if let Some(sync) = &mut self.outgoing.sync
             && sync.is_outdated(now, interval, keys.context(), has)
         {
-            let renewed = sync.renew(keys.freeze());
+            let renewed = sync.renew(keys.snapshot());
             counts.exchanges_renewed += u64::from(renewed);
         }
     }
@@ -246,8 +246,10 @@ impl Replica {
                 .ok()?
                 .answer_frame(number, hash, &mut self.keys, &self.quorum),
             ControlFrame::Differs { sync, number, bits } => Body::Differs { sync, number, bits },
-            ControlFrame::SealAnswer { number, digests } => Body::SealAnswer { number, digests },
-            ControlFrame::SealAsk(number) => Body::SealAsk {
+            ControlFrame::SealResponse { number, digests } => {
+                Body::SealResponse { number, digests }
+            }
+            ControlFrame::SealRequest(number) => Body::SealRequest {
                 number,
                 last: self.sealing.requested_incarnations(number)?,
             },
@@ -301,15 +303,15 @@ impl Replica {
         );
         // Encoding a large value may be slow. No writes happen meanwhile, so readers can use a
         // view.
-        let is_made = self
+        let is_encoded = self
             .peers
             .process_mut(node)
             .ok()?
             .outgoing
             .sync
             .as_ref()?
-            .is_made();
-        let _shown = (!is_made).then(|| self.keys.show());
+            .is_encoded();
+        let _shown = (!is_encoded).then(|| self.keys.publish_stale_view());
         let process = self.peers.process_mut(node).ok()?;
         let sync = process.outgoing.sync.as_mut()?;
         let data = sync.next_frame(now, sizes)?;

@@ -9,7 +9,9 @@ use crate::replica::Replica;
 use crate::replica::peer::{COUNTS_FROM_LAST, Peer, Process, PushScope, SUMS_SEALS};
 use crate::replica::peers::Peers;
 use crate::replica::replication::outbound::frame_sizes;
-use crate::sync::sender::{Base, Brings, DuePush, LARGE_PUSH, MadePush, OutgoingSync, SharedPush};
+use crate::sync::sender::{
+    Base, DuePush, LARGE_PUSH, MadePush, OutgoingSync, PushOrigins, SharedPush,
+};
 use crate::time::Time;
 
 /// Maximum number of new local events in one push. Larger backlogs are sent as a chunked sync.
@@ -36,7 +38,7 @@ impl PushCache {
     pub(crate) fn get(
         &self,
         process: &Process,
-        brings: &Brings,
+        brings: &PushOrigins,
         base: &Base,
         here: &Context,
     ) -> Option<&SharedPush> {
@@ -49,7 +51,7 @@ impl PushCache {
     fn get_or_build(
         &mut self,
         node: &NodeId,
-        (brings, missing): (Brings, u64),
+        (brings, missing): (PushOrigins, u64),
         made: Option<SharedPush>,
         config: &Config,
         keys: &KeySpace,
@@ -64,7 +66,7 @@ impl PushCache {
                 if let Some(shared) = self.get(process, &brings, &base, keys.context()) {
                     return Some(shared.clone());
                 }
-                let _shown = keys.show();
+                let _shown = keys.publish_stale_view();
                 due_push(base, brings, config, keys).make().0?
             }
         };
@@ -91,11 +93,11 @@ impl Replica {
             return None;
         }
         let base = base_of(process)?;
-        let is_made = self
+        let is_encoded = self
             .push_cache
             .get(process, &brings, &base, self.keys.context())
             .is_some();
-        (!is_made).then(|| due_push(base, brings, &self.config, &self.keys))
+        (!is_encoded).then(|| due_push(base, brings, &self.config, &self.keys))
     }
 
     /// Queues a push from [`large_push`](Self::large_push) as the next data for `node`.
@@ -158,7 +160,12 @@ impl Replica {
                 self.peers.process(node)?.known.whole(),
                 frame_sizes(&self.config).chunk,
             );
-            Some(OutgoingSync::ordinary(id, self.keys.freeze(), known, chunk))
+            Some(OutgoingSync::ordinary(
+                id,
+                self.keys.snapshot(),
+                known,
+                chunk,
+            ))
         })
     }
 
@@ -260,9 +267,9 @@ fn slot_of(process: &Process) -> usize {
 }
 
 /// Captures everything that is needed to build a push.
-fn due_push(base: Base, brings: Brings, config: &Config, keys: &KeySpace) -> DuePush {
+fn due_push(base: Base, brings: PushOrigins, config: &Config, keys: &KeySpace) -> DuePush {
     DuePush {
-        snapshot: keys.freeze(),
+        snapshot: keys.snapshot(),
         base,
         brings,
         sizes: frame_sizes(config),

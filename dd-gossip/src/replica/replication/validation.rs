@@ -6,7 +6,7 @@ use crdt_core::{Context, Dot, Name, Path, ReplicaId, Shape, VersionVector};
 use crate::config::MAX_KEY;
 use crate::keyspace::key_space::KeySpace;
 use crate::replica::{MAX_TRANSACTIONS, Replica};
-use crate::sync::receiver::Held;
+use crate::sync::receiver::BufferedPush;
 use crate::wire::frame::FrameError;
 
 /// Errors for a peer that refers to events from this replica that this replica has no record of.
@@ -120,7 +120,7 @@ impl Validator<'_> {
         self.check_context(context)
     }
 
-    pub(crate) fn check_push(&self, push: &Held) -> Result<(), FrameError> {
+    pub(crate) fn check_push(&self, push: &BufferedPush) -> Result<(), FrameError> {
         self.check_end(&push.context, &push.floor)?;
         for unit in &push.units {
             self.check_unit(unit)?;

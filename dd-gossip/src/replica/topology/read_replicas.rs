@@ -29,7 +29,7 @@ use crate::replica::replication::outbound::frame_sizes;
 use crate::replica::topology::regions::Regions;
 use crate::replica::{Config, Damage, Replica};
 use crate::time::Time;
-use crate::wire::frame::{Ask, Body, FrameError};
+use crate::wire::frame::{Body, FrameError, WantKind};
 use crate::wire::node_state::NodeState;
 
 /// How long a read replica may have events that its source lacks before it is reset. Usually the
@@ -187,7 +187,7 @@ impl Replica {
         &mut self,
         now: Time,
         node: &NodeId,
-        ask: Ask,
+        ask: WantKind,
         context: &Context,
     ) -> Result<(), FrameError> {
         self.validator().check_context(context)?;
@@ -195,7 +195,7 @@ impl Replica {
         let process = self.peers.process_mut(node)?;
         process.record_reported(context);
         process.comparison.digest = None;
-        process.wants_sync |= ask == Ask::Everything;
+        process.wants_sync |= ask == WantKind::Everything;
         // Our context lets the read replica detect that it is ahead. Don't send it while we are
         // catching up, when every read replica would appear to be ahead.
         if caught_up || !holds!("read-replica-needs-caught-up-source") {
@@ -218,7 +218,7 @@ impl Replica {
         }
         let chunk = frame_sizes(&self.config).chunk;
         for node in waiting {
-            let snapshot = self.keys.freeze();
+            let snapshot = self.keys.snapshot();
             let Ok(process) = self.peers.process_mut(&node) else {
                 continue;
             };

@@ -32,7 +32,7 @@ use crate::replica::replication::catch_up::Startup;
 use crate::replica::replication::incoming_sync::SMALL_BACKLOG;
 use crate::replica::topology::read_replicas::Role;
 use crate::rng::{Rng, mix};
-use crate::sync::sender::Brings;
+use crate::sync::sender::PushOrigins;
 use crate::time::Time;
 use crate::{NodeId, Region};
 
@@ -479,7 +479,7 @@ impl Replica {
 
     /// Returns which events the next push to `node` should carry, and how many. Returns `None` if
     /// there is no earlier sync to build on, or the peer takes no pushes.
-    pub(crate) fn events_to_push(&self, now: Time, node: &NodeId) -> Option<(Brings, u64)> {
+    pub(crate) fn events_to_push(&self, now: Time, node: &NodeId) -> Option<(PushOrigins, u64)> {
         let (own, context) = (self.config.replica, self.keys.context());
         let process = self.peers.get(node)?.process.as_ref()?;
         let base = process.outgoing.base.as_ref()?;
@@ -489,12 +489,12 @@ impl Replica {
             PushScope::Nothing => None,
             PushScope::Own if !forwards_to => {
                 let news = context.max(own).saturating_sub(base.max(own));
-                Some((Brings::Own(own), news))
+                Some((PushOrigins::Own(own), news))
             }
-            _ if base == context => Some((Brings::All, 0)),
+            _ if base == context => Some((PushOrigins::All, 0)),
             // Count at least one, because the contexts may differ only in seals, which are not
             // events.
-            PushScope::All => Some((Brings::All, context.difference(base).len().max(1))),
+            PushScope::All => Some((PushOrigins::All, context.difference(base).len().max(1))),
             PushScope::Own | PushScope::Region => {
                 let news = context.difference(base);
                 let is_brought = |origin: ReplicaId| match scope {
@@ -506,8 +506,8 @@ impl Replica {
                     brought.map(|(origin, seqs)| (origin, seqs.len())).unzip();
                 let is_own = origins.iter().all(|origin| *origin == own);
                 let brings = match is_own {
-                    true => Brings::Own(own),
-                    false => Brings::Some(origins),
+                    true => PushOrigins::Own(own),
+                    false => PushOrigins::Some(origins),
                 };
                 Some((brings, lens.into_iter().sum()))
             }

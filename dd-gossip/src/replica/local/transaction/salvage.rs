@@ -3,8 +3,8 @@
 use crdt_core::{Crdt, LwwMap, Name, Shape};
 
 use super::Transaction;
+use crate::keyspace::expiry_record::{NEVER, deadline_of, write_expiry};
 use crate::keyspace::key_names::{DEADLINE, DEADLINES, SALVAGED};
-use crate::keyspace::lifetime::{NEVER, deadline_of, write_word};
 use crate::salvage::{Salvage, Step};
 
 /// The last key that was merged from each file, by the file's ID.
@@ -71,7 +71,7 @@ impl Transaction<'_> {
         }
         if !existed {
             let clock = expiry.map(|expiry| expiry.clock).unwrap_or_default();
-            self.begin_life(key, deadline.map(|at| clock.to_own(at)));
+            self.begin_life(key, deadline.map(|at| clock.to_local_time(at)));
         }
         true
     }
@@ -82,7 +82,7 @@ impl Transaction<'_> {
         if let Some(expiry) = &mut self.bookkeeping.expiry
             && !std::mem::replace(&mut expiry.is_used, true)
         {
-            write_word(&mut self.inner, DEADLINES, NEVER);
+            write_expiry(&mut self.inner, DEADLINES, NEVER);
         }
     }
 }

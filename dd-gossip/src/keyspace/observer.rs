@@ -45,11 +45,11 @@ impl KeyObserver {
     }
 
     /// Enables tracking of replaced writes.
-    pub(crate) fn note_replaced(&mut self) {
+    pub(crate) fn track_replaced(&mut self) {
         self.replaced.get_or_insert_default();
     }
 
-    pub(crate) fn notes_replaced(&self) -> bool {
+    pub(crate) fn tracks_replaced(&self) -> bool {
         self.replaced.is_some()
     }
 
@@ -61,7 +61,7 @@ impl KeyObserver {
     }
 
     /// Stops tracking the replaced writes that `events` contains.
-    pub(crate) fn forget_replaced(&mut self, events: &Context) {
+    pub(crate) fn prune_replaced(&mut self, events: &Context) {
         if let Some(replaced) = &mut self.replaced {
             replaced.retain(|(_, by), seq| !events.contains(Dot::new(*by, *seq)));
         }

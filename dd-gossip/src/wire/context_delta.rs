@@ -22,12 +22,12 @@ pub(crate) const MAX_STEPS: usize = 65_536;
 
 /// The events that a context has gained since an earlier context.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Moved {
+pub(crate) struct ContextDelta {
     steps: Vec<(u64, u64)>,
     rest: Context,
 }
 
-impl Moved {
+impl ContextDelta {
     /// Encodes `added` relative to `previous`, which must contain none of its events. Returns
     /// `None` if there are too many origins, or if `added` has seals, which have no sequence
     /// numbers.
@@ -161,7 +161,7 @@ mod tests {
             (5, &[3]),
             (6, &[4, 5]),
         ]);
-        let moved = Moved::of(&added, &previous).unwrap();
+        let moved = ContextDelta::of(&added, &previous).unwrap();
         // The new origin, and origins with a gap before or after, are encoded in full.
         assert_eq!(moved.steps, [(0, 1), (3, 2)]);
         assert_eq!(moved.rest.origins(), 3);
@@ -169,7 +169,7 @@ mod tests {
         moved.encode(&mut w);
         let bytes = w.finish();
         let mut r = Reader::new(&bytes);
-        let read = Moved::decode(&mut r).unwrap();
+        let read = ContextDelta::decode(&mut r).unwrap();
         r.finish().unwrap();
         assert_eq!(read.added_to(&previous), Some(both(&previous, &added)));
     }
@@ -180,7 +180,7 @@ mod tests {
         let previous: Context = all(1).collect();
         let added: Context = all(2).collect();
         let mut w = Writer::new();
-        Moved::of(&added, &previous).unwrap().encode(&mut w);
+        ContextDelta::of(&added, &previous).unwrap().encode(&mut w);
         assert_eq!(w.len(), 2 + 500 + 1);
         // An origin with more than seven new events takes an extra byte.
         let many = (1..=20).flat_map(|node| {
@@ -189,10 +189,10 @@ mod tests {
         });
         let many: Context = many.collect();
         let mut w = Writer::new();
-        Moved::of(&many, &previous).unwrap().encode(&mut w);
+        ContextDelta::of(&many, &previous).unwrap().encode(&mut w);
         assert_eq!(w.len(), 1 + 20 + 13 + 1);
         let bytes = w.finish();
-        let read = Moved::decode(&mut Reader::new(&bytes)).unwrap();
+        let read = ContextDelta::decode(&mut Reader::new(&bytes)).unwrap();
         assert_eq!(read.added_to(&previous), Some(both(&previous, &many)));
     }
 
@@ -202,13 +202,13 @@ mod tests {
             let all = |seq| (1..=nodes as u64).map(move |n| Dot::new(ReplicaId::new(n, 1), seq));
             let (previous, added): (Context, Context) = (all(1).collect(), all(2).collect());
             let mut w = Writer::new();
-            let is_made = Moved::of(&added, &previous)
+            let is_encoded = ContextDelta::of(&added, &previous)
                 .map(|moved| moved.encode(&mut w))
                 .is_some();
             // Build the oversized delta by hand, to test the decoder.
-            if !is_made {
+            if !is_encoded {
                 let steps = vec![(0, 1); nodes];
-                Moved {
+                ContextDelta {
                     steps,
                     rest: Context::new(),
                 }
@@ -216,8 +216,8 @@ mod tests {
             }
             let bytes = w.finish();
             (
-                is_made,
-                Moved::decode(&mut Reader::new(&bytes)).map(|moved| moved.steps.len()),
+                is_encoded,
+                ContextDelta::decode(&mut Reader::new(&bytes)).map(|moved| moved.steps.len()),
             )
         };
         assert_eq!(read(MAX_STEPS), (true, Ok(MAX_STEPS)));
@@ -230,7 +230,7 @@ mod tests {
         let previous = context(&[(1, &[1]), (2, &[1])]);
         let events = |steps: &[(u64, u64)], rest: Context| {
             let steps = steps.to_vec();
-            Moved { steps, rest }.added_to(&previous)
+            ContextDelta { steps, rest }.added_to(&previous)
         };
         assert!(events(&[(1, 1)], Context::new()).is_some());
         for steps in [&[(2, 1)][..], &[(0, 0)], &[(u64::MAX, 1)], &[(0, u64::MAX)]] {

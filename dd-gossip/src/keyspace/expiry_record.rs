@@ -17,17 +17,17 @@ pub(crate) const NEVER: u64 = i64::MAX as u64;
 
 /// The expiry record that marks an owned key as deleted by another node. Without it, the owner
 /// would write the key again.
-pub(crate) const TAKEN: u64 = 0;
+pub(crate) const DELETED_BY_PEER: u64 = 0;
 
 /// Returns the newest expiry record among a key's `children`.
-pub(crate) fn word_of(children: ChildrenRef<'_>) -> Option<u64> {
+pub(crate) fn expiry_of(children: ChildrenRef<'_>) -> Option<u64> {
     let node = children.get(DEADLINE)?;
     LwwRegister::<u64>::view(Some(node)).get().ok()?
 }
 
 /// Returns the deadline among a key's `children`, or `None` if the key does not expire.
 pub(crate) fn deadline_of(children: ChildrenRef<'_>) -> Option<u64> {
-    word_of(children).filter(|at| *at < NEVER)
+    expiry_of(children).filter(|at| *at < NEVER)
 }
 
 /// Returns whether a key's `children` include a value, and not just an expiry record.
@@ -36,7 +36,7 @@ pub(crate) fn has_value(children: ChildrenRef<'_>) -> bool {
 }
 
 /// Sets the expiry record of `key` to `record`.
-pub(crate) fn write_word(tx: &mut Transaction<'_>, key: &[u8], record: u64) {
+pub(crate) fn write_expiry(tx: &mut Transaction<'_>, key: &[u8], record: u64) {
     let node = tx.at(&[Name::new(key), Name::new(DEADLINE)]);
     let mut register: LwwRegisterEdit<'_, u64> = LwwRegister::edit(node);
     register.set(&record);
@@ -44,7 +44,7 @@ pub(crate) fn write_word(tx: &mut Transaction<'_>, key: &[u8], record: u64) {
 
 /// Rewrites the expiry record of `key` with its original timestamp, so that newer records from
 /// other replicas still win.
-pub(crate) fn repeat_word(tx: &mut Transaction<'_>, key: &[u8]) {
+pub(crate) fn rewrite_expiry(tx: &mut Transaction<'_>, key: &[u8]) {
     let path = [Name::new(key), Name::new(DEADLINE)];
     let entries = tx.node(&path).into_iter().flat_map(NodeRef::entries);
     let records = entries.filter_map(|entry| match entry.value {
@@ -71,7 +71,7 @@ pub(crate) fn remove_values(tx: &mut Transaction<'_>, key: &[u8]) -> bool {
     let retained = if holds!("delete-removes-persist-record") {
         deadline_of(children)
     } else {
-        word_of(children)
+        expiry_of(children)
     };
     if retained.is_none() || !holds!("delete-keeps-deadline") {
         return has_value(children) && tx.at(&[key]).remove();
@@ -90,18 +90,18 @@ pub(crate) fn remove_values(tx: &mut Transaction<'_>, key: &[u8]) -> bool {
 ///
 /// Deadlines are stored in cluster time. Callers pass and receive local time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct MembersClock {
+pub(crate) struct ClockOffset {
     pub(crate) ahead: i64,
 }
 
-impl MembersClock {
+impl ClockOffset {
     /// Converts the time `local` to cluster time.
-    pub(crate) fn to_members(self, local: u64) -> u64 {
+    pub(crate) fn to_cluster_time(self, local: u64) -> u64 {
         local.saturating_add_signed(self.ahead).min(NEVER - 1)
     }
 
     /// Converts the cluster time `at` to local time.
-    pub(crate) fn to_own(self, at: u64) -> u64 {
+    pub(crate) fn to_local_time(self, at: u64) -> u64 {
         at.saturating_sub_signed(self.ahead)
     }
 }
