@@ -24,8 +24,27 @@ pub type Link = AtomicGroup;
 #[deprecated(note = "renamed to `MAX_TOMBSTONES`")]
 pub const MAX_RECORDS: usize = crate::MAX_TOMBSTONES;
 
+// A trait can't have a deprecated alias.
+pub use crate::kernel::ChangeObserver as Follow;
+
+#[deprecated(note = "renamed to `MAX_ATOMIC_GROUP_PATHS`")]
+pub const MAX_LINK_PATHS: usize = crate::kernel::MAX_ATOMIC_GROUP_PATHS;
+
 #[doc(hidden)]
 impl DotStore {
+    #[deprecated(note = "renamed to `atomic_groups_missing_from`")]
+    pub fn atomic_groups_lacked_by<'a>(
+        &'a self,
+        peer: &'a Context,
+    ) -> impl Iterator<Item = &'a AtomicGroup> {
+        self.atomic_groups_missing_from(peer)
+    }
+
+    #[deprecated(note = "renamed to `collect_atomic_groups`")]
+    pub fn forget_atomic_groups(&mut self, stable: impl FnMut(&AtomicGroup) -> bool) -> usize {
+        self.collect_atomic_groups(stable)
+    }
+
     #[deprecated(note = "renamed to `tombstone_count`")]
     pub fn record_count(&self) -> usize {
         self.tombstone_count()
@@ -46,27 +65,27 @@ impl DotStore {
         self.atomic_group_count()
     }
 
-    #[deprecated(note = "renamed to `atomic_groups_lacked_by`")]
+    #[deprecated(note = "renamed to `atomic_groups_missing_from`")]
     pub fn links_lacked_by<'a>(
         &'a self,
         peer: &'a Context,
     ) -> impl Iterator<Item = &'a AtomicGroup> {
-        self.atomic_groups_lacked_by(peer)
+        self.atomic_groups_missing_from(peer)
     }
 
-    #[deprecated(note = "renamed to `forget_atomic_groups`")]
+    #[deprecated(note = "renamed to `collect_atomic_groups`")]
     pub fn forget_links(&mut self, stable: impl FnMut(&AtomicGroup) -> bool) -> usize {
-        self.forget_atomic_groups(stable)
+        self.collect_atomic_groups(stable)
     }
 
-    #[deprecated(note = "renamed to `forget_some_atomic_groups`")]
+    #[deprecated(note = "renamed to `collect_some_atomic_groups`")]
     pub fn forget_some_links(
         &mut self,
         from: Option<Dot>,
         max: usize,
         stable: impl FnMut(&AtomicGroup) -> bool,
     ) -> (usize, Option<Dot>) {
-        self.forget_some_atomic_groups(from, max, stable)
+        self.collect_some_atomic_groups(from, max, stable)
     }
 }
 

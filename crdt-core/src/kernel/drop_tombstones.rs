@@ -28,7 +28,7 @@ impl DotStore {
     /// A tombstone is collected if our context includes everything that it saw, and `stable`
     /// confirms that every other replica has it.
     pub fn forget(&mut self, stable: impl FnMut(&Context, &Path, &Tombstone) -> bool) -> usize {
-        self.forget_some(&[], usize::MAX, stable).0
+        self.collect_some_tombstones(&[], usize::MAX, stable).0
     }
 
     /// An incremental version of [`forget`](Self::forget).
@@ -39,7 +39,7 @@ impl DotStore {
     ///
     /// Returns the number collected and, if more remain, the path to resume from. That path need
     /// not have any tombstones by the next call.
-    pub fn forget_some(
+    pub fn collect_some_tombstones(
         &mut self,
         from: &[Name],
         budget: usize,
@@ -87,12 +87,12 @@ impl DotStore {
     /// their own origin.
     ///
     /// Most tombstones are of this kind, and collecting them here costs a fraction of what it does
-    /// in [`forget_some`](Self::forget_some). `is_stable` must return whether every other replica
+    /// in [`collect_some_tombstones`](Self::collect_some_tombstones). `is_stable` must return whether every other replica
     /// has the given event.
     ///
     /// Starts at the path `from` and examines whole blocks in path order, about `budget` subtrees
     /// in total. Returns the number collected and, if more remain, the path to resume from.
-    pub fn forget_overwrites(
+    pub fn collect_overwrites(
         &mut self,
         from: &[Name],
         budget: usize,
@@ -127,16 +127,16 @@ impl DotStore {
     /// A group is collected if we have seen all its events, and `stable` confirms that every other
     /// replica has too. Also raises the floor, so that a replica that is nevertheless missing one
     /// of the events receives the whole state atomically.
-    pub fn forget_atomic_groups(&mut self, stable: impl FnMut(&AtomicGroup) -> bool) -> usize {
-        self.forget_some_atomic_groups(None, usize::MAX, stable).0
+    pub fn collect_atomic_groups(&mut self, stable: impl FnMut(&AtomicGroup) -> bool) -> usize {
+        self.collect_some_atomic_groups(None, usize::MAX, stable).0
     }
 
-    /// An incremental version of [`forget_atomic_groups`](Self::forget_atomic_groups). Groups are
+    /// An incremental version of [`collect_atomic_groups`](Self::collect_atomic_groups). Groups are
     /// independent of each other, so it is safe to collect only some of them.
     ///
     /// Examines up to `max` groups in the order of their last events, starting at `from`. Returns
     /// the number collected and, if more remain, the event to resume from.
-    pub fn forget_some_atomic_groups(
+    pub fn collect_some_atomic_groups(
         &mut self,
         from: Option<Dot>,
         max: usize,
@@ -214,7 +214,7 @@ mod tests {
             let (mut swept, mut from, mut dropped, mut steps) = (store.clone(), None, 0, 0);
             while steps == 0 || from.is_some() {
                 let at: Path = from.unwrap_or_default();
-                let (more, next) = swept.forget_overwrites(&at, budget, is_stable);
+                let (more, next) = swept.collect_overwrites(&at, budget, is_stable);
                 assert!(next.as_ref().is_none_or(|next| *next > at));
                 (from, dropped, steps) = (next, dropped + more, steps + 1);
             }

@@ -26,7 +26,7 @@ use crate::{Context, Dot};
 impl DotStore {
     /// Merges the entire state of `other` into this store.
     pub fn join(&mut self, other: &Self) {
-        let missing = other.atomic_groups_lacked_by(&self.context);
+        let missing = other.atomic_groups_missing_from(&self.context);
         let missing: Vec<_> = missing.cloned().collect();
         missing
             .iter()

@@ -151,7 +151,7 @@ impl DotStore {
     ///
     /// Events arrive roughly in sequence order, so the missing ones are usually newer than
     /// everything in most parts of the tree. Those parts are skipped.
-    pub fn each_lacking(
+    pub fn for_each_missing(
         &self,
         peer: &Context,
         within: impl RangeBounds<Dot>,
@@ -286,7 +286,7 @@ mod tests {
         all
     }
 
-    /// Runs `each_lacking` to completion with a budget of `budget` per call. Also returns the
+    /// Runs `for_each_missing` to completion with a budget of `budget` per call. Also returns the
     /// number of calls.
     fn found(
         store: &DotStore,
@@ -298,7 +298,7 @@ mod tests {
         loop {
             let from = last.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
             let mut left = budget;
-            last = store.each_lacking(peer, *within, from, &mut left, &mut |path, dot| {
+            last = store.for_each_missing(peer, *within, from, &mut left, &mut |path, dot| {
                 assert_eq!(found.insert(path.into(), dot), None);
             });
             steps += 1;
@@ -354,8 +354,8 @@ mod tests {
     fn recent_paths_include_everything_that_a_walk_finds() {
         let everything = (Bound::Unbounded, Bound::Unbounded);
         let (mut a, mut b) = (store(50), DotStore::new());
-        a.keep_recent_places();
-        b.keep_recent_places();
+        a.track_recent_paths();
+        b.track_recent_paths();
         let (mut seen, mut views, mut index_hits) = (Vec::new(), Vec::new(), 0);
         // Write more events than the two lists can hold.
         for from in (50..20_000).step_by(300) {
@@ -375,7 +375,7 @@ mod tests {
             for before in [last, last / 2, 0] {
                 let peer = &seen[before];
                 for store in [&a, &b] {
-                    let Some(recent) = store.recent_places(peer) else {
+                    let Some(recent) = store.recent_paths(peer) else {
                         continue;
                     };
                     index_hits += 1;

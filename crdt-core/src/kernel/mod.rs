@@ -44,11 +44,11 @@ mod unit_builder;
 mod value;
 
 pub use cursor::Cursor;
-pub use delta::atomic_group::{AtomicGroup, MAX_LINK_PATHS};
+pub use delta::atomic_group::{AtomicGroup, MAX_ATOMIC_GROUP_PATHS};
 pub use delta::codec::MAX_ITEMS;
 pub use delta::unit::Unit;
 pub use edit_error::EditError;
-pub use observer::Follow;
+pub use observer::ChangeObserver;
 pub use reconciliation::{Comparison, ComparisonPart};
 pub use store::DotStore;
 pub use store_parts::{NextPart, StoreParts};
@@ -63,4 +63,4 @@ pub use value::{Entry, EntryRef, MAX_TOTAL, Run, Value, ValueRef};
 
 #[doc(hidden)]
 #[allow(deprecated)]
-pub use crate::former_names::{Link, Record};
+pub use crate::former_names::{Follow, Link, MAX_LINK_PATHS, Record};

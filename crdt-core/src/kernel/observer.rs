@@ -5,7 +5,7 @@ use crate::encoding::name::Name;
 use crate::kernel::value::EntryRef;
 
 /// An observer that is notified of changes to a store's live entries.
-pub trait Follow {
+pub trait ChangeObserver {
     /// Called when the live entry `old` at `path` is replaced by `new`. Either may be `None`.
     ///
     /// Returns the amount to add to the store's [sum](crate::kernel::DotStore::sum).
@@ -18,7 +18,7 @@ pub trait Follow {
 }
 
 /// Ignores all changes.
-impl Follow for () {
+impl ChangeObserver for () {
     fn follow(&mut self, _: &[Name], _: Option<EntryRef<'_>>, _: Option<EntryRef<'_>>) -> u128 {
         0
     }

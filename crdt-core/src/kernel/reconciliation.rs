@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use crate::causality::version_vector::VersionVector;
 use crate::encoding::name::Path;
 use crate::kernel::delta::unit::Unit;
-use crate::kernel::observer::Follow;
+use crate::kernel::observer::ChangeObserver;
 use crate::kernel::removal::PendingRemoval;
 use crate::kernel::store::DotStore;
 use crate::kernel::tombstone::CutKey;
@@ -92,7 +92,7 @@ impl DotStore {
                     },
                 }
             });
-        let atomic_groups = self.atomic_groups_lacked_by(peer).map(|group| {
+        let atomic_groups = self.atomic_groups_missing_from(peer).map(|group| {
             let atomic_groups = alloc::vec![group.clone()];
             ComparisonPart {
                 kept: Context::new(),
@@ -119,7 +119,7 @@ impl DotStore {
         context: &Context,
         floor: &VersionVector,
         unconfirmed: impl IntoIterator<Item = (Path, Dot)>,
-        observer: &mut dyn Follow,
+        observer: &mut dyn ChangeObserver,
     ) {
         let atomic_groups = comparison.units.iter().flat_map(|unit| &unit.atomic_groups);
         atomic_groups.for_each(|group| self.insert_atomic_group(group));

@@ -7,7 +7,7 @@ use core::ops::{Bound, ControlFlow};
 
 use crate::encoding::codec::DecodeError;
 use crate::encoding::name::{Name, Path};
-use crate::kernel::observer::Follow;
+use crate::kernel::observer::ChangeObserver;
 use crate::kernel::store::DotStore;
 use crate::kernel::tombstone::{Cut, CutKey, Cuts, Tombstone, join_cuts};
 use crate::kernel::tree::event::{Event, EventHeader, EventHeaders, Events, Removal};
@@ -60,7 +60,7 @@ impl PathLookup<'_> {
     pub(super) fn report_removed_descendants(
         &self,
         path: &[Name],
-        observer: &mut dyn Follow,
+        observer: &mut dyn ChangeObserver,
     ) -> u128 {
         let mut sum = 0_u128;
         let mut each = |to: &mut LazyPath<'_, '_>, node: NodeRef<'_>| {
@@ -195,7 +195,7 @@ impl DotStore {
         &mut self,
         path: &Path,
         pending: &PendingRemoval<'_>,
-        observer: &mut dyn Follow,
+        observer: &mut dyn ChangeObserver,
     ) {
         let tombstone = pending.tombstone;
         for (key, cut) in self.carried_cuts(path, tombstone) {
@@ -229,7 +229,7 @@ impl DotStore {
             value: pending.value,
             removal: match &packed {
                 None => Some(Removal::OwnOrigin),
-                Some(packed) if tombstone.is_heirs() => Some(Removal::Heir(packed)),
+                Some(packed) if tombstone.starts_heir_run() => Some(Removal::Heir(packed)),
                 Some(packed) => Some(Removal::Packed(packed)),
             },
         };
@@ -269,21 +269,23 @@ impl DotStore {
     /// For an ordinary `tombstone`, these are its cuts applied to the existing heirs. For an heir's
     /// tombstone, they come from the removals that arrived before it.
     pub(super) fn carried_cuts(&self, path: &[Name], tombstone: &Tombstone) -> Vec<(CutKey, Cut)> {
-        let is_heirs = tombstone.is_heirs();
+        let starts_heir_run = tombstone.starts_heir_run();
         let mut carried = Vec::new();
         if !holds!("removal-cuts-inherited-runs")
             || tombstone.cuts.is_empty()
-            || !(is_heirs || self.has_heirs())
+            || !(starts_heir_run || self.has_heirs())
         {
             return carried;
         }
-        if is_heirs {
+        if starts_heir_run {
             let above = self.lookup(path).above.into_iter();
             let above = above.chain(self.tombstones_at(path));
             carried.extend(above.filter_map(|removal| tombstone.carried(&removal)));
         } else if let Some(node) = self.get_any(path) {
             let mut each = |to: &mut LazyPath<'_, '_>, node: NodeRef<'_>| {
-                let heirs = node.tombstones(to.names()).filter(Tombstone::is_heirs);
+                let heirs = node
+                    .tombstones(to.names())
+                    .filter(Tombstone::starts_heir_run);
                 carried.extend(heirs.filter_map(|heir| heir.carried(tombstone)));
                 ControlFlow::Continue(())
             };
@@ -294,14 +296,19 @@ impl DotStore {
     }
 
     /// Removes the value of the live event `dot` at `path`.
-    pub(super) fn remove_value(&mut self, path: &Path, dot: Dot, observer: &mut dyn Follow) {
+    pub(super) fn remove_value(
+        &mut self,
+        path: &Path,
+        dot: Dot,
+        observer: &mut dyn ChangeObserver,
+    ) {
         self.change(path, observer, |rewrite, previous| {
             rewrite.change_one(previous, dot, |event| event.value = None)
         });
     }
 
     /// Applies `cut` to the run `key`, if that run exists.
-    pub(super) fn cut(&mut self, key: &CutKey, cut: Cut, observer: &mut dyn Follow) {
+    pub(super) fn cut(&mut self, key: &CutKey, cut: Cut, observer: &mut dyn ChangeObserver) {
         let node = self.root.get(&key.path);
         let Some((dot, run)) = node.and_then(|node| node.run(key.replica)) else {
             return;
@@ -327,7 +334,7 @@ impl DotStore {
     ) -> Result<(), DecodeError> {
         /// Detects whether any live entry changes.
         struct Unchanged(bool);
-        impl Follow for Unchanged {
+        impl ChangeObserver for Unchanged {
             fn follow(
                 &mut self,
                 _: &[Name],
@@ -445,7 +452,7 @@ pub(super) fn event_after_removal<'a>(
 pub(super) fn apply_cuts(removals: &[Tombstone], path: &[Name], dot: Dot, run: &mut Run) {
     let heir = removals.iter().find(|tombstone| {
         tombstone.dot.replica == dot.replica
-            && tombstone.is_heirs()
+            && tombstone.starts_heir_run()
             && tombstone.heir_run_start() == run.start
     });
     for removal in removals {

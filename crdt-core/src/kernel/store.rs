@@ -17,7 +17,7 @@ use crate::encoding::name::{Name, Path};
 use crate::kernel::delta::atomic_group::AtomicGroup;
 use crate::kernel::delta::atomic_groups::AtomicGroups;
 use crate::kernel::delta::unit::Unit;
-use crate::kernel::observer::Follow;
+use crate::kernel::observer::ChangeObserver;
 use crate::kernel::recent_paths::RecentPaths;
 use crate::kernel::removal::{PathLookup, PendingRemoval, apply_cuts};
 use crate::kernel::tombstone::Tombstone;
@@ -90,8 +90,8 @@ impl DotStore {
     }
 
     /// Starts tracking the paths of recent events, which enables
-    /// [`recent_places`](Self::recent_places).
-    pub fn keep_recent_places(&mut self) {
+    /// [`recent_paths`](Self::recent_paths).
+    pub fn track_recent_paths(&mut self) {
         self.recent.get_or_insert_default();
     }
 
@@ -101,7 +101,7 @@ impl DotStore {
     /// A path appears once per update to it, paired with an event from that update. It may no
     /// longer hold anything that the peer is missing. Returns `None` unless all missing events are
     /// recent enough to be tracked.
-    pub fn recent_places(&self, peer: &Context) -> Option<Vec<&(Dot, Path)>> {
+    pub fn recent_paths(&self, peer: &Context) -> Option<Vec<&(Dot, Path)>> {
         // All events of a sealed incarnation count as seen here, so we cannot list them for a peer
         // that is missing the seal.
         let recent = self.recent.as_ref();
@@ -109,14 +109,14 @@ impl DotStore {
         recent.paths_of(self.context.without(peer))
     }
 
-    /// Returns the wrapping sum of the amounts that the [observers](Follow) reported for all live
+    /// Returns the wrapping sum of the amounts that the [observers](ChangeObserver) reported for all live
     /// entries.
     pub fn sum(&self) -> u128 {
         self.sum
     }
 
     /// Recomputes the sum by reporting every live entry to `observer` as new.
-    pub fn sum_up(&mut self, observer: &mut dyn Follow) {
+    pub fn recompute_sum(&mut self, observer: &mut dyn ChangeObserver) {
         let (root, mut sum) = (self.root.as_ref(), 0_u128);
         let mut each = |to: &mut LazyPath<'_, '_>, node: NodeRef<'_>| {
             node.each_entry(|entry| {
@@ -217,7 +217,7 @@ impl DotStore {
     pub(super) fn has_heirs(&self) -> bool {
         let subtree = &self.root.subtree;
         subtree.below.summary.heirs > 0
-            || EventHeaders(&subtree.events).any(|event| event.is_heirs())
+            || EventHeaders(&subtree.events).any(|event| event.starts_heir_run())
     }
 
     /// Iterates over the retained atomic groups, ordered by their last event.
@@ -231,7 +231,7 @@ impl DotStore {
     }
 
     /// Iterates over the atomic groups that have an event missing from the context `peer`.
-    pub fn atomic_groups_lacked_by<'a>(
+    pub fn atomic_groups_missing_from<'a>(
         &'a self,
         peer: &'a Context,
     ) -> impl Iterator<Item = &'a AtomicGroup> {
@@ -240,7 +240,7 @@ impl DotStore {
 
     /// Returns the sorted paths at and below `path` that have a live dot or tombstone missing from
     /// the context `peer`.
-    pub fn lacking_under(&self, path: &[Name], peer: &Context) -> Vec<Path> {
+    pub fn missing_paths_under(&self, path: &[Name], peer: &Context) -> Vec<Path> {
         let mut missing = Vec::new();
         let mut each = |to: &mut LazyPath<'_, '_>, node: NodeRef<'_>| {
             if EventHeaders(node.events).any(|event| !peer.contains(event.dot(node.tables))) {
@@ -292,7 +292,7 @@ impl DotStore {
     pub(super) fn change(
         &mut self,
         path: &[Name],
-        observer: &mut dyn Follow,
+        observer: &mut dyn ChangeObserver,
         change: impl FnMut(&mut Rewrite<'_>, &[u8]) -> Range<usize>,
     ) {
         self.change_all(path, false, observer, change);
@@ -304,7 +304,7 @@ impl DotStore {
         &mut self,
         path: &[Name],
         clears: bool,
-        observer: &mut dyn Follow,
+        observer: &mut dyn ChangeObserver,
         mut change: impl FnMut(&mut Rewrite<'_>, &[u8]) -> Range<usize>,
     ) {
         let with = (&self.context, observer, &mut self.scratch);
@@ -332,13 +332,13 @@ impl DotStore {
     }
 
     /// Applies `unit` atomically, skipping events that are already in the context.
-    pub fn apply(&mut self, unit: &Unit, observer: &mut dyn Follow) {
+    pub fn apply(&mut self, unit: &Unit, observer: &mut dyn ChangeObserver) {
         self.apply_events(unit, &unit.events(), observer);
     }
 
     /// Like [`apply`](Self::apply), for callers that have already computed [the unit's
     /// events](Unit::events).
-    pub fn apply_events(&mut self, unit: &Unit, events: &[Dot], observer: &mut dyn Follow) {
+    pub fn apply_events(&mut self, unit: &Unit, events: &[Dot], observer: &mut dyn ChangeObserver) {
         unit.atomic_groups
             .iter()
             .for_each(|group| self.insert_atomic_group(group));
@@ -415,7 +415,12 @@ impl DotStore {
     ///
     /// Returns `false` without doing anything if the path has events above it, descendants, or any
     /// events other than earlier plain ones from the same origin.
-    fn write_over(&mut self, path: &Path, entry: &Entry, observer: &mut dyn Follow) -> bool {
+    fn write_over(
+        &mut self,
+        path: &Path,
+        entry: &Entry,
+        observer: &mut dyn ChangeObserver,
+    ) -> bool {
         let event = Event {
             origin: self.root.tables.intern_origin(entry.dot.replica),
             seq: entry.dot.seq,
@@ -438,7 +443,12 @@ impl DotStore {
     }
 
     /// Adds an incoming `entry` whose dot is not in the context yet, unless a tombstone covers it.
-    pub(super) fn add_entry(&mut self, path: &Path, entry: &Entry, observer: &mut dyn Follow) {
+    pub(super) fn add_entry(
+        &mut self,
+        path: &Path,
+        entry: &Entry,
+        observer: &mut dyn ChangeObserver,
+    ) {
         if let Value::Run(run) = entry.value {
             return self.join_run(path, entry.dot, run, observer);
         }
@@ -470,7 +480,13 @@ impl DotStore {
     }
 
     /// Merges an incoming counter run with the existing run from the same replica.
-    pub(super) fn join_run(&mut self, path: &Path, dot: Dot, run: Run, observer: &mut dyn Follow) {
+    pub(super) fn join_run(
+        &mut self,
+        path: &Path,
+        dot: Dot,
+        run: Run,
+        observer: &mut dyn ChangeObserver,
+    ) {
         let event = Event {
             origin: self.root.tables.intern_origin(dot.replica),
             seq: dot.seq,

@@ -143,7 +143,7 @@ impl Tombstone {
 
     /// Returns `true` if the event started an *heir's run*: a counter run that takes over the runs
     /// of its node's earlier incarnations, and the replica's own previous run.
-    pub fn is_heirs(&self) -> bool {
+    pub fn starts_heir_run(&self) -> bool {
         let only = |seqs: &Seqs| seqs.len() == 1 && seqs.max() + 1 == self.dot.seq;
         !self.cuts.is_empty()
             && self.dot.seq > 2
@@ -166,7 +166,7 @@ impl Tombstone {
     ///
     /// The removal saw either all or none of each run from an earlier incarnation.
     pub(in crate::kernel) fn carried(&self, removal: &Self) -> Option<(CutKey, Cut)> {
-        if removal.is_heirs() {
+        if removal.starts_heir_run() {
             return None;
         }
         let (mut newest, mut total) = (None, 0_i128);

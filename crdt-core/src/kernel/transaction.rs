@@ -8,10 +8,10 @@ use core::ops::Range;
 use crate::causality::seqs::{MAX_SEQ, Seqs};
 use crate::encoding::name::{Name, Path};
 use crate::kernel::cursor::Cursor;
-use crate::kernel::delta::atomic_group::{AtomicGroup, MAX_LINK_PATHS, TooManyKeys};
+use crate::kernel::delta::atomic_group::{AtomicGroup, MAX_ATOMIC_GROUP_PATHS, TooManyKeys};
 use crate::kernel::delta::unit::Unit;
 use crate::kernel::edit_error::EditError;
-use crate::kernel::observer::Follow;
+use crate::kernel::observer::ChangeObserver;
 use crate::kernel::removal::PendingRemoval;
 use crate::kernel::store::DotStore;
 use crate::kernel::tombstone::Tombstone;
@@ -42,7 +42,7 @@ pub const MAX_CUT_NAMES: usize = 32 * 1024 * 1024;
 pub struct Transaction<'a> {
     pub(super) store: &'a mut DotStore,
     pub(super) state: &'a mut State,
-    pub(super) observer: &'a mut dyn Follow,
+    pub(super) observer: &'a mut dyn ChangeObserver,
 }
 
 /// The state of a transaction, including everything needed to roll it back.
@@ -73,7 +73,7 @@ pub(super) struct State {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Atomic {
     No,
-    /// Atomic only if the changes span at most [`MAX_LINK_PATHS`] distinct keys.
+    /// Atomic only if the changes span at most [`MAX_ATOMIC_GROUP_PATHS`] distinct keys.
     IfFew,
     Yes,
 }
@@ -104,7 +104,7 @@ impl<R> Committed<R> {
 /// Rolls the transaction back on drop unless it has finished, including when the closure panics.
 pub(crate) struct Guard<'s> {
     store: &'s mut DotStore,
-    observer: &'s mut dyn Follow,
+    observer: &'s mut dyn ChangeObserver,
     state: State,
     finished: bool,
 }
@@ -212,7 +212,7 @@ impl DotStore {
         clock: Timestamp,
         limits: Limits,
         update: impl FnOnce(&mut Transaction<'_>) -> Result<R, E>,
-        observer: &mut dyn Follow,
+        observer: &mut dyn ChangeObserver,
     ) -> Result<R, E> {
         let mut guard = self.begin(replica, clock, limits, observer)?;
         let value = update(&mut guard.tx())?;
@@ -227,7 +227,7 @@ impl DotStore {
         replica: ReplicaId,
         clock: Timestamp,
         limits: Limits,
-        observer: &'s mut dyn Follow,
+        observer: &'s mut dyn ChangeObserver,
     ) -> Result<Guard<'s>, EditError> {
         let local_seqs = self.context.get(replica).cloned().unwrap_or_default();
         let next = local_seqs.max() + 1;
@@ -280,13 +280,13 @@ impl State {
             let mut keys: Vec<_> = paths.iter().filter_map(|path| path.first()).collect();
             keys.sort_unstable();
             keys.dedup();
-            if keys.len() > MAX_LINK_PATHS {
+            if keys.len() > MAX_ATOMIC_GROUP_PATHS {
                 return Ok(None);
             }
         }
         AtomicGroup::new(self.replica, (self.first_seq, self.next - 1), paths).map_err(
             |TooManyKeys(count)| {
-                let max = MAX_LINK_PATHS;
+                let max = MAX_ATOMIC_GROUP_PATHS;
                 EditError::TooManyKeys { count, max }
             },
         )
@@ -346,7 +346,7 @@ impl Transaction<'_> {
     /// Returns `true` if the last [overwritten](Cursor::write) path is known to be the only branch
     /// under its first name. The answer was recorded during the write, so this does not descend the
     /// tree.
-    pub fn is_only_place(&self) -> bool {
+    pub fn is_only_branch(&self) -> bool {
         self.state.is_only
     }
 
@@ -402,7 +402,7 @@ impl Transaction<'_> {
     }
 
     /// Like [`make_atomic`](Self::make_atomic), but only takes effect if the changes span at most
-    /// [`MAX_LINK_PATHS`] distinct keys.
+    /// [`MAX_ATOMIC_GROUP_PATHS`] distinct keys.
     pub fn make_atomic_if_few(&mut self) {
         self.state.atomic_groups = Atomic::IfFew;
     }
@@ -516,7 +516,7 @@ impl Transaction<'_> {
         let pending = PendingRemoval {
             tombstone,
             value,
-            saw_all: !tombstone.is_heirs(),
+            saw_all: !tombstone.starts_heir_run(),
         };
         self.store.apply_removal(path, &pending, self.observer);
     }

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use core::ops::{Bound, ControlFlow};
 
 use crate::encoding::name::{Name, Path};
-use crate::kernel::observer::Follow;
+use crate::kernel::observer::ChangeObserver;
 use crate::kernel::store::DotStore;
 use crate::kernel::tree::event::Events;
 use crate::kernel::tree::node::{Node, NodeRef};
@@ -117,7 +117,7 @@ impl Undo {
 
 impl DotStore {
     /// Rolls back steps in reverse order until only `keep` of them remain.
-    pub(super) fn undo(&mut self, undo: &mut Undo, keep: usize, observer: &mut dyn Follow) {
+    pub(super) fn undo(&mut self, undo: &mut Undo, keep: usize, observer: &mut dyn ChangeObserver) {
         for step in undo.steps.drain(keep..).rev() {
             match step {
                 Step::All(_, state) => self.restore(*state),

@@ -2,8 +2,8 @@
 
 use crdt_core::codec::{Reader, Writer};
 use crdt_core::kernel::{
-    AtomicGroup, Comparison, DotStore, EditError, MAX_LINK_PATHS, Transaction, Unit, UnitBuilder,
-    Value,
+    AtomicGroup, Comparison, DotStore, EditError, MAX_ATOMIC_GROUP_PATHS, Transaction, Unit,
+    UnitBuilder, Value,
 };
 use crdt_core::{Context, Dot, Limits, Name, Path, Timestamp};
 
@@ -54,7 +54,7 @@ fn group(origin: u64, (first, last): (u64, u64), paths: &[&[&str]]) -> AtomicGro
 fn all_for(store: &DotStore, peer: &Context, paths: &[&[&str]]) -> Unit {
     let mut unit = UnitBuilder::new(store, peer);
     store
-        .atomic_groups_lacked_by(peer)
+        .atomic_groups_missing_from(peer)
         .for_each(|group| unit.group(group));
     paths.iter().for_each(|names| {
         unit.piece(&path(names));
@@ -126,25 +126,27 @@ fn non_atomic_and_failed_transactions_create_no_atomic_group() {
 
 #[test]
 fn an_atomic_group_with_many_paths_lists_their_ancestors() {
-    let many: Vec<String> = (0..MAX_LINK_PATHS).map(|n| n.to_string()).collect();
+    let many: Vec<String> = (0..MAX_ATOMIC_GROUP_PATHS).map(|n| n.to_string()).collect();
     let mut store = DotStore::new();
     let mut paths: Vec<Vec<&str>> = many.iter().map(|n| vec!["k", "set", n]).collect();
     paths.pop();
     paths.push(vec!["l", "set", "x"]);
     let all: Vec<&[&str]> = paths.iter().map(|path| &path[..]).collect();
     add_at(&mut store, 1, &all);
-    assert_eq!(atomic_groups(&store)[0].paths.len(), MAX_LINK_PATHS);
+    assert_eq!(atomic_groups(&store)[0].paths.len(), MAX_ATOMIC_GROUP_PATHS);
     paths.push(vec!["l", "set", "y"]);
     let all: Vec<&[&str]> = paths.iter().map(|path| &path[..]).collect();
     add_at(&mut store, 2, &all);
-    let events = (1, MAX_LINK_PATHS as u64 + 1);
+    let events = (1, MAX_ATOMIC_GROUP_PATHS as u64 + 1);
     let expected = group(2, events, &[&["k", "set"], &["l", "set"]]);
     assert_eq!(atomic_groups(&store)[1], expected);
 }
 
 #[test]
 fn a_transaction_over_too_many_keys_is_rejected() {
-    let many: Vec<String> = (0..=MAX_LINK_PATHS).map(|n| n.to_string()).collect();
+    let many: Vec<String> = (0..=MAX_ATOMIC_GROUP_PATHS)
+        .map(|n| n.to_string())
+        .collect();
     let mut store = DotStore::new();
     let mut add = |keys: &[String]| {
         transact(&mut store, 1, |tx| {
@@ -154,7 +156,7 @@ fn a_transaction_over_too_many_keys_is_rejected() {
             Ok(())
         })
     };
-    let (count, max) = (MAX_LINK_PATHS + 1, MAX_LINK_PATHS);
+    let (count, max) = (MAX_ATOMIC_GROUP_PATHS + 1, MAX_ATOMIC_GROUP_PATHS);
     assert_eq!(add(&many), Err(EditError::TooManyKeys { count, max }));
     assert_eq!(add(&many[1..]), Ok(()));
     assert_eq!(store.context().max(replica(1)), max as u64);
@@ -170,12 +172,12 @@ fn an_atomic_group_does_not_mark_its_events_as_seen() {
     b.apply(&half, &mut ());
     assert!(b.context().contains(Dot::new(replica(1), 1)));
     assert!(!b.context().contains(Dot::new(replica(1), 2)));
-    assert_eq!(b.forget_atomic_groups(|_| true), 0, "an event is missing");
+    assert_eq!(b.collect_atomic_groups(|_| true), 0, "an event is missing");
     assert_eq!(atomic_groups(&b), atomic_groups(&a));
     // Once all its events have arrived, the group can be collected, and it is not stored again.
     b.apply(&all_for(&a, b.context(), &[&["l"]]), &mut ());
-    assert_eq!(b.forget_atomic_groups(|_| false), 0);
-    assert_eq!(b.forget_atomic_groups(|_| true), 1);
+    assert_eq!(b.collect_atomic_groups(|_| false), 0);
+    assert_eq!(b.collect_atomic_groups(|_| true), 1);
     assert_eq!(b.floor().get(replica(1)), 2);
     assert!(b.is_behind_floor(&half.dots().collect()));
     b.apply(&half, &mut ());
@@ -214,7 +216,7 @@ fn finds_the_atomic_groups_that_a_peer_is_missing() {
         for (origin, first, last) in peer {
             context.insert_range(replica(*origin), *first, *last);
         }
-        let atomic_groups = store.atomic_groups_lacked_by(&context);
+        let atomic_groups = store.atomic_groups_missing_from(&context);
         atomic_groups.map(|l| (l.replica.node(), l.last)).collect()
     };
     let all = [(1, 2), (1, 4), (1, 6), (2, 2)].map(|(n, last)| (replica(n).node(), last));

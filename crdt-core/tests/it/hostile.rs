@@ -2,7 +2,7 @@
 //! and must only accept bytes that re-encode identically.
 
 use crdt_core::codec::{DecodeError, Reader, Writer};
-use crdt_core::kernel::{MAX_ITEMS, MAX_LINK_PATHS, MAX_TOTAL, Unit};
+use crdt_core::kernel::{MAX_ATOMIC_GROUP_PATHS, MAX_ITEMS, MAX_TOTAL, Unit};
 use crdt_core::{
     Causal, Context, Crdt, Delta, Dot, DuplicateReplicaId, GCounter, Limits, LoadError, LwwMap,
     MAX_SEQ, OrMap, OrSet, PnCounter, Seqs, Shape, VersionVector,
@@ -677,7 +677,7 @@ fn invalid_atomic_groups_are_rejected() {
     assert!(one.decode().is_ok());
     let paths = DecodeError::Limit("paths of a transaction");
     assert_eq!(group(2, 1).n(0).n(0).refused(), paths);
-    let count = MAX_LINK_PATHS as u64 + 1;
+    let count = MAX_ATOMIC_GROUP_PATHS as u64 + 1;
     let many = (0..count).fold(group(2, 1).n(count), |w, n| {
         w.path(0, &[format!("{n:04}").as_str()])
     });

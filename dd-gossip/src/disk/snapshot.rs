@@ -106,7 +106,7 @@ impl DiskSnapshot {
         kept: &Context,
         write: &mut dyn FnMut(&Record<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
-        let atomic_groups = self.snapshot.store.atomic_groups_lacked_by(kept);
+        let atomic_groups = self.snapshot.store.atomic_groups_missing_from(kept);
         let atomic_groups: VecDeque<_> = atomic_groups.cloned().collect();
         let mut walk = MissingEvents::for_newest(atomic_groups, &self.snapshot.store, kept);
         while let Some(unit) = walk.pieces(&self.snapshot, kept, UNIT_SIZE) {

@@ -49,7 +49,7 @@ impl KeySpace {
     /// Builds a key space from a saved `store` and computes its fingerprint.
     pub(crate) fn restore(mut store: DotStore, hashes: Hashes) -> Self {
         let mut observer = KeyObserver::new(hashes);
-        store.sum_up(&mut observer);
+        store.recompute_sum(&mut observer);
         observer.roll_back(store.context());
         Self {
             store,
@@ -137,8 +137,8 @@ impl KeySpace {
 
     /// Starts recording the paths of new events, so that pushes can find them directly. This makes
     /// every write slightly more expensive, so nodes without peers leave it off.
-    pub(crate) fn keep_recent_places(&mut self) {
-        self.store.keep_recent_places();
+    pub(crate) fn track_recent_paths(&mut self) {
+        self.store.track_recent_paths();
     }
 
     pub(crate) fn snapshot(&self) -> Snapshot {
@@ -152,7 +152,7 @@ impl KeySpace {
     /// Recomputes the fingerprint from all live events, to verify the stored one.
     pub(crate) fn recompute_fingerprint(&self) -> u128 {
         let mut store = self.store.clone();
-        store.sum_up(&mut KeyObserver::new(self.observer.hashes));
+        store.recompute_sum(&mut KeyObserver::new(self.observer.hashes));
         store.sum()
     }
 
@@ -276,34 +276,34 @@ impl KeySpace {
         self.record_changes();
     }
 
-    /// Garbage-collects a batch of tombstones; see [`DotStore::forget_some`].
+    /// Garbage-collects a batch of tombstones; see [`DotStore::collect_some_tombstones`].
     pub(crate) fn forget(
         &mut self,
         from: &[Name],
         effort: usize,
         stable: impl FnMut(&Context, &Path, &Tombstone) -> bool,
     ) -> (usize, Option<Path>) {
-        self.store.forget_some(from, effort, stable)
+        self.store.collect_some_tombstones(from, effort, stable)
     }
 
-    /// Garbage-collects the tombstones of overwrites; see [`DotStore::forget_overwrites`].
-    pub(crate) fn forget_overwrites(
+    /// Garbage-collects the tombstones of overwrites; see [`DotStore::collect_overwrites`].
+    pub(crate) fn collect_overwrites(
         &mut self,
         from: &[Name],
         effort: usize,
         may_go: impl Fn(Dot) -> bool,
     ) -> (usize, Option<Path>) {
-        self.store.forget_overwrites(from, effort, may_go)
+        self.store.collect_overwrites(from, effort, may_go)
     }
 
-    /// Garbage-collects a batch of atomic groups; see [`DotStore::forget_some_atomic_groups`].
-    pub(crate) fn forget_atomic_groups(
+    /// Garbage-collects a batch of atomic groups; see [`DotStore::collect_some_atomic_groups`].
+    pub(crate) fn collect_atomic_groups(
         &mut self,
         from: Option<Dot>,
         max: usize,
         stable: impl FnMut(&AtomicGroup) -> bool,
     ) -> (usize, Option<Dot>) {
-        self.store.forget_some_atomic_groups(from, max, stable)
+        self.store.collect_some_atomic_groups(from, max, stable)
     }
 
     /// Returns the value of `shape` under `key`.
@@ -379,7 +379,7 @@ impl KeySpace {
     #[cfg(test)]
     pub(crate) fn corrupt_fingerprint(&mut self) {
         let wrong = Hashes::new(&"another".parse().expect("valid name"));
-        self.store.sum_up(&mut KeyObserver::new(wrong));
+        self.store.recompute_sum(&mut KeyObserver::new(wrong));
     }
 
     /// Injects corruption by removing the live event `dot` from the context.

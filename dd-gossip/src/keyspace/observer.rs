@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crdt_core::codec::Writer;
-use crdt_core::kernel::{EntryRef, Follow};
+use crdt_core::kernel::{ChangeObserver, EntryRef};
 use crdt_core::{Context, Dot, Name, ReplicaId};
 
 use crate::keyspace::fingerprint::{Hashes, write_path};
@@ -91,7 +91,7 @@ impl KeyObserver {
     }
 }
 
-impl Follow for KeyObserver {
+impl ChangeObserver for KeyObserver {
     fn follow(
         &mut self,
         path: &[Name],

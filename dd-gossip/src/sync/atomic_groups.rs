@@ -71,7 +71,7 @@ impl ConnectedGroups {
         peer: &Context,
     ) -> Result<Self, TooLarge> {
         let mut all: Vec<&AtomicGroup> = Vec::new();
-        for group in store.atomic_groups_lacked_by(peer) {
+        for group in store.atomic_groups_missing_from(peer) {
             SearchBudget::spend(&mut budget.paths, 1 + group.paths.len())?;
             all.push(group);
         }
@@ -153,7 +153,8 @@ impl Part {
         let (store, peer) = (unit.store(), unit.peer());
         for path in &self.paths {
             // Deduplicate: a path that has both dots and tombstones is listed more than once.
-            let missing: BTreeSet<Path> = store.lacking_under(path, peer).into_iter().collect();
+            let missing: BTreeSet<Path> =
+                store.missing_paths_under(path, peer).into_iter().collect();
             for path in &missing {
                 unit.piece(path);
                 if unit.weight() > max {

@@ -58,7 +58,7 @@ impl MissingPaths {
     /// Lists the paths of recent events, ordered by their last update. Some may no longer have
     /// anything new. Returns `None` if `seen` is also missing older events.
     fn recent(store: &DotStore, seen: &Context) -> Option<Self> {
-        let mut paths = store.recent_places(seen)?;
+        let mut paths = store.recent_paths(seen)?;
         if paths.len() > 1 {
             // A client could pick names with colliding hashes, but the list is too short for that
             // to matter.
@@ -117,7 +117,7 @@ impl MissingPaths {
         let resume_after = resume_after
             .as_deref()
             .map_or(Bound::Unbounded, Bound::Excluded);
-        let last = store.each_lacking(seen, within, resume_after, budget, &mut visit);
+        let last = store.for_each_missing(seen, within, resume_after, budget, &mut visit);
         self.listed.add(found);
         if self.listed.len >= 2 * MAX_LISTED {
             pass.before = self.listed.halve();

@@ -240,7 +240,7 @@ impl OutgoingSync {
             return Self::new(id, Plan::Everything, snapshot, peer_context, walk);
         }
         // A reconciliation is committed atomically, so its atomic groups need not be connected.
-        let atomic_groups = store.atomic_groups_lacked_by(&peer_context).cloned();
+        let atomic_groups = store.atomic_groups_missing_from(&peer_context).cloned();
         // Send the groups too. Otherwise the peer would forward a transaction's events one by one.
         let atomic_groups = atomic_groups.filter(|_| holds!("reconciliation-sends-transactions"));
         let walk = MissingEvents::atomic(atomic_groups.collect());
@@ -272,7 +272,7 @@ impl OutgoingSync {
         if snapshot.store.is_behind_floor(&peer_context) {
             return None;
         }
-        let atomic_groups = snapshot.store.atomic_groups_lacked_by(&peer_context);
+        let atomic_groups = snapshot.store.atomic_groups_missing_from(&peer_context);
         // Send the groups first. Otherwise the peer would forward half of a transaction.
         let atomic_groups = atomic_groups.filter(|group| {
             holds!("push-sends-transactions-first") && group.is_news(context, &peer_context)

@@ -4,7 +4,7 @@
 use std::ops::Bound;
 use std::time::Duration;
 
-use crdt_core::kernel::{AtomicGroup, EditError, MAX_LINK_PATHS, Unit};
+use crdt_core::kernel::{AtomicGroup, EditError, MAX_ATOMIC_GROUP_PATHS, Unit};
 use crdt_core::{Context, Dot, LwwRegister, OrSet, PnCounter, Shape, VersionVector};
 use dd_gossip::{
     Config, FrameError, MAX_KEY, MAX_LINKED, MAX_TRANSACTIONS, MIN_CHUNK, Replica, Time,
@@ -118,7 +118,9 @@ fn values_reflect_their_point_in_time() {
 #[test]
 fn non_atomic_batch_has_no_limit_and_no_group() {
     let mut a = Replica::new(config("a", &[]), Time::ZERO);
-    let keys: Vec<String> = (0..=MAX_LINK_PATHS).map(|n| n.to_string()).collect();
+    let keys: Vec<String> = (0..=MAX_ATOMIC_GROUP_PATHS)
+        .map(|n| n.to_string())
+        .collect();
     let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
     let done = a.update_keys::<(), UpdateError>(Time::ZERO, WALL, |tx| {
         set_all(tx, &keys, "x");
@@ -169,9 +171,11 @@ fn failed_transaction_writes_nothing() {
         assert!(tx.value(b"\0idle", &Shape::of::<Text>()).is_none());
     });
     assert_eq!(refused, Err(UpdateError::Reserved));
-    let keys: Vec<String> = (0..=MAX_LINK_PATHS).map(|n| n.to_string()).collect();
+    let keys: Vec<String> = (0..=MAX_ATOMIC_GROUP_PATHS)
+        .map(|n| n.to_string())
+        .collect();
     let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
-    let (count, max) = (keys.len(), MAX_LINK_PATHS);
+    let (count, max) = (keys.len(), MAX_ATOMIC_GROUP_PATHS);
     let refused = transact(&mut a, Time::ZERO, |tx| set_all(tx, &keys, "y"));
     let too_many = EditError::TooManyKeys { count, max };
     assert_eq!(refused, Err(UpdateError::Edit(too_many)));

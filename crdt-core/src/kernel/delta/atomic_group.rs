@@ -9,7 +9,7 @@ use crate::{Context, Dot, ReplicaId, holds};
 
 /// Maximum number of paths in an atomic group. A transaction that touches more paths lists their
 /// ancestors instead. See [`AtomicGroup::paths`].
-pub const MAX_LINK_PATHS: usize = 256;
+pub const MAX_ATOMIC_GROUP_PATHS: usize = 256;
 
 /// The events of a transaction that changed several paths, and the paths that they affect.
 ///
@@ -27,7 +27,7 @@ pub struct AtomicGroup {
     /// Paths at or above everything that the events affect.
     ///
     /// They are sorted, and none is a prefix of another. There is at least one, which may be a
-    /// common ancestor of all changes, and at most [`MAX_LINK_PATHS`].
+    /// common ancestor of all changes, and at most [`MAX_ATOMIC_GROUP_PATHS`].
     pub paths: Arc<[Path]>,
 }
 
@@ -51,10 +51,10 @@ impl AtomicGroup {
         let several = paths.len() > 1;
         outermost(&mut paths);
         let keys = paths.chunk_by(|a, b| a.first() == b.first()).count();
-        if keys > MAX_LINK_PATHS {
+        if keys > MAX_ATOMIC_GROUP_PATHS {
             return Err(TooManyKeys(keys));
         }
-        while paths.len() > MAX_LINK_PATHS {
+        while paths.len() > MAX_ATOMIC_GROUP_PATHS {
             let depth = paths.iter().map(|path| path.len()).max().unwrap_or(0);
             for path in paths.iter_mut().filter(|path| path.len() == depth) {
                 *path = path[..depth - 1].into();

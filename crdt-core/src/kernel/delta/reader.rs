@@ -12,7 +12,7 @@ use crate::causality::context::ContextEntry;
 use crate::causality::seqs::MAX_SEQ;
 use crate::encoding::codec::{DecodeError, Reader};
 use crate::encoding::name::{Name, Path};
-use crate::kernel::delta::atomic_group::{AtomicGroup, MAX_LINK_PATHS};
+use crate::kernel::delta::atomic_group::{AtomicGroup, MAX_ATOMIC_GROUP_PATHS};
 use crate::kernel::delta::codec::{KIND_BYTES, KIND_RUN, KIND_UNIT, WITH_OWN, WITH_REMOVAL};
 use crate::kernel::delta::sibling_codec::{Group, MIN_GROUP};
 use crate::kernel::tombstone::{Cut, CutKey, Tombstone};
@@ -199,7 +199,7 @@ impl<'r, 'a> UnitReader<'r, 'a> {
         let first = first.filter(|first| (1..last).contains(first));
         let first = first.ok_or(DecodeError::Invalid("events of a transaction"))?;
         let count = self.r.count()?;
-        if !(1..=MAX_LINK_PATHS).contains(&count) {
+        if !(1..=MAX_ATOMIC_GROUP_PATHS).contains(&count) {
             return Err(DecodeError::Limit("paths of a transaction"));
         }
         self.previous.clear();

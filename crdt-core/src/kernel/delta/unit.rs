@@ -43,14 +43,14 @@ impl Unit {
     /// Returns [`dots`](Self::dots), sorted and deduplicated. An overwrite's tombstone and entry
     /// are a single event.
     pub fn events(&self) -> Vec<Dot> {
-        let mut events = self.events_by_place();
+        let mut events = self.events_per_path();
         events.dedup();
         events
     }
 
     /// Like [`events`](Self::events), but an event that appears at several paths is listed once for
     /// each.
-    pub fn events_by_place(&self) -> Vec<Dot> {
+    pub fn events_per_path(&self) -> Vec<Dot> {
         let mut events = Vec::with_capacity(self.adds.len());
         for (_, entries) in &self.adds {
             events.extend(entries.iter().map(|entry| entry.dot));

@@ -57,9 +57,9 @@ pub(in crate::kernel) enum Removal<'a> {
 }
 
 impl Removal<'_> {
-    /// Returns `true` if the event started an [heir's run](Tombstone::is_heirs), which takes over
+    /// Returns `true` if the event started an [heir's run](Tombstone::starts_heir_run), which takes over
     /// the counter runs of earlier incarnations.
-    pub(in crate::kernel) fn is_heirs(&self) -> bool {
+    pub(in crate::kernel) fn starts_heir_run(&self) -> bool {
         matches!(self, Self::Heir(_))
     }
 }
@@ -259,7 +259,7 @@ impl EventHeader {
     }
 
     /// Returns `true` if the event inherited the counter runs of earlier incarnations.
-    pub(in crate::kernel) fn is_heirs(&self) -> bool {
+    pub(in crate::kernel) fn starts_heir_run(&self) -> bool {
         self.kind & HEIR != 0
     }
 

@@ -5,7 +5,7 @@ use core::fmt;
 use core::ops::{Bound, ControlFlow};
 
 use crate::encoding::name::{Name, Path};
-use crate::kernel::observer::Follow;
+use crate::kernel::observer::ChangeObserver;
 use crate::kernel::tombstone::Tombstone;
 use crate::kernel::tree::block::Cell;
 use crate::kernel::tree::children::{ChildStorage, ChildrenRef};
@@ -72,7 +72,7 @@ impl Node {
         &mut self,
         path: &[Name],
         clears: bool,
-        (context, observer, scratch): (&Context, &mut dyn Follow, &mut Scratch),
+        (context, observer, scratch): (&Context, &mut dyn ChangeObserver, &mut Scratch),
         change: &mut Change<'_>,
     ) -> u128 {
         let rewrite = Rewrite::new(&self.tables, path, (context, observer, scratch));

@@ -7,7 +7,7 @@ use core::cmp::Ordering;
 use core::ops::Range;
 
 use crate::encoding::name::Name;
-use crate::kernel::observer::Follow;
+use crate::kernel::observer::ChangeObserver;
 use crate::kernel::tree::edit::Scratch;
 use crate::kernel::tree::event::{Event, EventHeaders, Events, Removal};
 use crate::kernel::tree::summary::Summary;
@@ -25,7 +25,7 @@ pub(in crate::kernel) struct Rewrite<'r> {
     pub(in crate::kernel) is_alone: bool,
     /// Whether the path is the only branch under its first name, which is its key.
     pub(in crate::kernel) is_only: bool,
-    observer: &'r mut dyn Follow,
+    observer: &'r mut dyn ChangeObserver,
     /// The amount to add to the store's checksum, as reported by the observer.
     pub(in crate::kernel) sum: u128,
     pub(in crate::kernel) scratch: &'r mut Scratch,
@@ -40,7 +40,7 @@ impl<'r> Rewrite<'r> {
     pub(in crate::kernel) fn new(
         tables: &'r Tables,
         path: &'r [Name],
-        (context, observer, scratch): (&'r Context, &'r mut dyn Follow, &'r mut Scratch),
+        (context, observer, scratch): (&'r Context, &'r mut dyn ChangeObserver, &'r mut Scratch),
     ) -> Self {
         scratch.events.clear();
         scratch.new_dots.clear();
@@ -83,7 +83,7 @@ impl<'r> Rewrite<'r> {
         for (event, by) in [(previous, -1), (new, 1)] {
             if let Some(removal) = event.and_then(|event| event.removal) {
                 self.tombstones += by;
-                self.heirs += by * i32::from(removal.is_heirs());
+                self.heirs += by * i32::from(removal.starts_heir_run());
             }
         }
         if let Some(event) = new {

@@ -124,7 +124,7 @@ impl Summary {
         for event in EventHeaders(units.0) {
             self.dots += u32::from(event.is_live());
             self.tombstones += u32::from(event.removes());
-            self.heirs += u32::from(event.is_heirs());
+            self.heirs += u32::from(event.starts_heir_run());
             self.has_runs |= event.has_run();
             self.raise(event.origin, event.seq);
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crdt_core::kernel::{Comparison, DotStore, Entry, EntryRef, Follow};
+use crdt_core::kernel::{ChangeObserver, Comparison, DotStore, Entry, EntryRef};
 use crdt_core::{Context, Dot, Name, Path};
 
 /// Stages the comparison that `from` would send to `to`.
@@ -29,7 +29,7 @@ pub(crate) fn commit(
     to: &mut DotStore,
     comparison: &Comparison,
     from: &DotStore,
-    follow: &mut dyn Follow,
+    follow: &mut dyn ChangeObserver,
 ) {
     let unconfirmed = unconfirmed(to, comparison, from.context());
     to.commit(
@@ -65,7 +65,7 @@ impl ObservedEntries {
     }
 }
 
-impl Follow for ObservedEntries {
+impl ChangeObserver for ObservedEntries {
     fn follow(
         &mut self,
         path: &[Name],
@@ -85,7 +85,7 @@ impl Follow for ObservedEntries {
 }
 
 /// Counts the notifications that change an entry.
-impl Follow for Changes {
+impl ChangeObserver for Changes {
     fn follow(
         &mut self,
         _: &[Name],

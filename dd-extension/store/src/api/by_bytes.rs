@@ -62,7 +62,7 @@ pub struct ByteStore(Store);
 #[derive(Clone, Copy, Debug, Default)]
 pub struct WriteOptions {
     /// Makes all changed keys visible atomically on other nodes. Limits the write to
-    /// [`MAX_LINK_PATHS`](crdt_core::kernel::MAX_LINK_PATHS) keys.
+    /// [`MAX_ATOMIC_GROUP_PATHS`](crdt_core::kernel::MAX_ATOMIC_GROUP_PATHS) keys.
     pub together: bool,
     /// Marks the write as potentially slow. Readers see the previous state while it runs.
     pub long: bool,
@@ -409,7 +409,7 @@ impl ByteStore {
         }
         let (mut changed, mut all, mut looks) = (BTreeSet::new(), false, usize::MAX);
         let from = Bound::Included(std::slice::from_ref(prefix));
-        state.each_lacking(
+        state.for_each_missing(
             since,
             ..,
             from,

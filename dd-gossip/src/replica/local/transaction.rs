@@ -447,7 +447,7 @@ impl Transaction<'_> {
     /// key.
     #[inline]
     pub fn is_only_value(&self) -> bool {
-        self.inner.is_only_place()
+        self.inner.is_only_branch()
     }
 
     /// Reborrows the transaction for a shorter lifetime.
@@ -501,7 +501,7 @@ impl Replica {
     /// # Errors
     ///
     /// Returns the closure's error, or an [`UpdateError`] for the first invalid key or an exceeded
-    /// limit, including the limit of [`MAX_LINK_PATHS`](crdt_core::kernel::MAX_LINK_PATHS) keys.
+    /// limit, including the limit of [`MAX_ATOMIC_GROUP_PATHS`](crdt_core::kernel::MAX_ATOMIC_GROUP_PATHS) keys.
     /// Nothing is written on error, or if the closure panics.
     pub fn transaction<R, E: From<UpdateError>>(
         &mut self,

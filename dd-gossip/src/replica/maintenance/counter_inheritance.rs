@@ -4,7 +4,7 @@
 //! *heir*, takes over the counts of the previous ones: its first inheriting increment replaces
 //! their runs and its own with a single run. The increment's tombstone lists the replaced runs. On
 //! every replica, a concurrent removal then cuts as much from the new run as it cut from the old
-//! ones (see [`Tombstone::is_heirs`](crdt_core::kernel::Tombstone::is_heirs)).
+//! ones (see [`Tombstone::starts_heir_run`](crdt_core::kernel::Tombstone::starts_heir_run)).
 //!
 //! The result is only exact if such a removal saw each old run either completely or not at all.
 //! Inheritance therefore requires that the previous incarnations are sealed, that every member

@@ -24,7 +24,7 @@ use crate::time::Time;
 /// Delay before a pass starts, so that one pass handles many tombstones.
 const GC_DELAY: Duration = Duration::from_millis(250);
 /// Work budget per step. A step blocks readers for a few tenths of a millisecond. See
-/// [`DotStore::forget_some`](crdt_core::kernel::DotStore::forget_some).
+/// [`DotStore::collect_some_tombstones`](crdt_core::kernel::DotStore::collect_some_tombstones).
 const GC_STEP_BUDGET: usize = 768;
 /// Number of atomic groups per step, which takes about as long as a tombstone step.
 const GROUPS_PER_STEP: usize = 768;
@@ -180,7 +180,7 @@ impl Replica {
             collects
         };
         let from = self.tombstone_gc.atomic_groups.take();
-        let (collected, next) = self.keys.forget_atomic_groups(from, max, may_collect);
+        let (collected, next) = self.keys.collect_atomic_groups(from, max, may_collect);
         self.tombstone_gc.atomic_groups = next;
         self.counts.transactions_forgotten += collected as u64;
     }
@@ -232,28 +232,29 @@ impl Replica {
         };
         let mut collected = 0;
         if let Some(at) = overwrites {
-            (collected, overwrites) = self
-                .keys
-                .forget_overwrites(&at, GC_STEP_BUDGET, may_collect);
+            (collected, overwrites) =
+                self.keys
+                    .collect_overwrites(&at, GC_STEP_BUDGET, may_collect);
         }
         let next = if collected > 0 && overwrites.is_some() {
             Some(from)
         } else {
             let waits = &mut self.tombstone_gc.waits;
             let stable = |here: &Context, _: &Path, tombstone: &Tombstone| {
-                let (event, is_heirs) = (tombstone.dot, tombstone.is_heirs());
+                let (event, starts_heir_run) = (tombstone.dot, tombstone.starts_heir_run());
                 let is_settled = is_reader
                     || progress.is_settled(here, tombstone)
                     || !holds!("counter-tombstone-waits-for-all");
                 *waits |= !is_settled;
                 let is_new = !is_reader
-                    && is_heirs
+                    && starts_heir_run
                     && !old.contains(event)
                     && holds!("heir-tombstone-is-retained");
                 let collects = is_settled && !is_new && may_collect(event);
                 // Force a new snapshot file. The current one still has the inheritance tombstone,
                 // through which later commits would cut the heir's run.
-                needs_snapshot.set(needs_snapshot.get() || collects && is_heirs && disk.is_some());
+                needs_snapshot
+                    .set(needs_snapshot.get() || collects && starts_heir_run && disk.is_some());
                 collects
             };
             let (more, rest) = self.keys.forget(&from, GC_STEP_BUDGET, stable);
@@ -402,7 +403,7 @@ impl<'a> PeerProgress<'a> {
         if !counted().all(|replica| runs(replica) || here.is_sealed(replica)) {
             return false;
         }
-        let is_known = !tombstone.is_heirs() && counted().all(runs);
+        let is_known = !tombstone.starts_heir_run() && counted().all(runs);
         is_heard
             && (is_known
                 || !self.any_member_absent

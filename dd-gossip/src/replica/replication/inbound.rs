@@ -48,7 +48,7 @@ impl Replica {
         if *node == self.config.node {
             return;
         }
-        self.keys.keep_recent_places();
+        self.keys.track_recent_paths();
         let new = || Peer::new(node.clone(), false, now);
         self.peers.get_or_insert(node, new);
         self.peers.reset(node, true, now);

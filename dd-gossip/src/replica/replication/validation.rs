@@ -140,7 +140,7 @@ impl Validator<'_> {
 /// Returns the sorted events of `units`. Each event must occur at a single path, as a live dot, a
 /// tombstone or both.
 fn events_of(units: &[Unit]) -> Result<Vec<Dot>, FrameError> {
-    let mut all = units.iter().map(Unit::events_by_place);
+    let mut all = units.iter().map(Unit::events_per_path);
     let mut events = all.next().unwrap_or_default();
     if units.len() > 1 {
         events.extend(all.flatten());
