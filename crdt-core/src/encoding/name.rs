@@ -35,6 +35,15 @@ impl Name {
         }
     }
 
+    /// Returns the bytes that the name occupies, including any heap allocation.
+    #[inline]
+    pub fn footprint(&self) -> usize {
+        match &self.0 {
+            Repr::Inline(..) => size_of::<Self>(),
+            Repr::Shared(bytes) => size_of::<Self>() + 2 * size_of::<usize>() + bytes.len(),
+        }
+    }
+
     /// Returns the name as a byte slice.
     #[inline]
     pub fn as_bytes(&self) -> &[u8] {

@@ -200,6 +200,13 @@ impl DotStore {
         next
     }
 
+    /// Estimates the heap size of the values, tombstones and atomic groups, in O(1). Memory that is
+    /// shared with a clone counts in full.
+    pub fn heap_bytes(&self) -> usize {
+        let root = &self.root.subtree;
+        root.events.len() + root.below.heap_bytes + self.atomic_groups.heap_bytes()
+    }
+
     /// Returns the number of live dots, in O(1).
     pub fn dot_count(&self) -> usize {
         let subtree = &self.root.subtree;

@@ -3,18 +3,30 @@
 use core::ops::Bound;
 
 use crate::collections::cow_map::CowMap;
+use crate::encoding::name::Name;
 use crate::kernel::delta::atomic_group::AtomicGroup;
 use crate::{Context, Dot, ReplicaId};
+
+/// Estimated heap bytes of a group without its paths.
+const GROUP_OVERHEAD: usize = 128;
+/// Estimated heap bytes of a path without its names.
+const PATH_OVERHEAD: usize = 32;
 
 /// Atomic groups, keyed by their last event. Cloning is O(1).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::kernel) struct AtomicGroups {
     by_end: CowMap<Dot, AtomicGroup>,
+    heap_bytes: usize,
 }
 
 impl AtomicGroups {
     pub(in crate::kernel) fn len(&self) -> usize {
         self.by_end.len()
+    }
+
+    /// Estimates the heap size of the groups, in O(1).
+    pub(in crate::kernel) fn heap_bytes(&self) -> usize {
+        self.heap_bytes
     }
 
     pub(in crate::kernel) fn iter(&self) -> impl Iterator<Item = &AtomicGroup> {
@@ -34,12 +46,15 @@ impl AtomicGroups {
     /// Inserts `group`, unless there already is a group with the same last event.
     pub(in crate::kernel) fn insert(&mut self, group: AtomicGroup) {
         if !self.by_end.contains_key(&group.end()) {
+            self.heap_bytes += heap_bytes(&group);
             self.by_end.insert(group.end(), group);
         }
     }
 
     pub(in crate::kernel) fn remove(&mut self, end: Dot) -> Option<AtomicGroup> {
-        self.by_end.remove(&end)
+        let group = self.by_end.remove(&end)?;
+        self.heap_bytes -= heap_bytes(&group);
+        Some(group)
     }
 
     /// Iterates over the groups that have an event missing from `context`.
@@ -64,4 +79,12 @@ impl AtomicGroups {
             }
         })
     }
+}
+
+/// Estimates the heap size of `group`. Paths of one group are much alike, so this extrapolates from
+/// the first, which keeps it cheap for large transactions.
+fn heap_bytes(group: &AtomicGroup) -> usize {
+    let names = group.paths.first().map_or(&[][..], |path| path);
+    let path_bytes: usize = names.iter().map(Name::footprint).sum();
+    GROUP_OVERHEAD + group.paths.len() * (PATH_OVERHEAD + path_bytes)
 }

@@ -25,6 +25,13 @@ const CAPACITY: usize = 64;
 const MAX_BYTES: usize = 8 * 1024;
 /// Minimum length in bytes of a name worth interning. Shorter names would save little.
 const MIN_INTERNED_LEN: usize = 4;
+/// Heap bytes of an empty block: its own allocation, and its entry in the parent node.
+const BLOCK_OVERHEAD: usize = size_of::<Block>() + 96;
+/// The size estimate adds one byte of spare capacity for this many bytes in use. Random insertions
+/// leave about twice that much, and ascending ones leave none.
+const BYTES_PER_SPARE_BYTE: usize = 12;
+/// Minimum spare capacity in bytes that is worth releasing after a subtree has shrunk.
+const MIN_RELEASED_BYTES: usize = 512;
 
 /// Sibling subtrees, sorted by name.
 #[derive(Clone, Debug, Default)]
@@ -36,6 +43,8 @@ pub(in crate::kernel) struct Block {
     /// The subtrees that are too large to pack, each with its index in the block. Their range in
     /// `packed` is empty.
     out_of_line: Vec<(u8, Arc<Subtree>)>,
+    /// The total [heap size](Subtree::heap_bytes) of the subtrees in `out_of_line`.
+    out_of_line_bytes: usize,
     /// The index of the last insertion. `ascending` counts how many insertions in a row went
     /// directly after the previous one.
     inserted: u8,
@@ -161,6 +170,20 @@ impl Block {
             .binary_search_by_key(&at, |(index, _)| usize::from(*index))
     }
 
+    /// Estimates the heap size of this block and its subtrees, in O(1).
+    ///
+    /// This counts the bytes in use instead of the capacity, so that every removal lowers it.
+    #[inline]
+    pub(in crate::kernel) fn heap_bytes(&self) -> usize {
+        let used = self.names.heap_bytes() + self.packed.len() + size_of_val(&*self.ends);
+        BLOCK_OVERHEAD + used + used / BYTES_PER_SPARE_BYTE + self.out_of_line_bytes
+    }
+
+    fn count_out_of_line_bytes(&self) -> usize {
+        let subtrees = self.out_of_line.iter();
+        subtrees.map(|(_, subtree)| subtree.heap_bytes()).sum()
+    }
+
     pub(in crate::kernel) fn is_too_full(&self) -> bool {
         let bytes = self.packed.len().max(self.names.bytes());
         self.len() > CAPACITY || (bytes > MAX_BYTES && self.len() > 1)
@@ -275,7 +298,9 @@ impl Block {
         edit.rewrite.is_only = false;
         let subtree = Arc::make_mut(&mut self.out_of_line[out_of_line].1);
         let was_live = subtree.is_live();
+        self.out_of_line_bytes -= subtree.heap_bytes();
         subtree.change(path, edit);
+        self.out_of_line_bytes += subtree.heap_bytes();
         let is_live = subtree.is_live();
         if edit.resizes
             && let Some(packed) = subtree.to_packed(edit.tables())
@@ -294,13 +319,18 @@ impl Block {
             Ok(at) if is_empty => self.remove(at),
             Ok(at) => {
                 if let Ok(out_of_line) = self.find_out_of_line(at) {
-                    self.out_of_line.remove(out_of_line);
+                    self.remove_out_of_line(out_of_line);
                 }
                 self.fill(at, cell);
             }
             Err(_) if is_empty => {}
             Err(at) => self.insert(at, name, cell),
         }
+    }
+
+    fn remove_out_of_line(&mut self, index: usize) {
+        let (_, subtree) = self.out_of_line.remove(index);
+        self.out_of_line_bytes -= subtree.heap_bytes();
     }
 
     fn insert(&mut self, at: usize, name: &[u8], cell: Cell<'_>) {
@@ -328,9 +358,10 @@ impl Block {
     pub(in crate::kernel) fn push(&mut self, name: &[u8], cell: Cell<'_>) {
         match cell {
             Cell::Packed(subtree) => self.packed.extend_from_slice(subtree),
-            Cell::OutOfLine(subtree) => self
-                .out_of_line
-                .push((self.len() as u8, Arc::clone(subtree))),
+            Cell::OutOfLine(subtree) => {
+                self.out_of_line_bytes += subtree.heap_bytes();
+                self.out_of_line.push((self.len() as u8, Arc::clone(subtree)));
+            }
         }
         self.end(name, cell.hint());
     }
@@ -372,6 +403,7 @@ impl Block {
                 let out_of_line = self
                     .find_out_of_line(at)
                     .unwrap_or_else(|out_of_line| out_of_line);
+                self.out_of_line_bytes += subtree.heap_bytes();
                 self.out_of_line.reserve_exact(1);
                 self.out_of_line
                     .insert(out_of_line, (at as u8, Arc::clone(subtree)));
@@ -395,8 +427,20 @@ impl Block {
         self.packed.copy_within(previous.end..len, end);
         self.packed[previous.start..end].copy_from_slice(subtree);
         self.packed.truncate(len.wrapping_add_signed(growth));
+        if growth < 0 {
+            self.release_spare_capacity();
+        }
         let ends = self.ends[at..].iter_mut();
         ends.for_each(|end| end.at = end.at.wrapping_add_signed(growth as i16));
+    }
+
+    /// Shrinks the buffer if it is more than a third empty, so that deleted values free memory.
+    fn release_spare_capacity(&mut self) {
+        let len = self.packed.len();
+        if self.packed.capacity() - len > MIN_RELEASED_BYTES.max(len / 2) {
+            // Copy instead of shrinking in place, which allocators may ignore.
+            self.packed = self.packed.clone();
+        }
     }
 
     pub(in crate::kernel) fn remove(&mut self, at: usize) {
@@ -405,7 +449,7 @@ impl Block {
         self.names.remove(at);
         let first_after = match self.find_out_of_line(at) {
             Ok(out_of_line) => {
-                self.out_of_line.remove(out_of_line);
+                self.remove_out_of_line(out_of_line);
                 out_of_line
             }
             Err(first_after) => first_after,
@@ -436,6 +480,9 @@ impl Block {
             out_of_line: self.out_of_line.split_off(out_of_line),
             ..Self::default()
         };
+        right.out_of_line_bytes = right.count_out_of_line_bytes();
+        self.out_of_line_bytes -= right.out_of_line_bytes;
+        debug_assert_eq!(self.out_of_line_bytes, self.count_out_of_line_bytes());
         let ends = right.ends.iter_mut();
         ends.for_each(|end| end.at -= start as u16);
         right

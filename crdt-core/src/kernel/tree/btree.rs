@@ -22,6 +22,8 @@ const CAPACITY: usize = 64;
 pub(in crate::kernel) struct BTree {
     pub(in crate::kernel) root: Option<Arc<Branch>>,
     pub(in crate::kernel) summary: Summary,
+    /// The estimated heap size of all blocks. See [`Block::heap_bytes`].
+    pub(in crate::kernel) heap_bytes: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -31,6 +33,13 @@ pub(in crate::kernel) enum Branch {
 }
 
 impl Branch {
+    fn heap_bytes(&self) -> usize {
+        match self {
+            Self::Block(block) => block.heap_bytes(),
+            Self::Inner(inner) => inner.heap_bytes(),
+        }
+    }
+
     /// Recomputes the summary of this branch.
     fn summary(&self, tables: &Tables) -> Summary {
         let summary = match self {
@@ -58,6 +67,10 @@ pub(in crate::kernel) struct Inner {
 }
 
 impl Inner {
+    fn heap_bytes(&self) -> usize {
+        self.trees.iter().map(|tree| tree.heap_bytes).sum()
+    }
+
     /// Returns the index of the child whose range includes `name`.
     #[inline]
     pub(in crate::kernel) fn child_index(&self, name: &[u8]) -> usize {
@@ -134,8 +147,9 @@ impl Inner {
 impl BTree {
     pub(in crate::kernel) fn new(root: Branch, tables: &Tables) -> Self {
         let summary = root.summary(tables);
+        let heap_bytes = root.heap_bytes();
         let root = Some(Arc::new(root));
-        Self { root, summary }
+        Self { root, summary, heap_bytes }
     }
 
     /// Builds a B+tree from `(name, packed subtree)` pairs, which must be sorted by name.
@@ -275,12 +289,23 @@ impl BTree {
             .root
             .get_or_insert_with(|| Arc::new(Branch::Block(Block::default())));
         let live_change = match Arc::make_mut(root) {
-            Branch::Block(block) => block.change(name, path, edit),
+            Branch::Block(block) => {
+                let live_change = block.change(name, path, edit);
+                self.heap_bytes = block.heap_bytes();
+                live_change
+            }
             Branch::Inner(inner) => {
                 let at = inner.child_index(name);
-                let live_change = inner.trees[at].change(name, path, edit);
+                let child = &mut inner.trees[at];
+                let other_bytes = self.heap_bytes - child.heap_bytes;
+                let live_change = child.change(name, path, edit);
+                self.heap_bytes = other_bytes + child.heap_bytes;
                 if edit.resizes {
+                    let children = inner.trees.len();
                     inner.rebalance(at, edit);
+                    if inner.trees.len() != children {
+                        self.heap_bytes = inner.heap_bytes();
+                    }
                 }
                 live_change
             }
@@ -322,6 +347,7 @@ impl BTree {
         };
         let right = Self::new(right, edit.tables());
         self.summary.subtract(&right.summary);
+        self.heap_bytes = root.heap_bytes();
         (name, right)
     }
 }
@@ -370,6 +396,7 @@ impl BTreeBuilder {
             self.name_to_intern = block.frequent_name(tables);
             block.close();
             let tree = BTree {
+                heap_bytes: block.heap_bytes(),
                 root: Some(Arc::new(Branch::Block(block))),
                 summary: core::mem::take(&mut self.summary).into_exact(),
             };

@@ -92,6 +92,12 @@ impl Names {
         self.bytes.len()
     }
 
+    /// Returns the heap bytes in use, without spare capacity.
+    #[inline]
+    pub(in crate::kernel) fn heap_bytes(&self) -> usize {
+        self.bytes.len() + size_of_val(&*self.ends) + size_of_val(&*self.heads)
+    }
+
     /// Returns the name at index `at`, which must be in bounds.
     #[inline]
     pub(in crate::kernel) fn get(&self, at: usize) -> &[u8] {

@@ -15,6 +15,8 @@ use crate::kernel::tree::tables::Tables;
 
 /// An out-of-line subtree is packed again only if it has at most this many children.
 const MAX_REPACKED_CHILDREN: usize = 4;
+/// Heap bytes of an empty subtree: its allocation, two reference counts, and its entry in a block.
+const SUBTREE_OVERHEAD: usize = size_of::<Subtree>() + 48;
 
 /// An out-of-line subtree: the events at its root, and a B+tree of its children.
 ///
@@ -56,6 +58,12 @@ impl Subtree {
         }
         close(0, self.events.len(), tables, &mut w);
         (w.len() <= MAX_PACKED / 2).then(|| w.finish())
+    }
+
+    /// Estimates the heap size of this subtree, in O(1).
+    #[inline]
+    pub(in crate::kernel) fn heap_bytes(&self) -> usize {
+        SUBTREE_OVERHEAD + self.events.len() + self.below.heap_bytes
     }
 
     /// Returns `true` if anything in this subtree is live.
