@@ -87,8 +87,8 @@ impl DotStore {
     /// their own origin.
     ///
     /// Most tombstones are of this kind, and collecting them here costs a fraction of what it does
-    /// in [`collect_some_tombstones`](Self::collect_some_tombstones). `is_stable` must return whether every other replica
-    /// has the given event.
+    /// in [`collect_some_tombstones`](Self::collect_some_tombstones). `is_stable` must return
+    /// whether every other replica has the given event.
     ///
     /// Starts at the path `from` and examines whole blocks in path order, about `budget` subtrees
     /// in total. Returns the number collected and, if more remain, the path to resume from.

@@ -6,7 +6,7 @@ use crdt_core::Limits;
 use dd_gossip::{ConfigError, MAX_INTERVAL, MIN_INTERVAL, Timing};
 
 use crate::api::quorum::MAX_DEADLINE;
-use crate::state::memory::MaxMemory;
+use crate::state::memory::limit::MaxMemory;
 
 /// Maximum number of data bytes in a frame between stores.
 ///

@@ -28,6 +28,13 @@ pub enum StoreError {
         /// The member that is out of memory.
         node: NodeId,
     },
+    /// This process is close to its [memory ceiling](crate::MaxMemory), because of memory other
+    /// than the stored data. Other nodes are not affected.
+    #[error(
+        "this node is close to its memory ceiling because of buffers or fragmentation, not stored \
+         data: retry later or use another node"
+    )]
+    MemoryCeiling,
     /// An idle timeout applies to a whole key prefix, but only part of one was given, such as the
     /// [owned keys of one room](crate::OwnedKeys::of_all).
     #[error(

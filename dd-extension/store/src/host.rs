@@ -28,6 +28,11 @@ pub trait Host: Send + Sync {
     /// directory.
     fn files(&self) -> Box<dyn Storage>;
 
+    /// Returns the resident memory of the process, in bytes.
+    fn resident_memory(&self) -> u64 {
+        0
+    }
+
     /// Returns `Pending` while the process is paused or dead.
     fn poll_running(&self, cx: &mut Context<'_>) -> Poll<()>;
 }

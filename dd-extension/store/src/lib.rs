@@ -90,7 +90,7 @@ pub use lifecycle::DistributedData;
 pub use state::diagnostics::{BarrierCounts, Repair};
 pub use state::disk::DiskStatus;
 pub use state::member_log::MemberEvent;
-pub use state::memory::MaxMemory;
+pub use state::memory::limit::MaxMemory;
 pub use state::subscribers::MAX_PENDING_KEYS;
 #[cfg(feature = "metrics")]
 pub use status::metrics;

@@ -1,8 +1,12 @@
-//! Checks that a replica frees the memory of deleted keys once their tombstones are collected.
+//! Checks a replica's heap usage: that it is estimated well, and that deleted keys free it.
 //!
-//! This is a separate binary with a single test, because the counting allocator is process-wide.
+//! This is a separate binary whose tests take turns, because the counting allocator is
+//! process-wide.
+
+mod estimate;
 
 use std::alloc::System;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crdt_core::{OrSet, ReplicaId};
@@ -130,6 +134,12 @@ fn config(name: &str) -> Config {
     }
 }
 
+/// Keeps other tests from allocating until the guard is dropped.
+fn exclusive() -> MutexGuard<'static, ()> {
+    static TURN: Mutex<()> = Mutex::new(());
+    TURN.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 /// Returns the number of bytes currently allocated.
 fn live() -> usize {
     let stats = ALLOCATOR.stats();
@@ -138,6 +148,7 @@ fn live() -> usize {
 
 #[test]
 fn memory_is_freed_after_deleted_keys_are_collected() {
+    let _turn = exclusive();
     let mut three = Three::connected();
     three.churn("warm", 1_000);
     let empty = live();

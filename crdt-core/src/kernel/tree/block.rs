@@ -360,7 +360,8 @@ impl Block {
             Cell::Packed(subtree) => self.packed.extend_from_slice(subtree),
             Cell::OutOfLine(subtree) => {
                 self.out_of_line_bytes += subtree.heap_bytes();
-                self.out_of_line.push((self.len() as u8, Arc::clone(subtree)));
+                self.out_of_line
+                    .push((self.len() as u8, Arc::clone(subtree)));
             }
         }
         self.end(name, cell.hint());

@@ -149,7 +149,11 @@ impl BTree {
         let summary = root.summary(tables);
         let heap_bytes = root.heap_bytes();
         let root = Some(Arc::new(root));
-        Self { root, summary, heap_bytes }
+        Self {
+            root,
+            summary,
+            heap_bytes,
+        }
     }
 
     /// Builds a B+tree from `(name, packed subtree)` pairs, which must be sorted by name.

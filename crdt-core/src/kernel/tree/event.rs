@@ -57,8 +57,8 @@ pub(in crate::kernel) enum Removal<'a> {
 }
 
 impl Removal<'_> {
-    /// Returns `true` if the event started an [heir's run](Tombstone::starts_heir_run), which takes over
-    /// the counter runs of earlier incarnations.
+    /// Returns `true` if the event started an [heir's run](Tombstone::starts_heir_run), which takes
+    /// over the counter runs of earlier incarnations.
     pub(in crate::kernel) fn starts_heir_run(&self) -> bool {
         matches!(self, Self::Heir(_))
     }

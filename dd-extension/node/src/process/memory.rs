@@ -13,12 +13,12 @@ use mimalloc::MiMalloc;
 #[global_allocator]
 static ALLOCATOR: Cap<MiMalloc> = Cap::new(MiMalloc, usize::MAX);
 
-/// Returns the memory limit: `configured` if given, otherwise 80% of the system's memory. The remainder
-/// is headroom for allocator overhead, deletes and writes from other nodes.
+/// Returns the memory limit: `configured` if given, otherwise 80% of the system's memory. The
+/// remainder is headroom for allocator overhead, deletes and writes from other nodes.
 pub(crate) fn max_memory(configured: Option<ByteSize>) -> Option<MaxMemory> {
     let default = || Some(available_memory(Path::new("/"))? / 5 * 4);
     let bytes = configured.map_or_else(default, |size| Some(size.as_u64()))?;
-    Some(MaxMemory::new(bytes).counted_by(|| ALLOCATOR.allocated() as u64))
+    Some(MaxMemory::new(bytes))
 }
 
 /// Returns the machine's total memory or the process's cgroup limit, whichever is lower.

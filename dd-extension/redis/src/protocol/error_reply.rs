@@ -102,6 +102,7 @@ impl From<StoreError> for ErrorReply {
                 "{} Node {node} is out of memory, and every node stores all data: delete data, or give that node more memory",
                 Self::OUT_OF_MEMORY
             )),
+            StoreError::MemoryCeiling => Self::new(format!("OOM {error}")),
             error => Self::new(format!("ERR {error}")),
         }
     }

@@ -42,7 +42,7 @@ pub use crate::listen::{RESERVED_FILES, is_reserved, listen};
 pub use crate::secrets::{AcceptedSecret, Secrets};
 pub use crate::state::diagnostics::{Contribution, Number};
 use crate::state::disk::DiskStatus;
-use crate::state::memory::resident;
+use crate::state::memory::resident::resident;
 use crate::state::subscribers::DirtyKeys;
 pub use crate::wall_clock::wall;
 
@@ -157,9 +157,27 @@ impl ByteStore {
     ///
     /// # Errors
     ///
-    /// Returns [`StoreError::OutOfMemory`] if a member has reached its memory limit.
+    /// Returns [`StoreError::OutOfMemory`] if a member has reached its memory limit, and
+    /// [`StoreError::MemoryCeiling`] if this process is close to its ceiling.
     pub fn check_memory(&self) -> Result<(), StoreError> {
         self.0.inner.check_memory(self.0.inner.now())
+    }
+
+    /// Checks that this process has room for `bytes` more. Call it right before allocating a large
+    /// amount for a client. It takes no replica lock, so it can be called inside a write.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`StoreError::MemoryCeiling`] if the process would exceed 80% of its
+    /// [ceiling](crate::MaxMemory).
+    pub fn reserve(&self, bytes: u64) -> Result<(), StoreError> {
+        self.0.inner.memory.reserve(self.0.inner.now(), bytes)
+    }
+
+    /// Returns true if this process is at 90% of its [ceiling](crate::MaxMemory), and should
+    /// release what it holds for clients.
+    pub fn is_memory_critical(&self) -> bool {
+        self.0.inner.memory.is_critical(self.0.inner.now())
     }
 
     /// Returns the process's resident memory in bytes, if the operating system reports it.
@@ -167,20 +185,20 @@ impl ByteStore {
         resident()
     }
 
-    /// Returns the bytes that count towards the memory limit. Without a limit, this equals
-    /// [`memory`](Self::memory).
+    /// Returns the bytes that count towards the memory limit: the size of the stored data, unless
+    /// the limit is [`counted_by`](crate::MaxMemory::counted_by) a function. Never `None`.
     pub fn memory_in_use(&self) -> Option<u64> {
-        self.0.inner.memory.in_use()
+        Some(self.0.inner.memory.in_use())
     }
 
-    /// Returns the process's memory limit in bytes, if it has one.
+    /// Returns the memory limit in bytes, if there is one.
     pub fn memory_limit(&self) -> Option<u64> {
         self.0.inner.memory.limit()
     }
 
-    /// Returns the process's peak memory use in bytes, if the operating system reports it.
+    /// Returns the peak of [`memory_in_use`](Self::memory_in_use). Never `None`.
     pub fn memory_peak(&self) -> Option<u64> {
-        self.0.inner.memory.peak()
+        Some(self.0.inner.memory.peak())
     }
 
     /// Runs `write` atomically. `then` runs before the next write, so a server can publish changes

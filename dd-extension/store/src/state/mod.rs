@@ -27,7 +27,8 @@ use crate::state::diagnostics::{Contribution, Diagnostics};
 use crate::state::disk::Disk;
 use crate::state::leases::BudgetLeases;
 use crate::state::member_log::MemberLog;
-use crate::state::memory::{MaxMemory, Memory};
+use crate::state::memory::Memory;
+use crate::state::memory::limit::MaxMemory;
 use crate::state::subscribers::Subscribers;
 use crate::wall_clock::wall;
 
@@ -134,7 +135,7 @@ impl Inner {
         expected_nodes: Option<usize>,
     ) -> Self {
         let ready = replica.is_caught_up();
-        let memory = Memory::new(max_memory, replica.is_reader());
+        let memory = Memory::new(max_memory, &replica);
         Self {
             node: replica.node().clone(),
             replica_id: Mutex::new(replica.replica_id()),
@@ -171,11 +172,13 @@ impl Inner {
         *self.replica_id.lock()
     }
 
-    /// Wakes the driver after a local write, if there are subscribers or a frame is due before the
-    /// driver's next wakeup. A wakeup costs more than most writes, so it is skipped otherwise.
+    /// Records the data size after a local write, and wakes the driver if there are subscribers or
+    /// a frame is due before its next wakeup. A wakeup costs more than most writes, so it is
+    /// skipped otherwise.
     ///
     /// Call this while still holding the replica lock for the write.
     pub(crate) fn wake_after(&self, replica: &Replica) {
+        self.memory.record_data(replica);
         let due = nanos(replica.poll_timeout());
         if due < self.driver.sleeps_until.load(Ordering::Relaxed) || !self.subscribers.is_empty() {
             self.driver.wake();

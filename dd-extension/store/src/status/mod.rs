@@ -26,7 +26,7 @@ use crate::key::text::key_text;
 use crate::state::diagnostics::{BarrierCounts, Repair};
 use crate::state::disk::DiskStatus;
 use crate::state::member_log::MemberEvent;
-use crate::state::memory::resident;
+use crate::state::memory::resident::resident;
 use crate::state::{Inner, MAX_CONFLICTS};
 use crate::status::problems::Problem;
 use crate::status::profile::NodeProfile;
@@ -280,7 +280,7 @@ impl StoreStatus {
             refusals,
             refused_at,
             memory: resident(),
-            memory_in_use: store.memory.in_use(),
+            memory_in_use: Some(store.memory.in_use()),
             memory_limit: store.memory.limit(),
             out_of_memory,
             out_of_memory_since: store.memory.out_since(),

@@ -11,7 +11,7 @@ use crate::api::Store;
 use crate::api::by_bytes::Contribution;
 use crate::error::StoreError;
 use crate::state::Inner;
-use crate::state::memory::resident;
+use crate::state::memory::resident::resident;
 use crate::wall_clock::wall;
 
 /// Delay before the first publication, so that a node that exits right away publishes nothing.

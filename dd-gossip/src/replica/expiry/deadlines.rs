@@ -17,6 +17,13 @@ use crate::time::Time;
 /// Keys ordered by a point in time.
 pub(crate) type ByTime = BTreeSet<(Time, Name)>;
 
+/// Estimates the heap size of an index of `key` that consists of a B-tree map with values of type
+/// `V` and a [`ByTime`]. B-tree nodes are a little more than half full, and both share a long name.
+pub(crate) fn index_bytes<V>(key: &Name) -> usize {
+    let entries = size_of::<(Name, V)>() + size_of::<(u64, Name)>();
+    entries * 7 / 4 + key.footprint() - size_of::<Name>()
+}
+
 /// Indexes every key that has an expiry record. A key is either in `by_deadline` or in `waiting`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Deadlines {
@@ -30,6 +37,7 @@ pub(crate) struct Deadlines {
     /// Whether any key in the store has ever had a deadline.
     is_used: bool,
     local: LocalDeadlines,
+    heap_bytes: usize,
 }
 
 /// A key's expiry record, as last read from the store.
@@ -46,6 +54,11 @@ impl Deadlines {
     /// Returns whether any key has ever had a deadline.
     pub(crate) fn is_used(&self) -> bool {
         self.is_used
+    }
+
+    /// Estimates the heap size of the index.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        self.heap_bytes
     }
 
     /// Returns the number of visible keys that have a deadline.
@@ -116,6 +129,7 @@ impl Deadlines {
             since,
         }) = self.records.remove(key)
         {
+            self.heap_bytes -= index_bytes::<ExpiryRecord>(key);
             self.hidden -= usize::from(!is_visible);
             match since {
                 None => self.by_deadline.remove(&(at, key.clone())),
@@ -126,6 +140,7 @@ impl Deadlines {
             return;
         };
         self.is_used = true;
+        self.heap_bytes += index_bytes::<ExpiryRecord>(key);
         self.hidden += usize::from(!is_visible);
         let ends = is_visible && at < NEVER;
         let since = (!ends).then_some(now);

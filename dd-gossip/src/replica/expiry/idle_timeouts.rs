@@ -9,7 +9,7 @@ use crate::keyspace::expiry_record::has_value;
 use crate::keyspace::key_names::IDLE;
 use crate::keyspace::key_space::KeySpace;
 use crate::replica::Replica;
-use crate::replica::expiry::deadlines::ByTime;
+use crate::replica::expiry::deadlines::{ByTime, index_bytes};
 use crate::replica::local::update_error::{MAX_FAMILY, MIN_IDLE, UpdateError, check_prefix};
 use crate::time::Time;
 
@@ -26,9 +26,15 @@ pub(crate) struct IdleTimeouts {
     /// For each key with an idle timeout, when it last changed and when it expires.
     changed: BTreeMap<Name, (Time, Time)>,
     by_end: ByTime,
+    heap_bytes: usize,
 }
 
 impl IdleTimeouts {
+    /// Estimates the heap size of the timers.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        self.heap_bytes
+    }
+
     /// Returns the keys that have an idle timeout, ordered by when they expire.
     pub(crate) fn by_end(&self) -> &ByTime {
         &self.by_end
@@ -50,11 +56,13 @@ impl IdleTimeouts {
 
     fn set_changed(&mut self, key: &Name, changed: Option<Time>) {
         if let Some((_, end)) = self.changed.remove(key) {
+            self.heap_bytes -= index_bytes::<(Time, Time)>(key);
             self.by_end.remove(&(end, key.clone()));
         }
         if let Some((at, timeout)) = changed.zip(self.timeout_of(key)) {
             let end = at + timeout;
             self.changed.insert(key.clone(), (at, end));
+            self.heap_bytes += index_bytes::<(Time, Time)>(key);
             self.by_end.insert((end, key.clone()));
         }
     }

@@ -501,8 +501,9 @@ impl Replica {
     /// # Errors
     ///
     /// Returns the closure's error, or an [`UpdateError`] for the first invalid key or an exceeded
-    /// limit, including the limit of [`MAX_ATOMIC_GROUP_PATHS`](crdt_core::kernel::MAX_ATOMIC_GROUP_PATHS) keys.
-    /// Nothing is written on error, or if the closure panics.
+    /// limit, including the limit of
+    /// [`MAX_ATOMIC_GROUP_PATHS`](crdt_core::kernel::MAX_ATOMIC_GROUP_PATHS) keys. Nothing is
+    /// written on error, or if the closure panics.
     pub fn transaction<R, E: From<UpdateError>>(
         &mut self,
         now: Time,

@@ -19,6 +19,13 @@ use crate::time::Time;
 type Processes = OrSet<[u8; ReplicaId::LEN]>;
 
 impl Replica {
+    /// Estimates the memory that the stored data takes, in bytes and in O(1). This covers values,
+    /// tombstones, transactions that peers may lack, and the expiry indexes.
+    pub fn data_bytes(&self) -> u64 {
+        let indexes = self.deadlines.heap_bytes() + self.idle.heap_bytes();
+        (self.keys.store().heap_bytes() + indexes) as u64
+    }
+
     /// Announces to all nodes whether this node is out of memory. Only writes an event if the
     /// status changed. Does nothing on a read replica.
     ///

@@ -1,7 +1,13 @@
-//! Measures the memory use of the process and enforces the memory limit.
+//! Enforces the memory limit.
+//!
+//! Only stored data can stop writes across the cluster: a node whose data exceeds its limit
+//! announces that, and all members then reject writes that grow the store. The memory of the whole
+//! process is a local matter. See [`resident`].
+
+pub(crate) mod limit;
+pub(crate) mod resident;
 
 use std::collections::BTreeMap;
-use std::ptr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
@@ -9,99 +15,13 @@ use dd_gossip::{NodeId, Replica, Time};
 use parking_lot::Mutex;
 
 use crate::error::StoreError;
+use crate::state::memory::limit::MaxMemory;
+use crate::state::memory::resident::{Ceiling, MEASURE_INTERVAL};
 use crate::state::{Inner, nanos};
 
-/// Interval between measurements while below the limit. A measurement takes a few microseconds.
-const MEASURE_INTERVAL: Duration = Duration::from_millis(10);
 /// Interval at which the driver rechecks when out of memory. Freeing memory does not always wake
 /// it.
 const OUT_OF_MEMORY_POLL_INTERVAL: Duration = Duration::from_secs(1);
-
-/// A memory limit for the process. See [`StoreConfig::max_memory`](crate::StoreConfig::max_memory).
-///
-/// With a counting allocator, the limit can apply to the memory *in use* rather than to all the
-/// memory that the allocator retains:
-///
-/// ```
-/// use std::alloc::System;
-///
-/// use cap::Cap;
-/// use dd_extension::{MaxMemory, StoreConfig};
-///
-/// #[global_allocator]
-/// static ALLOCATOR: Cap<System> = Cap::new(System, usize::MAX);
-///
-/// let mut config = StoreConfig::default();
-/// let max = MaxMemory::new(2_000_000_000);
-/// config.max_memory = Some(max.counted_by(|| ALLOCATOR.allocated() as u64));
-/// ```
-#[derive(Clone, Copy, Debug)]
-pub struct MaxMemory {
-    bytes: u64,
-    in_use: Option<fn() -> u64>,
-}
-
-impl MaxMemory {
-    /// Creates a limit of `bytes` bytes.
-    ///
-    /// Without [`counted_by`](Self::counted_by), the limit applies to the anonymous resident memory
-    /// that Linux reports, and has no effect on other systems. That figure only drops after deletes
-    /// if the allocator returns memory to the OS, which glibc's rarely does.
-    pub const fn new(bytes: u64) -> Self {
-        let in_use = None;
-        Self { bytes, in_use }
-    }
-
-    /// Measures memory with `in_use`, which returns the number of allocated bytes.
-    ///
-    /// It is called up to 100 times per second, and on every update while out of memory. Resident
-    /// memory may exceed the limit by a fifth, to allow for fragmentation after deletes.
-    #[must_use]
-    pub const fn counted_by(self, in_use: fn() -> u64) -> Self {
-        let in_use = Some(in_use);
-        Self { in_use, ..self }
-    }
-
-    /// Returns the limit in bytes.
-    pub const fn bytes(self) -> u64 {
-        self.bytes
-    }
-
-    /// Returns the bytes that count towards the limit. Resident memory always matters, because the
-    /// kernel kills a process based on it, however little of it is in use.
-    fn counted(self) -> u64 {
-        let kept = read_proc_status("RssAnon:").unwrap_or(0);
-        match self.in_use {
-            Some(in_use) => in_use().max(kept / 6 * 5),
-            None => kept,
-        }
-    }
-}
-
-impl PartialEq for MaxMemory {
-    fn eq(&self, other: &Self) -> bool {
-        let is_same = match (self.in_use, other.in_use) {
-            (Some(local), Some(other)) => ptr::fn_addr_eq(local, other),
-            (local, other) => local.is_none() && other.is_none(),
-        };
-        self.bytes == other.bytes && is_same
-    }
-}
-
-impl Eq for MaxMemory {}
-
-/// Returns the resident memory of the process in bytes, including mapped files.
-pub(crate) fn resident() -> Option<u64> {
-    read_proc_status("VmRSS:")
-}
-
-/// Reads a field of the form `VmRSS:   1234 kB` from `/proc/self/status`, in bytes.
-fn read_proc_status(name: &str) -> Option<u64> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let line = status.lines().find_map(|line| line.strip_prefix(name))?;
-    let kib: u64 = line.trim().strip_suffix(" kB")?.parse().ok()?;
-    Some(kib * 1024)
-}
 
 /// Tracks whether this node or another member is out of memory.
 #[derive(Debug)]
@@ -109,8 +29,10 @@ pub(crate) struct Memory {
     max: Option<MaxMemory>,
     /// A read replica accepts no writes, so it has none to reject.
     is_reader: bool,
-    /// Updates skip the full check until this time, in nanoseconds since startup. It is 0 while any
-    /// member is out of memory.
+    /// The size of the stored data after the last local write or driver tick.
+    data: AtomicU64,
+    /// Updates skip the full check until this time, in nanoseconds since startup. It is 0 while
+    /// writes are rejected.
     next_check_at: AtomicU64,
     state: Mutex<State>,
 }
@@ -128,6 +50,9 @@ struct State {
     measure_at: Time,
     /// The highest measured usage, in bytes.
     peak: u64,
+    ceiling: Option<Ceiling>,
+    /// Whether the process was close to its ceiling at the last measurement.
+    is_critical: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -162,12 +87,16 @@ impl State {
 }
 
 impl Memory {
-    pub(crate) fn new(max: Option<MaxMemory>, is_reader: bool) -> Self {
+    pub(crate) fn new(max: Option<MaxMemory>, replica: &Replica) -> Self {
         Self {
             max,
-            is_reader,
+            is_reader: replica.is_reader(),
+            data: AtomicU64::new(replica.data_bytes()),
             next_check_at: AtomicU64::new(0),
-            state: Mutex::default(),
+            state: Mutex::new(State {
+                ceiling: max.and_then(MaxMemory::ceiling).map(Ceiling::new),
+                ..State::default()
+            }),
         }
     }
 
@@ -175,19 +104,49 @@ impl Memory {
         self.max.map(MaxMemory::bytes)
     }
 
-    /// Returns the current usage in bytes, measured the same way as for the limit.
-    pub(crate) fn in_use(&self) -> Option<u64> {
-        self.max.map_or_else(resident, |max| Some(max.counted()))
+    pub(crate) fn ceiling(&self) -> Option<u64> {
+        self.max?.ceiling()
     }
 
-    /// Returns the peak usage since startup in bytes, measured the same way as for the limit.
-    pub(crate) fn peak(&self) -> Option<u64> {
-        let Some(max) = self.max else {
-            return read_proc_status("VmHWM:");
-        };
+    /// Records the size of the stored data. Call this before releasing the lock after a write.
+    pub(crate) fn record_data(&self, replica: &Replica) {
+        self.data.store(replica.data_bytes(), Ordering::Relaxed);
+    }
+
+    /// Returns the bytes that count towards the limit.
+    pub(crate) fn in_use(&self) -> u64 {
+        match self.max.and_then(|max| max.in_use) {
+            // The kernel kills a process for its resident memory, however little of it is in use.
+            Some(in_use) => in_use().max(resident::anonymous().unwrap_or(0) / 6 * 5),
+            None => self.data.load(Ordering::Relaxed),
+        }
+    }
+
+    /// Returns the highest value of [`in_use`](Self::in_use) that has been measured.
+    pub(crate) fn peak(&self) -> u64 {
         let mut state = self.state.lock();
-        state.peak = state.peak.max(max.counted());
-        Some(state.peak)
+        state.peak = state.peak.max(self.in_use());
+        state.peak
+    }
+
+    /// Returns true if the process is so close to its ceiling that it must shed load.
+    pub(crate) fn is_critical(&self, now: Time) -> bool {
+        let ceiling = &mut self.state.lock().ceiling;
+        ceiling
+            .as_mut()
+            .is_some_and(|ceiling| ceiling.is_critical(now))
+    }
+
+    /// Checks that the process has room for `bytes` that a client is about to allocate.
+    pub(crate) fn reserve(&self, now: Time, bytes: u64) -> Result<(), StoreError> {
+        let ceiling = &mut self.state.lock().ceiling;
+        match ceiling
+            .as_mut()
+            .is_none_or(|ceiling| ceiling.reserve(now, bytes))
+        {
+            true => Ok(()),
+            false => Err(StoreError::MemoryCeiling),
+        }
     }
 
     /// Returns the members that are out of memory, and when each ran out.
@@ -202,10 +161,12 @@ impl Memory {
     }
 
     fn measure(&self, node: &NodeId, now: Time, state: &mut State) {
-        let Some(limit) = self.max else { return };
         state.measure_at = now + MEASURE_INTERVAL;
-        let (in_use, max) = (limit.counted(), limit.bytes);
+        let in_use = self.in_use();
         state.peak = state.peak.max(in_use);
+        let Some(max) = self.limit() else { return };
+        let ceiling = state.ceiling.as_mut();
+        state.is_critical = ceiling.is_some_and(|ceiling| ceiling.is_critical(now));
         let counted = if self.is_reader {
             in_use.min(max)
         } else {
@@ -227,7 +188,7 @@ impl Memory {
 
     fn schedule_check(&self, state: &State) {
         let next_check_at = match self.max {
-            _ if state.local == Level::Out || state.other.is_some() => 0,
+            _ if state.local == Level::Out || state.other.is_some() || state.is_critical => 0,
             Some(_) => nanos(state.measure_at),
             None => u64::MAX,
         };
@@ -236,16 +197,19 @@ impl Memory {
 }
 
 impl Inner {
-    /// Rejects a write that grows the store if any member is out of memory.
+    /// Rejects a write that grows the store if any member is out of memory, or if this process is
+    /// close to its ceiling.
     pub(crate) fn check_memory(&self, now: Time) -> Result<(), StoreError> {
         let memory = &self.memory;
-        if nanos(now) < memory.next_check_at.load(Ordering::Relaxed) {
+        let data = memory.data.load(Ordering::Relaxed);
+        let is_over = memory.limit().is_some_and(|limit| data > limit);
+        if !is_over && nanos(now) < memory.next_check_at.load(Ordering::Relaxed) {
             return Ok(());
         }
         let mut state = memory.state.lock();
         let before = state.local;
         // While out of memory, measure on every call, because a delete may just have freed some.
-        if now >= state.measure_at || before == Level::Out {
+        if now >= state.measure_at || before == Level::Out || is_over {
             memory.measure(&self.node, now, &mut state);
             memory.schedule_check(&state);
         }
@@ -255,6 +219,7 @@ impl Inner {
         let local = (state.local == Level::Out).then_some(&self.node);
         match local.or(state.other.as_ref()).cloned() {
             Some(node) => Err(StoreError::OutOfMemory { node }),
+            None if state.is_critical && !memory.is_reader => Err(StoreError::MemoryCeiling),
             None => Ok(()),
         }
     }
@@ -262,8 +227,10 @@ impl Inner {
     /// Publishes whether this node is out of memory, and records which other members are.
     pub(crate) fn publish_memory_state(&self, now: Time, replica: &mut Replica) {
         let memory = &self.memory;
+        memory.record_data(replica);
         let mut state = memory.state.lock();
-        if now >= state.measure_at {
+        // Reading the data size is free, unlike the application's measure of the process.
+        if now >= state.measure_at || memory.ceiling().is_some() {
             memory.measure(&self.node, now, &mut state);
         }
         if let Err(error) = replica.tell_out_of_memory(now, state.local == Level::Out) {

@@ -1,0 +1,94 @@
+//! Keeps the resident memory of the process below its ceiling.
+//!
+//! Nothing here is replicated: a node that is short of process memory only affects its own clients.
+
+use std::time::Duration;
+
+use dd_gossip::Time;
+
+use crate::host;
+
+/// Maximum age of a reading. Taking one costs a few microseconds.
+pub(super) const MEASURE_INTERVAL: Duration = Duration::from_millis(10);
+/// Share of the ceiling up to which clients can reserve memory.
+const RESERVABLE_PERCENT: u64 = 80;
+/// Share of the ceiling from which the node sheds load.
+const CRITICAL_PERCENT: u64 = 90;
+
+/// Compares the anonymous resident memory of the process with the ceiling.
+#[derive(Debug)]
+pub(super) struct Ceiling {
+    bytes: u64,
+    /// The last reading, and when it expires.
+    resident: u64,
+    measure_at: Time,
+    /// Bytes reserved since the last reading, which it does not include.
+    reserved: u64,
+}
+
+impl Ceiling {
+    pub(super) fn new(bytes: u64) -> Self {
+        Self {
+            bytes,
+            resident: 0,
+            measure_at: Time::ZERO,
+            reserved: 0,
+        }
+    }
+
+    /// Returns true if the process is so close to the ceiling that it must shed load.
+    pub(super) fn is_critical(&mut self, now: Time) -> bool {
+        if now >= self.measure_at {
+            self.measure(now);
+        }
+        self.resident >= self.percent(CRITICAL_PERCENT)
+    }
+
+    /// Returns true if the process has room for `bytes` more. The caller must allocate them at
+    /// once, because the next reading replaces the reservation.
+    pub(super) fn reserve(&mut self, now: Time, bytes: u64) -> bool {
+        // Earlier reservations may have been freed, so measure again before refusing.
+        if now >= self.measure_at || !self.has_room(bytes) {
+            self.measure(now);
+        }
+        let has_room = self.has_room(bytes);
+        self.reserved += if has_room { bytes } else { 0 };
+        has_room
+    }
+
+    fn has_room(&self, bytes: u64) -> bool {
+        let expected = self.resident.saturating_add(self.reserved);
+        expected.saturating_add(bytes) <= self.percent(RESERVABLE_PERCENT)
+    }
+
+    fn measure(&mut self, now: Time) {
+        self.resident = anonymous().unwrap_or(0);
+        self.reserved = 0;
+        self.measure_at = now + MEASURE_INTERVAL;
+    }
+
+    fn percent(&self, percent: u64) -> u64 {
+        self.bytes / 100 * percent
+    }
+}
+
+/// Returns the resident memory of the process in bytes, including mapped files.
+pub(crate) fn resident() -> Option<u64> {
+    read_proc_status("VmRSS:")
+}
+
+/// Returns the resident memory that the kernel cannot reclaim, in bytes.
+pub(super) fn anonymous() -> Option<u64> {
+    match host::current() {
+        Some(host) => Some(host.resident_memory()),
+        None => read_proc_status("RssAnon:"),
+    }
+}
+
+/// Reads a field of the form `VmRSS:   1234 kB` from `/proc/self/status`, in bytes.
+fn read_proc_status(name: &str) -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let line = status.lines().find_map(|line| line.strip_prefix(name))?;
+    let kib: u64 = line.trim().strip_suffix(" kB")?.parse().ok()?;
+    Some(kib * 1024)
+}

@@ -1,0 +1,149 @@
+//! Compares `Replica::data_bytes` with the growth of the heap.
+
+use std::time::Duration;
+
+use crdt_core::{List, LwwMap, LwwRegister, OrSet, PnCounter};
+use dd_gossip::{Config, Replica, Time, Transaction, UpdateError};
+
+use crate::{WALL, config, exclusive, live};
+
+/// The amount of data that each case writes.
+const FILL_BYTES: u64 = 4_000_000;
+
+/// Writes the item with the given number under the given key.
+type Write = fn(&mut Transaction<'_>, &[u8], u64);
+
+/// Each case's name, the number of items under one key, and its write.
+const CASES: [(&str, u64, Write); 8] = [
+    ("counters", 1, |tx, key, _| {
+        tx.edit::<PnCounter>(key).add(1);
+    }),
+    ("100 B values", 1, |tx, key, _| set(tx, key, 100)),
+    ("600 B values", 1, |tx, key, _| set(tx, key, 600)),
+    ("10 kB values", 1, |tx, key, _| set(tx, key, 10_000)),
+    ("small sets", 5, insert),
+    ("large sets", 10_000, insert),
+    ("maps", 20, |tx, key, n| {
+        let mut map = tx.edit::<LwwMap<String, String>>(key);
+        map.insert(&format!("field{n}"), &"v".repeat(100));
+    }),
+    ("lists", 1_000, |tx, key, _| {
+        tx.edit::<List<String>>(key).push_back(&"v".repeat(100));
+    }),
+];
+
+fn set(tx: &mut Transaction<'_>, key: &[u8], len: usize) {
+    tx.edit::<LwwRegister<String>>(key).set(&"v".repeat(len));
+}
+
+fn insert(tx: &mut Transaction<'_>, key: &[u8], n: u64) {
+    tx.edit::<OrSet<String>>(key).insert(&format!("member{n}"));
+}
+
+fn key(number: u64, is_random: bool) -> String {
+    match is_random {
+        true => format!(
+            "session:{:016x}",
+            number.wrapping_mul(0x9e37_79b9_7f4a_7c15)
+        ),
+        false => format!("key:{number:08}"),
+    }
+}
+
+struct Alone {
+    replica: Replica,
+    now: Time,
+}
+
+impl Alone {
+    fn new() -> Self {
+        let config = Config {
+            peers: Vec::new(),
+            ..config("a")
+        };
+        let mut replica = Replica::new(config, Time::ZERO);
+        replica.set_wall(Time::ZERO, WALL);
+        Self {
+            replica,
+            now: Time::ZERO,
+        }
+    }
+
+    fn write(&mut self, write: impl FnOnce(&mut Transaction<'_>)) {
+        let written = self.replica.transaction(self.now, WALL, |tx| {
+            write(tx);
+            Ok::<_, UpdateError>(())
+        });
+        assert_eq!(written, Ok(()));
+        while self.replica.poll_event().is_some() {}
+    }
+
+    /// Lets garbage collection finish.
+    fn settle(&mut self) {
+        let end = self.now + Duration::from_secs(10);
+        while self.replica.poll_timeout() <= end {
+            self.now = self.now.max(self.replica.poll_timeout());
+            self.replica.handle_timeout(self.now);
+            while self.replica.poll_event().is_some() {}
+        }
+    }
+}
+
+#[test]
+fn the_estimate_is_within_15_percent_of_the_heap() {
+    let _turn = exclusive();
+    let mut misses = Vec::new();
+    for (name, items_per_key, write) in CASES {
+        for (is_random, has_ttl) in [(false, false), (true, false), (false, true), (true, true)] {
+            let (before, mut node) = (live(), Alone::new());
+            let mut item = 0;
+            while node.replica.data_bytes() < FILL_BYTES {
+                let key = key(item / items_per_key, is_random);
+                node.write(|tx| {
+                    write(tx, key.as_bytes(), item);
+                    if has_ttl && item % items_per_key == 0 {
+                        tx.expire_at(key.as_bytes(), Some(WALL + 1_000_000 + item));
+                    }
+                });
+                item += 1;
+            }
+            node.settle();
+            let percent = node.replica.data_bytes() as usize * 100 / (live() - before);
+            let case = format!("{name}, random: {is_random}, TTL: {has_ttl}: {percent} %");
+            println!("{case}");
+            if !(85..=115).contains(&percent) {
+                misses.push(case);
+            }
+        }
+    }
+    assert_eq!(misses, [""; 0]);
+}
+
+#[test]
+fn deletes_lower_the_estimate_and_the_heap_at_once() {
+    const KEYS: u64 = 30_000;
+    let _turn = exclusive();
+    let (before, mut node) = (live(), Alone::new());
+    for number in 0..KEYS {
+        node.write(|tx| set(tx, key(number, true).as_bytes(), 100));
+    }
+    let (full, heap) = (node.replica.data_bytes(), live() - before);
+    let delete = |node: &mut Alone, first: u64| {
+        for number in (first..KEYS).step_by(2) {
+            node.write(|tx| assert!(tx.delete(key(number, true).as_bytes())));
+        }
+    };
+    delete(&mut node, 0);
+    let with_tombstones = node.replica.data_bytes();
+    assert!(
+        with_tombstones < full * 7 / 10,
+        "{with_tombstones} of {full}"
+    );
+    node.settle();
+    let left = live() - before;
+    assert!(left < heap * 7 / 10, "{left} of {heap}");
+
+    delete(&mut node, 1);
+    node.settle();
+    assert_eq!(node.replica.data_bytes(), 0);
+}
