@@ -50,7 +50,9 @@ impl World {
                     let previous = previous.filter(|(_, previous)| previous.start == run.start);
                     let mut previous = previous.map_or(0, |(_, previous)| previous.amount());
                     let mut tombstones = state.tombstones_at(path).into_iter();
-                    if let Some(heir) = tombstones.find(|r| r.dot == entry.dot && r.starts_heir_run()) {
+                    if let Some(heir) =
+                        tombstones.find(|r| r.dot == entry.dot && r.starts_heir_run())
+                    {
                         previous = heir.cuts.iter().map(|(_, cut)| cut.total).sum();
                         heirs.insert(entry.dot.seq, runs_of(id.node(), place));
                     }
