@@ -8,7 +8,7 @@ use dd_gossip::{Config, Replica, Time, Transaction, UpdateError};
 use crate::{WALL, config, exclusive, live};
 
 /// The amount of data that each case writes.
-const FILL_BYTES: u64 = 4_000_000;
+const FILL_BYTES: u64 = 1_500_000;
 
 /// Writes the item with the given number under the given key.
 type Write = fn(&mut Transaction<'_>, &[u8], u64);

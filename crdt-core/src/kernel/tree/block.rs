@@ -420,7 +420,8 @@ impl Block {
             if self.packed.capacity() < len + growth {
                 let spare =
                     (subtree.len() * growth_step(self.len())).min(names::MAX_RESERVED_BYTES);
-                self.packed.reserve_exact(growth.max(spare));
+                // Most maps and sets fit in one small block, so its spare capacity adds up.
+                self.packed.reserve_exact(growth.max(spare.min(len / 4)));
             }
             self.packed.resize(len + growth, 0);
         }

@@ -250,6 +250,9 @@ impl Names {
             heads: self.heads.split_off(at),
         };
         self.len = at as u32;
+        self.bytes.shrink_to_fit();
+        self.ends.shrink_to_fit();
+        self.heads.shrink_to_fit();
         for end in &mut right.ends {
             *end -= from as u32;
         }
