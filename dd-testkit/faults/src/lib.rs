@@ -89,26 +89,39 @@ pub fn workload_names() -> impl Iterator<Item = &'static str> {
 ///
 /// Panics if no runtime or temporary directory can be created.
 pub fn run(seed: u64) -> Result<Report, Report> {
+    run_workload(seed, (seed % WORKLOADS.len() as u64) as usize)
+}
+
+/// Like [`run`], but the first workload is the one at `index` in [`workload_names`].
+///
+/// # Errors
+///
+/// Returns the report as an error if a promise was violated.
+///
+/// # Panics
+///
+/// Panics as `run` does, and if there is no such workload.
+pub fn run_workload(seed: u64, index: usize) -> Result<Report, Report> {
     let runtime = Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
         .build()
         .expect("failed to create a runtime");
-    let report = LocalSet::new().block_on(&runtime, play(seed));
+    let report = LocalSet::new().block_on(&runtime, play(seed, index));
     match report.violations.is_empty() {
         true => Ok(report),
         false => Err(report),
     }
 }
 
-async fn play(seed: u64) -> Report {
+async fn play(seed: u64, first_workload: usize) -> Report {
     let mut rng = Rng::new(seed);
     let world = World::new(seed, &mut rng);
     let mut nemesis = Nemesis::new(Rc::clone(&world), Rng::new(rng.next_u64()));
     nemesis.start_cluster().await;
 
     let mut chosen = WORKLOADS.to_vec();
-    chosen.rotate_left((seed % WORKLOADS.len() as u64) as usize);
+    chosen.rotate_left(first_workload);
     rng.shuffle(&mut chosen[1..]);
     let mut tasks = Vec::new();
     for (index, (name, start)) in chosen.into_iter().take(WORKLOADS_PER_SEED).enumerate() {

@@ -37,7 +37,7 @@ const EXPECTED_ERRORS: [&str; 1] = ["LOADING"];
 
 type Start = fn(Setup) -> Pin<Box<dyn Future<Output = ()>>>;
 
-pub(crate) const WORKLOADS: [(&str, Start); 16] = [
+pub(crate) const WORKLOADS: &[(&str, Start)] = &[
     ("set", |setup| start(collections::SET, setup)),
     ("hash", |setup| start(collections::HASH, setup)),
     ("sorted set", |setup| start(collections::SORTED_SET, setup)),

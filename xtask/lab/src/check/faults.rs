@@ -6,6 +6,8 @@ use std::time::Instant;
 
 use anyhow::{Result, bail};
 use clap::Args;
+use clap::builder::PossibleValuesParser;
+use dd_fault_test::{run, run_workload, workload_names};
 
 use crate::check::seeds;
 
@@ -18,12 +20,18 @@ pub(crate) struct Faults {
     /// Stop after this many seeds have failed
     #[arg(long, default_value_t = 5)]
     max_failures: usize,
+    /// Run this workload in every seed
+    #[arg(long, value_parser = PossibleValuesParser::new(workload_names()))]
+    workload: Option<String>,
 }
 
 impl Faults {
     pub(crate) fn run(&self) -> Result<()> {
         let start = Instant::now();
-        let outcomes = seeds::run(self.seeds.clone(), self.max_failures, dd_fault_test::run);
+        let workload = self.workload.as_deref();
+        let index = workload_names().position(|name| Some(name) == workload);
+        let run = |seed| index.map_or_else(|| run(seed), |index| run_workload(seed, index));
+        let outcomes = seeds::run(self.seeds.clone(), self.max_failures, run);
         let mut counts = BTreeMap::<&str, u64>::new();
         let mut failed = Vec::new();
         for (seed, outcome) in &outcomes {
@@ -48,8 +56,11 @@ impl Faults {
         match failed.first() {
             None => Ok(()),
             Some(seed) => bail!(
-                "replay the first failure with: cargo xtask faults --seeds {seed}..{}",
-                seed + 1
+                "replay the first failure with: cargo xtask faults --seeds {seed}..{}{}",
+                seed + 1,
+                workload
+                    .map(|name| format!(" --workload '{name}'"))
+                    .unwrap_or_default()
             ),
         }
     }
