@@ -29,7 +29,7 @@ const MIN_INTERNED_LEN: usize = 4;
 const BLOCK_OVERHEAD: usize = size_of::<Block>() + 96;
 /// The size estimate adds one byte of spare capacity for this many bytes in use. Random insertions
 /// leave about twice that much, and ascending ones leave none.
-const BYTES_PER_SPARE_BYTE: usize = 12;
+const BYTES_PER_SPARE_BYTE: usize = 8;
 /// Minimum spare capacity in bytes that is worth releasing after a subtree has shrunk.
 const MIN_RELEASED_BYTES: usize = 512;
 
