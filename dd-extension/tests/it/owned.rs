@@ -249,7 +249,11 @@ async fn owned_prefixes_are_limited_and_internal_keys_cannot_be_owned() {
         refused,
         StoreError::Update(UpdateError::TooManyFamilies(256))
     );
-    assert!(refused.to_string().starts_with("there are 256 families"));
+    assert!(
+        refused
+            .to_string()
+            .starts_with("too many key prefixes: 256")
+    );
     let known: OwnedKeys<PnCounter> = Keys::owned("family-7/");
     assert_eq!(
         node.store.own(&known, "x").unwrap().as_str(),

@@ -122,7 +122,7 @@ async fn failed_command_does_not_affect_the_rest_of_a_pipeline() {
     let replies = commands.map(|_| client.reply());
     let reply_text = [
         "+OK",
-        "-ERR a key",
+        "-ERR invalid key length",
         "-ERR",
         ":1",
         ":2",

@@ -92,7 +92,7 @@ async fn invalid_queries_are_rejected() {
         ("/value.json?key=a&key=b", "duplicate parameter"),
         ("/value.json", "key=\u{2026}"),
         ("/value.json?key=", "invalid key length 0"),
-        ("/value.json?key=%00owned", "the store's own"),
+        ("/value.json?key=%00owned", "reserved for the store"),
     ] {
         let answer = served.get(path).await;
         assert_eq!(answer.status, 400, "{path}");
