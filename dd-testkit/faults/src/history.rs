@@ -35,6 +35,8 @@ pub(crate) struct Loss {
     pub(crate) keeps_replicated: bool,
     /// Writes on the node's disk survive.
     pub(crate) keeps_saved: bool,
+    /// The node may serve clients again before the surviving writes have returned to it.
+    pub(crate) hides_survivors: bool,
 }
 
 impl Loss {
@@ -74,6 +76,21 @@ impl History {
     pub(crate) fn durable(&self, kind: &str) -> Vec<Write> {
         let mut writes = self.attempted(kind);
         writes.retain(|write| self.is_durable(write));
+        writes
+    }
+
+    /// Returns the durable writes of `kind` that every later command on the same node has seen.
+    pub(crate) fn always_visible(&self, kind: &str) -> Vec<Write> {
+        let mut writes = self.durable(kind);
+        for loss in self
+            .world
+            .losses
+            .borrow()
+            .iter()
+            .filter(|loss| loss.hides_survivors)
+        {
+            writes.retain(|write| write.node != loss.node || !loss.overlaps(write));
+        }
         writes
     }
 

@@ -203,7 +203,7 @@ impl Nemesis {
                 world.start(victim, 0);
             }
             ProcessFault::Wipe => {
-                self.wipe(victim);
+                self.wipe(victim, false);
                 sleep(duration).await;
                 world.start(victim, 0);
             }
@@ -211,7 +211,7 @@ impl Nemesis {
                 let witness = (victim + 1) % world.size;
                 self.isolate(&[victim, witness]);
                 sleep(duration / 2).await;
-                self.wipe(victim);
+                self.wipe(victim, true);
                 self.isolate(&[witness]);
                 world.start(victim, 0);
                 sleep(CATCH_UP_TIME).await;
@@ -266,7 +266,7 @@ impl Nemesis {
     }
 
     /// Kills `node` and deletes its data directory.
-    fn wipe(&self, node: usize) {
+    fn wipe(&self, node: usize, hides_survivors: bool) {
         let world = &self.world;
         world.kill(node);
         world.wipe(node);
@@ -275,6 +275,7 @@ impl Nemesis {
             during: self.converged_at..=world.now(),
             keeps_replicated: true,
             keeps_saved: false,
+            hides_survivors,
         });
     }
 
@@ -298,6 +299,7 @@ impl Nemesis {
                 during: world.now().saturating_sub(DISK_LAG)..=world.now(),
                 keeps_replicated: nodes.len() == 1 || is_acknowledged,
                 keeps_saved: true,
+                hides_survivors: false,
             });
         }
     }

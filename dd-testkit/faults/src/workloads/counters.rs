@@ -44,7 +44,7 @@ impl Workload for Counters {
             };
 
             let most = of_key(history.attempted("count")).count() as u64;
-            let total = left + drained(history.durable("drain"));
+            let total = left + drained(history.always_visible("drain"));
             client.expect(total <= most, "counted twice", (key, total, most));
 
             // A drain without a reply may have taken any amount.

@@ -45,7 +45,7 @@ impl Workload for Queue {
         client.expect_none("lost", missing.into_iter().skip(unknown));
         client.expect_none(
             "taken twice",
-            duplicates(jobs(&history.durable("take")).chain(left())),
+            duplicates(jobs(&history.always_visible("take")).chain(left())),
         );
         Ok(())
     }

@@ -130,7 +130,7 @@ impl Workload for Stream {
             );
             client.expect_none(
                 "the group repeated",
-                duplicates(delivered(&history.durable("take"))),
+                duplicates(delivered(&history.always_visible("take"))),
             );
         }
         Ok(())
