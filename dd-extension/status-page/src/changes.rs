@@ -9,13 +9,14 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::fmt::Write as _;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context as TaskContext, Poll};
 use std::time::Duration;
 
 use crdt_core::{Context, Name};
 use hyper::body::{Body, Bytes, Frame};
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
+use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::time::{sleep, timeout};
 
 use super::routes::{RequestError, values};
@@ -31,6 +32,10 @@ pub const MAX_FEEDS: usize = 16 * 1024;
 const MAX_QUEUED_CHUNKS: usize = 4;
 /// Events are buffered until they exceed this many bytes. A large value can overshoot it.
 const CHUNK_SIZE: usize = 64 * 1024;
+/// Size in bytes up to which a chunk needs no memory reservation.
+const MAX_UNRESERVED_CHUNK: usize = 4 * CHUNK_SIZE;
+/// How often to check the node's memory while a client's queue is full.
+const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long to batch changes, so that a burst of writes produces one event per key.
 const BATCH_DELAY: Duration = Duration::from_millis(20);
 /// How long a feed may be idle before the current event ID is sent, which also serves as a
@@ -72,13 +77,15 @@ impl Feed {
     /// Starts a feed of the keys under `prefix`.
     ///
     /// `last` is the ID of the last event that the client received, if it is resuming. If
-    /// `accepted` is set, the feed ends when that token is revoked.
+    /// `accepted` is set, the feed ends when that token is revoked. `evict` is notified if the
+    /// connection must be closed to free its memory.
     pub(super) fn start(
         store: &Store,
         prefix: String,
         last: Option<&str>,
         accepted: Option<AcceptedSecret>,
         permit: OwnedSemaphorePermit,
+        evict: Arc<Notify>,
     ) -> Result<Self, RequestError> {
         let client_context = match last.filter(|last| !last.is_empty()) {
             Some(id) => Some(
@@ -95,6 +102,7 @@ impl Feed {
             accepted,
             prefix: prefix.as_str().into(),
             sender,
+            evict,
             text: String::new(),
         };
         tokio::spawn(writer.run(client_context));
@@ -111,11 +119,12 @@ struct FeedWriter {
     prefix: Name,
     changes: KeyChanges,
     sender: Sender<Bytes>,
+    evict: Arc<Notify>,
     /// Formatted events that have not been sent yet.
     text: String,
 }
 
-/// The feed has ended because the client disconnected or the store was stopped.
+/// The feed has ended because the client disconnected or was evicted, or the store was stopped.
 struct FeedClosed;
 
 impl FeedWriter {
@@ -219,8 +228,26 @@ impl FeedWriter {
         self.send().await
     }
 
+    /// Queues the buffered events. Evicts the client if the node is short of memory, and the events
+    /// are large or the client is not reading.
     async fn send(&mut self) -> Result<(), FeedClosed> {
         let chunk = std::mem::take(&mut self.text);
-        self.sender.send(chunk.into()).await.map_err(|_| FeedClosed)
+        let (store, len) = (self.store.by_bytes(), chunk.len());
+        let mut needs_reservation = len > MAX_UNRESERVED_CHUNK;
+        loop {
+            if needs_reservation && store.reserve((len * MAX_QUEUED_CHUNKS) as u64).is_err() {
+                log!(
+                    debug,
+                    "disconnecting a change feed client for lack of memory"
+                );
+                self.evict.notify_one();
+                return Err(FeedClosed);
+            }
+            if let Ok(slot) = timeout(STALL_CHECK_INTERVAL, self.sender.reserve()).await {
+                slot.map_err(|_| FeedClosed)?.send(chunk.into());
+                return Ok(());
+            }
+            needs_reservation = true;
+        }
     }
 }

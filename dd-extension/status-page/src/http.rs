@@ -16,7 +16,7 @@ use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
@@ -263,6 +263,7 @@ async fn accept(listener: TcpListener, server: Arc<Server>) {
 async fn serve(stream: TcpStream, server: Arc<Server>, permits: Permits, requests: Arc<Semaphore>) {
     let permits = Mutex::new(permits);
     let is_reserved = is_reserved(&stream);
+    let evict = Arc::new(Notify::new());
     let service = service_fn(async |request: Request<Incoming>| {
         if permits.lock().requests.is_none() {
             let taken = Arc::clone(&requests).acquire_owned().await.ok();
@@ -274,7 +275,7 @@ async fn serve(stream: TcpStream, server: Arc<Server>, permits: Permits, request
         if request.uri().path() == "/changes" && server.paths != Paths::Metrics {
             let feed = server
                 .check(&request)
-                .map_or_else(|| server.feed(&request, is_reserved), Err);
+                .map_or_else(|| server.feed(&request, is_reserved, &evict), Err);
             return Ok::<_, Infallible>(match feed {
                 Ok(feed) => {
                     let mut permits = permits.lock();
@@ -297,8 +298,12 @@ async fn serve(stream: TcpStream, server: Arc<Server>, permits: Permits, request
         .max_buf_size(MAX_REQUEST)
         .max_headers(MAX_HEADERS)
         .keep_alive(false)
-        .serve_connection(TokioIo::new(stream), service)
-        .await;
+        .serve_connection(TokioIo::new(stream), service);
+    let served = tokio::select! {
+        served = served => served,
+        // Only closing the connection frees the chunks that wait for a stalled client.
+        () = evict.notified() => return,
+    };
     if let Err(error) = served {
         log!(debug, %error, "status page connection failed");
     }
@@ -326,7 +331,12 @@ impl Server {
     ///
     /// `is_reserved` means that the connection uses one of the file descriptors reserved for the
     /// process. Short requests may borrow those, but a long-lived feed is rejected.
-    fn feed(&self, request: &Request<Incoming>, is_reserved: bool) -> Result<Feed, Reply> {
+    fn feed(
+        &self,
+        request: &Request<Incoming>,
+        is_reserved: bool,
+        evict: &Arc<Notify>,
+    ) -> Result<Feed, Reply> {
         let query = request.uri().query().unwrap_or_default();
         let query_parameter = |name| parameter(query, name).map_err(RequestError::from);
         let start = || {
@@ -354,7 +364,14 @@ impl Server {
             let last = last.and_then(|last| last.to_str().ok()).map(str::to_owned);
             let last = last.or(query_parameter("since")?);
             let prefix = query_parameter("prefix")?.unwrap_or_default();
-            Feed::start(&self.store, prefix, last.as_deref(), accepted, permit)
+            Feed::start(
+                &self.store,
+                prefix,
+                last.as_deref(),
+                accepted,
+                permit,
+                Arc::clone(evict),
+            )
         };
         start().map_err(Reply::from)
     }

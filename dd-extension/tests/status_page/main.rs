@@ -5,6 +5,8 @@
 )]
 
 mod changes;
+#[cfg(target_os = "linux")]
+mod feed_memory;
 mod hostile;
 mod metrics;
 mod names;
@@ -49,9 +51,13 @@ impl Served {
     }
 
     async fn over(cluster: &Cluster) -> Self {
+        Self::within(cluster, MaxMemory::new(1 << 40)).await
+    }
+
+    async fn within(cluster: &Cluster, max_memory: MaxMemory) -> Self {
         let dd = DistributedData::new();
         let mut config = StoreConfig::default();
-        config.max_memory = Some(MaxMemory::new(1 << 40));
+        config.max_memory = Some(max_memory);
         let store = dd.start(cluster, config).await.unwrap();
         let page = StatusPage::serve(store.clone(), LOOPBACK).await.unwrap();
         Self { dd, store, page }
