@@ -343,6 +343,12 @@ impl Transaction<'_> {
         self.state.next - self.state.first_seq
     }
 
+    /// Returns [`DotStore::heap_bytes`], including this transaction's changes.
+    #[inline]
+    pub fn heap_bytes(&self) -> usize {
+        self.store.heap_bytes()
+    }
+
     /// Returns `true` if the last [overwritten](Cursor::write) path is known to be the only branch
     /// under its first name. The answer was recorded during the write, so this does not descend the
     /// tree.

@@ -60,6 +60,7 @@ mod config;
 mod control;
 mod dispatch;
 mod keyspace;
+mod memory;
 mod protocol;
 mod pubsub;
 mod random;

@@ -9,6 +9,7 @@ mod auth_and_tls;
 mod bad_input;
 mod blocking;
 mod client;
+mod client_memory;
 mod clients;
 mod cluster;
 mod concurrent;

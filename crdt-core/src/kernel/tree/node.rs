@@ -221,6 +221,14 @@ impl<'a> NodeRef<'a> {
         matches!(self.below, ChildStorage::Packed(_))
     }
 
+    /// Estimates the heap size of the subtree, including its tombstones, in O(1).
+    pub fn heap_bytes(self) -> usize {
+        match self.below {
+            ChildStorage::Packed(below) => self.events.len() + below.len(),
+            ChildStorage::OutOfLine(subtree) => subtree.heap_bytes(),
+        }
+    }
+
     /// Returns the node's live children.
     pub fn children(self) -> ChildrenRef<'a> {
         ChildrenRef {

@@ -9,6 +9,7 @@ use crdt_core::kernel::{ChildrenRef, NodeRef};
 use super::sorted_sets::{reply_members, write_all};
 use crate::keyspace::ranks::Ranked;
 use crate::keyspace::{Reader, Writer};
+use crate::memory::{Meter, NoRoom};
 use crate::protocol::arguments::{Arguments, is, to_count, to_float, to_integer, value_of};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
@@ -130,12 +131,20 @@ fn combined(
         }
     }
     let mut scores: BTreeMap<&[u8], f64> = BTreeMap::new();
+    let mut meter = Meter::default();
+    // Each member of the result is also copied into a `Ranked`.
+    let mut reserve = |member: &[u8]| -> Result<(), NoRoom> {
+        meter.add(r.memory, size_of::<Ranked>() + member.len())
+    };
     match how {
         Combine::Union => {
             for input in &inputs {
                 for (member, node) in input.members {
                     let weighted = input.score(node)?;
                     let sum = scores.get(member).map(|sum| aggregate.of(*sum, weighted));
+                    if sum.is_none() {
+                        reserve(member)?;
+                    }
                     scores.insert(member, sum.unwrap_or(weighted));
                 }
             }
@@ -155,6 +164,7 @@ fn combined(
                     sum = Some(sum.map_or(weighted, |sum| aggregate.of(sum, weighted)));
                 }
                 if let Some(sum) = sum.filter(|_| is_in_all) {
+                    reserve(member)?;
                     scores.insert(member, sum);
                 }
             }
@@ -163,6 +173,7 @@ fn combined(
             let (first, others) = inputs.split_first().ok_or(ErrorReply::SYNTAX)?;
             for (member, node) in first.members {
                 if !others.iter().any(|other| other.members.contains(member)) {
+                    reserve(member)?;
                     scores.insert(member, first.score(node)?);
                 }
             }

@@ -7,6 +7,7 @@ use crdt_core::Crdt;
 
 use crate::MAX_STRING;
 use crate::keyspace::{Reader, Ttl, Writer};
+use crate::memory::Meter;
 use crate::number::integer;
 use crate::protocol::arguments::{Arguments, index_range, is, to_integer, value_of};
 use crate::protocol::error_reply::ErrorReply;
@@ -165,6 +166,14 @@ pub(crate) fn bitop(
             "ERR BITOP NOT must be called with a single source key.",
         ));
     }
+    // A source with individually written bits is expanded into a copy.
+    let (mut len, mut sources) = (0, 0_usize);
+    for name in &args[2..] {
+        let source = bits(w.read(), name)?.len();
+        (len, sources) = (len.max(source), sources.saturating_add(source));
+    }
+    w.reserve(len)?;
+    w.read().memory.reserve(sources)?;
     let strings = args[2..].iter().map(|name| w.read().string(name));
     let strings: Vec<_> = strings.collect::<Result<_, _>>()?;
     let byte = |string: &Option<Cow<'_, [u8]>>, at: usize| {
@@ -174,12 +183,6 @@ pub(crate) fn bitop(
             .copied()
             .unwrap_or(0)
     };
-    let len = strings
-        .iter()
-        .flatten()
-        .map(|string| string.len())
-        .max()
-        .unwrap_or(0);
     let result = (0..len).map(|at| {
         let first = byte(&strings[0], at);
         match strings.len() {
@@ -387,9 +390,10 @@ fn hll_view<'a>(r: Reader<'a>, name: &[u8]) -> Result<RedisHyperLogLogView<'a>, 
 
 /// Collects the register entries of all the HyperLogLogs in `names`.
 fn elements(r: Reader<'_>, names: Arguments<'_>) -> Result<Vec<u32>, ErrorReply> {
-    let mut all = Vec::new();
+    let (mut all, mut meter) = (Vec::new(), Meter::default());
     for name in names {
         all.extend(hll_view(r, name)?.registers().iter());
+        meter.set(r.memory, all.len() * size_of::<u32>())?;
     }
     Ok(all)
 }

@@ -11,6 +11,11 @@ use crate::protocol::reply::Reply;
 type CommandResult = Result<(), ErrorReply>;
 
 pub(crate) fn dump(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
+    /// Number of copies that exist at once: the elements, the payload and the reply.
+    const COPIES: usize = 3;
+    // Measuring the value is not a lookup for the hit and miss statistics.
+    let size = Value::size_at(Reader { lookups: None, ..r }, args[0]);
+    r.memory.reserve(size.saturating_mul(COPIES))?;
     match Value::read(r, args[0])? {
         Some(value) => reply.bulk(&rdb::write(&value)?),
         None => reply.null(),
@@ -60,9 +65,12 @@ pub(crate) fn restore(
         .map_err(|_| ErrorReply::from_static("ERR Invalid TTL value, must be >= 0"))?;
     let start = if is_absolute { 0 } else { w.wall };
     let deadline = (ttl > 0).then(|| ttl.saturating_add(start));
-    let value = rdb::read(payload)?;
+    let (value, size) = rdb::read(payload, w.read().memory)?;
+    // The payload was already reserved with the command.
+    w.reserve(size.saturating_sub(payload.len()))?;
     w.delete(name);
     if deadline.is_none_or(|deadline| deadline > w.wall) {
+        w.check_fits(size)?;
         value.put(w, name, deadline)?;
     }
     reply.ok();

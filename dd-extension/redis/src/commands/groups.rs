@@ -538,7 +538,7 @@ pub(crate) fn xclaim(
         }
     }
     claim.to.touch(w, args[0], false)?;
-    let mut taken = Reply::new(reply.protocol);
+    let mut taken = Reply::within(reply.memory(), reply.protocol);
     let mut count = 0;
     for id in ids {
         count += usize::from(matches!(
@@ -547,7 +547,7 @@ pub(crate) fn xclaim(
         ));
     }
     reply.array(count);
-    reply.append_all(&taken);
+    reply.append_all(taken);
     Ok(())
 }
 
@@ -591,7 +591,8 @@ pub(crate) fn xautoclaim(
         only_ids,
     };
     claim.to.touch(w, args[0], false)?;
-    let (mut taken, mut count, mut deleted) = (Reply::new(reply.protocol), 0, Vec::new());
+    let (mut taken, mut count, mut deleted) =
+        (Reply::within(reply.memory(), reply.protocol), 0, Vec::new());
     let mut seen = 0;
     for id in ids.iter().take(max_scanned) {
         if count + deleted.len() >= wanted {
@@ -607,7 +608,7 @@ pub(crate) fn xautoclaim(
     reply.array(3);
     reply.bulk_str(&ids.get(seen).copied().unwrap_or_default().to_string());
     reply.array(count);
-    reply.append_all(&taken);
+    reply.append_all(taken);
     reply.array(deleted.len());
     deleted
         .iter()

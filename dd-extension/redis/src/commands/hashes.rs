@@ -213,7 +213,7 @@ pub(crate) fn hrandfield(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) 
         [count, option] if is(option, "WITHVALUES") => (count, true),
         _ => return Err(ErrorReply::SYNTAX),
     };
-    let chosen = random(all, random_count(count, has_values)?)?;
+    let chosen = random(r.memory, all, random_count(count, has_values)?)?;
     // RESP3 nests each pair in its own array. RESP2 uses one flat array.
     let are_pairs = has_values && reply.protocol == Protocol::Resp3;
     let replies = if has_values && !are_pairs {

@@ -131,7 +131,9 @@ pub(crate) fn keys(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Com
     let from = r
         .names(Bound::Included(prefix))
         .take_while(|name| name.starts_with(prefix));
-    let names: Vec<&[u8]> = from.filter(|name| glob::matches(pattern, name)).collect();
+    let names: Vec<&[u8]> = r
+        .memory
+        .collect(from.filter(|name| glob::matches(pattern, name)))?;
     reply.array(names.len());
     names.into_iter().for_each(|name| reply.bulk(name));
     Ok(())
@@ -227,10 +229,12 @@ pub(crate) fn copy(
 /// `moves` is set.
 fn transfer(w: &mut Writer<'_, '_>, from: &[u8], to: &[u8], moves: bool) -> CommandResult {
     let deadline = w.read().deadline(from);
-    let value = Value::read(w.read(), from)?.ok_or(ErrorReply::NO_SUCH_KEY)?;
-    if from == to {
+    if from == to && w.read().exists(from) {
         return Ok(());
     }
+    let size = Value::size_at(w.read(), from);
+    w.reserve(size)?;
+    let value = Value::read(w.read(), from)?.ok_or(ErrorReply::NO_SUCH_KEY)?;
     let list = match value {
         Value::List(_) => w.read().node::<Items>(from)?.map(|list| list.to_node()),
         _ => None,
@@ -239,6 +243,7 @@ fn transfer(w: &mut Writer<'_, '_>, from: &[u8], to: &[u8], moves: bool) -> Comm
         w.delete(from);
     }
     w.delete(to);
+    w.check_fits(size)?;
     let Some(list) = list else {
         return value.put(w, to, deadline);
     };

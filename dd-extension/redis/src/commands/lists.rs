@@ -1,6 +1,7 @@
 //! List commands.
 
 use crate::keyspace::{Reader, Writer};
+use crate::memory::{ELEMENT_OVERHEAD, Meter};
 use crate::protocol::arguments::{Arguments, index_range, is, to_count, to_integer, value_of};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
@@ -76,10 +77,12 @@ pub(super) fn take(
         End::Left => 0..count,
         End::Right => len - count..len,
     };
-    let taken = list
-        .range(range.clone())
-        .map(|item| Ok::<_, ErrorReply>(item?.0));
-    let mut taken = taken.collect::<Result<Vec<_>, _>>()?;
+    let (mut taken, mut meter) = (Vec::new(), Meter::default());
+    for item in list.range(range.clone()) {
+        let Blob(item) = item?;
+        meter.add(w.read().memory, ELEMENT_OVERHEAD + item.len())?;
+        taken.push(item);
+    }
     if end == End::Right {
         taken.reverse();
     }

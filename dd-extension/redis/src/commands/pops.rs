@@ -159,6 +159,7 @@ impl BlockingOp {
                 w.read().get::<Items>(to)?;
                 let taken = lists::take(w, name, *from, 1)?;
                 for item in &taken {
+                    w.reserve(item.len())?;
                     lists::push(w, to, &[item.as_slice()], *at)?;
                     reply.bulk(item);
                 }

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use crate::keyspace::ranks::{Limit, Ranked, Ranks};
+use crate::memory::{Memory, NoRoom};
 use crate::protocol::arguments::{Arguments, index_range, is, to_float, to_integer, value_of};
 use crate::protocol::error_reply::ErrorReply;
 
@@ -111,7 +112,12 @@ impl RangeOptions {
         Ok(())
     }
 
-    pub(super) fn members(self, ranks: &Ranks, selected: Range<usize>) -> Vec<Ranked> {
+    pub(super) fn members(
+        self,
+        memory: &Memory,
+        ranks: &Ranks,
+        selected: Range<usize>,
+    ) -> Result<Vec<Ranked>, NoRoom> {
         let (offset, count) = self.limit.unwrap_or((0, -1));
         let offset = usize::try_from(offset)
             .unwrap_or(usize::MAX)
@@ -119,14 +125,15 @@ impl RangeOptions {
         let count = usize::try_from(count)
             .unwrap_or(usize::MAX)
             .min(selected.len() - offset);
+        memory.reserve(count * size_of::<Ranked>())?;
         if !self.is_reversed {
             let start = selected.start + offset;
-            return ranks.at(start..start + count);
+            return Ok(ranks.at(start..start + count));
         }
         let end = selected.end - offset;
         let mut members = ranks.at(end - count..end);
         members.reverse();
-        members
+        Ok(members)
     }
 }
 

@@ -6,6 +6,7 @@
 
 use super::value::Value;
 use crate::MAX_STRING;
+use crate::memory::{ELEMENT_OVERHEAD, Memory, Meter, NoRoom};
 use crate::number::{float, integer};
 use crate::protocol::error_reply::ErrorReply;
 use crate::types::Blob;
@@ -148,7 +149,9 @@ fn write_text(text: &[u8], out: &mut Vec<u8>) {
     }
 }
 
-pub(super) fn read(payload: &[u8]) -> Result<Value, ErrorReply> {
+/// Decodes `payload`, and returns the value and its size. A small payload can expand to a huge
+/// value, so this stops as soon as `memory` has no room for writing what was decoded.
+pub(super) fn read(payload: &[u8], memory: &Memory) -> Result<(Value, usize), ErrorReply> {
     let wrong = ErrorReply::from_static("ERR DUMP payload version or checksum are wrong");
     let body = payload.len().checked_sub(FOOTER).ok_or(wrong.clone())?;
     let (body, mut footer) = payload.split_at(body);
@@ -163,16 +166,15 @@ pub(super) fn read(payload: &[u8]) -> Result<Value, ErrorReply> {
     {
         return Err(STREAM);
     }
-    let mut decoder = Decoder {
-        rest: body,
-        budget: MAX_STRING,
-    };
-    let value = decoder.value().ok_or(BAD_FORMAT)?;
+    let mut decoder = Decoder::new(body, memory);
+    let value = decoder.value();
+    decoder.room?;
+    let value = value.ok_or(BAD_FORMAT)?;
     match decoder.rest {
         [] if matches!(&value, Value::Text(text) if text.starts_with(b"HYLL\0") || text.starts_with(b"HYLL\x01")) => {
             Err(HYPER_LOG_LOG)
         }
-        [] => Ok(value),
+        [] => Ok((value, decoder.decoded.size())),
         _ => Err(BAD_FORMAT),
     }
 }
@@ -206,14 +208,50 @@ fn text_of(number: i64) -> Vec<u8> {
     number.to_string().into_bytes()
 }
 
+/// Receives the elements of a packed encoding. Returns `None` to stop decoding.
+type Push<'p> = &'p mut dyn FnMut(Vec<u8>) -> Option<()>;
+/// Decodes a packed encoding.
+type Unpack = fn(&[u8], Push<'_>) -> Option<()>;
+
 /// A decoder for one serialized value.
 struct Decoder<'a> {
     rest: &'a [u8],
     /// Remaining budget for decompressed bytes, since a small input can expand to a huge output.
     budget: usize,
+    memory: &'a Memory,
+    decoded: Meter,
+    /// The outcome of the last reservation.
+    room: Result<(), NoRoom>,
 }
 
-impl Decoder<'_> {
+impl<'a> Decoder<'a> {
+    fn new(body: &'a [u8], memory: &'a Memory) -> Self {
+        Self {
+            rest: body,
+            budget: MAX_STRING,
+            memory,
+            decoded: Meter::for_write(),
+            room: Ok(()),
+        }
+    }
+
+    /// Reserves memory for `bytes` more of the value.
+    fn reserve(&mut self, bytes: usize) -> Option<()> {
+        self.room = self.decoded.add(self.memory, bytes);
+        self.room.ok()
+    }
+
+    /// Reads a string, and splits it into elements with `unpack`.
+    fn packed(&mut self, unpack: Unpack) -> Option<Vec<Vec<u8>>> {
+        let mut elements = Vec::new();
+        unpack(&self.text()?, &mut |element| {
+            self.reserve(ELEMENT_OVERHEAD)?;
+            elements.push(element);
+            Some(())
+        })?;
+        Some(elements)
+    }
+
     fn value(&mut self) -> Option<Value> {
         Some(match take_byte(&mut self.rest)? {
             kind::STRING => Value::Text(self.text()?),
@@ -248,21 +286,22 @@ impl Decoder<'_> {
                 }
                 let mut members = Vec::new();
                 while !rest.is_empty() {
+                    self.reserve(ELEMENT_OVERHEAD)?;
                     members.push(text_of(take_integer(&mut rest, size)?));
                 }
                 set(members)?
             }
-            kind::LIST_ZIPLIST => list(ziplist(&self.text()?)?)?,
-            kind::HASH_ZIPLIST => hash(ziplist(&self.text()?)?)?,
-            kind::SORTED_SET_ZIPLIST => sorted_set(scored(ziplist(&self.text()?)?)?)?,
-            kind::SET_LISTPACK => set(listpack(&self.text()?)?)?,
-            kind::HASH_LISTPACK => hash(listpack(&self.text()?)?)?,
-            kind::SORTED_SET_LISTPACK => sorted_set(scored(listpack(&self.text()?)?)?)?,
+            kind::LIST_ZIPLIST => list(self.packed(ziplist)?)?,
+            kind::HASH_ZIPLIST => hash(self.packed(ziplist)?)?,
+            kind::SORTED_SET_ZIPLIST => sorted_set(scored(self.packed(ziplist)?)?)?,
+            kind::SET_LISTPACK => set(self.packed(listpack)?)?,
+            kind::HASH_LISTPACK => hash(self.packed(listpack)?)?,
+            kind::SORTED_SET_LISTPACK => sorted_set(scored(self.packed(listpack)?)?)?,
             kind::LIST_OF_ZIPLISTS => {
                 let len = self.len()?;
                 let mut items = Vec::new();
                 for _ in 0..len {
-                    items.extend(ziplist(&self.text()?)?);
+                    items.extend(self.packed(ziplist)?);
                 }
                 list(items)?
             }
@@ -273,7 +312,7 @@ impl Decoder<'_> {
                     // A large element is stored as a plain node instead of in a listpack.
                     match self.len()? {
                         1 => items.push(self.text()?),
-                        2 => items.extend(listpack(&self.text()?)?),
+                        2 => items.extend(self.packed(listpack)?),
                         _ => return None,
                     }
                 }
@@ -307,12 +346,18 @@ impl Decoder<'_> {
     }
 
     fn text(&mut self) -> Option<Vec<u8>> {
+        self.reserve(ELEMENT_OVERHEAD)?;
         match self.len_or_form()? {
-            Ok(len) => take(&mut self.rest, len).map(<[u8]>::to_vec),
+            Ok(len) => {
+                let text = take(&mut self.rest, len)?;
+                self.reserve(len)?;
+                Some(text.to_vec())
+            }
             Err(form @ 0..=2) => take_integer(&mut self.rest, 1 << form).map(text_of),
             Err(3) => {
                 let (packed, len) = (self.len()?, self.len()?);
                 self.budget = self.budget.checked_sub(len)?;
+                self.reserve(len)?;
                 decompress_lzf(take(&mut self.rest, packed)?, len)
             }
             Err(_) => None,
@@ -365,9 +410,9 @@ fn decompress_lzf(mut packed: &[u8], len: usize) -> Option<Vec<u8>> {
 }
 
 /// Decodes a listpack, the packed encoding of Redis 7.
-fn listpack(packed: &[u8]) -> Option<Vec<Vec<u8>>> {
+fn listpack(packed: &[u8], push: Push<'_>) -> Option<()> {
     const HEADER_LEN: usize = 6;
-    let (mut rest, mut all) = (packed.get(HEADER_LEN..)?, Vec::new());
+    let mut rest = packed.get(HEADER_LEN..)?;
     loop {
         let before = rest.len();
         let first = take_byte(&mut rest)?;
@@ -376,7 +421,7 @@ fn listpack(packed: &[u8]) -> Option<Vec<Vec<u8>>> {
             Some(low << 8 | usize::from(take_byte(&mut rest)?))
         };
         let element = match first {
-            0xff => return rest.is_empty().then_some(all),
+            0xff => return rest.is_empty().then_some(()),
             0..0x80 => text_of(first.into()),
             0x80..0xc0 => take(&mut rest, usize::from(first & 0x3f))?.to_vec(),
             0xc0..0xe0 => {
@@ -395,7 +440,7 @@ fn listpack(packed: &[u8]) -> Option<Vec<Vec<u8>>> {
             0xf4 => text_of(take_integer(&mut rest, 8)?),
             _ => return None,
         };
-        all.push(element);
+        push(element)?;
         // Skip the trailing length field, which exists for backward traversal.
         let len = before - rest.len();
         let limits = [0x7f, 0x3ffe, 0x1f_fffe, 0x0fff_fffe];
@@ -407,18 +452,18 @@ fn listpack(packed: &[u8]) -> Option<Vec<Vec<u8>>> {
 }
 
 /// Decodes a ziplist, the packed encoding used before Redis 7.
-fn ziplist(packed: &[u8]) -> Option<Vec<Vec<u8>>> {
+fn ziplist(packed: &[u8], push: Push<'_>) -> Option<()> {
     const HEADER_LEN: usize = 10;
-    let (mut rest, mut all) = (packed.get(HEADER_LEN..)?, Vec::new());
+    let mut rest = packed.get(HEADER_LEN..)?;
     loop {
         // Skip the length of the previous entry.
         match take_byte(&mut rest)? {
-            0xff => return rest.is_empty().then_some(all),
+            0xff => return rest.is_empty().then_some(()),
             0xfe => _ = take(&mut rest, 4)?,
             _ => {}
         }
         let first = take_byte(&mut rest)?;
-        all.push(match first {
+        push(match first {
             0..0x40 => take(&mut rest, first.into())?.to_vec(),
             0x40..0x80 => {
                 let len = usize::from(first & 0x3f) << 8 | usize::from(take_byte(&mut rest)?);
@@ -435,7 +480,7 @@ fn ziplist(packed: &[u8]) -> Option<Vec<Vec<u8>>> {
             0xfe => text_of(take_integer(&mut rest, 1)?),
             0xf1..=0xfd => text_of(i64::from(first & 0x0f) - 1),
             _ => return None,
-        });
+        })?;
     }
 }
 
@@ -477,6 +522,10 @@ fn pairs(texts: Vec<Vec<u8>>) -> Option<Vec<(Vec<u8>, Vec<u8>)>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn read(payload: &[u8]) -> Result<Value, ErrorReply> {
+        super::read(payload, &Memory::default()).map(|(value, _)| value)
+    }
 
     fn with_footer(body: &[u8]) -> Vec<u8> {
         let mut payload = [body, &VERSION.to_le_bytes()].concat();
@@ -537,10 +586,9 @@ mod tests {
 
     #[test]
     fn decompressed_size_is_limited() {
-        let mut decoder = Decoder {
-            rest: b"\xc3\x04\x04\x02abc\xc3\x04\x04\x02abc",
-            budget: 0,
-        };
+        let memory = Memory::default();
+        let mut decoder = Decoder::new(b"\xc3\x04\x04\x02abc\xc3\x04\x04\x02abc", &memory);
+        decoder.budget = 0;
         assert_eq!(decoder.text(), None);
         let packed = b"\xc3\x04\x03\x02abc\xc3\x04\x03\x02abc";
         (decoder.rest, decoder.budget) = (packed, 5);

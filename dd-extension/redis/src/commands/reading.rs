@@ -10,6 +10,7 @@ use super::groups::{Consumer, group_of, pending_capacity};
 use super::streams::reply_entry;
 use crate::keyspace::recent_positions::RecentPositions;
 use crate::keyspace::{Reader, Writer};
+use crate::memory::ELEMENT_OVERHEAD;
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::{Protocol, Reply};
 use crate::types::stream::{Id, Pending, Position, RedisStream};
@@ -135,7 +136,7 @@ impl StreamRead {
                 Start::Newest | Start::New => continue,
             };
             let entries = stream.entries().deliverable(&position, &horizon);
-            let entries: Vec<_> = entries.take(self.count).collect();
+            let entries = r.memory.collect(entries.take(self.count))?;
             if !entries.is_empty() {
                 found.push((name, stream, position, from, entries));
             }
@@ -225,7 +226,11 @@ impl StreamRead {
         } else {
             self.count
         };
-        let entries: Vec<_> = entries.take(count).collect();
+        let entries = w.read().memory.collect(entries.take(count))?;
+        if member.acknowledges {
+            // Each delivered entry is recorded as pending.
+            w.reserve(entries.len() * ELEMENT_OVERHEAD)?;
+        }
         reply_stream_header(name, entries.len(), reply);
         entries
             .iter()

@@ -6,6 +6,7 @@ use crdt_core::kernel::{ChildrenRef, NodeRef};
 
 use super::scan::{self, Scan};
 use crate::keyspace::{Reader, Writer};
+use crate::memory::{ELEMENT_OVERHEAD, Memory, Meter, size_of_all};
 use crate::protocol::arguments::{Arguments, is, to_count, to_integer};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
@@ -130,11 +131,14 @@ pub(crate) fn spop(
         _ => return Err(ErrorReply::SYNTAX),
     };
     let all = members(w.read(), args[0])?;
-    let indexes = sample(all.len(), count.unwrap_or(1));
-    let chosen: Vec<Vec<u8>> = at_indexes(all, &indexes)
-        .into_iter()
-        .map(|(name, _)| name.to_vec())
-        .collect();
+    let memory = w.read().memory;
+    let picked = random(
+        memory,
+        all,
+        i64::try_from(count.unwrap_or(1)).unwrap_or(i64::MAX),
+    )?;
+    memory.reserve(picked.iter().map(|(name, _)| name.len()).sum())?;
+    let chosen: Vec<Vec<u8>> = picked.into_iter().map(|(name, _)| name.to_vec()).collect();
     if !chosen.is_empty() {
         let mut set = w.edit::<RedisSet>(args[0])?;
         for member in &chosen {
@@ -168,6 +172,7 @@ pub(super) fn random_count(arg: &[u8], are_pairs: bool) -> Result<i64, ErrorRepl
 /// Picks up to `count` distinct random children. If `count` is negative, picks `-count` children
 /// and allows repeats.
 pub(super) fn random<'a>(
+    memory: &Memory,
     all: ChildrenRef<'a>,
     count: i64,
 ) -> Result<Vec<(&'a [u8], NodeRef<'a>)>, ErrorReply> {
@@ -176,13 +181,15 @@ pub(super) fn random<'a>(
     const MAX_REPEATED: u64 = 1_000_000;
     if count >= 0 {
         let count = usize::try_from(count).unwrap_or(usize::MAX);
+        // The set of indexes needs about as much again as the result.
+        memory.reserve(count.min(all.len()) * 2 * size_of::<(&[u8], NodeRef<'_>)>())?;
         return Ok(at_indexes(all, &sample(all.len(), count)));
     }
     if count.unsigned_abs() > MAX_REPEATED {
         return Err(ErrorReply::new("ERR value is out of range"));
     }
     let drawn = (0..count.unsigned_abs()).filter_map(|_| all.nth(below(all.len())));
-    Ok(drawn.collect())
+    Ok(memory.collect(drawn)?)
 }
 
 pub(crate) fn srandmember(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
@@ -195,7 +202,7 @@ pub(crate) fn srandmember(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply)
         [count] => count,
         _ => return Err(ErrorReply::SYNTAX),
     };
-    let chosen = random(all, random_count(count, false)?)?;
+    let chosen = random(r.memory, all, random_count(count, false)?)?;
     reply.array(chosen.len());
     chosen
         .into_iter()
@@ -243,7 +250,12 @@ fn combined<'a>(
         .collect::<Result<Vec<_>, _>>()?;
     let all = |set: ChildrenRef<'a>| set.iter().map(|(member, _)| member);
     if how == Combine::Union {
-        let union: BTreeSet<&[u8]> = sets.into_iter().flat_map(all).collect();
+        let (mut union, mut meter) = (BTreeSet::new(), Meter::default());
+        for member in sets.into_iter().flat_map(all) {
+            if union.insert(member) {
+                meter.add(r.memory, ELEMENT_OVERHEAD)?;
+            }
+        }
         return Ok(union.into_iter().collect());
     }
     if how == Combine::Intersection {
@@ -256,7 +268,7 @@ fn combined<'a>(
         Combine::Intersection => others.iter().all(|set| set.contains(member)),
         _ => !others.iter().any(|set| set.contains(member)),
     };
-    Ok(all(*first).filter(stays).collect())
+    Ok(r.memory.collect(all(*first).filter(stays))?)
 }
 
 fn reply_combined(
@@ -278,8 +290,11 @@ fn store(
     how: Combine,
 ) -> CommandResult {
     let members = combined(w.read(), &args[1..], how)?;
+    let size = size_of_all(&members);
+    w.reserve(size)?;
     let members: Vec<Vec<u8>> = members.into_iter().map(<[u8]>::to_vec).collect();
     w.delete(args[0]);
+    w.check_fits(size)?;
     let mut set = w.edit::<RedisSet>(args[0])?;
     for member in &members {
         set.insert(member);

@@ -6,6 +6,7 @@ use std::cmp::Ordering;
 
 use super::sorted_sets::ranks;
 use crate::keyspace::{Reader, Writer};
+use crate::memory::{ELEMENT_OVERHEAD, Meter};
 use crate::number::float;
 use crate::protocol::arguments::{Arguments, is, to_integer, value_of};
 use crate::protocol::error_reply::ErrorReply;
@@ -60,11 +61,16 @@ impl<'a> Sort<'a> {
 
     /// Returns the elements of the key `name`, sorted and with `LIMIT` applied.
     fn elements(&self, r: Reader<'_>, name: &[u8]) -> Result<Vec<Vec<u8>>, ErrorReply> {
+        /// Memory for the elements and their weights, as a multiple of the value's size.
+        const FACTOR: usize = 4;
+        r.memory
+            .reserve(r.value_size(name).saturating_mul(FACTOR))?;
         let mut all = elements(r, name)?;
         if self.is_sorted() {
+            let mut meter = Meter::default();
             let mut weighted = all
                 .into_iter()
-                .map(|element| Ok((self.weight(r, &element)?, element)))
+                .map(|element| Ok((self.weight(r, &element, &mut meter)?, element)))
                 .collect::<Result<Vec<(Weight, Vec<u8>)>, ErrorReply>>()?;
             weighted.sort_by(|a, b| {
                 let order = a.0.compare(&b.0, || a.1.cmp(&b.1));
@@ -87,12 +93,18 @@ impl<'a> Sort<'a> {
     }
 
     /// Returns the sort key of `element`.
-    fn weight(&self, r: Reader<'_>, element: &[u8]) -> Result<Weight, ErrorReply> {
+    fn weight(
+        &self,
+        r: Reader<'_>,
+        element: &[u8],
+        meter: &mut Meter,
+    ) -> Result<Weight, ErrorReply> {
         let value = match self.by {
             Some(by) => look_up(r, by, element)?,
             None => Some(element.to_vec()),
         };
         if self.by_text {
+            meter.add(r.memory, value.as_ref().map_or(0, Vec::len))?;
             return Ok(Weight::Text(value));
         }
         let number = value.map_or(Some(0.0), |value| float(&value));
@@ -106,12 +118,20 @@ impl<'a> Sort<'a> {
         if self.gets.is_empty() {
             return Ok(elements.into_iter().map(Some).collect());
         }
-        let all = elements.iter().flat_map(|element| {
-            let gets = self.gets.iter();
-            gets.map(move |pattern| look_up(r, pattern, element))
-        });
-        all.collect()
+        let (mut results, mut meter) = (Vec::new(), Meter::default());
+        for element in &elements {
+            for pattern in &self.gets {
+                let result = look_up(r, pattern, element)?;
+                meter.add(r.memory, result_size(result.as_deref()))?;
+                results.push(result);
+            }
+        }
+        Ok(results)
     }
+}
+
+fn result_size(result: Option<&[u8]>) -> usize {
+    ELEMENT_OVERHEAD + result.map_or(0, <[u8]>::len)
 }
 
 enum Weight {
@@ -170,7 +190,12 @@ fn look_up(r: Reader<'_>, pattern: &[u8], element: &[u8]) -> Result<Option<Vec<u
     let name = [before, element, suffix].concat();
     let value = match field {
         // A key of the wrong type is treated as missing.
-        None => return Ok(r.string(&name).ok().flatten().map(Cow::into_owned)),
+        None => {
+            return match r.string(&name) {
+                Err(error) if error.aborts_transaction() => Err(error),
+                string => Ok(string.ok().flatten().map(Cow::into_owned)),
+            };
+        }
         Some(field) => {
             let hash = r.get::<Hash>(&name).ok().flatten();
             hash.and_then(|hash| hash.get(field))
@@ -203,7 +228,13 @@ pub(crate) fn sort(
         reply_results(&results, reply);
         return Ok(());
     };
+    let size = results
+        .iter()
+        .map(|result| result_size(result.as_deref()))
+        .sum();
+    w.reserve(size)?;
     w.delete(to);
+    w.check_fits(size)?;
     if !results.is_empty() {
         let items = results
             .iter()

@@ -8,6 +8,7 @@ use super::scan::{self, Scan};
 use super::sets::{random, random_count};
 use crate::keyspace::ranks::{Ranked, Ranks};
 use crate::keyspace::{Reader, Writer};
+use crate::memory::ELEMENT_OVERHEAD;
 use crate::number::float_in_billionths;
 use crate::protocol::arguments::{Arguments, is, to_count, to_float};
 use crate::protocol::error_reply::ErrorReply;
@@ -32,7 +33,7 @@ fn score_of(r: Reader<'_>, name: &[u8], member: &[u8]) -> Result<Option<f64>, Er
 
 pub(super) fn ranks(r: Reader<'_>, name: &[u8]) -> Result<Ranks, ErrorReply> {
     let node = r.node::<RedisSortedSet>(name)?;
-    r.indexes.ranks(name, node)
+    r.indexes.ranks(r.memory, name, node)
 }
 
 /// Adds `by` to a score and returns the result. If the counter can't represent `by`, the score is
@@ -226,7 +227,13 @@ pub(super) fn reply_members(members: &[Ranked], has_scores: bool, reply: &mut Re
 
 /// Stores `members` as the sorted set `name`, replacing any existing value.
 pub(super) fn write_all(w: &mut Writer<'_, '_>, name: &[u8], members: &[Ranked]) -> CommandResult {
+    let sizes = members
+        .iter()
+        .map(|ranked| ELEMENT_OVERHEAD + ranked.member.len());
+    let size = sizes.sum();
+    w.reserve(size)?;
     w.delete(name);
+    w.check_fits(size)?;
     if !members.is_empty() {
         let mut set = w.edit::<RedisSortedSet>(name)?;
         for ranked in members {
@@ -268,7 +275,7 @@ fn members_in_range(
     let bounds = Bounds::parse(by, args[1], args[2], options.is_reversed)?;
     let ranks = ranks(r, args[0])?;
     let selected = bounds.rank_range(&ranks, options.is_reversed);
-    Ok(options.members(&ranks, selected))
+    Ok(options.members(r.memory, &ranks, selected)?)
 }
 
 fn list(
@@ -379,7 +386,7 @@ fn take(
         limit: Some((0, i64::try_from(count).unwrap_or(i64::MAX))),
         ..RangeOptions::default()
     };
-    let members = taken.members(&ranks, 0..ranks.len());
+    let members = taken.members(w.read().memory, &ranks, 0..ranks.len())?;
     remove(w, name, &members)?;
     Ok(members)
 }
@@ -482,7 +489,12 @@ pub(crate) fn zrandmember(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply)
         _ => return Err(ErrorReply::SYNTAX),
     };
     let count = random_count(count, has_scores)?;
-    let chosen = random(members(r, args[0])?, count)?.into_iter();
+    let chosen = random(r.memory, members(r, args[0])?, count)?;
+    let sizes = chosen
+        .iter()
+        .map(|(member, _)| size_of::<Ranked>() + member.len());
+    r.memory.reserve(sizes.sum())?;
+    let chosen = chosen.into_iter();
     let chosen = chosen.map(|(member, node)| Ok(Ranked::new(score_at(node)?, member)));
     reply_members(
         &chosen.collect::<Result<Vec<_>, ErrorReply>>()?,

@@ -20,7 +20,11 @@ type CommandResult = Result<(), ErrorReply>;
 
 /// Returns a copy of the string at the key `name`.
 fn read(reader: Reader<'_>, name: &[u8]) -> Result<Option<Vec<u8>>, ErrorReply> {
-    Ok(reader.string(name)?.map(Cow::into_owned))
+    let string = reader.string(name)?;
+    if let Some(Cow::Borrowed(stored)) = string {
+        reader.memory.reserve(stored.len())?;
+    }
+    Ok(string.map(Cow::into_owned))
 }
 
 fn put(w: &mut Writer<'_, '_>, name: &[u8], value: &[u8], ttl: Ttl) -> CommandResult {
@@ -256,6 +260,7 @@ pub(crate) fn append(
         .unwrap_or_default();
     let len = previous.len() + args[1].len();
     check_len(len)?;
+    w.reserve(previous.len())?;
     w.set_parts(args[0], &[&previous[..], args[1]], Ttl::Keep);
     reply.count(len);
     Ok(())
@@ -286,6 +291,8 @@ pub(crate) fn setrange(
     if !args[2].is_empty() {
         let end = start.saturating_add(args[2].len());
         check_len(end)?;
+        // The whole string is rewritten. The argument was already reserved with the command.
+        w.reserve(value.len().max(end) - args[2].len())?;
         if value.len() < end {
             value.resize(end, 0);
         }

@@ -42,6 +42,13 @@ pub(super) enum Value {
 }
 
 impl Value {
+    /// Returns the size of the value at the key `name` for a reservation, without copying it.
+    pub(super) fn size_at(r: Reader<'_>, name: &[u8]) -> usize {
+        // A sparse bitmap is copied as a whole string. Other types have no such length.
+        let bits = r.bits(name).ok().flatten();
+        r.value_size(name).max(bits.map_or(0, |bits| bits.len()))
+    }
+
     /// Copies the value at the key `name`. Returns `None` if the key does not exist.
     pub(super) fn read(r: Reader<'_>, name: &[u8]) -> Result<Option<Self>, ErrorReply> {
         let each =

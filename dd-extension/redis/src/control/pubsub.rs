@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use dd_store::StoreError;
+
 use crate::command::{CommandResult, Next};
 use crate::keyspace::Writer;
 use crate::protocol::arguments::Arguments;
@@ -27,6 +29,16 @@ fn send(
 ) -> CommandResult {
     let channel = internal_name(by, args[0]);
     let node = shared.store.node().as_str();
+    if !w.is_alone && w.data_and_limit().is_some() {
+        // The quota only knows this node's limit, and another member's may be lower.
+        if let Err(error @ StoreError::OutOfMemory { .. }) = shared.store.by_bytes().check_memory()
+        {
+            return Err(error.into());
+        }
+        shared
+            .message_quota
+            .admit(w, node, channel.len() + args[1].len())?;
+    }
     let number = shared.next_message(w.wall);
     relay::publish(w, (node, number), &channel, args[1]);
     let local = shared.channels.count_subscribers(&channel);
@@ -65,7 +77,8 @@ fn add(
     let channels = &s.shared.channels;
     let subscriber = s
         .subscriber
-        .get_or_insert_with(|| Subscriber::new(channels));
+        .get_or_insert_with(|| Subscriber::new(channels, &s.client.buffers));
+    subscriber.reserve(args)?;
     for name in args {
         if !subscriber.subscribe(by, name) {
             let text = format!("ERR cannot have more than {MAX_SUBSCRIPTIONS} subscriptions");

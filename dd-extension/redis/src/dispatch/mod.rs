@@ -83,7 +83,7 @@ impl Session {
                 queue.is_refused = true;
                 return Err(ErrorReply::NOT_IN_MULTI);
             }
-            queue.add(argv)?;
+            queue.add(&self.shared.memory, argv)?;
             reply.simple_string("QUEUED");
             return Ok(Next::Continue);
         }
@@ -94,7 +94,10 @@ impl Session {
                 check_flush(args)?;
                 return Ok(Next::Flush);
             }
-            Run::Plain(run) => run(args, reply)?,
+            Run::Plain(run) => {
+                run(args, reply)?;
+                reply.take_refusal()?;
+            }
             Run::Table(run) | Run::Subcommands(run) => run(&COMMANDS, args, reply)?,
             Run::Blocking(request) => {
                 self.shared.check_ready()?;
@@ -225,7 +228,7 @@ impl Session {
                     reply.error(&error);
                 }
             }
-            Ok(())
+            Ok(reply.take_refusal()?)
         });
         if matches!(&result, Err(error) if *error == ErrorReply::SCRIPT_TIMEOUT)
             && !is_long_script_thread()

@@ -103,6 +103,7 @@ impl Pipeline<'_> {
             let is_batchable =
                 |command: &Command, argc| can_batch(command, argc, has_memory, is_alone);
             self.run_while(is_batchable, |command, args, reply| {
+                w.reset_budget();
                 w.attempt(|w: &mut Writer<'_, '_>| {
                     run_on(command, shared, Keys::Write(w), args, reply)
                 })

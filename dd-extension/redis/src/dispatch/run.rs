@@ -8,6 +8,7 @@ use dd_gossip::UpdateError;
 use crate::command::{Command, CommandResult, Run};
 use crate::dispatch::table::COMMANDS;
 use crate::keyspace::Keys;
+use crate::memory::size_of_all;
 use crate::protocol::arguments::{Arguments, to_integer};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
@@ -19,7 +20,31 @@ const NOT_IN_SCRIPT: ErrorReply =
     ErrorReply::from_static("ERR This Redis command is not allowed from script");
 
 /// Runs `command` without blocking. Session commands and `EXEC` are rejected.
+///
+/// If the command or its reply needs too much memory, this fails with an error that aborts the
+/// transaction.
 pub(crate) fn run_on(
+    command: &'static Command,
+    shared: &Shared,
+    mut keys: Keys<'_, '_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
+    if let Keys::Write(w) = &keys
+        && (command.grows || matches!(command.run, Run::Publish(_)))
+    {
+        w.reserve(size_of_all(args))?;
+    }
+    let result = run_handler(command, shared, keys.borrow(), args, reply);
+    reply.take_refusal()?;
+    result?;
+    match &keys {
+        Keys::Write(w) if command.grows => w.check_growth(),
+        _ => Ok(()),
+    }
+}
+
+fn run_handler(
     command: &'static Command,
     shared: &Shared,
     mut keys: Keys<'_, '_, '_>,
@@ -69,6 +94,8 @@ fn eval(
     {
         w.tx.make_atomic_if_few();
     }
+    // The script gets a copy of its arguments.
+    shared.memory.reserve(size_of_all(rest))?;
     let script = shared.scripts.find(by, args[0])?;
     let oom_error = match script.allows_oom {
         Some(true) => None,
@@ -84,8 +111,18 @@ fn eval(
         oom_error,
         time: None,
     };
-    let mut call = |argv: &[&[u8]], reply: &mut Reply| calls.run(argv, reply);
-    shared.scripts.run(&script, names, &mut call, reply)
+    // A script can catch any error. After one that aborts the transaction, it must still fail.
+    let mut abort: Option<ErrorReply> = None;
+    let mut call = |argv: &[&[u8]], reply: &mut Reply| match &abort {
+        Some(error) => Err(error.clone()),
+        None => {
+            let result = calls.run(argv, reply);
+            abort = result.clone().err().filter(ErrorReply::aborts_transaction);
+            result
+        }
+    };
+    let result = shared.scripts.run(&script, names, &mut call, reply);
+    abort.map_or(result, Err)
 }
 
 /// The context for the commands that one script invocation calls.

@@ -4,6 +4,7 @@
 //! type. A *name* is a key as the client sends it, and can be any byte string. It is escaped to
 //! form a valid store key.
 
+pub(crate) mod budget;
 pub(crate) mod cursors;
 pub(crate) mod effects;
 pub(crate) mod gaps;
@@ -19,10 +20,12 @@ use crdt_core::kernel::NodeRef;
 use crdt_core::{Context, Crdt};
 use dd_gossip::{KeyValues, Transaction, Values};
 
+use crate::keyspace::budget::WriteBudget;
 use crate::keyspace::cursors::Cursors;
 use crate::keyspace::effects::Effects;
 use crate::keyspace::gaps::StalledOrigins;
 use crate::keyspace::ranks::Indexes;
+use crate::memory::Memory;
 use crate::protocol::error_reply::ErrorReply;
 use crate::types::bits::{Bits, RedisBits, RedisBitsEdit};
 use crate::types::stream::Horizon;
@@ -69,6 +72,7 @@ pub(crate) struct Reader<'a> {
     pub(crate) context: &'a Context,
     pub(crate) stalled: &'a StalledOrigins,
     pub(crate) indexes: &'a Indexes,
+    pub(crate) memory: &'a Memory,
     /// The scan cursors of the client that is reading.
     pub(crate) cursors: &'a Cursors,
     /// Wall-clock time in milliseconds since the Unix epoch.
@@ -149,12 +153,17 @@ impl<'a> Reader<'a> {
 
     /// Returns the string at `name`, or `None` if the key does not exist.
     pub(crate) fn string(self, name: &[u8]) -> Result<Option<Cow<'a, [u8]>>, ErrorReply> {
-        let parts = self.string_parts(name)?;
-        Ok(parts.map(|(whole, bits)| match bits {
+        match self.string_parts(name)? {
+            None => Ok(None),
             // The common case.
-            None => whole,
-            bits => Bits::new(whole, RedisBits::view(bits)).into_bytes(),
-        }))
+            Some((whole, None)) => Ok(Some(whole)),
+            Some((whole, bits)) => {
+                // A single stored bit can stand for a string of many megabytes.
+                let bits = Bits::new(whole, RedisBits::view(bits));
+                self.memory.reserve(bits.len())?;
+                Ok(Some(bits.into_bytes()))
+            }
+        }
     }
 
     pub(crate) fn exists(self, name: &[u8]) -> bool {
@@ -217,6 +226,7 @@ pub(crate) struct Writer<'t, 'a> {
     pub(crate) tx: &'t mut Transaction<'a>,
     pub(crate) stalled: &'t StalledOrigins,
     pub(crate) indexes: &'t Indexes,
+    pub(crate) budget: &'t WriteBudget<'t>,
     pub(crate) cursors: &'t Cursors,
     /// Wall-clock time in milliseconds since the Unix epoch.
     pub(crate) wall: u64,
@@ -257,6 +267,7 @@ impl Writer<'_, '_> {
             context: self.tx.context(),
             stalled: self.stalled,
             indexes: self.indexes,
+            memory: self.budget.memory,
             cursors: self.cursors,
             wall: self.wall,
             lookups: None,
@@ -270,7 +281,7 @@ impl Writer<'_, '_> {
         part: impl FnOnce(&mut Writer<'_, '_>) -> Result<R, ErrorReply>,
     ) -> Result<R, ErrorReply> {
         let (indexes, cursors) = (self.indexes, self.cursors);
-        let stalled = self.stalled;
+        let (stalled, budget) = (self.stalled, self.budget);
         let (wall, is_alone) = (self.wall, self.is_alone);
         let (before, effects) = (self.effects.savepoint(), &mut *self.effects);
         let result = self.tx.attempt(|tx| {
@@ -278,6 +289,7 @@ impl Writer<'_, '_> {
                 tx,
                 stalled,
                 indexes,
+                budget,
                 cursors,
                 wall,
                 is_alone,
@@ -321,6 +333,7 @@ impl Writer<'_, '_> {
             return read(Text::view(values.map_or(Ok(None), node_of::<Text>)?));
         }
         if let Some(whole) = self.read().string(name)?.map(Cow::into_owned) {
+            self.reserve(whole.len())?;
             self.set(name, &whole, Ttl::Keep);
         }
         read(self.read().view::<Text>(name)?)

@@ -11,6 +11,7 @@ use crdt_core::kernel::{Node, NodeRef};
 use crdt_core::{CowMap, Crdt, Group, Measure, Name};
 use parking_lot::Mutex;
 
+use crate::memory::{Memory, Meter};
 use crate::protocol::error_reply::ErrorReply;
 use crate::types::{RedisSortedSet, ScoreView, score};
 
@@ -172,17 +173,21 @@ struct Index {
 }
 
 impl Index {
-    fn update(&mut self, node: Option<NodeRef<'_>>) -> Result<(), ErrorReply> {
+    fn update(&mut self, memory: &Memory, node: Option<NodeRef<'_>>) -> Result<(), ErrorReply> {
         let previous = self.of.take();
         let now = node.map(NodeRef::to_node);
-        // If a score fails to decode, the index is left empty and is rebuilt on the next call.
+        // After an error, the index is left empty and is rebuilt on the next call.
         let mut ranks = std::mem::take(&mut self.ranks);
         let ranked = |member: &[u8], view: &ScoreView<'_>| {
             Ok::<_, ErrorReply>(Ranked::new(score(view)?, member))
         };
         let [new, old] =
             [&now, &previous].map(|node| RedisSortedSet::view(node.as_ref().map(Node::as_ref)));
+        let mut added = Meter::default();
         for (member, new, old) in new.differences(&old) {
+            if old.is_none() {
+                added.add(memory, size_of::<Ranked>() + member.len())?;
+            }
             if let Some(view) = old {
                 ranks.0.remove(&ranked(&member, &view)?);
             }
@@ -210,6 +215,7 @@ impl Indexes {
     /// order.
     pub(crate) fn ranks(
         &self,
+        memory: &Memory,
         name: &[u8],
         node: Option<NodeRef<'_>>,
     ) -> Result<Ranks, ErrorReply> {
@@ -219,12 +225,12 @@ impl Indexes {
                 self.0.lock().by_name.remove(name);
             }
             let mut index = Index::default();
-            index.update(node)?;
+            index.update(memory, node)?;
             return Ok(index.ranks);
         }
         let index = self.0.lock().index(name);
         let mut index = index.lock();
-        index.update(node)?;
+        index.update(memory, node)?;
         Ok(index.ranks.clone())
     }
 

@@ -6,6 +6,7 @@ use crdt_core::kernel::Node;
 use dd_gossip::Values;
 
 use crate::keyspace::{Reader, key_of};
+use crate::memory::{Meter, size_of_all};
 use crate::protocol::error_reply::ErrorReply;
 use crate::types::bits::RedisBits;
 use crate::types::hyper_log_log::RedisHyperLogLog;
@@ -21,7 +22,7 @@ type State = Option<(Vec<(Vec<u8>, Node)>, Option<u64>)>;
 
 /// The keys that one client is watching.
 #[derive(Default)]
-pub(crate) struct Watched(Vec<(Vec<u8>, State)>);
+pub(crate) struct Watched(Vec<(Vec<u8>, State)>, Meter);
 
 /// Takes a snapshot of everything stored under `key`.
 pub(crate) fn state(values: Values<'_>, key: &[u8]) -> State {
@@ -79,6 +80,7 @@ impl Watched {
                 "ERR cannot watch more than {MAX_WATCHED} keys: call EXEC, DISCARD or UNWATCH first"
             )));
         }
+        self.1.add(r.memory, size_of_all(names))?;
         let state = |name| state(r.values, &key_of(name));
         let states = names.iter().map(|name| (name.to_vec(), state(name)));
         self.0.extend(states);

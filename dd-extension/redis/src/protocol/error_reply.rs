@@ -8,6 +8,8 @@ use dd_gossip::UpdateError;
 
 use dd_store::StoreError;
 
+use crate::memory::NoRoom;
+
 /// The error reply of a failed command. A failed command has written nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ErrorReply {
@@ -116,6 +118,15 @@ impl From<UpdateError> for ErrorReply {
             _ => "ERR",
         };
         Self::new(format!("{code} {error}"))
+    }
+}
+
+impl From<NoRoom> for ErrorReply {
+    fn from(_: NoRoom) -> Self {
+        let text = "OOM this node has too little free memory for a command or reply of this size: \
+                    split it up, or give the node more memory";
+        // The command may have stopped halfway through its writes.
+        Self::from_static(text).aborting_transaction()
     }
 }
 

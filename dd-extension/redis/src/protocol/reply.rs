@@ -1,5 +1,6 @@
 //! Encodes replies in RESP2 or RESP3, whichever the client selected.
 
+use crate::memory::{Memory, NoRoom, SMALL, STEP};
 use crate::number::float_text;
 use crate::protocol::error_reply::ErrorReply;
 
@@ -20,7 +21,12 @@ pub(crate) enum Protocol {
 pub(crate) struct Reply {
     bytes: Vec<u8>,
     pub(crate) protocol: Protocol,
+    memory: Memory,
+    /// The length up to which `bytes` may grow without another check.
+    allowed: usize,
     is_too_large: bool,
+    /// Whether output was dropped because a reservation failed.
+    is_refused: bool,
 }
 
 impl Reply {
@@ -31,9 +37,27 @@ impl Reply {
         }
     }
 
-    /// Appends the replies buffered in `other`.
-    pub(crate) fn append_all(&mut self, other: &Self) {
-        self.append(&[&other.bytes]);
+    /// Creates a buffer that reserves its space from `memory`.
+    pub(crate) fn within(memory: &Memory, protocol: Protocol) -> Self {
+        Self {
+            memory: memory.clone(),
+            ..Self::new(protocol)
+        }
+    }
+
+    pub(crate) fn memory(&self) -> &Memory {
+        &self.memory
+    }
+
+    /// Appends the replies buffered in `other`. If this buffer is empty, nothing is copied.
+    pub(crate) fn append_all(&mut self, other: Self) {
+        self.is_too_large |= other.is_too_large;
+        self.is_refused |= other.is_refused;
+        if self.bytes.is_empty() {
+            self.bytes = other.bytes;
+        } else {
+            self.append(&[&other.bytes]);
+        }
     }
 
     pub(crate) fn bytes(&self) -> &[u8] {
@@ -45,6 +69,7 @@ impl Reply {
         const RETAINED_CAPACITY: usize = 64 * 1024;
         self.bytes.clear();
         self.bytes.shrink_to(RETAINED_CAPACITY);
+        (self.allowed, self.is_refused) = (SMALL, false);
     }
 
     /// Discards everything after the first `len` bytes.
@@ -63,16 +88,45 @@ impl Reply {
         self.append(&[bytes]);
     }
 
-    /// Returns `true` if output was dropped because it would have exceeded [`MAX_REPLY`].
+    /// Returns `true` if output was dropped, for lack of memory or because it would have exceeded
+    /// [`MAX_REPLY`]. The buffer must not be sent in that case.
     pub(crate) fn is_too_large(&self) -> bool {
-        self.is_too_large
+        self.is_too_large || self.is_refused
+    }
+
+    /// Fails if output was dropped for lack of memory since the last call. The caller must then
+    /// [truncate](Self::truncate) the incomplete reply.
+    #[inline]
+    pub(crate) fn take_refusal(&mut self) -> Result<(), NoRoom> {
+        match std::mem::take(&mut self.is_refused) {
+            true => Err(NoRoom),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns `true` if the buffer may grow to `len` bytes, and records the reason otherwise.
+    #[cold]
+    fn make_room(&mut self, len: usize) -> bool {
+        if len > MAX_REPLY {
+            self.is_too_large = true;
+            return false;
+        }
+        let allowed = if len <= SMALL { SMALL } else { len + STEP };
+        // Reserve the whole length, because the vector is copied when it runs out of capacity.
+        self.is_refused = self.is_refused || self.memory.reserve(allowed).is_err();
+        self.allowed = if self.is_refused {
+            0
+        } else {
+            allowed.min(MAX_REPLY)
+        };
+        !self.is_refused
     }
 
     #[inline]
     fn append(&mut self, parts: &[&[u8]]) {
         let len: usize = parts.iter().map(|part| part.len()).sum();
-        if self.bytes.len() + len > MAX_REPLY {
-            self.is_too_large = true;
+        let len = self.bytes.len() + len;
+        if len > self.allowed && !self.make_room(len) {
             return;
         }
         parts

@@ -85,6 +85,12 @@ impl Requests {
         self.bytes.len()
     }
 
+    /// Returns the memory that the unconsumed input needs, in bytes.
+    pub(crate) fn pending_bytes(&self) -> usize {
+        let per_argument = size_of::<Range<usize>>() + size_of::<&[u8]>();
+        self.bytes.len() - self.start + self.arguments.len() * per_argument
+    }
+
     /// Returns `true` if there is unconsumed input, such as a partial command.
     pub(crate) fn is_incomplete(&self) -> bool {
         self.start < self.bytes.len()

@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
+use crate::memory::buffers::Buffers;
+use crate::memory::{Memory, Meter, NoRoom};
 use crate::protocol::glob;
 
 /// Maximum number of bytes of messages queued for one subscriber. A subscriber that falls further
@@ -16,6 +18,8 @@ use crate::protocol::glob;
 pub const MAX_UNREAD: usize = 32 * 1024 * 1024;
 /// Maximum number of channels and patterns that one client can subscribe to.
 pub const MAX_SUBSCRIPTIONS: usize = 100_000;
+/// Bytes that a subscription uses in the registry, on top of its name.
+const SUBSCRIPTION_OVERHEAD: usize = 256;
 
 /// A message queued for a subscriber.
 #[derive(Clone, Debug)]
@@ -36,7 +40,7 @@ impl Message {
 
 /// The registry of this node's subscribers.
 #[derive(Debug, Default)]
-pub(crate) struct Channels(Mutex<Registry>, Notify);
+pub(crate) struct Channels(Mutex<Registry>, Notify, Memory);
 
 #[derive(Debug, Default)]
 struct Registry {
@@ -54,7 +58,8 @@ type Target = (bool, Arc<[u8]>);
 #[derive(Debug)]
 struct Queue {
     messages: UnboundedSender<Message>,
-    unread: Arc<AtomicUsize>,
+    buffers: Arc<Buffers>,
+    meter: Meter,
 }
 
 /// One client's subscriptions and message queue. Dropping it unsubscribes from everything.
@@ -62,7 +67,10 @@ struct Queue {
 pub(crate) struct Subscriber {
     id: u64,
     messages: UnboundedReceiver<Message>,
-    unread: Arc<AtomicUsize>,
+    buffers: Arc<Buffers>,
+    /// The memory that the subscriptions use, in bytes.
+    names_bytes: usize,
+    meter: Meter,
     channels: Arc<Channels>,
     names: BTreeSet<Arc<[u8]>>,
     patterns: BTreeSet<Arc<[u8]>>,
@@ -99,6 +107,10 @@ pub(crate) fn internal_name(by: SubscriptionKind, name: &[u8]) -> Arc<[u8]> {
     }
 }
 
+fn subscription_size(name: &[u8]) -> usize {
+    SUBSCRIPTION_OVERHEAD + name.len()
+}
+
 impl Registry {
     fn by(&mut self, by: SubscriptionKind) -> &mut BTreeMap<Arc<[u8]>, BTreeSet<u64>> {
         match by {
@@ -133,6 +145,10 @@ impl Registry {
 }
 
 impl Channels {
+    pub(crate) fn new(memory: Memory) -> Self {
+        Self(Mutex::default(), Notify::new(), memory)
+    }
+
     /// Returns the number of local subscriptions that match `channel`, including patterns.
     pub(crate) fn count_subscribers(&self, channel: &[u8]) -> usize {
         self.0.lock().subscribers_of(channel).len()
@@ -152,12 +168,19 @@ impl Channels {
                 channel: Arc::clone(&channel),
                 text: Arc::clone(&text),
             };
-            let Some(queue) = registry.queues.get(id) else {
+            let Some(queue) = registry.queues.get_mut(id) else {
                 continue;
             };
-            let unread = queue.unread.fetch_add(message.len(), Ordering::Relaxed);
-            if unread > MAX_UNREAD || queue.messages.send(message).is_err() {
-                // Dropping the sender closes the queue, which makes the connection shut down.
+            let unread = queue
+                .buffers
+                .messages
+                .fetch_add(message.len(), Ordering::Relaxed);
+            if unread > MAX_UNREAD
+                || queue.meter.set(&self.2, unread + message.len()).is_err()
+                || queue.messages.send(message).is_err()
+            {
+                // A connection that is stuck in a write would keep its queue until it times out.
+                queue.buffers.evict();
                 registry.queues.remove(id);
             }
         }
@@ -219,23 +242,25 @@ impl Channels {
 }
 
 impl Subscriber {
-    pub(crate) fn new(channels: &Arc<Channels>) -> Self {
+    pub(crate) fn new(channels: &Arc<Channels>, buffers: &Arc<Buffers>) -> Self {
         let (sender, messages) = unbounded_channel();
-        let unread = Arc::<AtomicUsize>::default();
         let mut registry = channels.0.lock();
         registry.last_id += 1;
         let id = registry.last_id;
         let queue = Queue {
             messages: sender,
-            unread: Arc::clone(&unread),
+            buffers: Arc::clone(buffers),
+            meter: Meter::default(),
         };
         registry.queues.insert(id, queue);
         drop(registry);
         Self {
             id,
             messages,
-            unread,
+            buffers: Arc::clone(buffers),
+            meter: Meter::default(),
             channels: Arc::clone(channels),
+            names_bytes: 0,
             names: BTreeSet::new(),
             patterns: BTreeSet::new(),
         }
@@ -246,6 +271,12 @@ impl Subscriber {
             SubscriptionKind::Channel | SubscriptionKind::Shard => &mut self.names,
             SubscriptionKind::Pattern => &mut self.patterns,
         }
+    }
+
+    /// Checks that there is memory for subscribing to all of `names`.
+    pub(crate) fn reserve(&mut self, names: &[&[u8]]) -> Result<(), NoRoom> {
+        let more: usize = names.iter().map(|name| subscription_size(name)).sum();
+        self.meter.set(&self.channels.2, self.names_bytes + more)
     }
 
     /// Subscribes to a channel or pattern. Returns `false` if the subscription limit is reached.
@@ -265,7 +296,10 @@ impl Subscriber {
             .insert(id);
         drop(registry);
         self.channels.1.notify_one();
-        self.set_mut(by).insert(name);
+        let size = subscription_size(&name);
+        if self.set_mut(by).insert(name) {
+            self.names_bytes += size;
+        }
         true
     }
 
@@ -273,7 +307,9 @@ impl Subscriber {
         let name = internal_name(by, name);
         self.channels.0.lock().remove(by, &name, self.id);
         self.channels.1.notify_one();
-        self.set_mut(by).remove(&name);
+        if self.set_mut(by).remove(&name) {
+            self.names_bytes -= subscription_size(&name);
+        }
     }
 
     /// Returns the client-visible names of the subscriptions of kind `by`.
@@ -321,14 +357,18 @@ impl Subscriber {
     /// Cancel-safe.
     pub(crate) async fn next(&mut self) -> Option<Message> {
         let message = self.messages.recv().await?;
-        self.unread.fetch_sub(message.len(), Ordering::Relaxed);
+        self.buffers
+            .messages
+            .fetch_sub(message.len(), Ordering::Relaxed);
         Some(message)
     }
 
     /// Like [`next`](Self::next), but returns `None` instead of waiting.
     pub(crate) fn try_next(&mut self) -> Option<Message> {
         let message = self.messages.try_recv().ok()?;
-        self.unread.fetch_sub(message.len(), Ordering::Relaxed);
+        self.buffers
+            .messages
+            .fetch_sub(message.len(), Ordering::Relaxed);
         Some(message)
     }
 }
@@ -337,6 +377,7 @@ impl Drop for Subscriber {
     fn drop(&mut self) {
         let mut registry = self.channels.0.lock();
         registry.queues.remove(&self.id);
+        self.buffers.messages.store(0, Ordering::Relaxed);
         self.names
             .iter()
             .for_each(|name| registry.remove(SubscriptionKind::Channel, name, self.id));
@@ -355,7 +396,7 @@ mod tests {
     #[tokio::test]
     async fn messages_are_delivered_by_channel_and_by_pattern() {
         let channels = Arc::<Channels>::default();
-        let mut subscriber = Subscriber::new(&channels);
+        let mut subscriber = Subscriber::new(&channels, &Arc::default());
         assert!(subscriber.subscribe(SubscriptionKind::Channel, b"news"));
         assert!(subscriber.subscribe(SubscriptionKind::Pattern, b"n*"));
         assert_eq!(channels.count_subscribers(b"news"), 2);
@@ -379,7 +420,7 @@ mod tests {
     #[tokio::test]
     async fn shard_channels_have_their_own_namespace() {
         let channels = Arc::<Channels>::default();
-        let mut subscriber = Subscriber::new(&channels);
+        let mut subscriber = Subscriber::new(&channels, &Arc::default());
         assert!(subscriber.subscribe(SubscriptionKind::Shard, b"news"));
         assert!(subscriber.subscribe(SubscriptionKind::Pattern, b"*"));
         let shard = internal_name(SubscriptionKind::Shard, b"news");
@@ -407,7 +448,7 @@ mod tests {
     #[tokio::test]
     async fn slow_subscriber_is_disconnected() {
         let channels = Arc::<Channels>::default();
-        let mut subscriber = Subscriber::new(&channels);
+        let mut subscriber = Subscriber::new(&channels, &Arc::default());
         assert!(subscriber.subscribe(SubscriptionKind::Channel, b"news"));
         let text = vec![0; MAX_UNREAD / 4];
         (0..10).for_each(|_| channels.deliver(b"news", &text));

@@ -4,5 +4,6 @@
 
 pub(crate) mod channels;
 pub(crate) mod notifications;
+pub(crate) mod quota;
 pub(crate) mod relay;
 pub(crate) mod subscriber_counts;

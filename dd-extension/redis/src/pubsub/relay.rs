@@ -19,7 +19,7 @@ use dd_store::Store;
 use dd_store::by_bytes::{ByteStore, KeyChanges, wall};
 
 /// Prefix of the message keys. Clients can't address these keys.
-const PREFIX: &str = "\u{1}\u{2}messages/";
+pub(super) const PREFIX: &str = "\u{1}\u{2}messages/";
 /// Length of the time window whose messages share one key, in milliseconds.
 const WINDOW_MS: u64 = 5_000;
 /// TTL of a message key in milliseconds. A node that is partitioned for longer misses messages.

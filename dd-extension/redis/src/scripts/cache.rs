@@ -112,8 +112,11 @@ impl Script {
 }
 
 /// A bounded script cache with second-chance eviction.
-#[derive(Debug, Default)]
-pub(super) struct Cache(Mutex<Entries>);
+#[derive(Debug)]
+pub(super) struct Cache {
+    entries: Mutex<Entries>,
+    max_bytes: usize,
+}
 
 #[derive(Debug, Default)]
 struct Entries {
@@ -124,32 +127,41 @@ struct Entries {
 }
 
 impl Cache {
+    /// Creates a cache that uses at most a tenth of `memory_limit`, but has room for any script.
+    pub(super) fn within(memory_limit: Option<usize>) -> Self {
+        let share = memory_limit.map_or(usize::MAX, |limit| limit / 10);
+        Self {
+            entries: Mutex::default(),
+            max_bytes: share.clamp(MAX_SCRIPT, MAX_SCRIPTS_BYTES),
+        }
+    }
+
     pub(super) fn get(&self, digest: &Digest) -> Option<Arc<Script>> {
-        let mut entries = self.0.lock();
+        let mut entries = self.entries.lock();
         let (script, is_used) = entries.scripts.get_mut(digest)?;
         *is_used = true;
         Some(Arc::clone(script))
     }
 
     pub(super) fn has(&self, digest: &Digest) -> bool {
-        self.0.lock().scripts.contains_key(digest)
+        self.entries.lock().scripts.contains_key(digest)
     }
 
     pub(super) fn add(&self, script: &Arc<Script>) {
-        let mut entries = self.0.lock();
+        let mut entries = self.entries.lock();
         let entry = (Arc::clone(script), false);
         if entries.scripts.insert(script.digest, entry).is_some() {
             return;
         }
         entries.order.push_back(script.digest);
         entries.bytes += script.code.len();
-        while entries.order.len() > MAX_SCRIPTS || entries.bytes > MAX_SCRIPTS_BYTES {
+        while entries.order.len() > MAX_SCRIPTS || entries.bytes > self.max_bytes {
             entries.evict_one();
         }
     }
 
     pub(super) fn clear(&self) {
-        *self.0.lock() = Entries::default();
+        *self.entries.lock() = Entries::default();
     }
 }
 
@@ -193,8 +205,20 @@ mod tests {
     }
 
     #[test]
+    fn the_cache_uses_a_tenth_of_the_memory_limit() {
+        let cache = Cache::within(Some(20 * MAX_SCRIPT));
+        for n in 0..3 {
+            cache.add(&script(&format!(
+                "return {n} --{}",
+                "x".repeat(MAX_SCRIPT - 20)
+            )));
+        }
+        assert_eq!(cache.entries.lock().order.len(), 2);
+    }
+
+    #[test]
     fn recently_used_scripts_are_not_evicted() {
-        let (cache, used) = (Cache::default(), script("return 'used'"));
+        let (cache, used) = (Cache::within(None), script("return 'used'"));
         cache.add(&used);
         let first = script("return 0");
         cache.add(&first);
@@ -204,14 +228,14 @@ mod tests {
         }
         assert!(!cache.has(&first.digest));
         assert!(cache.has(&used.digest));
-        assert_eq!(cache.0.lock().order.len(), MAX_SCRIPTS);
+        assert_eq!(cache.entries.lock().order.len(), MAX_SCRIPTS);
         let large = |n: usize| script(&format!("return {n} --{}", "x".repeat(MAX_SCRIPT - 20)));
         for n in 0..MAX_SCRIPTS_BYTES / MAX_SCRIPT + 10 {
             cache.add(&large(n));
-            assert!(cache.0.lock().bytes <= MAX_SCRIPTS_BYTES);
+            assert!(cache.entries.lock().bytes <= MAX_SCRIPTS_BYTES);
         }
         assert!(Script::new(&[b' '; MAX_SCRIPT + 1]).is_err());
         cache.clear();
-        assert_eq!(cache.0.lock().bytes, 0);
+        assert_eq!(cache.entries.lock().bytes, 0);
     }
 }

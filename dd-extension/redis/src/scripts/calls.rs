@@ -3,9 +3,11 @@
 use mlua::{Lua, Table, Value};
 use smallvec::SmallVec;
 
+use super::allowance::check_len;
 use super::fault::{OUT_OF_MEMORY, number_of, reply_error};
 use super::numbers::format_g;
 use super::{Call, convert};
+use crate::memory::Memory;
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::{Protocol, Reply};
 use crate::protocol::requests::Argv;
@@ -22,11 +24,11 @@ pub(super) struct Calls<'c> {
 }
 
 impl<'c> Calls<'c> {
-    pub(super) fn new(call: &'c mut Call<'c>) -> Self {
+    pub(super) fn new(call: &'c mut Call<'c>, memory: &Memory) -> Self {
         Self {
             call,
             bytes: Vec::with_capacity(INITIAL_CAPACITY),
-            reply: Reply::default(),
+            reply: Reply::within(memory, Protocol::Resp2),
         }
     }
 
@@ -46,7 +48,11 @@ impl<'c> Calls<'c> {
         let mut ends = SmallVec::<[usize; 8]>::new();
         for at in 1..=count {
             match argv.raw_get(at)? {
-                Value::String(text) => self.bytes.extend_from_slice(&text.as_bytes()),
+                Value::String(text) => {
+                    let text = text.as_bytes();
+                    check_len(self.bytes.len() + text.len())?;
+                    self.bytes.extend_from_slice(&text);
+                }
                 // 17 significant digits represent any double exactly.
                 other => match number_of(&other) {
                     Some(number) => self.bytes.extend(format_g(number, 17).into_bytes()),

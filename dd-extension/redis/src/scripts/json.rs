@@ -5,10 +5,10 @@ use std::rc::Rc;
 
 use mlua::{IntoLua, Lua, MultiValue, Table, Value};
 
+use super::allowance::check_len;
 use super::fault::{LuaArgs, MAX_DEPTH, fault, number_of, type_name};
 use super::json_read::{Settings, decode};
 use super::numbers::format_g;
-use super::strings::check_len;
 use super::watchdog::Watchdog;
 
 type Shared = Rc<Cell<Settings>>;

@@ -7,6 +7,7 @@
 //! is rolled back and restarted on a blocking thread. Other writers then wait without blocking the
 //! runtime, and readers see the state from before the script.
 
+mod allowance;
 mod cache;
 mod calls;
 mod convert;
@@ -29,13 +30,14 @@ use std::time::Duration;
 use self::cache::{Cache, digest, parse_digest};
 use self::calls::Calls;
 use self::watchdog::Limits;
+use crate::memory::Memory;
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 
+pub use self::allowance::MAX_SCRIPT_MEMORY;
 pub(super) use self::cache::Script;
 pub use self::cache::{MAX_SCRIPT, MAX_SCRIPTS, MAX_SCRIPTS_BYTES};
 pub(super) use self::long::{is_long_script_thread, run_long};
-pub use self::watchdog::MAX_SCRIPT_MEMORY;
 
 /// Default time limit for a script. A script that exceeds it is aborted and rolled back.
 pub const MAX_SCRIPT_TIME: Duration = Duration::from_secs(5);
@@ -54,15 +56,17 @@ pub(super) struct Scripts {
     /// Number of long scripts in progress.
     running: AtomicUsize,
     time: Duration,
+    memory: Memory,
 }
 
 impl Scripts {
-    pub(super) fn new(time: Duration) -> Self {
+    pub(super) fn new(time: Duration, memory: Memory) -> Self {
         Self {
-            cache: Cache::default(),
+            cache: Cache::within(memory.data_and_limit().map(|(_, limit)| limit)),
             kills: Arc::default(),
             running: AtomicUsize::new(0),
             time,
+            memory,
         }
     }
 
@@ -152,7 +156,7 @@ impl Scripts {
         reply: &mut Reply,
     ) -> Result<(), ErrorReply> {
         let limits = long::limits().unwrap_or_else(|| self.limits(INLINE_TIME_LIMIT));
-        let mut calls = Calls::new(call);
+        let mut calls = Calls::new(call, &self.memory);
         vm::with(|vm| vm.run(script, names, (limits, &self.kills), &mut calls, reply))
     }
 }
@@ -163,7 +167,7 @@ mod tests {
 
     #[test]
     fn kill_applies_once_a_long_script_is_registered() {
-        let scripts = Scripts::new(MAX_SCRIPT_TIME);
+        let scripts = Scripts::new(MAX_SCRIPT_TIME, Memory::default());
         assert!(!scripts.kill());
         let limits = scripts.begin_long();
         assert_eq!(scripts.limits(INLINE_TIME_LIMIT).kills, limits.kills);

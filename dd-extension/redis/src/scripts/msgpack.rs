@@ -4,8 +4,9 @@ use std::rc::Rc;
 
 use mlua::{IntoLua, Lua, MultiValue, Table, Value};
 
+use super::allowance::check_len;
 use super::fault::{LuaArgs, MAX_DEPTH, fault, number_of};
-use super::strings::{Function, check_len, library_of};
+use super::strings::{Function, library_of};
 use super::watchdog::Watchdog;
 
 /// Maximum table nesting depth when encoding. Deeper tables are encoded as nil.

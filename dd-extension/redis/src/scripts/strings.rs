@@ -5,9 +5,10 @@ use std::rc::Rc;
 use memchr::memmem;
 use mlua::{IntoLua, Lua, LuaString, MultiValue, Table, Value};
 
-use super::fault::{LuaArgs, OUT_OF_MEMORY, fault, type_name};
+use super::allowance::check_len;
+use super::fault::{LuaArgs, fault, type_name};
 use super::pattern::{Capture, MatchError, Search};
-use super::watchdog::{MAX_SCRIPT_MEMORY, Watchdog};
+use super::watchdog::Watchdog;
 
 /// Bytes that have a special meaning in patterns.
 const SPECIAL: &[u8] = b"^$*+?.([%-";
@@ -192,6 +193,7 @@ fn replace(
                     Some(other) => out.push(*other),
                     None => out.push(b'%'),
                 }
+                check_len(out.len())?;
                 form = form.get(at + 2..).unwrap_or_default();
             }
             out.extend_from_slice(form);
@@ -260,14 +262,6 @@ fn gsub(args: &LuaArgs<'_>, watchdog: &Rc<Watchdog>) -> mlua::Result<MultiValue>
     [lua.create_string(&out)?.into_lua(lua), count.into_lua(lua)]
         .into_iter()
         .collect()
-}
-
-/// Fails if a string of `len` bytes would exceed the script memory limit.
-pub(super) fn check_len(len: usize) -> mlua::Result<()> {
-    if len > MAX_SCRIPT_MEMORY {
-        return Err(mlua::Error::MemoryError(OUT_OF_MEMORY.to_owned()));
-    }
-    Ok(())
 }
 
 fn repeat(args: &LuaArgs<'_>) -> mlua::Result<MultiValue> {

@@ -2,8 +2,8 @@
 
 use mlua::{IntoLua, Lua, MultiValue, Table, Value};
 
+use super::allowance::check_len;
 use super::fault::{LuaArgs, fault, number_of};
-use super::strings::check_len;
 
 /// Maximum size of an integer field, in bytes.
 const MAX_INTEGER: usize = 32;

@@ -12,13 +12,15 @@ use mlua::chunk::ChunkMode;
 use mlua::state::{GcIncParams, GcMode};
 use mlua::{Error, Function, IntoLua, Lua, LuaOptions, MultiValue, StdLib, Table, Value};
 
+use super::allowance::{self, MAX_SCRIPT_MEMORY};
 use super::cache::{Digest, Script, digest, hex};
 use super::calls::Calls;
 use super::fault::{self, PRELUDE, ReplyError, reply_error, type_name};
 use super::json_read::Settings;
-use super::watchdog::{AbortReason, Limits, MAX_SCRIPT_MEMORY, Watchdog};
+use super::watchdog::{AbortReason, Limits, Watchdog};
 use super::{convert, json, msgpack, numbers, strings, structs};
 use crate::VERSION;
+use crate::memory::NoRoom;
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::{Protocol, Reply};
 
@@ -169,7 +171,11 @@ impl LuaVm {
         state.failure.replace(None);
         self.watchdog.begin(limits, kills);
         let start = reply.bytes().len();
+        let _allowance = allowance::Scope;
         let result = self.attempt(function, names, calls, reply);
+        // The next script is compiled before it gets its own limit.
+        let restored = self.lua.set_memory_limit(MAX_SCRIPT_MEMORY);
+        restored.map_err(|error| setup_error(&error))?;
         let failure = match (self.watchdog.abort_reason(), result, state.failure.take()) {
             (Some(reason), ..) => return Err(reason.error(script)),
             (None, Ok(None), _) => return Ok(()),
@@ -179,7 +185,11 @@ impl LuaVm {
             (None, Err(error), _) => Failure::without_location(&fault::text(&error)),
         };
         if failure.text == Failure::without_location(fault::OUT_OF_MEMORY).text {
-            return Err(AbortReason::Memory.error(script));
+            let reason = match allowance::is_reduced() {
+                true => AbortReason::NoRoom,
+                false => AbortReason::Memory,
+            };
+            return Err(reason.error(script));
         }
         reply.truncate(start);
         reply.error(&ErrorReply::new(failure.describe(script)));
@@ -207,13 +217,14 @@ impl LuaVm {
         // call, which costs more than the value itself.
         lua.set_memory_limit(0)?;
         let (keys, arguments) = (list(keys)?, list(arguments)?);
+        let memory = reply.memory();
         let (is_done, value): (bool, Value) = lua.scope(move |scope| {
             let call = scope.create_function_mut(move |lua, argv| {
                 let (catches, count, argv): (bool, usize, Table) = argv;
                 watchdog.check()?;
                 calls.call(lua, protocol.get(), catches, count, &argv)
             })?;
-            lua.set_memory_limit(MAX_SCRIPT_MEMORY)?;
+            allowance::begin(lua, memory)?;
             self.run.call((script, call, keys, arguments))
         })?;
         if !is_done {
@@ -265,6 +276,7 @@ impl AbortReason {
         let script = script.name();
         let text = match self {
             Self::TimedOut => return ErrorReply::SCRIPT_TIMEOUT,
+            Self::NoRoom => return NoRoom.into(),
             Self::Killed => {
                 format!("ERR Script killed by user with SCRIPT KILL... script: {script}")
             }

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use mlua::{HookTriggers, Lua, VmState};
 
-/// Maximum memory that a script may use for its values, in bytes.
-pub const MAX_SCRIPT_MEMORY: usize = 256 * 1024 * 1024;
+use super::allowance;
+
 /// Time limit for running the prelude when a VM is created.
 const PRELUDE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum number of Lua instructions between time limit checks.
@@ -24,7 +24,10 @@ const FAST_THRESHOLD: Duration = Duration::from_micros(50);
 pub(super) enum AbortReason {
     TimedOut,
     Killed,
+    /// The script exceeded its fixed memory limit.
     Memory,
+    /// The process had no more memory to spare.
+    NoRoom,
 }
 
 /// The conditions under which a script is aborted.
@@ -113,6 +116,9 @@ impl Watchdog {
         let watchdog = Rc::clone(self);
         let triggers = HookTriggers::new().every_nth_instruction(steps);
         lua.set_global_hook(triggers, move |lua, _| {
+            if allowance::reserve_growth(lua).is_err() {
+                watchdog.abort_reason.set(Some(AbortReason::NoRoom));
+            }
             watchdog.check()?;
             let now = Instant::now();
             let elapsed = now - watchdog.last_check.replace(now);

@@ -5,6 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::ops::Bound;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -12,12 +13,14 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::command::Next;
 use crate::dispatch::FLUSH_SIZE;
+use crate::memory::Meter;
+use crate::memory::buffers::Buffers;
 use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::reply::{MAX_REPLY, Reply};
+use crate::protocol::reply::{MAX_REPLY, Protocol, Reply};
 use crate::protocol::requests::Requests;
 use crate::pubsub::channels::{Message, Subscriber, shard_name};
 use crate::scripts::run_long;
-use crate::state::session::Session;
+use crate::state::session::{Queue, Session};
 use crate::state::shared::Shared;
 use dd_store::{BarrierError, MAX_DEADLINE};
 
@@ -28,13 +31,30 @@ const TIME_SLICE: Duration = Duration::from_millis(1);
 /// Number of keys that a flush deletes per transaction.
 const FLUSH_BATCH_SIZE: usize = 1000;
 
+/// Serves one client until it disconnects or is evicted.
 pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
+    stream: S,
+    session: Session,
+    address: SocketAddr,
+) -> io::Result<()> {
+    let buffers = Arc::clone(&session.client.buffers);
+    tokio::select! {
+        biased;
+        () = buffers.evicted() => Err(io::Error::other("the client's buffers grew too large")),
+        result = serve_commands(stream, session, address) => result,
+    }
+}
+
+async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
     mut stream: S,
     mut session: Session,
     address: SocketAddr,
 ) -> io::Result<()> {
-    let (mut requests, mut reply) = (Requests::default(), Reply::default());
     let (shared, client) = (Arc::clone(&session.shared), Arc::clone(&session.client));
+    let buffers = &*client.buffers;
+    let mut requests = Requests::default();
+    let mut reply = Reply::within(&shared.memory, Protocol::Resp2);
+    let mut input = Meter::default();
     let mut buffered = shared.buffered.share();
     // When the partially received command started to arrive, if there is one.
     let mut partial_since = None;
@@ -58,12 +78,12 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
                 Ok(None) => break,
                 Err(malformed) => {
                     reply.error(&ErrorReply::new(malformed.to_string()));
-                    return write(&mut stream, &mut reply).await;
+                    return write(&mut stream, &mut reply, buffers).await;
                 }
             };
             check_no_http(argv[0], &shared, address)?;
             if shared.clients.is_paused() {
-                write(&mut stream, &mut reply).await?;
+                write(&mut stream, &mut reply, buffers).await?;
                 shared
                     .clients
                     .wait_until_resumed(|| session.writes(&argv))
@@ -81,9 +101,9 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
             (commands, last) = (commands + 1, now);
             match next {
                 Next::Continue => {}
-                Next::Quit => return write(&mut stream, &mut reply).await,
+                Next::Quit => return write(&mut stream, &mut reply, buffers).await,
                 next => {
-                    write(&mut stream, &mut reply).await?;
+                    write(&mut stream, &mut reply, buffers).await?;
                     finish(next, &mut stream, &mut session, &mut requests, &mut reply).await?;
                     (start, last) = (0, Instant::now());
                 }
@@ -92,19 +112,16 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
                 reply.truncate(start);
             }
             if reply.is_too_large() || !buffered.set(requests.len() + reply.bytes().len()) {
-                let text = format!(
-                    "replies exceed {MAX_REPLY} bytes, or too many large replies are buffered"
-                );
-                return Err(io::Error::new(io::ErrorKind::QuotaExceeded, text));
+                return Err(large_reply_error());
             }
             if reply.bytes().len() >= FLUSH_SIZE {
-                write(&mut stream, &mut reply).await?;
+                write(&mut stream, &mut reply, buffers).await?;
             }
             if last - slice_start >= TIME_SLICE {
                 // Flush before yielding. Once other tasks run, the application can observe these
                 // writes over another connection, and it expects to have received the replies by
                 // then.
-                write(&mut stream, &mut reply).await?;
+                write(&mut stream, &mut reply, buffers).await?;
                 tokio::task::yield_now().await;
                 pace(&session).await;
                 shared.check_abandoned(&mut stream, &mut requests).await?;
@@ -115,7 +132,15 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
         // itself.
         shared.clients.count(commands);
         session.update_client_info(&reply);
-        write(&mut stream, &mut reply).await?;
+        write(&mut stream, &mut reply, buffers).await?;
+        if let Err(error) = input.set(&shared.memory, requests.pending_bytes()) {
+            reply.error(&error.into());
+            return write(&mut stream, &mut reply, buffers).await;
+        }
+        let queued = session.queue.as_ref().map_or(0, Queue::memory_size);
+        buffers
+            .input
+            .store(input.size() + queued, Ordering::Relaxed);
         let previous = partial_since.filter(|_| commands == 0);
         partial_since = requests
             .is_incomplete()
@@ -130,7 +155,7 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
         if !buffered.set(requests.len()) {
             let text = "ERR the server's client buffers are full: try again later";
             reply.error(&ErrorReply::new(text));
-            return write(&mut stream, &mut reply).await;
+            return write(&mut stream, &mut reply, buffers).await;
         }
     }
 }
@@ -263,7 +288,7 @@ async fn finish(
             tokio::select! {
                 taken = handle.wait(stream, requests) => {
                     match taken? {
-                        Some(taken) => reply.append_all(&taken),
+                        Some(taken) => reply.append_all(taken),
                         None => reply.null_array(),
                     }
                     break;
@@ -271,7 +296,7 @@ async fn finish(
                 // A blocked RESP3 client still receives pub/sub messages on the same connection.
                 message = next_message(&mut session.subscriber) => {
                     write_message(&message.ok_or_else(slow_subscriber_error)?, reply);
-                    write(stream, reply).await?;
+                    write(stream, reply, &session.client.buffers).await?;
                 }
             }
         },
@@ -284,14 +309,25 @@ fn slices(argv: &[Vec<u8>]) -> Vec<&[u8]> {
 }
 
 /// Sends all buffered replies.
-async fn write(stream: &mut (impl AsyncWrite + Unpin), reply: &mut Reply) -> io::Result<()> {
+async fn write(
+    stream: &mut (impl AsyncWrite + Unpin),
+    reply: &mut Reply,
+    buffers: &Buffers,
+) -> io::Result<()> {
+    if reply.is_too_large() {
+        return Err(large_reply_error());
+    }
     if !reply.bytes().is_empty() {
+        buffers
+            .replies
+            .store(reply.bytes().len(), Ordering::Relaxed);
         timeout(CLIENT_TIMEOUT, async {
             stream.write_all(reply.bytes()).await?;
             stream.flush().await
         })
         .await??;
         reply.clear();
+        buffers.replies.store(0, Ordering::Relaxed);
     }
     Ok(())
 }
@@ -302,6 +338,11 @@ async fn next_message(subscriber: &mut Option<Subscriber>) -> Option<Message> {
         Some(subscriber) => subscriber.next().await,
         None => std::future::pending().await,
     }
+}
+
+fn large_reply_error() -> io::Error {
+    let text = format!("replies exceed {MAX_REPLY} bytes, or the memory available for them");
+    io::Error::new(io::ErrorKind::QuotaExceeded, text)
 }
 
 fn slow_subscriber_error() -> io::Error {

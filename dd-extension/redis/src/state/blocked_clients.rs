@@ -25,13 +25,14 @@ impl Shared {
         self.wait_queue.serve_ready(take);
     }
 
-    /// Serves blocked clients whenever the store reports changes, and watches for outages and for
-    /// gaps in the causal context. Runs until the store is stopped.
+    /// Serves blocked clients whenever the store reports changes, and watches for outages, gaps in
+    /// the causal context and lack of memory. Runs until the store is stopped.
     pub(crate) async fn serve_changed(self: Arc<Self>) {
         tokio::select! {
             biased;
             never = self.watch_for_outages() => match never {},
             never = self.stalled.watch(&self.store) => match never {},
+            never = self.shed_clients() => match never {},
             () = self.serve_until_stopped() => {}
         }
     }
@@ -65,7 +66,7 @@ impl Shared {
     /// client has to keep waiting.
     fn try_serve(&self, client: &Client, name: &[u8]) -> Option<Reply> {
         let request = &client.request;
-        let mut reply = Reply::new(client.protocol);
+        let mut reply = Reply::within(&self.memory, client.protocol);
         if request.source() == Source::Stream {
             // Entries may be held back by a gap in the causal context. The gap can close without
             // any change to the stream's key, so poll until it does.
@@ -86,7 +87,9 @@ impl Shared {
             }
             op => self.write(&cursors, request.is_atomic(), |w| {
                 let exists = op.finds(w.read(), name) == Ok(true);
-                Ok(exists && op.run(w, name, &mut reply)?)
+                let is_served = exists && op.run(w, name, &mut reply)?;
+                reply.take_refusal()?;
+                Ok(is_served)
             }),
         };
         match taken {
@@ -116,7 +119,11 @@ impl Shared {
             BlockingOp::Entries(reading) => {
                 self.read_streams(cursors, reading, &request.names, reply)
             }
-            _ => self.write(cursors, request.is_atomic(), |w| request.take(w, reply)),
+            _ => self.write(cursors, request.is_atomic(), |w| {
+                let found = request.take(w, reply);
+                reply.take_refusal()?;
+                found
+            }),
         }
     }
 
@@ -130,9 +137,15 @@ impl Shared {
         reply: &mut Reply,
     ) -> Result<bool, ErrorReply> {
         if reading.is_read_only() {
-            reading.read(self.reader(&self.view(), cursors), names, reply)
+            let found = reading.read(self.reader(&self.view(), cursors), names, reply);
+            reply.take_refusal()?;
+            found
         } else {
-            self.write(cursors, false, |w| reading.take(w, names, reply))
+            self.write(cursors, false, |w| {
+                let found = reading.take(w, names, reply);
+                reply.take_refusal()?;
+                found
+            })
         }
     }
 }

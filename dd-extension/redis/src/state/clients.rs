@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::keyspace::Lookups;
+use crate::memory::buffers::Buffers;
 use dd_store::by_bytes::AcceptedSecret;
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
@@ -54,6 +55,7 @@ pub(crate) struct Client {
     addresses: Option<(SocketAddr, SocketAddr)>,
     since: Instant,
     info: Mutex<ClientInfo>,
+    pub(crate) buffers: Arc<Buffers>,
     /// The password that the client authenticated with, if any.
     password: Mutex<Option<AcceptedSecret>>,
     is_killed: AtomicBool,
@@ -205,6 +207,7 @@ impl Client {
                 queued: None,
                 protocol: 2,
             }),
+            buffers: Arc::default(),
             password: Mutex::default(),
             is_killed: AtomicBool::new(false),
             killed: Notify::new(),
@@ -276,7 +279,7 @@ impl std::fmt::Display for Client {
         };
         write!(
             f,
-            "id={} addr={} laddr={} name={} age={} idle={} flags={flags} db=0 sub={} psub={} multi={} cmd={} user=default redir=-1 resp={} lib-name={} lib-ver={}",
+            "id={} addr={} laddr={} name={} age={} idle={} flags={flags} db=0 sub={} psub={} multi={} omem={} tot-mem={} cmd={} user=default redir=-1 resp={} lib-name={} lib-ver={}",
             self.id,
             address(self.addresses.map(|both| both.0)),
             address(self.addresses.map(|both| both.1)),
@@ -286,6 +289,8 @@ impl std::fmt::Display for Client {
             info.channels,
             info.patterns,
             info.queued.map_or(-1, |queued| queued as i64),
+            self.buffers.output(),
+            self.buffers.total(),
             info.command,
             info.protocol,
             info.library,

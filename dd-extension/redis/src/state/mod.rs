@@ -10,6 +10,7 @@ mod heartbeat;
 pub(crate) mod log_throttle;
 pub(crate) mod session;
 pub(crate) mod shared;
+mod shedding;
 pub(crate) mod slow_log;
 mod stalls;
 pub(crate) mod wait_queue;

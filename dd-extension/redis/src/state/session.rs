@@ -9,6 +9,7 @@ use crate::commands::reading::StreamPositions;
 use crate::keyspace::Reader;
 use crate::keyspace::cursors::Cursors;
 use crate::keyspace::watched::Watched;
+use crate::memory::{ELEMENT_OVERHEAD, Memory, Meter, size_of_all};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::{Protocol, Reply};
 use crate::protocol::requests::MAX_REQUEST;
@@ -53,6 +54,7 @@ pub(crate) enum ReplyMode {
 pub(crate) struct Queue {
     pub(crate) commands: Vec<Vec<Vec<u8>>>,
     bytes: usize,
+    meter: Meter,
     /// Whether a command was rejected while queueing, which makes `EXEC` abort.
     pub(crate) is_refused: bool,
 }
@@ -125,12 +127,25 @@ impl Session {
 }
 
 impl Queue {
-    pub(crate) fn add(&mut self, argv: &[&[u8]]) -> Result<(), ErrorReply> {
+    /// Returns the memory that the queued commands use, in bytes.
+    pub(crate) fn memory_size(&self) -> usize {
+        self.meter.size()
+    }
+
+    pub(crate) fn add(&mut self, memory: &Memory, argv: &[&[u8]]) -> Result<(), ErrorReply> {
         let lens = argv.iter().map(|arg| arg.len());
         self.bytes += lens.sum::<usize>();
         if self.commands.len() >= MAX_QUEUED || self.bytes > MAX_REQUEST {
             self.is_refused = true;
             return Err(ErrorReply::new("ERR transaction is too large"));
+        }
+        if let Err(error) = self.meter.add(memory, ELEMENT_OVERHEAD + size_of_all(argv)) {
+            // `EXEC` will abort, so the queued commands can be freed now.
+            *self = Self {
+                is_refused: true,
+                ..Self::default()
+            };
+            return Err(error.into());
         }
         let argv = argv.iter().map(|arg| arg.to_vec());
         self.commands.push(argv.collect());

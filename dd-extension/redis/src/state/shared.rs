@@ -10,15 +10,18 @@ use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
 use crate::config::RedisConfig;
+use crate::keyspace::budget::WriteBudget;
 use crate::keyspace::cursors::{Cursors, Scans};
 use crate::keyspace::effects::Effects;
 use crate::keyspace::gaps::StalledOrigins;
 use crate::keyspace::ranks::Indexes;
 use crate::keyspace::recent_positions::RecentPositions;
 use crate::keyspace::{Reader, Writer};
+use crate::memory::Memory;
 use crate::protocol::error_reply::ErrorReply;
 use crate::pubsub::channels::Channels;
 use crate::pubsub::notifications::{self, EventKinds, Events, Notifier};
+use crate::pubsub::quota::MessageQuota;
 use crate::pubsub::relay::Relay;
 use crate::pubsub::subscriber_counts;
 use crate::scripts::{Scripts, is_long_script_thread};
@@ -34,6 +37,8 @@ use dd_store::{Store, StoreError, host};
 /// The state that all clients share.
 pub(crate) struct Shared {
     pub(crate) store: Store,
+    pub(crate) memory: Memory,
+    pub(crate) message_quota: MessageQuota,
     pub(crate) passwords: Secrets,
     pub(crate) idle: Option<Duration>,
     /// Whether a client has sent a command that looks like acquiring a lock. This is logged once.
@@ -92,22 +97,25 @@ impl Shared {
         store
             .by_bytes()
             .contribute(Contribution::RedisClients, &client_count);
+        let memory = Memory::of(&store);
         Self {
             client_count,
+            message_quota: MessageQuota::default(),
             passwords: Secrets::new(config.passwords.clone()),
             idle: config.idle,
             has_logged_lock_hint: AtomicBool::new(false),
-            scripts: Arc::new(Scripts::new(config.script_time)),
+            scripts: Arc::new(Scripts::new(config.script_time, memory.clone())),
             started: Instant::now(),
             indexes: Indexes::default(),
             scans: Scans::default(),
-            channels: Arc::default(),
+            channels: Arc::new(Channels::new(memory.clone())),
             events: Arc::default(),
             buffered: BufferLimit::default(),
             http_warnings: LogThrottle::default(),
             wait_queue: Arc::new(WaitQueue::new(&store)),
             clients: Clients::default(),
             store,
+            memory,
             max_clients: config.clients,
             slow_log: SlowLog::default(),
             heartbeat: Heartbeat::new(),
@@ -134,6 +142,7 @@ impl Shared {
             context: view.context(),
             stalled: &self.stalled,
             indexes: &self.indexes,
+            memory: &self.memory,
             cursors,
             wall,
             lookups: Some(&self.clients.counts.lookups),
@@ -165,7 +174,9 @@ impl Shared {
             // A client that blocks after this point will see this transaction's writes.
             effects.has_blocked_clients = self.wait_queue.len() > 0;
             effects.has_notifier = self.events.is_on();
+            let budget = WriteBudget::new(&self.memory, writing.transaction);
             write(&mut Writer {
+                budget: &budget,
                 tx: writing.transaction,
                 stalled: &self.stalled,
                 indexes: &self.indexes,

@@ -42,8 +42,9 @@ impl Shared {
             self.check_stall();
             // If no permit is available, a long script holds the replica lock, so skip this check.
             if let Ok(_permit) = store.try_write_permit() {
-                let has_majority = store.is_fed().is_some()
-                    || 2 * (store.followers() + 1) > store.other_nodes() + 1;
+                let nodes = store.other_nodes() + 1;
+                self.message_quota.set_nodes(nodes);
+                let has_majority = store.is_fed().is_some() || 2 * (store.followers() + 1) > nodes;
                 if had_majority && !has_majority {
                     self.disconnect_blocked("this node cannot reach a majority");
                 }

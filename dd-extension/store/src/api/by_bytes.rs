@@ -174,6 +174,19 @@ impl ByteStore {
         self.0.inner.memory.reserve(self.0.inner.now(), bytes)
     }
 
+    /// Returns the most bytes that [`reserve`](Self::reserve) would grant now, or `u64::MAX` if
+    /// there is no ceiling.
+    pub fn reservable(&self) -> u64 {
+        self.0.inner.memory.reservable(self.0.inner.now())
+    }
+
+    /// Returns the memory limit in bytes if it applies to the stored data, which it does unless it
+    /// is [`counted_by`](crate::MaxMemory::counted_by) a function.
+    pub fn data_limit(&self) -> Option<u64> {
+        let memory = &self.0.inner.memory;
+        memory.ceiling().and(memory.limit())
+    }
+
     /// Returns true if this process is at 90% of its [ceiling](crate::MaxMemory), and should
     /// release what it holds for clients.
     pub fn is_memory_critical(&self) -> bool {

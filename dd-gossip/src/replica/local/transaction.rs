@@ -443,6 +443,12 @@ impl Transaction<'_> {
         self.inner.events()
     }
 
+    /// Estimates the heap size of the store, including this transaction's writes, in O(1).
+    #[inline]
+    pub fn heap_bytes(&self) -> usize {
+        self.inner.heap_bytes()
+    }
+
     /// Returns `true` if the most recently set register is known to be the only entry under its
     /// key.
     #[inline]

@@ -149,6 +149,14 @@ impl Memory {
         }
     }
 
+    /// Returns the size of the largest reservation that would succeed.
+    pub(crate) fn reservable(&self, now: Time) -> u64 {
+        let ceiling = &mut self.state.lock().ceiling;
+        ceiling
+            .as_mut()
+            .map_or(u64::MAX, |ceiling| ceiling.reservable(now))
+    }
+
     /// Returns the members that are out of memory, and when each ran out.
     pub(crate) fn out_since(&self) -> BTreeMap<NodeId, SystemTime> {
         self.state.lock().out_since.clone()

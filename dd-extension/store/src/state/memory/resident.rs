@@ -56,6 +56,15 @@ impl Ceiling {
         has_room
     }
 
+    /// Returns the size of the largest reservation that would succeed.
+    pub(super) fn reservable(&mut self, now: Time) -> u64 {
+        if now >= self.measure_at {
+            self.measure(now);
+        }
+        self.percent(RESERVABLE_PERCENT)
+            .saturating_sub(self.resident)
+    }
+
     fn has_room(&self, bytes: u64) -> bool {
         let expected = self.resident.saturating_add(self.reserved);
         expected.saturating_add(bytes) <= self.percent(RESERVABLE_PERCENT)

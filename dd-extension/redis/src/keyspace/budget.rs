@@ -1,0 +1,125 @@
+//! Bounds the memory that one write command, transaction or script uses.
+//!
+//! A write needs room in the process for the copies that storing and replicating it makes, and it
+//! must not take the data far past the memory limit. If either check fails, the whole transaction
+//! is rolled back.
+
+use std::cell::Cell;
+
+use crdt_core::kernel::{NodeRef, ValueRef};
+use dd_gossip::Transaction;
+
+use crate::keyspace::{Reader, Writer, key_of};
+use crate::memory::{ELEMENT_OVERHEAD, Memory, Meter, SMALL};
+use crate::protocol::error_reply::ErrorReply;
+
+/// Share of the memory limit up to which a write that started below the limit may grow the data.
+const MAX_DATA_PERCENT: usize = 110;
+
+const TOO_MUCH_DATA: ErrorReply = ErrorReply::from_static(
+    "OOM command not allowed when it would take used memory past 'maxmemory': its writes were \
+     rolled back",
+)
+.aborting_transaction();
+
+/// The memory use of the transaction in progress.
+pub(crate) struct WriteBudget<'a> {
+    pub(super) memory: &'a Memory,
+    /// The bytes that the current command, or all commands of an `EXEC` or script, have written.
+    written: Cell<Meter>,
+    /// The heap size of the store before those writes.
+    heap_before: Cell<usize>,
+    /// The part of the data that the transaction does not measure, such as the expiry index.
+    other_data: usize,
+    limit: Option<usize>,
+}
+
+impl<'a> WriteBudget<'a> {
+    pub(crate) fn new(memory: &'a Memory, tx: &Transaction<'_>) -> Self {
+        let (data, limit) = memory.data_and_limit().unzip();
+        let heap = tx.heap_bytes();
+        Self {
+            memory,
+            written: Cell::new(Meter::for_write()),
+            heap_before: Cell::new(heap),
+            other_data: data.unwrap_or(0).saturating_sub(heap),
+            limit,
+        }
+    }
+}
+
+impl Writer<'_, '_> {
+    /// Starts a new budget, for an independent command that shares the transaction.
+    pub(crate) fn reset_budget(&self) {
+        self.budget.written.set(Meter::for_write());
+        self.budget.heap_before.set(self.tx.heap_bytes());
+    }
+
+    /// Reserves the process memory for writing `bytes` more.
+    #[inline]
+    pub(crate) fn reserve(&self, bytes: usize) -> Result<(), ErrorReply> {
+        let mut written = self.budget.written.get();
+        written.add(self.budget.memory, bytes)?;
+        self.budget.written.set(written);
+        Ok(())
+    }
+
+    /// Returns the size of the data including the writes so far, and its limit if there is one.
+    pub(crate) fn data_and_limit(&self) -> Option<(usize, usize)> {
+        Some((
+            self.budget.other_data + self.tx.heap_bytes(),
+            self.budget.limit?,
+        ))
+    }
+
+    /// Fails if the writes so far have grown the data too far past the limit.
+    #[inline]
+    pub(crate) fn check_growth(&self) -> Result<(), ErrorReply> {
+        self.check_growth_with(0)
+    }
+
+    /// Fails if a new value of about `bytes` would grow the data too far past the limit. Call it
+    /// after deleting the value that it replaces.
+    pub(crate) fn check_fits(&self, bytes: usize) -> Result<(), ErrorReply> {
+        // A small value is cheap to roll back, so the exact check after the command is enough.
+        if bytes <= SMALL {
+            return Ok(());
+        }
+        self.check_growth_with(bytes)
+    }
+
+    #[inline]
+    fn check_growth_with(&self, more: usize) -> Result<(), ErrorReply> {
+        let is_over = |(data, limit): (usize, usize)| {
+            data + more > (limit / 100).saturating_mul(MAX_DATA_PERCENT)
+        };
+        if self.data_and_limit().is_some_and(is_over)
+            && self.tx.heap_bytes() + more > self.budget.heap_before.get()
+        {
+            return Err(TOO_MUCH_DATA);
+        }
+        Ok(())
+    }
+}
+
+impl Reader<'_> {
+    /// Returns the size of the elements at `name`, like [`size_of_all`](crate::memory::size_of_all)
+    /// but without copying them. Takes linear time.
+    pub(crate) fn value_size(self, name: &[u8]) -> usize {
+        let Some(values) = self.values.key(&key_of(name)) else {
+            return 0;
+        };
+        let trees = values.shapes().filter_map(|shape| values.place(shape));
+        trees.map(tree_size).sum()
+    }
+}
+
+fn tree_size(node: NodeRef<'_>) -> usize {
+    let entries = node.entries().map(|entry| match entry.value {
+        ValueRef::Bytes(bytes) => ELEMENT_OVERHEAD + bytes.len(),
+        _ => ELEMENT_OVERHEAD,
+    });
+    let children = node.children().iter();
+    let children = children.map(|(name, child)| name.len() + tree_size(child));
+    entries.chain(children).sum()
+}

@@ -1,0 +1,38 @@
+//! The memory that a connection holds between commands.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use tokio::sync::Notify;
+
+/// The sizes of one client's buffers in bytes, and a way to free them.
+#[derive(Debug, Default)]
+pub(crate) struct Buffers {
+    /// The incomplete command, and the commands queued since `MULTI`.
+    pub(crate) input: AtomicUsize,
+    /// The replies that are being sent.
+    pub(crate) replies: AtomicUsize,
+    /// The queued pub/sub messages.
+    pub(crate) messages: AtomicUsize,
+    evicted: Notify,
+}
+
+impl Buffers {
+    /// Returns the bytes that wait for the client to read them.
+    pub(crate) fn output(&self) -> usize {
+        self.replies.load(Ordering::Relaxed) + self.messages.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn total(&self) -> usize {
+        self.input.load(Ordering::Relaxed) + self.output()
+    }
+
+    /// Closes the connection without sending its pending output.
+    pub(crate) fn evict(&self) {
+        self.evicted.notify_one();
+    }
+
+    /// Waits until [`evict`](Self::evict) is called. Only the connection's task may wait.
+    pub(crate) async fn evicted(&self) {
+        self.evicted.notified().await;
+    }
+}

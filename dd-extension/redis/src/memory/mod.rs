@@ -1,0 +1,132 @@
+//! Keeps clients from exhausting the memory of the process.
+//!
+//! Code that allocates much for a client first reserves the memory from the store, which refuses
+//! if the process would get close to its ceiling. The command then fails, or the client is
+//! disconnected. Nothing of up to [`SMALL`] bytes is reserved, so ordinary commands pay one
+//! comparison and keep working while another client uses up the room.
+//!
+//! The store only measures the process, so a reservation needs no release.
+
+pub(crate) mod buffers;
+
+use dd_store::Store;
+use dd_store::by_bytes::ByteStore;
+
+/// Size in bytes up to which a request, reply or write needs no reservation.
+pub(crate) const SMALL: usize = 256 * 1024;
+/// Bytes that a growing allocation may add between two reservations.
+pub(crate) const STEP: usize = 1024 * 1024;
+/// Bytes that each argument or element counts for, on top of its content.
+pub(crate) const ELEMENT_OVERHEAD: usize = 24;
+/// Peak memory of a write as a multiple of its size. The store, the undo log, the disk log and the
+/// frames for each peer all hold a copy.
+const WRITE_FACTOR: usize = 9;
+
+/// The process is too close to its memory ceiling for an allocation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct NoRoom;
+
+/// A handle for reserving memory. The default handle grants everything.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Memory(Option<ByteStore>);
+
+impl Memory {
+    pub(crate) fn of(store: &Store) -> Self {
+        Self(Some(store.by_bytes()).filter(|store| store.data_limit().is_some()))
+    }
+
+    /// Checks that there is room for an allocation of `bytes`.
+    #[inline]
+    pub(crate) fn reserve(&self, bytes: usize) -> Result<(), NoRoom> {
+        match &self.0 {
+            Some(store) if bytes > SMALL => store.reserve(bytes as u64).map_err(|_| NoRoom),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the size of the largest reservation that would succeed.
+    pub(crate) fn reservable(&self) -> usize {
+        let bytes = self.0.as_ref().map_or(u64::MAX, ByteStore::reservable);
+        usize::try_from(bytes).unwrap_or(usize::MAX)
+    }
+
+    /// Returns the size of the stored data and its limit, if there is a limit.
+    pub(crate) fn data_and_limit(&self) -> Option<(usize, usize)> {
+        let store = self.0.as_ref()?;
+        let size = |bytes| usize::try_from(bytes).unwrap_or(usize::MAX);
+        Some((size(store.memory_in_use()?), size(store.data_limit()?)))
+    }
+
+    /// Collects `items`, reserving memory for the vector as it grows.
+    pub(crate) fn collect<T>(&self, items: impl Iterator<Item = T>) -> Result<Vec<T>, NoRoom> {
+        let (mut all, mut meter) = (Vec::new(), Meter::default());
+        for item in items {
+            meter.add(self, size_of::<T>())?;
+            all.push(item);
+        }
+        Ok(all)
+    }
+}
+
+/// Reserves memory for something that grows.
+///
+/// Each reservation covers the whole size and not only the growth, because a vector that runs out
+/// of capacity is copied.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Meter {
+    size: usize,
+    /// The size up to which no further reservation is needed.
+    covered: usize,
+    /// Bytes to reserve for each byte of size.
+    factor: usize,
+}
+
+impl Default for Meter {
+    fn default() -> Self {
+        Self {
+            size: 0,
+            covered: SMALL,
+            factor: 1,
+        }
+    }
+}
+
+impl Meter {
+    /// Creates a meter for bytes that are written to the store.
+    pub(crate) fn for_write() -> Self {
+        Self {
+            factor: WRITE_FACTOR,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn size(&self) -> usize {
+        self.size
+    }
+
+    /// Grows the size by `bytes`. On failure the size is unchanged.
+    #[inline]
+    pub(crate) fn add(&mut self, memory: &Memory, bytes: usize) -> Result<(), NoRoom> {
+        self.set(memory, self.size.saturating_add(bytes))
+    }
+
+    /// Changes the size. On failure the size is unchanged.
+    #[inline]
+    pub(crate) fn set(&mut self, memory: &Memory, size: usize) -> Result<(), NoRoom> {
+        if size <= SMALL {
+            self.covered = SMALL;
+        } else if size > self.covered {
+            memory.reserve(size.saturating_mul(self.factor).saturating_add(STEP))?;
+            self.covered = size.saturating_add(STEP / self.factor);
+        }
+        self.size = size;
+        Ok(())
+    }
+}
+
+/// Returns the bytes that `elements` count for in a reservation.
+#[inline]
+pub(crate) fn size_of_all(elements: &[impl AsRef<[u8]>]) -> usize {
+    let content: usize = elements.iter().map(|element| element.as_ref().len()).sum();
+    content + elements.len() * ELEMENT_OVERHEAD
+}

@@ -1,0 +1,91 @@
+//! Limits the space that [relayed](super::relay) messages take in the store.
+//!
+//! Every node stores every message until it expires, so a fast publisher could fill the cluster
+//! and stop all writes. Two limits prevent that:
+//!
+//! * The messages of all nodes together may use a tenth of the memory limit.
+//! * Each node may use only its share of the space that other data leaves free. This keeps the
+//!   data below the limit even if nodes publish without seeing each other's messages.
+
+use std::ops::Bound;
+
+use parking_lot::Mutex;
+
+use crate::keyspace::{Reader, Writer};
+use crate::protocol::error_reply::ErrorReply;
+use crate::pubsub::relay::PREFIX;
+
+/// Share of the memory limit that the messages of all nodes may use.
+const MAX_MESSAGES_PERCENT: usize = 10;
+/// Upper bound on the bytes that a stored message uses on top of its content.
+const MESSAGE_OVERHEAD: usize = 64;
+/// Maximum age of a count of the stored messages, in milliseconds. A count visits all their keys.
+const RECOUNT_MS: u64 = 20;
+
+const FULL: ErrorReply = ErrorReply::from_static(
+    "OOM the messages of the last 15 seconds fill the memory available for pub/sub: publish less, \
+     delete data, or raise the memory limit",
+);
+
+/// Decides whether there is room for another message.
+#[derive(Default)]
+pub(crate) struct MessageQuota(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    nodes: usize,
+    /// The wall-clock time of the last count.
+    counted_at: u64,
+    /// Bytes of the stored messages of all nodes, and of this node.
+    all: usize,
+    own: usize,
+}
+
+impl MessageQuota {
+    /// Records the number of nodes in the cluster, which can't be read during a write.
+    pub(crate) fn set_nodes(&self, nodes: usize) {
+        self.0.lock().nodes = nodes;
+    }
+
+    /// Accounts for a message of `len` bytes that `node` is about to store, or fails if it does
+    /// not fit.
+    pub(crate) fn admit(
+        &self,
+        w: &Writer<'_, '_>,
+        node: &str,
+        len: usize,
+    ) -> Result<(), ErrorReply> {
+        let Some((data, limit)) = w.data_and_limit() else {
+            return Ok(());
+        };
+        let mut state = self.0.lock();
+        if w.wall.abs_diff(state.counted_at) >= RECOUNT_MS {
+            state.counted_at = w.wall;
+            state.all = stored_bytes(w.read(), PREFIX);
+            state.own = stored_bytes(w.read(), &format!("{PREFIX}{node}/"));
+        }
+        let size = MESSAGE_OVERHEAD + len;
+        let free = limit.saturating_sub(data.saturating_sub(state.all));
+        // One share is left for ordinary writes.
+        let share = free / (state.nodes.max(2) + 1);
+        if state.all + size > limit / 100 * MAX_MESSAGES_PERCENT
+            || state.own + size > share
+            || data + size > limit
+        {
+            return Err(FULL);
+        }
+        state.all += size;
+        state.own += size;
+        Ok(())
+    }
+}
+
+/// Returns the heap size of the unexpired keys that start with `prefix`.
+fn stored_bytes(r: Reader<'_>, prefix: &str) -> usize {
+    let keys = r.values.keys(Bound::Included(prefix.as_bytes()));
+    keys.take_while(|key| key.starts_with(prefix.as_bytes()))
+        .filter_map(|key| r.values.key(key))
+        .flat_map(|values| values.shapes().filter_map(move |shape| values.place(shape)))
+        .map(|tree| tree.heap_bytes())
+        .sum()
+}

@@ -1,0 +1,81 @@
+//! Limits the memory of the running script to what the process can spare.
+//!
+//! Lua's allocator can only be given a fixed limit, so the limit is chosen when the script starts.
+//! Other clients may take memory after that, so the script also reserves each step of its growth.
+
+use std::cell::RefCell;
+
+use mlua::Lua;
+
+use super::fault::OUT_OF_MEMORY;
+use crate::memory::{Memory, NoRoom, STEP};
+
+/// Maximum memory that a script may use for its values, in bytes.
+pub const MAX_SCRIPT_MEMORY: usize = 256 * 1024 * 1024;
+/// Bytes that a script may allocate without a reservation. This includes uncollected garbage.
+const UNRESERVED_BYTES: usize = 2 * 1024 * 1024;
+
+struct Allowance {
+    memory: Memory,
+    /// Maximum length of a buffer that a library function builds outside the VM.
+    max_buffer: usize,
+    /// The size of the VM up to which no further reservation is needed.
+    covered: usize,
+    /// Whether the limit is below [`MAX_SCRIPT_MEMORY`].
+    is_reduced: bool,
+}
+
+thread_local! {
+    /// The allowance of the script that this thread is running.
+    static CURRENT: RefCell<Option<Allowance>> = const { RefCell::new(None) };
+}
+
+/// A guard that ends the thread's allowance when dropped.
+pub(super) struct Scope;
+
+impl Drop for Scope {
+    fn drop(&mut self) {
+        CURRENT.set(None);
+    }
+}
+
+/// Sets the memory limit of `lua` for a script that starts now.
+pub(super) fn begin(lua: &Lua, memory: &Memory) -> mlua::Result<()> {
+    // The other half of the room is for buffers outside the VM, which are copied as they grow.
+    let growth = (memory.reservable() / 2).max(UNRESERVED_BYTES);
+    let used = lua.used_memory();
+    let limit = used.saturating_add(growth).min(MAX_SCRIPT_MEMORY);
+    CURRENT.set(Some(Allowance {
+        memory: memory.clone(),
+        max_buffer: (growth / 2).min(MAX_SCRIPT_MEMORY),
+        covered: used + UNRESERVED_BYTES,
+        is_reduced: limit < MAX_SCRIPT_MEMORY,
+    }));
+    lua.set_memory_limit(limit).map(drop)
+}
+
+/// Returns `true` if lack of memory has lowered the running script's limit.
+pub(super) fn is_reduced() -> bool {
+    CURRENT.with_borrow(|current| current.as_ref().is_some_and(|current| current.is_reduced))
+}
+
+/// Reserves memory for the next step of the VM's growth, if it has used up the last one.
+pub(super) fn reserve_growth(lua: &Lua) -> Result<(), NoRoom> {
+    let used = lua.used_memory();
+    CURRENT.with_borrow_mut(|current| match current {
+        Some(current) if used > current.covered => {
+            current.covered = used + STEP;
+            current.memory.reserve(STEP)
+        }
+        _ => Ok(()),
+    })
+}
+
+/// Fails if the running script may not build a buffer of `len` bytes.
+pub(super) fn check_len(len: usize) -> mlua::Result<()> {
+    let max = CURRENT.with_borrow(|current| current.as_ref().map(|current| current.max_buffer));
+    if len > max.unwrap_or(MAX_SCRIPT_MEMORY) {
+        return Err(mlua::Error::MemoryError(OUT_OF_MEMORY.to_owned()));
+    }
+    Ok(())
+}

@@ -1,0 +1,64 @@
+//! Disconnects the clients with the largest buffers while the process is close to its memory
+//! ceiling.
+//!
+//! Reservations stop any one client from getting there. But many clients can each hold a little,
+//! and the data can grow after a buffer was granted.
+
+use std::cmp::Reverse;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use crate::state::log_throttle::LogThrottle;
+use crate::state::shared::Shared;
+
+/// Delay between two checks. It lets the memory of evicted clients be freed before more follow.
+const SHED_INTERVAL: Duration = Duration::from_millis(100);
+/// Clients that buffer no more than this many bytes stay connected. An ordinary pipeline needs up
+/// to half of it.
+const MAX_SPARED_BYTES: usize = 128 * 1024;
+
+impl Shared {
+    /// Evicts clients whenever memory is critical.
+    pub(crate) async fn shed_clients(&self) -> Infallible {
+        let store = self.store.by_bytes();
+        if store.data_limit().is_none() {
+            return std::future::pending().await;
+        }
+        let warnings = LogThrottle::default();
+        loop {
+            sleep(SHED_INTERVAL).await;
+            if store.is_memory_critical() {
+                self.evict_largest(&warnings);
+            }
+        }
+    }
+
+    /// Evicts the largest clients, until half of the bytes in large buffers are released.
+    fn evict_largest(&self, warnings: &LogThrottle) {
+        let clients = self.clients.all().into_iter();
+        let mut large: Vec<_> = clients
+            .map(|client| (client.buffers.total(), client))
+            .filter(|(bytes, _)| *bytes > MAX_SPARED_BYTES)
+            .collect();
+        large.sort_by_key(|(bytes, _)| Reverse(*bytes));
+        let mut excess = large.iter().map(|(bytes, _)| bytes).sum::<usize>() / 2;
+        for (bytes, client) in large {
+            client.buffers.evict();
+            if warnings.allows() {
+                log!(
+                    warn,
+                    client = client.address(),
+                    bytes,
+                    "close to the memory ceiling: disconnecting the Redis clients with the largest \
+                     buffers"
+                );
+            }
+            excess = excess.saturating_sub(bytes);
+            if excess == 0 {
+                break;
+            }
+        }
+    }
+}

@@ -1,0 +1,450 @@
+//! A client that needs too much memory fails on its own, and other clients are not affected.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::task::{Context, Poll};
+use std::time::{Duration, SystemTime};
+
+use dd_extension::redis::serve_in_memory;
+use dd_extension::{Cluster, DistributedData, MaxMemory, NodeId, Store, StoreConfig};
+use dd_gossip::Storage;
+use dd_store::host::{Host, inherit, run_on};
+use dd_testkit::{FaultyDisk, MemoryNetwork};
+use tokio::io::{DuplexStream, copy_bidirectional, duplex};
+use tokio::net::TcpListener;
+use tokio::sync::mpsc::{Sender, channel};
+use tokio::time::sleep;
+
+use crate::client::{Client, request};
+use crate::served::Served;
+
+const KB: usize = 1000;
+const MB: usize = 1000 * KB;
+/// Far above the real size of this process, which the threads of long scripts measure.
+const CEILING: u64 = 1_000_000_000_000;
+const NO_ROOM: &str = "-OOM this node has too little free memory";
+const TOO_MUCH_DATA: &str = "-OOM command not allowed when it would take used memory past";
+const MESSAGES_FULL: &str = "-OOM the messages of the last 15 seconds";
+
+/// The real host, except for the resident memory.
+#[derive(Default)]
+struct FakeMemory(AtomicU64);
+
+impl Host for FakeMemory {
+    fn now(&self) -> SystemTime {
+        SystemTime::now()
+    }
+
+    fn random(&self) -> u64 {
+        static NEXT: AtomicU64 = AtomicU64::new(1);
+        NEXT.fetch_add(0x9e37_79b9_7f4a_7c15, Relaxed)
+    }
+
+    fn files(&self) -> Box<dyn Storage> {
+        Box::new(FaultyDisk::new())
+    }
+
+    fn resident_memory(&self) -> u64 {
+        self.0.load(Relaxed)
+    }
+
+    fn poll_running(&self, _: &mut Context<'_>) -> Poll<()> {
+        Poll::Ready(())
+    }
+}
+
+struct Node {
+    host: Arc<FakeMemory>,
+    store: Store,
+    incoming: Sender<DuplexStream>,
+    address: SocketAddr,
+    _running: (Cluster, DistributedData),
+}
+
+impl Node {
+    async fn alone(limit: usize) -> Self {
+        let [node] = Self::cluster(["a"], limit).await;
+        node
+    }
+
+    async fn cluster<const N: usize>(names: [&str; N], limit: usize) -> [Self; N] {
+        let network = MemoryNetwork::new();
+        let ids: [NodeId; N] = names.map(|name| name.parse().unwrap());
+        let mut nodes = Vec::new();
+        for id in &ids {
+            let host = Arc::<FakeMemory>::default();
+            let start = async {
+                let peers = ids.iter().map(|id| (id.clone(), id.to_string())).collect();
+                let transport = Box::new(network.transport(id.clone()));
+                let name = "shop".parse().unwrap();
+                let cluster = Cluster::with_transport(name, id.clone(), peers, transport);
+                Self::start(cluster.unwrap(), Arc::clone(&host), limit).await
+            };
+            nodes.push(run_on(Some(host.clone()), start).await);
+        }
+        for node in &nodes {
+            node.store.ready().await.unwrap();
+        }
+        nodes.try_into().ok().unwrap()
+    }
+
+    async fn start(cluster: Cluster, host: Arc<FakeMemory>, limit: usize) -> Self {
+        let mut config = StoreConfig::default();
+        config.max_memory = Some(MaxMemory::new(limit as u64).with_ceiling(CEILING));
+        let dd = DistributedData::new();
+        let store = dd.start(&cluster, config).await.unwrap();
+        let (incoming, streams) = channel(16);
+        tokio::spawn(inherit(serve_in_memory(store.clone(), streams)));
+        // Only the in-memory server runs on a simulated host, so forward sockets to it.
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (address, server) = (listener.local_addr().unwrap(), incoming.clone());
+        tokio::spawn(async move {
+            while let Ok((mut socket, _)) = listener.accept().await {
+                socket.set_nodelay(true).unwrap();
+                let (mut near, far) = duplex(64 * KB);
+                server.send(far).await.unwrap();
+                tokio::spawn(async move { copy_bidirectional(&mut socket, &mut near).await });
+            }
+        });
+        Self {
+            host,
+            store,
+            incoming,
+            address,
+            _running: (cluster, dd),
+        }
+    }
+
+    fn connect(&self) -> Client {
+        Client::connect(self.address)
+    }
+
+    /// Connects a client that sends `commands` and never reads.
+    async fn stalled(&self, commands: &[u8]) -> DuplexStream {
+        let (mut near, far) = duplex(KB);
+        self.incoming.send(far).await.unwrap();
+        tokio::io::AsyncWriteExt::write_all(&mut near, commands)
+            .await
+            .unwrap();
+        near
+    }
+
+    async fn set_resident(&self, bytes: u64) {
+        self.host.0.store(bytes, Relaxed);
+        // Wait until the store's last reading has expired.
+        sleep(Duration::from_millis(20)).await;
+    }
+
+    /// Makes reservations of more than `bytes` fail.
+    async fn leave_room(&self, bytes: usize) {
+        self.set_resident(CEILING / 100 * 80 - bytes as u64).await;
+    }
+
+    fn data(&self) -> usize {
+        self.store.by_bytes().memory_in_use().unwrap() as usize
+    }
+}
+
+fn set(client: &mut Client, key: &str, len: usize) -> String {
+    client.ask_bytes(&[b"SET", key.as_bytes(), &vec![b'x'; len]])
+}
+
+fn publish(client: &mut Client, len: usize) -> String {
+    client.ask_bytes(&[b"PUBLISH", b"news", &vec![b'x'; len]])
+}
+
+#[track_caller]
+fn assert_starts(reply: &str, start: &str) {
+    assert!(reply.starts_with(start), "{reply:.200}");
+}
+
+/// Stores a set, a sorted set, a list and a hash, each with 400 elements of 1 kB, and a string of
+/// the same size.
+fn store_collections(client: &mut Client) {
+    for n in 0..400 {
+        let element = format!("{n:01000}");
+        for command in ["SADD set", "ZADD zset 1", "RPUSH list", "HSET hash"] {
+            let value = if command == "HSET hash" { "v" } else { "" };
+            client.send(format!("{command} {element} {value}\r\n").as_bytes());
+        }
+    }
+    (0..1600).for_each(|_| assert_starts(&client.reply(), ":"));
+    assert_eq!(set(client, "string", 400 * KB), "+OK");
+}
+
+/// Waits until `CLIENT LIST` satisfies `is_done`.
+async fn wait_for_clients(client: &mut Client, is_done: impl Fn(&str) -> bool) {
+    for _ in 0..2000 {
+        if is_done(&client.ask("CLIENT LIST")) {
+            return;
+        }
+        sleep(Duration::from_millis(10)).await;
+    }
+    panic!("{}", client.ask("CLIENT LIST"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn large_commands_fail_without_effect_and_small_ones_succeed() {
+    let node = Node::alone(100 * MB).await;
+    let mut client = node.connect();
+    store_collections(&mut client);
+    client.ask("SETBIT sparse 100000000 1");
+    node.leave_room(0).await;
+    let before = node.store.status().unwrap().replica.fingerprint;
+    for command in [
+        "GET string",
+        "MGET string string",
+        "SMEMBERS set",
+        "HGETALL hash",
+        "LRANGE list 0 -1",
+        "LPOP list 400",
+        "LMPOP 1 list LEFT COUNT 400",
+        "SPOP set 400",
+        "GETDEL string",
+        "SRANDMEMBER set -100000",
+        "ZRANK zset 1x",
+        "ZUNIONSTORE to 1 zset",
+        "ZRANGESTORE to zset 0 -1",
+        "SUNIONSTORE to set",
+        "SORT list ALPHA LIMIT 0 1",
+        "SORT list ALPHA STORE to",
+        "COPY hash to",
+        "RENAME list to",
+        "COPY sparse to",
+        "DUMP set",
+        "APPEND string x",
+        "SETRANGE to 10000000 x",
+        "BITOP NOT to sparse",
+        "BITCOUNT sparse",
+        "INCR sparse",
+        "EVAL \"redis.call('DEL', 'set') return redis.pcall('GET', 'string') and 1\" 0",
+    ] {
+        let command = command.replace("1x", &format!("{:01000}", 1));
+        let reply = client.ask(&command);
+        assert!(reply.starts_with(NO_ROOM), "{command:.100}: {reply:.100}");
+    }
+    for (command, reply) in [
+        ("MULTI", "+OK"),
+        ("DEL set", "+QUEUED"),
+        ("GET string", "+QUEUED"),
+        ("EXEC", NO_ROOM),
+    ] {
+        assert_starts(&client.ask(command), reply);
+    }
+    assert_eq!(node.store.status().unwrap().replica.fingerprint, before);
+
+    // A pipeline is large in total, but each of its commands is small.
+    let small = request(&[b"SET", b"small", &[b'x'; 10 * KB]]);
+    client.send(&[&small.repeat(100)[..], b"GET string\r\nDEL set hash\r\n"].concat());
+    (0..100).for_each(|_| assert_eq!(client.reply(), "+OK"));
+    assert_starts(&client.reply(), NO_ROOM);
+    assert_eq!(client.reply(), ":2");
+    assert_eq!(
+        client.ask("EVAL \"return redis.call('INCR', 'n')\" 0"),
+        ":1"
+    );
+
+    node.set_resident(0).await;
+    assert_eq!(client.ask("COPY list to"), ":1");
+    assert_eq!(client.ask("GET string").len(), 400 * KB + 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_reserves_nine_times_its_size() {
+    let node = Node::alone(100 * MB).await;
+    let mut client = node.connect();
+    node.leave_room(10 * MB).await;
+    assert_eq!(set(&mut client, "a", 950 * KB), "+OK");
+    assert_starts(&set(&mut client, "b", 1050 * KB), NO_ROOM);
+    // The writes of a transaction add up, even if they replace each other.
+    client.ask("MULTI");
+    (0..15).for_each(|_| assert_eq!(set(&mut client, "b", 100 * KB), "+QUEUED"));
+    assert_starts(&client.ask("EXEC"), NO_ROOM);
+    assert_eq!(client.ask("EXISTS b"), ":0");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn input_that_a_connection_keeps_is_reserved() {
+    let node = Node::alone(100 * MB).await;
+    node.leave_room(0).await;
+    let name = |n: u8| vec![n; 100 * KB];
+    for (first, command) in [("MULTI", "GET"), ("PING", "WATCH"), ("PING", "SUBSCRIBE")] {
+        let mut client = node.connect();
+        client.ask(first);
+        let replies = [2, 3, 4].map(|n| client.ask_bytes(&[command.as_bytes(), &name(n)]));
+        assert!(!replies[1].starts_with('-'), "{command}");
+        assert_starts(&replies[2], NO_ROOM);
+        if first == "MULTI" {
+            assert_starts(&client.ask("EXEC"), "-EXECABORT");
+        }
+    }
+    let mut client = node.connect();
+    client.try_send(&request(&[b"EXISTS", &vec![b'x'; MB]]));
+    client.try_send(b"QUIT\r\n");
+    let replies = client.rest();
+    assert!(!replies.contains(":0"), "{replies}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(
+    not(target_os = "linux"),
+    ignore = "only Linux reports resident memory"
+)]
+async fn a_script_gets_only_the_memory_that_the_node_can_spare() {
+    let served = Served::alone_within(MaxMemory::new(100_000_000).with_ceiling(1)).await;
+    let mut client = served.connect();
+    for script in [
+        "return #string.rep('x', 5e6)",
+        "local s = 'x' for n = 1, 23 do s = s .. s end return #s",
+        "local t = {} for n = 1, 5e5 do t[n] = n end return #t",
+        "local s = string.rep('x', 1e5) local t = {} for n = 1, 50 do t[n] = s end return t",
+    ] {
+        assert_starts(
+            &client.ask_bytes(&[b"EVAL", script.as_bytes(), b"0"]),
+            NO_ROOM,
+        );
+    }
+    assert_eq!(
+        client.ask("EVAL \"return #string.rep('x', 1e5)\" 0"),
+        ":100000"
+    );
+}
+
+/// Returns a `DUMP` payload of a list with about `runs` times 132 elements, three bytes per run.
+fn compressed_list(runs: usize) -> Vec<u8> {
+    // The listpack header and one element, copies of that element, and the end marker.
+    let mut packed = vec![7, 0, 0, 0, 0, 0, 0, 1, 1];
+    packed.extend([0xe0, 0xff, 1].repeat(runs));
+    packed.extend([0, 0xff]);
+    let mut payload = vec![18, 1, 2, 0xc3];
+    for len in [packed.len(), 9 + 264 * runs] {
+        payload.push(0x80);
+        payload.extend((len as u32).to_be_bytes());
+    }
+    payload.extend(packed);
+    payload.extend([10, 0]);
+    let step = |sum: u64, _| sum >> 1 ^ ((sum & 1) * 0x95ac_9329_ac4b_c9b5);
+    let crc = payload
+        .iter()
+        .fold(0, |sum, byte| (0..8).fold(sum ^ u64::from(*byte), step));
+    payload.extend(crc.to_le_bytes());
+    payload
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restore_reserves_for_the_decoded_value() {
+    let node = Node::alone(100 * MB).await;
+    let mut client = node.connect();
+    node.leave_room(5 * MB).await;
+    let mut restore = |runs| {
+        client.ask_bytes(&[
+            b"RESTORE",
+            b"list",
+            b"0",
+            &compressed_list(runs),
+            b"REPLACE",
+        ])
+    };
+    assert_eq!(restore(1), "+OK");
+    assert_starts(&restore(300), NO_ROOM);
+    assert_eq!(client.ask("LLEN list"), ":133");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_that_would_take_the_data_far_past_the_limit_is_rolled_back() {
+    let node = Node::alone(3 * MB).await;
+    let mut client = node.connect();
+    store_collections(&mut client);
+    assert_eq!(set(&mut client, "filler", 2970 * KB - node.data()), "+OK");
+    let before = node.store.status().unwrap().replica.fingerprint;
+    for command in [
+        "COPY list to",
+        "SUNIONSTORE to set",
+        "ZUNIONSTORE to 1 zset",
+        "SORT list ALPHA STORE to",
+        "SETRANGE to 400000 x",
+        "BITOP NOT to string",
+        // This only ends if it is stopped while it runs.
+        "EVAL \"for n = 1, 1e9 do redis.call('SETRANGE', n, 50000, 'x') end\" 0",
+    ] {
+        let reply = client.ask(command);
+        assert!(reply.starts_with(TOO_MUCH_DATA), "{command}: {reply}");
+    }
+    assert_starts(&set(&mut client, "to", 400 * KB), TOO_MUCH_DATA);
+    assert_eq!(node.store.status().unwrap().replica.fingerprint, before);
+    assert_eq!(
+        set(&mut client, "string", 400 * KB),
+        "+OK",
+        "an overwrite adds nothing"
+    );
+    assert_eq!(client.ask("RENAME list to"), "+OK");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stalled_subscriber_is_disconnected_when_its_queue_has_no_room() {
+    let node = Node::alone(100 * MB).await;
+    let mut client = node.connect();
+    let _subscriber = node.stalled(b"SUBSCRIBE news\r\n").await;
+    wait_for_clients(&mut client, |list| list.contains(" sub=1 ")).await;
+    node.leave_room(0).await;
+    (0..10).for_each(|_| assert_starts(&publish(&mut client, 100 * KB), ":"));
+    wait_for_clients(&mut client, |list| !list.contains(" sub=1 ")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_with_large_buffers_are_disconnected_near_the_ceiling() {
+    let node = Node::alone(100 * MB).await;
+    let mut client = node.connect();
+    set(&mut client, "large", MB);
+    set(&mut client, "small", 10 * KB);
+    let _large = node.stalled(b"GET large\r\n").await;
+    let _small = node.stalled(b"GET small\r\n").await;
+    let (large, small) = (" omem=1000012 ", " omem=10010 ");
+    wait_for_clients(&mut client, |list| {
+        list.contains(large) && list.contains(small)
+    })
+    .await;
+    node.set_resident(CEILING / 100 * 90).await;
+    wait_for_clients(&mut client, |list| !list.contains(large)).await;
+    assert!(client.ask("CLIENT LIST").contains(small));
+}
+
+/// Publishes until the node refuses, and returns the number of bytes that it accepted.
+fn publish_until_full(client: &mut Client) -> usize {
+    for published in 0..200 {
+        let reply = publish(client, 10 * KB);
+        if !reply.starts_with(':') {
+            assert_starts(&reply, MESSAGES_FULL);
+            return published * 10 * KB;
+        }
+    }
+    panic!("no message was refused");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_messages_of_all_nodes_share_a_tenth_of_the_limit() {
+    let nodes = Node::cluster(["a", "b"], 10 * MB).await;
+    let [mut a, mut b] = nodes.each_ref().map(Node::connect);
+    (0..50).for_each(|_| assert_eq!(publish(&mut a, 10 * KB), ":0"));
+    assert_eq!(a.ask("WAIT 1 50000"), ":1");
+    let accepted = publish_until_full(&mut b);
+    assert!((400 * KB..=500 * KB).contains(&accepted), "{accepted}");
+    assert_eq!(set(&mut b, "key", 100 * KB), "+OK");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn messages_do_not_take_a_nearly_full_cluster_over_its_limit() {
+    let nodes = Node::cluster(["a", "b"], 4 * MB).await;
+    let mut clients = nodes.each_ref().map(Node::connect);
+    assert_eq!(set(&mut clients[0], "filler", 3800 * KB), "+OK");
+    assert_eq!(clients[0].ask("WAIT 1 50000"), ":1");
+    for client in &mut clients {
+        assert!(publish_until_full(client) > 0);
+        assert_eq!(client.ask("WAIT 1 50000"), ":1");
+    }
+    for (node, client) in nodes.iter().zip(&mut clients) {
+        assert!(node.data() < 4 * MB);
+        assert_eq!(client.ask("SET key value"), "+OK");
+    }
+}
