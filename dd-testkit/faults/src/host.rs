@@ -25,6 +25,7 @@ struct State {
     rng: Rng,
     /// Error of the wall clock, in seconds.
     clock_offset: i64,
+    resident_memory: u64,
     is_frozen: bool,
     /// Tasks to wake when the process resumes.
     waiting: Vec<Waker>,
@@ -35,6 +36,7 @@ impl SimHost {
         let state = State {
             rng: Rng::new(seed),
             clock_offset: 0,
+            resident_memory: 0,
             is_frozen: false,
             waiting: Vec::new(),
         };
@@ -47,6 +49,10 @@ impl SimHost {
 
     pub(crate) fn set_clock_offset(&self, seconds: i64) {
         self.state.lock().clock_offset = seconds;
+    }
+
+    pub(crate) fn set_resident_memory(&self, bytes: u64) {
+        self.state.lock().resident_memory = bytes;
     }
 
     /// Stops polling the tasks of this process. A crash is a freeze that never ends.
@@ -73,6 +79,10 @@ impl Host for SimHost {
 
     fn files(&self) -> Box<dyn Storage> {
         Box::new(self.disk.clone())
+    }
+
+    fn resident_memory(&self) -> u64 {
+        self.state.lock().resident_memory
     }
 
     fn poll_running(&self, cx: &mut Context<'_>) -> Poll<()> {

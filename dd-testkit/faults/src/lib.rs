@@ -123,6 +123,12 @@ async fn play(seed: u64, first_workload: usize) -> Report {
     let mut chosen = WORKLOADS.to_vec();
     chosen.rotate_left(first_workload);
     rng.shuffle(&mut chosen[1..]);
+    // The other workloads don't expect a node to refuse their writes.
+    if chosen[0].0 == workloads::MEMORY_CEILING {
+        chosen.truncate(1);
+    } else {
+        chosen.retain(|(name, _)| *name != workloads::MEMORY_CEILING);
+    }
     let mut tasks = Vec::new();
     for (index, (name, start)) in chosen.into_iter().take(WORKLOADS_PER_SEED).enumerate() {
         world.log(format!("workload {name}"));

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
-use dd_store::{Durability, NodeId, StoreConfig};
+use dd_store::{Durability, MaxMemory, NodeId, StoreConfig};
 use dd_testkit::{FaultyDisk, Rng};
 use tempfile::TempDir;
 use tokio::task::spawn_local;
@@ -24,6 +24,8 @@ use crate::process::Process;
 
 /// Number of extra nodes that can join the cluster during a fault.
 const SPARE_NODES: usize = 2;
+/// The memory limit of each node, in bytes. It gives the nodes a ceiling, and is never reached.
+const MEMORY_LIMIT: u64 = 1_000_000_000;
 /// Interval at which the network opens and closes connections.
 const CONNECTION_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum number of membership datagrams per second, averaged over a run. A healthy cluster sends
@@ -86,6 +88,7 @@ impl World {
         let names = machines.iter().map(|machine| machine.name.clone());
         let bytes_per_sec = [200_000, 1_000_000, 20_000_000][rng.below(3)];
         let mut config = StoreConfig::default();
+        config.max_memory = Some(MaxMemory::new(MEMORY_LIMIT));
         if rng.chance(15) {
             config.durability = Durability::Acknowledged;
         }

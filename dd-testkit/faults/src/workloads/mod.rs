@@ -5,6 +5,7 @@ mod causal;
 mod collections;
 mod counters;
 mod hyper_log_log;
+mod memory_ceiling;
 mod pub_sub;
 mod queue;
 mod quorum;
@@ -35,6 +36,9 @@ const MAX_THINK_MILLIS: usize = 500;
 /// Prefixes of the errors that a node may return during a fault.
 const EXPECTED_ERRORS: [&str; 1] = ["LOADING"];
 
+/// Name of the workload that runs alone.
+pub(crate) const MEMORY_CEILING: &str = "memory ceiling";
+
 type Start = fn(Setup) -> Pin<Box<dyn Future<Output = ()>>>;
 
 pub(crate) const WORKLOADS: &[(&str, Start)] = &[
@@ -56,6 +60,9 @@ pub(crate) const WORKLOADS: &[(&str, Start)] = &[
     }),
     ("throttle", |setup| start(throttle::Throttle, setup)),
     ("quorum", |setup| start(quorum::Quorum::default(), setup)),
+    (MEMORY_CEILING, |setup| {
+        start(memory_ceiling::MemoryCeiling, setup)
+    }),
 ];
 
 /// A use of the store, with the checks of what the manual promises for it. One client per node
