@@ -31,11 +31,10 @@
 //! A deleted key's memory is freed once all nodes have seen the delete. Whether the process shrinks
 //! depends on its allocator: glibc retains nearly all freed memory for reuse unless you call
 //! `malloc_trim(0)`. If your number of keys varies widely over time, consider another allocator.
-//! `dd-node` uses mimalloc as its `#[global_allocator]`. By default, mimalloc returns memory to the
-//! operating system during later allocations, after a delay of several milliseconds. Set the
-//! environment variable `MIMALLOC_PURGE_DELAY=0` to return it immediately.
+//! `dd-node` uses mimalloc as its `#[global_allocator]`.
 //!
-//! Keys are never evicted. Use [`StoreConfig::max_memory`] to limit the memory of the process.
+//! Use [`StoreConfig::max_memory`] to limit the stored data and the memory of the process, and
+//! [`MaxMemory::released_by`] to let the store ask your allocator for freed memory.
 
 #[cfg(feature = "redis")]
 #[doc(inline)]

@@ -121,6 +121,8 @@ impl PageChecker<'_> {
         if let Some(disk) = disk {
             disk.free_space()?;
         }
+        let large = format!("set large {}", "x".repeat(1_100_000));
+        self.cluster.node(0)?.ask(&large)?;
         self.cluster.settings.options = ["--max-memory", "1MB"].map(str::to_owned).into();
         self.cluster.spawn(2)?;
         self.at("memory", 2, "c has no memory left")

@@ -27,7 +27,7 @@ use crate::node::ports::Ports;
 use crate::node::running::Running;
 use crate::process::output::print_line;
 use crate::process::signals::Shutdown;
-use crate::process::{memory, open_files};
+use crate::process::{allocator, memory, open_files};
 
 /// The log target. Users name it in their filters, so it does not follow the module path.
 const LOG_TARGET: &str = "dd_node";
@@ -44,6 +44,7 @@ const NO_CLUSTER_MESSAGE: &str = "\
 /// Runs a node until it is told to stop.
 pub(crate) async fn run_node(args: Args) -> Result<(), Failure> {
     open_files::raise_limit();
+    tokio::spawn(allocator::release_periodically());
     let mut stop = Shutdown::listen()?;
     let file = args.file.as_ref().map(|path| {
         let file = File::open(path).map_err(|error| format!("{}: {error}", path.display()))?;

@@ -28,11 +28,12 @@ use config::sources;
 use control::client::{EXIT_UNREACHABLE, Unreachable};
 use error::Failure;
 use process::output::print_error;
-use process::{logs, output};
+use process::{allocator, logs, output};
 
 /// Runs `dd-node` with the command-line arguments of this process.
 #[tokio::main(flavor = "current_thread")]
 pub async fn main() -> ExitCode {
+    allocator::configure();
     let command = Cli::command();
     let arguments: Vec<_> = std::env::args_os().collect();
     let cli = sources::matches(&command, &arguments, std::env::vars_os())

@@ -62,7 +62,7 @@ spec:
             httpGet: {path: /readyz, port: metrics}
             periodSeconds: 5
             timeoutSeconds: 5
-          # A node needs memory for all data. It refuses writes at 80 % of `limits: {memory: …}`, if that is set here.
+          # A node needs memory for all data. The data may fill half of `limits: {memory: …}`, if that is set here.
           resources:
             requests: {cpu: 100m, memory: 256Mi}
           securityContext:

@@ -51,6 +51,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} keeps {{ $value }} tombstones"
           description: "Bring back the peer that dd_peer_awaited_tombstones names. Remove it only if it is gone for good."
+      - alert: DdNearMemoryCeiling
+        expr: dd_memory_resident_bytes > 0.8 * dd_memory_ceiling_bytes
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} is close to its memory ceiling and rejects large requests"
+          description: "Look for clients with large buffers. If there are none, restart the node or give it more memory."
       - alert: DdRedisCertificateEnds
         expr: dd_redis_certificate_expiry_timestamp_seconds - time() < 3 * 86400
         for: 5m

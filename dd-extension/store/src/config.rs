@@ -83,12 +83,12 @@ pub struct StoreConfig {
     /// How long barriers wait for other nodes. Defaults to 3 s. The maximum is 30 s
     /// ([`MAX_DEADLINE`](crate::MAX_DEADLINE)).
     pub deadline: Duration,
-    /// The memory limit of the process. Unlimited by default.
+    /// The limit on stored data. Unlimited by default.
     ///
     /// Every node holds all data, so if one node reaches its limit, all nodes reject updates with
     /// [`StoreError::OutOfMemory`](crate::StoreError::OutOfMemory) until data is deleted. Deletes,
-    /// expiry deadlines and replicated writes are never rejected, so leave at least a fifth of the
-    /// machine's memory for them.
+    /// expiry deadlines and replicated writes are never rejected, and the process needs more
+    /// memory than its data, so use at most half of the machine's memory.
     pub max_memory: Option<MaxMemory>,
 }
 

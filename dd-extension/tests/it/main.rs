@@ -23,6 +23,7 @@ mod lifecycle;
 mod majorities;
 mod members;
 mod memory;
+mod memory_ceiling;
 mod node;
 mod owned;
 mod problems;

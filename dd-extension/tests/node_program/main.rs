@@ -11,6 +11,8 @@ mod data;
 mod enrolment;
 mod leaving;
 mod lines;
+#[cfg(target_os = "linux")]
+mod memory;
 #[cfg(unix)]
 mod merge_aside;
 #[cfg(unix)]

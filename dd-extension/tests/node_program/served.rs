@@ -278,21 +278,11 @@ fn an_out_of_memory_node_accepts_writes_again_after_deletes() {
     let value = "x".repeat(1_000_000);
     let set = |n: usize| format!("*3\r\n$3\r\nSET\r\n$3\r\nk{n:02}\r\n$1000000\r\n{value}");
     let fill = |ask: &mut dyn FnMut(&str) -> String| {
-        let is_taken = |n: &usize| {
-            // The node samples its memory usage every 10 ms.
-            std::thread::sleep(Duration::from_millis(11));
-            ask(&set(*n)) == "+OK"
-        };
-        (0..100).take_while(is_taken).count()
+        (0..100).take_while(|n| ask(&set(*n)) == "+OK").count()
     };
     let taken = fill(&mut ask);
-    // The process itself and the incoming command use part of the limit.
-    assert!((40..64).contains(&taken), "{taken}");
+    assert!((56..=65).contains(&taken), "{taken}");
     let refused = "-OOM command not allowed when used memory > 'maxmemory'.";
-    // The rejected command occupied memory too. Fill the space it freed with small writes.
-    let small = |n: usize| format!("SET small{n} {}", "x".repeat(10_000));
-    let rest = (0..1000).find(|n| ask(&small(*n)) != "+OK");
-    assert!(rest.is_some());
     assert_eq!(ask(&set(0)), refused);
     let printed = node.ask("add hits 1");
     assert!(

@@ -100,9 +100,11 @@ async fn info_reports_the_fields_that_monitoring_needs() {
     assert_eq!(fields["total_connections_received"], "2");
     let commands: u64 = fields["total_commands_processed"].parse().unwrap();
     assert!((101..=103).contains(&commands), "{commands}");
+    let data: u64 = fields["used_memory"].parse().unwrap();
+    assert!((1..100_000).contains(&data), "{data}");
     if cfg!(target_os = "linux") {
         // The test process uses at least a few megabytes.
-        let bytes: u64 = fields["used_memory"].parse().unwrap();
+        let bytes: u64 = fields["used_memory_rss"].parse().unwrap();
         assert!(bytes > 1 << 20 && bytes < 1 << 40, "{bytes}");
     }
     assert!(fields.contains_key("instantaneous_ops_per_sec"));

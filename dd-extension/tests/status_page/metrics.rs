@@ -92,9 +92,13 @@ async fn writes_are_counted() {
     assert_eq!(served.metric(node).await, "1");
     let limit = served.metric("dd_memory_limit_bytes").await;
     assert_eq!(limit, (1_u64 << 40).to_string());
+    let ceiling = served.metric("dd_memory_ceiling_bytes").await;
+    assert_eq!(ceiling, (2_u64 << 40).to_string());
+    let data = served.number("dd_memory_bytes").await;
+    assert!(data > 0.0 && data < 1e5, "{data}");
     if cfg!(target_os = "linux") {
         // The test process uses at least a few megabytes.
-        assert!(served.number("dd_memory_bytes").await > 1e6);
+        assert!(served.number("dd_memory_resident_bytes").await > 1e6);
     }
 }
 

@@ -11,6 +11,7 @@ use dd_store::Region;
 use super::address::parse_listen_address;
 use super::identity::IdentityArgs;
 use super::redis::RedisArgs;
+use crate::process::memory::parse_limit;
 
 /// Where a node must have stored a write before acknowledging it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -62,10 +63,11 @@ pub(crate) struct Args {
     /// revert` can go back to any time in that period
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration, requires = "data")]
     pub(crate) history: Option<Duration>,
-    /// Memory limit, such as 4GB or 512MiB. Defaults to 80% of the cgroup limit or of the machine's
-    /// memory. Every node holds all data, so when one reaches its limit, all nodes reject writes
-    /// that grow the store. Deletes are still accepted
-    #[arg(long, value_name = "SIZE")]
+    /// Limit on the stored data, such as 4GB or 512MiB. The process needs up to twice as much, so
+    /// the default is half of the cgroup limit or of the machine's memory. Every node holds all
+    /// data, so when one reaches its limit, all nodes reject writes that grow the store. Deletes
+    /// are still accepted
+    #[arg(long, value_name = "SIZE", value_parser = parse_limit)]
     pub(crate) max_memory: Option<ByteSize>,
     /// Unix socket for admin commands such as `dd-node members` and `dd-node status`. Defaults to
     /// dd-node.sock in the --data directory

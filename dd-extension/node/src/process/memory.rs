@@ -1,24 +1,65 @@
-//! Determines the node's memory limit and tracks its memory usage.
+//! Determines the node's memory limit and ceiling.
 
 use std::fs::read_to_string;
 use std::path::Path;
 
 use bytesize::ByteSize;
-use cap::Cap;
 use dd_store::MaxMemory;
-use mimalloc::MiMalloc;
 
-/// Counts allocated bytes. Uses mimalloc because the system allocator holds on to memory freed in
-/// the middle of its heap, so deleting many keys would release none of it.
-#[global_allocator]
-static ALLOCATOR: Cap<MiMalloc> = Cap::new(MiMalloc, usize::MAX);
+use super::allocator;
 
-/// Returns the memory limit: `configured` if given, otherwise 80% of the system's memory. The
-/// remainder is headroom for allocator overhead, deletes and writes from other nodes.
+/// Minimum `--max-memory` in bytes. A lower value almost certainly lacks its unit, and would stop
+/// writes on all nodes.
+const MIN_LIMIT: u64 = 1_000_000;
+
+/// Parses the value of `--max-memory`.
+pub(crate) fn parse_limit(text: &str) -> Result<ByteSize, String> {
+    let size: ByteSize = text.parse()?;
+    if size.as_u64() < MIN_LIMIT {
+        return Err(format!(
+            "the limit must be at least 1MB, but is {} bytes: add a unit, as in 512MB or 4GB",
+            size.as_u64()
+        ));
+    }
+    Ok(size)
+}
+
+/// Returns the memory settings for this machine or container. Warns if the `configured` limit
+/// leaves too little headroom.
 pub(crate) fn max_memory(configured: Option<ByteSize>) -> Option<MaxMemory> {
-    let default = || Some(available_memory(Path::new("/"))? / 5 * 4);
-    let bytes = configured.map_or_else(default, |size| Some(size.as_u64()))?;
-    Some(MaxMemory::new(bytes))
+    let configured = configured.map(|size| size.as_u64());
+    let available = available_memory(Path::new("/"));
+    if let (Some(limit), Some(available)) = (configured, available)
+        && exceeds_half(limit, available)
+    {
+        tracing::warn!(
+            target: "dd_node",
+            limit,
+            available,
+            "--max-memory is more than half of the available memory, so the kernel may kill this \
+             node before its data reaches the limit: lower the limit, or add memory"
+        );
+    }
+    Some(within(configured, available)?.released_by(allocator::release))
+}
+
+/// Returns true if `limit` is more than half of `available`. Allows 1% more, because the kernel
+/// rounds a cgroup limit down to whole pages.
+fn exceeds_half(limit: u64, available: u64) -> bool {
+    limit > available / 2 + available / 200
+}
+
+/// Returns the memory settings for a process that can use `available` bytes.
+///
+/// The default limit is half of that, because the process needs up to 1.75 times the size of its
+/// data. A node that already holds more data may fill 80%, so that its start stops no writes.
+fn within(configured: Option<u64>, available: Option<u64>) -> Option<MaxMemory> {
+    let max = match configured {
+        Some(limit) => MaxMemory::new(limit),
+        None => MaxMemory::new(available? / 2).with_fallback(available? / 5 * 4),
+    };
+    let ceiling = max.ceiling().into_iter().chain(available).min()?;
+    Some(max.with_ceiling(ceiling))
 }
 
 /// Returns the machine's total memory or the process's cgroup limit, whichever is lower.
@@ -116,14 +157,48 @@ mod tests {
         assert_eq!(found(&[groups, (within, "800\n")]), Some(800));
     }
 
+    const MB: u64 = 1_000_000;
+
     #[test]
-    fn the_default_limit_is_80_percent_of_available_memory() {
-        let configured = "512MiB".parse().unwrap();
-        assert_eq!(max_memory(Some(configured)).unwrap().bytes(), 512 << 20);
+    fn the_default_limit_is_half_of_available_memory() {
+        let expected = MaxMemory::new(500 * MB).with_fallback(800 * MB);
+        assert_eq!(within(None, Some(1000 * MB)), Some(expected));
+        assert_eq!(expected.ceiling(), Some(1000 * MB));
+        assert_eq!(within(None, None), None);
         if cfg!(target_os = "linux") {
             let all = total_memory().unwrap();
             let default = max_memory(None).unwrap().bytes();
-            assert!((1..=all / 5 * 4).contains(&default), "{default} of {all}");
+            assert!((1..=all / 2).contains(&default), "{default} of {all}");
+        }
+    }
+
+    #[test]
+    fn the_ceiling_is_at_most_the_available_memory() {
+        for (limit, available, ceiling) in [
+            (100, Some(1000), 200),
+            (700, Some(1000), 1000),
+            (10, Some(1000), 64),
+            (10, Some(50), 50),
+            (100, None, 200),
+        ] {
+            let max = within(Some(limit * MB), available.map(|size| size * MB));
+            let expected = MaxMemory::new(limit * MB).with_ceiling(ceiling * MB);
+            assert_eq!(max, Some(expected));
+        }
+    }
+
+    #[test]
+    fn half_of_a_rounded_cgroup_limit_causes_no_warning() {
+        assert!(!exceeds_half(100 * MB, 200 * MB / 4096 * 4096));
+        assert!(exceeds_half(102 * MB, 200 * MB));
+    }
+
+    #[test]
+    fn a_limit_without_a_unit_is_rejected() {
+        assert_eq!(parse_limit("512MiB"), Ok(ByteSize::mib(512)));
+        assert_eq!(parse_limit("1MB"), Ok(ByteSize::mb(1)));
+        for text in ["0", "512", "999999"] {
+            assert!(parse_limit(text).unwrap_err().contains("add a unit"));
         }
     }
 }

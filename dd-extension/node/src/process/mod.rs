@@ -1,5 +1,6 @@
 //! The interface to the operating system: output, logs, signals and resource limits.
 
+pub(crate) mod allocator;
 pub(crate) mod logs;
 pub(crate) mod memory;
 pub(crate) mod open_files;

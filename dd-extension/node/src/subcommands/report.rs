@@ -43,7 +43,11 @@ pub(crate) fn report(json: &Value) -> Result<String, Failure> {
     let megabytes = |name: &str| json[name].as_u64().map(|bytes| bytes / 1_000_000);
     let (in_use, limit) = ("memory_in_use_bytes", "memory_limit_bytes");
     if let (Some(in_use), Some(limit)) = (megabytes(in_use), megabytes(limit)) {
-        writeln!(out, "memory   {in_use} of {limit} MB in use")?;
+        writeln!(out, "memory   {in_use} of {limit} MB in use by stored data")?;
+    }
+    let (resident, ceiling) = (megabytes("memory_bytes"), megabytes("memory_ceiling_bytes"));
+    if let (Some(resident), Some(ceiling)) = (resident, ceiling) {
+        writeln!(out, "process  {resident} of {ceiling} MB resident")?;
     }
     let conflicts = list(&json["conflicts"]).len();
     if conflicts > 0 {
@@ -347,9 +351,12 @@ mod tests {
     fn memory_use_is_shown_with_its_limit() {
         let status = json!({
             "node": "a", "keys": 7, "memory_in_use_bytes": 612_000_000, "memory_limit_bytes": 800_000_000_u64,
+            "memory_bytes": 700_000_000, "memory_ceiling_bytes": 1_600_000_000_u64,
         });
         let text = report(&status).unwrap();
-        assert!(text.contains("\nmemory   612 of 800 MB in use\n"), "{text}");
+        let lines = "\nmemory   612 of 800 MB in use by stored data\n\
+                     process  700 of 1600 MB resident\n";
+        assert!(text.contains(lines), "{text}");
     }
 
     #[test]

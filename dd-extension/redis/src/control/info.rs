@@ -92,6 +92,7 @@ fn memory(s: &Session) -> Result<Section, ErrorReply> {
         // The peak must not be lower than the current usage, which was measured first.
         ("used_memory_peak", store.memory_peak().max(in_use)),
         ("maxmemory", Some(limit)),
+        ("maxmemory_rss", Some(store.memory_ceiling().unwrap_or(0))),
     ] {
         // The operating system may not report this value.
         let Some(bytes) = bytes else { continue };

@@ -209,6 +209,12 @@ impl ByteStore {
         self.0.inner.memory.limit()
     }
 
+    /// Returns the [ceiling](crate::MaxMemory) on [`memory`](Self::memory) in bytes, if there is
+    /// one.
+    pub fn memory_ceiling(&self) -> Option<u64> {
+        self.0.inner.memory.ceiling()
+    }
+
     /// Returns the peak of [`memory_in_use`](Self::memory_in_use). Never `None`.
     pub fn memory_peak(&self) -> Option<u64> {
         Some(self.0.inner.memory.peak())

@@ -97,6 +97,7 @@ fn as_json(status: &StoreStatus) -> Value {
         "cluster": status.cluster.as_str(),
         "version": env!("CARGO_PKG_VERSION"),
         "memory_bytes": status.memory,
+        "memory_ceiling_bytes": status.memory_ceiling,
         "memory_in_use_bytes": status.memory_in_use,
         "memory_limit_bytes": status.memory_limit,
         "out_of_memory": out_of_memory,

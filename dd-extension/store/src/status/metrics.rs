@@ -256,13 +256,23 @@ impl Families {
     fn memory(&mut self, status: &StoreStatus) {
         self.gauge(
             "dd_memory_bytes",
-            "Bytes of memory in use",
+            "Size of the stored data, in bytes",
             status.memory_in_use.map(|bytes| ([], bytes)),
         );
         self.gauge(
             "dd_memory_limit_bytes",
-            "Memory limit of the node, in bytes",
+            "Limit on the stored data, in bytes",
             status.memory_limit.map(|bytes| ([], bytes)),
+        );
+        self.gauge(
+            "dd_memory_resident_bytes",
+            "Resident memory of the process, in bytes",
+            status.memory.map(|bytes| ([], bytes)),
+        );
+        self.gauge(
+            "dd_memory_ceiling_bytes",
+            "Ceiling on the resident memory of the process, in bytes",
+            status.memory_ceiling.map(|bytes| ([], bytes)),
         );
     }
 

@@ -67,8 +67,9 @@ const MAX_PREFIXES: usize = 32;
 /// | `caught_up`, `votes` | whether the first catch-up is done, and whether the node counts in reads |
 /// | `syncing`, `syncs_started` | whether a long sync is applied only in part, and how often that began |
 /// | `subscriptions`, `subscriptions_behind`, `conflicts`, `refusals`, `refusal_count`, `repairs` | as the fields of these names |
-/// | `version`, `memory_bytes` | of this process; the latter null where the system does not say |
-/// | `memory_in_use_bytes`, `memory_limit_bytes` | how much of its memory this process uses, and how much it [may](crate::StoreConfig::max_memory) use, null without a limit |
+/// | `version` | of this process |
+/// | `memory_in_use_bytes`, `memory_limit_bytes` | the size of the stored data, and its [limit](crate::MaxMemory), null without one |
+/// | `memory_bytes`, `memory_ceiling_bytes` | the resident memory of this process, null where the system does not say, and its ceiling, null without one |
 /// | `out_of_memory` | members that have none left |
 /// | `barriers` | of those that have ended how many were `reached` and `missed`, and how long all waited (`waited_ms`) |
 /// | `records` | tombstones: `kept`, `awaited` by node, `awaited_of_counters`, `forgotten` |
@@ -136,11 +137,17 @@ pub struct StoreStatus {
     pub barriers: BarrierCounts,
     /// The process's resident memory in bytes, if the operating system reports it.
     pub memory: Option<u64>,
-    /// Bytes that count towards [`MaxMemory`](crate::MaxMemory). Equals `memory` if there is no
-    /// limit.
+    /// The [ceiling](crate::MaxMemory) on `memory` in bytes.
+    pub memory_ceiling: Option<u64>,
+    /// Whether the process is so close to its ceiling that this node sheds load.
+    pub is_memory_critical: bool,
+    /// Bytes that count towards the limit: the size of the stored data, unless the limit is
+    /// [`counted_by`](crate::MaxMemory::counted_by) a function.
     pub memory_in_use: Option<u64>,
     /// The memory limit in bytes.
     pub memory_limit: Option<u64>,
+    /// The configured limit, if `memory_limit` is its [fallback](crate::MaxMemory::with_fallback).
+    pub memory_limit_raised_from: Option<u64>,
     /// Members that are out of memory. While there are any, all nodes reject writes that grow the
     /// store.
     pub out_of_memory: Vec<NodeId>,
@@ -279,9 +286,12 @@ impl StoreStatus {
             conflicts,
             refusals,
             refused_at,
+            is_memory_critical: store.memory.is_critical(store.now()),
             memory: resident(),
+            memory_ceiling: store.memory.ceiling(),
             memory_in_use: Some(store.memory.in_use()),
             memory_limit: store.memory.limit(),
+            memory_limit_raised_from: store.memory.limit_raised_from(),
             out_of_memory,
             out_of_memory_since: store.memory.out_since(),
             refusal_count: store.diagnostics.refusal_count.load(Ordering::Relaxed),

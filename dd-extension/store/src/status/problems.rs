@@ -67,6 +67,8 @@ pub enum ProblemKind {
     NodesMissing,
     /// A member is out of memory.
     OutOfMemory,
+    /// This node's process is close to its memory ceiling, so the node rejects its own clients.
+    MemoryCeiling,
     /// A member can't write to its disk.
     DiskFails,
     /// This node's certificate has expired.
@@ -79,6 +81,8 @@ pub enum ProblemKind {
     RegionLate,
     /// This node is close to its memory limit.
     MemoryLow,
+    /// This node started with more data than its memory limit, and uses a higher one for now.
+    MemoryLimitRaised,
     /// This node is low on disk space.
     DiskLow,
     /// A clock is wrong.
@@ -110,7 +114,7 @@ pub enum ProblemKind {
 
 impl ProblemKind {
     #[cfg(feature = "metrics")]
-    pub(crate) const ALL: [Self; 26] = [
+    pub(crate) const ALL: [Self; 28] = [
         Self::Diverged,
         Self::NoSource,
         Self::CutOff,
@@ -118,12 +122,14 @@ impl ProblemKind {
         Self::MemberDown,
         Self::NodesMissing,
         Self::OutOfMemory,
+        Self::MemoryCeiling,
         Self::DiskFails,
         Self::CertificateEnded,
         Self::Refused,
         Self::NotConnected,
         Self::RegionLate,
         Self::MemoryLow,
+        Self::MemoryLimitRaised,
         Self::DiskLow,
         Self::ClockWrong,
         Self::FilesDeleted,
@@ -216,6 +222,8 @@ impl StoreStatus {
         diagnosis.check_members();
         diagnosis.check_clocks();
         diagnosis.check_resources();
+        diagnosis.check_memory_ceiling();
+        diagnosis.check_raised_memory_limit();
         diagnosis.check_progress();
         // The sort is stable, so problems of the same kind stay ordered by node.
         diagnosis.found.sort_by_key(|problem| problem.kind);
@@ -568,6 +576,61 @@ impl<'s> Diagnosis<'s> {
                 let text = format!("the clock of {node} is {} {way}", apart(by));
                 self.report(ProblemKind::ClockWrong, text, REMEDY).node = Some(node.clone());
             }
+        }
+    }
+
+    fn check_memory_ceiling(&mut self) {
+        let (status, local) = (self.status, self.local());
+        let (true, Some(resident), Some(ceiling), Some(data)) = (
+            status.is_memory_critical,
+            status.memory,
+            status.memory_ceiling,
+            status.memory_in_use,
+        ) else {
+            return;
+        };
+        // The default limit is half of the ceiling, and replicated writes can overshoot it.
+        let (cause, remedy) = if data > ceiling / 5 * 3 {
+            (
+                "its memory limit leaves too little headroom",
+                "Give the node twice as much memory as its limit",
+            )
+        } else if !status.replica.caught_up || status.replica.syncing {
+            (
+                "it is catching up",
+                "Wait until the node has caught up, or give it more memory",
+            )
+        } else {
+            (
+                "the rest is client buffers, snapshots or fragmentation",
+                "Look for clients with large buffers in `CLIENT LIST`, and for a running backup or \
+                 restore. If there are none, restart the node to undo fragmentation",
+            )
+        };
+        let [resident, ceiling, data] = [resident, ceiling, data].map(|bytes| bytes / 1_000_000);
+        let text = format!(
+            "{local} uses {resident} MB of its {ceiling} MB memory ceiling for {data} MB of data: \
+             {cause}"
+        );
+        let remedy = format!(
+            "{remedy}. Until then, {local} rejects writes from its own clients that grow the \
+             store. Other nodes are not affected"
+        );
+        self.report(ProblemKind::MemoryCeiling, text, remedy).node = Some(local.clone());
+    }
+
+    fn check_raised_memory_limit(&mut self) {
+        let (status, local) = (self.status, self.local());
+        if let (Some(from), Some(limit)) = (status.memory_limit_raised_from, status.memory_limit) {
+            let (from, limit) = (from / 1_000_000, limit / 1_000_000);
+            let text = format!(
+                "{local} started with more data than its {from} MB memory limit, and allows \
+                 {limit} MB until it stops"
+            );
+            let remedy = "This leaves too little headroom to rule out an out-of-memory kill. \
+                Restart the node with more memory, or after reducing the data";
+            let problem = self.report(ProblemKind::MemoryLimitRaised, text, remedy);
+            problem.node = Some(local.clone());
         }
     }
 

@@ -25,6 +25,8 @@ const MIN_CEILING: u64 = 64_000_000;
 pub struct MaxMemory {
     bytes: u64,
     ceiling: u64,
+    pub(super) fallback: Option<u64>,
+    pub(super) release: Option<fn()>,
     pub(super) in_use: Option<fn() -> u64>,
 }
 
@@ -39,6 +41,8 @@ impl MaxMemory {
             } else {
                 MIN_CEILING
             },
+            fallback: None,
+            release: None,
             in_use: None,
         }
     }
@@ -48,6 +52,30 @@ impl MaxMemory {
     #[must_use]
     pub const fn with_ceiling(self, ceiling: u64) -> Self {
         Self { ceiling, ..self }
+    }
+
+    /// Sets a higher limit that applies until the store stops if the node starts with more data
+    /// than its limit allows, whether from its disk or from its first catch-up. The status then
+    /// reports a problem. This lets you lower a limit without the risk of stopping all writes.
+    #[must_use]
+    pub const fn with_fallback(self, bytes: u64) -> Self {
+        let fallback = if bytes > self.bytes {
+            Some(bytes)
+        } else {
+            None
+        };
+        Self { fallback, ..self }
+    }
+
+    /// Sets a function that makes the allocator return freed memory to the operating system.
+    ///
+    /// The store calls `release` and measures again before it rejects anything because of the
+    /// ceiling. That can happen on every request, so `release` must limit its own cost. It must not
+    /// call the store.
+    #[must_use]
+    pub const fn released_by(self, release: fn()) -> Self {
+        let release = Some(release);
+        Self { release, ..self }
     }
 
     /// Applies the limit to the whole process instead of the stored data, and turns the ceiling
@@ -95,7 +123,12 @@ impl PartialEq for MaxMemory {
             (Some(local), Some(other)) => ptr::fn_addr_eq(local, other),
             (local, other) => local.is_none() && other.is_none(),
         };
-        (self.bytes, self.ceiling()) == (other.bytes, other.ceiling()) && is_same
+        let has_same_release = match (self.release, other.release) {
+            (Some(local), Some(other)) => ptr::fn_addr_eq(local, other),
+            (local, other) => local.is_none() && other.is_none(),
+        };
+        let sizes = |max: &Self| (max.bytes, max.ceiling(), max.fallback);
+        sizes(self) == sizes(other) && is_same && has_same_release
     }
 }
 

@@ -8,7 +8,7 @@ pub(crate) mod limit;
 pub(crate) mod resident;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use dd_gossip::{NodeId, Replica, Time};
@@ -27,6 +27,8 @@ const OUT_OF_MEMORY_POLL_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct Memory {
     max: Option<MaxMemory>,
+    /// Whether the node started with more data than its limit, so that the fallback limit applies.
+    uses_fallback: AtomicBool,
     /// A read replica accepts no writes, so it has none to reject.
     is_reader: bool,
     /// The size of the stored data after the last local write or driver tick.
@@ -53,6 +55,8 @@ struct State {
     ceiling: Option<Ceiling>,
     /// Whether the process was close to its ceiling at the last measurement.
     is_critical: bool,
+    /// Whether the first catch-up has ended, after which the limit no longer changes.
+    is_limit_final: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -88,20 +92,54 @@ impl State {
 
 impl Memory {
     pub(crate) fn new(max: Option<MaxMemory>, replica: &Replica) -> Self {
-        Self {
+        let ceiling = max.and_then(|max| Some(Ceiling::new(max.ceiling()?, max.release)));
+        let memory = Self {
             max,
+            uses_fallback: AtomicBool::new(false),
             is_reader: replica.is_reader(),
             data: AtomicU64::new(replica.data_bytes()),
             next_check_at: AtomicU64::new(0),
             state: Mutex::new(State {
-                ceiling: max.and_then(MaxMemory::ceiling).map(Ceiling::new),
+                ceiling,
                 ..State::default()
             }),
+        };
+        memory.choose_limit(replica, &mut memory.state.lock());
+        memory
+    }
+
+    /// Switches to the fallback limit if the data that the node starts with exceeds its limit.
+    fn choose_limit(&self, replica: &Replica, state: &mut State) {
+        if state.is_limit_final {
+            return;
+        }
+        state.is_limit_final = replica.is_caught_up();
+        let Some(max) = self.max else { return };
+        if let Some(fallback) = max.fallback
+            && replica.data_bytes() > max.bytes()
+        {
+            state.is_limit_final = true;
+            self.uses_fallback.store(true, Ordering::Relaxed);
+            log!(
+                warn, node = %replica.node(), limit = max.bytes(), fallback,
+                "this node started with more data than its memory limit, so a higher limit applies \
+                 until it stops: give it more memory, or reduce the data"
+            );
         }
     }
 
+    /// Returns the limit that is in effect.
     pub(crate) fn limit(&self) -> Option<u64> {
-        self.max.map(MaxMemory::bytes)
+        match self.uses_fallback.load(Ordering::Relaxed) {
+            true => self.max?.fallback,
+            false => self.max.map(MaxMemory::bytes),
+        }
+    }
+
+    /// Returns the configured limit if the fallback limit has replaced it.
+    pub(crate) fn limit_raised_from(&self) -> Option<u64> {
+        let is_raised = self.uses_fallback.load(Ordering::Relaxed);
+        self.max.filter(|_| is_raised).map(MaxMemory::bytes)
     }
 
     pub(crate) fn ceiling(&self) -> Option<u64> {
@@ -117,7 +155,7 @@ impl Memory {
     pub(crate) fn in_use(&self) -> u64 {
         match self.max.and_then(|max| max.in_use) {
             // The kernel kills a process for its resident memory, however little of it is in use.
-            Some(in_use) => in_use().max(resident::anonymous().unwrap_or(0) / 6 * 5),
+            Some(in_use) => in_use().max(resident::resident().unwrap_or(0) / 6 * 5),
             None => self.data.load(Ordering::Relaxed),
         }
     }
@@ -237,6 +275,7 @@ impl Inner {
         let memory = &self.memory;
         memory.record_data(replica);
         let mut state = memory.state.lock();
+        memory.choose_limit(replica, &mut state);
         // Reading the data size is free, unlike the application's measure of the process.
         if now >= state.measure_at || memory.ceiling().is_some() {
             memory.measure(&self.node, now, &mut state);

@@ -19,6 +19,8 @@ const CRITICAL_PERCENT: u64 = 90;
 #[derive(Debug)]
 pub(super) struct Ceiling {
     bytes: u64,
+    /// Makes the allocator return freed memory.
+    release: Option<fn()>,
     /// The last reading, and when it expires.
     resident: u64,
     measure_at: Time,
@@ -27,9 +29,10 @@ pub(super) struct Ceiling {
 }
 
 impl Ceiling {
-    pub(super) fn new(bytes: u64) -> Self {
+    pub(super) fn new(bytes: u64, release: Option<fn()>) -> Self {
         Self {
             bytes,
+            release,
             resident: 0,
             measure_at: Time::ZERO,
             reserved: 0,
@@ -40,6 +43,9 @@ impl Ceiling {
     pub(super) fn is_critical(&mut self, now: Time) -> bool {
         if now >= self.measure_at {
             self.measure(now);
+            if self.resident >= self.percent(CRITICAL_PERCENT) {
+                self.release(now);
+            }
         }
         self.resident >= self.percent(CRITICAL_PERCENT)
     }
@@ -50,6 +56,9 @@ impl Ceiling {
         // Earlier reservations may have been freed, so measure again before refusing.
         if now >= self.measure_at || !self.has_room(bytes) {
             self.measure(now);
+            if !self.has_room(bytes) {
+                self.release(now);
+            }
         }
         let has_room = self.has_room(bytes);
         self.reserved += if has_room { bytes } else { 0 };
@@ -70,8 +79,16 @@ impl Ceiling {
         expected.saturating_add(bytes) <= self.percent(RESERVABLE_PERCENT)
     }
 
+    /// Returns freed memory to the operating system, if the allocator can, and measures again.
+    fn release(&mut self, now: Time) {
+        if let Some(release) = self.release {
+            release();
+            self.measure(now);
+        }
+    }
+
     fn measure(&mut self, now: Time) {
-        self.resident = anonymous().unwrap_or(0);
+        self.resident = resident().unwrap_or(0);
         self.reserved = 0;
         self.measure_at = now + MEASURE_INTERVAL;
     }
@@ -81,16 +98,13 @@ impl Ceiling {
     }
 }
 
-/// Returns the resident memory of the process in bytes, including mapped files.
+/// Returns the resident memory of the process in bytes. Mapped files, such as the executable, are
+/// excluded because the kernel can reclaim them.
 pub(crate) fn resident() -> Option<u64> {
-    read_proc_status("VmRSS:")
-}
-
-/// Returns the resident memory that the kernel cannot reclaim, in bytes.
-pub(super) fn anonymous() -> Option<u64> {
     match host::current() {
         Some(host) => Some(host.resident_memory()),
-        None => read_proc_status("RssAnon:"),
+        // Some sandboxes report only the total.
+        None => read_proc_status("RssAnon:").or_else(|| read_proc_status("VmRSS:")),
     }
 }
 

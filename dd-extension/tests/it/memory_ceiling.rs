@@ -1,0 +1,244 @@
+//! The limit on stored data and the ceiling on resident memory, on hosts with simulated memory.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::task::{Context, Poll};
+use std::time::{Duration, SystemTime};
+
+use dd_extension::types::LwwRegister;
+use dd_extension::{Key, MaxMemory, Problem, ProblemKind, StoreConfig, StoreError};
+use dd_gossip::Storage;
+use dd_store::host::{Host, run_on};
+use dd_testkit::MemoryNetwork;
+use tokio::time::{Instant, sleep};
+
+use crate::node::{Node, agree, cluster_over, id, until};
+
+const MB: u64 = 1_000_000;
+const VALUE_BYTES: usize = 10_000;
+/// A limit that holds almost 100 values, with a ceiling of 100 MB.
+const MAX: MaxMemory = MaxMemory::new(MB).with_ceiling(100 * MB);
+/// Long enough for the store to take a new reading of the resident memory.
+const NEXT_READING: Duration = Duration::from_millis(20);
+
+/// A host whose resident memory the test sets.
+struct Machine {
+    resident: &'static AtomicU64,
+    started: Instant,
+}
+
+impl Host for Machine {
+    fn now(&self) -> SystemTime {
+        SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000) + self.started.elapsed()
+    }
+
+    fn random(&self) -> u64 {
+        static NEXT: AtomicU64 = AtomicU64::new(1);
+        NEXT.fetch_add(1, Relaxed)
+    }
+
+    fn files(&self) -> Box<dyn Storage> {
+        unreachable!("these nodes have no data directory")
+    }
+
+    fn resident_memory(&self) -> u64 {
+        self.resident.load(Relaxed)
+    }
+
+    fn poll_running(&self, _: &mut Context<'_>) -> Poll<()> {
+        Poll::Ready(())
+    }
+}
+
+/// Runs `test` with `resident` as the resident memory of all its nodes.
+async fn with_resident(resident: &'static AtomicU64, test: impl Future<Output = ()>) {
+    let started = Instant::now();
+    run_on(Some(Arc::new(Machine { resident, started })), test).await;
+}
+
+/// Starts the node `name` of a cluster of a and b.
+async fn start(network: &MemoryNetwork, name: &str, max: Option<MaxMemory>) -> Node {
+    let mut config = StoreConfig::default();
+    config.max_memory = max;
+    let transport = Box::new(network.transport(id(name)));
+    Node::start(cluster_over(transport, name, &["a", "b"]), config).await
+}
+
+/// Starts a with `max`, and b without a limit.
+async fn pair(max: MaxMemory) -> [Node; 2] {
+    let network = MemoryNetwork::new();
+    let a = start(&network, "a", Some(max)).await;
+    let b = start(&network, "b", None).await;
+    until(|| a.store.is_ready() && b.store.is_ready() && agree(&[&a, &b])).await;
+    [a, b]
+}
+
+fn key(n: usize) -> Key<LwwRegister<String>> {
+    Key::of(format!("k{n}"))
+}
+
+fn write(node: &Node, n: usize) -> Result<(), StoreError> {
+    let value = "x".repeat(VALUE_BYTES);
+    let written = node.store.update(&key(n), |register| register.set(&value));
+    written.map(drop)
+}
+
+/// Writes new values until one is rejected, and returns how many were accepted.
+fn fill(node: &Node, first: usize) -> usize {
+    (first..1000)
+        .take_while(|n| write(node, *n).is_ok())
+        .count()
+}
+
+fn problem(node: &Node, kind: ProblemKind) -> Option<Problem> {
+    let problems = node.store.problems().unwrap();
+    problems.into_iter().find(|problem| problem.kind == kind)
+}
+
+#[tokio::test(start_paused = true)]
+async fn stored_data_stops_writes_on_all_nodes_until_some_is_deleted() {
+    static RESIDENT: AtomicU64 = AtomicU64::new(50 * MB);
+    with_resident(&RESIDENT, async {
+        let [a, b] = pair(MAX).await;
+        let accepted = fill(&a, 0);
+        assert!((85..=100).contains(&accepted), "{accepted}");
+        until(|| agree(&[&a, &b]) && problem(&b, ProblemKind::OutOfMemory).is_some()).await;
+        for node in [&a, &b] {
+            let full = StoreError::OutOfMemory { node: id("a") };
+            until(|| write(node, 0) == Err(full.clone())).await;
+        }
+        let status = a.store.status().unwrap();
+        assert!((MB..MB + MB / 20).contains(&status.memory_in_use.unwrap()));
+        assert_eq!(status.memory, Some(50 * MB));
+        assert_eq!(status.memory_ceiling, Some(100 * MB));
+
+        for n in (0..accepted).step_by(2) {
+            assert_eq!(b.store.delete(&key(n)), Ok(true));
+        }
+        until(|| write(&a, 0).is_ok() && write(&b, 2).is_ok()).await;
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_near_its_ceiling_rejects_only_its_own_growing_writes() {
+    static RESIDENT: AtomicU64 = AtomicU64::new(90 * MB - 1);
+    with_resident(&RESIDENT, async {
+        let [a, b] = pair(MAX).await;
+        write(&a, 0).unwrap();
+        assert_eq!(problem(&a, ProblemKind::MemoryCeiling), None);
+
+        RESIDENT.store(90 * MB, Relaxed);
+        sleep(NEXT_READING).await;
+        assert_eq!(write(&a, 1), Err(StoreError::MemoryCeiling));
+        assert_eq!(a.store.delete(&key(0)), Ok(true));
+        sleep(Duration::from_secs(2)).await;
+        write(&b, 1).unwrap();
+        until(|| agree(&[&a, &b])).await;
+        assert_eq!(b.store.problems().unwrap(), []);
+        let reported = problem(&a, ProblemKind::MemoryCeiling).unwrap();
+        assert_eq!(
+            reported.text,
+            "a uses 90 MB of its 100 MB memory ceiling for 0 MB of data: the rest is client \
+             buffers, snapshots or fragmentation"
+        );
+
+        RESIDENT.store(80 * MB, Relaxed);
+        sleep(NEXT_READING).await;
+        write(&a, 2).unwrap();
+        assert_eq!(problem(&a, ProblemKind::MemoryCeiling), None);
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_ceiling_problem_names_its_cause_and_never_advises_deleting() {
+    static RESIDENT: AtomicU64 = AtomicU64::new(95 * MB);
+    with_resident(&RESIDENT, async {
+        let [a, _b] = pair(MAX).await;
+        for (data, caught_up, cause) in [
+            (50, true, "fragmentation"),
+            (50, false, "catching up"),
+            (80, true, "too little headroom"),
+        ] {
+            let mut status = a.store.status().unwrap();
+            status.memory_in_use = Some(data * MB);
+            status.replica.caught_up = caught_up;
+            let problem = status.problems().remove(0);
+            assert_eq!(problem.kind, ProblemKind::MemoryCeiling);
+            assert!(problem.text.ends_with(cause), "{problem}");
+            assert!(!problem.to_string().to_lowercase().contains("delete"));
+        }
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn reservations_end_at_80_percent_of_the_ceiling() {
+    static RESIDENT: AtomicU64 = AtomicU64::new(50 * MB);
+    with_resident(&RESIDENT, async {
+        let [a, b] = pair(MAX).await;
+        let (limited, refused) = (a.store.by_bytes(), Err(StoreError::MemoryCeiling));
+        assert_eq!(limited.reserve(30 * MB + 1), refused);
+        assert_eq!(limited.reserve(u64::MAX), refused);
+        assert_eq!(limited.reserve(20 * MB), Ok(()));
+        // No time passes, so only the reservation tells the store that its reading is outdated.
+        RESIDENT.store(70 * MB, Relaxed);
+        assert_eq!(limited.reserve(20 * MB), refused);
+        assert_eq!(limited.reserve(10 * MB), Ok(()));
+        assert_eq!(b.store.by_bytes().reserve(u64::MAX), Ok(()));
+        write(&a, 0).unwrap();
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn freed_memory_is_released_before_anything_is_rejected() {
+    static RESIDENT: AtomicU64 = AtomicU64::new(70 * MB);
+    with_resident(&RESIDENT, async {
+        let [a, _b] = pair(MAX.released_by(|| RESIDENT.store(10 * MB, Relaxed))).await;
+        assert_eq!(a.store.by_bytes().reserve(MB), Ok(()));
+        assert_eq!(RESIDENT.load(Relaxed), 70 * MB, "there was no need yet");
+        assert_eq!(a.store.by_bytes().reserve(60 * MB), Ok(()));
+
+        RESIDENT.store(95 * MB, Relaxed);
+        sleep(NEXT_READING).await;
+        write(&a, 0).unwrap();
+        assert_eq!(RESIDENT.load(Relaxed), 10 * MB);
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_starts_with_too_much_data_uses_its_fallback_limit() {
+    static RESIDENT: AtomicU64 = AtomicU64::new(0);
+    with_resident(&RESIDENT, async {
+        let network = MemoryNetwork::new();
+        let b = start(&network, "b", None).await;
+        (0..120).for_each(|n| write(&b, n).unwrap());
+        let a = start(&network, "a", Some(MAX.with_fallback(2 * MB))).await;
+        until(|| a.store.is_ready() && agree(&[&a, &b])).await;
+        sleep(Duration::from_secs(2)).await;
+        write(&b, 0).unwrap();
+        assert_eq!(
+            problem(&a, ProblemKind::MemoryLimitRaised).unwrap().text,
+            "a started with more data than its 1 MB memory limit, and allows 2 MB until it stops"
+        );
+        let accepted = fill(&a, 120);
+        assert!((50..=80).contains(&accepted), "{accepted}");
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn data_written_after_the_start_does_not_raise_the_limit() {
+    static RESIDENT: AtomicU64 = AtomicU64::new(0);
+    with_resident(&RESIDENT, async {
+        let [a, b] = pair(MAX.with_fallback(2 * MB)).await;
+        (0..120).for_each(|n| write(&b, n).unwrap());
+        until(|| problem(&b, ProblemKind::OutOfMemory).is_some()).await;
+        assert_eq!(a.store.status().unwrap().memory_limit, Some(MB));
+        assert_eq!(problem(&a, ProblemKind::MemoryLimitRaised), None);
+    })
+    .await;
+}
