@@ -7,6 +7,7 @@ mod browser;
 mod ci;
 mod crash;
 mod demo;
+mod memory_limits;
 mod offline_list;
 mod package;
 mod play;
@@ -37,6 +38,7 @@ enum Command {
     OfflineList(offline_list::OfflineList),
     Situations(situations::Situations),
     Crash(crash::Crash),
+    Memory(memory_limits::MemoryLimits),
     RedisClients(redis_clients::RedisClients),
     /// Create certificates. Runs `dd-node certs` without requiring `dd-node` to be installed
     #[command(disable_help_flag = true)]
@@ -63,6 +65,7 @@ fn main() -> ExitCode {
         Command::OfflineList(list) => list.run(),
         Command::Situations(situations) => situations.run(),
         Command::Crash(crash) => crash.run(),
+        Command::Memory(memory) => memory.run(),
         Command::RedisClients(clients) => clients.run(),
         Command::Certs { mut args } => {
             args.insert(0, "certs".into());

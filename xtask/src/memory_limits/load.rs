@@ -1,0 +1,188 @@
+//! A load generator that is cheap even in a debug build. It encodes one pipeline of commands in
+//! advance, and only overwrites the key numbers in it before each send.
+
+use std::ops::Range;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+use dd_testkit::redis::{Client, request};
+
+use super::{LIMIT, MB};
+
+/// The placeholder that each `#` in a template becomes, with one byte per digit of a key number.
+const NUMBER: &str = "########";
+/// Maximum number of commands and bytes in one pipeline. Its replies must fit the socket buffers.
+const MAX_PIPELINE_COMMANDS: usize = 500;
+const MAX_PIPELINE_BYTES: usize = 256 * 1024;
+/// How long a fill retries rejected writes. A node may reject some while it writes a snapshot.
+const FILL_RETRY_TIME: Duration = Duration::from_secs(10);
+const FILL_RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The replies to a series of commands.
+#[derive(Debug, Default)]
+pub(super) struct Replies {
+    /// Number of replies that were the integer 0.
+    pub(super) zeros: u64,
+    /// Number of error replies, and the first of them.
+    pub(super) errors: u64,
+    pub(super) first_error: String,
+}
+
+/// A connection that sends the same commands for many key numbers.
+pub(super) struct Load {
+    client: Client,
+    pipeline: Vec<u8>,
+    /// The size in bytes, the number of commands and the placeholder offsets of one key's commands.
+    key_bytes: usize,
+    key_commands: usize,
+    offsets: Vec<usize>,
+    /// The first key number that no fill or paced write has used.
+    pub(super) next: u64,
+}
+
+impl Load {
+    /// Prepares `template`: commands separated by `;`, in which `#` stands for the key number.
+    pub(super) fn new(client: Client, template: &str) -> Self {
+        let template = template.replace('#', NUMBER);
+        let encode = |command: &str| {
+            let words: Vec<&[u8]> = command.split_whitespace().map(str::as_bytes).collect();
+            request(&words)
+        };
+        let commands: Vec<Vec<u8>> = template.split(';').map(encode).collect();
+        let one_key = commands.concat();
+        let digits = (0..one_key.len()).filter(|at| one_key[*at] == b'#');
+        let keys = (MAX_PIPELINE_BYTES / one_key.len()).min(MAX_PIPELINE_COMMANDS / commands.len());
+        Self {
+            client,
+            pipeline: one_key.repeat(keys.max(1)),
+            key_bytes: one_key.len(),
+            key_commands: commands.len(),
+            offsets: digits.step_by(NUMBER.len()).collect(),
+            next: 0,
+        }
+    }
+
+    /// Prepares `SET` for keys under `prefix`, with values of `size` bytes followed by `options`.
+    pub(super) fn set(client: Client, prefix: &str, size: usize, options: &str) -> Self {
+        Self::new(
+            client,
+            &format!("SET {prefix}# {} {options}", "x".repeat(size)),
+        )
+    }
+
+    /// Sends the commands for each of `numbers`, and reads all replies.
+    pub(super) fn send(&mut self, mut numbers: impl Iterator<Item = u64>) -> Result<Replies> {
+        let mut replies = Replies::default();
+        loop {
+            let mut keys = 0;
+            for (key, number) in self.pipeline.chunks_mut(self.key_bytes).zip(&mut numbers) {
+                let digits = format!("{number:0width$}", width = NUMBER.len());
+                for &offset in &self.offsets {
+                    key[offset..offset + NUMBER.len()].copy_from_slice(digits.as_bytes());
+                }
+                keys += 1;
+            }
+            if keys == 0 {
+                return Ok(replies);
+            }
+            let sent = self.client.send(&self.pipeline[..keys * self.key_bytes]);
+            sent.context("sending a pipeline")?;
+            for _ in 0..keys * self.key_commands {
+                let reply = self.client.reply().context("reading a reply")?;
+                replies.zeros += u64::from(reply == ":0");
+                if reply.starts_with('-') {
+                    replies.errors += 1;
+                    if replies.errors == 1 {
+                        replies.first_error = reply;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Like [`send`](Self::send), but fails on an error reply. Returns the number of 0 replies.
+    pub(super) fn send_all(&mut self, numbers: impl Iterator<Item = u64>) -> Result<u64> {
+        let Replies {
+            zeros,
+            errors,
+            first_error,
+        } = self.send(numbers)?;
+        ensure!(errors == 0, "{errors} commands failed: {first_error}");
+        Ok(zeros)
+    }
+
+    /// Returns the next unused key numbers that fit into one pipeline.
+    fn next_pipeline(&self) -> Range<u64> {
+        self.next..self.next + (self.pipeline.len() / self.key_bytes) as u64
+    }
+
+    /// Returns the size of the node's stored data in bytes.
+    pub(super) fn data(&mut self) -> Result<u64> {
+        info(&mut self.client, "memory", "used_memory")
+    }
+
+    /// Writes new keys until the node stores `bytes` of data.
+    pub(super) fn fill_to(&mut self, bytes: u64) -> Result<()> {
+        let mut progress_at = Instant::now();
+        while self.data()? < bytes {
+            let numbers = self.next_pipeline();
+            let replies = self.send(numbers.clone())?;
+            if replies.errors == 0 {
+                (self.next, progress_at) = (numbers.end, Instant::now());
+            } else if progress_at.elapsed() < FILL_RETRY_TIME {
+                sleep(FILL_RETRY_INTERVAL);
+            } else {
+                let (data, wanted) = (self.data()? / MB, bytes / MB);
+                bail!("stuck at {data} of {wanted} MB: {}", replies.first_error);
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes new keys until the store is full.
+    pub(super) fn fill(&mut self) -> Result<()> {
+        self.fill_to(LIMIT / 100 * 95)?;
+        loop {
+            let numbers = self.next_pipeline();
+            self.next = numbers.end;
+            if self.send(numbers)?.errors > 0 {
+                return Ok(());
+            }
+            ensure!(self.data()? < LIMIT / 10 * 11, "the limit is not enforced");
+        }
+    }
+
+    /// Writes `keys_per_second` new keys for `duration`, or fewer if the node is too slow. Fails on
+    /// an error reply, and returns the share of the requested rate that it reached.
+    pub(super) fn write_paced(&mut self, keys_per_second: u64, duration: Duration) -> Result<f64> {
+        let (began, first) = (Instant::now(), self.next);
+        while began.elapsed() < duration {
+            let numbers = self.next_pipeline();
+            self.next = numbers.end;
+            let sent = self.send_all(numbers);
+            sent.with_context(|| format!("after {:.0?}", began.elapsed()))?;
+            let due = Duration::from_secs_f64((self.next - first) as f64 / keys_per_second as f64);
+            sleep(due.saturating_sub(began.elapsed()));
+        }
+        let rate = (self.next - first) as f64 / began.elapsed().as_secs_f64();
+        Ok(rate / keys_per_second as f64)
+    }
+}
+
+/// Returns how many of the first `count` keys under `prefix` don't exist.
+pub(super) fn missing(client: Client, prefix: &str, count: u64) -> Result<u64> {
+    Load::new(client, &format!("EXISTS {prefix}#")).send_all(0..count)
+}
+
+/// Returns the numeric field `name` in `section` of `INFO`.
+pub(super) fn info(client: &mut Client, section: &str, name: &str) -> Result<u64> {
+    let reply = client
+        .ask(&format!("INFO {section}"))
+        .context("asking for INFO")?;
+    let mut lines = reply.split("\\r\\n");
+    let value = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+    Ok(value
+        .with_context(|| format!("no {name} in {reply}"))?
+        .parse()?)
+}
