@@ -140,6 +140,13 @@ impl<'a> UnitBuilder<'a> {
         }
     }
 
+    /// Adds a unit that was built from the same store for the same peer. It must not share a piece
+    /// or a tombstone with anything else that is added.
+    pub fn append(&mut self, unit: Unit) {
+        self.weight += unit.weight();
+        self.unit.extend(unit);
+    }
+
     /// Returns the unit, in canonical order.
     pub fn finish(mut self) -> Unit {
         self.unit.normalize();

@@ -1,8 +1,9 @@
 //! Finds which of a peer's missing events must be sent together to keep transactions atomic.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::borrow::Borrow;
+use std::collections::BTreeMap;
 
-use crdt_core::kernel::{AtomicGroup, DotStore, UnitBuilder};
+use crdt_core::kernel::{AtomicGroup, DotStore, Unit, UnitBuilder};
 use crdt_core::{Context, Path, holds};
 
 /// Approximate maximum number of bytes that transactions may link together in a sync.
@@ -12,6 +13,9 @@ use crdt_core::{Context, Path, holds};
 /// applies in one step. The limit is low enough to also stay within
 /// [`MAX_ITEMS`](crdt_core::kernel::MAX_ITEMS) paths.
 pub const MAX_LINKED: usize = 8 * 1024 * 1024;
+
+/// Number of transactions from which a part's unit is kept after its size has been checked.
+const LARGE_PART: usize = 256;
 
 /// The linked data exceeds [`MAX_LINKED`], or the search exceeded its [`SearchBudget`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,8 +46,8 @@ impl SearchBudget {
 /// the peer is missing at or under a set of paths.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ConnectedGroups {
-    /// Maps each path to the index of its part. No path is under another.
-    by_path: BTreeMap<Path, usize>,
+    /// Each path with the index of its part, sorted. No path is under another.
+    by_path: Vec<(Path, usize)>,
     parts: Vec<Part>,
 }
 
@@ -51,6 +55,8 @@ pub(crate) struct ConnectedGroups {
 struct Part {
     all: Vec<AtomicGroup>,
     paths: Vec<Path>,
+    /// The unit that was built to check the size, if it was kept for sending.
+    built: Option<Unit>,
     sent: bool,
 }
 
@@ -75,49 +81,54 @@ impl ConnectedGroups {
             SearchBudget::spend(&mut budget.paths, 1 + group.paths.len())?;
             all.push(group);
         }
-        let mut linked: Vec<(Path, usize)> = Vec::new();
-        for (at, group) in all.iter().enumerate() {
-            let paths = group.paths.iter();
-            linked.extend(paths.map(|path| (outermost_missing_tombstone(store, path, peer), at)));
-        }
-        linked.sort_unstable();
         let mut groups = UnionFind::new(all.len());
-        let mut outermost: Vec<(Path, usize)> = Vec::new();
-        for (path, group) in linked {
-            match outermost.last() {
-                Some((above, other)) if path.starts_with(above) => groups.union(*other, group),
-                _ => outermost.push((path, group)),
-            }
-        }
+        let numbered = all.iter().enumerate();
+        let paths = numbered.flat_map(|(at, group)| group.paths.iter().map(move |path| (path, at)));
+        // Link equal paths first, so that the tree is searched once per path, however many
+        // transactions wrote to it.
+        let distinct = groups.link_nested(paths.collect()).into_iter();
+        let lifted =
+            distinct.map(|(path, at)| (outermost_missing_tombstone(store, path, peer), at));
+        let outermost = groups.link_nested(lifted.collect());
         for (path, _) in &outermost {
             let max = budget.events.saturating_add(1);
             let subtree = store.root().get(path).filter(|_| max < usize::MAX);
             let events = subtree.map_or(0, |subtree| subtree.count_up_to(max));
             SearchBudget::spend(&mut budget.events, events)?;
         }
-        let mut parts: BTreeMap<usize, Part> = BTreeMap::new();
+        // Maps the representative of each set of linked groups to the index of its part.
+        let mut indices: BTreeMap<usize, usize> = BTreeMap::new();
+        let mut parts: Vec<Part> = Vec::new();
         for (at, group) in all.into_iter().enumerate() {
-            let part = parts.entry(groups.find(at)).or_default();
-            part.all.push(group.clone());
+            let index = *indices.entry(groups.find(at)).or_insert_with(|| {
+                parts.push(Part::default());
+                parts.len() - 1
+            });
+            parts[index].all.push(group.clone());
         }
-        for (path, group) in outermost {
-            let part = parts.entry(groups.find(group)).or_default();
-            part.paths.push(path);
+        let mut by_path = outermost;
+        for (path, index) in &mut by_path {
+            *index = indices[&groups.find(*index)];
+            parts[*index].paths.push(path.clone());
         }
-        let parts: Vec<Part> = parts.into_values().collect();
-        let by_path = parts.iter().enumerate();
-        let by_path =
-            by_path.flat_map(|(at, part)| part.paths.iter().map(move |p| (p.clone(), at)));
-        let by_path = by_path.collect();
-        for part in &parts {
-            part.collect(&mut UnitBuilder::new(store, peer), MAX_LINKED)?;
+        // Overlapping transactions form a few large parts. Keep their units, up to `MAX_LINKED`
+        // bytes in total, instead of building them twice.
+        let mut room = MAX_LINKED;
+        for part in &mut parts {
+            let mut unit = UnitBuilder::new(store, peer);
+            part.collect(&mut unit, MAX_LINKED)?;
+            if part.all.len() >= LARGE_PART && unit.weight() <= room {
+                room -= unit.weight();
+                part.built = Some(unit.finish());
+            }
         }
         Ok(Self { by_path, parts })
     }
 
     /// Returns the index of the part that contains `path`, if any.
     pub(crate) fn part_of(&self, path: &Path) -> Option<usize> {
-        let (above, part) = self.by_path.range::<Path, _>(..=path).next_back()?;
+        let after = self.by_path.partition_point(|(other, _)| other <= path);
+        let (above, part) = self.by_path[..after].last()?;
         // Send the part as a whole. Otherwise readers would see half of a transaction.
         (holds!("transaction-is-one-unit") && path.starts_with(above)).then_some(*part)
     }
@@ -125,9 +136,13 @@ impl ConnectedGroups {
     /// Adds `part` to `unit`, unless it has already been sent.
     pub(crate) fn send(&mut self, part: usize, unit: &mut UnitBuilder<'_>) {
         let part = &mut self.parts[part];
-        if !std::mem::replace(&mut part.sent, true) {
+        if std::mem::replace(&mut part.sent, true) {
+            return;
+        }
+        match part.built.take() {
+            Some(built) => unit.append(built),
             // The size was checked on construction.
-            let _ = part.collect(unit, usize::MAX);
+            None => _ = part.collect(unit, usize::MAX),
         }
     }
 
@@ -153,8 +168,8 @@ impl Part {
         let (store, peer) = (unit.store(), unit.peer());
         for path in &self.paths {
             // Deduplicate: a path that has both dots and tombstones is listed more than once.
-            let missing: BTreeSet<Path> =
-                store.missing_paths_under(path, peer).into_iter().collect();
+            let mut missing = store.missing_paths_under(path, peer);
+            missing.dedup();
             for path in &missing {
                 unit.piece(path);
                 if unit.weight() > max {
@@ -178,10 +193,8 @@ fn outermost_missing_tombstone(store: &DotStore, path: &Path, peer: &Context) ->
                 .iter()
                 .any(|tombstone| !peer.contains(tombstone.dot))
     };
-    let depth = (0..path.len())
-        .find(has_missing_tombstone)
-        .unwrap_or(path.len());
-    path[..depth].into()
+    let depth = (0..path.len()).find(has_missing_tombstone);
+    depth.map_or_else(|| path.clone(), |depth| path[..depth].into())
 }
 
 /// A union-find structure over indices.
@@ -190,6 +203,24 @@ struct UnionFind(Vec<usize>);
 impl UnionFind {
     fn new(count: usize) -> Self {
         Self((0..count).collect())
+    }
+
+    /// Links the groups whose paths are equal or nested. Returns the outermost paths, sorted, each
+    /// with one of its groups.
+    fn link_nested<P: Borrow<Path> + Ord>(
+        &mut self,
+        mut paths: Vec<(P, usize)>,
+    ) -> Vec<(P, usize)> {
+        paths.sort_unstable();
+        paths.dedup_by(|(path, group), (above, other)| {
+            let (path, above): (&Path, &Path) = ((*path).borrow(), (*above).borrow());
+            let is_nested = path.starts_with(above);
+            if is_nested {
+                self.union(*other, *group);
+            }
+            is_nested
+        });
+        paths
     }
 
     fn find(&mut self, mut index: usize) -> usize {
