@@ -53,8 +53,8 @@ pub use replica::peer::push::MAX_UNACKNOWLEDGED;
 pub use replica::{
     Confirm, Counts, Damage, Event, MAX_BARRIERS, MAX_EVENTS, MAX_FAMILIES, MAX_FAMILY, MAX_IDLE,
     MAX_IDLE_FAMILIES, MAX_PUSH_EVENTS, MAX_TOMBSTONES, MAX_TRANSACTIONS, MAX_WAITING, MIN_IDLE,
-    PeerStatus, Refresh, RegionStatus, Replica, Status, TombstonesAwaited, TooManyBarriers,
-    Transaction, UpdateError, check_key,
+    PeerStatus, PushProgress, Refresh, RegionStatus, Replica, Status, TombstonesAwaited,
+    TooManyBarriers, Transaction, UpdateError, check_key,
 };
 pub use salvage::baseline::Baseline;
 pub use salvage::{Salvage, SalvageKeys};

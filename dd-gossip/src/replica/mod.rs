@@ -73,6 +73,7 @@ pub use local::update_error::{MAX_FAMILY, MIN_IDLE, UpdateError, check_key};
 pub use maintenance::scrub::Damage;
 pub use maintenance::tombstone_gc::{MAX_TOMBSTONES, MAX_TRANSACTIONS, TombstonesAwaited};
 pub use quorum::{Confirm, MAX_BARRIERS, Refresh, TooManyBarriers};
+pub use replication::lag::PushProgress;
 pub use replication::pushes::MAX_PUSH_EVENTS;
 pub use status::{PeerStatus, Status};
 pub use topology::regions::RegionStatus;

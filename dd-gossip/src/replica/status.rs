@@ -1,5 +1,7 @@
 //! Status reporting for a replica and its peers.
 
+use std::time::Duration;
+
 use crdt_core::{Context, ReplicaId};
 
 use crate::NodeId;
@@ -69,6 +71,12 @@ pub struct PeerStatus {
     /// Number of events received from the peer's process in syncs and reconciliations, including
     /// duplicates.
     pub brought: u64,
+    /// The age of our oldest write that the peer has not acknowledged, as set by
+    /// [`Replica::set_peer_lag`]. Zero if the peer is not up or is in another region.
+    pub behind_by: Duration,
+    /// The age of the peer's oldest write that we have not acknowledged, in whole seconds, as the
+    /// peer last reported it. Zero if the peer is not up or runs an older version.
+    pub ahead_by: Duration,
 }
 
 impl Replica {
@@ -90,6 +98,8 @@ impl Replica {
                 unconfirmed,
                 ahead: known.difference(&context).len(),
                 brought: process.map_or(0, |process| process.catch_up.brought),
+                behind_by: process.map_or(Duration::ZERO, |process| process.push.lag),
+                ahead_by: process.map_or(Duration::ZERO, |process| process.push.reported_lag),
             }
         });
         let (syncing, syncs_started) = self.syncing();

@@ -11,6 +11,8 @@ const UNSETTLED: u64 = 1 << 16;
 const CLOCK_OFFSET: u64 = 1 << 17;
 /// Feature bit: the sender asks for a clock frame.
 const WANTS_READING: u64 = 1 << 18;
+/// Feature bit: the receiver's replication lag follows.
+const LAG: u64 = 1 << 19;
 /// Maximum number of unsettled origins that are sent, so that they fit in a frame.
 const MAX_UNSETTLED: usize = 2048;
 
@@ -20,6 +22,8 @@ pub(crate) struct NodeState {
     /// Applies to the data and digests that follow.
     pub(crate) unsettled: Unsettled,
     pub(crate) clock: ClockState,
+    /// The age, in seconds, of the sender's oldest event that the receiver has not acknowledged.
+    pub(crate) lag_secs: u64,
 }
 
 /// The sender's state in the cluster clock protocol.
@@ -43,6 +47,9 @@ impl NodeState {
         if self.clock.wants_reading {
             features |= WANTS_READING;
         }
+        if self.lag_secs > 0 {
+            features |= LAG;
+        }
         w.varint(features);
         if !self.unsettled.is_empty() {
             let origins = self.unsettled.0.iter().take(MAX_UNSETTLED);
@@ -54,6 +61,9 @@ impl NodeState {
         }
         if let Some(offset) = self.clock.confirmed_offset {
             w.signed(offset.into());
+        }
+        if self.lag_secs > 0 {
+            w.varint(self.lag_secs);
         }
     }
 
@@ -70,6 +80,9 @@ impl NodeState {
             let offset = i64::try_from(r.signed()?);
             let offset = offset.map_err(|_| DecodeError::Invalid("clock offset"))?;
             state.clock.confirmed_offset = Some(offset);
+        }
+        if features & LAG != 0 {
+            state.lag_secs = r.varint()?;
         }
         state.clock.wants_reading = features & WANTS_READING != 0;
         Ok(state)

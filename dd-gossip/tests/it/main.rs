@@ -13,6 +13,7 @@ mod former_names;
 mod golden;
 mod hostile;
 mod joining;
+mod lag;
 mod large;
 mod limits;
 mod membership;

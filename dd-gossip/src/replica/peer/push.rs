@@ -11,6 +11,10 @@ use crate::time::Time;
 /// Maximum number of unacknowledged pushes per peer. Further pushes wait for an acknowledgement.
 pub const MAX_UNACKNOWLEDGED: usize = 64;
 
+/// Number of unsent events at which a push no longer waits for the push interval. Otherwise a long
+/// interval would let them outgrow a push.
+const FULL_BATCH: u64 = 1024;
+
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Push {
     /// Whether a push is due now.
@@ -25,9 +29,20 @@ pub(crate) struct Push {
     pub(crate) relay_at: Option<Time>,
     /// The sync id and context of each unacknowledged push.
     pub(crate) unacknowledged: VecDeque<(u64, Context)>,
+    /// When the last frame of the newest push or sync was sent.
+    pub(crate) finished_at: Time,
+    /// The age of our oldest event that the peer has not acknowledged.
+    pub(crate) lag: Duration,
+    /// The age of the peer's oldest event that we have not acknowledged, as the peer reported it.
+    pub(crate) reported_lag: Duration,
 }
 
 impl Push {
+    /// Returns whether an acknowledgement is outstanding and has been for less than `timeout`.
+    pub(crate) fn expects_ack(&self, now: Time, timeout: Duration) -> bool {
+        !self.unacknowledged.is_empty() && now < self.finished_at + timeout
+    }
+
     /// Returns whether a push is due and the window of unacknowledged pushes has room.
     pub(crate) fn is_ready(&self, now: Time) -> bool {
         let is_due = self.is_due || self.due_at.is_some_and(|at| at <= now);
@@ -60,7 +75,12 @@ impl Process {
             PushScope::All | PushScope::Region => base != here,
             PushScope::Nothing => false,
         };
-        if self.outgoing.base.as_ref().is_some_and(lacks) {
+        let Some(base) = self.outgoing.base.as_ref().filter(|base| lacks(base)) else {
+            return;
+        };
+        if newest >= base.max(own) + FULL_BATCH {
+            self.push.due_at = Some(now);
+        } else {
             self.push_after(now, interval);
         }
     }

@@ -1,5 +1,7 @@
 //! Handles connection events, and decodes, validates and dispatches incoming frames.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use crdt_core::{Context, ReplicaId, holds};
 
@@ -176,9 +178,9 @@ impl Replica {
                 self.peers.record_features(node, features, self.role);
                 self.syncing
                     .handle_peer_report(node, state.unsettled, &mut self.peers);
-                self.peers
-                    .process_mut(node)?
-                    .handle_clock_state(state.clock, self.role);
+                let process = self.peers.process_mut(node)?;
+                process.handle_clock_state(state.clock, self.role);
+                process.push.reported_lag = Duration::from_secs(state.lag_secs);
             }
             return Ok(());
         }

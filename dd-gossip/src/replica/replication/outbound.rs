@@ -209,13 +209,18 @@ impl Replica {
             ControlFrame::Features => {
                 let process = self.peers.process_mut(node).ok()?;
                 let unsettled = process.outgoing.unsettled.clone();
+                let lag_secs = process.push.lag.as_secs();
                 let clock = ClockState {
                     wants_reading: process.clock.take_request(),
                     confirmed_offset: self.cluster_clock.offset_to_announce(self.role),
                 };
                 Body::Features(
                     self.role.features_for(node, &self.peers, &self.regions),
-                    NodeState { unsettled, clock },
+                    NodeState {
+                        unsettled,
+                        clock,
+                        lag_secs,
+                    },
                 )
             }
             ControlFrame::Clock => match self.cluster_clock.reading_for(now, node, &self.peers) {
@@ -321,6 +326,7 @@ impl Replica {
             process.outgoing.last_end = Some(context.clone());
             process.outgoing.floor = sync.floor().clone();
             process.push.unacknowledged.push_back((id, context));
+            process.push.finished_at = now;
             process.outgoing.sync = None;
             match kind {
                 SyncKind::Ordinary => self.counts.exchanges_sent += 1,

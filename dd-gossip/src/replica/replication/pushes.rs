@@ -139,6 +139,12 @@ impl Replica {
         // Computed this late because, when we also forward events, it compares whole contexts.
         let news = self.events_to_push(now, node);
         let process = self.peers.process_mut(node).ok()?;
+        // A sync starts from what the peer has acknowledged. Starting it now would link and send
+        // everything that is in flight a second time.
+        let needs_sync = matches!(news, Some((_, missing)) if missing > MAX_PUSH_EVENTS);
+        if needs_sync && made.is_none() && process.push.expects_ack(now, self.config.timing.retry) {
+            return None;
+        }
         process.push.is_due = false;
         let (brings, missing) = news.filter(|(_, missing)| *missing > 0)?;
         process.push.last = Some(now);
