@@ -87,6 +87,7 @@ pub use error::{
 };
 pub use key::{Key, Keys, OwnedKeys};
 pub use lifecycle::DistributedData;
+pub use state::backpressure::MAX_WRITE_WAIT;
 pub use state::diagnostics::{BarrierCounts, Repair};
 pub use state::disk::DiskStatus;
 pub use state::member_log::MemberEvent;

@@ -29,7 +29,7 @@ async fn status_json_field_names_are_stable() {
         prefixes problems readers records refusal_count refusals regions repairs replica \
         role scrubs sealed sessions source standstill subscriptions subscriptions_behind syncing syncs_started traffic transport values version votes writers";
     assert_eq!(names(&data), all.split_whitespace().collect());
-    let member = "address ahead behind connected disk_fails generation history_since_ms memory_bytes node redis_clients region \
+    let member = "address ahead ahead_ms behind behind_ms connected disk_fails generation history_since_ms memory_bytes node redis_clients region \
         replica round_trip_ms self skew_ms started_ms state version";
     assert_eq!(
         names(&data["members"][1]),

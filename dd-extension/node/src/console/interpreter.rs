@@ -108,6 +108,9 @@ impl Interpreter {
     }
 
     async fn run(&mut self, command: Command) -> Result<Response, Failure> {
+        if command.writes().is_some() || matches!(command, Command::Together(_)) {
+            self.running.store.wait_for_room().await?;
+        }
         Ok(Response::from(match command {
             Command::Repeat(times, line) => {
                 let mut warning = None;

@@ -35,6 +35,24 @@ impl Session {
             })
     }
 
+    /// Like [`writes`](Self::writes), but `false` for the reads that only need the replica lock:
+    /// `XREAD`, and the `EXEC` of a transaction without writes.
+    pub(crate) fn creates_events(&self, argv: &[&[u8]]) -> bool {
+        let is_write = |command: &Command| command.writes() && command.name != "xread";
+        let is_queued_write = |argv: &Vec<Vec<u8>>| {
+            let argv: Vec<&[u8]> = argv.iter().map(Vec::as_slice).collect();
+            COMMANDS.resolve(&argv).is_ok_and(is_write)
+        };
+        COMMANDS
+            .resolve(argv)
+            .is_ok_and(|command| match &self.queue {
+                Some(queue) => {
+                    matches!(command.run, Run::Exec) && queue.commands.iter().any(is_queued_write)
+                }
+                None => is_write(command),
+            })
+    }
+
     /// Returns `true` if the command or the resulting [`Next`] action takes the replica lock.
     pub(crate) fn takes_lock(&self, argv: &[&[u8]]) -> bool {
         self.writes(argv) || COMMANDS.resolve(argv).is_ok_and(|command| command.locks)

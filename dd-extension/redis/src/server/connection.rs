@@ -20,6 +20,7 @@ use crate::protocol::reply::{MAX_REPLY, Protocol, Reply};
 use crate::protocol::requests::Requests;
 use crate::pubsub::channels::{Message, Subscriber, shard_name};
 use crate::scripts::run_long;
+use crate::server::backpressure::{must_wait, wait_for_room};
 use crate::state::session::{Queue, Session};
 use crate::state::shared::Shared;
 use dd_store::{BarrierError, MAX_DEADLINE};
@@ -59,16 +60,25 @@ async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
     // When the partially received command started to arrive, if there is one.
     let mut partial_since = None;
     loop {
-        pace(&session).await;
         shared.check_abandoned(&mut stream, &mut requests).await?;
         let (mut commands, mut slice_start) = (0, Instant::now());
         let mut last = slice_start;
+        // One wait admits a whole time slice. Otherwise each command of a pipeline could time out.
+        let mut has_waited = false;
         while !client.is_killed() {
+            if !has_waited && must_wait(&session, &mut requests) {
+                write(&mut stream, &mut reply, buffers).await?;
+                wait_for_room(&session).await;
+                shared.check_abandoned(&mut stream, &mut requests).await?;
+                (has_waited, slice_start, last) = (true, Instant::now(), Instant::now());
+                continue;
+            }
             if !shared.clients.is_paused() {
                 let done =
                     session.run_pipeline(&mut requests, &mut reply, slice_start + TIME_SLICE);
                 if done > 0 {
                     (commands, last) = (commands + done, Instant::now());
+                    continue;
                 }
             }
             // Offset of this command's reply in the buffer.
@@ -123,9 +133,8 @@ async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
                 // then.
                 write(&mut stream, &mut reply, buffers).await?;
                 tokio::task::yield_now().await;
-                pace(&session).await;
                 shared.check_abandoned(&mut stream, &mut requests).await?;
-                (slice_start, last) = (Instant::now(), Instant::now());
+                (has_waited, slice_start, last) = (false, Instant::now(), Instant::now());
             }
         }
         // Update the statistics before replying, so that the client never sees stale data about
@@ -157,14 +166,6 @@ async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
             reply.error(&ErrorReply::new(text));
             return write(&mut stream, &mut reply, buffers).await;
         }
-    }
-}
-
-/// Applies backpressure. A client that just wrote will probably write again, so we first let the
-/// store replicate the pending writes.
-async fn pace(session: &Session) {
-    if session.has_written {
-        session.shared.store.by_bytes().pace_writes().await;
     }
 }
 
@@ -414,6 +415,7 @@ async fn delete_all(session: &Session) -> Result<(), ErrorReply> {
         session.flush(&batch)?;
         drop(permit);
         last = names.into_iter().next_back();
+        wait_for_room(session).await;
         tokio::task::yield_now().await;
     }
 }

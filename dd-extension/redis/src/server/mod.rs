@@ -1,5 +1,6 @@
 //! The server's public handle and its TCP accept loop.
 
+mod backpressure;
 mod client_limit;
 mod connection;
 pub(crate) mod in_memory;

@@ -238,15 +238,11 @@ impl ByteStore {
         let shown = options.long.then(|| replica.show());
         let is_alone = replica.is_alone();
         let run = |transaction: &mut Transaction<'_>| {
-            let done = write(Writing {
-                transaction: &mut *transaction,
+            write(Writing {
+                transaction,
                 wall,
                 is_alone,
-            });
-            if !is_alone {
-                store.backpressure.add(transaction.events());
-            }
-            done
+            })
         };
         // In a single-node cluster, no peer can observe a partial write.
         let result = if options.together && !is_alone {
@@ -265,8 +261,12 @@ impl ByteStore {
         result
     }
 
-    /// Applies backpressure: after many [writes](Self::write), waits for the store to send its
-    /// pending pushes. This never waits for another node.
+    /// Returns `true` if [`pace_writes`](Self::pace_writes) would not wait.
+    pub fn has_room(&self) -> bool {
+        self.0.inner.backpressure.has_room()
+    }
+
+    /// Applies backpressure, like [`Store::wait_for_room`].
     ///
     /// Call it before writing more for a client, so that clients can't outpace replication.
     pub async fn pace_writes(&self) {

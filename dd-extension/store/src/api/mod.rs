@@ -6,6 +6,7 @@
 mod store;
 
 mod all_keys;
+mod backpressure;
 pub(crate) mod budgets;
 pub mod by_bytes;
 pub(crate) mod expiry;

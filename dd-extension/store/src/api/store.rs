@@ -40,7 +40,8 @@ impl Store {
     ///
     /// Other nodes also see the update atomically, except that a node that is catching up may see
     /// its elements one at a time. To avoid that, or to update several keys, use
-    /// [`update_together`](Self::update_together).
+    /// [`update_together`](Self::update_together). This never waits for other nodes, so a bulk
+    /// writer should call [`wait_for_room`](Self::wait_for_room) first.
     ///
     /// # Errors
     ///

@@ -1,5 +1,6 @@
 //! The driver task, which connects the sans-I/O replica to its transport, clock and subscribers.
 
+mod pacing;
 mod repair;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -11,7 +12,7 @@ use std::task::Poll;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use crdt_core::{Name, printable};
+use crdt_core::{Name, ReplicaId, printable};
 use dd_gossip::{Event, NOBODY_ANSWERED, NodeId, Replica, SendError, Time, TransportEvent};
 use parking_lot::RwLockWriteGuard;
 use tokio::sync::watch;
@@ -19,6 +20,7 @@ use tokio::time::{Instant, Sleep, sleep_until, timeout, timeout_at};
 
 use crate::cluster::network::{NetworkEvent, NetworkHandle};
 use crate::config::CHUNK_SIZE;
+use crate::driver::pacing::{MAX_EVENTS_PER_TICK, PULSE_INTERVAL, Pacer};
 use crate::driver::repair::Repairs;
 use crate::error::StopError;
 use crate::key::text::key_text;
@@ -66,6 +68,13 @@ pub(crate) struct Driver {
     /// The node was asked to leave the cluster.
     leaves: bool,
     pub(crate) repairs: Repairs,
+    pacer: Pacer,
+    /// The incarnation whose events `pacer` counts.
+    paced: ReplicaId,
+    /// When waiting writers are next woken.
+    pulse_at: Time,
+    /// The number of own events when frames were last sent.
+    transmitted: u64,
 }
 
 /// Why the driver woke up.
@@ -111,6 +120,7 @@ impl Driver {
         let refusals = refusals.into_iter().map(|refusal| (refusal, now));
         *store.diagnostics.refusals.lock() = refusals.collect();
         Self {
+            paced: store.replica_id(),
             store,
             network,
             commands,
@@ -124,6 +134,9 @@ impl Driver {
             next: None,
             leaves: false,
             repairs: Repairs::default(),
+            pacer: Pacer::default(),
+            pulse_at: Time::ZERO,
+            transmitted: 0,
         }
     }
 
@@ -182,6 +195,7 @@ impl Driver {
         }
         self.has_more_work = self.transmit(now) || soon;
         self.dispatch_events();
+        self.pace_writers(now);
         self.store.stale_views.sweep();
         self.wake_barriers(now);
         let transport = self.network.transport();
@@ -191,6 +205,27 @@ impl Driver {
             let round_trip = |peer| Some((Clone::clone(peer), transport.round_trip(peer)?));
             *self.store.diagnostics.round_trips.lock() =
                 self.peers.keys().filter_map(round_trip).collect();
+        }
+    }
+
+    /// Updates the peers' lag and the limit for writers, and wakes the writers that may proceed.
+    fn pace_writers(&mut self, now: Time) {
+        let gate = &self.store.backpressure;
+        let mut replica = self.store.replica.write();
+        if self.paced != replica.replica_id() {
+            (self.paced, self.pacer) = (replica.replica_id(), Pacer::default());
+        }
+        gate.record_written(replica.events_written());
+        self.has_more_work |= self.pacer.update(now, &mut replica);
+        drop(replica);
+        if now >= self.pulse_at {
+            self.pulse_at = now + PULSE_INTERVAL;
+            self.pacer.pulse();
+            gate.pulse();
+        }
+        match self.peers.is_empty() {
+            true => gate.set_limit(u64::MAX),
+            false => gate.set_limit(self.pacer.limit()),
         }
     }
 
@@ -208,6 +243,8 @@ impl Driver {
         let warning = self.store.membership.log.lock().next();
         let timeouts = self.store.barriers.deadlines.next().into_iter();
         let timeouts = timeouts.chain(memory).chain(warning);
+        let is_pacing = self.pacer.has_backlog() || self.store.backpressure.has_waiters();
+        let timeouts = timeouts.chain(is_pacing.then_some(self.pulse_at));
         let due = timeouts.fold(due, Time::min);
         let late_from = due.max(self.store.now());
         let due = self.store.instant(due);
@@ -298,6 +335,7 @@ impl Driver {
                 }
             }
             TransportEvent::Writable { peer } => {
+                self.pacer.record_drained(now, &peer);
                 if let Some(Some(frame)) = self.peers.insert(peer.clone(), None) {
                     self.send(&peer, frame);
                 }
@@ -348,7 +386,9 @@ impl Driver {
             let before = ready.partition_point(|peer| *peer < next);
             ready.rotate_left(before);
         }
-        let (mut bytes, written) = (0, self.store.backpressure.take());
+        let before = std::mem::replace(&mut self.transmitted, self.store.backpressure.written());
+        let written = self.transmitted.saturating_sub(before);
+        let (mut bytes, written) = (0, written.min(MAX_EVENTS_PER_TICK) as usize);
         while let Some(peer) = ready.pop_front() {
             if bytes >= MAX_BYTES_PER_TICK + written * BYTES_PER_WRITTEN_EVENT {
                 self.next = Some(peer);
@@ -462,6 +502,7 @@ impl Driver {
 
     /// Flushes the latest writes to peers and closes the transport.
     async fn shut_down(&mut self) -> Result<(), StopError> {
+        self.store.backpressure.open();
         // Wake pending barriers so that they see that the store has stopped.
         self.store.progress.notify_waiters();
         let deadline = Instant::now() + self.stop_timeout;
@@ -491,6 +532,7 @@ impl Driver {
     /// Leaves the cluster permanently. Peers accept no data from a node that has left, so they must
     /// receive our writes first.
     async fn leave(&mut self) {
+        self.store.backpressure.open();
         let limit = self.stop_timeout;
         let hand_over = async {
             self.store.close_leases().await;
@@ -584,6 +626,7 @@ impl Drop for Driver {
     /// Notifies waiting callers, even if the runtime aborts the task.
     fn drop(&mut self) {
         self.store.lifecycle.stopped.store(true, Ordering::Release);
+        self.store.backpressure.open();
         self.store.subscribers.close();
         self.store.lifecycle.ready.send_modify(|_| {});
         self.store.progress.notify_waiters();

@@ -1,107 +1,185 @@
-//! Write backpressure for server clients, based on the events written since the driver last ran.
+//! The gate at which writers wait while replication is behind.
 //!
-//! Clients and the driver may share a thread. Fifty pipelining clients could write more events
-//! between two driver ticks than fit in a push. Peers would then need a sync, which is several
-//! times as expensive. To prevent this, clients wait for the next tick. They never wait for a peer.
+//! The driver sets a limit on this node's own events (see `driver/pacing.rs`), and writers that ask
+//! for room wait until it is above the number written. The driver also times the waits, because a
+//! writer may run on an executor without a timer.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use tokio::runtime::Handle;
 use tokio::sync::{Mutex, Notify};
-use tokio::time::timeout;
+use tokio::time::Instant;
 
-/// Number of events after which clients wait for the driver: a quarter of the maximum push size.
-const MAX_BACKLOG: u64 = dd_gossip::MAX_PUSH_EVENTS / 4;
-/// Maximum time a client waits. A long script blocks the driver, and must not stall reading
-/// clients.
-const MAX_WAIT: Duration = Duration::from_millis(100);
+/// Maximum time that a writer waits for room before it proceeds anyway. It is below the default
+/// timeouts of Redis clients.
+pub const MAX_WRITE_WAIT: Duration = Duration::from_secs(1);
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct WriteBackpressure {
-    events: AtomicU64,
-    /// FIFO queue of waiting clients. A driver tick wakes only the first.
+    /// Number of events that this incarnation has created.
+    written: AtomicU64,
+    /// The value of `written` from which writers wait.
+    limit: AtomicU64,
+    /// Number of waiting writers.
+    waiting: AtomicUsize,
+    /// Total time that writers have waited, in microseconds.
+    waited: AtomicU64,
+    /// FIFO queue of waiting writers. Only the first waits for `opened`.
     queue: Mutex<()>,
-    cleared: Notify,
+    opened: Notify,
+    /// Wakes all waiting writers periodically, so that none depends on the one ahead of it.
+    pulse: Notify,
+}
+
+impl Default for WriteBackpressure {
+    fn default() -> Self {
+        Self {
+            written: AtomicU64::new(0),
+            limit: AtomicU64::new(u64::MAX),
+            waiting: AtomicUsize::new(0),
+            waited: AtomicU64::new(0),
+            queue: Mutex::default(),
+            opened: Notify::new(),
+            pulse: Notify::new(),
+        }
+    }
 }
 
 impl WriteBackpressure {
-    pub(crate) fn add(&self, events: u64) {
-        self.events.fetch_add(events, Ordering::Relaxed);
+    /// Records the number of own events. Call this while holding the replica lock.
+    pub(crate) fn record_written(&self, events: u64) {
+        self.written.store(events, Ordering::Relaxed);
     }
 
-    /// Clears the backlog on a driver tick. Returns the number of events, capped at the limit.
-    pub(crate) fn take(&self) -> usize {
-        let events = self.events.swap(0, Ordering::Relaxed);
-        if events >= MAX_BACKLOG {
-            self.cleared.notify_waiters();
+    pub(crate) fn written(&self) -> u64 {
+        self.written.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn has_room(&self) -> bool {
+        self.written() < self.limit.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn has_waiters(&self) -> bool {
+        self.waiting.load(Ordering::SeqCst) > 0
+    }
+
+    pub(crate) fn waited(&self) -> Duration {
+        Duration::from_micros(self.waited.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn set_limit(&self, limit: u64) {
+        self.limit.store(limit, Ordering::SeqCst);
+        if self.has_waiters() && self.has_room() {
+            self.opened.notify_waiters();
         }
-        events.min(MAX_BACKLOG) as usize
     }
 
-    fn is_full(&self) -> bool {
-        self.events.load(Ordering::Relaxed) >= MAX_BACKLOG
+    /// Makes every waiting writer check for room and for its deadline.
+    pub(crate) fn pulse(&self) {
+        self.pulse.notify_waiters();
     }
 
-    /// Waits until the backlog has room, or for `MAX_WAIT`. `driver` is used to wake the driver.
+    /// Lets all writers through, for when the driver stops ticking.
+    pub(crate) fn open(&self) {
+        self.set_limit(u64::MAX);
+        self.pulse();
+    }
+
+    /// Waits until there is room, or until the first pulse after [`MAX_WRITE_WAIT`]. `driver` is
+    /// used to wake the driver.
     pub(crate) async fn wait(&self, driver: &Notify) {
-        // Other executors don't compete with the driver, and have no tokio timer.
-        if !self.is_full() || Handle::try_current().is_err() {
+        if self.has_room() {
             return;
         }
-        let tick = async {
+        let waiter = Waiter::new(self);
+        driver.notify_one();
+        let in_turn = async {
             let _first = self.queue.lock().await;
-            let cleared = self.cleared.notified();
-            if self.is_full() {
+            loop {
+                let opened = self.opened.notified();
+                if self.has_room() {
+                    return;
+                }
                 driver.notify_one();
-                cleared.await;
+                opened.await;
             }
         };
-        // On timeout, the client proceeds anyway.
-        timeout(MAX_WAIT, tick).await.unwrap_or_default();
+        let out_of_turn = async {
+            let mut pulse = self.pulse.notified();
+            while self.limit.load(Ordering::SeqCst) != u64::MAX
+                && waiter.since.elapsed() < MAX_WRITE_WAIT
+            {
+                pulse.await;
+                pulse = self.pulse.notified();
+            }
+        };
+        tokio::select! {
+            biased;
+            () = in_turn => {}
+            () = out_of_turn => {}
+        }
+    }
+}
+
+/// Counts a writer as waiting until it is dropped.
+struct Waiter<'a> {
+    gate: &'a WriteBackpressure,
+    since: Instant,
+}
+
+impl<'a> Waiter<'a> {
+    fn new(gate: &'a WriteBackpressure) -> Self {
+        gate.waiting.fetch_add(1, Ordering::SeqCst);
+        let since = Instant::now();
+        Self { gate, since }
+    }
+}
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        let micros = u64::try_from(self.since.elapsed().as_micros()).unwrap_or(0);
+        self.gate.waited.fetch_add(micros, Ordering::Relaxed);
+        self.gate.waiting.fetch_sub(1, Ordering::SeqCst);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::pin::pin;
+    use std::pin::{Pin, pin};
     use std::task::{Context, Waker};
-
-    use tokio::time::Instant;
 
     use super::*;
 
-    #[test]
-    fn backpressure_is_skipped_outside_tokio() {
-        let (backpressure, driver) = (WriteBackpressure::default(), Notify::new());
-        backpressure.add(MAX_BACKLOG);
+    fn is_ready(future: Pin<&mut impl Future>) -> bool {
         let mut context = Context::from_waker(Waker::noop());
-        assert!(
-            pin!(backpressure.wait(&driver))
-                .poll(&mut context)
-                .is_ready()
-        );
+        future.poll(&mut context).is_ready()
+    }
+
+    #[test]
+    fn writers_pass_in_order_without_a_runtime() {
+        let (gate, driver) = (WriteBackpressure::default(), Notify::new());
+        gate.set_limit(0);
+        let (mut first, mut second) = (pin!(gate.wait(&driver)), pin!(gate.wait(&driver)));
+        assert!(!is_ready(first.as_mut()) && !is_ready(second.as_mut()));
+        gate.set_limit(1);
+        assert!(!is_ready(second.as_mut()) && is_ready(first));
+        gate.record_written(1);
+        assert!(!is_ready(second.as_mut()));
+        gate.open();
+        assert!(is_ready(second) && !gate.has_waiters());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn clients_wait_for_a_driver_tick_or_time_out() {
-        let (backpressure, driver, began) =
-            (WriteBackpressure::default(), Notify::new(), Instant::now());
-        backpressure.add(MAX_BACKLOG - 1);
-        backpressure.wait(&driver).await;
-        assert_eq!(began.elapsed(), Duration::ZERO);
-
-        backpressure.add(1);
-        let tick = async {
-            driver.notified().await;
-            tokio::time::sleep(MAX_WAIT / 2).await;
-            assert_eq!(backpressure.take() as u64, MAX_BACKLOG);
-        };
-        tokio::join!(backpressure.wait(&driver), backpressure.wait(&driver), tick);
-        assert_eq!(began.elapsed(), MAX_WAIT / 2);
-
-        backpressure.add(MAX_BACKLOG);
-        backpressure.wait(&driver).await;
-        assert_eq!(began.elapsed(), MAX_WAIT / 2 + MAX_WAIT);
+    async fn wait_is_bounded_even_behind_a_writer_that_is_not_polled() {
+        let (gate, driver) = (WriteBackpressure::default(), Notify::new());
+        gate.set_limit(0);
+        let (mut first, mut second) = (pin!(gate.wait(&driver)), pin!(gate.wait(&driver)));
+        assert!(!is_ready(first.as_mut()) && !is_ready(second.as_mut()));
+        gate.pulse();
+        assert!(!is_ready(second.as_mut()));
+        tokio::time::advance(MAX_WRITE_WAIT).await;
+        gate.pulse();
+        assert!(is_ready(second));
+        assert_eq!(gate.waited(), MAX_WRITE_WAIT);
     }
 }

@@ -206,6 +206,8 @@ fn members(status: &StoreStatus) -> Value {
             "skew_ms": peer.and_then(|peer| peer.skew),
             "behind": peer.and_then(|peer| status.lacking(peer)).unwrap_or(0),
             "ahead": peer.map_or(0, |peer| peer.ahead),
+            "behind_ms": peer.map_or(0.0, |peer| millis(&peer.behind_by)),
+            "ahead_ms": peer.map_or(0.0, |peer| millis(&peer.ahead_by)),
             "version": profile.map(|profile| &*profile.version),
             "memory_bytes": profile.and_then(|profile| profile.memory),
             "redis_clients": profile.and_then(|profile| profile.redis_clients),

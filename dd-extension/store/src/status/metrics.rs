@@ -303,6 +303,18 @@ impl Families {
             "Events on the peer that this node is known to be missing",
             peers().map(|peer| (of(peer), peer.ahead)),
         );
+        // These include the read replicas that this node feeds.
+        let connected = || status.replica.peers.iter().filter(|peer| peer.up);
+        self.gauge(
+            "dd_peer_behind_seconds",
+            "Age of this node's oldest write that the peer has not acknowledged",
+            connected().map(|peer| (of(peer), peer.behind_by.as_secs_f64())),
+        );
+        self.gauge(
+            "dd_peer_ahead_seconds",
+            "Age of the peer's oldest write that this node has not acknowledged",
+            connected().map(|peer| (of(peer), peer.ahead_by.as_secs_f64())),
+        );
         let skews = peers().filter_map(|peer| Some((of(peer), peer.skew? as f64 / 1000.0)));
         self.gauge(
             "dd_peer_clock_skew_seconds",
@@ -406,6 +418,11 @@ impl Families {
             "dd_barrier_wait_seconds",
             "Total time that calls spent waiting for other nodes",
             [([], barriers.waited.as_secs_f64())],
+        );
+        self.counter(
+            "dd_write_wait_seconds",
+            "Total time that writers spent waiting for replication to catch up",
+            [([], status.write_wait.as_secs_f64())],
         );
         let (all, behind) = (status.subscriptions, status.subscriptions_behind);
         self.gauge("dd_subscriptions", "Subscriptions", [([], all as u64)]);

@@ -55,7 +55,7 @@ const MAX_PREFIXES: usize = 32;
 /// | `diverged` | `node` and `since_ms` of each peer that showed another state |
 /// | `problems` | what is wrong, the most urgent first: `kind`, `severity` (`critical`, `warning` or `note`), `node`, `since_ms`, `text`, `remedy` and `command`, as a [`Problem`](crate::Problem) has them |
 /// | `member_events` | the last changes of members, the latest first: `node`, `state`, `at_ms` |
-/// | `members` | of each node `node`, `self`, `address`, `region`, `state`, `generation` (a text), `started_ms`, `connected`, `replica`, `round_trip_ms`, `skew_ms`, and how many events it lacks (`behind`, 0 where that is [not known](StoreStatus::lacking)) or has beyond this one (`ahead`); and of its [profile](NodeProfile) `version`, `memory_bytes`, `redis_clients`, `history_since_ms` and `disk_fails`, null where it is not known |
+/// | `members` | of each node `node`, `self`, `address`, `region`, `state`, `generation` (a text), `started_ms`, `connected`, `replica`, `round_trip_ms`, `skew_ms`, and how many events it lacks (`behind`, 0 where that is [not known](StoreStatus::lacking)) or has beyond this one (`ahead`), and the replication lag in each direction (`behind_ms`, `ahead_ms`); and of its [profile](NodeProfile) `version`, `memory_bytes`, `redis_clients`, `history_since_ms` and `disk_fails`, null where it is not known |
 /// | `regions` | of each other region `region`, how many `members` it has and how many of them are `up`, the lag of writes (`lag_ms`), whether that is `late`, the member that feeds this node (`source`), null if none does, and the member of this region through which its changes come (`gateway`) |
 /// | `keys`, `events`, `writers` | how many there are, or were |
 /// | `values` | how many there are under all keys: [`StoreStatus::values`] |
@@ -135,6 +135,8 @@ pub struct StoreStatus {
     pub refusal_count: u64,
     /// Statistics for calls that wait for other nodes.
     pub barriers: BarrierCounts,
+    /// Total time that writers have [waited for room](Store::wait_for_room) since startup.
+    pub write_wait: Duration,
     /// The process's resident memory in bytes, if the operating system reports it.
     pub memory: Option<u64>,
     /// The [ceiling](crate::MaxMemory) on `memory` in bytes.
@@ -295,6 +297,7 @@ impl StoreStatus {
             out_of_memory,
             out_of_memory_since: store.memory.out_since(),
             refusal_count: store.diagnostics.refusal_count.load(Ordering::Relaxed),
+            write_wait: store.backpressure.waited(),
             barriers: *store.barriers.counts.lock(),
             round_trips: store.diagnostics.round_trips.lock().clone(),
             records_awaited,

@@ -22,6 +22,8 @@ const STALL_RETENTION: Duration = Duration::from_secs(10 * 60);
 const SKEW_GRACE_PERIOD: Duration = Duration::from_secs(30);
 /// Minimum clock skew to report, in milliseconds.
 const SKEW_THRESHOLD_MS: u64 = 1000;
+/// Replication lag from which a peer is reported. Backpressure keeps it far below this.
+const LAG_THRESHOLD: Duration = Duration::from_secs(3);
 /// Maximum number of names listed in one message.
 const MAX_LISTED_NAMES: usize = 5;
 
@@ -79,6 +81,8 @@ pub enum ProblemKind {
     NotConnected,
     /// Replication from this node to a region is lagging.
     RegionLate,
+    /// A peer is several seconds behind this node's writes, or this node is behind a peer's.
+    Lagging,
     /// This node is close to its memory limit.
     MemoryLow,
     /// This node started with more data than its memory limit, and uses a higher one for now.
@@ -114,7 +118,7 @@ pub enum ProblemKind {
 
 impl ProblemKind {
     #[cfg(feature = "metrics")]
-    pub(crate) const ALL: [Self; 28] = [
+    pub(crate) const ALL: [Self; 29] = [
         Self::Diverged,
         Self::NoSource,
         Self::CutOff,
@@ -128,6 +132,7 @@ impl ProblemKind {
         Self::Refused,
         Self::NotConnected,
         Self::RegionLate,
+        Self::Lagging,
         Self::MemoryLow,
         Self::MemoryLimitRaised,
         Self::DiskLow,
@@ -224,6 +229,7 @@ impl StoreStatus {
         diagnosis.check_resources();
         diagnosis.check_memory_ceiling();
         diagnosis.check_raised_memory_limit();
+        diagnosis.check_lag();
         diagnosis.check_progress();
         // The sort is stable, so problems of the same kind stay ordered by node.
         diagnosis.found.sort_by_key(|problem| problem.kind);
@@ -727,6 +733,30 @@ impl<'s> Diagnosis<'s> {
         }
     }
 
+    /// Reports replication lag in both directions. The problem's node is the one that is behind.
+    fn check_lag(&mut self) {
+        let (status, local) = (self.status, self.local());
+        for peer in &status.replica.peers {
+            let directions = [
+                (&peer.node, local, peer.behind_by),
+                (local, &peer.node, peer.ahead_by),
+            ];
+            for (behind, writer, lag) in directions {
+                if lag < LAG_THRESHOLD {
+                    continue;
+                }
+                let lag = format_duration(lag);
+                let text = format!("{behind} is {lag} behind the writes of {writer}");
+                let remedy = format!(
+                    "Check the load on {behind} and the network between them, or write more \
+                     slowly on {writer}. A crash of {writer} can lose the writes that no other \
+                     member has"
+                );
+                self.report(ProblemKind::Lagging, text, remedy).node = Some(behind.clone());
+            }
+        }
+    }
+
     /// Reports transient problems.
     fn check_progress(&mut self) {
         let status = self.status;
@@ -738,7 +768,11 @@ impl<'s> Diagnosis<'s> {
             for peer in status.replica.peers.iter().filter(|peer| peer.up) {
                 let member = status.member(&peer.node);
                 let lacks = status.lacking(peer).unwrap_or(0);
-                if lacks > 0 && member.is_some_and(|member| member.state.is_member()) {
+                let is_reported = peer.behind_by >= LAG_THRESHOLD;
+                if lacks > 0
+                    && !is_reported
+                    && member.is_some_and(|member| member.state.is_member())
+                {
                     let events = if lacks == 1 { "event" } else { "events" };
                     let text = format!(
                         "{} is missing {lacks} {events} that this node has",

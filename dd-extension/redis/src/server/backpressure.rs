@@ -1,0 +1,23 @@
+//! Holds a client's writes while replication is behind. Reads never wait.
+
+use tokio::time::timeout;
+
+use crate::protocol::requests::Requests;
+use crate::state::session::Session;
+use dd_store::MAX_WRITE_WAIT;
+
+/// Returns `true` if the next buffered command is a write for which the store has no room.
+pub(super) fn must_wait(session: &Session, requests: &mut Requests) -> bool {
+    !session.shared.store.by_bytes().has_room()
+        && session.is_authenticated
+        && requests.has_next(true) == Ok(true)
+        && session.creates_events(&requests.argv())
+}
+
+/// Waits until the store has room for more writes, for a bounded time.
+pub(super) async fn wait_for_room(session: &Session) {
+    let store = session.shared.store.by_bytes();
+    // A long script blocks the store's own timer. The client must still get its `BUSY` error.
+    let room = timeout(MAX_WRITE_WAIT, store.pace_writes());
+    room.await.unwrap_or_default();
+}
