@@ -15,6 +15,8 @@ use crate::world::World;
 
 /// Time after which a client gives up on a command and closes its connection.
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// Extra time for each command of a pipeline, which backpressure may slow down.
+const TIME_PER_COMMAND: Duration = Duration::from_millis(5);
 /// Number of latest writes from which [`Client::recent`] picks.
 const RECENT_WRITES: usize = 100;
 
@@ -102,7 +104,8 @@ impl Client {
         if process.is_draining.get() {
             return Err(Interrupted::Disconnected);
         }
-        let outcome = timeout(TIMEOUT, connection.pipeline(commands)).await;
+        let limit = TIMEOUT + TIME_PER_COMMAND * commands.lines().count() as u32;
+        let outcome = timeout(limit, connection.pipeline(commands)).await;
         let Ok(Ok(replies)) = outcome else {
             let is_excused = process.was_disturbed.get();
             let example = (commands.lines().next(), outcome);

@@ -129,6 +129,7 @@ async fn play(seed: u64, first_workload: usize) -> Report {
     } else {
         chosen.retain(|(name, _)| *name != workloads::MEMORY_CEILING);
     }
+    let overloads = chosen[0].0 == "overload";
     let mut tasks = Vec::new();
     for (index, (name, start)) in chosen.into_iter().take(WORKLOADS_PER_SEED).enumerate() {
         world.log(format!("workload {name}"));
@@ -152,6 +153,9 @@ async fn play(seed: u64, first_workload: usize) -> Report {
         if let Err(error) = task.await {
             world.violation(&format!("{name}: the workload panicked"), error);
         }
+    }
+    if overloads {
+        workloads::overload_a_slow_link(&world, rng).await;
     }
     world.report()
 }

@@ -91,6 +91,10 @@ impl Network {
         self.state.lock().blocked.insert((from.clone(), to.clone()));
     }
 
+    pub(crate) fn set_bandwidth(&self, bytes_per_sec: u64) {
+        self.state.lock().bytes_per_sec = bytes_per_sec;
+    }
+
     pub(crate) fn set_loss(&self, percent: usize) {
         self.state.lock().loss_percent = percent;
     }

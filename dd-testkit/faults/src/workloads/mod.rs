@@ -6,6 +6,7 @@ mod collections;
 mod counters;
 mod hyper_log_log;
 mod memory_ceiling;
+mod overload;
 mod pub_sub;
 mod queue;
 mod quorum;
@@ -19,6 +20,8 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
+use dd_store::types::LwwRegister;
+use dd_store::{Key, Store};
 use dd_testkit::Rng;
 use tokio::task::spawn_local;
 use tokio::time::sleep;
@@ -27,6 +30,7 @@ use crate::client::{Client, Interrupted, Step};
 use crate::history::History;
 use crate::world::{Phase, World};
 
+pub(crate) use overload::overload_a_slow_link;
 pub(crate) use sessions::SESSION_TTL_SECS;
 
 /// Number of writes in a burst. It exceeds what one push carries, which forces a sync.
@@ -55,6 +59,7 @@ pub(crate) const WORKLOADS: &[(&str, Start)] = &[
     ("queue", |setup| start(queue::Queue, setup)),
     ("stream", |setup| start(stream::Stream, setup)),
     ("pub/sub", |setup| start(pub_sub::PubSub, setup)),
+    ("overload", |setup| start(overload::Overload, setup)),
     ("hyperloglog", |setup| {
         start(hyper_log_log::HyperLogLog, setup)
     }),
@@ -80,11 +85,19 @@ trait Workload: 'static {
         Ok(())
     }
 
-    /// Writes enough at once to force a sync. By default it sets keys to 100-byte values.
+    /// Writes enough at once to force a sync. By default it sets keys to 100-byte values through
+    /// the Rust API, because backpressure would keep a Redis client from forcing a sync.
     async fn burst(&self, client: &mut Client, _session: &mut Self::Session) -> Step {
         let value = format!("{:0100}", client.rng.next_u64());
-        let commands = (0..BURST_SIZE).map(|key| format!("SET m:burst:{key} {value}\n"));
-        client.call(&commands.collect::<String>()).await.map(drop)
+        let write = async |store: &Store| {
+            (0..BURST_SIZE).try_for_each(|key| {
+                let key = Key::<LwwRegister<String>>::of(format!("m:burst:{key}"));
+                store.update(&key, |register| register.set(value.as_str()))
+            })
+        };
+        // As with any other write, the node may be stopping.
+        let written = client.with_store(write).await?;
+        written.map_err(|_| Interrupted::Disconnected)
     }
 }
 
