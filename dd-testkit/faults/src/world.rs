@@ -198,7 +198,8 @@ impl World {
                 continue;
             };
             if !status.repairs.is_empty() || !status.diverged.is_empty() {
-                self.violation("a replica was damaged", format!("n{node}"));
+                let example = format!("n{node}: {:?} {:?}", status.repairs, status.diverged);
+                self.violation("a replica was damaged", example);
             }
             states.insert((status.replica.context_hash, status.replica.fingerprint));
         }
