@@ -10,7 +10,8 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
-use dd_store::{Durability, MaxMemory, NodeId, StoreConfig};
+use dd_gossip::Damage;
+use dd_store::{Durability, MaxMemory, NodeId, Repair, StoreConfig};
 use dd_testkit::{FaultyDisk, Rng};
 use tempfile::TempDir;
 use tokio::task::spawn_local;
@@ -47,6 +48,11 @@ pub(crate) struct Machine {
     pub(crate) name: NodeId,
     pub(crate) disk: FaultyDisk,
     directory: PathBuf,
+    /// Whether a process has started with its clock ahead, which gave it a high incarnation.
+    has_future_incarnation: Cell<bool>,
+    /// Whether the record of that incarnation was wiped. Its seal then also covers the next
+    /// process, which resets itself to get a higher one.
+    has_forgotten_incarnation: Cell<bool>,
     process: RefCell<Option<Rc<Process>>>,
 }
 
@@ -82,6 +88,8 @@ impl World {
             name: format!("n{index}").parse().expect("the name is valid"),
             disk: FaultyDisk::new(),
             directory: directory.path().join(format!("n{index}")),
+            has_future_incarnation: Cell::new(false),
+            has_forgotten_incarnation: Cell::new(false),
             process: RefCell::default(),
         };
         let machines: Vec<_> = (0..size + SPARE_NODES).map(machine).collect();
@@ -142,6 +150,9 @@ impl World {
         let seed = self.rng.borrow_mut().next_u64();
         let host = SimHost::new(self.epoch, seed, machine.disk.clone());
         host.set_clock_offset(clock_offset);
+        if clock_offset > 0 {
+            machine.has_future_incarnation.set(true);
+        }
         let process = Rc::new(Process::new(host));
         machine.process.replace(Some(Rc::clone(&process)));
         let transport = self.network.transport(&machine.name);
@@ -178,6 +189,9 @@ impl World {
     pub(crate) fn wipe(&self, node: usize) {
         let machine = &self.machines[node];
         machine.disk.put_back([].into());
+        machine
+            .has_forgotten_incarnation
+            .set(machine.has_future_incarnation.get());
         fs::remove_dir_all(&machine.directory).expect("failed to remove the data directory");
     }
 
@@ -197,7 +211,11 @@ impl World {
                 self.violation("a store is not running", format!("n{node}"));
                 continue;
             };
-            if !status.repairs.is_empty() || !status.diverged.is_empty() {
+            let is_expected = |repair: &Repair| {
+                let may_be_sealed = self.machines[node].has_forgotten_incarnation.get();
+                may_be_sealed && repair.damage == Damage::Sealed && repair.unshared == 0
+            };
+            if !status.repairs.iter().all(is_expected) || !status.diverged.is_empty() {
                 let example = format!("n{node}: {:?} {:?}", status.repairs, status.diverged);
                 self.violation("a replica was damaged", example);
             }
