@@ -38,10 +38,12 @@ pub use consistency::Consistency;
 pub use disk::error::{DiskError, OpenError};
 pub use disk::log::{CompactionHook, DiskLog, DiskNotice, Opened};
 pub use disk::reader::{DiskFile, ReadError, Restored};
+pub use disk::slices::SlicedFile;
 pub use disk::snapshot::{DiskSnapshot, PersistedState};
 pub use disk::storage::Storage;
 pub use keyspace::changed_keys::Changed;
 pub use keyspace::key_names::is_reserved;
+pub use keyspace::key_range::KeyRange;
 pub use keyspace::stale_view::{StaleViews, View};
 pub use keyspace::values::{KeyValues, Values};
 pub use membership::{

@@ -169,7 +169,9 @@ pub struct StoreParts {
     context: Context,
     floor: VersionVector,
     live: LiveTreeBuilder,
-    tombstones: Vec<(Path, Tombstone)>,
+    /// The tombstones of each part, which can only be inserted once the tree is built. They are
+    /// kept as encoded units, because decoded ones can take more memory than the whole store.
+    tombstones: Vec<(Vec<u8>, Limits)>,
     atomic_groups: Vec<AtomicGroup>,
     /// The last key decoded so far.
     last: Option<Name>,
@@ -203,7 +205,15 @@ impl StoreParts {
             parts: self,
         };
         reader.leaves(&mut leaves)?;
-        self.tombstones.extend(reader.tombstones()?);
+        let unit = Unit {
+            tombstones: reader.tombstones()?,
+            ..Unit::default()
+        };
+        if !unit.is_empty() {
+            let mut w = Writer::new();
+            unit.encode(&mut w);
+            self.tombstones.push((w.finish(), *limits));
+        }
         r.finish()
     }
 
@@ -219,8 +229,14 @@ impl StoreParts {
         self.atomic_groups
             .into_iter()
             .for_each(|group| store.atomic_groups.insert(group));
-        for (path, tombstone) in self.tombstones {
-            store.restore_tombstone(&path, &tombstone)?;
+        for (unit, limits) in self.tombstones {
+            let mut r = Reader::new(&unit);
+            let mut reader = UnitReader::new(&mut r, &limits, usize::MAX - 1)?;
+            reader.heads()?;
+            reader.leaves(&mut Vec::<(Path, Vec<Entry>)>::new())?;
+            for (path, tombstone) in reader.tombstones()? {
+                store.restore_tombstone(&path, &tombstone)?;
+            }
         }
         Ok(store)
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crdt_core::{Context, holds};
 
 use crate::disk::error::{DiskError, OpenError};
-use crate::disk::reader::{DiskFile, ReadError, Restored, read};
+use crate::disk::reader::{DiskFile, ReadError, Restored, read, scan};
 use crate::disk::record::{FORMAT, FileMarker, MAX_RECORD, Record};
 use crate::disk::snapshot::{DiskSnapshot, PersistedState};
 use crate::disk::storage::Storage;
@@ -44,6 +44,10 @@ pub struct DiskLog<F> {
     /// Files that are wholly or partly unusable, or may hold the only copy of some events. They are
     /// renamed once a new file holds the state.
     to_set_aside: Vec<String>,
+    /// Whether the next commit compacts the file regardless of its size.
+    is_compaction_requested: bool,
+    /// The number of files that this log has completed.
+    files_written: u64,
 }
 
 /// The active data file.
@@ -175,6 +179,8 @@ impl<F: Storage> DiskLog<F> {
             current: None,
             maybe_renamed: None,
             to_set_aside: Vec::new(),
+            is_compaction_requested: false,
+            files_written: 0,
         };
         let mut restored: Option<Restored> = None;
         for (_, name, length) in found.into_iter().rev() {
@@ -216,11 +222,11 @@ impl<F: Storage> DiskLog<F> {
         length: u64,
         context: &Context,
     ) -> Result<bool, DiskError> {
-        match self.read_local(name, length) {
-            Ok(found) => {
-                let has_all = has_all(context, found.restored.keys.store().context());
-                Ok(has_all && !found.is_damaged)
-            }
+        // Don't load the content, because the newer file's is already in memory.
+        let files = &mut self.files;
+        let owner = Some((&self.cluster, &self.node));
+        match scan(&mut |at, into| files.read(name, at, into), length, owner) {
+            Ok(found) => Ok(has_all(context, &found.end.context) && !found.is_damaged),
             Err(ReadError::Io(error)) => Err(DiskError::of("reading a file")(error)),
             Err(_) => Ok(false),
         }
@@ -400,6 +406,17 @@ impl<F: Storage> DiskLog<F> {
         self.min_log_size = bytes;
     }
 
+    /// Makes the next commit write a new file, which has no deleted or overwritten values. If that
+    /// fails, the commit is appended as usual and the request is dropped.
+    pub fn request_compaction(&mut self) {
+        self.is_compaction_requested = true;
+    }
+
+    /// Returns how many new files have been completed since the log was opened.
+    pub fn files_written(&self) -> u64 {
+        self.files_written
+    }
+
     /// Sets the maximum size in bytes of one key in a file. The default and upper limit is 4 GiB.
     pub fn limit_keys(&mut self, bytes: usize) {
         self.max_record = bytes.min(MAX_RECORD);
@@ -448,15 +465,16 @@ impl<F: Storage> DiskLog<F> {
         snapshot: &DiskSnapshot,
         hook: CompactionHook<'_>,
     ) -> Result<PersistedState, DiskError> {
+        let is_requested = std::mem::take(&mut self.is_compaction_requested);
         let current = self.current.as_ref();
         if !current.is_some_and(|current| current.can_append(snapshot)) {
             return self.write_snapshot_file(snapshot, hook);
         }
-        if self.has(snapshot) {
+        if self.has(snapshot) && !is_requested {
             return Ok(self.kept());
         }
         let length = self.size();
-        if current.is_some_and(|current| current.length > current.compact_at) {
+        if is_requested || current.is_some_and(|current| current.length > current.compact_at) {
             match self.write_snapshot_file(snapshot, hook) {
                 Err(error)
                     if self
@@ -548,6 +566,7 @@ impl<F: Storage> DiskLog<F> {
             }
             return Err(error);
         }
+        self.files_written += 1;
         self.rename_set_aside();
         Ok(snapshot.kept())
     }

@@ -9,6 +9,7 @@ pub(crate) mod error;
 pub(crate) mod log;
 pub(crate) mod reader;
 pub(crate) mod record;
+pub(crate) mod slices;
 pub(crate) mod snapshot;
 pub(crate) mod storage;
 mod tail;

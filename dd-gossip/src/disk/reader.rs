@@ -9,7 +9,9 @@ use crdt_core::{Context, Dot, Limits, Name, VersionVector};
 use crate::disk::record::{FORMAT, FileMarker, HEAD_LEN, Record, checksum_of, head};
 use crate::disk::snapshot::{DiskSnapshot, RewriteEpoch};
 use crate::disk::tail::Tail;
+use crate::keyspace::dot_set::DotSet;
 use crate::keyspace::fingerprint::Hashes;
+use crate::keyspace::key_range::KeyRange;
 use crate::keyspace::key_space::KeySpace;
 use crate::{ClusterId, NodeId};
 
@@ -22,6 +24,9 @@ const LIMITS: Limits = Limits {
 };
 /// Read size in bytes when scanning for valid records after an invalid one.
 const SCAN_WINDOW: usize = 1024 * 1024;
+
+const PART_OUTSIDE_SNAPSHOT: &str = "found a snapshot part outside the snapshot";
+pub(super) const WRONG_FINGERPRINT: &str = "the content does not match its fingerprint";
 
 /// State recovered from disk, for [`Replica::resume`](crate::Replica::resume).
 #[derive(Debug)]
@@ -132,25 +137,20 @@ impl DiskFile {
         length: u64,
         visit: &mut dyn FnMut(&[Name], Dot),
     ) -> Result<(), ReadError> {
-        let damaged = |error: DecodeError| ReadError::Damaged(error.to_string());
         let mut records = Records {
             read: &mut read,
             length,
             at: 0,
             mark: None,
         };
-        let mut parts = None;
+        let mut base = None;
         while let Some(bytes) = records.next()? {
             match Record::read(&bytes).map_err(damaged)? {
                 Record::Header { format: found, .. } if found > FORMAT => {
                     return Err(ReadError::Format { found });
                 }
-                Record::Begin { context, floor } => parts = Some(StoreParts::new(context, floor)),
-                Record::Part(part) => {
-                    let parts = parts.as_mut().ok_or(DecodeError::NotCanonical);
-                    let taken = parts.and_then(|parts| parts.take(part, &LIMITS));
-                    taken.map_err(damaged)?;
-                }
+                Record::Begin { context, floor } => base = Some((context, floor)),
+                Record::Part(part) => read_part(base.as_ref(), part)?.each_event(visit),
                 Record::Unit(unit) => {
                     let unit = read_unit(unit).map_err(damaged)?;
                     for (path, tombstone) in &unit.tombstones {
@@ -160,11 +160,7 @@ impl DiskFile {
                         entries.iter().for_each(|entry| visit(path, entry.dot));
                     }
                 }
-                Record::Commit { .. } => {
-                    if let Some(base) = parts.take() {
-                        base.finish().map_err(damaged)?.each_event(visit);
-                    }
-                }
+                Record::Commit { .. } => base = None,
                 Record::Header { .. } | Record::Vote => {}
             }
         }
@@ -172,7 +168,25 @@ impl DiskFile {
     }
 }
 
-fn read_unit(bytes: &[u8]) -> Result<Unit, DecodeError> {
+pub(super) fn damaged(reason: impl std::fmt::Display) -> ReadError {
+    ReadError::Damaged(reason.to_string())
+}
+
+/// Decodes one `part` of a snapshot into a store of its own. `base` is the snapshot's context and
+/// floor.
+pub(super) fn read_part(
+    base: Option<&(Context, VersionVector)>,
+    part: &[u8],
+) -> Result<DotStore, ReadError> {
+    let (context, floor) = base
+        .cloned()
+        .ok_or_else(|| damaged(PART_OUTSIDE_SNAPSHOT))?;
+    let mut parts = StoreParts::new(context, floor);
+    parts.take(part, &LIMITS).map_err(damaged)?;
+    parts.finish().map_err(damaged)
+}
+
+pub(super) fn read_unit(bytes: &[u8]) -> Result<Unit, DecodeError> {
     let mut r = Reader::new(bytes);
     let unit = Unit::decode(&mut r, &LIMITS)?;
     r.finish()?;
@@ -210,10 +224,10 @@ pub enum ReadError {
 pub(crate) type ReadAt<'f> = &'f mut dyn FnMut(u64, &mut [u8]) -> io::Result<usize>;
 
 /// Reads a file's records in order, stopping at the first invalid one.
-struct Records<'f> {
+pub(super) struct Records<'f> {
     read: ReadAt<'f>,
     length: u64,
-    at: u64,
+    pub(super) at: u64,
     mark: Option<FileMarker>,
 }
 
@@ -240,6 +254,12 @@ impl Records<'_> {
         self.mark = Some(mark);
         self.at = from + length as u64;
         Ok(Some(body))
+    }
+
+    /// Returns the next record, which was valid when the file was scanned.
+    pub(super) fn next_valid(&mut self) -> Result<Vec<u8>, ReadError> {
+        self.next()?
+            .ok_or_else(|| damaged("the file changed while it was being read"))
     }
 
     /// Returns true if the invalid record is followed by a commit and a further record.
@@ -281,12 +301,40 @@ impl Records<'_> {
 }
 
 /// The last complete commit of a file, with its end offset.
-struct LastCommit {
-    at: u64,
-    context: Context,
+#[derive(Debug)]
+pub(super) struct LastCommit {
+    pub(super) at: u64,
+    pub(super) context: Context,
     floor: VersionVector,
-    fingerprint: u128,
+    pub(super) fingerprint: u128,
     vote: Option<u64>,
+}
+
+/// What the checksums and commit records of a file show, without its content.
+#[derive(Debug)]
+pub(super) struct Layout {
+    pub(super) cluster: ClusterId,
+    pub(super) node: NodeId,
+    format: u64,
+    mark: FileMarker,
+    /// The start and end offsets of the base snapshot.
+    begin: u64,
+    base: u64,
+    pub(super) end: LastCommit,
+    pub(super) is_damaged: bool,
+    is_in_doubt: bool,
+}
+
+impl Layout {
+    /// Returns a reader at the start of the base snapshot.
+    pub(super) fn records<'f>(&self, read: ReadAt<'f>) -> Records<'f> {
+        Records {
+            read,
+            length: self.end.at,
+            at: self.begin,
+            mark: Some(self.mark),
+        }
+    }
 }
 
 /// Reads a file up to its last complete commit. `owner` is the expected cluster and node, if any.
@@ -295,7 +343,36 @@ pub(crate) fn read(
     length: u64,
     owner: Option<(&ClusterId, &NodeId)>,
 ) -> Result<DiskFile, ReadError> {
-    let damaged = |what: &dyn std::fmt::Display| ReadError::Damaged(what.to_string());
+    let layout = scan(read, length, owner)?;
+    let all = KeyRange::default();
+    let store = replay(&mut layout.records(read), &layout.end, &all, &|_| None)?;
+    let keys = KeySpace::restore(store, Hashes::new(&layout.cluster));
+    if keys.fingerprint() != layout.end.fingerprint {
+        return Err(damaged(WRONG_FINGERPRINT));
+    }
+    Ok(DiskFile {
+        cluster: layout.cluster,
+        node: layout.node,
+        format: layout.format,
+        end: layout.end.at,
+        is_damaged: layout.is_damaged,
+        restored: Restored {
+            keys,
+            votes: layout.end.vote.is_some(),
+            is_in_doubt: layout.is_in_doubt,
+        },
+        mark: layout.mark,
+        base: layout.base,
+        vote: layout.end.vote,
+    })
+}
+
+/// Verifies the checksums of a file and finds its last complete commit.
+pub(super) fn scan(
+    read: ReadAt<'_>,
+    length: u64,
+    owner: Option<(&ClusterId, &NodeId)>,
+) -> Result<Layout, ReadError> {
     let mut records = Records {
         read,
         length,
@@ -303,8 +380,8 @@ pub(crate) fn read(
         mark: None,
     };
     let first = records.next()?;
-    let first = first.ok_or_else(|| damaged(&"the header is missing"))?;
-    let (format, cluster, node) = match Record::read(&first).map_err(|error| damaged(&error))? {
+    let first = first.ok_or_else(|| damaged("the header is missing"))?;
+    let (format, cluster, node) = match Record::read(&first).map_err(damaged)? {
         Record::Header { format: found, .. } if found > FORMAT => {
             return Err(ReadError::Format { found });
         }
@@ -313,10 +390,10 @@ pub(crate) fn read(
             cluster,
             node,
         } => (format, cluster.parse(), node.parse()),
-        _ => return Err(damaged(&"the header is missing")),
+        _ => return Err(damaged("the header is missing")),
     };
     let (Ok(cluster), Ok(node)) = (cluster, node) else {
-        return Err(damaged(&"the header has an invalid node or cluster name"));
+        return Err(damaged("the header has an invalid node or cluster name"));
     };
     if owner.is_some_and(|own| own != (&cluster, &node)) {
         return Err(ReadError::Other { cluster, node });
@@ -327,7 +404,7 @@ pub(crate) fn read(
     let mut before = begin;
     while let Some(bytes) = records.next()? {
         let at = records.at;
-        match Record::read(&bytes).map_err(|error| damaged(&error))? {
+        match Record::read(&bytes).map_err(damaged)? {
             Record::Commit {
                 context,
                 floor,
@@ -352,7 +429,7 @@ pub(crate) fn read(
         before = at;
     }
     let is_damaged = records.has_later_commit()?;
-    let mut end = end.ok_or_else(|| damaged(&"the snapshot is incomplete"))?;
+    let mut end = end.ok_or_else(|| damaged("the snapshot is incomplete"))?;
     let mut tail = Tail {
         read: &mut *records.read,
         mark: records.mark.unwrap_or_default(),
@@ -365,67 +442,79 @@ pub(crate) fn read(
         // a second restart does not regain it.
         end.at = at;
     }
-    records.at = begin;
-    let store = replay(&mut records, &end)?;
-    let keys = KeySpace::restore(store, Hashes::new(&cluster));
-    if keys.fingerprint() != end.fingerprint {
-        return Err(damaged(&"the content does not match its fingerprint"));
-    }
-    let mark = records.mark.unwrap_or_default();
-    Ok(DiskFile {
+    Ok(Layout {
         cluster,
         node,
         format,
-        end: end.at,
-        is_damaged,
-        restored: Restored {
-            keys,
-            votes: end.vote.is_some(),
-            is_in_doubt,
-        },
-        mark,
+        mark: records.mark.unwrap_or_default(),
+        begin,
         base,
-        vote: end.vote,
+        end,
+        is_damaged,
+        is_in_doubt,
     })
 }
 
-fn replay(records: &mut Records<'_>, end: &LastCommit) -> Result<DotStore, ReadError> {
-    let damaged = |what: &dyn std::fmt::Display| ReadError::Damaged(what.to_string());
+/// Loads the state at the commit `end`. Only the keys in `range` are brought up to date.
+///
+/// `skip` takes the offset of a record. If that is a snapshot part without keys in `range`, it may
+/// return the offset of the next record.
+pub(super) fn replay(
+    records: &mut Records<'_>,
+    end: &LastCommit,
+    range: &KeyRange,
+    skip: &dyn Fn(u64) -> Option<u64>,
+) -> Result<DotStore, ReadError> {
     let (mut parts, mut store): (Option<StoreParts>, Option<DotStore>) = (None, None);
-    let mut commit = Unit::default();
+    // The events of the current commit so far. Units repeat the tombstones above their paths.
+    let mut applied = DotSet::default();
     while records.at < end.at {
-        // This record was valid in the first pass.
-        let bytes = records
-            .next()?
-            .ok_or_else(|| damaged(&"the file changed while it was being read"))?;
-        match Record::read(&bytes).map_err(|error| damaged(&error))? {
-            Record::Begin { context, floor } if parts.is_none() && store.is_none() => {
+        if let Some(next) = skip(records.at) {
+            records.at = next;
+            continue;
+        }
+        let bytes = records.next_valid()?;
+        match (Record::read(&bytes).map_err(damaged)?, &mut store) {
+            (Record::Begin { context, floor }, None) if parts.is_none() => {
                 parts = Some(StoreParts::new(context, floor));
             }
-            Record::Part(part) => {
+            (Record::Part(part), _) => {
                 let parts = parts.as_mut();
-                let parts =
-                    parts.ok_or_else(|| damaged(&"found a snapshot part outside the snapshot"))?;
-                parts.take(part, &LIMITS).map_err(|error| damaged(&error))?;
+                let parts = parts.ok_or_else(|| damaged(PART_OUTSIDE_SNAPSHOT))?;
+                parts.take(part, &LIMITS).map_err(damaged)?;
             }
-            Record::Unit(unit) if store.is_some() => {
-                commit.extend(read_unit(unit).map_err(|error| damaged(&error))?);
+            // The commit is known to be complete, so its units need not be buffered.
+            (Record::Unit(unit), Some(store)) => {
+                let mut unit = read_unit(unit).map_err(damaged)?;
+                retain_new(&mut unit, range, &mut applied);
+                store.replay(&unit, (&end.context, &end.floor));
             }
-            Record::Commit { context, floor, .. } => match (&mut store, parts.take()) {
-                (None, Some(parts)) => {
-                    store = Some(parts.finish().map_err(|error| damaged(&error))?);
-                }
-                (Some(store), None) => {
-                    let mut unit = std::mem::take(&mut commit);
-                    unit.normalize();
-                    store.replay(&unit, (&end.context, &end.floor));
-                    store.end_replay(context, floor);
-                }
-                _ => return Err(damaged(&"found a commit without a snapshot")),
-            },
-            Record::Vote if store.is_some() => {}
-            _ => return Err(damaged(&"found a record out of order")),
+            (Record::Commit { context, floor, .. }, Some(store)) => {
+                store.end_replay(context, floor);
+                applied = DotSet::default();
+            }
+            (Record::Commit { .. }, None) => {
+                let parts = parts.take();
+                let parts = parts.ok_or_else(|| damaged("found a commit without a snapshot"))?;
+                store = Some(parts.finish().map_err(damaged)?);
+            }
+            (Record::Vote, Some(_)) => {}
+            _ => return Err(damaged("found a record out of order")),
         }
     }
-    store.ok_or_else(|| damaged(&"the snapshot is incomplete"))
+    store.ok_or_else(|| damaged("the snapshot is incomplete"))
+}
+
+/// Reduces `unit` to the events in `range` that are not in `applied`, and adds those to `applied`.
+fn retain_new(unit: &mut Unit, range: &KeyRange, applied: &mut DotSet) {
+    let is_in_range = |path: &[Name]| path.first().is_none_or(|key| range.contains(key));
+    unit.tombstones
+        .retain(|(path, tombstone)| is_in_range(path) && !applied.contains(tombstone.dot));
+    unit.adds.retain_mut(|(path, entries)| {
+        entries.retain(|entry| !applied.contains(entry.dot));
+        is_in_range(path)
+    });
+    for dot in unit.dots() {
+        applied.insert(dot);
+    }
 }

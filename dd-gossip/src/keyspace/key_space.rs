@@ -8,14 +8,15 @@
 use std::collections::BTreeSet;
 
 use crdt_core::kernel::{
-    AtomicGroup, Comparison, DotStore, EditError, NodeRef, Tombstone, Transaction, Unit,
+    AtomicGroup, Comparison, ComparisonPart, DotStore, EditError, EntryRef, NodeRef, Tombstone,
+    Transaction, Unit,
 };
 use crdt_core::{Context, Dot, Limits, Name, Path, ReplicaId, Shape, Timestamp, VersionVector};
 
 use crate::keyspace::changed_keys::{Changed, Changes};
 use crate::keyspace::fingerprint::Hashes;
 use crate::keyspace::key_names::{DEADLINE, keys_of};
-use crate::keyspace::observer::KeyObserver;
+use crate::keyspace::observer::{FingerprintObserver, KeyObserver};
 use crate::keyspace::paths::Paths;
 use crate::keyspace::snapshot::Snapshot;
 use crate::keyspace::stale_view::{LONG_STEP_EVENTS, StaleViewGuard, StaleViews, is_large};
@@ -23,6 +24,10 @@ use crate::keyspace::values::{ReadTime, Values};
 
 /// Maximum number of keys with conflicting shapes to remember until they are taken.
 const MAX_CONFLICTS: usize = 1024;
+
+/// Number of live events that a reconciliation examines before it removes the dead ones among them.
+/// This bounds the list of their paths.
+const EVENTS_PER_SWEEP: usize = 4096;
 
 #[derive(Clone, Debug)]
 pub(crate) struct KeySpace {
@@ -48,12 +53,10 @@ pub(crate) struct KeySpace {
 impl KeySpace {
     /// Builds a key space from a saved `store` and computes its fingerprint.
     pub(crate) fn restore(mut store: DotStore, hashes: Hashes) -> Self {
-        let mut observer = KeyObserver::new(hashes);
-        store.recompute_sum(&mut observer);
-        observer.roll_back(store.context());
+        store.recompute_sum(&mut FingerprintObserver::new(hashes));
         Self {
             store,
-            observer,
+            observer: KeyObserver::new(hashes),
             context_hash: None,
             changes: Changes::default(),
             conflicts: BTreeSet::new(),
@@ -152,7 +155,7 @@ impl KeySpace {
     /// Recomputes the fingerprint from all live events, to verify the stored one.
     pub(crate) fn recompute_fingerprint(&self) -> u128 {
         let mut store = self.store.clone();
-        store.recompute_sum(&mut KeyObserver::new(self.observer.hashes));
+        store.recompute_sum(&mut FingerprintObserver::new(self.observer.hashes));
         store.sum()
     }
 
@@ -254,25 +257,50 @@ impl KeySpace {
         }
     }
 
-    /// Returns our live events that the sender has `seen` but did not list as live in `comparison`.
-    fn unlisted(&self, comparison: &Comparison, seen: &Context) -> Vec<(Path, Dot)> {
-        let kept = comparison.kept();
-        self.store
-            .live_where(|dot| seen.contains(dot) && !kept.contains(dot))
-    }
-
+    /// Commits a reconciliation: removes the live events that satisfy `is_dead`, applies `units`,
+    /// and merges the sender's `context` and `floor`.
+    ///
+    /// Each unit is dropped before the next one is requested. The state is only consistent again
+    /// when this returns.
     pub(crate) fn commit(
         &mut self,
-        comparison: &Comparison,
+        is_dead: impl Fn(Dot) -> bool,
+        units: impl Iterator<Item = Unit>,
         context: &Context,
         floor: &VersionVector,
     ) {
         self.rewrites += 1;
-        let _view_guard = self.publish_stale_view();
-        let unlisted = self.unlisted(comparison, context);
-        let observer = &mut self.observer;
+        let mut after: Option<Path> = None;
+        loop {
+            let mut dead = Vec::new();
+            let mut collect = |path: &[Name], entry: EntryRef<'_>| {
+                if is_dead(entry.dot) {
+                    dead.push((path.into(), entry.dot));
+                }
+            };
+            let root = self.store.root().as_ref();
+            after = root.visit_some(after.as_deref(), EVENTS_PER_SWEEP, &mut collect);
+            self.commit_part(Unit::default(), dead);
+            if after.is_none() {
+                break;
+            }
+        }
+        for unit in units {
+            self.commit_part(unit, Vec::new());
+        }
+        self.take_over(context, floor);
+    }
+
+    /// Removes the `dead` events and applies `unit`, without changing the context.
+    fn commit_part(&mut self, unit: Unit, dead: Vec<(Path, Dot)>) {
+        let mut part = Comparison::default();
+        part.stage(ComparisonPart {
+            kept: Context::new(),
+            unit,
+        });
+        let (context, floor) = (Context::new(), VersionVector::new());
         self.store
-            .commit(comparison, context, floor, unlisted, observer);
+            .commit(&part, &context, &floor, dead, &mut self.observer);
         self.record_changes();
     }
 

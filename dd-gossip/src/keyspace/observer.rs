@@ -91,6 +91,33 @@ impl KeyObserver {
     }
 }
 
+/// An observer that only computes the fingerprint. Unlike [`KeyObserver`], it needs no memory per
+/// key.
+pub(crate) struct FingerprintObserver {
+    hashes: Hashes,
+    scratch: Writer,
+}
+
+impl FingerprintObserver {
+    pub(crate) fn new(hashes: Hashes) -> Self {
+        let scratch = Writer::new();
+        Self { hashes, scratch }
+    }
+}
+
+impl ChangeObserver for FingerprintObserver {
+    fn follow(
+        &mut self,
+        path: &[Name],
+        removed: Option<EntryRef<'_>>,
+        new: Option<EntryRef<'_>>,
+    ) -> u128 {
+        let mut contribution = |entry| self.hashes.entry(path, entry, &mut self.scratch);
+        let sum = new.map_or(0, &mut contribution);
+        sum.wrapping_sub(removed.map_or(0, contribution))
+    }
+}
+
 impl ChangeObserver for KeyObserver {
     fn follow(
         &mut self,

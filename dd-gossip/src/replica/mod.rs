@@ -56,6 +56,7 @@ use crate::replica::peers::{Mark, Peers};
 use crate::replica::quorum::Quorum;
 use crate::replica::replication::anti_entropy::AntiEntropy;
 use crate::replica::replication::catch_up::Startup;
+use crate::replica::replication::intake::Intake;
 use crate::replica::replication::pushes::PushCache;
 use crate::replica::replication::syncing::Syncing;
 use crate::replica::topology::read_replicas::Role;
@@ -106,6 +107,7 @@ pub struct Replica {
     role: Role,
     startup: Startup,
     syncing: Syncing,
+    intake: Intake,
     disk: Disk,
     peers: Peers,
     anti_entropy: AntiEntropy,
@@ -247,6 +249,7 @@ impl Replica {
             startup: Startup::new(peers.is_empty() && is_member, now + timing.retry * 2),
             disk: Disk::default(),
             syncing: Syncing::default(),
+            intake: Intake::default(),
             peers,
             anti_entropy: AntiEntropy::new(now, timing.exchange, &mut rng),
             rng,

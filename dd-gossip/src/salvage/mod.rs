@@ -19,7 +19,7 @@ use crdt_core::kernel::{Cut, CutKey, DotStore, EntryRef, NodeRef, Run, Value, Va
 use crdt_core::{Context, Dot, Name, ReplicaId};
 
 use crate::keyspace::key_names::is_reserved;
-use crate::{NodeId, Restored};
+use crate::{KeyRange, NodeId, Restored};
 use baseline::{Baseline, newest_cuts, run_key};
 
 /// The unreplicated writes in a set-aside file. Apply them with
@@ -96,13 +96,22 @@ impl Salvage {
 
     /// Lists the keys that a merge into `state` affects. Walks both stores.
     pub fn keys(&self, state: &DotStore) -> SalvageKeys {
+        self.keys_in(state, &KeyRange::default())
+    }
+
+    /// Like [`keys`](Self::keys), for a file of which only `range` was
+    /// [loaded](crate::SlicedFile::load).
+    pub fn keys_in(&self, state: &DotStore, range: &KeyRange) -> SalvageKeys {
         let mut keys = SalvageKeys::default();
         if self.missing.is_empty() {
             return keys;
         }
         let live = state.root().as_ref();
         let file = self.file.keys.store().root().as_ref();
-        for key in child_names(Some(live), Some(file)) {
+        let both = range
+            .select(live.children())
+            .chain(range.select(file.children()));
+        for key in both.map(|(key, _)| key).collect::<BTreeSet<_>>() {
             if is_reserved(key) {
                 continue;
             }

@@ -17,9 +17,13 @@ use crate::sync::atomic_groups::ConnectedGroups;
 /// missing events, a walk could otherwise block the replica for millions of nodes and find nothing.
 const MAX_VISITED: usize = 1024;
 
-/// Target maximum number of paths listed per pass. If more have missing events, another pass
+/// Bounds on the target number of paths listed per pass. If more have missing events, another pass
 /// follows.
+const MIN_LISTED: usize = 32 * 1024;
 const MAX_LISTED: usize = 256 * 1024;
+/// Bytes of stored data per listed path. A path takes about 130 bytes, and the list can reach twice
+/// its target, so it adds at most a quarter to the size of the store.
+const BYTES_PER_LISTED: usize = 1024;
 
 /// Number of discarded paths to free for each path taken from the list.
 const FREED_PER_PATH: usize = 4;
@@ -119,7 +123,7 @@ impl MissingPaths {
             .map_or(Bound::Unbounded, Bound::Excluded);
         let last = store.for_each_missing(seen, within, resume_after, budget, &mut visit);
         self.listed.add(found);
-        if self.listed.len >= 2 * MAX_LISTED {
+        if self.listed.len >= 2 * max_listed(store) {
             pass.before = self.listed.halve();
         }
         if last.is_some() {
@@ -135,6 +139,11 @@ impl MissingPaths {
     }
 }
 
+/// Returns the target number of paths listed per pass over `store`.
+fn max_listed(store: &DotStore) -> usize {
+    (store.heap_bytes() / BYTES_PER_LISTED).clamp(MIN_LISTED, MAX_LISTED)
+}
+
 /// Estimates where a pass that starts at `from` should end to roughly fill the list, assuming that
 /// events are spread evenly. Returns `None` if one pass covers all remaining events.
 fn end_of_pass(store: &DotStore, seen: &Context, from: Dot) -> Option<Dot> {
@@ -144,7 +153,7 @@ fn end_of_pass(store: &DotStore, seen: &Context, from: Dot) -> Option<Dot> {
     });
     // Dead events have no path, so scale by the number of missing events per live dot.
     let per_live_dot = (missing / (store.dot_count() as u64).max(1)).max(1);
-    let mut left = (MAX_LISTED as u64 * 3 / 2).saturating_mul(per_live_dot);
+    let mut left = (max_listed(store) as u64 * 3 / 2).saturating_mul(per_live_dot);
     if missing <= left {
         return None;
     }

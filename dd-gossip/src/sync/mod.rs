@@ -5,3 +5,4 @@ pub(crate) mod missing_events;
 pub(crate) mod receiver;
 pub(crate) mod reconciliation;
 pub(crate) mod sender;
+pub(crate) mod staged;

@@ -4,6 +4,7 @@
 //! process-wide.
 
 mod estimate;
+mod peak;
 
 use std::alloc::System;
 use std::sync::{Mutex, MutexGuard, PoisonError};

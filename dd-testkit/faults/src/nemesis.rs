@@ -87,6 +87,8 @@ pub(crate) struct Nemesis {
     rng: Rng,
     /// Every node has the writes from before this time.
     converged_at: Duration,
+    /// The node that lost its data directory in this episode.
+    wiped: Option<usize>,
 }
 
 impl Nemesis {
@@ -95,6 +97,7 @@ impl Nemesis {
             world,
             rng,
             converged_at: Duration::ZERO,
+            wiped: None,
         }
     }
 
@@ -147,6 +150,9 @@ impl Nemesis {
         world.log("heal");
         world.network.heal();
         self.converge().await;
+        if let Some(node) = self.wiped.take() {
+            self.count_catch_up(node);
+        }
         for spare in world.size..world.machines.len() {
             if let Some(process) = world.process(spare) {
                 world.log(format!("n{spare} leaves"));
@@ -266,7 +272,8 @@ impl Nemesis {
     }
 
     /// Kills `node` and deletes its data directory.
-    fn wipe(&self, node: usize, hides_survivors: bool) {
+    fn wipe(&mut self, node: usize, hides_survivors: bool) {
+        self.wiped = Some(node);
         let world = &self.world;
         world.kill(node);
         world.wipe(node);
@@ -277,6 +284,15 @@ impl Nemesis {
             keeps_saved: false,
             hides_survivors,
         });
+    }
+
+    /// Records whether the wiped `node` needed a reconciliation to catch up.
+    fn count_catch_up(&self, node: usize) {
+        let process = self.world.process(node);
+        let status = process.and_then(|process| process.store()?.status().ok());
+        if status.is_some_and(|status| status.replica.counts.comparisons_received > 0) {
+            self.world.count("wiped nodes reconciled", 1);
+        }
     }
 
     /// Kills `nodes` at the same instant, sometimes in the middle of a commit.

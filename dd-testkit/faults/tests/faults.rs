@@ -58,6 +58,7 @@ fn promises_hold_under_faults() {
         ] {
             assert!(counts.get(name) > Some(&50), "too few {name}");
         }
+        assert!(counts.contains_key("wiped nodes reconciled"));
     }
 }
 

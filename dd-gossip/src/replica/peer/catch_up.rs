@@ -13,6 +13,8 @@ pub(crate) struct CatchUp {
     pub(crate) asked: Option<Time>,
     /// The peer has events we are missing, but we already requested them from another peer.
     pub(crate) deferred: bool,
+    /// We ignored data frames from the peer, and must request their events again.
+    pub(crate) has_dropped_frames: bool,
     pub(crate) incoming: IncomingSync,
     /// Number of events received in syncs and reconciliations, including duplicates.
     pub(crate) brought: u64,

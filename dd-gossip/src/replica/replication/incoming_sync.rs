@@ -118,10 +118,11 @@ impl Peers {
 
 impl Counts {
     /// Counts received `events`, and those among them that are already in `here`.
-    fn count_events(&mut self, events: &[Dot], context: &Context) {
-        let known = events.iter().filter(|dot| context.contains(**dot));
-        self.events_known += known.count() as u64;
-        self.events_received += events.len() as u64;
+    fn count_events(&mut self, events: impl Iterator<Item = Dot>, context: &Context) {
+        for dot in events {
+            self.events_known += u64::from(context.contains(dot));
+            self.events_received += 1;
+        }
     }
 
     /// Counts the sync in progress from `node`, if any, as aborted.
@@ -139,6 +140,10 @@ impl Replica {
         node: &NodeId,
         data: &Data,
     ) -> Result<(), FrameError> {
+        if self.intake.is_paused() {
+            self.peers.process_mut(node)?.catch_up.has_dropped_frames = true;
+            return Ok(());
+        }
         let (limits, hashes) = (self.accepted, self.keys.hashes());
         let bytes = self
             .peers
@@ -182,6 +187,17 @@ impl Replica {
                 process.catch_up.brought += events.len() as u64;
                 process.known.extend_sorted(&events);
                 process.catch_up.incoming.defer(unit, events);
+            }
+            Step::Stage { unit, message } => {
+                let events = self.validator().check_unit(&unit);
+                let incoming = &mut self.peers.process_mut(node)?.catch_up.incoming;
+                // Only stage the part, or reads would see some of the changes from a long period.
+                if !holds!("reconciliation-commits-atomically") {
+                    incoming.defer(unit.clone(), unit.events());
+                }
+                if let Some(staged) = incoming.staged_mut() {
+                    staged.stage(&message, limits, &unit, events);
+                }
             }
             Step::Ranges {
                 sync,
@@ -244,7 +260,8 @@ impl Replica {
         let _shown = (units.len() > 1).then(|| self.keys.publish_stale_view());
         for (unit, events) in &units {
             self.syncing.add(events, self.keys.context());
-            self.counts.count_events(events, self.keys.context());
+            self.counts
+                .count_events(events.iter().copied(), self.keys.context());
             self.keys.apply(unit, events);
         }
         if units.iter().any(|(_, events)| !events.is_empty()) {
@@ -267,7 +284,7 @@ impl Replica {
         }
         self.apply_deferred(now, node)?;
         if let Some(comparison) = end.comparison {
-            let events = self.validator().check_comparison(&comparison, context)?;
+            self.validator().check_comparison(&comparison, context)?;
             // A peer that contradicts one of our seals will be reset, so we must not accept its
             // data. A read replica adopts its source's state regardless of its own.
             if context.contradicts(self.keys.context()) && !self.is_reader() {
@@ -283,10 +300,14 @@ impl Replica {
                 self.stop_replicating(Damage::Ahead);
                 return Ok(());
             }
-            self.counts.count_events(&events, self.keys.context());
-            self.keys.commit(&comparison, context, floor);
+            self.counts
+                .count_events(comparison.events(), self.keys.context());
+            self.peers.process_mut(node)?.catch_up.brought += comparison.events().count() as u64;
+            let _shown = self
+                .has_room_for_stale_view(&comparison)
+                .then(|| self.keys.publish_stale_view());
+            comparison.commit(&mut self.keys, context, floor);
             self.counts.comparisons_received += 1;
-            self.peers.process_mut(node)?.catch_up.brought += events.len() as u64;
         } else {
             if !self.keys.can_adopt_seals(context) || context.contradicts(self.keys.context()) {
                 // The events we have seen from a dead incarnation may have changed since the sync
@@ -387,7 +408,8 @@ impl Replica {
             for unit in &held.units {
                 let events = unit.events();
                 self.regions.record_forwarded(node, &events);
-                self.counts.count_events(&events, self.keys.context());
+                self.counts
+                    .count_events(events.iter().copied(), self.keys.context());
                 self.keys.apply(unit, &events);
             }
         }

@@ -4,6 +4,7 @@ pub(super) mod anti_entropy;
 pub(super) mod catch_up;
 pub(super) mod inbound;
 pub(super) mod incoming_sync;
+pub(super) mod intake;
 pub(super) mod lag;
 pub(super) mod outbound;
 pub(super) mod pushes;

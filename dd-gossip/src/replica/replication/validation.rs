@@ -1,12 +1,13 @@
 //! Validates data from peers before any of it is applied.
 
-use crdt_core::kernel::{Comparison, Unit};
+use crdt_core::kernel::Unit;
 use crdt_core::{Context, Dot, Name, Path, ReplicaId, Shape, VersionVector};
 
 use crate::config::MAX_KEY;
 use crate::keyspace::key_space::KeySpace;
 use crate::replica::{MAX_TRANSACTIONS, Replica};
 use crate::sync::receiver::BufferedPush;
+use crate::sync::staged::Staged;
 use crate::wire::frame::FrameError;
 
 /// Errors for a peer that refers to events from this replica that this replica has no record of.
@@ -42,7 +43,7 @@ pub(crate) struct Validator<'a> {
 impl Validator<'_> {
     /// Validates `unit` and returns its events, sorted.
     pub(crate) fn check_unit(&self, unit: &Unit) -> Result<Vec<Dot>, FrameError> {
-        let events = events_of(std::slice::from_ref(unit))?;
+        let events = events_of(unit)?;
         let own = self.replica;
         let minted = self.keys.context().max(own);
         let made_up = |replica, seq| replica == own && seq > minted;
@@ -61,7 +62,7 @@ impl Validator<'_> {
         if groups.any(|group| made_up(group.replica, group.last)) {
             return Err(unknown_local::TRANSACTION);
         }
-        self.check_atomic_groups(std::slice::from_ref(unit))?;
+        self.check_atomic_groups(unit.atomic_groups.len())?;
         let adds = unit.adds.iter().map(|(path, _)| (path, 2));
         let tombstones = unit.tombstones.iter().map(|(path, _)| (path, 1));
         let groups = unit.atomic_groups.iter();
@@ -76,29 +77,25 @@ impl Validator<'_> {
 
     /// Limits the number of atomic groups. A group is kept until its events arrive, so a malicious
     /// peer could exhaust memory with invented ones. Correct peers stay far below the limit.
-    fn check_atomic_groups(&self, units: &[Unit]) -> Result<(), FrameError> {
-        let more: usize = units.iter().map(|unit| unit.atomic_groups.len()).sum();
+    fn check_atomic_groups(&self, more: usize) -> Result<(), FrameError> {
         if more > 0 && self.keys.store().atomic_group_count() + more > 4 * MAX_TRANSACTIONS {
             return Err(FrameError::Limit("transactions"));
         }
         Ok(())
     }
 
+    /// Validates a complete reconciliation from a peer whose context is `context`.
     pub(crate) fn check_comparison(
         &self,
-        comparison: &Comparison,
+        staged: &Staged,
         context: &Context,
-    ) -> Result<Vec<Dot>, FrameError> {
-        let units = comparison.units();
-        for unit in units {
-            self.check_unit(unit)?;
-        }
-        self.check_atomic_groups(units)?;
-        let events = events_of(units)?;
-        if events.iter().any(|dot| !context.contains(*dot)) {
+    ) -> Result<(), FrameError> {
+        staged.check()?;
+        self.check_atomic_groups(staged.atomic_group_count())?;
+        if staged.events().any(|dot| !context.contains(dot)) {
             return Err(FrameError::Untrue("an event outside of the context"));
         }
-        Ok(events)
+        Ok(())
     }
 
     pub(crate) fn check_context(&self, context: &Context) -> Result<(), FrameError> {
@@ -137,28 +134,23 @@ impl Validator<'_> {
     }
 }
 
-/// Returns the sorted events of `units`. Each event must occur at a single path, as a live dot, a
+/// Returns the sorted events of `unit`. Each event must occur at a single path, as a live dot, a
 /// tombstone or both.
-fn events_of(units: &[Unit]) -> Result<Vec<Dot>, FrameError> {
-    let mut all = units.iter().map(Unit::events_per_path);
-    let mut events = all.next().unwrap_or_default();
-    if units.len() > 1 {
-        events.extend(all.flatten());
-        Dot::sort(&mut events);
-    }
+fn events_of(unit: &Unit) -> Result<Vec<Dot>, FrameError> {
+    let mut events = unit.events_per_path();
     // Fast path: usually there are no duplicates.
     if !events.is_sorted_by(|a, b| a < b) {
-        check_places(units)?;
+        check_places(unit)?;
         events.dedup();
     }
     Ok(events)
 }
 
 /// Checks that an event occurs twice only as a live dot and a tombstone at the same path.
-fn check_places(units: &[Unit]) -> Result<(), FrameError> {
-    let adds = units.iter().flat_map(|unit| &unit.adds);
+fn check_places(unit: &Unit) -> Result<(), FrameError> {
+    let adds = unit.adds.iter();
     let adds = adds.flat_map(|(path, entries)| entries.iter().map(move |e| (e.dot, false, path)));
-    let tombstones = units.iter().flat_map(|unit| &unit.tombstones);
+    let tombstones = unit.tombstones.iter();
     let tombstones = tombstones.map(|(path, tombstone)| (tombstone.dot, true, path));
     let mut places: Vec<_> = adds.chain(tombstones).collect();
     places.sort_unstable_by_key(|(dot, is_tombstone, _)| (*dot, *is_tombstone));

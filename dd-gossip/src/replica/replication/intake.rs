@@ -1,0 +1,77 @@
+//! Lets the driver limit the memory that incoming data takes.
+//!
+//! The replica can't measure the process, so the driver decides when to act.
+
+use crate::NodeId;
+use crate::replica::Replica;
+use crate::sync::staged::Staged;
+use crate::time::Time;
+
+/// The driver's restrictions on incoming data.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Intake {
+    is_paused: bool,
+    /// The memory that the process must stay below, in bytes.
+    ceiling: Option<u64>,
+}
+
+impl Intake {
+    pub(crate) fn is_paused(&self) -> bool {
+        self.is_paused
+    }
+}
+
+impl Replica {
+    /// Sets the memory in bytes that the process must stay below. If a second copy of the data may
+    /// not fit, a reconciliation is committed without a [stale view](Self::stale_views).
+    pub fn set_memory_ceiling(&mut self, ceiling: Option<u64>) {
+        self.intake.ceiling = ceiling;
+    }
+
+    /// Starts or stops ignoring the frames that carry events. Peers treat them as lost, and their
+    /// events are requested again when the pause ends. All other frames are handled as usual.
+    pub fn pause_intake(&mut self, now: Time, is_paused: bool) {
+        let was_paused = std::mem::replace(&mut self.intake.is_paused, is_paused);
+        if is_paused || !was_paused {
+            return;
+        }
+        let ignored = self.peers.values().filter(|peer| {
+            let process = peer.process.as_ref();
+            process.is_some_and(|process| process.catch_up.has_dropped_frames)
+        });
+        let ignored: Vec<NodeId> = ignored.map(|peer| peer.node.clone()).collect();
+        for node in &ignored {
+            if let Ok(process) = self.peers.process_mut(node) {
+                process.catch_up.has_dropped_frames = false;
+            }
+            // The peer is up, so this can't fail.
+            let _ = self.restart_sync(now, node);
+        }
+    }
+
+    /// Returns the sender of the largest incomplete reconciliation, and the bytes that it has
+    /// staged here. They don't count as [data](Self::data_bytes).
+    pub fn staged_bytes(&self) -> Option<(&NodeId, u64)> {
+        let staged = self.peers.values().filter_map(|peer| {
+            let staged = peer.process.as_ref()?.catch_up.incoming.staged()?;
+            Some((&peer.node, staged.bytes() as u64))
+        });
+        staged.max_by_key(|(_, bytes)| *bytes)
+    }
+
+    /// Returns true if `node` is known to have every event that this replica has, so that a
+    /// [reset](Self::reset) loses nothing.
+    pub fn is_contained_in(&self, node: &NodeId) -> bool {
+        let process = self.peers.process(node);
+        process.is_some_and(|process| process.known.has_all(self.keys.context()))
+    }
+
+    /// Returns true if there is memory for a stale view during the commit of `staged`. The view
+    /// keeps the old version of every block that changes, which may be all of them.
+    pub(super) fn has_room_for_stale_view(&self, staged: &Staged) -> bool {
+        let needed = 2 * self.data_bytes() + staged.bytes() as u64;
+        // A quarter is left for buffers and allocator overhead.
+        let ceiling = self.intake.ceiling;
+        ceiling.is_none_or(|ceiling| needed <= ceiling / 4 * 3)
+    }
+}

@@ -1,0 +1,166 @@
+//! Checks that catching up and loading a data file need no second copy of the data.
+
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::Duration;
+
+use crdt_core::LwwRegister;
+use dd_gossip::{Config, DiskFile, DiskLog, Replica, SlicedFile, Time, UpdateError};
+use dd_testkit::FaultyDisk;
+
+use crate::{WALL, config, exclusive, live, node};
+
+const KEYS: usize = 30_000;
+
+/// Returns the result of `work`, and the most bytes that it had allocated at once. The heap is
+/// sampled, so a short peak can be missed.
+fn peak_during<T>(work: impl FnOnce() -> T) -> (T, u64) {
+    let (before, is_done) = (live(), AtomicBool::new(false));
+    /// Stops the sampler even if `work` panics.
+    struct Stop<'a>(&'a AtomicBool);
+    impl Drop for Stop<'_> {
+        fn drop(&mut self) {
+            self.0.store(true, Ordering::Relaxed);
+        }
+    }
+    thread::scope(|scope| {
+        let sampler = scope.spawn(|| {
+            let mut peak = before;
+            while !is_done.load(Ordering::Relaxed) {
+                peak = peak.max(live());
+                thread::sleep(Duration::from_micros(200));
+            }
+            peak
+        });
+        let stop = Stop(&is_done);
+        let result = work();
+        drop(stop);
+        let peak = sampler.join().expect("the sampler does not panic");
+        (result, (peak - before) as u64)
+    })
+}
+
+#[track_caller]
+fn assert_below(peak: u64, percent: u64, replica: &Replica) {
+    let found = peak * 100 / replica.data_bytes();
+    println!("{found} % of the data, {percent} % allowed");
+    assert!(found < percent, "the peak is {found} % of the data");
+}
+
+/// Returns a replica without peers, which collects its tombstones at once.
+fn alone() -> Replica {
+    let config = Config {
+        peers: Vec::new(),
+        ..config("a")
+    };
+    Replica::new(config, Time::ZERO)
+}
+
+/// Writes every `step`th key.
+fn fill(replica: &mut Replica, step: usize) {
+    let value = "v".repeat(200);
+    for n in (0..KEYS).step_by(step) {
+        let key = format!("key:{n:08}");
+        let written = replica.update::<LwwRegister<String>, _, UpdateError>(
+            Time::ZERO,
+            WALL,
+            key.as_bytes(),
+            |register| {
+                register.set(&value);
+                Ok(())
+            },
+        );
+        assert_eq!(written, Ok(()));
+    }
+    replica.forget_changes();
+}
+
+/// Deletes a key on `a` and collects the tombstone, then lets `b` catch up. Returns the peak.
+fn reconcile(a: &mut Replica, b: &mut Replica) -> u64 {
+    let mut now = Time::ZERO;
+    assert_eq!(a.delete(now, b"key:00000000"), Ok(true));
+    while a.status().records > 0 {
+        now = now.max(a.poll_timeout());
+        a.handle_timeout(now);
+    }
+    a.handle_connected(now, &node("b"));
+    b.handle_connected(now, &node("a"));
+    let carry = |from: &mut Replica, to: &mut Replica| {
+        let frame = from.poll_transmit(now, to.node());
+        let handled = frame.map(|frame| to.handle_frame(now, from.node(), &frame));
+        handled
+            .inspect(|handled| assert_eq!(*handled, Ok(())))
+            .is_some()
+    };
+    let ((), peak) = peak_during(|| while carry(a, b) | carry(b, a) {});
+    assert_eq!(b.counts().comparisons_received, 1);
+    assert_eq!(a.status().fingerprint, b.status().fingerprint);
+    peak
+}
+
+#[test]
+fn an_empty_replica_catches_up_without_a_second_copy() {
+    let _turn = exclusive();
+    let (mut a, mut b) = (alone(), Replica::new(config("b"), Time::ZERO));
+    fill(&mut a, 1);
+    assert_below(reconcile(&mut a, &mut b), 150, &b);
+}
+
+#[test]
+fn scattered_changes_do_not_copy_a_store_that_fills_half_of_the_ceiling() {
+    let _turn = exclusive();
+    let mut a = alone();
+    fill(&mut a, 1);
+    let mut b = Replica::restore(config("b"), a.state(), Time::ZERO);
+    b.set_memory_ceiling(Some(2 * b.data_bytes()));
+    fill(&mut a, 7);
+    assert_below(reconcile(&mut a, &mut b), 50, &b);
+}
+
+/// Returns a replica whose keys all have a tombstone, and its data file. If `is_in_log` is set, the
+/// keys are in a single commit instead of the snapshot.
+fn data_file(is_in_log: bool) -> (Replica, Vec<u8>) {
+    let (mut replica, disk) = (Replica::new(config("a"), Time::ZERO), FaultyDisk::new());
+    let opened = DiskLog::open(disk.clone(), replica.cluster(), replica.node(), 1);
+    let mut log = opened.expect("the disk works").log;
+    if is_in_log {
+        assert!(log.commit(&replica.disk_snapshot()).is_ok());
+    }
+    fill(&mut replica, 1);
+    fill(&mut replica, 1);
+    assert!(replica.status().records >= KEYS);
+    assert!(log.commit(&replica.disk_snapshot()).is_ok());
+    let (_, file) = disk.files().pop_first().expect("there is a data file");
+    (replica, file)
+}
+
+fn reader(file: &[u8]) -> impl FnMut(u64, &mut [u8]) -> io::Result<usize> {
+    move |at, into| io::Read::read(&mut &file[at as usize..], into)
+}
+
+#[test]
+fn a_data_file_loads_without_a_second_copy() {
+    let _turn = exclusive();
+    for is_in_log in [false, true] {
+        let (replica, file) = data_file(is_in_log);
+        let (loaded, peak) = peak_during(|| DiskFile::read(reader(&file), file.len() as u64));
+        assert_eq!(loaded.unwrap().restored.key_count(), KEYS);
+        assert_below(peak, 160, &replica);
+    }
+}
+
+#[test]
+fn slices_of_a_data_file_take_a_fraction_of_its_memory() {
+    let _turn = exclusive();
+    for is_in_log in [false, true] {
+        let (replica, file) = data_file(is_in_log);
+        let ((), peak) = peak_during(|| {
+            let slices = SlicedFile::open(reader(&file), file.len() as u64, 1 << 20).unwrap();
+            for range in slices.ranges() {
+                assert!(slices.load(reader(&file), range).unwrap().key_count() > 0);
+            }
+        });
+        assert_below(peak, 70, &replica);
+    }
+}

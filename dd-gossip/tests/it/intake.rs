@@ -1,0 +1,28 @@
+//! A replica that ignores incoming data for a while.
+
+use crdt_core::PnCounter;
+
+use crate::support::net::Net;
+use crate::support::node;
+
+#[test]
+fn ignored_events_are_requested_when_the_pause_ends() {
+    let mut net = Net::mesh(&["a", "b", "c"]);
+    let now = net.now;
+    net["b"].pause_intake(now, true);
+    for name in ["a", "b", "c"] {
+        net.write::<PnCounter>(name, "hits", |hits| hits.add(1));
+    }
+    assert!(!net["b"].is_contained_in(&node("a")));
+    net.run_millis(30_000);
+    let hits = |net: &Net, name: &str| net[name].view::<PnCounter>(b"hits").value();
+    assert_eq!(["a", "b", "c"].map(|name| hits(&net, name)), [3, 1, 3]);
+    assert!(net["b"].is_contained_in(&node("a")));
+
+    let now = net.now;
+    net["b"].pause_intake(now, false);
+    // No timer is needed.
+    net.settle();
+    assert_eq!(hits(&net, "b"), 3);
+    net.converge();
+}
