@@ -20,6 +20,7 @@ mod history_limits;
 mod hostile;
 mod joining;
 mod keys;
+mod large_transfers;
 mod lifecycle;
 mod majorities;
 mod members;

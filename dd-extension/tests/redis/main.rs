@@ -21,6 +21,7 @@ mod memory;
 mod message_relay;
 mod pair;
 mod replies;
+mod rewrite;
 mod scripts;
 mod served;
 mod stream_delivery;

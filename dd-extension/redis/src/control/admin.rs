@@ -165,6 +165,14 @@ pub(crate) fn bgsave(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) ->
     Ok(Next::Continue)
 }
 
+pub(crate) fn bgrewriteaof(s: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> SessionResult {
+    check_disk(s)?;
+    let started = s.shared.store.compact();
+    started.map_err(|error| ErrorReply::new(format!("ERR {error}")))?;
+    reply.simple_string("Background append only file rewriting started");
+    Ok(Next::Continue)
+}
+
 pub(crate) fn lastsave(s: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> SessionResult {
     let disk = s.shared.store.by_bytes().disk()?;
     let written = disk.and_then(|disk| disk.written);

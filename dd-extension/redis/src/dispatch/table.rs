@@ -318,7 +318,7 @@ commands! {
     "role" 1 (0, 0, 0) Session admin::role;
     "save" 1 (0, 0, 0) Session admin::save, no_multi;
     "bgsave" -1 (0, 0, 0) Session admin::bgsave;
-    "bgrewriteaof" 1 (0, 0, 0) Session admin::bgsave;
+    "bgrewriteaof" 1 (0, 0, 0) Session admin::bgrewriteaof;
     "lastsave" 1 (0, 0, 0) Session admin::lastsave;
     "slowlog" -2 (0, 0, 0) Subcommands introspection::missing_subcommand;
     "slowlog|get" -2 (0, 0, 0) Session admin::slow_get;

@@ -1,23 +1,158 @@
 //! Streaming backups: to an arbitrary writer, or from another process into a directory.
+//!
+//! A backup holds a snapshot, which keeps every value that is overwritten in the meantime. Its
+//! destination may block forever, so the two are on separate threads: the encoder can then drop the
+//! snapshot when memory runs short.
 
+use std::error::Error;
 use std::io::{self, ErrorKind, Write};
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::time::Duration;
 
-use dd_gossip::Storage;
+use crdt_core::Context;
+use dd_gossip::{DiskLog, Storage};
+use tokio::sync::oneshot;
 
 use crate::data_dir::file_system::explain;
 use crate::data_dir::{DataDir, DataDirFiles, STORE_EXTENSION};
-use crate::error::FolderError;
+use crate::error::{FolderError, PersistError, StoreError};
+use crate::state::Inner;
+
+/// Interval at which a blocked backup checks the memory of the process.
+const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The backup's file name, and its extension while incomplete. Startup ignores incomplete files.
 const NAME: &str = "00000001";
 const PARTIAL: &str = "new";
 
-/// Forwards the bytes of a full store dump, which is a single file, to a writer.
-#[derive(Debug)]
-pub(crate) struct Stream<W>(pub(crate) W);
+/// Backs up `store`. `write` runs on its own thread, and must pass the destination to
+/// [`Chunks::copy_to`].
+pub(super) async fn run(
+    store: &Arc<Inner>,
+    write: impl FnOnce(Chunks) -> Result<(), Box<dyn Error>> + Send + 'static,
+) -> Result<(), PersistError> {
+    let (chunk_sender, chunks) = mpsc::channel();
+    let (request_sender, requests) = mpsc::channel();
+    let chunks = Chunks {
+        requests: request_sender,
+        chunks,
+    };
+    let written = spawn("backup", move || write(chunks))?;
+    let is_cancelled = Arc::new(AtomicBool::new(false));
+    let (store, flag) = (Arc::clone(store), Arc::clone(&is_cancelled));
+    let encoded = spawn("backup-encoder", move || {
+        let (snapshot, cluster) = {
+            let replica = store.replica.read();
+            (replica.disk_snapshot(), replica.cluster().clone())
+        };
+        let stream = Stream {
+            store: Arc::clone(&store),
+            context: snapshot.context().clone(),
+            requests,
+            chunks: chunk_sender,
+            is_cancelled: flag,
+        };
+        let mut log = DiskLog::open(stream, &cluster, &store.node, getrandom::u64()?)?.log;
+        log.commit(&snapshot)?;
+        Ok(())
+    })?;
+    let encoded = encoded.await;
+    if is_cancelled.load(Ordering::Relaxed) {
+        // Don't wait for the destination, which may be blocked.
+        return Err(StoreError::MemoryCeiling.into());
+    }
+    // If the destination failed, the encoder only knows that it is gone.
+    written.await.and(encoded)
+}
 
-impl<W: Write + Send + 'static> Storage for Stream<W> {
+/// Starts `work` on a new thread, and returns a future of its result.
+fn spawn<F>(
+    name: &str,
+    work: F,
+) -> Result<impl Future<Output = Result<(), PersistError>> + use<F>, PersistError>
+where
+    F: FnOnce() -> Result<(), Box<dyn Error>> + Send + 'static,
+{
+    let failed = |reason| PersistError::Disk { reason };
+    let (done, outcome) = oneshot::channel();
+    let thread = std::thread::Builder::new().name(name.to_owned());
+    let started = thread.spawn(move || {
+        // The caller may have stopped waiting.
+        let _ = done.send(work().map_err(|error| error.to_string()));
+    });
+    started.map_err(|error| failed(error.to_string()))?;
+    Ok(async move {
+        let exited = |_| Err("the backup thread exited unexpectedly".to_owned());
+        outcome.await.unwrap_or_else(exited).map_err(failed)
+    })
+}
+
+/// The receiving end of a backup.
+pub(super) struct Chunks {
+    /// One message for each chunk that the encoder may send, which bounds `chunks`.
+    requests: Sender<()>,
+    /// The bytes of the file, followed by `None` once it is complete.
+    chunks: Receiver<Option<Vec<u8>>>,
+}
+
+impl Chunks {
+    /// Writes the backup to `out`. Succeeds only if it is complete.
+    pub(super) fn copy_to(self, out: &mut impl Write) -> io::Result<()> {
+        // Fails if the encoder has ended, which `recv` reports too.
+        let request = || self.requests.send(()).unwrap_or_default();
+        request();
+        loop {
+            let chunk = self.chunks.recv();
+            let chunk = chunk.map_err(|_| io::Error::other("the store could not be encoded"))?;
+            let Some(chunk) = chunk else {
+                return out.flush();
+            };
+            request();
+            out.write_all(&chunk)?;
+        }
+    }
+}
+
+/// Forwards the bytes of a full store dump, which is a single file, to [`Chunks`].
+#[derive(Debug)]
+struct Stream {
+    store: Arc<Inner>,
+    /// The events in the snapshot.
+    context: Context,
+    requests: Receiver<()>,
+    chunks: Sender<Option<Vec<u8>>>,
+    is_cancelled: Arc<AtomicBool>,
+}
+
+impl Stream {
+    /// Waits until the destination is ready, and sends it `chunk`.
+    fn send(&self, chunk: Option<&[u8]>) -> io::Result<()> {
+        loop {
+            if self.pins_scarce_memory() {
+                let node = &self.store.node;
+                log!(warn, %node, "cancelled a backup: the process is close to its memory ceiling");
+                self.is_cancelled.store(true, Ordering::Relaxed);
+                return Err(ErrorKind::OutOfMemory.into());
+            }
+            if self.requests.recv_timeout(MEMORY_CHECK_INTERVAL) != Err(RecvTimeoutError::Timeout) {
+                let sent = self.chunks.send(chunk.map(<[u8]>::to_vec));
+                return sent.map_err(|_| ErrorKind::BrokenPipe.into());
+            }
+        }
+    }
+
+    /// Returns true if memory is short, and the snapshot no longer shares all of its memory with
+    /// the store.
+    fn pins_scarce_memory(&self) -> bool {
+        self.store.memory.is_critical(self.store.now())
+            && *self.store.replica.read().state().context() != self.context
+    }
+}
+
+impl Storage for Stream {
     fn list(&mut self) -> io::Result<Vec<(String, u64)>> {
         Ok(Vec::new())
     }
@@ -27,19 +162,20 @@ impl<W: Write + Send + 'static> Storage for Stream<W> {
     }
 
     fn append(&mut self, _: &str, bytes: &[u8]) -> io::Result<()> {
-        self.0.write_all(bytes)
+        self.send(Some(bytes))
     }
 
     fn sync(&mut self, _: &str) -> io::Result<()> {
-        self.0.flush()
+        Ok(())
     }
 
     fn truncate(&mut self, _: &str, _: u64) -> io::Result<()> {
         Err(ErrorKind::Unsupported.into())
     }
 
+    /// The file is renamed once it is complete.
     fn rename(&mut self, _: &str, _: &str) -> io::Result<()> {
-        Ok(())
+        self.send(None)
     }
 
     fn remove(&mut self, _: &str) -> io::Result<()> {

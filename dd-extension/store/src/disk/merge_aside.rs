@@ -9,7 +9,7 @@ use dd_gossip::{Baseline, Salvage, UpdateError};
 
 use crate::api::Store;
 use crate::data_dir::aside;
-use crate::disk::verify::read_file;
+use crate::disk::sliced::{SliceError, Slices};
 use crate::error::{PersistError, StoreError, VerifyError};
 use crate::key::text::key_text;
 use crate::state::Inner;
@@ -51,13 +51,22 @@ pub enum MergeAsideError {
     Store(#[from] StoreError),
 }
 
+impl From<SliceError> for MergeAsideError {
+    fn from(error: SliceError) -> Self {
+        match error {
+            SliceError::File(error) => error.into(),
+            SliceError::Cancelled => StoreError::MemoryCeiling.into(),
+        }
+    }
+}
+
 impl Store {
     /// Merges this node's unreplicated writes from its [set-aside files](crate::DiskStatus) into
     /// the store, as if they had arrived late. What other nodes wrote in the meantime is kept.
     ///
     /// Once the result is on disk, each file is renamed to `merged-…`, which clears
-    /// [`ProblemKind::SetAside`](crate::ProblemKind::SetAside). Needs as much memory as the
-    /// largest file's state.
+    /// [`ProblemKind::SetAside`](crate::ProblemKind::SetAside). Files are loaded in slices of a
+    /// tenth of the [memory limit](crate::MaxMemory).
     ///
     /// ```no_run
     /// # async fn example(store: dd_extension::Store) -> Result<(), Box<dyn std::error::Error>> {
@@ -119,20 +128,24 @@ impl Store {
         let files = aside::list(self.data_directory()?)?;
         let (mut changed, mut incomplete) = (BTreeSet::new(), BTreeSet::new());
         for file in &files {
-            let (report, restored) = read_file(file, u64::MAX)?;
-            let state = self.inner.replica.read().state();
+            let mut slices = Slices::of_file(&self.inner, file, u64::MAX)?;
+            let node = slices.index.node().clone();
+            // A state keeps the values that are overwritten later, so each is dropped at once.
+            let state = || self.inner.replica.read().state();
             let baseline = aside::read_baseline(file)?;
-            let baseline = baseline.unwrap_or_else(|| Baseline::new(&state, &report.node));
-            let salvage = Salvage::new(restored, &report.node, baseline);
-            let keys = salvage.keys(&state);
-            incomplete.extend(keys.incomplete);
-            if !apply {
-                changed.extend(keys.changed);
-                continue;
-            }
-            for batch in keys.changed.chunks(BATCH_SIZE) {
-                self.check_mergeable()?;
-                changed.extend(self.merge_batch(&salvage, batch)?);
+            let baseline = baseline.unwrap_or_else(|| Baseline::new(&state(), &node));
+            for range in slices.ranges() {
+                let salvage = Salvage::new(slices.load(&range)?, &node, baseline.clone());
+                let keys = salvage.keys_in(&state(), &range);
+                incomplete.extend(keys.incomplete);
+                if !apply {
+                    changed.extend(keys.changed);
+                    continue;
+                }
+                for batch in keys.changed.chunks(BATCH_SIZE) {
+                    self.check_mergeable()?;
+                    changed.extend(self.merge_batch(&salvage, batch)?);
+                }
             }
         }
         let text = |key: &Name| key_text(key).into_owned();

@@ -6,22 +6,19 @@ pub(crate) mod backup;
 pub(crate) mod merge_aside;
 pub(crate) mod restore;
 pub(crate) mod restore_keys;
+mod shrink;
+mod sliced;
 pub(crate) mod verify;
 pub(crate) mod writer;
 
 use std::error::Error;
 use std::io::Write;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
-
-use dd_gossip::{DiskLog, Storage};
-use tokio::sync::oneshot;
+use std::path::PathBuf;
 
 use crate::api::Store;
-use crate::data_dir::{DataDir, members_text};
-use crate::disk::backup::Stream;
+use crate::data_dir::members_text;
+use crate::disk::backup::{BackupFolder, Chunks};
 use crate::error::{PersistError, StoreError};
-use crate::state::Inner;
 
 impl Store {
     /// Waits until everything that this node wrote or received before the call is on its disk, and
@@ -51,6 +48,23 @@ impl Store {
         disk.commit().await
     }
 
+    /// Starts rewriting this node's data file in the background. The new file has no deleted or
+    /// overwritten values, but a [history](crate::StoreConfig::history) keeps the old file.
+    ///
+    /// The node does this on its own when the log has grown, or half of the data has been deleted.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`PersistError`] if the store is stopped or the node has no data directory.
+    pub fn compact(&self) -> Result<(), PersistError> {
+        let disk = self.inner.disk.as_ref().ok_or(PersistError::NoFolder)?;
+        if self.inner.is_stopped() {
+            return Err(StoreError::Stopped.into());
+        }
+        disk.request_compaction();
+        Ok(())
+    }
+
     /// Backs up the whole store to `folder`, which must be empty and is created if necessary.
     ///
     /// A node with the same name can use the backup as its [data directory](crate::Cluster::data).
@@ -58,10 +72,17 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// Returns a [`PersistError`] if the backup could not be completed.
+    /// Returns a [`PersistError`] if the backup could not be completed. It is cancelled if the
+    /// store has changed and the process is close to its [memory ceiling](crate::MaxMemory).
     pub async fn backup(&self, folder: impl Into<PathBuf>) -> Result<(), PersistError> {
         let folder = folder.into();
-        self.copy(move |store| write_folder(store, &folder)).await
+        let members = self.members_file();
+        self.copy(move |chunks| {
+            let mut folder = BackupFolder::open(&folder)?;
+            chunks.copy_to(&mut folder)?;
+            Ok(folder.finish(&members)?)
+        })
+        .await
     }
 
     /// Streams a backup to `out` as a single file, for example to another machine or a storage
@@ -79,9 +100,11 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// Returns a [`PersistError`] if the backup could not be completed.
+    /// Returns a [`PersistError`] if the backup could not be completed. It is cancelled if the
+    /// store has changed and the process is close to its [memory ceiling](crate::MaxMemory).
     pub async fn backup_to(&self, out: impl Write + Send + 'static) -> Result<(), PersistError> {
-        self.copy(|store| write_files(store, Stream(out))).await
+        let mut out = out;
+        self.copy(move |chunks| Ok(chunks.copy_to(&mut out)?)).await
     }
 
     /// Returns the known members in the format that [`BackupFolder`](crate::BackupFolder) expects.
@@ -92,46 +115,11 @@ impl Store {
 
     async fn copy(
         &self,
-        write: impl FnOnce(&Inner) -> Result<(), Box<dyn Error>> + Send + 'static,
+        write: impl FnOnce(Chunks) -> Result<(), Box<dyn Error>> + Send + 'static,
     ) -> Result<(), PersistError> {
         if self.inner.is_stopped() {
             return Err(StoreError::Stopped.into());
         }
-        let store = Arc::clone(&self.inner);
-        let (done, outcome) = oneshot::channel();
-        let copy = move || {
-            let result = write(&store);
-            // The caller may have stopped waiting.
-            let _ = done.send(result.map_err(|error| error.to_string()));
-        };
-        let thread = std::thread::Builder::new().name("backup".to_owned());
-        let failed = |reason| PersistError::Disk { reason };
-        let started = thread.spawn(copy);
-        started.map_err(|error| failed(error.to_string()))?;
-        let ended = outcome.await;
-        let result =
-            ended.unwrap_or_else(|_| Err("the backup thread exited unexpectedly".to_owned()));
-        result.map_err(failed)
+        backup::run(&self.inner, write).await
     }
-}
-
-fn write_folder(store: &Inner, folder: &Path) -> Result<(), Box<dyn Error>> {
-    let data = DataDir::open_empty(folder)?;
-    write_files(
-        store,
-        data.files()
-            .ok_or("another backup is being written to that directory")?,
-    )?;
-    data.save_members(&store.membership.members.lock().clone())?;
-    Ok(())
-}
-
-fn write_files(store: &Inner, files: impl Storage) -> Result<(), Box<dyn Error>> {
-    let (snapshot, cluster) = {
-        let replica = store.replica.read();
-        (replica.disk_snapshot(), replica.cluster().clone())
-    };
-    let mut log = DiskLog::open(files, &cluster, &store.node, getrandom::u64()?)?.log;
-    log.commit(&snapshot)?;
-    Ok(())
 }

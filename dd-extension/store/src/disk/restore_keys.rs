@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use crdt_core::Name;
-use dd_gossip::{NodeId, Restored, UpdateError, is_reserved};
+use dd_gossip::{NodeId, Restored, Time, UpdateError, is_reserved};
 
 use crate::api::Store;
 use crate::data_dir::history::Past;
-use crate::disk::verify::{for_each_event, read_file, read_undamaged};
+use crate::disk::sliced::Slices;
+use crate::disk::verify::for_each_event;
 use crate::error::{RestoreKeysError, StoreError};
 use crate::key::text::{key_of_text, key_text};
 use crate::wall_clock::wall;
@@ -35,18 +36,18 @@ impl<P: AsRef<Path>> From<P> for RestoreSource {
 }
 
 impl RestoreSource {
-    fn read(&self, store: &Store) -> Result<Restored, RestoreKeysError> {
+    fn open<'s>(&self, store: &'s Store) -> Result<Slices<'s>, RestoreKeysError> {
         match self {
-            Self::Backup(path) => Ok(read_undamaged(path)?.1),
-            Self::At(at) => store.past(*at)?.read(),
+            Self::Backup(path) => Ok(Slices::of_backup(&store.inner, path)?),
+            Self::At(at) => store.past(*at)?.open(store),
         }
     }
 }
 
 impl Past {
-    fn read(&self) -> Result<Restored, RestoreKeysError> {
+    fn open<'s>(&self, store: &'s Store) -> Result<Slices<'s>, RestoreKeysError> {
         let first = self.files.first().ok_or(RestoreKeysError::NoHistory)?;
-        Ok(read_file(first, self.length)?.1)
+        Ok(Slices::of_file(&store.inner, first, self.length)?)
     }
 }
 
@@ -72,8 +73,9 @@ impl Store {
     /// Restores all keys that start with `prefix` to their values in an [earlier state](Former), on
     /// all nodes. Returns the changed keys in order.
     ///
-    /// This call blocks and loads the whole earlier state into memory. Keys are restored in
-    /// batches.
+    /// This call blocks. It verifies the earlier state, then loads it in slices of a tenth of the
+    /// [memory limit](crate::MaxMemory) and restores their keys in batches. It may fill 110 % of
+    /// the limit, and fails if the process gets close to its ceiling.
     ///
     /// Keys that didn't exist then, are unchanged, or whose TTL has expired are left alone.
     /// Concurrent writes to a key are kept alongside its restored values. Several nodes can restore
@@ -114,9 +116,13 @@ impl Store {
         key: &str,
     ) -> Result<bool, RestoreKeysError> {
         self.check_caught_up()?;
-        let restored = source.into().read(self)?;
-        let values = self.inner.replica.read().former_values(&restored, wall());
         let key = key_of_text(key);
+        let mut slices = source.into().open(self)?;
+        let Some(range) = slices.ranges().into_iter().find(|it| it.contains(&key)) else {
+            return Ok(false);
+        };
+        let restored = slices.load(&range)?;
+        let values = self.inner.replica.read().former_values(&restored, wall());
         let key = Some(&*key).filter(|key| values.key(key).is_some());
         let (changes, removes) = (true, false);
         let task = RestoreMode { changes, removes };
@@ -145,7 +151,7 @@ impl Store {
     /// Keys that other nodes also wrote are left unchanged and reported.
     ///
     /// Requires this node's [history](crate::StoreConfig::history), and only sees writes that are
-    /// [on its disk](Self::persisted). This call blocks and needs as much memory as the store.
+    /// [on its disk](Self::persisted). This call blocks.
     ///
     /// ```no_run
     /// # fn example(store: &dd_extension::Store) -> Result<(), Box<dyn std::error::Error>> {
@@ -204,13 +210,21 @@ impl Store {
         changes: bool,
     ) -> Result<Vec<String>, RestoreKeysError> {
         self.check_caught_up()?;
-        let restored = source.read(self)?;
+        let mut slices = source.open(self)?;
         let prefix = &*key_of_text(prefix);
-        let values = self.inner.replica.read().former_values(&restored, wall());
-        let keys = values.keys(Bound::Included(prefix));
-        let keys = keys.take_while(|key| key.starts_with(prefix));
-        let removes = false;
-        Ok(self.restore_in_batches(&restored, keys, RestoreMode { changes, removes })?)
+        let (removes, mut done) = (false, Vec::new());
+        let task = RestoreMode { changes, removes };
+        for range in slices.ranges() {
+            if !range.overlaps_prefix(prefix) {
+                continue;
+            }
+            let restored = slices.load(&range)?;
+            let values = self.inner.replica.read().former_values(&restored, wall());
+            let keys = values.keys(Bound::Included(prefix.max(range.start())));
+            let keys = keys.take_while(|key| key.starts_with(prefix) && range.contains(key));
+            done.extend(self.restore_in_batches(&restored, keys, task)?);
+        }
+        Ok(done)
     }
 
     fn revert_node(
@@ -221,8 +235,8 @@ impl Store {
     ) -> Result<Reverted, RestoreKeysError> {
         self.check_caught_up()?;
         let past = self.past(since)?;
-        let restored = past.read()?;
-        let state = restored.state();
+        let mut slices = past.open(self)?;
+        let context = slices.index.context();
         let node = node.incarnation(0, 0).node();
         // For each key: whether other nodes wrote it, and whether `node` did.
         let mut written: BTreeMap<Name, [bool; 2]> = BTreeMap::new();
@@ -233,7 +247,7 @@ impl Store {
         };
         for file in &past.files {
             for_each_event(file, &mut |path, dot| {
-                if let (Some(key), false) = (path.first(), state.context().contains(dot)) {
+                if let (Some(key), false) = (path.first(), context.contains(dot)) {
                     note(key, dot.replica.node());
                 }
             })?;
@@ -245,8 +259,18 @@ impl Store {
         };
         let removes = true;
         let task = RestoreMode { changes, removes };
+        let mut reverted = Vec::new();
+        for range in slices.ranges() {
+            let mut keys = by([false, true])
+                .filter(|key| range.contains(key))
+                .peekable();
+            if keys.peek().is_some() {
+                let restored = slices.load(&range)?;
+                reverted.extend(self.restore_in_batches(&restored, keys, task)?);
+            }
+        }
         Ok(Reverted {
-            keys: self.restore_in_batches(&restored, by([false, true]), task)?,
+            keys: reverted,
             shared: by([true, true]).map(text).collect(),
         })
     }
@@ -285,6 +309,21 @@ impl Store {
         keys.iter().filter(differs).copied().map(text).collect()
     }
 
+    /// Checks memory like any growing write, but lets the data exceed the limit by a tenth, so that
+    /// the backup of a full store fits.
+    fn check_room_to_restore(&self, now: Time) -> Result<(), StoreError> {
+        let memory = &self.inner.memory;
+        if memory.is_critical(now) {
+            return Err(StoreError::MemoryCeiling);
+        }
+        // A member that is full while we are far from it has a lower limit, and no room to spare.
+        let is_near = |limit: u64| memory.in_use().abs_diff(limit) <= limit / 10;
+        match self.inner.check_memory(now) {
+            Err(StoreError::OutOfMemory { .. }) if memory.limit().is_some_and(is_near) => Ok(()),
+            result => result,
+        }
+    }
+
     fn restore_batch(
         &self,
         restored: &Restored,
@@ -294,7 +333,7 @@ impl Store {
         let (now, wall) = (self.inner.now(), wall());
         // A revert skips the memory check, because it may be what frees memory.
         if !removes {
-            self.inner.check_memory(now)?;
+            self.check_room_to_restore(now)?;
         }
         let mut replica = self.inner.replica.write();
         let source = replica.former_values(restored, wall);

@@ -14,7 +14,7 @@ use crate::error::{FileDamage, FolderError, VerifyError};
 
 /// Maximum number of read attempts. A running node may replace its file after we list the directory
 /// and before we open the file.
-const MAX_ATTEMPTS: usize = 10;
+pub(super) const MAX_ATTEMPTS: usize = 10;
 
 /// The result of checking a node's files with [`verify`].
 #[derive(Clone, Debug)]
@@ -76,7 +76,7 @@ pub fn verify(path: impl AsRef<Path>) -> Result<DataReport, VerifyError> {
 pub(crate) fn read_store(path: &Path) -> Result<(DataReport, Restored), VerifyError> {
     let failed = |source| io_error(path, source);
     if !fs::metadata(path).map_err(failed)?.is_dir() {
-        return read_file(path, u64::MAX);
+        return read_file(path);
     }
     let members = match read_members(path) {
         Ok(members) => Ok(members),
@@ -109,7 +109,7 @@ fn read_newest(folder: &Path) -> Result<(DataReport, Restored), VerifyError> {
         attempts += 1;
         let mut unreadable = Vec::new();
         for file in store_files(folder).map_err(VerifyError::from)? {
-            match read_file(&file, u64::MAX) {
+            match read_file(&file) {
                 Ok((mut report, restored)) => {
                     report.damage.splice(0..0, unreadable);
                     return Ok((report, restored));
@@ -129,11 +129,8 @@ fn read_newest(folder: &Path) -> Result<(DataReport, Restored), VerifyError> {
     }
 }
 
-/// Reads up to `max_bytes` bytes of a store file.
-pub(crate) fn read_file(
-    path: &Path,
-    max_bytes: u64,
-) -> Result<(DataReport, Restored), VerifyError> {
+/// Reads a store file.
+fn read_file(path: &Path) -> Result<(DataReport, Restored), VerifyError> {
     let failed = |source| io_error(path, source);
     let name = || path.display().to_string();
     let mut file = File::open(path).map_err(failed)?;
@@ -141,7 +138,7 @@ pub(crate) fn read_file(
     drop_cached(&file).map_err(failed)?;
     // Ignore anything that a running node appends after this point.
     let metadata = file.metadata().map_err(failed)?;
-    let bytes = metadata.len().min(max_bytes);
+    let bytes = metadata.len();
     let found = DiskFile::read(|at, into| read_at(&mut file, at, into), bytes);
     let found = found.map_err(|unread| read_error(path, unread))?;
     let tail = found.is_damaged.then(|| FileDamage::Behind {
@@ -177,7 +174,7 @@ pub(crate) fn for_each_event(
     DiskFile::each_event(read, length, visit).map_err(|unread| read_error(path, unread))
 }
 
-fn read_error(path: &Path, unread: ReadError) -> VerifyError {
+pub(super) fn read_error(path: &Path, unread: ReadError) -> VerifyError {
     let (file, reason) = (path.display().to_string(), unread.to_string());
     match unread {
         ReadError::Io(source) => io_error(path, source),
@@ -186,6 +183,6 @@ fn read_error(path: &Path, unread: ReadError) -> VerifyError {
     }
 }
 
-fn io_error(path: &Path, source: io::Error) -> VerifyError {
+pub(super) fn io_error(path: &Path, source: io::Error) -> VerifyError {
     VerifyError::from(explain(path, source))
 }

@@ -3,6 +3,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -13,6 +14,7 @@ use crate::config::Durability;
 use crate::data_dir::DataDir;
 use crate::data_dir::file_system::free_bytes;
 use crate::disk::merge_aside::track_aside_files;
+use crate::disk::shrink::{ShrinkPolicy, Usage};
 use crate::host;
 use crate::state::Inner;
 use crate::state::disk::{Attempt, Disk};
@@ -136,13 +138,14 @@ impl DiskWriter {
     fn run(mut self) {
         let _exit_guard = ExitGuard(Arc::clone(&self.disk));
         let mut schedule = Schedule::new(self.durability);
+        let mut shrink = self.shrink_policy();
         // The history of a lone node covers its first moment, without waiting for a commit.
         if self.store.replica.read().is_caught_up() {
             self.log.note_current(schedule.interval);
         }
         loop {
             let attempt = self.disk.wait(schedule.delay);
-            self.attempt(&attempt, &mut schedule);
+            self.attempt(&attempt, &mut schedule, &mut shrink);
             if attempt.is_last {
                 return;
             }
@@ -153,23 +156,29 @@ impl DiskWriter {
     async fn run_as_task(mut self) {
         let _exit_guard = ExitGuard(Arc::clone(&self.disk));
         let mut schedule = Schedule::new(self.durability);
+        let mut shrink = self.shrink_policy();
         loop {
             let attempt = self.disk.wait_async(schedule.delay).await;
-            self.attempt(&attempt, &mut schedule);
+            self.attempt(&attempt, &mut schedule, &mut shrink);
             if attempt.is_last {
                 return;
             }
         }
     }
 
+    fn shrink_policy(&self) -> ShrinkPolicy {
+        let usage = Usage::of(&self.store.replica.read());
+        ShrinkPolicy::resume(self.store.now(), usage, self.log.size())
+    }
+
     /// Tries one commit, reports its outcome to waiting callers and schedules the next one.
-    fn attempt(&mut self, attempt: &Attempt, schedule: &mut Schedule) {
+    fn attempt(&mut self, attempt: &Attempt, schedule: &mut Schedule, shrink: &mut ShrinkPolicy) {
         let votes = attempt.is_clean || self.durability == Durability::Acknowledged;
         let number = match attempt.is_last {
             true => u64::MAX,
             false => attempt.number,
         };
-        let Some(result) = self.commit(votes, schedule.interval) else {
+        let Some(result) = self.commit(votes, schedule.interval, shrink) else {
             self.disk.status.lock().error = Some(NOT_CAUGHT_UP.to_owned());
             self.disk.finish(number, Some(NOT_CAUGHT_UP.to_owned()));
             return;
@@ -187,11 +196,21 @@ impl DiskWriter {
     ///
     /// Returns `None` if the replica was reset and is still missing events that are on disk. The
     /// files are left untouched until it has caught up.
-    fn commit(&mut self, votes: bool, interval: Duration) -> Option<Result<(), DiskError>> {
-        let (snapshot, caught_up, is_reader) = {
+    fn commit(
+        &mut self,
+        votes: bool,
+        interval: Duration,
+        shrink: &mut ShrinkPolicy,
+    ) -> Option<Result<(), DiskError>> {
+        let (snapshot, usage, caught_up, is_reader) = {
             let replica = self.store.replica.read();
             let snapshot = snapshot(&replica, votes);
-            (snapshot, replica.is_caught_up(), replica.is_reader())
+            (
+                snapshot,
+                Usage::of(&replica),
+                replica.is_caught_up(),
+                replica.is_reader(),
+            )
         };
         if !caught_up && !self.log.is_contained_in(&snapshot) {
             return None;
@@ -210,37 +229,20 @@ impl DiskWriter {
             self.folder.save_members(&members)
         };
         let saved = saved.map_err(DiskError::of("writing the member list"));
-        let is_new = !self.log.has(&snapshot);
-        let (store, disk) = (&self.store, &self.disk);
-        // The first interim commit is due immediately, so that callers waiting for this attempt
-        // don't have to wait for the new snapshot file.
-        let (mut last, mut is_possible) = (None::<Instant>, true);
-        let mut between = |commit: &mut dyn FnMut(&DiskSnapshot) -> Option<PersistedState>| {
-            let is_due = last.is_none_or(|last| last.elapsed() >= interval);
-            let between = is_possible.then(|| disk.poll(is_due));
-            let Some(between) = between.flatten() else {
-                return;
-            };
-            let snapshot = self::snapshot(&store.replica.read(), votes);
-            if let Some(kept) = commit(&snapshot) {
-                store.replica.write().handle_written(&kept);
-                store.driver.wake();
-                store.progress.notify_waiters();
-                disk.finish(between.number, None);
-                last = Some(Instant::now());
-            } else {
-                is_possible = false;
-                disk.defer_interim(&between);
-            }
-        };
-        let committed = self.log.commit_with(&snapshot, &mut between);
-        if let Ok(kept) = &committed
-            && is_new
+        let has_history = self.disk.history_since().is_some();
+        let has_shrunk = shrink.is_due(self.store.now(), usage, self.log.size(), has_history);
+        if self
+            .disk
+            .is_compaction_requested
+            .swap(false, Ordering::Relaxed)
+            || has_shrunk
         {
-            let now = self.store.now();
-            self.store.replica.write().handle_kept(now, kept);
-            self.store.driver.wake();
-            self.store.progress.notify_waiters();
+            self.log.request_compaction();
+        }
+        let files_written = self.log.files_written();
+        let committed = self.write(snapshot, votes, interval);
+        if self.log.files_written() > files_written {
+            *shrink = ShrinkPolicy::new(self.store.now(), usage);
         }
         if caught_up && committed.is_ok() {
             self.log.note_current(interval);
@@ -260,6 +262,56 @@ impl DiskWriter {
 }
 
 impl DiskWriter {
+    /// Writes `snapshot` and reports it to the replica. If that takes a new file, newer changes are
+    /// committed to the old one every `interval`.
+    fn write(
+        &mut self,
+        snapshot: DiskSnapshot,
+        votes: bool,
+        interval: Duration,
+    ) -> Result<PersistedState, DiskError> {
+        let is_new = !self.log.has(&snapshot);
+        let (store, disk) = (&self.store, &self.disk);
+        // The first interim commit is due immediately, so that callers waiting for this attempt
+        // don't have to wait for the new snapshot file.
+        let (mut last, mut is_possible) = (None::<Instant>, true);
+        let mut between = |commit: &mut dyn FnMut(&DiskSnapshot) -> Option<PersistedState>| {
+            disk.is_writing_snapshot.store(true, Ordering::Relaxed);
+            let is_due = last.is_none_or(|last| last.elapsed() >= interval);
+            let between = is_possible.then(|| disk.poll(is_due));
+            let Some(between) = between.flatten() else {
+                return;
+            };
+            let snapshot = self::snapshot(&store.replica.read(), votes);
+            if let Some(kept) = commit(&snapshot) {
+                store.replica.write().handle_written(&kept);
+                store.driver.wake();
+                store.progress.notify_waiters();
+                disk.finish(between.number, None);
+                last = Some(Instant::now());
+            } else {
+                is_possible = false;
+                disk.defer_interim(&between);
+            }
+        };
+        let committed = self.log.commit_with(&snapshot, &mut between);
+        drop(snapshot);
+        let wrote_snapshot = disk.is_writing_snapshot.swap(false, Ordering::Relaxed);
+        if wrote_snapshot {
+            // The driver may have paused replication until the snapshot is released.
+            store.driver.wake();
+        }
+        if let Ok(kept) = &committed
+            && (is_new || wrote_snapshot)
+        {
+            let now = self.store.now();
+            self.store.replica.write().handle_kept(now, kept);
+            self.store.driver.wake();
+            self.store.progress.notify_waiters();
+        }
+        committed
+    }
+
     /// Checks whether another program, such as a cleanup job, deleted or modified files in the data
     /// directory. If so, the commit rewrites them.
     fn check_files(&mut self) -> Result<(), DiskError> {

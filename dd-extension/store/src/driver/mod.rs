@@ -1,5 +1,6 @@
 //! The driver task, which connects the sans-I/O replica to its transport, clock and subscribers.
 
+mod intake;
 mod pacing;
 mod repair;
 
@@ -182,6 +183,7 @@ impl Driver {
         if replica.poll_timeout() <= now {
             replica.handle_timeout(now);
         }
+        let was_reset = self.limit_intake(now, &mut replica);
         self.store.publish_memory_state(now, &mut replica);
         self.store.membership.log.lock().warn(now);
         // A paused tokio clock only advances when all tasks are idle, so don't busy-wait on it.
@@ -190,6 +192,9 @@ impl Driver {
         let awaits_disk = replica.awaits_disk();
         self.network.set_current(replica.is_current());
         drop(replica);
+        if was_reset {
+            self.begin_resync();
+        }
         if let Some(disk) = self.store.disk.as_ref().filter(|_| awaits_disk) {
             disk.request_commit();
         }

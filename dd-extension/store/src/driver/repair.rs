@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use dd_gossip::{Changed, Damage};
+use dd_gossip::{Changed, Damage, Replica, Time};
 use tokio::time::Instant;
 
 use crate::driver::Driver;
@@ -75,7 +75,7 @@ impl Driver {
                 return;
             }
         };
-        let (now, members) = (self.store.now(), self.network.members());
+        let now = self.store.now();
         let mut replica = self.store.replica.write();
         let unshared = replica.unshared();
         if damage == Damage::Sealed {
@@ -91,21 +91,12 @@ impl Driver {
         } else {
             log!(error, %node, ?damage, unshared, "this replica is damaged: resetting it and resyncing from its peers");
         }
-        *replica = replica.reset(node.incarnation(wall(), nonce as u16), nonce, now);
-        *self.store.replica_id.lock() = replica.replica_id();
-        replica.set_wall(self.store.now(), wall());
-        replica.set_members(now, &members);
-        for (peer, waiting) in &mut self.peers {
-            *waiting = None;
-            replica.handle_connected(now, peer);
-        }
+        self.replace_replica(now, &mut replica, nonce);
         drop(replica);
-        self.store.lifecycle.ready.send_replace(false);
+        self.begin_resync();
         if damage != Damage::Sealed {
             self.repairs.last = Some(Instant::now());
         }
-        self.repairs.in_progress = true;
-        self.repairs.postponed = None;
         let mut repairs = self.store.diagnostics.repairs.lock();
         if repairs.len() == MAX_REPAIRS {
             repairs.pop_front();
@@ -115,6 +106,26 @@ impl Driver {
             damage,
             unshared,
         });
+    }
+
+    /// Replaces `replica` with an empty one. Call [`begin_resync`](Self::begin_resync) next.
+    pub(super) fn replace_replica(&self, now: Time, replica: &mut Replica, nonce: u64) {
+        let id = self.store.node.incarnation(wall(), nonce as u16);
+        *replica = replica.reset(id, nonce, now);
+        *self.store.replica_id.lock() = replica.replica_id();
+        replica.set_wall(self.store.now(), wall());
+        replica.set_members(now, &self.network.members());
+        for peer in self.peers.keys() {
+            replica.handle_connected(now, peer);
+        }
+    }
+
+    /// Discards the unsent frames of a replaced replica, and marks the store as catching up.
+    pub(super) fn begin_resync(&mut self) {
+        self.peers.values_mut().for_each(|waiting| *waiting = None);
+        self.store.lifecycle.ready.send_replace(false);
+        self.repairs.in_progress = true;
+        self.repairs.postponed = None;
     }
 
     /// Retries a postponed repair once it is allowed.

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use dd_gossip::Replica;
@@ -72,6 +72,10 @@ pub(crate) struct Disk {
     outcome: watch::Sender<Outcome>,
     pub(crate) status: Mutex<DiskStatus>,
     history_start: Arc<HistoryStart>,
+    /// Set when a caller wants a new data file, and cleared when the writer starts on it.
+    pub(crate) is_compaction_requested: AtomicBool,
+    /// Whether the writer is writing a new data file from a snapshot.
+    pub(crate) is_writing_snapshot: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -129,6 +133,8 @@ impl Disk {
             task_wakeup: Notify::new(),
             outcome: watch::Sender::default(),
             status: Mutex::default(),
+            is_compaction_requested: AtomicBool::new(false),
+            is_writing_snapshot: AtomicBool::new(false),
         }
     }
 
@@ -200,6 +206,12 @@ impl Disk {
             self.requests.lock().now = true;
             self.wake_writer();
         }
+    }
+
+    /// Makes the next commit write a new data file.
+    pub(crate) fn request_compaction(&self) {
+        self.is_compaction_requested.store(true, Ordering::Relaxed);
+        self.request_commit();
     }
 
     pub(crate) fn finish(&self, attempt: u64, error: Option<String>) {

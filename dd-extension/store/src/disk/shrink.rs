@@ -1,0 +1,122 @@
+//! Decides when deletes justify a new data file.
+//!
+//! The log compacts a file when it has grown, but deletes hardly add to it. Without this module, an
+//! emptied store would keep its old file, and the deleted values in it, indefinitely.
+
+use std::time::Duration;
+
+use dd_gossip::{Replica, Time};
+
+use crate::wall_clock::wall;
+
+/// Size in bytes from which a file is compacted as soon as half of its data is gone. Writing that
+/// data cost more than the compaction does.
+const LARGE_FILE: u64 = 1024 * 1024;
+/// Minimum age of a smaller file. A queue that keeps running empty would otherwise cause a new file
+/// for each commit.
+const MIN_SMALL_FILE_AGE: Duration = Duration::from_secs(10);
+/// Delay after a compaction that failed, for example on a full disk.
+const RETRY_DELAY: Duration = Duration::from_secs(60);
+
+/// The amount of data in a store. Tombstones can be as large as the values that they replace, so
+/// the bytes alone may not show that keys were deleted.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Usage {
+    bytes: u64,
+    keys: u64,
+}
+
+impl Usage {
+    pub(super) fn of(replica: &Replica) -> Self {
+        Self {
+            bytes: replica.data_bytes(),
+            keys: replica.values(wall()).len() as u64,
+        }
+    }
+}
+
+/// Compares the store with the most data that the current file has held.
+#[derive(Debug)]
+pub(super) struct ShrinkPolicy {
+    peak: Usage,
+    /// When the current file was completed or opened.
+    since: Time,
+    retry_at: Time,
+}
+
+impl ShrinkPolicy {
+    /// Starts tracking a file that holds `usage`.
+    pub(super) fn new(now: Time, usage: Usage) -> Self {
+        Self {
+            peak: usage,
+            since: now,
+            retry_at: now,
+        }
+    }
+
+    /// Starts tracking a file from an earlier process, which may have ended before it compacted.
+    pub(super) fn resume(now: Time, mut usage: Usage, file_bytes: u64) -> Self {
+        if file_bytes >= LARGE_FILE {
+            usage.bytes = usage.bytes.max(file_bytes);
+        }
+        Self::new(now, usage)
+    }
+
+    /// Records the `usage` that is about to be committed. Returns true if the file should be
+    /// compacted.
+    pub(super) fn is_due(
+        &mut self,
+        now: Time,
+        usage: Usage,
+        file_bytes: u64,
+        has_history: bool,
+    ) -> bool {
+        self.peak.bytes = self.peak.bytes.max(usage.bytes);
+        self.peak.keys = self.peak.keys.max(usage.keys);
+        let is_halved = |current: u64, peak: u64| peak > 0 && current <= peak / 2;
+        let has_shrunk =
+            is_halved(usage.bytes, self.peak.bytes) || is_halved(usage.keys, self.peak.keys);
+        // A history keeps the old file, so replacing a small one gains nothing.
+        let is_worthwhile =
+            file_bytes >= LARGE_FILE || !has_history && now >= self.since + MIN_SMALL_FILE_AGE;
+        let is_due = has_shrunk && is_worthwhile && now >= self.retry_at;
+        if is_due {
+            // A new file comes with a new policy, so this only matters after a failure.
+            self.retry_at = now + RETRY_DELAY;
+        }
+        is_due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FULL: Usage = Usage {
+        bytes: 1000,
+        keys: 10,
+    };
+
+    #[test]
+    fn a_large_file_is_compacted_once_half_is_gone_and_retried_later() {
+        for (bytes, keys, expected) in [(501, 6, false), (500, 10, true), (1000, 5, true)] {
+            let (mut policy, usage) = (ShrinkPolicy::new(Time::ZERO, FULL), Usage { bytes, keys });
+            let mut is_due = |now| policy.is_due(now, usage, LARGE_FILE, true);
+            assert_eq!(is_due(Time::ZERO), expected);
+            assert!(!is_due(Time::ZERO + RETRY_DELAY / 2));
+            assert_eq!(is_due(Time::ZERO + RETRY_DELAY), expected);
+        }
+    }
+
+    #[test]
+    fn a_small_file_is_compacted_later_and_only_without_a_history() {
+        let (mut policy, empty) = (ShrinkPolicy::new(Time::ZERO, FULL), Usage::default());
+        let later = Time::ZERO + MIN_SMALL_FILE_AGE;
+        assert!(!policy.is_due(Time::ZERO, empty, LARGE_FILE - 1, false));
+        assert!(!policy.is_due(later, empty, LARGE_FILE - 1, true));
+        assert!(policy.is_due(later, empty, LARGE_FILE - 1, false));
+        assert!(!ShrinkPolicy::new(Time::ZERO, empty).is_due(later, empty, 100, false));
+        let mut resumed = ShrinkPolicy::resume(later, empty, LARGE_FILE);
+        assert!(resumed.is_due(later, empty, LARGE_FILE, false));
+    }
+}

@@ -1,0 +1,58 @@
+//! Keeps data from peers from taking the process past its memory ceiling.
+//!
+//! Replicated writes are never rejected, but in two situations they take far more memory than they
+//! add to the store. If the process is then close to its ceiling, it ignores them for a while:
+//!
+//! * A snapshot that is being written to disk keeps the values that they overwrite. We request the
+//!   writes again when the snapshot is done.
+//! * A reconciliation stages the new data next to the old. Once its sender has all our events, we
+//!   drop the old data and catch up from an empty store.
+
+use std::sync::atomic::Ordering;
+
+use dd_gossip::{NodeId, Replica, Time};
+
+use crate::driver::Driver;
+use crate::host;
+
+/// The old data and the staged data must each take this fraction of the ceiling to justify a reset.
+/// Otherwise something else is using the memory.
+const MIN_SHARE_DIVISOR: u64 = 8;
+
+impl Driver {
+    /// Pauses or resumes incoming data. Returns true if it reset `replica`.
+    pub(super) fn limit_intake(&self, now: Time, replica: &mut Replica) -> bool {
+        let (memory, node) = (&self.store.memory, &self.store.node);
+        let Some(ceiling) = memory.ceiling() else {
+            return false;
+        };
+        replica.set_memory_ceiling(Some(ceiling));
+        let disk = self.store.disk.as_ref();
+        let is_writing = disk.is_some_and(|disk| disk.is_writing_snapshot.load(Ordering::Relaxed));
+        let sender = sender_of_second_copy(replica, ceiling);
+        let must_pause = (is_writing || sender.is_some()) && memory.is_critical(now);
+        replica.pause_intake(now, must_pause);
+        // The node rejects its clients' growing writes by now, so the sender soon has them all.
+        let Some(peer) = sender.filter(|peer| must_pause && replica.is_contained_in(peer)) else {
+            return false;
+        };
+        match host::random() {
+            Ok(nonce) => {
+                log!(warn, %node, %peer, "not enough memory to catch up next to the old data, all \
+                    of which the peer has seen: dropping it and catching up from an empty store");
+                self.replace_replica(now, replica, nonce);
+                true
+            }
+            Err(error) => {
+                log!(error, %node, %error, "cannot catch up: failed to get random numbers");
+                false
+            }
+        }
+    }
+}
+
+/// Returns the sender of a large reconciliation, if the store is large too.
+fn sender_of_second_copy(replica: &Replica, ceiling: u64) -> Option<NodeId> {
+    let (peer, staged) = replica.staged_bytes()?;
+    (staged.min(replica.data_bytes()) >= ceiling / MIN_SHARE_DIVISOR).then(|| peer.clone())
+}

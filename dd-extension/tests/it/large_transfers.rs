@@ -1,0 +1,176 @@
+//! Restores, backups, catching up and compaction on nodes with little memory to spare.
+
+use std::fs;
+use std::io::{self, Write};
+use std::path::Path;
+use std::sync::mpsc;
+use std::time::Duration;
+
+use dd_extension::types::LwwRegister;
+use dd_extension::{Keys, MaxMemory, PersistError, RestoreKeysError, StoreConfig, StoreError};
+use dd_testkit::MemoryNetwork;
+use tokio::time::sleep;
+
+use crate::node::{Node, agree, cluster_over, id, soon, until};
+
+const TEXTS: Keys<LwwRegister<String>> = Keys::with_prefix("text/");
+/// A limit whose ceiling the test process never reaches.
+const ROOMY: MaxMemory = MaxMemory::new(4_000_000).with_ceiling(1 << 40);
+/// A limit whose ceiling the test process always exceeds.
+const TIGHT: MaxMemory = MaxMemory::new(4_000_000).with_ceiling(800_000);
+
+fn within(max_memory: MaxMemory) -> StoreConfig {
+    let mut config = StoreConfig::default();
+    config.max_memory = Some(max_memory);
+    config
+}
+
+async fn alone_in(folder: &Path, config: StoreConfig) -> Node {
+    let transport = Box::new(MemoryNetwork::new().transport(id("a")));
+    let cluster = cluster_over(transport, "a", &["a"]).data(folder).unwrap();
+    Node::start(cluster, config).await
+}
+
+fn set(node: &Node, n: usize, word: &str) -> Result<(), StoreError> {
+    let text = word.repeat(1000 / word.len());
+    node.store.update(&TEXTS.key(n), |it| it.set(&text))
+}
+
+fn fill(node: &Node, keys: usize, word: &str) {
+    (0..keys).for_each(|n| set(node, n, word).unwrap());
+}
+
+#[tokio::test]
+async fn the_backup_of_a_full_store_fits_into_a_node_of_the_same_size() {
+    let place = tempfile::tempdir().unwrap();
+    let source = Node::alone().await;
+    // A full cluster is a little over the limit, because nodes learn of it late.
+    let mut keys = 0;
+    while source.store.status().unwrap().memory_in_use < Some(ROOMY.bytes() * 105 / 100) {
+        (keys..keys + 10).for_each(|n| set(&source, n, "x").unwrap());
+        keys += 10;
+    }
+    source.store.backup(place.path()).await.unwrap();
+
+    let node = Node::alone_with(within(ROOMY)).await;
+    let listed = node.store.keys_to_restore(place.path(), "").unwrap();
+    assert!(listed.len() == keys && listed.is_sorted());
+    let some = node.store.keys_to_restore(place.path(), "text/2").unwrap();
+    assert!(
+        some.iter()
+            .eq(listed.iter().filter(|key| key.starts_with("text/2")))
+    );
+    assert_eq!(node.store.restore_keys(place.path(), "").unwrap(), listed);
+    assert!(!node.store.restore_key(place.path(), "text/999").unwrap());
+    assert!(matches!(
+        set(&node, keys, "x"),
+        Err(StoreError::OutOfMemory { .. })
+    ));
+
+    let smaller = MaxMemory::new(3_000_000).with_ceiling(1 << 40);
+    let node = Node::alone_with(within(smaller)).await;
+    assert!(matches!(
+        node.store.restore_keys(place.path(), ""),
+        Err(RestoreKeysError::Store(StoreError::OutOfMemory { .. }))
+    ));
+}
+
+/// A backup destination that reports its first write, and then blocks until it is released.
+struct Stalled {
+    started: tokio::sync::mpsc::UnboundedSender<()>,
+    release: mpsc::Receiver<()>,
+}
+
+impl Write for Stalled {
+    fn write(&mut self, _: &[u8]) -> io::Result<usize> {
+        self.started.send(()).map_err(io::Error::other)?;
+        self.release.recv().map_err(io::Error::other)?;
+        Err(io::ErrorKind::TimedOut.into())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn restores_and_stalled_backups_are_cancelled_near_the_ceiling() {
+    let (data, backup) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let node = alone_in(data.path(), StoreConfig::default()).await;
+    fill(&node, 3, "x");
+    node.dd.stop().await.unwrap();
+    drop(node);
+    let node = alone_in(data.path(), within(TIGHT)).await;
+    soon(node.store.ready()).await.unwrap();
+
+    // The snapshot of an unchanged store takes no memory.
+    node.store.backup(backup.path()).await.unwrap();
+    assert!(matches!(
+        node.store.keys_to_restore(backup.path(), ""),
+        Err(RestoreKeysError::Store(StoreError::MemoryCeiling))
+    ));
+
+    let (started, mut has_started) = tokio::sync::mpsc::unbounded_channel();
+    let (_blocks, release) = mpsc::channel();
+    let delete = async {
+        has_started.recv().await.unwrap();
+        assert_eq!(node.store.delete(&TEXTS.key(0)), Ok(true));
+    };
+    let stalled = soon(node.store.backup_to(Stalled { started, release }));
+    let (result, ()) = tokio::join!(stalled, delete);
+    assert_eq!(result, Err(PersistError::Store(StoreError::MemoryCeiling)));
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test(start_paused = true)]
+async fn a_node_without_room_for_a_reconciliation_starts_over_and_loses_nothing() {
+    let (network, all) = (MemoryNetwork::new(), ["a", "b"]);
+    let [a, b] = all.map(|name| cluster_over(Box::new(network.transport(id(name))), name, &all));
+    let mut impatient = StoreConfig::default();
+    impatient.timing.away = Duration::from_secs(60);
+    let a = Node::start(a, impatient).await;
+    let b = Node::start(b, within(TIGHT)).await;
+    fill(&a, 300, "old");
+    set(&a, 1000, "deleted by b").unwrap();
+    until(|| agree(&[&a, &b])).await;
+    let incarnation = b.store.status().unwrap().replica.replica;
+
+    network.cut(&id("a"), &id("b"));
+    assert_eq!(b.store.delete(&TEXTS.key(1000)), Ok(true));
+    sleep(Duration::from_secs(120)).await;
+    fill(&a, 300, "new");
+    until(|| a.store.status().unwrap().replica.records == 0).await;
+    network.heal(&id("a"), &id("b"));
+    until(|| b.store.is_ready() && agree(&[&a, &b])).await;
+
+    let status = b.store.status().unwrap();
+    assert_ne!(status.replica.replica, incarnation);
+    assert!(status.repairs.is_empty());
+    assert_eq!(b.store.keys("text/", None, 1000).unwrap().len(), 300);
+    assert!(!b.store.get(&TEXTS.key(1000)).unwrap().exists());
+}
+
+/// Returns true if a file in `folder` contains `word`.
+fn holds(folder: &Path, word: &str) -> bool {
+    fs::read_dir(folder).unwrap().any(|entry| {
+        // The node may have just replaced the file, so assume the worst.
+        let bytes = fs::read(entry.unwrap().path());
+        bytes.map_or(true, |bytes| String::from_utf8_lossy(&bytes).contains(word))
+    })
+}
+
+#[tokio::test]
+async fn deleting_most_of_the_data_removes_it_from_the_disk() {
+    let data = tempfile::tempdir().unwrap();
+    let node = alone_in(data.path(), StoreConfig::default()).await;
+    fill(&node, 1500, "secret");
+    set(&node, 1500, "stays").unwrap();
+    node.store.persisted().await.unwrap();
+    assert!(holds(data.path(), "secret"));
+    (0..1500).for_each(|n| assert_eq!(node.store.delete(&TEXTS.key(n)), Ok(true)));
+    node.store.persisted().await.unwrap();
+    until(|| !holds(data.path(), "secret")).await;
+    assert!(holds(data.path(), "stays"));
+    until(|| node.store.status().unwrap().disk.unwrap().bytes < 100_000).await;
+}
