@@ -375,8 +375,9 @@ impl KeySpace {
     fn record_changes(&mut self) {
         self.context_hash = None;
         if !self.observer.expiry_changes.is_empty() {
-            self.watched_changes
-                .append(&mut self.observer.expiry_changes);
+            // `append` would rebuild the whole set for each part of a reconciliation.
+            let changes = std::mem::take(&mut self.observer.expiry_changes);
+            self.watched_changes.extend(changes);
         }
         self.observer.dedup_keys();
         let keys = self.store.root().children();
