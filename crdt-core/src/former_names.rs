@@ -1,10 +1,11 @@
 //! Deprecated aliases that keep code written against earlier releases compiling.
 #![allow(missing_docs, reason = "the deprecation notes name the replacements")]
 
-use core::ops::Bound;
+use alloc::vec::Vec;
+use core::ops::{Bound, RangeBounds};
 
 use crate::encoding::name::{Name, Path};
-use crate::kernel::{AtomicGroup, DotStore, Tombstone, Transaction};
+use crate::kernel::{AtomicGroup, ChangeObserver, DotStore, Tombstone, Transaction, Unit};
 use crate::{Context, Dot};
 
 // These two are re-exports, because a type alias does not carry the constructor of a unit or tuple
@@ -20,6 +21,9 @@ pub type Record = Tombstone;
 
 #[deprecated(note = "renamed to `AtomicGroup`")]
 pub type Link = AtomicGroup;
+
+#[deprecated(note = "renamed to `LazyPath`")]
+pub type PathTo<'a, 'b> = crate::kernel::LazyPath<'a, 'b>;
 
 #[deprecated(note = "renamed to `MAX_TOMBSTONES`")]
 pub const MAX_RECORDS: usize = crate::MAX_TOMBSTONES;
@@ -87,6 +91,68 @@ impl DotStore {
     ) -> (usize, Option<Dot>) {
         self.collect_some_atomic_groups(from, max, stable)
     }
+
+    #[deprecated(note = "renamed to `for_each_missing`")]
+    pub fn each_lacking(
+        &self,
+        peer: &Context,
+        within: impl RangeBounds<Dot>,
+        from: Bound<&[Name]>,
+        budget: &mut usize,
+        visit: &mut dyn FnMut(&[Name], Dot),
+    ) -> Option<Path> {
+        self.for_each_missing(peer, within, from, budget, visit)
+    }
+
+    #[deprecated(note = "renamed to `missing_paths_under`")]
+    pub fn lacking_under(&self, path: &[Name], peer: &Context) -> Vec<Path> {
+        self.missing_paths_under(path, peer)
+    }
+
+    #[deprecated(note = "renamed to `collect_overwrites`")]
+    pub fn forget_overwrites(
+        &mut self,
+        from: &[Name],
+        budget: usize,
+        is_stable: impl Fn(Dot) -> bool,
+    ) -> (usize, Option<Path>) {
+        self.collect_overwrites(from, budget, is_stable)
+    }
+
+    #[deprecated(note = "renamed to `collect_some_tombstones`")]
+    pub fn forget_some(
+        &mut self,
+        from: &[Name],
+        budget: usize,
+        stable: impl FnMut(&Context, &Path, &Tombstone) -> bool,
+    ) -> (usize, Option<Path>) {
+        self.collect_some_tombstones(from, budget, stable)
+    }
+
+    #[deprecated(note = "renamed to `collect_some_atomic_groups`")]
+    pub fn forget_some_atomic_groups(
+        &mut self,
+        from: Option<Dot>,
+        max: usize,
+        stable: impl FnMut(&AtomicGroup) -> bool,
+    ) -> (usize, Option<Dot>) {
+        self.collect_some_atomic_groups(from, max, stable)
+    }
+
+    #[deprecated(note = "renamed to `track_recent_paths`")]
+    pub fn keep_recent_places(&mut self) {
+        self.track_recent_paths();
+    }
+
+    #[deprecated(note = "renamed to `recent_paths`")]
+    pub fn recent_places(&self, peer: &Context) -> Option<Vec<&(Dot, Path)>> {
+        self.recent_paths(peer)
+    }
+
+    #[deprecated(note = "renamed to `recompute_sum`")]
+    pub fn sum_up(&mut self, observer: &mut dyn ChangeObserver) {
+        self.recompute_sum(observer);
+    }
 }
 
 #[doc(hidden)]
@@ -94,5 +160,26 @@ impl Transaction<'_> {
     #[deprecated(note = "renamed to `make_atomic`")]
     pub fn link_keys(&mut self) {
         self.make_atomic();
+    }
+
+    #[deprecated(note = "renamed to `is_only_branch`")]
+    pub fn is_only_place(&self) -> bool {
+        self.is_only_branch()
+    }
+}
+
+#[doc(hidden)]
+impl Tombstone {
+    #[deprecated(note = "renamed to `starts_heir_run`")]
+    pub fn is_heirs(&self) -> bool {
+        self.starts_heir_run()
+    }
+}
+
+#[doc(hidden)]
+impl Unit {
+    #[deprecated(note = "renamed to `events_per_path`")]
+    pub fn events_by_place(&self) -> Vec<Dot> {
+        self.events_per_path()
     }
 }

@@ -63,4 +63,4 @@ pub use value::{Entry, EntryRef, MAX_TOTAL, Run, Value, ValueRef};
 
 #[doc(hidden)]
 #[allow(deprecated)]
-pub use crate::former_names::{Follow, Link, MAX_LINK_PATHS, Record};
+pub use crate::former_names::{Follow, Link, MAX_LINK_PATHS, PathTo, Record};
