@@ -8,9 +8,9 @@ use crate::causality::version_vector::VersionVector;
 use crate::delta::{Delta, Parts};
 use crate::encoding::codec::{DecodeError, Reader, Writer};
 use crate::kernel::{DotStore, EditError, Tombstone, UnitBuilder};
-use crate::limits::Limits;
 use crate::reused_id;
 use crate::saved_format::{DuplicateReplicaId, LoadError, check_header, header};
+use crate::size_limits::Limits;
 use crate::types::Crdt;
 use crate::{Context, Dot, ReplicaId, Timestamp};
 

@@ -10,8 +10,8 @@ use crate::causality::version_vector::VersionVector;
 use crate::encoding::codec::DecodeError;
 use crate::encoding::name::{Name, Path};
 use crate::kernel::{Committed, DotStore, Entry, Tombstone, Unit};
-use crate::limits::Limits;
 use crate::saved_format::{LoadError, check_header, header};
+use crate::size_limits::Limits;
 use crate::types::Crdt;
 use crate::{Context, Dot};
 

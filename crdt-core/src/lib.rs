@@ -236,38 +236,35 @@ mod compile_fail;
 mod delta;
 mod encoding;
 mod former_names;
+#[doc(hidden)]
 pub mod kernel;
-mod limits;
 mod printable;
 mod reused_id;
 #[doc(hidden)]
 pub mod rules;
 mod saved_format;
+mod size_limits;
 mod types;
 
-pub use causal::{ApplyError, Causal, MAX_TOMBSTONES, MissingEvents, Updated};
+pub use causal::{ApplyError, Causal, MissingEvents, Updated};
 pub use causality::context::Context;
 pub use causality::id::{Dot, ReplicaId};
-pub use causality::seals::Seals;
-pub use causality::seqs::{MAX_RANGES, MAX_SEQ, Seqs};
 pub use causality::version_vector::VersionVector;
 pub use clock::{ClockDriftError, HybridClock, TimeSource, Timestamp};
-pub use collections::cow_map::{CowMap, Group, Iter as CowMapIter, Measure};
 pub use delta::Delta;
 pub use encoding::codec;
 pub use encoding::element::{Element, EncodesAs};
-pub use encoding::name::{Name, Path};
-pub use encoding::nesting::MAX_NESTING;
 pub use encoding::payload::{Payload, PayloadError, WrittenFrom, check_payload};
 #[doc(hidden)]
 #[allow(deprecated)]
 pub use former_names::{Ahead, Behind, MAX_RECORDS, UsedId};
+#[doc(inline)]
 pub use kernel::EditError;
-pub use limits::Limits;
 #[doc(hidden)]
 pub use printable::printable;
 pub use saved_format::{DuplicateReplicaId, LoadError};
-pub use types::shape::{MAX_SHAPE, MAX_SHAPE_DEPTH, Shape};
+pub use size_limits::Limits;
+pub use types::shape::Shape;
 pub use types::{
     CountedRegister, CountedRegisterEdit, CountedRegisterView, Crdt, DwFlag, DwFlagEdit,
     DwFlagView, EwFlag, EwFlagEdit, EwFlagView, GCounter, GCounterEdit, GCounterMap, GCounterView,
@@ -279,6 +276,37 @@ pub use types::{
     RecordView, RemoveWinsSet, RemoveWinsSetEdit, RemoveWinsSetIter, RemoveWinsSetView, SetIter,
     SetView,
 };
+
+// Internals that the other crates of this project use.
+#[doc(hidden)]
+pub use causality::seals::Seals;
+#[doc(hidden)]
+pub use causality::seqs::{MAX_RANGES, MAX_SEQ, Seqs};
+#[doc(hidden)]
+pub use collections::cow_map::{CowMap, Group, Iter as CowMapIter, Measure};
+#[doc(hidden)]
+pub use encoding::name::{Name, Path};
+
+/// Fixed limits on values. [`Limits`] has the configurable ones.
+pub mod limits {
+    pub use crate::causal::MAX_TOMBSTONES;
+    pub use crate::encoding::nesting::MAX_NESTING;
+    #[doc(inline)]
+    pub use crate::kernel::{MAX_ATOMIC_GROUP_PATHS, MAX_CUT_NAMES, MAX_CUTS, MAX_TOTAL};
+    pub use crate::types::shape::{MAX_SHAPE, MAX_SHAPE_DEPTH};
+}
+
+// For backward compatibility, these limits are also exported at the crate root.
+#[doc(hidden)]
+pub use limits::{MAX_NESTING, MAX_SHAPE, MAX_SHAPE_DEPTH, MAX_TOMBSTONES};
+
+/// A complete program that uses the types without a store. This module contains only documentation.
+///
+/// ````rust
+#[doc = include_str!("../examples/types_alone.rs")]
+/// ````
+#[cfg(all(doc, not(doctest)))]
+pub mod example {}
 
 pub(crate) use kernel::Cut;
 

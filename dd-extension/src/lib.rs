@@ -1,5 +1,19 @@
 #![doc = include_str!("../README.md")]
 //!
+//! # Where to start
+//!
+//! | To | See |
+//! | --- | --- |
+//! | Build a three-node service, step by step | [The tutorial](guide::tutorial) |
+//! | Read complete programs | [`examples`] |
+//! | Model your data | [Choosing a type](guide::types), then [`types`], [`Key`] and [`Keys`] |
+//! | Read, write and subscribe | [`Store`] |
+//! | Start and stop a node | [`Cluster`], [`DistributedData`] and [`StoreConfig`] |
+//! | Know what a read can see | [Consistency](guide::consistency) |
+//! | Limit sales, quotas or request rates | [Budgets](guide::budgets) |
+//! | Test with partitions and simulated time | [Testing a service](guide::testing_a_service) |
+//! | Run in production | [Operating a cluster](guide::operations), and the rest of the [`guide`] |
+//!
 //! # Non-goals
 //!
 //! The store has no locks, compare-and-set, transaction isolation, uniqueness constraints, leader
@@ -36,6 +50,8 @@
 //! Use [`StoreConfig::max_memory`] to limit the stored data and the memory of the process, and
 //! [`MaxMemory::released_by`] to let the store ask your allocator for freed memory.
 
+#![cfg_attr(docsrs, feature(doc_cfg))]
+
 #[cfg(feature = "redis")]
 #[doc(inline)]
 pub use dd_redis as redis;
@@ -47,14 +63,12 @@ pub use dd_status_page as status_page;
 pub use dd_store::metrics;
 #[doc(inline)]
 pub use dd_store::{
-    BarrierError, Budgets, CHUNK_SIZE, Change, Closer, Cluster, ClusterId, ConfigError,
-    Consistency, CountBudgetError, CountError, DEFAULT_ACCEPTED_LIMITS, DistributedData, JoinError,
-    Key, Keys, MAX_BARRIERS, MAX_DEADLINE, MAX_FAMILIES, MAX_FAMILY, MAX_IDLE, MAX_IDLE_FAMILIES,
-    MAX_INTERVAL, MAX_KEY, MAX_PENDING_KEYS, MAX_WRITE_WAIT, MIN_IDLE, MIN_INTERVAL, MaxMemory,
-    Member, MemberChange, MemberChanges, MemberState, NameError, NodeId, NotStarted, OpenBudgets,
+    BarrierError, Budgets, Change, Closer, Cluster, ClusterId, ConfigError, Consistency,
+    CountBudgetError, CountError, DistributedData, JoinError, Key, Keys, MaxMemory, Member,
+    MemberChange, MemberChanges, MemberState, NameError, NodeId, NotStarted, OpenBudgets,
     OwnedKeys, Region, RemoveError, Snapshot, SpendError, StartError, StopError, Store,
     StoreConfig, StoreError, Subscription, SubscriptionAll, Timing, Token, TooManyBarriers,
-    Transaction, TryUpdateError, UpdateAt, UpdateError, by_bytes, types,
+    Transaction, TryUpdateError, UpdateAt, UpdateError, by_bytes,
 };
 #[cfg(feature = "quic")]
 #[doc(inline)]
@@ -62,7 +76,7 @@ pub use dd_store::{ClusterConfig, Identity};
 
 /// Node certificates, the certificate authority and enrolment tokens.
 ///
-/// A node holds its own credentials in an [`Identity`].
+/// Requires the `quic` feature. A node holds its own credentials in an [`Identity`].
 #[cfg(feature = "quic")]
 pub mod certificates {
     #[doc(inline)]
@@ -86,6 +100,16 @@ pub mod disk {
     };
 }
 
+/// Fixed limits on keys, timeouts and pending calls. [Limits](crate::guide::limits) lists them all.
+pub mod limits {
+    #[doc(inline)]
+    pub use dd_store::{
+        CHUNK_SIZE, DEFAULT_ACCEPTED_LIMITS, MAX_BARRIERS, MAX_DEADLINE, MAX_FAMILIES, MAX_FAMILY,
+        MAX_IDLE, MAX_IDLE_FAMILIES, MAX_INTERVAL, MAX_KEY, MAX_PENDING_KEYS, MAX_WRITE_WAIT,
+        MIN_IDLE, MIN_INTERVAL,
+    };
+}
+
 /// Types returned by [`Store::status`] and [`Store::problems`].
 pub mod status {
     #[doc(inline)]
@@ -97,6 +121,8 @@ pub mod status {
 }
 
 /// Networking: QUIC settings, and the traits for custom transports and membership services.
+///
+/// `QuicConfig` and `BindError` require the `quic` feature.
 pub mod transport {
     #[doc(inline)]
     pub use dd_store::{
@@ -106,6 +132,47 @@ pub mod transport {
     #[cfg(feature = "quic")]
     #[doc(inline)]
     pub use dd_store::{BindError, QuicConfig};
+}
+
+/// The replicated data types. See [Choosing a type](crate::guide::types) for a comparison.
+// This repeats the list in `dd_store::types`. Inlining that module would also document its hidden
+// re-exports.
+pub mod types {
+    #[doc(hidden)]
+    pub use dd_store::types::*;
+    #[doc(inline)]
+    pub use dd_store::types::{
+        Causal, Crdt, Delta, DwFlag, DwFlagEdit, DwFlagView, Element, EncodesAs, EwFlag,
+        EwFlagEdit, EwFlagView, GCounter, GCounterEdit, GCounterMap, GCounterView, GSet, GSetEdit,
+        Joined, JoinedEdit, JoinedView, Json, Lattice, Limits, List, ListEdit, ListView, LwwMap,
+        LwwMapEdit, LwwMapView, LwwRegister, LwwRegisterEdit, LwwRegisterView, MaxRegister,
+        MaxRegisterEdit, MaxRegisterView, MinRegister, MinRegisterEdit, MinRegisterView,
+        MvRegister, MvRegisterEdit, MvRegisterView, OrMap, OrMapEdit, OrMapView, OrMultiMap, OrSet,
+        OrSetEdit, Payload, PayloadError, PnCounter, PnCounterEdit, PnCounterMap, PnCounterView,
+        RemoveWinsSet, RemoveWinsSetEdit, RemoveWinsSetView, ReplicaId, SetView, Shape,
+        WrittenFrom, record,
+    };
+}
+
+/// The manual. This module contains only documentation.
+///
+/// | Topic | Pages |
+/// | --- | --- |
+/// | Getting started | [Tutorial](guide::tutorial), [Choosing a type](guide::types) |
+/// | Writing an application | [Payloads](guide::payloads), [Consistency](guide::consistency), [Budgets](guide::budgets), [Testing a service](guide::testing_a_service), [Browsers](guide::browsers) |
+/// | Other languages | [Redis clients](guide::redis), [Redis commands](guide::redis_commands), [Change feed](guide::changes) |
+/// | Deploying | [Installing](guide::installing), [Certificates](guide::certificates), [Persistence](guide::disk), [Regions](guide::regions), [Read replicas](guide::readers) |
+/// | Running | [Operating a cluster](guide::operations), [Monitoring](guide::metrics), [Memory](guide::memory), [Backups](guide::backups), [Troubleshooting](guide::wrong) |
+/// | Reference | [Limits](guide::limits), [Upgrading](guide::upgrading) |
+#[cfg(all(doc, not(doctest)))]
+pub mod guide {
+    dd_doc_macros::guides!();
+}
+
+/// Complete example programs. This module contains only documentation.
+#[cfg(all(doc, not(doctest)))]
+pub mod examples {
+    dd_doc_macros::examples!();
 }
 
 // For backward compatibility, the contents of these modules are also exported at the crate root.
@@ -118,7 +185,7 @@ pub use dd_store::{ACCEPTED, CHUNK, MAX_DUE};
 #[doc(hidden)]
 pub use dd_store::{CertificateState, RenewError};
 #[doc(hidden)]
-pub use {disk::*, status::*, transport::*};
+pub use {disk::*, limits::*, status::*, transport::*};
 
 /// Runs the examples in the manual as doctests. The files under `docs` are symlinks to the
 /// project's pages, and published packages contain copies.

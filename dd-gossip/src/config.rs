@@ -103,6 +103,7 @@ pub struct Config {
     /// frames let small updates overtake large ones sooner, but add overhead.
     pub chunk: usize,
     /// Ignored: a joining node syncs from a single peer.
+    #[doc(hidden)]
     pub shared: usize,
     /// Approximate size in bytes at which a piece is split across several messages. Each side holds
     /// only one encoded message at a time, and the piece is still applied atomically. Defaults to

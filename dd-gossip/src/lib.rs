@@ -11,7 +11,7 @@
 //! | [`Transport`] | The interface for carrying frames. `dd-testkit` has a conformance suite for it. |
 //! | [`Membership`], [`Swim`], [`StaticMembers`] | The membership interface and two implementations. |
 //!
-//! `cargo run -p dd-gossip --example own_transport` runs a cluster over TCP.
+//! The [`example`] runs a cluster over TCP.
 
 mod budgets;
 mod config;
@@ -29,11 +29,8 @@ mod time;
 mod transport;
 mod wire;
 
-pub use budgets::{Budget, ClaimOutcome, Count, CountError, Lease, MAX_UNITS, Supply};
-pub use config::{
-    Config, ConfigError, MAX_CHUNK, MAX_INTERVAL, MAX_KEY, MAX_PART, MIN_CHUNK, MIN_INTERVAL,
-    MIN_SHARED, Timing,
-};
+pub use budgets::{Budget, ClaimOutcome, Count, CountError, Lease, Supply};
+pub use config::{Config, ConfigError, Timing};
 pub use consistency::Consistency;
 pub use disk::error::{DiskError, OpenError};
 pub use disk::log::{CompactionHook, DiskLog, DiskNotice, Opened};
@@ -47,33 +44,85 @@ pub use keyspace::key_range::KeyRange;
 pub use keyspace::stale_view::{StaleViews, View};
 pub use keyspace::values::{KeyValues, Values};
 pub use membership::{
-    FedReader, MAX_ADDRESS, MAX_GONE, MAX_MEMBERS, MAX_PACKET, MAX_READERS, Member, MemberState,
-    Membership, Message, ReaderMembership, StaticMembers, Swim, SwimTiming,
+    FedReader, Member, MemberState, Membership, Message, ReaderMembership, StaticMembers, Swim,
+    SwimTiming,
 };
-pub use node_id::{ClusterId, MAX_NAME, NameError, NodeId, Region};
-pub use replica::peer::push::MAX_UNACKNOWLEDGED;
+pub use node_id::{ClusterId, NameError, NodeId, Region};
 pub use replica::{
-    Confirm, Counts, Damage, Event, MAX_BARRIERS, MAX_EVENTS, MAX_FAMILIES, MAX_FAMILY, MAX_IDLE,
-    MAX_IDLE_FAMILIES, MAX_PUSH_EVENTS, MAX_TOMBSTONES, MAX_TRANSACTIONS, MAX_WAITING, MIN_IDLE,
-    PeerStatus, PushProgress, Refresh, RegionStatus, Replica, Status, TombstonesAwaited,
-    TooManyBarriers, Transaction, UpdateError, check_key,
+    Confirm, Counts, Damage, Event, PeerStatus, PushProgress, Refresh, RegionStatus, Replica,
+    Status, TombstonesAwaited, TooManyBarriers, Transaction, UpdateError, check_key,
 };
 pub use salvage::baseline::Baseline;
 pub use salvage::{Salvage, SalvageKeys};
-pub use sync::atomic_groups::MAX_LINKED;
-pub use sync::receiver::{MAX_HELD, max_held_bytes, max_staged_bytes};
 pub use sync::sender::{DuePush, MadePush};
 pub use time::Time;
 pub use transport::{
-    AddressError, MAX_FRAME, NOBODY_ANSWERED, SendError, Transport, TransportEvent, TransportStats,
+    AddressError, NOBODY_ANSWERED, SendError, Transport, TransportEvent, TransportStats,
 };
-pub use wire::context_chunks::MAX_STATEMENT;
 pub use wire::frame::{
-    FIRST_UNKNOWN_FRAME, FRAME_VERSION, FrameError, MAX_SEALS, carries_data, membership_frame,
+    FIRST_UNKNOWN_FRAME, FRAME_VERSION, FrameError, carries_data, membership_frame,
     membership_message,
 };
-pub use wire::message::max_message;
 pub use wire::traffic::{Traffic, TrafficByKind};
+
+/// Fixed limits on frames, keys, members and buffers.
+pub mod limits {
+    pub use crate::budgets::MAX_UNITS;
+    pub use crate::config::{MAX_CHUNK, MAX_INTERVAL, MAX_KEY, MAX_PART, MIN_CHUNK, MIN_INTERVAL};
+    pub use crate::membership::{MAX_ADDRESS, MAX_GONE, MAX_MEMBERS, MAX_PACKET, MAX_READERS};
+    pub use crate::node_id::MAX_NAME;
+    pub use crate::replica::peer::push::MAX_UNACKNOWLEDGED;
+    pub use crate::replica::{
+        MAX_BARRIERS, MAX_EVENTS, MAX_FAMILIES, MAX_FAMILY, MAX_IDLE, MAX_IDLE_FAMILIES,
+        MAX_PUSH_EVENTS, MAX_TOMBSTONES, MAX_TRANSACTIONS, MAX_WAITING, MIN_IDLE,
+    };
+    pub use crate::sync::atomic_groups::MAX_LINKED;
+    pub use crate::sync::receiver::{MAX_HELD, max_held_bytes, max_staged_bytes};
+    pub use crate::transport::MAX_FRAME;
+    pub use crate::wire::context_chunks::MAX_STATEMENT;
+    pub use crate::wire::frame::MAX_SEALS;
+    pub use crate::wire::message::max_message;
+}
+
+/// A complete program that runs a cluster over TCP. This module contains only documentation.
+///
+/// # `main.rs`
+///
+/// ````rust
+#[doc = include_str!("../examples/own_transport/main.rs")]
+/// ````
+///
+/// # `tcp.rs`
+///
+/// ````rust
+#[doc = include_str!("../examples/own_transport/tcp.rs")]
+/// ````
+///
+/// # `state.rs`
+///
+/// ````rust
+#[doc = include_str!("../examples/own_transport/state.rs")]
+/// ````
+///
+/// # `link.rs`
+///
+/// ````rust
+#[doc = include_str!("../examples/own_transport/link.rs")]
+/// ````
+///
+/// # `tests.rs`
+///
+/// ````rust
+#[doc = include_str!("../examples/own_transport/tests.rs")]
+/// ````
+#[cfg(all(doc, not(doctest)))]
+pub mod example {}
+
+#[doc(hidden)]
+pub use config::MIN_SHARED;
+// For backward compatibility, the limits are also exported at the crate root.
+#[doc(hidden)]
+pub use limits::*;
 
 #[doc(hidden)]
 #[allow(deprecated)]

@@ -70,9 +70,14 @@ pub fn build(program: &str, profile: Profile) -> Result<PathBuf> {
         Profile::Release => &["--release"],
         Profile::Static => &["--release", "--target", STATIC_TARGET],
     };
+    // `xtask/lab/Cargo.toml` explains why `lab` is declared as an example.
+    let kind = match program {
+        "lab" => "--example",
+        _ => "--bin",
+    };
     let output = cargo()
         .current_dir(root())
-        .args(["build", "--quiet", "--bin", program])
+        .args(["build", "--quiet", kind, program])
         .args(FEATURES)
         .args(release)
         .args(["--message-format", "json-render-diagnostics"])
@@ -87,6 +92,32 @@ pub fn build(program: &str, profile: Profile) -> Result<PathBuf> {
         Some(PathBuf::from(message["executable"].as_str()?)).filter(|_| is_it)
     });
     path.with_context(|| format!("cargo did not report the path of {program}"))
+}
+
+/// Returns the output of `cargo metadata` for the workspace members, without their dependencies.
+///
+/// # Errors
+///
+/// Fails if cargo cannot be run or a manifest is invalid.
+pub fn metadata() -> Result<Value> {
+    let json = stdout(&["metadata", "--no-deps", "--format-version", "1"])?;
+    serde_json::from_str(&json).context("parsing the output of cargo metadata")
+}
+
+/// Runs cargo with `args` in the workspace root, and returns its standard output.
+///
+/// # Errors
+///
+/// Fails if cargo cannot be run or reports an error, which goes to stderr.
+pub fn stdout(args: &[&str]) -> Result<String> {
+    let output = cargo()
+        .current_dir(root())
+        .args(args)
+        .stderr(Stdio::inherit())
+        .output()
+        .context("running cargo")?;
+    ensure!(output.status.success(), "cargo {} failed", args.join(" "));
+    String::from_utf8(output.stdout).context("reading the output of cargo")
 }
 
 /// Installs `target` with rustup if necessary, and returns whether it is available.

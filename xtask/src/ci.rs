@@ -68,7 +68,7 @@ impl Ci {
             "--no-default-features",
         ];
         cargo(&[&own[..], &["--", "--deny", "warnings"]].concat())?;
-        packages()?;
+        xtask(&["check-packages"])?;
         let no_std = ["no-std"];
         run(
             Command::new(build("lab", Profile::current())?).args(no_std),
@@ -130,26 +130,6 @@ fn cargo(args: &[&str]) -> Result<()> {
 
 fn with_env(name: &str, value: &str, args: &[&str]) -> Result<()> {
     run(cargo::cargo().env(name, value).args(args), args)
-}
-
-/// Checks that the user-facing crates can be packaged without the repository's internal crates.
-fn packages() -> Result<()> {
-    let programs = [
-        "--exclude",
-        "benches",
-        "--exclude",
-        "offline-list-module",
-        "--exclude",
-        "dd-fault-test",
-        "--exclude",
-        "dd-sim",
-        "--exclude",
-        "lab",
-        "--exclude",
-        "xtask",
-    ];
-    let package = ["package", "--workspace", "--no-verify", "--allow-dirty"];
-    cargo(&[&package[..], &programs, &["--offline"]].concat())
 }
 
 /// Runs this binary with `args` in a subprocess, as a user would.

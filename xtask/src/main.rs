@@ -4,6 +4,7 @@
 //! the `lab` binary, which is built on first use so that it does not delay the demo.
 
 mod browser;
+mod check_packages;
 mod ci;
 mod crash;
 mod demo;
@@ -12,6 +13,7 @@ mod offline_list;
 mod package;
 mod play;
 mod redis_clients;
+mod semver;
 mod situations;
 mod status_page;
 
@@ -48,6 +50,8 @@ enum Command {
         args: Vec<OsString>,
     },
     Package(package::Package),
+    CheckPackages(check_packages::CheckPackages),
+    Semver(semver::Semver),
     Ci(ci::Ci),
     #[command(external_subcommand)]
     Lab(Vec<OsString>),
@@ -72,6 +76,8 @@ fn main() -> ExitCode {
             return run("dd-node", Profile::current(), &args).unwrap_or_else(failed);
         }
         Command::Package(package) => package.run(),
+        Command::CheckPackages(check) => check.run(),
+        Command::Semver(semver) => semver.run(),
         Command::Ci(ci) => ci.run(),
         Command::Lab(args) => return lab(args).unwrap_or_else(failed),
     };

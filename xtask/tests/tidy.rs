@@ -1,4 +1,4 @@
-//! Checks that Markdown links resolve, modules have no cycles, and dependencies are built once.
+//! Checks that Markdown links resolve, modules have no cycles, and nothing is built twice.
 #![expect(
     clippy::unwrap_used,
     reason = "helpers of tests fail the test that called them"
@@ -215,4 +215,28 @@ fn tests_and_programs_share_one_build_of_dependencies() {
         differ.is_empty(),
         "add the features that tests enable to xtask/Cargo.toml: {differ:#?}"
     );
+}
+
+/// Two packages can install `dd-node`. Building both binaries at once would make them collide.
+#[test]
+fn dd_node_is_installable_and_built_once() {
+    let metadata = xtask::cargo::metadata().unwrap();
+    let list = |value: &serde_json::Value| value.as_array().unwrap().clone();
+    let packages = list(&metadata["packages"]);
+    let node = packages.iter().find(|p| p["name"] == "dd-node").unwrap();
+    let targets = list(&node["targets"]);
+    let binary = targets.iter().find(|t| t["kind"][0] == "bin").unwrap();
+    assert_eq!(binary["name"], "dd-node");
+    assert!(binary["required-features"].is_null());
+    assert!(
+        targets.iter().all(|target| target["kind"][0] != "test"),
+        "an integration test makes cargo build the binary: put it in dd-extension/tests"
+    );
+    let defaults = list(&metadata["workspace_default_members"]);
+    let others: Vec<_> = packages
+        .iter()
+        .filter(|package| !defaults.contains(&package["id"]))
+        .map(|package| &package["name"])
+        .collect();
+    assert_eq!(others, ["dd-node"], "update `default-members`");
 }

@@ -66,6 +66,7 @@ impl Context {
 
     /// Returns the seals. A seal marks all events of a node, up to and including a given
     /// incarnation, as seen.
+    #[doc(hidden)]
     pub fn seals(&self) -> &Seals {
         &self.seals
     }
@@ -184,6 +185,7 @@ impl Context {
     /// Returns the sequence numbers seen from `origin`. For a sealed origin, this is the set of all
     /// sequence numbers.
     #[inline]
+    #[doc(hidden)]
     pub fn get(&self, origin: ReplicaId) -> Option<&Seqs> {
         if self.seals.covers(origin) {
             return Some(Seqs::all());
@@ -193,12 +195,14 @@ impl Context {
 
     /// Iterates over the unsealed origins and the sequence numbers seen from each, ordered by
     /// origin.
+    #[doc(hidden)]
     pub fn iter(&self) -> impl Iterator<Item = (ReplicaId, &Seqs)> {
         self.origins.iter_from(0)
     }
 
     /// Iterates over the sequence number sets of the unsealed origins so that events can be added
     /// to them. The order is the same as for [`iter`](Self::iter).
+    #[doc(hidden)]
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Seqs> {
         self.origins.seqs_mut().iter_mut()
     }
@@ -273,6 +277,7 @@ impl Context {
     }
 
     /// Replaces the sequence numbers seen from `origin`. Does nothing if `origin` is sealed.
+    #[doc(hidden)]
     pub fn set(&mut self, origin: ReplicaId, seqs: Seqs) {
         if self.seals.covers(origin) {
             return;

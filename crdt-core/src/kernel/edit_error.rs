@@ -1,7 +1,7 @@
 //! The error type for rejected local updates.
 
 use crate::encoding::name::Name;
-use crate::limits::Limits;
+use crate::size_limits::Limits;
 
 /// The reason why an update was rejected. None of its changes were applied.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -16,7 +16,7 @@ use crate::kernel::tree::event::Event;
 use crate::kernel::tree::node::Node;
 use crate::kernel::tree::tables::Tables;
 use crate::kernel::value::{Entry, Value, ValueRef};
-use crate::limits::Limits;
+use crate::size_limits::Limits;
 use crate::{Context, Dot};
 
 impl DotStore {

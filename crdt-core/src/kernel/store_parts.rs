@@ -21,7 +21,7 @@ use crate::kernel::store_codec::LiveTreeBuilder;
 use crate::kernel::tombstone::Tombstone;
 use crate::kernel::tree::node::NodeRef;
 use crate::kernel::value::{Entry, ValueRef};
-use crate::limits::Limits;
+use crate::size_limits::Limits;
 
 /// The position at which the next part of a store starts. The default is the first part.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

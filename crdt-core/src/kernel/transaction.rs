@@ -21,7 +21,7 @@ use crate::kernel::tree::rewrite::Rewrite;
 use crate::kernel::undo::{Step, Undo};
 use crate::kernel::unit_builder::UnitBuilder;
 use crate::kernel::value::ValueRef;
-use crate::limits::Limits;
+use crate::size_limits::Limits;
 use crate::{Context, Dot, ReplicaId, Timestamp};
 
 /// Maximum size in bytes of the events at one path to copy into the undo log. Above this, an O(1)

@@ -5,6 +5,8 @@
 //!
 //! At startup, each enabled server prints its address once, on a line that starts with `page`
 //! (status page), `metrics`, `changes` (change feed), `redis` or `enrolment`.
+//!
+//! This library has no stable API of its own. To embed a node, use `dd-extension`.
 
 mod cli;
 mod config;

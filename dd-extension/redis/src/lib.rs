@@ -1,5 +1,8 @@
 //! A Redis-compatible server, which makes the store available to clients in any language.
 //!
+//! Use it as `dd_extension::redis`, which requires the `redis` feature. The `dd-redis` crate that
+//! implements it has no stable API of its own.
+//!
 //! ```no_run
 //! use dd_extension::redis::{RedisConfig, RedisServer};
 //!
@@ -12,8 +15,8 @@
 //!
 //! Each node responds immediately from its local replica. Concurrent writes on different nodes are
 //! merged according to their type: increments add up, and concurrently added set members and hash
-//! fields are all kept. See `docs/redis-commands.md` for the list of commands, and `docs/redis.md`
-//! for the merge rules.
+//! fields are all kept. See `dd_extension::guide::redis_commands` for the list of commands, and
+//! `dd_extension::guide::redis` for the merge rules.
 //!
 //! Rust code can read and write the same keys: strings as [`RedisString`], sets as [`RedisSet`],
 //! hashes as [`RedisHash`], sorted sets as [`RedisSortedSet`], lists as [`RedisList`] and streams

@@ -2,6 +2,9 @@
 //! metrics and health probes. The problems shown on the page come from
 //! [`StoreStatus::problems`](dd_store::StoreStatus::problems).
 //!
+//! Use it as `dd_extension::status_page`, which requires the `status-page` feature. The
+//! `dd-status-page` crate that implements it has no stable API of its own.
+//!
 //! | Path | Response |
 //! | --- | --- |
 //! | `/` | The status page: a self-contained HTML file that polls the JSON endpoints every second |

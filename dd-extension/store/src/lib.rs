@@ -1,5 +1,5 @@
 //! The store implementation behind `dd-extension`. Depend on that crate instead, which re-exports
-//! this API.
+//! this API. This crate has no stable API of its own.
 //!
 //! The main modules, each of which depends only on those below it:
 //!
@@ -14,6 +14,7 @@
 
 // Needed for the large `json!` object that serializes the status.
 #![recursion_limit = "256"]
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 #[macro_use]
 mod log;
@@ -116,7 +117,7 @@ pub use dd_transport_quic::{
     TokenError, TokenNames, TokenOptions,
 };
 
-/// The replicated data types and their supporting items. See `docs/types.md` for help choosing one.
+/// The replicated data types and their supporting items.
 pub mod types {
     pub use crate::json::Json;
     #[doc(inline)]

@@ -5,7 +5,7 @@
 //!
 //! Each certificate identifies its node and cluster with the DNS name `<node>.<cluster>.dd`.
 //! `dd-transport-quic` uses them to authenticate peers, and re-exports everything from this crate
-//! that an application needs.
+//! that an application needs. This crate has no stable API of its own.
 
 mod enrolment;
 mod error;

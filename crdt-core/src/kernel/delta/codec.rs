@@ -33,7 +33,7 @@ use crate::kernel::delta::reader::UnitReader;
 use crate::kernel::delta::unit::Unit;
 use crate::kernel::delta::writer::{LeafEncoder, Origins, Removals};
 use crate::kernel::value::EntryRef;
-use crate::limits::Limits;
+use crate::size_limits::Limits;
 
 pub use crate::kernel::delta::reader::MAX_ITEMS;
 

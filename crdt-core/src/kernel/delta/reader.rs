@@ -17,7 +17,7 @@ use crate::kernel::delta::codec::{KIND_BYTES, KIND_RUN, KIND_UNIT, WITH_OWN, WIT
 use crate::kernel::delta::sibling_codec::{Group, MIN_GROUP};
 use crate::kernel::tombstone::{Cut, CutKey, Tombstone};
 use crate::kernel::value::{Entry, MAX_TOTAL, Run, Value};
-use crate::limits::Limits;
+use crate::size_limits::Limits;
 use crate::{Context, Dot, ReplicaId};
 
 /// Maximum number of paths in a decoded unit, including the paths of cuts.

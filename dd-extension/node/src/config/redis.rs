@@ -33,7 +33,7 @@ pub(crate) struct RedisArgs {
     redis_notifications: Option<String>,
     /// Accepted but ignored: SET with NX and an expiry, which Redis clients use for locks, is
     /// always allowed. A lock is only exclusive on one node
-    #[arg(long, requires = "redis")]
+    #[arg(long, requires = "redis", hide = true)]
     redis_local_locks: bool,
 }
 

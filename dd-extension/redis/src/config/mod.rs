@@ -134,6 +134,7 @@ impl RedisConfig {
     ///
     /// Such a lock only excludes clients of this node. A client of another node may acquire it at
     /// the same time.
+    #[doc(hidden)]
     #[must_use]
     pub fn local_locks(self) -> Self {
         self

@@ -17,6 +17,7 @@ use crate::state::shared::Shared;
 
 /// Serves every stream from `incoming` as a Redis connection, until the channel is closed or the
 /// store stops. This is internal and has no stable API.
+#[doc(hidden)]
 pub async fn serve_in_memory(store: Store, mut incoming: Receiver<DuplexStream>) {
     let shared = Arc::new(Shared::new(store, &RedisConfig::default()));
     let stopped = shared.store.by_bytes().stopped();

@@ -2,6 +2,8 @@
 //!
 //! Rust code can read and write the same keys with [`RedisString`], [`RedisSet`], [`RedisHash`],
 //! [`RedisSortedSet`], [`RedisList`] and [`RedisStream`], without running a server.
+//!
+//! Use them through `dd_extension::redis`. This crate has no stable API of its own.
 
 pub mod bits;
 pub mod extended;

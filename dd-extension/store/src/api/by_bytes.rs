@@ -95,15 +95,18 @@ pub struct ExclusivePermit(
 
 /// Deprecated alias of [`WritePermit`].
 #[deprecated(note = "now `WritePermit`")]
+#[doc(hidden)]
 pub type Turn = WritePermit;
 
 /// Deprecated alias of [`AcceptedSecret`].
 #[cfg(feature = "listen")]
 #[deprecated(note = "now `AcceptedSecret`")]
+#[doc(hidden)]
 pub type Pass = AcceptedSecret;
 
 /// Deprecated alias of [`ExclusivePermit`].
 #[deprecated(note = "now `ExclusivePermit`")]
+#[doc(hidden)]
 pub type Alone = ExclusivePermit;
 
 impl ByteStore {

@@ -70,8 +70,8 @@ struct RestoreMode {
 }
 
 impl Store {
-    /// Restores all keys that start with `prefix` to their values in an [earlier state](Former), on
-    /// all nodes. Returns the changed keys in order.
+    /// Restores all keys that start with `prefix` to their values in an
+    /// [earlier state](RestoreSource), on all nodes. Returns the changed keys in order.
     ///
     /// This call blocks. It verifies the earlier state, then loads it in slices of a tenth of the
     /// [memory limit](crate::MaxMemory) and restores their keys in batches. It may fill 110 % of

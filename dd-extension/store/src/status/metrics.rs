@@ -1,7 +1,7 @@
 //! Prometheus metrics derived from a store's status.
 //!
-//! Register one collector for all stores in your application's registry. `docs/metrics.md`
-//! describes each metric.
+//! Requires the `metrics` feature. Register one collector for all stores in your application's
+//! registry. `dd_extension::guide::metrics` describes each metric.
 //!
 //! ```
 //! use dd_extension::metrics::StoreMetrics;

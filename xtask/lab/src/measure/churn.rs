@@ -125,7 +125,7 @@ impl Churn {
         report.rows_of(
             cargo()
                 .args(["run", "--release", "--quiet", "--package", "lab"])
-                .args(["--bin", "churn-heap", "--"])
+                .args(["--example", "churn-heap", "--"])
                 .args(numbers.map(|number| number.to_string())),
         )
     }

@@ -11,6 +11,8 @@ use tokio::sync::watch;
 /// Configuration for joining a cluster: the listen address, the identity and how to find other
 /// nodes.
 ///
+/// Requires the `quic` feature.
+///
 /// ```no_run
 /// use dd_extension::{Cluster, ClusterConfig, Identity};
 ///

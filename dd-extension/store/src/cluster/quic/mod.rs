@@ -94,6 +94,7 @@ impl Rejoin {
     }
 }
 
+/// Clusters over QUIC. These methods require the `quic` feature.
 impl Cluster {
     /// Joins the cluster, or bootstraps it together with the other nodes.
     ///
