@@ -26,7 +26,7 @@ use crate::key::text::key_text;
 use crate::state::diagnostics::{BarrierCounts, Repair};
 use crate::state::disk::DiskStatus;
 use crate::state::member_log::MemberEvent;
-use crate::state::memory::resident::resident;
+use crate::state::memory::resident::{is_near_ceiling, resident};
 use crate::state::{Inner, MAX_CONFLICTS};
 use crate::status::problems::Problem;
 use crate::status::profile::NodeProfile;
@@ -269,6 +269,7 @@ impl StoreStatus {
         drop(log);
         let refusals = store.diagnostics.refusals.lock().iter().cloned().unzip();
         let (refusals, refused_at): (Vec<_>, Vec<_>) = refusals;
+        let (memory, memory_ceiling) = (resident(), store.memory.ceiling());
         Self {
             cluster,
             is_reader,
@@ -288,9 +289,11 @@ impl StoreStatus {
             conflicts,
             refusals,
             refused_at,
-            is_memory_critical: store.memory.is_critical(store.now()),
-            memory: resident(),
-            memory_ceiling: store.memory.ceiling(),
+            is_memory_critical: memory
+                .zip(memory_ceiling)
+                .is_some_and(|(memory, ceiling)| is_near_ceiling(memory, ceiling)),
+            memory,
+            memory_ceiling,
             memory_in_use: Some(store.memory.in_use()),
             memory_limit: store.memory.limit(),
             memory_limit_raised_from: store.memory.limit_raised_from(),

@@ -98,6 +98,11 @@ impl Ceiling {
     }
 }
 
+/// Returns true if `resident` bytes are so close to `ceiling` that a node sheds load.
+pub(crate) fn is_near_ceiling(resident: u64, ceiling: u64) -> bool {
+    resident >= ceiling / 100 * CRITICAL_PERCENT
+}
+
 /// Returns the resident memory of the process in bytes. Mapped files, such as the executable, are
 /// excluded because the kernel can reclaim them.
 pub(crate) fn resident() -> Option<u64> {
