@@ -17,8 +17,8 @@
 //! # Non-goals
 //!
 //! The store has no locks, compare-and-set, transaction isolation, uniqueness constraints, leader
-//! election, partial replication or eviction. If the process dies, it loses any writes that have
-//! reached neither another node nor [the disk](ClusterConfig::data).
+//! election or partial replication. If the process dies, it loses any writes that have reached
+//! neither another node nor [the disk](ClusterConfig::data).
 //!
 //! # Logging
 //!
@@ -49,6 +49,7 @@
 //!
 //! Use [`StoreConfig::max_memory`] to limit the stored data and the memory of the process, and
 //! [`MaxMemory::released_by`] to let the store ask your allocator for freed memory.
+//! Keys are only evicted if you set [`StoreConfig::evict`].
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
@@ -114,9 +115,9 @@ pub mod limits {
 pub mod status {
     #[doc(inline)]
     pub use dd_store::{
-        Agreement, BarrierCounts, Counts, Damage, FedReader, MemberEvent, NodeProfile, PeerStatus,
-        Problem, ProblemKind, RegionStatus, Repair, Severity, Status, StoreStatus,
-        TombstonesAwaited, Traffic, TrafficByKind,
+        Agreement, BarrierCounts, Counts, Damage, ExpiredValuesKept, FedReader, MemberEvent,
+        NodeProfile, PeerStatus, Problem, ProblemKind, RegionStatus, Repair, Severity, Status,
+        StoreStatus, TombstonesAwaited, Traffic, TrafficByKind,
     };
 }
 

@@ -49,8 +49,9 @@ pub use membership::{
 };
 pub use node_id::{ClusterId, NameError, NodeId, Region};
 pub use replica::{
-    Confirm, Counts, Damage, Event, PeerStatus, PushProgress, Refresh, RegionStatus, Replica,
-    Status, TombstonesAwaited, TooManyBarriers, Transaction, UpdateError, check_key,
+    Confirm, Counts, Damage, Event, ExpiredValuesKept, PeerStatus, PushProgress, Refresh,
+    RegionStatus, Replica, Status, TombstonesAwaited, TooManyBarriers, Transaction, UpdateError,
+    check_key,
 };
 pub use salvage::baseline::Baseline;
 pub use salvage::{Salvage, SalvageKeys};

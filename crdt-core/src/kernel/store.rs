@@ -159,11 +159,17 @@ impl DotStore {
     /// Iterates over all tombstones and their paths, in path order.
     pub fn tombstones(&self) -> impl Iterator<Item = (Path, Tombstone)> {
         let mut all = Vec::new();
+        self.for_each_tombstone(|path, tombstone| all.push((path.into(), tombstone)));
+        all.into_iter()
+    }
+
+    /// Calls `visit` for each tombstone in path order. Unlike [`tombstones`](Self::tombstones),
+    /// this decodes only one at a time.
+    pub fn for_each_tombstone(&self, mut visit: impl FnMut(&[Name], Tombstone)) {
         self.each_tombstone(&[], &mut |path, tombstone| {
-            all.push((path.into(), tombstone));
+            visit(path, tombstone);
             ControlFlow::Continue(())
         });
-        all.into_iter()
     }
 
     /// Calls `visit` for each tombstone in path order, starting at the path `from`.

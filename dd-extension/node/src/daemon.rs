@@ -156,6 +156,9 @@ async fn start(
     }
     config.history = args.history;
     config.max_memory = memory::max_memory(args.max_memory);
+    // `StoreConfig` is `Copy`, so it needs prefixes that live as long as the process.
+    let prefixes = args.evict.iter().map(|prefix| &*prefix.clone().leak());
+    config.evict = prefixes.collect::<Vec<&str>>().leak();
     let store = DD.start(cluster, config).await?;
     let address = cluster.local_addr();
     let address = address.map_or_else(String::new, |address| address.to_string());

@@ -47,6 +47,7 @@ const REPLACEMENTS: &[(&str, &str)] = &[
     ("`identity(...)`", "--ca, --cert and --key"),
     ("`nodes(...)`", "--nodes COUNT"),
     ("`seed(...)`", "--seed HOST:PORT"),
+    ("setting evict", "--evict"),
     ("setting max_memory", "--max-memory"),
     ("setting nodes", "--nodes"),
 ];

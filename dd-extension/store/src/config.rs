@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crdt_core::Limits;
-use dd_gossip::{ConfigError, MAX_INTERVAL, MIN_INTERVAL, Timing};
+use dd_gossip::{ConfigError, MAX_FAMILIES, MAX_INTERVAL, MIN_INTERVAL, Timing};
 
 use crate::api::quorum::MAX_DEADLINE;
 use crate::state::memory::limit::MaxMemory;
@@ -90,6 +90,21 @@ pub struct StoreConfig {
     /// expiry deadlines and replicated writes are never rejected, and the process needs more
     /// memory than its data, so use at most half of the machine's memory.
     pub max_memory: Option<MaxMemory>,
+    /// Key prefixes to evict from, at most 256. Empty by default, so that no key is evicted.
+    ///
+    /// Above 90% of [`max_memory`](Self::max_memory), this node deletes keys that start with one of
+    /// the prefixes and have a [deadline](crate::Store::expire_at), nearest deadline first. The
+    /// deletes are replicated. Owned keys and budgets are never evicted. The empty prefix matches
+    /// all keys, including locks and sessions.
+    ///
+    /// ```
+    /// use dd_extension::{MaxMemory, StoreConfig};
+    ///
+    /// let mut config = StoreConfig::default();
+    /// config.max_memory = Some(MaxMemory::new(2_000_000_000));
+    /// config.evict = &["cache/"];
+    /// ```
+    pub evict: &'static [&'static str],
 }
 
 impl StoreConfig {
@@ -105,6 +120,7 @@ impl StoreConfig {
             history: None,
             deadline: Duration::from_secs(3),
             max_memory: None,
+            evict: &[],
         }
     }
 
@@ -145,6 +161,11 @@ impl StoreConfig {
         }
         let keeps = self.max_memory.is_none_or(|max| max.bytes() > 0);
         ConfigError::unless(keeps, "max_memory", "must be more than 0")?;
+        let limits_data = self.max_memory.and_then(MaxMemory::ceiling).is_some();
+        let keeps = self.evict.is_empty() || limits_data;
+        ConfigError::unless(keeps, "evict", "needs a memory limit on the stored data")?;
+        let keeps = self.evict.len() <= MAX_FAMILIES;
+        ConfigError::unless(keeps, "evict", "must have at most 256 prefixes")?;
         let keeps = self.deadline <= MAX_DEADLINE;
         ConfigError::unless(keeps, "deadline", "must be at most 30 s")
     }

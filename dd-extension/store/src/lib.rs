@@ -102,12 +102,13 @@ pub use status::{Agreement, StoreStatus};
 
 pub use crdt_core::codec::DecodeError;
 pub use dd_gossip::{
-    AddressError, ClusterId, ConfigError, Consistency, CountError, Counts, Damage, FedReader,
-    FrameError, MAX_BARRIERS, MAX_FAMILIES, MAX_FAMILY, MAX_FRAME, MAX_IDLE, MAX_IDLE_FAMILIES,
-    MAX_INTERVAL, MAX_KEY, MIN_IDLE, MIN_INTERVAL, Member, MemberState, Membership, NameError,
-    NodeId, OpenError, PeerStatus, ReaderMembership, Region, RegionStatus, SendError,
-    StaticMembers, Status, Swim, SwimTiming, Timing, TombstonesAwaited, TooManyBarriers, Traffic,
-    TrafficByKind, Transport, TransportEvent, TransportStats, UpdateError,
+    AddressError, ClusterId, ConfigError, Consistency, CountError, Counts, Damage,
+    ExpiredValuesKept, FedReader, FrameError, MAX_BARRIERS, MAX_FAMILIES, MAX_FAMILY, MAX_FRAME,
+    MAX_IDLE, MAX_IDLE_FAMILIES, MAX_INTERVAL, MAX_KEY, MIN_IDLE, MIN_INTERVAL, Member,
+    MemberState, Membership, NameError, NodeId, OpenError, PeerStatus, ReaderMembership, Region,
+    RegionStatus, SendError, StaticMembers, Status, Swim, SwimTiming, Timing, TombstonesAwaited,
+    TooManyBarriers, Traffic, TrafficByKind, Transport, TransportEvent, TransportStats,
+    UpdateError,
 };
 #[cfg(feature = "quic")]
 pub use dd_transport_quic::{

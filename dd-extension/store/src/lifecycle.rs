@@ -292,8 +292,12 @@ impl Running {
         if config.history.is_some() {
             replica.note_replaced();
         }
+        if let Some(max) = config.max_memory.filter(|_| !config.evict.is_empty()) {
+            let prefixes = config.evict.iter().map(|prefix| (*prefix).into());
+            replica.set_eviction(Time::ZERO, prefixes.collect(), max.bytes());
+        }
         let (commands, command_receiver) = watch::channel(DriverCommand::Run);
-        let inner = Inner::new(
+        let mut inner = Inner::new(
             replica,
             config.deadline,
             Instant::now(),
@@ -302,6 +306,7 @@ impl Running {
             config.max_memory,
             cluster.rejoin().and_then(|rejoin| rejoin.nodes()),
         );
+        inner.memory.pressure.evicts = !config.evict.is_empty();
         let store = Store {
             inner: Arc::new(inner),
             commands,

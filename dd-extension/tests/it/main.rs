@@ -26,6 +26,7 @@ mod majorities;
 mod members;
 mod memory;
 mod memory_ceiling;
+mod memory_pressure;
 mod node;
 mod owned;
 mod problems;

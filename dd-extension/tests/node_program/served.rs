@@ -269,6 +269,25 @@ fn a_read_replica_serves_reads_and_rejects_writes() {
 }
 
 #[test]
+fn a_node_evicts_keys_under_the_given_prefixes() {
+    let limited = ["--redis", "127.0.0.1:0", "--max-memory", "2MB"];
+    let prefixes = ["--evict", "a:", "--evict", "b:"];
+    let mut node = Program::start(&[&ALONE[..], &limited, &prefixes].concat());
+    let redis = node.line().strip_prefix("redis ").unwrap().to_owned();
+    let (_, mut client) = ping(&redis);
+    let mut ask = |command: &str| reply(&mut client, command);
+    assert_eq!(ask("SET lock 1 EX 1000"), "+OK");
+    let value = "x".repeat(20_000);
+    for n in 0..300 {
+        let prefix = ["a", "b"][n % 2];
+        assert_eq!(ask(&format!("SET {prefix}:{n} {value} EX 9000")), "+OK");
+    }
+    assert_eq!(ask("EXISTS a:0 b:1"), ":0");
+    assert_eq!(ask("EXISTS lock a:298 b:299"), ":3");
+    assert_eq!(node.ask("quit"), "ok bye");
+}
+
+#[test]
 fn an_out_of_memory_node_accepts_writes_again_after_deletes() {
     let limited = ["--redis", "127.0.0.1:0", "--max-memory", "64MB"];
     let mut node = Program::start(&[&ALONE[..], &limited].concat());

@@ -18,6 +18,7 @@ mod differential;
 mod dump_restore;
 mod interrupted_sync;
 mod memory;
+mod memory_pressure;
 mod message_relay;
 mod pair;
 mod replies;

@@ -148,7 +148,8 @@ impl Budget {
         MaxRegister::view(replica.value(&self.key, &SHAPE)).get()
     }
 
-    /// Returns the key of the counter for `period`.
+    /// Returns the key of the counter for `period`. Eviction recognizes a window's counter by its
+    /// name.
     fn counter(&self, period: Period) -> Vec<u8> {
         let name = match period {
             Period::Stock((gaps, count, replica_id, _)) => {

@@ -63,6 +63,14 @@ impl<'a> Values<'a> {
         Self { touched, ..self }
     }
 
+    /// Returns a view that also lists and reads expired values that are still stored. Use it to
+    /// find the keys to delete. [`len`](Self::len) does not count them.
+    #[must_use]
+    pub fn including_expired(mut self) -> Self {
+        self.read_time.wall = self.read_time.wall.min(1);
+        self
+    }
+
     /// Returns whether a key with these `children` has a visible value.
     fn is_visible(self, children: ChildrenRef<'_>) -> bool {
         let is_expired = || deadline_of(children).is_some_and(|at| at <= self.read_time.wall);
@@ -116,7 +124,7 @@ impl<'a> Values<'a> {
     }
 
     /// Returns up to `limit` keys that start with `prefix` and sort after `after`, in order.
-    pub(crate) fn page(self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Vec<Name> {
+    pub fn page(self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Vec<Name> {
         let from = match after {
             Some(after) if after >= prefix => Bound::Excluded(after),
             _ => Bound::Included(prefix),

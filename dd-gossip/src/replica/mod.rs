@@ -66,9 +66,9 @@ use crate::time::Time;
 use crate::wire::frame::SyncKind;
 use crate::wire::traffic::TrafficByKind;
 
-pub use expiry::expired_keys::MAX_WAITING;
 pub use expiry::idle_timeouts::{MAX_IDLE, MAX_IDLE_FAMILIES};
 pub use expiry::owned::MAX_FAMILIES;
+pub use expiry::pressure::{ExpiredValuesKept, MAX_WAITING};
 pub use local::transaction::Transaction;
 pub use local::update_error::{MAX_FAMILY, MIN_IDLE, UpdateError, check_key};
 pub use maintenance::scrub::Damage;
@@ -122,6 +122,8 @@ pub struct Replica {
     idle: IdleTimeouts,
     expired_keys: ExpiredKeys,
     cluster_clock: ClusterClock,
+    /// Whether the driver reports [memory pressure](Self::set_memory_pressure).
+    is_short_of_memory: bool,
 
     regions: Regions,
     push_cache: PushCache,
@@ -205,6 +207,8 @@ pub struct Counts {
     pub transactions_forgotten: u64,
     /// Number of keys whose deadline passed while their values were visible on this replica.
     pub keys_expired: u64,
+    /// Number of keys that this replica [evicted](Replica::set_eviction) before their deadline.
+    pub keys_evicted: u64,
     /// Number of finished scrub passes, each of which recomputes and checks the fingerprint.
     pub scrubs: u64,
     /// Number of notifications dropped because the event queue was full.
@@ -264,6 +268,7 @@ impl Replica {
             idle: IdleTimeouts::default(),
             expired_keys: ExpiredKeys::default(),
             cluster_clock: ClusterClock::default(),
+            is_short_of_memory: false,
 
             regions: Regions::default(),
             push_cache: PushCache::default(),

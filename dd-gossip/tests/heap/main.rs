@@ -164,3 +164,26 @@ fn memory_is_freed_after_deleted_keys_are_collected() {
         );
     }
 }
+
+#[test]
+fn counting_awaited_tombstones_does_not_copy_them() {
+    let _turn = exclusive();
+    let mut replica = Replica::new(config("a"), Time::ZERO);
+    for key in (0..KEYS).map(|n| format!("key-{n}")) {
+        let key = key.as_bytes();
+        let written = replica.update::<OrSet<u64>, _, UpdateError>(Time::ZERO, WALL, key, |set| {
+            set.insert(&1);
+            Ok(())
+        });
+        assert_eq!(written, Ok(()));
+        assert_eq!(replica.delete(Time::ZERO, key), Ok(true));
+    }
+    let before = ALLOCATOR.stats();
+    let count = replica.defer_tombstones_awaited(Time::ZERO);
+    let snapshot = ALLOCATOR.stats() - before;
+    assert!(snapshot.bytes_allocated < KEYS, "{snapshot:?}");
+    assert_eq!(count().by_peer[&node("b")], KEYS as u64);
+    // A list of all tombstones would be reallocated as it grows.
+    let total = ALLOCATOR.stats() - before;
+    assert!(total.bytes_reallocated < KEYS as isize, "{total:?}");
+}

@@ -927,7 +927,7 @@ fn rewritten_deadline_does_not_override_other_expiry_records() {
 }
 
 #[test]
-fn session_that_is_hidden_from_reads_is_not_deleted() {
+fn session_that_a_wrong_clock_hides_can_be_deleted() {
     let mut net = with_clocks([0, 0, 0]);
     begin_session(&mut net, "session", 0);
     net.settle();
@@ -936,7 +936,8 @@ fn session_that_is_hidden_from_reads_is_not_deleted() {
     let delete = |tx: &mut Transaction<'_>| Ok::<_, UpdateError>(tx.delete(b"session"));
     assert_eq!(net["a"].update_keys(now, late, delete), Ok(false));
     net.connect_all();
-    assert_lasts_half_an_hour(&mut net, "deleted by a node that did not see it");
+    net.run_millis(MINUTE);
+    assert!(!NAMES.iter().any(|name| has(&net, name, "session")));
 }
 
 #[test]

@@ -116,12 +116,18 @@ pub fn run_workload(seed: u64, index: usize) -> Result<Report, Report> {
 
 async fn play(seed: u64, first_workload: usize) -> Report {
     let mut rng = Rng::new(seed);
-    let world = World::new(seed, &mut rng);
+    let small_memory = workloads::small_memory(WORKLOADS[first_workload].0);
+    let world = World::new(seed, small_memory, &mut rng);
     let mut nemesis = Nemesis::new(Rc::clone(&world), Rng::new(rng.next_u64()));
     nemesis.start_cluster().await;
 
     let mut chosen = WORKLOADS.to_vec();
     chosen.rotate_left(first_workload);
+    // A workload with a small limit runs alone, because the data of another would not fit.
+    match small_memory {
+        Some(_) => chosen.truncate(1),
+        None => chosen.retain(|(name, _)| workloads::small_memory(name).is_none()),
+    }
     rng.shuffle(&mut chosen[1..]);
     // The other workloads don't expect a node to refuse their writes.
     if chosen[0].0 == workloads::MEMORY_CEILING {
@@ -143,6 +149,9 @@ async fn play(seed: u64, first_workload: usize) -> Report {
         tasks.push((name, spawn_local(start(setup))));
     }
 
+    if small_memory.is_some() {
+        nemesis.outage().await;
+    }
     nemesis.run().await;
     world.phase.set(Phase::Settling);
     sleep(SETTLE_TIME).await;

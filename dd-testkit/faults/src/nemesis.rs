@@ -8,7 +8,7 @@ use dd_testkit::Rng;
 use tokio::time::{sleep, timeout};
 
 use crate::history::Loss;
-use crate::world::World;
+use crate::world::{OUTAGE_SURVIVOR, Outage, World};
 
 /// A run injects faults for at least this long.
 const MIN_DURATION: Duration = Duration::from_secs(60);
@@ -28,6 +28,10 @@ const REST_TIME: Duration = Duration::from_millis(1500);
 const CLOCK_CORRECTION_TIME: Duration = Duration::from_secs(3);
 /// Time in which an empty node starts to serve clients although a member is unreachable.
 const CATCH_UP_TIME: Duration = Duration::from_secs(12);
+/// Time in which the members declare a node down and free the memory that they kept for it.
+const DETECTION_TIME: Duration = Duration::from_secs(15);
+/// Length of an outage in a run with a small memory limit.
+const OUTAGE_TIME: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum NetworkFault {
@@ -116,6 +120,31 @@ impl Nemesis {
             self.episode().await;
             episodes += 1;
         }
+    }
+
+    /// Stops or isolates one node for long enough that the memory kept for it would exceed a small
+    /// limit.
+    pub(crate) async fn outage(&mut self) {
+        let world = Rc::clone(&self.world);
+        sleep(REST_TIME * 4).await;
+        let node = (OUTAGE_SURVIVOR + 1 + self.rng.below(world.size - 1)) % world.size;
+        let is_isolated = self.rng.chance(60);
+        let details = format!("n{node}, isolated: {is_isolated}");
+        self.announce(format_args!("Outage"), details);
+        match is_isolated {
+            true => self.isolate(&[node]),
+            false => self.stop(node).await,
+        }
+        let detected_at = world.now() + DETECTION_TIME;
+        world.outage.set(Some(Outage { node, detected_at }));
+        sleep(OUTAGE_TIME).await;
+        world.outage.set(None);
+        world.log("heal");
+        world.network.heal();
+        if !is_isolated {
+            world.start(node, 0);
+        }
+        self.converge().await;
     }
 
     /// Injects a network fault, a process fault or both, sometimes with a burst of writes.

@@ -43,6 +43,26 @@ pub(crate) enum Phase {
     Checking,
 }
 
+/// The settings of a run in which the data reaches the memory limit.
+#[derive(Clone, Copy)]
+pub(crate) struct SmallMemory {
+    /// The limit in bytes.
+    pub(crate) limit: u64,
+    /// The prefixes to evict from.
+    pub(crate) evict: &'static [&'static str],
+}
+
+/// A node that is never the subject of an [`Outage`].
+pub(crate) const OUTAGE_SURVIVOR: usize = 1;
+
+/// A period in which one node is stopped or isolated, and nothing else is wrong.
+#[derive(Clone, Copy)]
+pub(crate) struct Outage {
+    pub(crate) node: usize,
+    /// When the other nodes have noticed it, and have had time to free memory.
+    pub(crate) detected_at: Duration,
+}
+
 /// A node's name and storage, which outlive its processes.
 pub(crate) struct Machine {
     pub(crate) name: NodeId,
@@ -63,6 +83,7 @@ pub(crate) struct World {
     pub(crate) network: Network,
     pub(crate) config: StoreConfig,
     pub(crate) phase: Cell<Phase>,
+    pub(crate) outage: Cell<Option<Outage>>,
     /// The node of each burst that the nemesis has requested so far.
     pub(crate) bursts: RefCell<Vec<usize>>,
     /// Crashes that may have lost acknowledged writes.
@@ -78,7 +99,7 @@ pub(crate) struct World {
 }
 
 impl World {
-    pub(crate) fn new(seed: u64, rng: &mut Rng) -> Rc<Self> {
+    pub(crate) fn new(seed: u64, small_memory: Option<SmallMemory>, rng: &mut Rng) -> Rc<Self> {
         // The member list is a real file. On tmpfs its fsync is free.
         let directory = tempfile::tempdir_in("/dev/shm")
             .or_else(|_| tempfile::tempdir())
@@ -97,6 +118,10 @@ impl World {
         let bytes_per_sec = [200_000, 1_000_000, 20_000_000][rng.below(3)];
         let mut config = StoreConfig::default();
         config.max_memory = Some(MaxMemory::new(MEMORY_LIMIT));
+        if let Some(SmallMemory { limit, evict }) = small_memory {
+            config.max_memory = Some(MaxMemory::new(limit));
+            config.evict = evict;
+        }
         if rng.chance(15) {
             config.durability = Durability::Acknowledged;
         }
@@ -106,6 +131,7 @@ impl World {
             machines,
             config,
             phase: Cell::new(Phase::Running),
+            outage: Cell::new(None),
             bursts: RefCell::default(),
             losses: RefCell::default(),
             wrong_clocks: RefCell::default(),

@@ -69,6 +69,10 @@ pub(crate) struct Args {
     /// are still accepted
     #[arg(long, value_name = "SIZE", value_parser = parse_limit)]
     pub(crate) max_memory: Option<ByteSize>,
+    /// Above 90% of the memory limit, delete keys that start with this prefix and have a TTL,
+    /// nearest expiry first. Can be repeated. Use the same prefixes on all nodes
+    #[arg(long, value_name = "PREFIX")]
+    pub(crate) evict: Vec<String>,
     /// Unix socket for admin commands such as `dd-node members` and `dd-node status`. Defaults to
     /// dd-node.sock in the --data directory
     #[cfg(unix)]

@@ -374,7 +374,7 @@ pub(crate) fn flush(
     check_flush(args)?;
     let names: Vec<Vec<u8>> = w
         .read()
-        .names(Bound::Unbounded)
+        .stored_names(Bound::Unbounded)
         .map(<[u8]>::to_vec)
         .collect();
     w.flush(&names);

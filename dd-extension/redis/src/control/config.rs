@@ -26,7 +26,7 @@ pub(crate) fn get(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> Se
         ("appendonly", "no"),
         ("databases", "1"),
         ("maxmemory", &*max_memory),
-        ("maxmemory-policy", "noeviction"),
+        ("maxmemory-policy", super::info::eviction_policy(s)),
         (NOTIFY, &*notify),
         ("save", ""),
         ("slowlog-log-slower-than", &*slower),

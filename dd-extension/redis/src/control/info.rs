@@ -99,7 +99,15 @@ fn memory(s: &Session) -> Result<Section, ErrorReply> {
         memory = memory.with(name, bytes);
         memory = memory.with(&format!("{name}_human"), human(bytes));
     }
-    Ok(memory.with("maxmemory_policy", "noeviction"))
+    Ok(memory.with("maxmemory_policy", eviction_policy(s)))
+}
+
+/// Returns the Redis name of the node's eviction policy.
+pub(super) fn eviction_policy(s: &Session) -> &'static str {
+    match s.shared.store.by_bytes().evicts() {
+        true => "volatile-ttl",
+        false => "noeviction",
+    }
 }
 
 fn persistence(s: &Session) -> Result<Section, ErrorReply> {
@@ -132,7 +140,7 @@ fn stats(s: &Session) -> Result<Section, ErrorReply> {
         .with("keyspace_hits", count(&counts.lookups.hits))
         .with("keyspace_misses", count(&counts.lookups.misses))
         .with("expired_keys", shared.store.by_bytes().expired_keys())
-        .with("evicted_keys", 0)
+        .with("evicted_keys", shared.store.by_bytes().evicted_keys())
         .with("pubsub_channels", shared.channels.channels().len())
         .with("pubsub_patterns", shared.channels.patterns().len()))
 }

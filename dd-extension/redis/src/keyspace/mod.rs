@@ -188,6 +188,15 @@ impl<'a> Reader<'a> {
         names.filter(move |name| self.exists(name))
     }
 
+    /// Like [`names`](Self::names), but includes expired keys whose values are still stored.
+    pub(crate) fn stored_names(
+        self,
+        from: Bound<&[u8]>,
+    ) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        let values = self.values.including_expired();
+        Self { values, ..self }.names(from)
+    }
+
     /// Returns the number of names, including expired ones that have not been deleted yet.
     pub(crate) fn len(self) -> usize {
         let own = self

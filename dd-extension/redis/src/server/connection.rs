@@ -404,8 +404,8 @@ async fn delete_all(session: &Session) -> Result<(), ErrorReply> {
         let names: Vec<Vec<u8>> = {
             let view = store.view();
             let from = last.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-            let names = session.reader(&view).names(from).take(FLUSH_BATCH_SIZE);
-            names.map(<[u8]>::to_vec).collect()
+            let names = session.reader(&view).stored_names(from);
+            names.take(FLUSH_BATCH_SIZE).map(<[u8]>::to_vec).collect()
         };
         let batch: Vec<&[u8]> = names.iter().map(Vec::as_slice).collect();
         if batch.is_empty() {

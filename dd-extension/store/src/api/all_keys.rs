@@ -63,8 +63,12 @@ impl Store {
         let (mut deleted, mut last): (_, Option<Name>) = (0, None);
         loop {
             self.check()?;
-            let list =
-                |prefix: &[u8], after: Option<&[u8]>, limit| self.inner.keys(prefix, after, limit);
+            // Expired values still take memory while a member is down, so delete them too.
+            let list = |prefix: &[u8], after: Option<&[u8]>, limit| {
+                let view = self.by_bytes().view();
+                let values = view.values(wall()).including_expired();
+                values.page(prefix, after, limit)
+            };
             let page = keys.page(list, last.as_deref(), DELETE_BATCH_SIZE);
             if page.is_empty() {
                 return Ok(deleted);

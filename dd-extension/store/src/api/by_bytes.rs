@@ -364,6 +364,16 @@ impl ByteStore {
         self.0.inner.replica.read().counts().keys_expired
     }
 
+    /// Returns whether this node is configured to [evict](crate::StoreConfig::evict) keys.
+    pub fn evicts(&self) -> bool {
+        self.0.inner.memory.pressure.evicts
+    }
+
+    /// Returns the number of keys that this node has evicted since it started.
+    pub fn evicted_keys(&self) -> u64 {
+        self.0.inner.replica.read().counts().keys_evicted
+    }
+
     /// Returns the number of other live members. On a [read replica](crate::Cluster::read), returns
     /// the number of read replicas that it feeds.
     pub fn followers(&self) -> usize {

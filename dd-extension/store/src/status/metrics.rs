@@ -274,6 +274,11 @@ impl Families {
             "Ceiling on the resident memory of the process, in bytes",
             status.memory_ceiling.map(|bytes| ([], bytes)),
         );
+        self.counter(
+            "dd_evicted_keys",
+            "Keys that this node evicted to stay below its memory limit",
+            [([], status.replica.counts.keys_evicted)],
+        );
     }
 
     fn members(&mut self, status: &StoreStatus) {

@@ -15,8 +15,8 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use dd_gossip::{
-    ClusterId, FedReader, Member, MemberState, NodeId, PeerStatus, RegionStatus, Replica, Status,
-    TombstonesAwaited, TransportStats, View,
+    ClusterId, ExpiredValuesKept, FedReader, Member, MemberState, NodeId, PeerStatus, RegionStatus,
+    Replica, Status, TombstonesAwaited, TransportStats, View,
 };
 
 use crate::api::Store;
@@ -155,6 +155,10 @@ pub struct StoreStatus {
     pub out_of_memory: Vec<NodeId>,
     /// When each of these members ran out of memory, as observed by this node.
     pub out_of_memory_since: BTreeMap<NodeId, SystemTime>,
+    /// Whether this node has keys to [evict](crate::StoreConfig::evict) when memory runs short.
+    pub can_evict: bool,
+    /// Why this node keeps expired values although it is short of memory, if it does.
+    pub expired_values_kept: Option<ExpiredValuesKept>,
     /// The disk status, if the node has a data directory.
     pub disk: Option<DiskStatus>,
     /// Round-trip time to each connected peer, if the transport measures it.
@@ -245,7 +249,8 @@ impl StoreStatus {
             .take(MAX_CONFLICTS)
             .map(|key| key_text(key).into_owned())
             .collect();
-        let records_awaited = replica.tombstones_awaited(store.now());
+        let count_awaited = replica.defer_tombstones_awaited(store.now());
+        let expired_values_kept = replica.expired_values_kept();
         let disk = DiskStatus::of(store, &replica);
         let profiles = NodeProfile::all(store, &replica);
         let out_of_memory = replica.out_of_memory().cloned().collect();
@@ -254,6 +259,7 @@ impl StoreStatus {
         // Omit regions whose members have all left or been removed.
         regions.retain(|region| region.members > 0);
         drop(replica);
+        let records_awaited = count_awaited();
         let now = SystemTime::now();
         let certificate = store.membership.certificate.lock();
         let ends = certificate
@@ -299,6 +305,8 @@ impl StoreStatus {
             memory_limit_raised_from: store.memory.limit_raised_from(),
             out_of_memory,
             out_of_memory_since: store.memory.out_since(),
+            can_evict: store.memory.pressure.can_evict(),
+            expired_values_kept,
             refusal_count: store.diagnostics.refusal_count.load(Ordering::Relaxed),
             write_wait: store.backpressure.waited(),
             barriers: *store.barriers.counts.lock(),

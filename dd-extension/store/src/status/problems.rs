@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::{Duration, SystemTime};
 
-use dd_gossip::{Member, MemberState, NOBODY_ANSWERED, NodeId, Region};
+use dd_gossip::{ExpiredValuesKept, Member, MemberState, NOBODY_ANSWERED, NodeId, Region};
 
 use crate::status::is_late;
 use crate::{Agreement, CertificateState, StoreStatus};
@@ -87,6 +87,8 @@ pub enum ProblemKind {
     MemoryLow,
     /// This node started with more data than its memory limit, and uses a higher one for now.
     MemoryLimitRaised,
+    /// This node is short of memory, and cannot delete its expired values.
+    ExpiredValuesKept,
     /// This node is low on disk space.
     DiskLow,
     /// A clock is wrong.
@@ -118,7 +120,7 @@ pub enum ProblemKind {
 
 impl ProblemKind {
     #[cfg(feature = "metrics")]
-    pub(crate) const ALL: [Self; 29] = [
+    pub(crate) const ALL: [Self; 30] = [
         Self::Diverged,
         Self::NoSource,
         Self::CutOff,
@@ -135,6 +137,7 @@ impl ProblemKind {
         Self::Lagging,
         Self::MemoryLow,
         Self::MemoryLimitRaised,
+        Self::ExpiredValuesKept,
         Self::DiskLow,
         Self::ClockWrong,
         Self::FilesDeleted,
@@ -230,6 +233,7 @@ impl StoreStatus {
         diagnosis.check_memory_ceiling();
         diagnosis.check_raised_memory_limit();
         diagnosis.check_lag();
+        diagnosis.check_expired_values();
         diagnosis.check_progress();
         // The sort is stable, so problems of the same kind stay ordered by node.
         diagnosis.found.sort_by_key(|problem| problem.kind);
@@ -654,6 +658,7 @@ impl<'s> Diagnosis<'s> {
         }
         if let (Some(in_use), Some(limit)) = (status.memory_in_use, status.memory_limit)
             && in_use > limit / 5 * 4
+            && !status.can_evict
             && !status.out_of_memory.contains(local)
         {
             let (in_use, limit) = (in_use / 1_000_000, limit / 1_000_000);
@@ -755,6 +760,35 @@ impl<'s> Diagnosis<'s> {
                 self.report(ProblemKind::Lagging, text, remedy).node = Some(behind.clone());
             }
         }
+    }
+
+    fn check_expired_values(&mut self) {
+        let Some(reason) = self.status.expired_values_kept else {
+            return;
+        };
+        let (cause, fix) = match reason {
+            ExpiredValuesKept::Minority => (
+                "it reaches fewer than half of the members",
+                "Bring the other members back, or run `dd-node remove` for those that are gone \
+                 permanently",
+            ),
+            ExpiredValuesKept::ClockDisputed => {
+                ("the members' clocks disagree", "Correct the wrong clock")
+            }
+            _ => (
+                "no majority of the members has agreed with its clock",
+                "Check the clocks. Then bring the other members back, or run `dd-node remove` for \
+                 those that are gone permanently",
+            ),
+        };
+        let local = self.local();
+        let text = format!("{local} is short of memory but keeps expired values, because {cause}");
+        let remedy = format!(
+            "{fix}. If all data is disposable, FLUSHALL frees the memory, and deletes the keys on \
+             all nodes"
+        );
+        let problem = self.report(ProblemKind::ExpiredValuesKept, text, remedy);
+        problem.node = Some(local.clone());
     }
 
     /// Reports transient problems.

@@ -45,6 +45,9 @@ pub(crate) struct ClusterClock {
     /// When the clock was first compared with a majority, or adopted from a peer.
     compared: Option<Time>,
     is_confirmed: bool,
+    /// Whether the clocks of a majority of all members have agreed with the cluster clock since it
+    /// last jumped. This is stricter than `is_confirmed`, for which a median is enough.
+    has_majority_agreed: bool,
     is_disputed: bool,
     /// When keys begin to expire even without a comparison.
     comparison_deadline: Time,
@@ -118,6 +121,10 @@ impl ClusterClock {
         self.is_disputed
     }
 
+    pub(crate) fn has_majority_agreed(&self) -> bool {
+        self.has_majority_agreed
+    }
+
     /// Returns whether the clock is confirmed and undisputed.
     pub(crate) fn is_trusted(&self) -> bool {
         self.is_confirmed && !self.is_disputed
@@ -151,6 +158,7 @@ impl ClusterClock {
             steady
         } else {
             self.is_confirmed &= step == 0;
+            self.has_majority_agreed &= step == 0;
             self.is_disputed = false;
             self.offset.ahead
         };
@@ -168,7 +176,7 @@ impl ClusterClock {
         let own = (!poll.is_reader || !holds!("read-replica-follows-cluster-clock")).then_some(0);
         let clocks: Vec<i64> = skews.chain(own).collect();
         let is_majority = poll.is_reader || 2 * clocks.len() > poll.nodes;
-        let (slower, faster) = middle(clocks).unwrap_or((steady, steady));
+        let (slower, faster) = middle(clocks.clone()).unwrap_or((steady, steady));
 
         // All nodes take the same anchor from the confirmed clocks, so they break a tie alike.
         let confirmed = || poll.readings.iter().filter_map(|reading| reading.confirmed);
@@ -186,6 +194,9 @@ impl ClusterClock {
         self.is_confirmed = is_majority && !self.is_disputed
             || self.is_confirmed && agree(chosen, steady)
             || confirmed().any(|clock| agree(chosen, clock));
+        let agreeing = clocks.iter().filter(|clock| agree(**clock, chosen)).count();
+        self.has_majority_agreed =
+            2 * agreeing > poll.nodes || self.has_majority_agreed && agree(chosen, steady);
         if is_majority || self.is_confirmed {
             self.compared.get_or_insert(now);
         }

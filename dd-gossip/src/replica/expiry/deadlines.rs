@@ -9,6 +9,7 @@ use crate::keyspace::key_names::DEADLINES;
 use crate::keyspace::key_space::KeySpace;
 use crate::keyspace::values::ReadTime;
 use crate::replica::expiry::cluster_clock::ClusterClock;
+use crate::replica::expiry::eviction::Evictable;
 use crate::replica::expiry::local_deadlines::LocalDeadlines;
 use crate::replica::local::transaction::ExpiryContext;
 use crate::replica::peers::Peers;
@@ -38,6 +39,9 @@ pub(crate) struct Deadlines {
     is_used: bool,
     local: LocalDeadlines,
     heap_bytes: usize,
+    /// The part of `heap_bytes` that belongs to keys without a visible value.
+    hidden_bytes: usize,
+    pub(super) evictable: Evictable,
 }
 
 /// A key's expiry record, as last read from the store.
@@ -58,7 +62,17 @@ impl Deadlines {
 
     /// Estimates the heap size of the index.
     pub(crate) fn heap_bytes(&self) -> usize {
-        self.heap_bytes
+        self.heap_bytes + self.evictable.heap_bytes()
+    }
+
+    /// Returns the number of keys that have an expiry record but no visible value.
+    pub(crate) fn hidden_count(&self) -> usize {
+        self.hidden
+    }
+
+    /// Estimates the heap size of the index entries of keys without a visible value.
+    pub(crate) fn hidden_bytes(&self) -> usize {
+        self.hidden_bytes
     }
 
     /// Returns the number of visible keys that have a deadline.
@@ -130,7 +144,10 @@ impl Deadlines {
         }) = self.records.remove(key)
         {
             self.heap_bytes -= index_bytes::<ExpiryRecord>(key);
-            self.hidden -= usize::from(!is_visible);
+            if !is_visible {
+                self.hidden -= 1;
+                self.hidden_bytes -= index_bytes::<ExpiryRecord>(key);
+            }
             match since {
                 None => self.by_deadline.remove(&(at, key.clone())),
                 Some(since) => self.waiting.remove(&(since, key.clone())),
@@ -141,7 +158,10 @@ impl Deadlines {
         };
         self.is_used = true;
         self.heap_bytes += index_bytes::<ExpiryRecord>(key);
-        self.hidden += usize::from(!is_visible);
+        if !is_visible {
+            self.hidden += 1;
+            self.hidden_bytes += index_bytes::<ExpiryRecord>(key);
+        }
         let ends = is_visible && at < NEVER;
         let since = (!ends).then_some(now);
         match since {
@@ -253,16 +273,19 @@ impl Deadlines {
                 has_value(place.children()) && !self.has_passed(now, key, at, clock, peers);
             Some((at, is_visible))
         });
-        let was_visible = self
-            .records
-            .get(key)
-            .is_some_and(|record| record.is_visible);
+        let previous = self.records.get(key).copied();
+        let was_visible = previous.is_some_and(|record| record.is_visible);
         let has_value = || place.is_some_and(|place| has_value(place.children()));
         let has_expired =
             was_visible && record.is_some_and(|(_, is_visible)| !is_visible) && has_value();
 
         let stored = record.map(|(at, _)| at);
         self.local.compare(key, stored);
+        if self.evictable.covers(key) {
+            let deadline = stored.filter(|at| *at < NEVER && has_value());
+            self.evictable
+                .update(key, previous.map(|record| record.at), deadline);
+        }
         self.set_record(now, key, record);
         has_expired
     }

@@ -6,16 +6,15 @@
 //!
 //! An absent member may have extended a key's lifetime or incremented a counter in it. So while a
 //! member is absent, we only delete values of which no absent member has any events. Their
-//! deadlines are kept, so that values that arrive late expire too.
+//! deadlines are kept, so that values that arrive late expire too. Under
+//! [memory pressure](super::pressure), we delete more.
 
 use std::collections::btree_set::Range;
 use std::ops::Bound;
-use std::time::Duration;
 
 use crdt_core::kernel::{NodeRef, ValueRef};
 use crdt_core::{Context, Dot, Name, holds};
 
-use crate::config::Config;
 use crate::keyspace::expiry_record::{NEVER, expiry_of, has_value};
 use crate::keyspace::key_names::DEADLINE;
 use crate::replica::Replica;
@@ -23,30 +22,32 @@ use crate::replica::expiry::deadlines::{ByTime, Deadlines};
 use crate::replica::expiry::delete_barrier::Clearance;
 use crate::replica::expiry::idle_timeouts::IdleTimeouts;
 use crate::replica::peers::Peers;
-use crate::replica::topology::members::DELETION_STAGGER;
 use crate::time::Time;
 
 /// Log filters refer to this name, so it does not follow the module path.
 const LOG_TARGET: &str = "dd_gossip::replica::expired_keys";
 
-/// Maximum number of keys awaiting deletion. Beyond this, the oldest are deleted without waiting.
-/// At about 100 bytes for each key, and later for its tombstone, this amounts to 64 MiB. The limit
-/// applies only while the cluster clock is confirmed and undisputed.
-pub const MAX_WAITING: usize = 640 * 1024;
+/// Maximum number of idle keys deleted per step. Clients are blocked during a step.
+const IDLE_BATCH: usize = 64;
 
-/// How long a key must have had no visible value before we poll the other members. This is also the
-/// tolerated clock skew between members.
-const GRACE_PERIOD: Duration = Duration::from_secs(2);
-/// Maximum number of keys deleted per step. Clients are blocked during a step.
-const DELETE_BATCH: usize = 64;
+/// What may be removed from the keys that an absent member may have.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Scope {
+    #[default]
+    Nothing,
+    /// The expiry records of keys without a value.
+    Records,
+    /// Those records, and expired values.
+    Values,
+}
 
 /// The progress of the search for data to delete.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ExpiredKeys {
-    /// Scan position in the keys awaiting deletion. Keys up to it were already checked, and have to
-    /// be kept until the membership changes.
-    expired_cursor: Option<(Time, Name)>,
-    /// Like `expired_cursor`, for the keys with an idle timeout.
+    /// For each [`Scope`], the scan position in the keys awaiting deletion. Keys up to it were
+    /// already checked, and have to be kept until the membership changes.
+    expired_cursors: [Option<(Time, Name)>; 3],
+    /// The scan position in the keys with an idle timeout.
     idle_cursor: Option<(Time, Name)>,
     /// The membership epoch for which the cursors are valid.
     epoch: u64,
@@ -57,7 +58,7 @@ pub(crate) struct ExpiredKeys {
 impl ExpiredKeys {
     /// Revisits the expired keys that were kept, because the trust in the clock has changed.
     pub(crate) fn rescan_expired(&mut self) {
-        self.expired_cursor = None;
+        self.expired_cursors = Default::default();
     }
 
     /// Restarts the scan of idle keys, because they may now expire earlier.
@@ -69,27 +70,29 @@ impl ExpiredKeys {
         self.next_check
     }
 
-    /// Schedules the next check: immediately if there is `more` to delete, and later otherwise.
-    pub(crate) fn schedule_check(&mut self, now: Time, more: bool) {
-        self.next_check = if more { now } else { now + DELETION_STAGGER };
+    /// Schedules the next check for data to delete.
+    pub(crate) fn schedule_check(&mut self, at: Time) {
+        self.next_check = at;
     }
 
     /// Restarts both scans if the membership has changed.
     fn set_epoch(&mut self, epoch: u64) {
         if self.epoch != epoch {
             self.epoch = epoch;
-            self.expired_cursor = None;
+            self.rescan_expired();
             self.idle_cursor = None;
         }
     }
 
-    /// Returns the keys awaiting deletion, except those known to be undeletable for now.
+    /// Returns the keys awaiting deletion, except those known to be undeletable within `scope`.
     fn unchecked_expired<'a>(
         &self,
+        scope: Scope,
         deadlines: &'a Deadlines,
         peers: &Peers,
     ) -> Range<'a, (Time, Name)> {
-        self.after(self.expired_cursor.as_ref(), deadlines.waiting(), peers)
+        let cursor = self.expired_cursors[scope as usize].as_ref();
+        self.after(cursor, deadlines.waiting(), peers)
     }
 
     /// Returns the keys with an idle timeout, except those known to be undeletable for now.
@@ -110,39 +113,37 @@ impl ExpiredKeys {
             Bound::Unbounded,
         ))
     }
-
-    /// Returns the next time at which a deletion may be due.
-    pub(crate) fn next_deletion(
-        &self,
-        config: &Config,
-        peers: &Peers,
-        deadlines: &Deadlines,
-        idle: &IdleTimeouts,
-    ) -> Option<Time> {
-        let mut waiting = self.unchecked_expired(deadlines, peers);
-        let mut idle = self.unchecked_idle(idle, peers);
-        let waiting = waiting
-            .next()
-            .map(|(since, _)| *since + grace_period(config, peers));
-        let idle = idle
-            .next()
-            .map(|(end, _)| *end + peers.deletion_delay(config));
-        waiting.into_iter().chain(idle).min()
-    }
 }
 
 impl Replica {
+    /// Returns the next time at which a deletion may be due.
+    pub(crate) fn next_deletion(&self) -> Option<Time> {
+        let (keys, peers) = (&self.expired_keys, &self.peers);
+        let waiting = keys
+            .unchecked_expired(self.deletion_scope(), &self.deadlines, peers)
+            .next()
+            .map(|(since, _)| *since + self.grace_period());
+        let idle = keys
+            .unchecked_idle(&self.idle, peers)
+            .next()
+            .map(|(end, _)| *end + peers.deletion_delay(&self.config));
+        waiting.into_iter().chain(idle).min()
+    }
+
+    fn deletion_scope(&self) -> Scope {
+        if !self.is_under_pressure() {
+            Scope::Nothing
+        } else if self.reason_to_keep_expired_values().is_some() {
+            Scope::Records
+        } else {
+            Scope::Values
+        }
+    }
+
     /// Deletes expired data once the other members have agreed. Returns true if more can be deleted
     /// immediately.
     pub(crate) fn delete_due_keys(&mut self, now: Time) -> bool {
-        if self.deadlines.waiting().len() > MAX_WAITING
-            && self.cluster_clock.allows_deletion(&self.peers)
-        {
-            return self.clear_expired_before(now, now);
-        }
-        let next =
-            self.expired_keys
-                .next_deletion(&self.config, &self.peers, &self.deadlines, &self.idle);
+        let next = self.next_deletion();
         if next.is_none_or(|due| now < due) {
             self.delete_barrier.cancel(&mut self.quorum);
             return false;
@@ -157,9 +158,7 @@ impl Replica {
         self.expired_keys.set_epoch(self.peers.membership_epoch());
         // Leave a margin, or we could delete a value that a member extended after responding.
         let before = match holds!("clearance-must-follow-expiry") {
-            true => clearance
-                .since
-                .before(grace_period(&self.config, &self.peers)),
+            true => clearance.since.before(self.grace_period()),
             false => now,
         };
         let more = match &clearance.may_have {
@@ -178,13 +177,14 @@ impl Replica {
 
     /// Clears a batch of keys unchanged since `before`. Returns true if there may be more.
     fn clear_expired_before(&mut self, now: Time, before: Time) -> bool {
+        let batch = self.expiry_pace().batch;
         let waiting = self.deadlines.waiting().iter();
         let due = waiting.take_while(|(since, _)| *since <= before);
-        let due: Vec<Name> = due.take(DELETE_BATCH).map(|(_, key)| key.clone()).collect();
+        let due: Vec<Name> = due.take(batch).map(|(_, key)| key.clone()).collect();
         for key in &due {
             self.clear(now, key);
         }
-        due.len() == DELETE_BATCH
+        due.len() == batch
     }
 
     /// Removes the expired value or obsolete deadline at `key`, unless another node owns the key.
@@ -212,15 +212,21 @@ impl Replica {
     }
 
     /// Removes expired values that have no events in `known`, the events that absent members may
-    /// have. Keeps their expiry records. Returns true if there may be more.
+    /// have. Keeps their expiry records. Under memory pressure, also clears all keys within the
+    /// [`Scope`]. Returns true if there may be more.
     fn remove_expired_values(&mut self, now: Time, before: Time, known: &Context) -> bool {
         let trusts_clock = self.cluster_clock.allows_deletion(&self.peers);
+        let (scope, batch) = (self.deletion_scope(), self.expiry_pace().batch);
         let waiting = self
             .expired_keys
-            .unchecked_expired(&self.deadlines, &self.peers);
+            .unchecked_expired(scope, &self.deadlines, &self.peers);
         let due = waiting.take_while(|(since, _)| *since <= before);
-        let due: Vec<(Time, Name)> = due.take(DELETE_BATCH).cloned().collect();
+        let due: Vec<(Time, Name)> = due.take(batch).cloned().collect();
         for (_, key) in &due {
+            if self.is_in_scope(key, scope) {
+                self.clear(now, key);
+                continue;
+            }
             let place = self.keys.store().root().children().get(key);
             let may_delete = place.is_some_and(|place| {
                 let record = expiry_of(place.children());
@@ -253,11 +259,27 @@ impl Replica {
                 tracing::warn!(target: LOG_TARGET, %error, "failed to delete expired value");
             }
         }
-        let more = due.len() == DELETE_BATCH;
+        let more = due.len() == batch;
         if let Some(last) = due.last() {
-            self.expired_keys.expired_cursor = Some(last.clone());
+            self.expired_keys.expired_cursors[scope as usize] = Some(last.clone());
         }
         more
+    }
+
+    /// Returns whether `key`, which awaits deletion, may be cleared while a member is absent.
+    fn is_in_scope(&self, key: &Name, scope: Scope) -> bool {
+        let place = self.keys.store().root().children().get(key);
+        let Some(place) = place.filter(|_| scope != Scope::Nothing) else {
+            return false;
+        };
+        if !has_value(place.children()) {
+            true
+        } else if expiry_of(place.children()).is_some_and(|at| at < NEVER) {
+            scope == Scope::Values
+        } else {
+            // Without its `NEVER` record, a deadline from the absent member would expire the key.
+            !holds!("pressure-keeps-persist-records")
+        }
     }
 
     /// Deletes keys that have not been written for their prefix's idle timeout. Returns true if
@@ -268,11 +290,7 @@ impl Replica {
             now >= *end + delay && !self.idle.has_changed_after(key, clearance.since)
         };
         let idle = self.expired_keys.unchecked_idle(&self.idle, &self.peers);
-        let due: Vec<(Time, Name)> = idle
-            .take_while(is_due)
-            .take(DELETE_BATCH)
-            .cloned()
-            .collect();
+        let due: Vec<(Time, Name)> = idle.take_while(is_due).take(IDLE_BATCH).cloned().collect();
         for (_, key) in &due {
             let place = self.keys.store().root().children().get(key);
             let is_known = clearance.may_have.as_ref().zip(place);
@@ -290,7 +308,7 @@ impl Replica {
         if let Some(last) = due.last() {
             self.expired_keys.idle_cursor = Some(last.clone());
         }
-        due.len() == DELETE_BATCH
+        due.len() == IDLE_BATCH
     }
 }
 
@@ -310,10 +328,4 @@ fn has_any(key: NodeRef<'_>, known: &Context) -> bool {
         });
         found
     })
-}
-
-/// Returns how long a key must have had no visible value before this node polls the others. Members
-/// with lower names poll earlier.
-fn grace_period(config: &Config, peers: &Peers) -> Duration {
-    GRACE_PERIOD + peers.deletion_delay(config) * 5
 }

@@ -26,15 +26,20 @@
 //! five seconds for deadlines and one second for idle timeouts, and usually finds nothing left to
 //! do. While the owner of an owned key is a member, no other node deletes that key, because the
 //! owner would write it again.
+//!
+//! A replica that is short of memory [deletes sooner](pressure), and can [evict](eviction) keys
+//! before their deadline.
 
 pub(super) mod clock_exchange;
 pub(super) mod cluster_clock;
 pub(super) mod deadlines;
 pub(super) mod delete_barrier;
+pub(super) mod eviction;
 pub(super) mod expired_keys;
 pub(super) mod idle_timeouts;
 pub(super) mod local_deadlines;
 pub(super) mod owned;
+pub(super) mod pressure;
 
 use crdt_core::{Name, Timestamp, holds};
 
@@ -48,10 +53,6 @@ use crate::time::Time;
 
 /// Log filters refer to this name, so it does not follow the module path.
 const LOG_TARGET: &str = "dd_gossip::replica::expiry";
-
-/// Maximum number of keys hidden per step when many expire together. Clients are blocked during a
-/// step.
-const HIDE_BATCH: usize = 64;
 
 impl Replica {
     /// Returns the number of visible keys that have a deadline.
@@ -168,12 +169,11 @@ impl Replica {
 
     /// Returns when [`delete_expired`](Self::delete_expired) next has work to do.
     pub(crate) fn poll_expiry(&self) -> Option<Time> {
-        if self.deadlines.local().need_rewrite() {
+        if self.deadlines.local().need_rewrite() || self.must_evict() {
             return Some(Time::ZERO);
         }
         let deletes = self
-            .expired_keys
-            .next_deletion(&self.config, &self.peers, &self.deadlines, &self.idle)
+            .next_deletion()
             .map(|at| at.max(self.expired_keys.next_check()));
         let deadline = self
             .deadlines
@@ -197,14 +197,17 @@ impl Replica {
         }
         if now >= self.expired_keys.next_check() {
             let more = self.delete_due_keys(now);
-            self.expired_keys.schedule_check(now, more);
+            let later = now + self.expiry_pace().check_interval;
+            self.expired_keys
+                .schedule_check(if more { now } else { later });
         }
+        self.evict(now);
     }
 
     /// Hides a batch of keys whose deadline has passed, and notifies subscribers. If more remain,
     /// [`deadlines::Deadlines::poll_timeout`] returns a time that is already due.
     pub(crate) fn hide_expired(&mut self, now: Time) {
-        for _ in 0..HIDE_BATCH {
+        for _ in 0..self.expiry_pace().batch {
             let Some(key) = self
                 .deadlines
                 .next_passed(now, &self.cluster_clock, &self.peers)

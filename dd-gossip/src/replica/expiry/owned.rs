@@ -104,6 +104,11 @@ impl Owned {
         self.schedule_orphan_check(now, config, peers);
     }
 
+    /// Returns whether `key` is under a prefix of owned keys.
+    pub(crate) fn covers(&self, key: &[u8]) -> bool {
+        self.prefixes.iter().any(|prefix| key.starts_with(prefix))
+    }
+
     /// Returns whether this node owns `key`.
     fn is_local(&self, key: &Name, config: &Config) -> bool {
         let mut own = self.prefixes.iter();

@@ -154,17 +154,18 @@ impl Transaction<'_> {
         values.with_touched(&self.bookkeeping.touched)
     }
 
-    /// Deletes all observed values at `key`, of every type. Returns `true` if any was visible.
+    /// Deletes all observed values at `key`, of every type, even if they have expired. Returns
+    /// `true` if any was visible.
     pub fn delete(&mut self, key: &[u8]) -> bool {
         self.finish_edit(None);
         let state = self.state(key);
-        if !self.check(key) || !state.is_visible() || state.is_hidden {
+        if !self.check(key) || !state.has_value {
             return false;
         }
         if state.record.is_some() {
             self.touch(key);
         }
-        remove_values(&mut self.inner, key)
+        remove_values(&mut self.inner, key) && !state.is_hidden
     }
 
     /// Like [`delete`](Self::delete), for a key owned by another member. Writes `DELETED_BY_PEER`,
@@ -607,6 +608,7 @@ impl Replica {
             }
         }
         self.make_room_for_transactions(now);
+        self.evict(now);
         Ok(value)
     }
 }

@@ -106,8 +106,9 @@ impl Replica {
         Ok(value)
     }
 
-    /// Deletes all observed values at `key`, of every type. Returns `false`, and creates no event,
-    /// if there were none. The key can be reused immediately.
+    /// Deletes all observed values at `key`, of every type, even if they have expired. Returns
+    /// `true` if any was visible. Creates no event if there were none. The key can be reused
+    /// immediately.
     ///
     /// # Errors
     ///
@@ -117,8 +118,7 @@ impl Replica {
         check_key(key)?;
         let wall = self.cluster_clock.wall(now);
         let is_expired = wall.is_some_and(|wall| self.is_expired(key, wall));
-        // An expired key is cleaned up later, once its deadline can no longer be extended.
-        Ok(!is_expired && self.remove_key(now, key)?)
+        Ok(self.remove_key(now, key)? && !is_expired)
     }
 
     /// Removes the values at `key` without validating it.

@@ -11,14 +11,13 @@ use crdt_core::kernel::{AtomicGroup, Tombstone};
 use crdt_core::{Context, Dot, Path, ReplicaId, holds};
 
 use crate::NodeId;
-use crate::config::Config;
 use crate::keyspace::key_space::KeySpace;
 use crate::replica::Replica;
 use crate::replica::peer::Peer;
 use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peer::known::Known;
 use crate::replica::peers::Peers;
-use crate::replica::topology::regions::{REMOTE_PROPAGATION_DELAY, Regions};
+use crate::replica::topology::regions::REMOTE_PROPAGATION_DELAY;
 use crate::time::Time;
 
 /// Delay before a pass starts, so that one pass handles many tombstones.
@@ -162,14 +161,14 @@ impl Replica {
     }
 
     /// Continues the scan of atomic groups, collecting those that every peer has. Does not wait for
-    /// peers that have been away too long, nor for any peer while there are too many groups.
+    /// peers that have been away too long, for absent peers under memory pressure, nor for any peer
+    /// while there are too many groups.
     fn collect_transactions(&mut self, now: Time, max: usize) {
         let mut excess = (self.keys.store().atomic_group_count()).saturating_sub(MAX_TRANSACTIONS);
         self.tombstone_gc
             .remote_age
             .rotate(now, self.keys.context(), REMOTE_PROPAGATION_DELAY);
-        let far = (&self.regions, &self.tombstone_gc.remote_age.old);
-        let progress = PeerProgress::new(&self.config, &self.peers, far, now);
+        let progress = PeerProgress::new(self, now);
         // No need to wait for the disk: a commit holds all events up to one point in time, with or
         // without their groups.
         let may_collect = |group: &AtomicGroup| {
@@ -209,8 +208,7 @@ impl Replica {
             .inheritance_age
             .rotate(now, context, INHERITANCE_RETENTION);
         let old = &self.tombstone_gc.inheritance_age.old;
-        let far = (&self.regions, &self.tombstone_gc.remote_age.old);
-        let progress = PeerProgress::new(&self.config, &self.peers, far, now);
+        let progress = PeerProgress::new(self, now);
         let (disk, needs_snapshot) = (self.disk.kept(), Cell::new(false));
         let is_reader = self.is_reader();
         // Returns whether the tombstone of `event` may be collected.
@@ -284,16 +282,28 @@ impl Replica {
 
     /// Reports why tombstones are being kept, ignoring [`MAX_TOMBSTONES`]. O(tombstones × peers).
     pub fn tombstones_awaited(&self, now: Time) -> TombstonesAwaited {
-        let far = (&self.regions, &self.tombstone_gc.remote_age.old);
-        let progress = PeerProgress::new(&self.config, &self.peers, far, now);
-        let mut awaited = TombstonesAwaited::default();
-        for (_, tombstone) in self.keys.store().tombstones() {
-            for node in progress.missing(tombstone.dot) {
-                *awaited.by_peer.entry(node.clone()).or_default() += 1;
-            }
-            awaited.of_counters += u64::from(!progress.is_settled(self.keys.context(), &tombstone));
+        self.defer_tombstones_awaited(now)()
+    }
+
+    /// Takes a snapshot in O(peers), and returns a function that computes
+    /// [`tombstones_awaited`](Self::tombstones_awaited) from it. Call that function after releasing
+    /// any lock on the replica.
+    pub fn defer_tombstones_awaited(
+        &self,
+        now: Time,
+    ) -> impl FnOnce() -> TombstonesAwaited + use<> {
+        let progress = PeerProgress::new(self, now);
+        let store = self.state();
+        move || {
+            let mut awaited = TombstonesAwaited::default();
+            store.for_each_tombstone(|_, tombstone| {
+                for node in progress.missing(tombstone.dot) {
+                    *awaited.by_peer.entry(node.clone()).or_default() += 1;
+                }
+                awaited.of_counters += u64::from(!progress.is_settled(store.context(), &tombstone));
+            });
+            awaited
         }
-        awaited
     }
 }
 
@@ -302,7 +312,8 @@ impl Replica {
 #[non_exhaustive]
 pub struct TombstonesAwaited {
     /// The number of tombstones that each peer is not known to have. Excludes peers that have been
-    /// away for longer than [`Timing::away`](crate::Timing::away).
+    /// away for longer than [`Timing::away`](crate::Timing::away), and all absent peers under
+    /// [memory pressure](Replica::set_memory_pressure).
     pub by_peer: BTreeMap<NodeId, u64>,
     /// The number of counter tombstones that are waiting for all peers to learn of them, or for an
     /// absent node that may hold more increments.
@@ -310,26 +321,23 @@ pub struct TombstonesAwaited {
 }
 
 /// The events that peers are known to have, which determine what may be collected.
-struct PeerProgress<'a> {
+struct PeerProgress {
     own: ReplicaId,
-    known: Vec<(&'a NodeId, Option<&'a Known>)>,
+    known: Vec<(NodeId, Option<Known>)>,
     /// Up-to-date members of remote regions. They are also assumed to have the events in `old`.
-    far: Vec<(&'a NodeId, &'a Known)>,
-    old: &'a Context,
+    far: Vec<(NodeId, Known)>,
+    /// The events received at least [`REMOTE_PROPAGATION_DELAY`] ago.
+    old: Context,
     /// Each peer process with its [settled](crate::replica::peer::Process::settled) events.
-    settled: Vec<(ReplicaId, &'a Context)>,
+    settled: Vec<(ReplicaId, Context)>,
     any_member_absent: bool,
 }
 
-impl<'a> PeerProgress<'a> {
-    /// Gathers the peers to wait for. `old` holds the events received at least
-    /// [`REMOTE_PROPAGATION_DELAY`] ago.
-    fn new(
-        config: &Config,
-        peers: &'a BTreeMap<NodeId, Peer>,
-        (regions, old): (&Regions, &'a Context),
-        now: Time,
-    ) -> Self {
+impl PeerProgress {
+    /// Gathers the peers to wait for. O(peers), because clones of a context share its memory.
+    fn new(replica: &Replica, now: Time) -> Self {
+        let (config, peers) = (&replica.config, &replica.peers);
+        let waits_for_absent = !replica.is_under_pressure();
         let (mut known, mut far, mut settled) = (Vec::new(), Vec::new(), Vec::new());
         for peer in peers.values() {
             let process = match &peer.process {
@@ -337,24 +345,27 @@ impl<'a> PeerProgress<'a> {
                     continue;
                 }
                 Some(process) => Some(process),
-                None if now.since(peer.seen) < config.timing.away => None,
+                None if waits_for_absent && now.since(peer.seen) < config.timing.away => None,
                 None => continue,
             };
             if let Some(process) = process.filter(|process| !process.is_reader()) {
-                settled.push((process.replica, &process.settled));
+                settled.push((process.replica, process.settled.clone()));
             }
             match process {
-                Some(process) if regions.is_current(now, peer) => {
-                    far.push((&peer.node, &process.known));
+                Some(process) if replica.regions.is_current(now, peer) => {
+                    far.push((peer.node.clone(), process.known.clone()));
                 }
-                process => known.push((&peer.node, process.map(|process| &process.known))),
+                process => {
+                    let events = process.map(|process| process.known.clone());
+                    known.push((peer.node.clone(), events));
+                }
             }
         }
         Self {
             own: config.replica,
             known,
             far,
-            old,
+            old: replica.tombstone_gc.remote_age.old.clone(),
             settled,
             any_member_absent: peers.values().any(Peer::is_absent),
         }
@@ -363,14 +374,19 @@ impl<'a> PeerProgress<'a> {
     /// Returns whether every awaited peer has all events of `group`.
     fn all_have(&self, group: &AtomicGroup) -> bool {
         let has = |known: &Known| known.has_group(group);
-        self.known.iter().all(|(_, known)| known.is_some_and(has))
-            && (group.is_in(self.old) || self.far.iter().all(|(_, known)| has(known)))
+        self.known
+            .iter()
+            .all(|(_, known)| known.as_ref().is_some_and(has))
+            && (group.is_in(&self.old) || self.far.iter().all(|(_, known)| has(known)))
     }
 
     /// Returns the peers that are not known to have `event`.
-    fn missing(&self, event: Dot) -> impl Iterator<Item = &'a NodeId> {
+    fn missing(&self, event: Dot) -> impl Iterator<Item = &NodeId> {
         let has = move |known: &Known| known.contains(event);
-        let missing = self.known.iter().filter(move |(_, k)| !k.is_some_and(has));
+        let missing = self
+            .known
+            .iter()
+            .filter(move |(_, k)| !k.as_ref().is_some_and(has));
         let far = if self.old.contains(event) {
             &[]
         } else {
@@ -378,8 +394,8 @@ impl<'a> PeerProgress<'a> {
         };
         let far = far.iter().filter(move |(_, known)| !has(known));
         missing
-            .map(|(node, _)| *node)
-            .chain(far.map(|(node, _)| *node))
+            .map(|(node, _)| node)
+            .chain(far.map(|(node, _)| node))
     }
 
     /// Returns whether nothing concurrent with a counter's `tombstone` can still arrive: no

@@ -50,8 +50,13 @@ impl Peers {
     /// Returns how long this node defers a deletion that any member could make, so that connected
     /// members with lower names go first.
     pub(crate) fn deletion_delay(&self, config: &Config) -> Duration {
+        DELETION_STAGGER * self.deletion_turn(config)
+    }
+
+    /// Returns the number of connected members with lower names than this node.
+    pub(crate) fn deletion_turn(&self, config: &Config) -> u32 {
         let before = self.other_members().filter(|node| **node < config.node);
-        DELETION_STAGGER * before.filter(|node| self.is_up(node)).count() as u32
+        before.filter(|node| self.is_up(node)).count() as u32
     }
 }
 

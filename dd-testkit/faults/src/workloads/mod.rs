@@ -5,6 +5,7 @@ mod causal;
 mod collections;
 mod counters;
 mod hyper_log_log;
+mod memory;
 mod memory_ceiling;
 mod overload;
 mod pub_sub;
@@ -30,6 +31,7 @@ use crate::client::{Client, Interrupted, Step};
 use crate::history::History;
 use crate::world::{Phase, World};
 
+pub(crate) use memory::small_memory;
 pub(crate) use overload::overload_a_slow_link;
 pub(crate) use sessions::SESSION_TTL_SECS;
 
@@ -68,6 +70,9 @@ pub(crate) const WORKLOADS: &[(&str, Start)] = &[
     (MEMORY_CEILING, |setup| {
         start(memory_ceiling::MemoryCeiling, setup)
     }),
+    ("cache", |setup| start(memory::Cache, setup)),
+    ("full store", |setup| start(memory::FullStore, setup)),
+    ("eviction", |setup| start(memory::Eviction, setup)),
 ];
 
 /// A use of the store, with the checks of what the manual promises for it. One client per node

@@ -104,14 +104,14 @@ impl World {
                     "node {at} made an unexpected automatic write at {path:?}"
                 ));
             }
-            self.check_expired(&before, &path)?;
+            self.check_expired(at, &before, &path)?;
             self.tally.ended += 1;
         }
         Ok(())
     }
 
     /// Checks that a value that a node deleted automatically had really expired.
-    fn check_expired(&self, before: &DotStore, path: &Path) -> Result<(), String> {
+    fn check_expired(&mut self, at: usize, before: &DotStore, path: &Path) -> Result<(), String> {
         let key = before.root().get(&path[..1]);
         let key = key.ok_or("an automatic delete removed nothing")?;
         let is_word = |shape: &[u8]| shape == EXPIRY_SHAPE;
@@ -122,6 +122,14 @@ impl World {
         let expiry = LwwRegister::<u64>::view(key.children().get(EXPIRY_SHAPE));
         let ends = expiry.get().map_err(|error| error.to_string())?;
         let ends = ends.ok_or("a key without a deadline expired")?;
+        // Only a value that no absent member has may be deleted by a minority, and its deadline
+        // stays.
+        let is_whole = path.len() == 1;
+        let peers = self.nodes[at].replica.as_mut().map(|r| r.status().peers);
+        let connected = 1 + peers.iter().flatten().filter(|peer| peer.up).count();
+        if is_whole && connected * 2 < self.nodes.len() {
+            return Err(format!("{path:?} was cleared by {connected} nodes"));
+        }
         let latest = self
             .deadlines
             .iter()
@@ -131,7 +139,6 @@ impl World {
         let clocks = clocks.map(|(at, latest)| self.wall(at).max(*latest));
         let passed = clocks.filter(|wall| *wall + SLACK >= ends).count();
         // A partitioned node uses its own clock for the writes it made during the partition.
-        let is_whole = path.len() == 1;
         if passed * 2 > self.nodes.len() || !is_whole && passed > 0 {
             Ok(())
         } else {

@@ -18,6 +18,7 @@
 //! * `hostile`: a peer misbehaves.
 //! * `members`: nodes join and leave, using SWIM over the same network.
 //! * `owned`: those nodes also own keys.
+//! * `pressure`: nodes are short of memory.
 //! * `versions`: some processes run a newer version.
 //!
 //! With dynamic membership, each process computes majorities over the members it knows, and
@@ -35,6 +36,7 @@ mod network;
 pub(crate) mod op;
 mod own_events;
 mod owned;
+mod pressure;
 mod quorum;
 mod readers;
 mod versions;
@@ -171,6 +173,7 @@ tally! {
     majority_reads,
     deadlines,
     ended,
+    memory_pressures,
     joins,
     leaves,
     members_down,

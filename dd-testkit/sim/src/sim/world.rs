@@ -19,6 +19,7 @@ use crate::sim::members::Members;
 use crate::sim::network::{Arrival, Network};
 use crate::sim::op::{Call, HEIR_SEQUENCE_NUMBERS, Op, runs_of};
 use crate::sim::owned::Owned;
+use crate::sim::pressure;
 use crate::sim::quorum::{Quorum, View, majority};
 use crate::sim::readers::Reader;
 use crate::sim::versions::Versions;
@@ -50,6 +51,8 @@ pub(super) struct World {
     pub(super) hostile_done: hostile::Outcome,
     /// Key expiry state, if enabled.
     pub(super) deadlines: Option<Deadlines>,
+    /// Decides when nodes are short of memory, if enabled.
+    pub(super) pressure: Option<Rng>,
     /// Dynamic membership state, if enabled.
     pub(super) members: Option<Members>,
     pub(super) owned: Option<Owned>,
@@ -130,6 +133,7 @@ impl World {
             hostile: (options.hostile && seed.is_multiple_of(8)).then(|| Rng::new(!seed)),
             hostile_done: hostile::Outcome::default(),
             deadlines: (options.deadlines && seed % 4 == 3).then(|| Deadlines::new(seed, count)),
+            pressure: pressure::rng_for(seed),
             members,
             owned: owns.then(|| Owned::new(seed, count)),
             versions: (options.versions && seed % 5 == 4).then(|| Versions::new(seed, count)),
@@ -151,6 +155,7 @@ impl World {
             self.step()?;
             self.attack()?;
             self.maybe_change_deadline()?;
+            self.maybe_change_pressure()?;
             self.maybe_use_newer_feature()?;
             self.write_owned()?;
             self.churn_members()?;

@@ -26,7 +26,7 @@ fn traces_match_the_pinned_hashes() {
         "6: 47b3a9ee44211456",
         "4: 56368d2f39adbf14",
         "14: 33339ad0ec65f930",
-        "7: fd785ebc8c361cf8",
+        "7: c328ea2f6ab8fc21",
     ];
     assert_eq!(traces, expected);
 }
@@ -90,4 +90,13 @@ fn seeds_exercise_every_optional_feature() {
 fn replica_with_events_beyond_a_seal_is_reset() {
     let made_anew = run_all(&[8_270, 8_310]).into_iter();
     assert!(made_anew.map(|(_, tally)| tally.made_anew).sum::<u64>() > 0);
+}
+
+#[test]
+fn replicas_match_the_oracle_under_memory_pressure() {
+    // The first seed has key expiry, and so has every fourth after it.
+    let seeds: Vec<u64> = (0..16).map(|n| 11 + 13 * n).collect();
+    let tallies = run_all(&seeds).into_iter();
+    let pressures: u64 = tallies.map(|(_, tally)| tally.memory_pressures).sum();
+    assert!(pressures > 50, "{pressures}");
 }

@@ -5,6 +5,7 @@
 //! process is a local matter. See [`resident`].
 
 pub(crate) mod limit;
+mod pressure;
 pub(crate) mod resident;
 
 use std::collections::BTreeMap;
@@ -16,6 +17,7 @@ use parking_lot::Mutex;
 
 use crate::error::StoreError;
 use crate::state::memory::limit::MaxMemory;
+use crate::state::memory::pressure::Pressure;
 use crate::state::memory::resident::{Ceiling, MEASURE_INTERVAL};
 use crate::state::{Inner, nanos};
 
@@ -36,6 +38,7 @@ pub(crate) struct Memory {
     /// Updates skip the full check until this time, in nanoseconds since startup. It is 0 while
     /// writes are rejected.
     next_check_at: AtomicU64,
+    pub(crate) pressure: Pressure,
     state: Mutex<State>,
 }
 
@@ -99,6 +102,7 @@ impl Memory {
             is_reader: replica.is_reader(),
             data: AtomicU64::new(replica.data_bytes()),
             next_check_at: AtomicU64::new(0),
+            pressure: Pressure::default(),
             state: Mutex::new(State {
                 ceiling,
                 ..State::default()
@@ -149,6 +153,7 @@ impl Memory {
     /// Records the size of the stored data. Call this before releasing the lock after a write.
     pub(crate) fn record_data(&self, replica: &Replica) {
         self.data.store(replica.data_bytes(), Ordering::Relaxed);
+        self.pressure.record_replica(replica);
     }
 
     /// Returns the bytes that count towards the limit.
@@ -213,8 +218,12 @@ impl Memory {
         let Some(max) = self.limit() else { return };
         let ceiling = state.ceiling.as_mut();
         state.is_critical = ceiling.is_some_and(|ceiling| ceiling.is_critical(now));
+        self.pressure.record_usage(in_use, max);
         let counted = if self.is_reader {
             in_use.min(max)
+        } else if self.pressure.can_evict() {
+            // Eviction makes room, so there is no reason to warn or to reject writes.
+            in_use.min(max / 5 * 4)
         } else {
             in_use
         };
@@ -279,6 +288,13 @@ impl Inner {
         // Reading the data size is free, unlike the application's measure of the process.
         if now >= state.measure_at || memory.ceiling().is_some() {
             memory.measure(&self.node, now, &mut state);
+        }
+        replica.set_memory_pressure(now, memory.pressure.is_on());
+        if let Some(disk) = &self.disk
+            && state.local == Level::Out
+            && memory.pressure.take_commit(now, replica)
+        {
+            disk.request_commit();
         }
         if let Err(error) = replica.tell_out_of_memory(now, state.local == Level::Out) {
             log!(debug, %error, "failed to publish this node's memory state");

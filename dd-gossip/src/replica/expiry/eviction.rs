@@ -1,0 +1,148 @@
+//! Eviction: deletes cache keys before their deadline when the data approaches the memory limit.
+//!
+//! Victims are the keys under the configured prefixes that have a deadline, nearest deadline first.
+//! They are removed with ordinary deletes. That needs neither a clock nor the other members, and
+//! replicas that evict at the same time pick the same victims.
+//!
+//! Each eviction must lower the amount that is compared with the target. Otherwise a replica whose
+//! garbage collection is held up would evict all keys at once.
+
+use std::collections::BTreeSet;
+
+use crdt_core::{Name, PnCounter, Shape, holds};
+
+use crate::replica::Replica;
+use crate::time::Time;
+
+/// Share of the limit above which keys are evicted.
+const TARGET_PERCENT: u64 = 90;
+/// Share of the limit for the deadlines that evicted keys leave behind for a second or two.
+const DEADLINES_PERCENT: u64 = 5;
+/// Maximum number of keys evicted per step. Clients are blocked during a step.
+const EVICTION_BATCH: usize = 1024;
+
+/// The eviction settings, and the index of the keys that may be evicted.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Evictable {
+    prefixes: Vec<Name>,
+    /// The memory limit in bytes.
+    limit: u64,
+    /// The keys under `prefixes` that have a value and a deadline, ordered by the deadline. Expired
+    /// values are included, because a replica in a minority has no other way to delete them.
+    by_deadline: BTreeSet<(u64, Name)>,
+}
+
+impl Evictable {
+    /// Returns whether `key` is under one of the prefixes. Keys that start with the byte 0 or 1
+    /// belong to the store and its servers.
+    pub(super) fn covers(&self, key: &[u8]) -> bool {
+        let mut prefixes = self.prefixes.iter();
+        prefixes.any(|prefix| key.starts_with(prefix)) && key.first() > Some(&1)
+    }
+
+    /// Moves `key` from its `previous` deadline to `deadline`, or out of the index.
+    pub(super) fn update(&mut self, key: &Name, previous: Option<u64>, deadline: Option<u64>) {
+        if let Some(at) = previous {
+            self.by_deadline.remove(&(at, key.clone()));
+        }
+        if let Some(at) = deadline {
+            self.by_deadline.insert((at, key.clone()));
+        }
+    }
+
+    /// Estimates the heap size of the index. B-tree nodes are a little more than half full.
+    pub(super) fn heap_bytes(&self) -> usize {
+        self.by_deadline.len() * size_of::<(u64, Name)>() * 7 / 4
+    }
+
+    fn percent(&self, percent: u64) -> u64 {
+        self.limit / 100 * percent
+    }
+}
+
+impl Replica {
+    /// Makes this replica evict keys while its [data](Self::data_bytes) exceeds 90% of `limit`
+    /// bytes. Replaces any earlier setting. Does nothing on a read replica.
+    ///
+    /// Only keys that start with one of `prefixes` and have a deadline are evicted, nearest
+    /// deadline first. Owned keys and budgets are exempt. Takes O(keys with a deadline).
+    pub fn set_eviction(&mut self, now: Time, prefixes: Vec<Name>, limit: u64) {
+        if self.is_reader() {
+            return;
+        }
+        self.deadlines.evictable = Evictable {
+            prefixes,
+            limit,
+            by_deadline: BTreeSet::new(),
+        };
+        self.reindex_all_expiry(now);
+    }
+
+    /// Returns whether there are keys to evict when memory runs short.
+    pub fn can_evict(&self) -> bool {
+        !self.deadlines.evictable.by_deadline.is_empty()
+    }
+
+    /// Copies the eviction settings of the replica that this one replaces after a reset.
+    pub(crate) fn inherit_eviction(&mut self, now: Time, previous: &Self) {
+        let Evictable {
+            prefixes, limit, ..
+        } = &previous.deadlines.evictable;
+        self.set_eviction(now, prefixes.clone(), *limit);
+    }
+
+    /// Returns whether [`evict`](Self::evict) has work to do.
+    pub(crate) fn must_evict(&self) -> bool {
+        // The deadlines on a restarted node may have been extended or removed in the meantime.
+        if !self.can_evict() || !self.is_caught_up() {
+            return false;
+        }
+        let evictable = &self.deadlines.evictable;
+        let leaving = self.deadlines.hidden_bytes() as u64;
+        let leaving = leaving.min(evictable.percent(DEADLINES_PERCENT));
+        self.data_bytes() - leaving > evictable.percent(TARGET_PERCENT)
+    }
+
+    /// Evicts a batch of keys if the data exceeds the target.
+    pub(crate) fn evict(&mut self, now: Time) {
+        for _ in 0..EVICTION_BATCH {
+            if !self.must_evict() {
+                return;
+            }
+            // An exempt key stays out of the index until it changes, so it is examined only once.
+            if let Some((_, key)) = self.deadlines.evictable.by_deadline.pop_first()
+                && !self.is_exempt_from_eviction(&key)
+            {
+                self.evict_key(now, &key);
+            }
+        }
+    }
+
+    fn is_exempt_from_eviction(&self, key: &Name) -> bool {
+        self.owned.covers(key) || is_window_counter(key, &self.keys.shapes(key))
+    }
+
+    fn evict_key(&mut self, now: Time, key: &Name) {
+        let was_visible = self.deadlines.visible_deadline(key).is_some();
+        // Keep the deadline while there is room for it, so that a concurrent write to the key
+        // expires too.
+        let room = self.deadlines.evictable.percent(DEADLINES_PERCENT);
+        let has_room = (self.deadlines.hidden_bytes() as u64) < room;
+        let removed = match has_room && holds!("eviction-keeps-deadline") {
+            true => self.remove_key(now, key),
+            false => self.remove_at(now, std::slice::from_ref(key)),
+        };
+        match removed {
+            Ok(_) => self.counts.keys_evicted += u64::from(was_visible),
+            Err(error) => tracing::warn!(%error, "failed to evict a key"),
+        }
+    }
+}
+
+/// Returns whether `key`, which has values of `shapes`, looks like the counter of a
+/// [rate limit](crate::Budget)'s window. Deleting one would grant its units again.
+fn is_window_counter(key: &[u8], shapes: &[Shape]) -> bool {
+    let digits = key.iter().rev().take_while(|byte| byte.is_ascii_digit());
+    let (name, window) = key.split_at(key.len() - digits.count());
+    name.ends_with(b"#") && !window.is_empty() && shapes.contains(&Shape::of::<PnCounter>())
+}

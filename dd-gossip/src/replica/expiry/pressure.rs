@@ -1,0 +1,136 @@
+//! Memory pressure: the state in which a replica stops keeping garbage for absent members.
+//!
+//! Tombstones, atomic groups and expired keys normally wait for a member that is down. Under
+//! pressure, they only wait for the connected members, and the absent one catches up by
+//! reconciliation. Deleting an expired *value* can lose a key that an absent member has extended,
+//! so it needs [further conditions](ExpiredValuesKept).
+//!
+//! Pressure is local. The replica that is short of memory deletes by itself, on a faster schedule
+//! than any replica without pressure, so it does not depend on the limits or versions of its peers.
+
+use std::time::Duration;
+
+use crdt_core::holds;
+
+use crate::replica::Replica;
+use crate::replica::topology::members::DELETION_STAGGER;
+use crate::time::Time;
+
+/// Number of expired or deleted keys awaiting removal above which a replica is under
+/// [memory pressure](Replica::set_memory_pressure), even if it has no memory limit. At about 100
+/// bytes for each key, this amounts to 64 MiB.
+pub const MAX_WAITING: usize = 640 * 1024;
+
+/// The pace at which expired keys are hidden and deleted.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Pace {
+    /// Maximum number of keys per step. Clients are blocked during a step.
+    pub(crate) batch: usize,
+    /// Delay between two checks for data to delete.
+    pub(crate) check_interval: Duration,
+    /// How long a key must have had no visible value before the first member polls the others. This
+    /// is also the tolerated clock skew between members.
+    grace_period: Duration,
+    /// How much longer a member waits for each connected member with a lower name.
+    stagger: Duration,
+    /// Maximum number of such members that it waits for.
+    max_turns: u32,
+}
+
+const NORMAL: Pace = Pace {
+    batch: 64,
+    check_interval: DELETION_STAGGER,
+    grace_period: Duration::from_secs(2),
+    stagger: Duration::from_secs(5),
+    max_turns: u32::MAX,
+};
+
+/// A batch covers all keys that clients can write between two steps. Members with lower names may
+/// not be under pressure, so we wait only briefly for them.
+const UNDER_PRESSURE: Pace = Pace {
+    batch: 1024,
+    check_interval: Duration::from_millis(100),
+    grace_period: Duration::from_secs(1),
+    stagger: Duration::from_millis(500),
+    max_turns: 2,
+};
+
+/// The reason why a replica under memory pressure keeps expired values.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ExpiredValuesKept {
+    /// Fewer than half of the members are connected. The others may be extending the keys.
+    Minority,
+    /// The members' clocks disagree, and no majority decides between them.
+    ClockDisputed,
+    /// The clocks of a majority of all members have not agreed since this process started, or since
+    /// its cluster clock jumped.
+    ClockUnconfirmed,
+}
+
+impl Replica {
+    /// Sets whether this replica is short of memory.
+    ///
+    /// While it is, tombstones and expired keys no longer wait for absent members, which then catch
+    /// up by reconciliation. A key that only an absent member has extended is lost, and what that
+    /// member added to an expired or deleted key can return without a deadline.
+    pub fn set_memory_pressure(&mut self, now: Time, is_short: bool) {
+        let was_short = std::mem::replace(&mut self.is_short_of_memory, is_short);
+        if is_short && !was_short {
+            self.tombstone_gc.schedule(now, &self.keys);
+            self.expired_keys.schedule_check(now);
+        }
+    }
+
+    /// Returns why this replica keeps expired values although it is under memory pressure, or
+    /// `None` if it keeps none for that reason.
+    pub fn expired_values_kept(&self) -> Option<ExpiredValuesKept> {
+        let is_affected =
+            self.is_under_pressure() && !self.is_reader() && self.deadlines.hidden_count() > 0;
+        // With all members present, the usual rules delete expired values.
+        let is_stuck =
+            self.peers.any_member_absent() || !self.cluster_clock.allows_deletion(&self.peers);
+        self.reason_to_keep_expired_values()
+            .filter(|_| is_affected && is_stuck)
+    }
+
+    pub(crate) fn is_under_pressure(&self) -> bool {
+        let is_short = self.is_short_of_memory || self.deadlines.hidden_count() > MAX_WAITING;
+        is_short && holds!("pressure-skips-absent-members")
+    }
+
+    /// Returns why expired values that an absent member may have must not be deleted, even under
+    /// pressure.
+    pub(crate) fn reason_to_keep_expired_values(&self) -> Option<ExpiredValuesKept> {
+        let members = self.peers.member_count();
+        let others = self.peers.values();
+        let connected = 1 + others.filter(|p| p.is_counted() && !p.is_absent()).count();
+        let clock = &self.cluster_clock;
+        if members == 1 {
+            None
+        } else if 2 * connected < members && holds!("pressure-needs-half-of-members") {
+            Some(ExpiredValuesKept::Minority)
+        } else if clock.is_disputed() && holds!("pressure-needs-undisputed-clock") {
+            Some(ExpiredValuesKept::ClockDisputed)
+        } else if !clock.has_majority_agreed() && holds!("pressure-needs-agreed-clocks") {
+            Some(ExpiredValuesKept::ClockUnconfirmed)
+        } else {
+            None
+        }
+    }
+
+    pub(crate) fn expiry_pace(&self) -> Pace {
+        match self.is_under_pressure() {
+            true => UNDER_PRESSURE,
+            false => NORMAL,
+        }
+    }
+
+    /// Returns how long a key must have had no visible value before this node polls the others.
+    /// Members with lower names poll earlier.
+    pub(crate) fn grace_period(&self) -> Duration {
+        let pace = self.expiry_pace();
+        let turns = self.peers.deletion_turn(&self.config);
+        pace.grace_period + pace.stagger * turns.min(pace.max_turns)
+    }
+}

@@ -1,0 +1,215 @@
+//! Workloads that run under a small memory limit: a cache of short-lived keys, a store that fills
+//! up, and eviction.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::{SESSION_TTL_SECS, Workload};
+use crate::client::{Client, Interrupted, Step};
+use crate::history::items;
+use crate::world::{OUTAGE_SURVIVOR, Outage, SmallMemory};
+
+const CACHE_LIMIT: u64 = 1_000_000;
+const SMALL_LIMIT: u64 = 200_000;
+const EVICTION_LIMIT: u64 = 500_000;
+/// Number of permanent 10 kB values that keep the cache close to memory pressure.
+const BALLAST_KEYS: u64 = 55;
+/// Number of cache keys that all clients together write in one step each.
+const CACHE_KEYS_PER_ROUND: usize = 30;
+/// Time within which deleting data must end a refusal.
+const RESUME_TIME: Duration = Duration::from_secs(2);
+/// A TTL in seconds that outlasts every wrong clock.
+const LONG_TTL_SECS: u64 = 864_000;
+
+/// Returns the memory settings of `workload`, if it is one of these.
+pub(crate) fn small_memory(workload: &str) -> Option<SmallMemory> {
+    let (limit, evict): (u64, &'static [&'static str]) = match workload {
+        "cache" => (CACHE_LIMIT, &[]),
+        "full store" => (SMALL_LIMIT, &[]),
+        "eviction" => (EVICTION_LIMIT, &["c:"]),
+        _ => return None,
+    };
+    Some(SmallMemory { limit, evict })
+}
+
+/// Returns `None` if the command was refused for lack of memory.
+fn unless_full<T>(outcome: Step<T>) -> Step<Option<T>> {
+    match outcome {
+        Err(Interrupted::Refused(error)) if error.contains("OOM") => Ok(None),
+        outcome => outcome.map(Some),
+    }
+}
+
+/// Returns the current outage, if the client's node is part of the majority.
+fn outage_of_another(client: &Client) -> Option<Outage> {
+    let outage = client.world().outage.get();
+    outage.filter(|outage| outage.node != client.node)
+}
+
+/// Returns whether the client's node is part of a majority that knows that a member is gone.
+fn is_outage_detected(client: &Client) -> bool {
+    outage_of_another(client).is_some_and(|outage| client.world().now() >= outage.detected_at)
+}
+
+/// Returns the numbers of the keys that consist of `prefix` and a number.
+async fn numbers(client: &mut Client, prefix: &str) -> Step<BTreeSet<u64>> {
+    let keys = client.call(&format!("KEYS {prefix}*")).await?;
+    let numbers = keys.array().iter().map(|key| &key.text()[prefix.len()..]);
+    Ok(numbers.flat_map(str::parse).collect())
+}
+
+/// A cache with short TTLs stays writable while a member is gone, and an isolated node that is
+/// short of memory does not delete the sessions that the majority extends.
+pub(super) struct Cache;
+
+impl Cache {
+    async fn use_session(client: &mut Client) -> Step {
+        let added = client.recent("add").filter(|_| client.rng.chance(60));
+        let Some(added) = added else {
+            let item = client.new_item();
+            let command = format!("SET session:{item} value EX {SESSION_TTL_SECS}");
+            return unless_full(client.write("add", item, &command).await).map(drop);
+        };
+        // During other faults, this node may be the one whose extension is allowed to be lost.
+        if outage_of_another(client).is_some() {
+            let command = format!("EXPIRE session:{} {LONG_TTL_SECS}", added.item);
+            client.write("extend", added.item, &command).await?;
+        }
+        Ok(())
+    }
+}
+
+impl Workload for Cache {
+    type Session = ();
+
+    async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
+        if client.node == OUTAGE_SURVIVOR && client.call("EXISTS ballast:0").await?.item() == 0 {
+            let value = "x".repeat(10_000);
+            let commands = (0..BALLAST_KEYS).map(|key| format!("SET ballast:{key} {value}\n"));
+            unless_full(client.call(&commands.collect::<String>()).await)?;
+        }
+        let batch = client.rng.next_u64() as u32;
+        let keys = 0..CACHE_KEYS_PER_ROUND / client.world().size;
+        let commands = keys.map(|key| format!("SET c:{batch}:{key} value EX 1\n"));
+        let written = unless_full(client.call(&commands.collect::<String>()).await)?;
+        if is_outage_detected(client) {
+            client.expect(written.is_some(), "refused with a member down", batch);
+            client.world().count("cache writes during an outage", 1);
+        }
+        if client.rng.chance(30) {
+            Self::use_session(client).await?;
+        }
+        Ok(())
+    }
+
+    async fn check(&self, client: &mut Client, (): &mut ()) -> Step {
+        let present = numbers(client, "session:").await?;
+        let extended = client.history.surely_changed("extend");
+        client.expect_none("lost an extended session", &extended - &present);
+        client.call("SET last value").await.map(drop)
+    }
+
+    async fn burst(&self, client: &mut Client, session: &mut ()) -> Step {
+        self.step(client, session).await
+    }
+}
+
+/// One client fills the store with tiny values. Deleting half of them must end the refusal.
+pub(super) struct FullStore;
+
+impl FullStore {
+    /// Fills the store, deletes every second key, and returns whether writes resume in time.
+    async fn fill_and_delete(client: &mut Client) -> Step<bool> {
+        const BATCH: u64 = 100;
+        let mut is_full = false;
+        // Every key takes more than 10 bytes.
+        for _ in 0..SMALL_LIMIT / 10 / BATCH {
+            let first = u64::from(client.rng.next_u64() as u32);
+            let commands = (first..first + BATCH).map(|key| format!("SET k:{key} 1\n"));
+            is_full = unless_full(client.call(&commands.collect::<String>()).await)?.is_none();
+            if is_full {
+                break;
+            }
+        }
+        client.expect(is_full, "the limit was not enforced", ());
+        let keys = numbers(client, "k:").await?.into_iter().step_by(2);
+        let commands = keys.map(|key| format!("DEL k:{key}\n"));
+        client.call(&commands.collect::<String>()).await?;
+        sleep(RESUME_TIME).await;
+        Ok(unless_full(client.call("SET probe 1").await)?.is_some())
+    }
+}
+
+impl Workload for FullStore {
+    type Session = ();
+
+    async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
+        let is_checked = is_outage_detected(client);
+        if client.node != OUTAGE_SURVIVOR || !is_checked && !client.rng.chance(5) {
+            return Ok(());
+        }
+        let has_resumed = Self::fill_and_delete(client).await?;
+        if is_checked && is_outage_detected(client) {
+            client.expect(has_resumed, "deleting did not end the refusal", ());
+            client.world().count("refusals during an outage", 1);
+        }
+        Ok(())
+    }
+
+    async fn check(&self, client: &mut Client, (): &mut ()) -> Step {
+        if client.node == OUTAGE_SURVIVOR {
+            // The two sides of a partition may each have filled the store.
+            client.call("FLUSHALL").await?;
+            let has_resumed = Self::fill_and_delete(client).await?;
+            client.expect(has_resumed, "deleting did not end the refusal", ());
+        }
+        Ok(())
+    }
+
+    async fn burst(&self, client: &mut Client, session: &mut ()) -> Step {
+        self.step(client, session).await
+    }
+}
+
+/// Clients write several times the limit under an evictable prefix. No write is refused, other keys
+/// stay, and so does most of the cache.
+pub(super) struct Eviction;
+
+impl Eviction {
+    const VALUE_SIZE: usize = 2_000;
+}
+
+impl Workload for Eviction {
+    type Session = ();
+
+    async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
+        let (key, value) = (client.rng.next_u64(), "x".repeat(Self::VALUE_SIZE));
+        let command = format!("SET c:{key} {value} EX {}", 2 * LONG_TTL_SECS);
+        client.call(&command).await?;
+        let item = client.new_item();
+        let (kind, command) = match client.rng.below(30) {
+            0 => ("lock", format!("SET lock:{item} 1 EX {LONG_TTL_SECS}")),
+            1 => ("persistent", format!("SET c:persistent:{item} 1")),
+            _ => return Ok(()),
+        };
+        client.write(kind, item, &command).await.map(drop)
+    }
+
+    async fn check(&self, client: &mut Client, (): &mut ()) -> Step {
+        for (kind, prefix) in [("lock", "lock:"), ("persistent", "c:persistent:")] {
+            let present = numbers(client, prefix).await?;
+            let written = items(client.history.durable(kind));
+            client.expect_none("evicted another key", &written - &present);
+        }
+        let cached = (numbers(client, "c:").await?.len() * Self::VALUE_SIZE) as u64;
+        let expected = EVICTION_LIMIT / 2..EVICTION_LIMIT;
+        client.expect(expected.contains(&cached), "wrong cache size", cached);
+        Ok(())
+    }
+
+    async fn burst(&self, client: &mut Client, session: &mut ()) -> Step {
+        self.step(client, session).await
+    }
+}

@@ -1,0 +1,32 @@
+//! Memory pressure, enabled in some runs. Nodes become short of memory and recover at random.
+//!
+//! They then drop tombstones, transactions and expired keys without waiting for absent members. All
+//! checks of the oracle still apply, and so do those on key expiry.
+
+use dd_testkit::Rng;
+
+use crate::sim::world::World;
+
+/// Returns the source of randomness for memory pressure, if the run for `seed` has any.
+pub(super) fn rng_for(seed: u64) -> Option<Rng> {
+    matches!(seed % 13, 5 | 11).then(|| Rng::new(seed.rotate_left(16)))
+}
+
+impl World {
+    /// Occasionally switches a node's memory pressure on or off.
+    pub(super) fn maybe_change_pressure(&mut self) -> Result<(), String> {
+        let Some(rng) = &mut self.pressure else {
+            return Ok(());
+        };
+        if !rng.chance(20) {
+            return Ok(());
+        }
+        let (at, is_short) = (rng.below(self.nodes.len()), rng.chance(75));
+        let Some(replica) = &mut self.nodes[at].replica else {
+            return Ok(());
+        };
+        replica.set_memory_pressure(self.now, is_short);
+        self.tally.memory_pressures += u64::from(is_short);
+        self.pump(at, "memory pressure")
+    }
+}
