@@ -69,7 +69,14 @@ impl Node {
     }
 
     async fn cluster<const N: usize>(names: [&str; N], limit: usize) -> [Self; N] {
-        let network = MemoryNetwork::new();
+        Self::cluster_on(&MemoryNetwork::new(), names, limit).await
+    }
+
+    async fn cluster_on<const N: usize>(
+        network: &MemoryNetwork,
+        names: [&str; N],
+        limit: usize,
+    ) -> [Self; N] {
         let ids: [NodeId; N] = names.map(|name| name.parse().unwrap());
         let mut nodes = Vec::new();
         for id in &ids {
@@ -203,7 +210,6 @@ async fn large_commands_fail_without_effect_and_small_ones_succeed() {
         "SPOP set 400",
         "GETDEL string",
         "SRANDMEMBER set -100000",
-        "ZRANK zset 1x",
         "ZUNIONSTORE to 1 zset",
         "ZRANGESTORE to zset 0 -1",
         "SUNIONSTORE to set",
@@ -447,4 +453,45 @@ async fn messages_do_not_take_a_nearly_full_cluster_over_its_limit() {
         assert!(node.data() < 4 * MB);
         assert_eq!(client.ask("SET key value"), "+OK");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_publish_rolls_back_its_script() {
+    let nodes = Node::cluster(["a", "b"], MB).await;
+    let mut client = nodes[0].connect();
+    assert_eq!(client.ask("RPUSH jobs job"), ":1");
+    let script = b"redis.call('LPOP', 'jobs') redis.call('PUBLISH', 'news', ARGV[1])";
+    let reply = client.ask_bytes(&[b"EVAL", script, b"0", &vec![b'x'; 200 * KB]]);
+    assert_starts(&reply, MESSAGES_FULL);
+    assert_eq!(client.ask("LLEN jobs"), ":1");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_stream_read_skips_no_late_entries() {
+    let network = MemoryNetwork::new();
+    let [a, b] = Node::cluster_on(&network, ["a", "b"], 100 * MB).await;
+    let (mut reader, mut writer) = (a.connect(), b.connect());
+    network.cut(a.store.node(), b.store.node());
+    let large = vec![b'x'; 400 * KB];
+    writer.ask_bytes(&[b"XADD", b"s", b"1-0", b"late", &large]);
+    reader.ask("XADD s 9-0 early x");
+    assert!(reader.ask("XREAD STREAMS s 0").contains("9-0"));
+    network.heal(a.store.node(), b.store.node());
+    assert_eq!(writer.ask("WAIT 1 50000"), ":1");
+
+    a.leave_room(KB).await;
+    assert_starts(&reader.ask("XREAD STREAMS s 9-0"), NO_ROOM);
+    a.set_resident(0).await;
+    assert!(reader.ask("XREAD STREAMS s 9-0").contains("late"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_sorted_set_can_be_drained_until_memory_is_critical() {
+    let node = Node::alone(100 * MB).await;
+    let mut client = node.connect();
+    store_collections(&mut client);
+    node.set_resident(CEILING).await;
+    assert_starts(&client.ask("ZPOPMIN zset"), NO_ROOM);
+    node.leave_room(KB).await;
+    assert_starts(&client.ask("ZPOPMIN zset"), "*[");
 }

@@ -145,11 +145,15 @@ impl StreamRead {
             return Ok(false);
         }
         reply_streams_header(found.len(), reply);
-        for (name, stream, mut position, from, entries) in found {
+        for (name, _, _, _, entries) in &found {
             reply_stream_header(name, entries.len(), reply);
             entries
                 .iter()
                 .try_for_each(|entry| reply_entry(entry, reply))?;
+        }
+        // Only advance once the whole reply is written, or a retry would skip late entries.
+        reply.take_refusal()?;
+        for (name, stream, mut position, from, entries) in found {
             position.advance(&stream, &entries, &horizon)?;
             let last = entries.last().map_or(Id::default(), |entry| entry.id);
             self.recent.record(name, from, last, &position);

@@ -33,7 +33,7 @@ fn send(
         // The quota only knows this node's limit, and another member's may be lower.
         if let Err(error @ StoreError::OutOfMemory { .. }) = shared.store.by_bytes().check_memory()
         {
-            return Err(error.into());
+            return Err(ErrorReply::from(error).aborting_transaction());
         }
         shared
             .message_quota

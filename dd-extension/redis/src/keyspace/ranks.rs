@@ -11,7 +11,7 @@ use crdt_core::kernel::{Node, NodeRef};
 use crdt_core::{CowMap, Crdt, Group, Measure, Name};
 use parking_lot::Mutex;
 
-use crate::memory::{Memory, Meter};
+use crate::memory::{Memory, SMALL};
 use crate::protocol::error_reply::ErrorReply;
 use crate::types::{RedisSortedSet, ScoreView, score};
 
@@ -183,10 +183,15 @@ impl Index {
         };
         let [new, old] =
             [&now, &previous].map(|node| RedisSortedSet::view(node.as_ref().map(Node::as_ref)));
-        let mut added = Meter::default();
+        let mut unchecked_bytes = 0;
         for (member, new, old) in new.differences(&old) {
             if old.is_none() {
-                added.add(memory, size_of::<Ranked>() + member.len())?;
+                unchecked_bytes += size_of::<Ranked>() + member.len();
+            }
+            // Small commands such as `ZPOPMIN` need the index too, so it takes no reservation.
+            if unchecked_bytes > SMALL {
+                unchecked_bytes = 0;
+                memory.check_not_critical()?;
             }
             if let Some(view) = old {
                 ranks.0.remove(&ranked(&member, &view)?);

@@ -44,6 +44,14 @@ impl Memory {
         }
     }
 
+    /// Fails if the process is so close to its ceiling that it sheds load.
+    pub(crate) fn check_not_critical(&self) -> Result<(), NoRoom> {
+        match &self.0 {
+            Some(store) if store.is_memory_critical() => Err(NoRoom),
+            _ => Ok(()),
+        }
+    }
+
     /// Returns the size of the largest reservation that would succeed.
     pub(crate) fn reservable(&self) -> usize {
         let bytes = self.0.as_ref().map_or(u64::MAX, ByteStore::reservable);

@@ -25,7 +25,8 @@ const RECOUNT_MS: u64 = 20;
 const FULL: ErrorReply = ErrorReply::from_static(
     "OOM the messages of the last 15 seconds fill the memory available for pub/sub: publish less, \
      delete data, or raise the memory limit",
-);
+)
+.aborting_transaction();
 
 /// Decides whether there is room for another message.
 #[derive(Default)]
