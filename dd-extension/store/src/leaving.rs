@@ -5,7 +5,7 @@ use crate::api::quorum::BarrierError;
 use crate::cluster::Cluster;
 
 impl Cluster {
-    /// Like [`leave`](Self::leave), but only if another member confirms that it has all the data in
+    /// Like [`leave`](Self::leave), but only if a majority confirms that it has all the data in
     /// `store`, this node's store. Stop writing first, because later writes are not checked.
     ///
     /// # Errors

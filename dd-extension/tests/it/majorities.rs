@@ -136,3 +136,27 @@ async fn static_peer_list_confirms_before_any_node_votes() {
     soon(a.store.confirmed(MAJORITY)).await.unwrap();
     assert!(!votes(&a));
 }
+
+#[tokio::test(start_paused = true)]
+async fn two_partitioned_nodes_cannot_hand_over_to_each_other() {
+    let network = MemoryNetwork::new();
+    let [a, _b, _c] = three_voters(&network).await;
+    let (d, e) = (join(&network, "d", 1).await, join(&network, "e", 1).await);
+    until(|| {
+        [&a, &d, &e]
+            .iter()
+            .all(|node| node.cluster.members().len() == 5)
+    })
+    .await;
+    let (minority, majority) = (["d", "e"], ["a", "b", "c"]);
+    links(&minority, &majority, |a, b| network.cut(&id(a), &id(b)));
+    d.store.update(&HITS, |hits| hits.add(1)).unwrap();
+    let outcome = d.store.handed_over().await;
+    assert!(
+        matches!(outcome, Err(BarrierError::TimedOut { .. })),
+        "{outcome:?}"
+    );
+    links(&minority, &majority, |a, b| network.heal(&id(a), &id(b)));
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    assert_eq!(d.store.handed_over().await, Ok(()));
+}

@@ -14,7 +14,7 @@ fn leave_is_refused_until_forced_while_no_member_has_the_writes() {
     assert!(b.ask("add hits 1").starts_with("ok"));
     let refusal = b.ask("leave");
     assert!(
-        refusal.starts_with("error this node has not left, because no other member"),
+        refusal.starts_with("error this node has not left, because too few members"),
         "{refusal}"
     );
     assert!(refusal.contains("--force"), "{refusal}");

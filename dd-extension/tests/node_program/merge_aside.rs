@@ -21,6 +21,8 @@ fn the_status_names_a_command_that_merges_a_set_aside_file() {
         String::from_utf8(output.stdout).unwrap()
     };
     assert!(ask(&["status"]).contains("dd-node merge-aside --data"));
+    let refusal = a.ask("leave");
+    assert!(refusal.contains("merge-aside"), "{refusal}");
     assert_eq!(ask(&["merge-aside", "--dry-run"]), "hits\n");
     assert_eq!(a.ask("get hits"), "ok pn_counter 4");
     assert_eq!(ask(&["merge-aside"]), "hits\n");

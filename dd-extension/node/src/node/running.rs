@@ -19,6 +19,9 @@ use crate::config::redis::RedisArgs;
 use crate::config::secrets;
 use crate::error::Failure;
 
+const SET_ASIDE: &str = "this node has not left, because it has the only copy of writes that it set \
+                         aside. Run `dd-node merge-aside` first, or use `leave --force` and lose them";
+
 /// The log target. Users name it in their filters, so it does not follow the module path.
 const LOG_TARGET: &str = "dd_node::running";
 /// Maximum time to wait for a removal to appear in the member list.
@@ -66,12 +69,17 @@ impl Running {
 
     /// Leaves the cluster permanently. The caller should then call [`request_exit`](Self::end).
     ///
-    /// Without `force`, fails unless another member has confirmed all of this node's data.
+    /// Without `force`, fails unless a majority has confirmed all of this node's data, and
+    /// no set-aside writes are waiting to be merged.
     pub(crate) async fn leave(&self, force: bool) -> Result<(), Failure> {
         if force {
             self.stop_redis();
             self.cluster.leave().await;
             return Ok(());
+        }
+        let disk = self.store.status()?.disk;
+        if disk.is_some_and(|disk| !disk.set_aside.is_empty()) {
+            return Err(SET_ASIDE.into());
         }
         // Check before disconnecting Redis clients, so that a refusal leaves the node serving.
         self.store.handed_over().await.map_err(explain_refusal)?;
@@ -203,8 +211,8 @@ impl Running {
 fn explain_refusal(error: BarrierError) -> String {
     match error {
         BarrierError::TimedOut { .. } => {
-            "this node has not left, because no other member has confirmed all of its data. Try \
-             again when a member is reachable, or use `leave --force` and lose the writes that \
+            "this node has not left, because too few members have confirmed all of its data. Try \
+             again when a majority is reachable, or use `leave --force` and lose the writes that \
              only this node has"
                 .to_owned()
         }

@@ -62,7 +62,7 @@ pub(crate) enum AdminCommand {
     /// Makes the running node hand over its data, leave the cluster permanently and stop. If
     /// restarted with the same data directory, it waits until it is given --rejoin
     Leave {
-        /// Leave even if no other member has confirmed all of this node's data
+        /// Leave even if no majority has confirmed all of this node's data
         #[arg(long)]
         force: bool,
         #[command(flatten)]

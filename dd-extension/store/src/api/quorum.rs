@@ -316,8 +316,9 @@ impl Store {
         guard.answered(|nodes| consistency.needed(nodes)).await
     }
 
-    /// Waits until another member has confirmed all of this node's data, including writes from
-    /// before its last restart.
+    /// Waits until a majority of the members, counting this one, has confirmed all of this node's
+    /// data, including writes from before its last restart. One other member would not be enough,
+    /// because two partitioned nodes that leave together would confirm each other.
     ///
     /// Call this before [`Cluster::leave`](crate::Cluster::leave) to check whether leaving would
     /// lose data, or use [`Cluster::try_leave`](crate::Cluster::try_leave).
@@ -328,17 +329,15 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// Returns [`BarrierError::TimedOut`] if no member confirmed in time, [`BarrierError::Store`]
+    /// Returns [`BarrierError::TimedOut`] if too few members confirmed in time, [`BarrierError::Store`]
     /// if the store has stopped, and [`BarrierError::TooMany`] if too many barriers are waiting.
     pub async fn handed_over(&self) -> Result<(), BarrierError> {
         let permit = self.inner.write_permits.read().await;
         let events = self.token()?.0;
         drop(permit);
         let holders = |replica: &Replica| {
-            let is_safe = replica.is_reader()
-                || replica.nodes() == 1
-                || events.is_empty()
-                || replica.is_held_by_member(&events);
+            let is_safe =
+                replica.is_reader() || events.is_empty() || replica.is_held_by_majority(&events);
             is_safe
                 .then(|| replica.node().clone())
                 .into_iter()

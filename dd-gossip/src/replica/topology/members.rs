@@ -139,10 +139,13 @@ impl Replica {
         self.peers.values().any(|peer| peer.may_return)
     }
 
-    /// Returns true if another member is connected and has reported that it has all of `events`.
-    pub fn is_held_by_member(&self, events: &Context) -> bool {
+    /// Returns true if the connected members that have reported having all of `events` form a
+    /// majority together with this node.
+    pub fn is_held_by_majority(&self, events: &Context) -> bool {
         let members = self.peers.values().filter(|peer| peer.member);
-        let mut processes = members.filter_map(|peer| peer.process.as_ref());
-        processes.any(|process| !process.is_reader() && process.known.has_all(events))
+        let processes = members.filter_map(|peer| peer.process.as_ref());
+        let holders =
+            processes.filter(|process| !process.is_reader() && process.known.has_all(events));
+        2 * (holders.count() + 1) > self.nodes()
     }
 }
