@@ -141,8 +141,9 @@ impl Cursor<'_> {
         }
     }
 
-    /// Creates an event that adds a unit value at the child `name`, unless that child already has a
-    /// live entry of its own. Returns `true` if an event was created.
+    /// Creates an event that adds a value without a payload (`Value::Unit`) at the child `name`,
+    /// unless that child already has a live entry of its own. Returns `true` if an event was
+    /// created.
     pub fn fill(&mut self, name: &Name) -> bool {
         if !self.tx.check(&self.path, Some(name), 0) {
             return false;
@@ -194,8 +195,8 @@ impl Cursor<'_> {
         if is_leaf { is_live } else { self.remove() }
     }
 
-    /// Creates an event that adds `n` to this replica's counter run. The total is clamped to
-    /// ±[`MAX_TOTAL`](crate::kernel::MAX_TOTAL).
+    /// Creates an event that adds `n` to this replica's counter run (its share of the counter). The
+    /// total is clamped to ±[`MAX_TOTAL`](crate::kernel::MAX_TOTAL).
     pub fn count(&mut self, n: i128) {
         if !self.tx.check(&self.path, None, 0) || self.inherit(n) {
             return;
@@ -214,8 +215,9 @@ impl Cursor<'_> {
         });
     }
 
-    /// Adds `n` by starting an heir's run, which takes over the runs of this node's earlier
-    /// incarnations and our own current run.
+    /// Adds `n` by starting a new counter run (this replica's share of the counter). The new run is
+    /// an *heir*: it takes over the runs of this node's earlier incarnations and our own current
+    /// run.
     ///
     /// Returns `false` without doing anything if there are no earlier runs, or if they cannot be
     /// [inherited](Transaction::inherit_up_to) yet.

@@ -1,7 +1,7 @@
 //! Garbage collection of tombstones and atomic groups.
 //!
 //! The caller decides which of them every replica has seen. This module drops those and raises the
-//! floor.
+//! floor, which records the newest collected event of each origin.
 
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
@@ -25,8 +25,9 @@ impl DotStore {
 
     /// Collects tombstones, raises the floor, and returns the number collected.
     ///
-    /// A tombstone is collected if our context includes everything that it saw, and `stable`
-    /// confirms that every other replica has it.
+    /// A tombstone is garbage-collected if our context includes everything that the removal saw,
+    /// and `stable` confirms that every other replica has the tombstone. The floor records the
+    /// newest collected event of each origin.
     pub fn forget(&mut self, stable: impl FnMut(&Context, &Path, &Tombstone) -> bool) -> usize {
         self.collect_some_tombstones(&[], usize::MAX, stable).0
     }
@@ -75,8 +76,8 @@ impl DotStore {
         (dropped.len(), next)
     }
 
-    /// Clears the recent paths once no tombstones remain. All other replicas have seen the removals
-    /// by then, so none will ask for these paths again.
+    /// Clears the index of recently changed paths once no tombstones remain. All other replicas
+    /// have seen the removals by then, so no replica will ask for these paths again.
     fn release_recent_paths(&mut self) {
         if self.tombstone_count() == 0 {
             self.clear_recent_paths();
@@ -125,8 +126,9 @@ impl DotStore {
     /// Collects atomic groups and returns the number collected.
     ///
     /// A group is collected if we have seen all its events, and `stable` confirms that every other
-    /// replica has too. Also raises the floor, so that a replica that is nevertheless missing one
-    /// of the events receives the whole state atomically.
+    /// replica has too. Also raises the floor (the newest collected event of each origin), so that
+    /// a replica that is nevertheless missing one of the events receives the whole state
+    /// atomically.
     pub fn collect_atomic_groups(&mut self, stable: impl FnMut(&AtomicGroup) -> bool) -> usize {
         self.collect_some_atomic_groups(None, usize::MAX, stable).0
     }

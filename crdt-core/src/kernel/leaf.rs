@@ -21,7 +21,7 @@ impl Transaction<'_> {
     ///
     /// Calls `write` with the node, if it is live, and a callback that creates the event. Returns
     /// `false` without doing anything if the fast path does not apply: the path has events above
-    /// it, descendants, counter runs, or removals of other origins' events.
+    /// it, descendants, counter values, or removals of other origins' events.
     pub(super) fn write_leaf(
         &mut self,
         path: &Path,
@@ -37,8 +37,9 @@ impl Transaction<'_> {
                 is_own &= other.origin == event.origin;
                 is_plain &= other.is_plain();
             }
-            // A sealed origin needs the slow path: the tombstone refers to the last sealed
-            // incarnation of that node, which may not be in the origin table yet.
+            // An origin that is sealed (recorded as departed for good) needs the slow path: the
+            // tombstone refers to the last sealed incarnation of that node, which may not be in the
+            // origin table yet.
             let is_unsealed = |other: Event<'_>| {
                 let origin = rewrite.tables.origin(other.origin);
                 !rewrite.context.is_sealed(origin)

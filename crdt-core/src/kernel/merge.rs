@@ -1,7 +1,7 @@
 //! State-based merge of two whole stores, which walks both trees in lockstep and builds a new one.
 //!
-//! This implements [`Causal::merge`](crate::Causal::merge). Replicas in a cluster exchange units
-//! instead, and merge them with [`DotStore::apply`].
+//! This implements [`Causal::merge`](crate::Causal::merge). Replicas in a cluster exchange deltas
+//! (`Unit`) instead, and merge them with [`DotStore::apply`].
 //!
 //! A live dot survives if the other side either has it too or has not seen it, and if no tombstone
 //! on either side covers it. A tombstone from the other side is copied if we have not seen its
@@ -173,8 +173,8 @@ impl<'a> Merge<'a> {
         self.builders.push(builder);
     }
 
-    /// The fast path for a leaf that has only unit values, such as a set element. Packs the merged
-    /// leaf into `self.unit`, or returns `false` if the fast path does not apply.
+    /// The fast path for a leaf that has only values without a payload, such as a set element.
+    /// Packs the merged leaf into `self.unit`, or returns `false` if the fast path does not apply.
     fn units(&mut self, mine: Option<NodeRef<'a>>, theirs: Option<NodeRef<'a>>) -> bool {
         let is_leaf = |side: &NodeRef<'_>| !side.has_any_children();
         if !self.removals.is_empty() || !mine.iter().chain(&theirs).all(is_leaf) {
@@ -378,10 +378,11 @@ impl<'a> Merge<'a> {
         }
     }
 
-    /// Merges the counter runs of each origin, then applies the tombstones' cuts.
+    /// Merges the counter runs (per-replica totals) of each origin, then subtracts the increments
+    /// that the tombstones removed.
     fn join_runs(&self, merged: &mut [Merged<'a>]) {
         for group in merged.chunk_by_mut(|one, next| one.event.origin == next.event.origin) {
-            // Each side has at most one run per origin.
+            // Each side has at most one counter run (running total) per origin.
             let (mut ours, mut others) = (None, None);
             for (at, one) in group.iter().enumerate() {
                 if let Some(ValueRef::Run(run)) = one.event.value {

@@ -25,8 +25,8 @@ const SKIPS_PER_VISIT: usize = 16;
 struct MissingEvents {
     /// The missing events of each origin, sorted by origin index.
     missing: Vec<MissingRange>,
-    /// Remaining budget, in skipped subtrees. At zero, the filter selects the next subtree
-    /// regardless of its contents.
+    /// Remaining work budget, where skipping one subtree costs 1. At zero, the filter selects the
+    /// next subtree regardless of its contents.
     left: Cell<usize>,
 }
 
@@ -52,8 +52,8 @@ impl MissingEvents {
                 firsts.push((number, origin, first));
             }
         }
-        // All events of a sealed incarnation count as seen here, so a peer without the seal may be
-        // missing any of them.
+        // All events of a sealed (departed) incarnation count as seen here. A peer that has not
+        // sealed that incarnation may be missing any of them.
         if !context.has_seals_in(peer) {
             for (number, origin) in (0..).zip(tables.origins()) {
                 if context.is_sealed(origin) && !peer.is_sealed(origin) {
@@ -357,10 +357,11 @@ mod tests {
         a.track_recent_paths();
         b.track_recent_paths();
         let (mut seen, mut views, mut index_hits) = (Vec::new(), Vec::new(), 0);
-        // Write more events than the two lists can hold.
+        // Write more events than the two generations of the recent-paths index can hold.
         for from in (50..20_000).step_by(300) {
             seen.push(a.context().clone());
-            // Take a snapshot, as every push does. This ends the current list segment.
+            // Take a snapshot, as every push does. This ends the current segment of the
+            // recent-paths index.
             views.push(a.clone());
             write(&mut a, from..from + 300);
             let mut unit = UnitBuilder::new(&a, b.context());

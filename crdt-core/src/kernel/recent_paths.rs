@@ -62,7 +62,8 @@ impl RecentPaths {
     /// Records the paths of new events. Each path is paired with the event's dot, or with a later
     /// dot from the same origin that arrives along with it.
     ///
-    /// `context` may already include these events. `seen` converts it to the context before them.
+    /// `context` may already include these events. `seen` converts `context` to what it was before
+    /// they arrived.
     pub(super) fn record<'p>(
         &mut self,
         context: &Context,

@@ -23,7 +23,7 @@ pub struct ComparisonPart {
     /// The sender's live dots that are already in the receiver's context.
     pub kept: Context,
     /// The live dots, tombstones and atomic groups that the receiver is missing, plus the counter
-    /// runs that have a cut.
+    /// runs (per-replica totals) that were partly removed.
     pub unit: Unit,
 }
 
@@ -53,7 +53,7 @@ impl Comparison {
         &self.kept
     }
 
-    /// Returns the staged units.
+    /// Returns the deltas that have been staged for the commit.
     pub fn units(&self) -> &[Unit] {
         &self.units
     }
@@ -179,9 +179,9 @@ impl DotStore {
             matches!(entry.map(|entry| entry.value), Some(ValueRef::Run(_)))
         };
         let is_dead = |(path, dot): &(Path, Dot)| {
-            // If the sender sent a later version of a run, we merge the two instead of removing
-            // ours. The sender can also send an earlier version, if one of its seals covers events
-            // that it never received.
+            // If the sender sent a later version of a counter run (one replica's total), we merge
+            // the two instead of removing ours. The sender can also send an earlier version, if it
+            // has sealed an incarnation and so counts events as seen that it never received.
             let newest = runs.get(&(path, dot.replica));
             let joined = newest.is_some_and(|newest| *newest > dot.seq) && is_run(path, *dot);
             holds!("reconciliation-removes-dropped-events") && !received.contains(*dot) && !joined

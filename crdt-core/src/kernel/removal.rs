@@ -18,8 +18,9 @@ use crate::kernel::tree::walk::{LazyPath, Visit, WalkFilter, visit_all};
 use crate::kernel::value::{EntryRef, Run, ValueRef};
 use crate::{Context, Dot, ReplicaId, holds};
 
-/// While a removal gathers the cuts of counter runs, it deduplicates them whenever their number has
-/// doubled, but not before there are twice this many.
+/// Lower bound on the threshold for deduplicating cuts (the removed parts of counter runs). A
+/// removal that gathers cuts deduplicates them whenever their number has doubled, but not before
+/// there are twice this many.
 pub(super) const MIN_DEDUP_THRESHOLD: usize = 1024;
 
 /// The node at a path, live or not, and the tombstones above it. Usually there are no such
@@ -56,7 +57,7 @@ impl PathLookup<'_> {
     }
 
     /// Notifies `observer` that all live entries below `path` are about to be removed. Returns the
-    /// amount to add to the store's sum.
+    /// amount to add to the store's checksum.
     pub(super) fn report_removed_descendants(
         &self,
         path: &[Name],
@@ -114,7 +115,8 @@ impl DotStore {
         PathLookup { node, above }
     }
 
-    /// Computes the `seen` context and the cuts for a new removal at `path`.
+    /// Computes the `seen` context and the cuts (the counter increments to remove) for a new
+    /// removal at `path`.
     ///
     /// The context is the store's own, restricted to the origins that have anything at or below the
     /// path, or that appear in a tombstone above it. The cuts cover the counter runs at and below
@@ -130,7 +132,8 @@ impl DotStore {
             };
             let here = tombstone.cuts.iter().filter(|(key, _)| is_here(key));
             cuts.extend(here.map(|(key, cut)| (key.clone(), *cut)));
-            // Many tombstones may cut the same runs, so deduplicate periodically.
+            // Many tombstones may remove increments from the same counter runs, so deduplicate the
+            // list periodically.
             if cuts.len() > 2 * dedup_threshold {
                 join_cuts(cuts);
                 dedup_threshold = cuts.len().max(MIN_DEDUP_THRESHOLD);
@@ -264,10 +267,12 @@ impl DotStore {
         });
     }
 
-    /// Returns the cuts to carry over from inherited runs to heirs' runs.
+    /// Returns the cuts (removed counter increments) to carry over from inherited counter runs to
+    /// their heirs, the runs that took them over.
     ///
-    /// For an ordinary `tombstone`, these are its cuts applied to the existing heirs. For an heir's
-    /// tombstone, they come from the removals that arrived before it.
+    /// For an ordinary `tombstone`, these are its own cuts, applied to the existing heirs. For the
+    /// tombstone of an event that started an heir, they come from the removals that arrived before
+    /// that event.
     pub(super) fn carried_cuts(&self, path: &[Name], tombstone: &Tombstone) -> Vec<(CutKey, Cut)> {
         let starts_heir_run = tombstone.starts_heir_run();
         let mut carried = Vec::new();
@@ -307,7 +312,7 @@ impl DotStore {
         });
     }
 
-    /// Applies `cut` to the run `key`, if that run exists.
+    /// Removes the increments that `cut` covers from the counter run `key`, if that run exists.
     pub(super) fn cut(&mut self, key: &CutKey, cut: Cut, observer: &mut dyn ChangeObserver) {
         let node = self.root.get(&key.path);
         let Some((dot, run)) = node.and_then(|node| node.run(key.replica)) else {
@@ -447,8 +452,8 @@ pub(super) fn event_after_removal<'a>(
     event
 }
 
-/// Applies the cuts in `removals`, the tombstones at and above `path`, to `run`. This includes cuts
-/// of the runs that it inherited.
+/// Removes from the counter run `run` the increments that `removals`, the tombstones at and above
+/// `path`, have removed. This includes increments of the earlier runs that `run` inherited.
 pub(super) fn apply_cuts(removals: &[Tombstone], path: &[Name], dot: Dot, run: &mut Run) {
     let heir = removals.iter().find(|tombstone| {
         tombstone.dot.replica == dot.replica
@@ -469,8 +474,8 @@ pub(super) fn apply_cuts(removals: &[Tombstone], path: &[Name], dot: Dot, run: &
     }
 }
 
-/// Returns what remains of `run` after `cut`, if anything. `newest` is the sequence number of the
-/// run's newest increment.
+/// Returns what remains of the counter run `run`, if anything, after removing the increments that
+/// `cut` covers. `newest` is the sequence number of the run's newest increment.
 pub(super) fn run_after_cut<'a>(run: Run, newest: u64, cut: &Cut) -> Option<ValueRef<'a>> {
     let run = if cut.newest > run.cut_seq {
         Run {

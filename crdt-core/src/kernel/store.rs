@@ -80,7 +80,8 @@ impl DotStore {
         Self::default()
     }
 
-    /// Creates a store with the given `context` and `floor`, and no values.
+    /// Creates a store with no values, the given `context`, and the garbage collection floor
+    /// `floor`.
     pub fn with(context: Context, floor: VersionVector) -> Self {
         Self {
             context,
@@ -102,8 +103,8 @@ impl DotStore {
     /// longer hold anything that the peer is missing. Returns `None` unless all missing events are
     /// recent enough to be tracked.
     pub fn recent_paths(&self, peer: &Context) -> Option<Vec<&(Dot, Path)>> {
-        // All events of a sealed incarnation count as seen here, so we cannot list them for a peer
-        // that is missing the seal.
+        // All events of a sealed (departed) incarnation count as seen here, so we cannot list them
+        // for a peer that has not sealed that incarnation.
         let recent = self.recent.as_ref();
         let recent = recent.filter(|_| self.context.has_seals_in(peer))?;
         recent.paths_of(self.context.without(peer))
@@ -115,7 +116,7 @@ impl DotStore {
         self.sum
     }
 
-    /// Recomputes the sum by reporting every live entry to `observer` as new.
+    /// Recomputes the store's checksum by reporting every live entry to `observer` as new.
     pub fn recompute_sum(&mut self, observer: &mut dyn ChangeObserver) {
         let (root, mut sum) = (self.root.as_ref(), 0_u128);
         let mut each = |to: &mut LazyPath<'_, '_>, node: NodeRef<'_>| {
@@ -267,8 +268,9 @@ impl DotStore {
         missing
     }
 
-    /// Returns `true` if the context `peer` is missing an event at or below the floor. That event's
-    /// tombstone may have been collected, so the peer needs a reconciliation to catch up.
+    /// Returns `true` if the context `peer` is missing an event at or below the floor (the newest
+    /// garbage-collected event of each origin). That event's tombstone may have been collected, so
+    /// the peer needs a reconciliation to catch up.
     ///
     /// Only events that this store has seen are considered. Otherwise, an event that was lost along
     /// with the only replica that had it would leave every peer behind forever.
@@ -287,8 +289,8 @@ impl DotStore {
         missing.any(|(origin, first, _)| first <= self.floor.get(origin))
     }
 
-    /// Returns the seen events at or below the floor. A peer needs all of them in order not to be
-    /// behind the floor.
+    /// Returns the seen events at or below the floor (the newest garbage-collected event of each
+    /// origin). A peer that is missing any of them may have missed a collected tombstone.
     pub fn below_floor(&self) -> Context {
         let mut out = Context::new();
         for (origin, floor) in self.floor.iter() {
@@ -325,7 +327,7 @@ impl DotStore {
         self.sum = self.sum.wrapping_add(more);
     }
 
-    /// Takes a snapshot of the tree and its sum, for `restore`.
+    /// Takes a snapshot of the tree and its checksum, for `restore`.
     pub(super) fn snapshot(&self) -> (Node, u128) {
         (self.root.clone(), self.sum)
     }
@@ -336,15 +338,15 @@ impl DotStore {
 
     /// Stores an incoming atomic group. Call this before applying the events that came with it.
     ///
-    /// If we have already seen all its events, the group is either stored already or has been
-    /// collected, so it is ignored.
+    /// If we have already seen all of the group's events, the group is either stored already or has
+    /// been collected, so it is ignored.
     pub(super) fn insert_atomic_group(&mut self, group: &AtomicGroup) {
         if !group.is_in(&self.context) {
             self.atomic_groups.insert(group.clone());
         }
     }
 
-    /// Applies `unit` atomically, skipping events that are already in the context.
+    /// Applies the delta `unit` atomically, skipping events that are already in the context.
     pub fn apply(&mut self, unit: &Unit, observer: &mut dyn ChangeObserver) {
         self.apply_events(unit, &unit.events(), observer);
     }
@@ -399,8 +401,8 @@ impl DotStore {
         }
     }
 
-    /// Merges a sender's entire `context` and `floor` into ours. Call this after applying its last
-    /// unit.
+    /// Merges a sender's entire `context` and garbage collection `floor` into ours. Call this after
+    /// applying the sender's last delta.
     pub fn take_over(&mut self, context: &Context, floor: &VersionVector) {
         self.context.union(context);
         if holds!("receiver-joins-sender-floor") {
@@ -409,14 +411,15 @@ impl DotStore {
         self.floor.drop_sealed(&self.context);
     }
 
-    /// Seals `last` and all earlier incarnations of its node. See [`Context::seal`].
+    /// Seals `last` and all earlier incarnations of its node, so that all their events count as
+    /// seen. See [`Context::seal`].
     pub fn seal(&mut self, last: ReplicaId, digest: u64) {
         self.context.seal(last, digest);
         self.floor.drop_sealed(&self.context);
     }
 
-    /// Adopts the seals of `other` that match the events seen here, and returns `true` if there
-    /// were any. See [`Context::adopt_seals`].
+    /// Adopts the seals (entries for departed incarnations) of `other` that match the events seen
+    /// here, and returns `true` if there were any. See [`Context::adopt_seals`].
     pub fn adopt_seals(&mut self, other: &Context) -> bool {
         let adopted = self.context.adopt_seals(other);
         self.floor.drop_sealed(&self.context);
@@ -427,7 +430,8 @@ impl DotStore {
     /// from its origin at `path`.
     ///
     /// Returns `false` without doing anything if the path has events above it, descendants, or any
-    /// events other than earlier plain ones from the same origin.
+    /// events other than earlier plain ones from the same origin. A plain event is not a counter
+    /// run and removed no events from other origins.
     fn write_over(
         &mut self,
         path: &Path,
@@ -492,7 +496,8 @@ impl DotStore {
         });
     }
 
-    /// Merges an incoming counter run with the existing run from the same replica.
+    /// Merges an incoming counter run (one replica's total) with the existing run from the same
+    /// replica.
     pub(super) fn join_run(
         &mut self,
         path: &Path,

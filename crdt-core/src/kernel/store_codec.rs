@@ -1,5 +1,5 @@
-//! The encoding of a whole store. A store is encoded as a single unit with all of its contents,
-//! excluding the context and the floor.
+//! The encoding of a whole store. A store is encoded as a single delta (`Unit`) with all of its
+//! contents, excluding the context and the garbage collection floor.
 
 use alloc::vec::Vec;
 
@@ -20,7 +20,8 @@ use crate::size_limits::Limits;
 use crate::{Context, Dot};
 
 impl DotStore {
-    /// Encodes all live entries, tombstones and atomic groups in the format of a single unit.
+    /// Encodes all live entries, tombstones and atomic groups in the format of a single delta
+    /// (`Unit`).
     pub fn encode_whole(&self, w: &mut Writer) {
         let mut origins = Origins::default();
         origins.add_all(self.root.as_ref());

@@ -1,7 +1,7 @@
 //! Encodes a store in parts, so that the whole encoding never has to be in memory at once.
 //!
-//! Each part covers a range of keys and is a canonically encoded unit. The last part holds the
-//! atomic groups. The context and the floor are stored separately.
+//! Each part covers a range of keys and is a canonically encoded delta (`Unit`). The last part
+//! holds the atomic groups. The context and the garbage collection floor are stored separately.
 
 use alloc::vec::Vec;
 use core::ops::{Bound, ControlFlow};
@@ -114,9 +114,9 @@ impl DotStore {
     /// Replays `unit`, a commit from the write-ahead log, skipping events that are already in the
     /// context.
     ///
-    /// `end` is the context and the floor after the last commit in the log. Tombstones that are
-    /// collectable by then are applied but not stored, because a peer that is missing one of them
-    /// is behind that floor anyway.
+    /// `end` is the context and the garbage collection floor after the last commit in the log.
+    /// Tombstones that are collectable by then are applied but not stored, because a peer that is
+    /// missing one of them is behind that floor, and needs a reconciliation anyway.
     pub fn replay(&mut self, unit: &Unit, end: (&Context, &VersionVector)) {
         unit.atomic_groups
             .iter()
@@ -170,7 +170,7 @@ pub struct StoreParts {
     floor: VersionVector,
     live: LiveTreeBuilder,
     /// The tombstones of each part, which can only be inserted once the tree is built. They are
-    /// kept as encoded units, because decoded ones can take more memory than the whole store.
+    /// kept as encoded deltas, because decoded ones can take more memory than the whole store.
     tombstones: Vec<(Vec<u8>, Limits)>,
     atomic_groups: Vec<AtomicGroup>,
     /// The last key decoded so far.

@@ -9,22 +9,23 @@ use crate::{Context, Dot, ReplicaId, Seqs};
 
 /// The record of an event that removed or replaced something at a path.
 ///
-/// Every dot at or below the path that is in `seen` is dead, and every counter run in `cuts` is
-/// cut.
+/// Every dot at or below the path that is in `seen` is dead, and the counter increments that `cuts`
+/// lists are removed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tombstone {
     /// The event that performed the removal.
     pub dot: Dot,
     /// The removing replica's own context, restricted to the origins that had anything at the path.
     ///
-    /// It is never merged with the `seen` of other tombstones, because it also includes dots that
-    /// these origins wrote at other paths.
+    /// This context is never merged with the `seen` of other tombstones, because it also includes
+    /// dots that these origins wrote at other paths.
     pub seen: Context,
-    /// The counter runs that the removal saw, merged with the cuts that it already knew about.
+    /// The removed prefix of each counter run (one replica's increments) that the removal saw,
+    /// merged with the removed prefixes that it already knew about.
     pub cuts: Cuts,
 }
 
-/// Identifies a counter run.
+/// Identifies a counter run: consecutive increments of one counter by one replica.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CutKey {
     /// The full path of the counter.
@@ -35,7 +36,7 @@ pub struct CutKey {
     pub start: u64,
 }
 
-/// The removed prefix of a counter run.
+/// The removed prefix of a counter run, which is a series of increments by one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cut {
     /// Sequence number of the newest removed increment.
@@ -44,7 +45,8 @@ pub struct Cut {
     pub total: i128,
 }
 
-/// A sorted map from counter runs to their cuts. Cloning is O(1).
+/// A sorted map from counter runs to their cuts (the prefixes of the runs that were removed).
+/// Cloning is O(1).
 ///
 /// Most removals cut no runs, and an empty map does not allocate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -55,27 +57,27 @@ impl Cuts {
         self.0.as_deref().unwrap_or_default()
     }
 
-    /// Returns the number of cut runs.
+    /// Returns the number of counter runs that have increments removed.
     pub fn len(&self) -> usize {
         self.all().len()
     }
 
-    /// Returns `true` if no runs are cut.
+    /// Returns `true` if no counter increments are removed.
     pub fn is_empty(&self) -> bool {
         self.0.is_none()
     }
 
-    /// Iterates over the runs and their cuts, in key order.
+    /// Iterates over the counter runs, each with its removed prefix, in key order.
     pub fn iter(&self) -> impl Iterator<Item = (&CutKey, &Cut)> {
         self.all().iter().map(|(key, cut)| (key, cut))
     }
 
-    /// Iterates over the runs, in key order.
+    /// Iterates over the counter runs, in key order.
     pub fn keys(&self) -> impl Iterator<Item = &CutKey> {
         self.iter().map(|(key, _)| key)
     }
 
-    /// Returns the cut of the run `key`.
+    /// Returns the removed prefix of the counter run `key`.
     pub fn get(&self, key: &CutKey) -> Option<&Cut> {
         self.get_by_run(&key.path, key.replica, key.start)
     }
@@ -95,7 +97,7 @@ impl Cuts {
     }
 }
 
-/// Keeps only the greatest cut of each run.
+/// Keeps only the greatest cut (removed prefix) of each counter run.
 impl FromIterator<(CutKey, Cut)> for Cuts {
     fn from_iter<I: IntoIterator<Item = (CutKey, Cut)>>(cuts: I) -> Self {
         let mut cuts: Vec<_> = cuts.into_iter().collect();
@@ -104,7 +106,7 @@ impl FromIterator<(CutKey, Cut)> for Cuts {
     }
 }
 
-/// Sorts `cuts` and keeps only the greatest cut of each run.
+/// Sorts `cuts` and keeps only the greatest cut (removed prefix) of each counter run.
 pub(in crate::kernel) fn join_cuts(cuts: &mut Vec<(CutKey, Cut)>) {
     cuts.sort_by(|(a, cut), (b, other)| a.cmp(b).then(other.newest.cmp(&cut.newest)));
     cuts.dedup_by(|(key, _), (before, _)| key == before);
@@ -130,10 +132,12 @@ impl Tombstone {
             && seqs == Some(&Seqs::up_to(self.dot.seq - 1))
     }
 
-    /// Creates the tombstone of an event that starts an heir's run.
+    /// Creates the tombstone of an event that starts an heir's run: a counter run that takes over
+    /// the runs of earlier incarnations.
     ///
-    /// It cuts the `inherited` runs. Its `seen` is a single sequence number that no event uses, so
-    /// it can only be covered by a removal that has seen the heir's event.
+    /// The tombstone removes the `inherited` runs. Its `seen` context is a single sequence number
+    /// that no event uses, so only a removal that has seen the heir's event can make this tombstone
+    /// redundant.
     pub(in crate::kernel) fn for_heir(dot: Dot, inherited: Cuts) -> Self {
         let mut seen = Context::new();
         seen.insert(Dot::new(dot.replica, dot.seq - 1));
@@ -155,14 +159,16 @@ impl Tombstone {
         self.cuts.keys().find(|key| key.replica == self.dot.replica)
     }
 
-    /// Returns the `start` that identifies the heir's run.
+    /// Returns the `start` that identifies the heir's run, the counter run that took over earlier
+    /// ones.
     pub(in crate::kernel) fn heir_run_start(&self) -> u64 {
         let previous = self.own_previous_run();
         previous.map_or(self.dot.seq - 2, |run| run.start + 1)
     }
 
-    /// Carries the cuts that `removal` made in the inherited runs over to the heir's run. `self`
-    /// must be an heir's tombstone, and `removal` one that had not seen the heir's event.
+    /// Carries the cuts (removed increments) that `removal` made in inherited counter runs over to
+    /// the heir's run, which took those runs over. `self` must be an heir's tombstone, and
+    /// `removal` one that had not seen the heir's event.
     ///
     /// The removal saw either all or none of each run from an earlier incarnation.
     pub(in crate::kernel) fn carried(&self, removal: &Self) -> Option<(CutKey, Cut)> {

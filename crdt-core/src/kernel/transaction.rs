@@ -31,7 +31,8 @@ const MAX_COPIED_BYTES: usize = 16 * 1024;
 /// can use this many.
 pub(super) const RESERVED_SEQS: u64 = 1 << 32;
 
-/// Maximum number of counter runs that one removal can cut, so that its tombstone fits in a unit.
+/// Maximum number of counter runs (per-replica totals) that one removal can cover, so that its
+/// tombstone fits in one delta (`Unit`).
 pub const MAX_CUTS: usize = crate::kernel::delta::codec::MAX_ITEMS / 2;
 
 /// Maximum total length in bytes of the counter names in one removal, so that its tombstone fits in
@@ -65,7 +66,8 @@ pub(super) struct State {
     pub(super) is_only: bool,
     pub(super) error: Option<EditError>,
     pub(super) atomic_groups: Atomic,
-    /// The newest incarnation of this node whose counter runs may be inherited.
+    /// The newest incarnation of this node whose counter runs (per-replica totals) this replica may
+    /// take over.
     pub(super) inherits: Option<ReplicaId>,
 }
 
@@ -413,8 +415,8 @@ impl Transaction<'_> {
         self.state.atomic_groups = Atomic::IfFew;
     }
 
-    /// Lets later increments inherit the counter runs of this node's incarnations up to `last`, so
-    /// that counters do not grow with every restart.
+    /// Lets later increments take over the counter runs (per-replica totals) of this node's
+    /// incarnations up to `last`, so that counters do not grow with every restart.
     ///
     /// Only call this once every replica has seen all events from these incarnations, and this
     /// replica has seen everything that the others had at that point.

@@ -1,4 +1,4 @@
-//! Builds units from the pieces of a store that a peer is missing.
+//! Builds deltas (`Unit`) from the events in a store that a peer is missing.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -24,14 +24,15 @@ pub struct UnitBuilder<'a> {
     peer: &'a Context,
     known_tombstones_too: bool,
     unit: Unit,
-    /// The dots of the ancestor tombstones that are already in the unit. Without this set, every
-    /// piece below such a tombstone would add it again.
+    /// The dots of the ancestor tombstones that are already in the delta. Without this set, such a
+    /// tombstone would be added again for every path below it.
     above: BTreeSet<Dot>,
     weight: usize,
 }
 
 impl<'a> UnitBuilder<'a> {
-    /// Creates a builder that takes pieces from `store` for a peer with the context `peer`.
+    /// Creates a builder that takes from `store` the events that a peer with the context `peer` is
+    /// missing.
     pub fn new(store: &'a DotStore, peer: &'a Context) -> Self {
         Self {
             store,
@@ -50,7 +51,7 @@ impl<'a> UnitBuilder<'a> {
         self
     }
 
-    /// Returns the store that the pieces are taken from.
+    /// Returns the store that the events are taken from.
     pub fn store(&self) -> &'a DotStore {
         self.store
     }
@@ -60,12 +61,13 @@ impl<'a> UnitBuilder<'a> {
         self.peer
     }
 
-    /// Returns the approximate encoded size of the unit so far, in bytes.
+    /// Returns the approximate encoded size of the delta so far, in bytes.
     pub fn weight(&self) -> usize {
         self.weight
     }
 
-    /// Adds the piece for `path`. Returns `true` if the peer is missing anything there.
+    /// Adds the events at `path` that the peer is missing, plus the tombstones above `path`.
+    /// Returns `true` if the peer is missing anything there.
     pub fn piece(&mut self, path: &Path) -> bool {
         let mut above = Vec::new();
         let mut node = Some(self.store.root().as_ref());
@@ -119,8 +121,8 @@ impl<'a> UnitBuilder<'a> {
                 }
             } else if tombstone.saw_all_before() && adds.iter().any(|add| add.dot == tombstone.dot)
             {
-                // The tombstone of an overwrite adds no weight, because it is encoded as a single
-                // bit in its entry.
+                // The tombstone of an overwrite adds nothing to the size estimate, because it is
+                // encoded as a single bit in its entry.
                 self.unit.tombstones.push((path.clone(), tombstone));
             } else {
                 self.tombstone(path, tombstone);
@@ -132,7 +134,8 @@ impl<'a> UnitBuilder<'a> {
         true
     }
 
-    /// Adds an atomic group. The caller is responsible for adding the pieces at its paths.
+    /// Adds an atomic group. The caller is responsible for adding the missing events at the group's
+    /// paths.
     pub fn group(&mut self, group: &AtomicGroup) {
         self.weight += group_weight(group);
         if holds!("links-travel-with-pieces") {
@@ -140,14 +143,14 @@ impl<'a> UnitBuilder<'a> {
         }
     }
 
-    /// Adds a unit that was built from the same store for the same peer. It must not share a piece
-    /// or a tombstone with anything else that is added.
+    /// Adds a delta that was built from the same store for the same peer. `unit` must not share a
+    /// piece (the missing events at one path) or a tombstone with anything else that is added.
     pub fn append(&mut self, unit: Unit) {
         self.weight += unit.weight();
         self.unit.extend(unit);
     }
 
-    /// Returns the unit, in canonical order.
+    /// Returns the finished delta, in canonical order.
     pub fn finish(mut self) -> Unit {
         self.unit.normalize();
         self.unit

@@ -1,4 +1,5 @@
-//! The values that an event can write: a unit value, bytes, or one replica's share of a counter.
+//! The values that an event can write: a marker without data, bytes, or one replica's share of a
+//! counter.
 
 use alloc::sync::Arc;
 
@@ -28,7 +29,7 @@ pub struct Run {
     pub start: u64,
     /// Sum of all increments in the run.
     pub total: i128,
-    /// Sequence number of the newest increment that was cut, or 0 if there is no cut.
+    /// Sequence number of the newest increment that was removed, or 0 if none was.
     pub cut_seq: u64,
     /// Sum of the increments up to and including `cut_seq`.
     pub cut_total: i128,
@@ -41,11 +42,12 @@ impl Run {
         Self { total, ..self }
     }
 
-    /// Merges two runs from the same replica at the same path, given the newest dot of each.
+    /// Merges two counter runs from the same replica at the same path, given the newest dot of
+    /// each.
     ///
     /// If they start at different increments, the later run wins outright, because the replica only
     /// started it after the earlier one was dead. For two versions of the same run, the result has
-    /// the newest total and the greatest cut.
+    /// the newest total and the greatest cut (removed prefix).
     pub(in crate::kernel) fn join(&self, dot: Dot, other: &Self, other_dot: Dot) -> (Dot, Self) {
         let (newest, older) = if (self.start, dot.seq) >= (other.start, other_dot.seq) {
             ((dot, *self), other)
@@ -120,7 +122,7 @@ impl<'a> From<&'a Entry> for EntryRef<'a> {
 }
 
 impl EntryRef<'_> {
-    /// Creates an entry with a unit value.
+    /// Creates an entry with no payload (`Value::Unit`).
     pub(in crate::kernel) fn unit(dot: Dot) -> Self {
         Self {
             dot,

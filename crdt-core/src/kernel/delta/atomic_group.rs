@@ -13,9 +13,9 @@ pub const MAX_ATOMIC_GROUP_PATHS: usize = 256;
 
 /// The events of a transaction that changed several paths, and the paths that they affect.
 ///
-/// Groups are stored alongside the tombstones and sent with the pieces at their paths. A peer that
-/// is missing any of the events receives the pieces for all of the paths in one unit. Holding a
-/// group does not imply having seen its events.
+/// Groups are stored alongside the tombstones and sent along with the events at their paths. A peer
+/// that is missing any of the events receives what it is missing at all of the paths in one atomic
+/// delta (`Unit`). Holding a group does not imply having seen its events.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AtomicGroup {
     /// The replica that created the events.

@@ -1,4 +1,4 @@
-//! The canonical wire encoding of units.
+//! The canonical wire encoding of units, the deltas that replicas exchange.
 //!
 //! ```text
 //! unit         = count origin*  heads tombstone* [count atomic_group*]  count leaf*
@@ -42,7 +42,8 @@ pub(in crate::kernel) const KIND_BYTES: u8 = 1;
 pub(in crate::kernel) const KIND_RUN: u8 = 2;
 /// Flag for an entry that includes an explicit removal.
 pub(in crate::kernel) const WITH_REMOVAL: u8 = 4;
-/// Flag for an entry whose event saw all earlier events from its origin and nothing else.
+/// Flag for an entry whose event also removed what it had seen, which was all earlier events from
+/// its own origin and nothing else.
 pub(in crate::kernel) const WITH_OWN: u8 = 8;
 
 impl Unit {

@@ -1,4 +1,5 @@
-//! The decoder for units. See [`codec`](crate::kernel::delta::codec) for the format.
+//! The decoder for units, the deltas that replicas exchange. See
+//! [`codec`](crate::kernel::delta::codec) for the format.
 //!
 //! Decoding is strict: each unit has exactly one valid encoding, and memory use is proportional to
 //! the size of the input.
@@ -20,7 +21,8 @@ use crate::kernel::value::{Entry, MAX_TOTAL, Run, Value};
 use crate::size_limits::Limits;
 use crate::{Context, Dot, ReplicaId};
 
-/// Maximum number of paths in a decoded unit, including the paths of cuts.
+/// Maximum number of paths in a decoded delta (`Unit`), including the paths of the counters that
+/// its tombstones remove.
 ///
 /// Each path is allocated separately, so a few bytes of input can demand a lot of memory. The limit
 /// does not apply to a whole value, which is decoded directly into a tree.
@@ -49,8 +51,9 @@ pub(in crate::kernel) struct UnitReader<'r, 'a> {
 #[derive(Default)]
 struct Siblings {
     above: Vec<Name>,
-    /// Number of consecutive siblings with a single unit value. A group counts as `MIN_GROUP - 1`,
-    /// so that one more such sibling is rejected.
+    /// Number of consecutive siblings that each hold a single value without a payload. An encoded
+    /// group counts as `MIN_GROUP - 1` siblings, so that another such sibling right after it is
+    /// rejected: that sibling should have been part of the group.
     plain: usize,
 }
 
@@ -83,10 +86,11 @@ impl Siblings {
     }
 }
 
-/// A consumer of a unit's leaves, which arrive in path order.
+/// A consumer of the leaves of a delta that is being decoded. The leaves arrive in path order.
 pub(in crate::kernel) trait LeafSink {
     fn leaf(&mut self, path: Path, entries: Vec<Entry>) -> Result<(), DecodeError>;
-    /// Receives a group of children of `above` that each hold a single unit value.
+    /// Receives a group of children of `above` that each hold a single value without a payload, as
+    /// set elements do.
     fn group(&mut self, above: &[Name], group: &Group) -> Result<(), DecodeError>;
 }
 
@@ -108,7 +112,7 @@ impl LeafSink for Vec<(Path, Vec<Entry>)> {
 }
 
 impl<'r, 'a> UnitReader<'r, 'a> {
-    /// Starts decoding a unit of up to `max_items` paths by reading its origin list.
+    /// Starts decoding a delta (`Unit`) of up to `max_items` paths by reading its list of origins.
     pub(in crate::kernel) fn new(
         r: &'r mut Reader<'a>,
         limits: &'r Limits,
@@ -221,7 +225,8 @@ impl<'r, 'a> UnitReader<'r, 'a> {
         })
     }
 
-    /// Reads all leaves, which end the unit, and passes them to `out`.
+    /// Reads all leaves, which form the last section of the encoded delta, and passes them to
+    /// `out`.
     pub(in crate::kernel) fn leaves(&mut self, out: &mut impl LeafSink) -> Result<(), DecodeError> {
         let mut previous: Option<Path> = None;
         let mut siblings = Siblings::default();

@@ -1,5 +1,5 @@
-//! The columnar encoding of a sibling group: consecutive siblings that each hold a single unit
-//! value, such as the elements of a set.
+//! The columnar encoding of a sibling group: consecutive siblings that each hold a single value
+//! without a payload, such as the elements of a set.
 //!
 //! ```text
 //! group   = count  length+1 (0 if the lengths differ)  name*  origins  numbers
@@ -55,7 +55,7 @@ impl Group {
     }
 
     /// Encodes the group, except for its first name. `origin` returns the index of a dot's origin
-    /// in the unit's origin list.
+    /// in the origin list of the enclosing delta.
     pub(in crate::kernel) fn encode(&self, w: &mut Writer, origin: impl Fn(Dot) -> usize) {
         w.count(self.len());
         let first = self.ends[0];
@@ -105,8 +105,8 @@ impl Group {
         (seqs().min().unwrap_or(0), seqs().max().unwrap_or(0))
     }
 
-    /// Decodes a group whose first name is `first`, allowing up to `max` members and names of up
-    /// to `max_name_len` bytes. `origin` resolves an index in the unit's origin list.
+    /// Decodes a group whose first name is `first`, allowing up to `max` members and names of up to
+    /// `max_name_len` bytes. `origin` resolves an index in the origin list of the enclosing delta.
     pub(in crate::kernel) fn decode(
         &mut self,
         r: &mut Reader<'_>,

@@ -19,7 +19,8 @@ use crate::kernel::value::Entry;
 pub struct Unit {
     /// The tombstones, with their paths.
     pub tombstones: Vec<(Path, Tombstone)>,
-    /// The atomic groups that the unit's events belong to.
+    /// The atomic groups (transactions that changed several paths) that this delta's events belong
+    /// to.
     pub atomic_groups: Vec<AtomicGroup>,
     /// The live entries, grouped by path.
     pub adds: Vec<(Path, Vec<Entry>)>,
@@ -31,7 +32,7 @@ impl Unit {
         self.tombstones.is_empty() && self.atomic_groups.is_empty() && self.adds.is_empty()
     }
 
-    /// Iterates over the dots that the receiver may add to its context after applying the unit.
+    /// Iterates over the dots that the receiver may add to its context after applying this delta.
     pub fn dots(&self) -> impl Iterator<Item = Dot> + '_ {
         let adds = self
             .adds
@@ -177,7 +178,7 @@ impl Unit {
     }
 }
 
-/// The parts of a unit that is being split.
+/// The parts of a delta (`Unit`) that is being split by size.
 struct Parts {
     done: VecDeque<Unit>,
     last: Unit,

@@ -1,4 +1,5 @@
-//! The encoder for units. See [`codec`](crate::kernel::delta::codec) for the format.
+//! The encoder for units, the deltas that replicas exchange. See
+//! [`codec`](crate::kernel::delta::codec) for the format.
 
 use alloc::vec::Vec;
 
@@ -14,10 +15,11 @@ use crate::kernel::tree::node::NodeRef;
 use crate::kernel::value::{EntryRef, ValueRef};
 use crate::{Dot, ReplicaId};
 
-/// Initial capacity of the buffer for leaves, in bytes. Most units have only a few leaves.
+/// Initial capacity of the buffer for leaves, in bytes. Most deltas have only a few leaves.
 const INITIAL_CAPACITY: usize = 128;
 
-/// The sorted origins that a unit refers to, each with the sequence number last encoded for it.
+/// The sorted origins that the delta being encoded refers to, each with the sequence number last
+/// encoded for it.
 #[derive(Debug, Default)]
 pub(in crate::kernel) struct Origins(SmallVec<[(ReplicaId, u64); 4]>);
 
@@ -77,8 +79,8 @@ impl Origins {
     }
 }
 
-/// A unit's tombstones, split into standalone ones and those whose event also has an entry at the
-/// same path.
+/// The tombstones of a delta, split into standalone ones and those whose event also has an entry at
+/// the same path.
 pub(in crate::kernel) struct Removals<'a> {
     standalone: Vec<(&'a Path, &'a Tombstone)>,
     /// The tombstones to encode inside their entries, sorted by dot.
@@ -129,7 +131,8 @@ pub(in crate::kernel) struct LeafEncoder<'a> {
 }
 
 impl<'a> LeafEncoder<'a> {
-    /// Starts a unit by writing the origins, the standalone tombstones and the atomic groups.
+    /// Starts encoding a delta (`Unit`) by writing the origins, the standalone tombstones and the
+    /// atomic groups.
     pub(in crate::kernel) fn begin(
         w: &mut Writer,
         origins: Origins,

@@ -367,7 +367,7 @@ impl Block {
         self.end(name, cell.hint());
     }
 
-    /// Like [`push`](Self::push), for a subtree that consists of a single event with a unit value.
+    /// Like [`push`](Self::push), for a subtree that consists of a single event with no payload.
     pub(in crate::kernel) fn push_unit(&mut self, name: &[u8], origin: u64, seq: u64) {
         let mut packed = Writer::from(core::mem::take(&mut self.packed));
         write_unit(origin, seq, &mut packed);
@@ -497,8 +497,9 @@ impl Block {
         right
     }
 
-    /// Looks for a name worth interning, such as the shape of a value. Samples three subtrees, and
-    /// returns a name that is the first child of at least two and is not interned yet.
+    /// Looks for a name worth interning, such as the shape (type name) of a value. Samples three
+    /// subtrees, and returns a name that is the first child of at least two and is not interned
+    /// yet.
     pub(in crate::kernel) fn frequent_name(&self, tables: &Tables) -> Option<Name> {
         let first = |at: usize| {
             let Cell::Packed(subtree) = self.cell(at) else {

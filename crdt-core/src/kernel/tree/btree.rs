@@ -376,7 +376,7 @@ impl BTreeBuilder {
         }
     }
 
-    /// Appends a subtree that consists of a single event with a unit value.
+    /// Appends a subtree that consists of a single event with no payload.
     pub(in crate::kernel) fn push_unit(
         &mut self,
         name: &[u8],

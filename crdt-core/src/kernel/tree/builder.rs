@@ -34,7 +34,7 @@ impl SubtreeBuilder {
         &mut self.packed
     }
 
-    /// Appends a child that consists of the single event `(origin, seq)` with a unit value.
+    /// Appends a child that consists of the single event `(origin, seq)` with no payload.
     pub(in crate::kernel) fn push_unit(
         &mut self,
         name: &[u8],

@@ -52,7 +52,8 @@ pub(in crate::kernel) enum Removal<'a> {
     /// All earlier events from the same origin, and nothing else.
     OwnOrigin,
     Packed(&'a [u8]),
-    /// Like `Packed`, for an event that inherited the counter runs of earlier incarnations.
+    /// Like `Packed`, for an event that inherited the counter runs (per-replica totals) of earlier
+    /// incarnations.
     Heir(&'a [u8]),
 }
 
@@ -84,7 +85,8 @@ impl<'a> Event<'a> {
         self.value.map(|value| EntryRef { dot: dot(), value })
     }
 
-    /// Returns the event and its counter run, or `None` if its value is not a run.
+    /// Returns the event and its counter run (one replica's total), or `None` if its value is not a
+    /// run.
     pub(in crate::kernel) fn with_run(self) -> Option<(Self, Run)> {
         match self.value {
             Some(ValueRef::Run(run)) => Some((self, run)),
@@ -330,7 +332,7 @@ pub(in crate::kernel) fn drop_removals(
     }
 }
 
-/// Writes an event with a unit value and no removal.
+/// Writes an event that is live but has no payload (`Value::Unit`) and no removal.
 #[inline]
 pub(in crate::kernel) fn write_unit_event(origin: u64, seq: u64, w: &mut Writer) {
     w.byte(UNIT);
@@ -338,7 +340,7 @@ pub(in crate::kernel) fn write_unit_event(origin: u64, seq: u64, w: &mut Writer)
     w.varint(seq);
 }
 
-/// An iterator over the `(origin, seq)` of the leading events that have a unit value and no
+/// An iterator over the `(origin, seq)` of the leading events that are live with no payload and no
 /// removal, as set elements do. Stops at the first other event.
 #[derive(Clone, Debug)]
 pub(in crate::kernel) struct UnitEvents<'a>(pub(in crate::kernel) &'a [u8]);
@@ -358,7 +360,7 @@ impl Iterator for UnitEvents<'_> {
     }
 }
 
-/// Returns `(origin, seq)` if `events` is a single event with a unit value and no removal.
+/// Returns `(origin, seq)` if `events` is a single live event with no payload and no removal.
 #[inline]
 pub(in crate::kernel) fn only_unit(events: &[u8]) -> Option<(u64, u64)> {
     let mut units = UnitEvents(events);

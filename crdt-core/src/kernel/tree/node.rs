@@ -67,7 +67,7 @@ impl Node {
     }
 
     /// Applies `change` to the events at `path`. If `clears` is set, also drops all descendants of
-    /// `path`. Returns the amount to add to the store's sum.
+    /// `path`. Returns the amount to add to the store's checksum.
     pub(in crate::kernel) fn change(
         &mut self,
         path: &[Name],
@@ -179,12 +179,13 @@ impl<'a> NodeRef<'a> {
         self.entries().find(|entry| entry.dot == dot)
     }
 
-    /// Returns the counter run of `replica` at this node, with its newest dot.
+    /// Returns the counter run (total of increments) of `replica` at this node, with its newest
+    /// dot.
     pub fn run(self, replica: ReplicaId) -> Option<(Dot, Run)> {
         self.entries().find_map(|entry| entry.run_of(replica))
     }
 
-    /// Returns `(origin, seq)` if this subtree consists of a single event with a unit value.
+    /// Returns `(origin, seq)` if this subtree consists of a single live event with no payload.
     #[inline]
     pub(in crate::kernel) fn only_unit(self) -> Option<(u64, u64)> {
         match self.below {

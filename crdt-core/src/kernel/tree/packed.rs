@@ -227,7 +227,7 @@ fn any_child_live(tables: &Tables, below: &[u8]) -> bool {
     children.any(|(_, child)| Packed::new(child).is_live)
 }
 
-/// Writes a packed subtree that consists of a single event with a unit value.
+/// Writes a packed subtree that consists of a single live event with no payload.
 pub(in crate::kernel) fn write_unit(origin: u64, seq: u64, w: &mut Writer) {
     // The event takes at most 21 bytes, so the header fits in one byte.
     let head = w.len();

@@ -29,7 +29,8 @@ pub(in crate::kernel) struct Rewrite<'r> {
     /// The amount to add to the store's checksum, as reported by the observer.
     pub(in crate::kernel) sum: u128,
     pub(in crate::kernel) scratch: &'r mut Scratch,
-    /// Changes in the number of live dots, tombstones and heir tombstones, respectively.
+    /// Changes in the number of live dots, tombstones and heir tombstones, respectively. An heir
+    /// tombstone belongs to an event that took over the counter runs of earlier incarnations.
     dots: i32,
     tombstones: i32,
     heirs: i32,

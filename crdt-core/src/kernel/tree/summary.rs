@@ -107,7 +107,7 @@ impl Summary {
         }
     }
 
-    /// Adds a top-level subtree that consists of a single event with a unit value.
+    /// Adds a top-level subtree that consists of a single live event with no payload.
     pub(in crate::kernel) fn add_unit(&mut self, origin: u64, seq: u64) {
         self.live += 1;
         self.dots += 1;
@@ -138,7 +138,8 @@ impl Summary {
         self.heirs -= other.heirs;
     }
 
-    /// Adds everything in `other` except `live`, because `other` may describe a different level.
+    /// Adds everything in `other` except `live`, because `other` may describe a different level of
+    /// the tree.
     pub(in crate::kernel) fn add(&mut self, other: &Self) {
         self.dots += other.dots;
         self.tombstones += other.tombstones;
