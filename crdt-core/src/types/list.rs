@@ -263,8 +263,8 @@ impl<V: Payload> ListEdit<'_, V> {
         self.write_between(&last, None, value);
     }
 
-    /// Copies the elements of `other` to the positions that they have there, so that concurrent
-    /// copies of one list merge into one.
+    /// Copies the elements of `other`, keeping the position that each has in `other`. Concurrent
+    /// copies of the same list therefore merge into a single copy.
     pub fn copy_from(&mut self, other: &ListView<'_, V>) {
         if let Some(node) = other.node {
             self.cursor.copy(node);

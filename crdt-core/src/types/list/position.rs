@@ -17,7 +17,8 @@ use crate::{Dot, ReplicaId};
 /// Largest magnitude that is encoded in a single byte.
 const MAX_ONE_BYTE: u64 = 0x77;
 
-/// Maximum encoded size of a level, in bytes: two numbers and a tagged replica id.
+/// Maximum encoded size of a level (one component of a position), in bytes: two numbers and a
+/// tagged replica id.
 const MAX_LEVEL: usize = 2 * 9 + 17;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +34,8 @@ pub(super) fn between(left: &[u8], right: Option<&[u8]>, event: Dot) -> Name {
     let fits = |name: &Vec<u8>| left < &name[..] && right.is_none_or(|right| &name[..] < right);
     let both = left.iter().zip(right.unwrap_or_default());
     let shared = both.take_while(|(a, b)| a == b).count();
-    // Skip the levels that both neighbors share. A sibling of those cannot sort between them.
+    // Skip the leading levels (position components) that both neighbors share. A position that
+    // differs in one of those levels cannot sort between the neighbors.
     let after = levels(left)
         .filter(|slot| slot.end > shared)
         .filter_map(|slot| Some(slot.level.next(event)?.below(slot.above, slot.writer)));
@@ -41,21 +43,23 @@ pub(super) fn between(left: &[u8], right: Option<&[u8]>, event: Dot) -> Name {
         .filter(|slot| slot.end > shared)
         .filter_map(|slot| Some(slot.level.previous(event)?.below(slot.above, slot.writer)));
     let name = after.chain(before).find(fits).unwrap_or_else(|| {
-        // Fall back to a new level below `left`. This always fits, unless the neighbors are names
-        // that no list generated, in which case the order does not matter.
+        // Fall back to appending a new level (position component) to `left`. This always fits,
+        // unless the neighbors are names that no list generated, in which case the order does not
+        // matter.
         let writer = levels(left).last().map(|slot| slot.level.event.replica);
         Level { index: 0, event }.below(left, writer)
     });
     Name::from(name)
 }
 
-/// Returns the position of element `number` of the run that `source` identifies.
+/// Returns the position of element `number` in a sequence of consecutive elements. `source`
+/// identifies the sequence.
 pub(super) fn in_run(source: ReplicaId, number: u64) -> Name {
     let event = Dot::new(source, number);
     Name::from(Level { index: 0, event }.below(&[], None))
 }
 
-/// A level and its location within an encoded position.
+/// One level (component) of a position, and its location within the encoded position.
 struct Slot<'a> {
     /// The encoded levels above this one. `writer` is the replica that created the last of them.
     above: &'a [u8],
@@ -64,7 +68,8 @@ struct Slot<'a> {
     end: usize,
 }
 
-/// Iterates over the levels of a position from the top, stopping at the first invalid one.
+/// Iterates over the levels (components) of a position from the top, stopping at the first invalid
+/// one.
 fn levels(name: &[u8]) -> impl Iterator<Item = Slot<'_>> {
     let (mut rest, mut writer) = (name, None);
     core::iter::from_fn(move || {
@@ -104,7 +109,8 @@ impl Level {
         Some(Self { index, event })
     }
 
-    /// Builds a position by appending this level to `above`, whose last level `writer` created.
+    /// Builds a position by appending this level to `above`, the encoded levels before it. `writer`
+    /// is the replica that created the last level of `above`.
     fn below(self, above: &[u8], writer: Option<ReplicaId>) -> Vec<u8> {
         let mut name = Vec::with_capacity(above.len() + MAX_LEVEL);
         name.extend_from_slice(above);
