@@ -35,7 +35,8 @@ const LOCKSTEP_THRESHOLD: usize = 8;
 /// ```
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Context {
-    /// The sequence numbers seen from each origin, excluding sealed origins.
+    /// The sequence numbers seen from each origin. Departed origins whose entries were replaced by
+    /// a seal are not listed.
     origins: Origins,
     seals: Seals,
 }
@@ -46,12 +47,14 @@ impl Context {
         Self::default()
     }
 
-    /// Returns `true` if the context has no events and no seals.
+    /// Returns `true` if the context has no events and no seals (entries for departed
+    /// incarnations).
     pub fn is_empty(&self) -> bool {
         self.origins.is_empty() && self.seals.is_empty()
     }
 
-    /// Returns the number of events from unsealed origins.
+    /// Returns the number of events seen, excluding those of sealed origins (departed incarnations
+    /// whose entries were replaced by a seal).
     ///
     /// Saturates at `u64::MAX`, which only a context forged by a peer can reach.
     pub fn len(&self) -> u64 {
@@ -59,7 +62,8 @@ impl Context {
             .fold(0, |n: u64, (_, seqs)| n.saturating_add(seqs.len()))
     }
 
-    /// Returns the number of unsealed origins.
+    /// Returns the number of origins that have their own entry, which excludes the departed
+    /// incarnations that a seal covers.
     pub fn origins(&self) -> usize {
         self.origins.len()
     }
@@ -71,7 +75,8 @@ impl Context {
         &self.seals
     }
 
-    /// Returns `true` if `replica` is sealed, so that all of its events count as seen.
+    /// Returns `true` if `replica` is sealed: it is a departed incarnation, and all of its events
+    /// count as seen.
     pub fn is_sealed(&self, replica: ReplicaId) -> bool {
         self.seals.covers(replica)
     }
@@ -121,8 +126,8 @@ impl Context {
         }
     }
 
-    /// Adopts each seal of `other` whose digest matches the events seen here, which proves that we
-    /// are not missing any of the sealed events.
+    /// Adopts each seal (entry for a node's departed incarnations) of `other` whose digest matches
+    /// the events seen here. A match proves that we are not missing any of the sealed events.
     ///
     /// Returns `true` if any seal was adopted.
     pub fn adopt_seals(&mut self, other: &Self) -> bool {
@@ -169,7 +174,8 @@ impl Context {
         self.seals != other.seals && other.seals.iter().any(contradicts)
     }
 
-    /// Breaks the tie between two sides of a partition that have sealed each other's processes.
+    /// Breaks the tie between two sides of a partition that have sealed each other's incarnations,
+    /// that is, recorded them as departed for good.
     ///
     /// Considers the seals that only one context has, or that differ in their digest, and returns
     /// `true` if the greatest of them is in `self`. At most one of two contexts prevails, no matter
@@ -213,7 +219,7 @@ impl Context {
         self.origins.share_ids(&other.origins);
     }
 
-    /// Returns a copy without the seals, in O(1).
+    /// Returns a copy without the seals (the entries for departed incarnations), in O(1).
     #[must_use]
     pub fn unsealed(&self) -> Self {
         Self {
@@ -441,7 +447,8 @@ impl Context {
         if self.iter().map(|(_, seqs)| size(seqs)).sum::<usize>() <= left {
             return self.clone();
         }
-        // Keep the seals, without which the result could not be recognized as a subset.
+        // Keep the seals (the entries for departed incarnations). Without them, the result could
+        // not be recognized as a subset of this context.
         let mut out = Self {
             origins: Origins::default(),
             seals: self.seals.clone(),
@@ -530,7 +537,8 @@ impl Context {
                 true
             }
             ContextEntry::Sealed(digest) => {
-                // A seal replaces the entries that it covers, so it must be its node's first entry.
+                // A seal replaces the entries of all earlier incarnations of its node, so no other
+                // entry for that node may precede it.
                 let is_same_node =
                     |id: Option<ReplicaId>| id.is_some_and(|id| id.node() == origin.node());
                 let alone = !is_same_node(before) && !is_same_node(sealed);

@@ -22,7 +22,7 @@ pub struct Seals(Option<Arc<Inner>>);
 #[derive(Clone, Default)]
 struct Inner {
     by_node: BTreeMap<u64, Seal>,
-    /// The wrapping sum of every seal's [`hash`].
+    /// The wrapping sum of every seal's [`hash`], which serves as a digest of all the seals.
     sum: u64,
 }
 

@@ -55,7 +55,8 @@ impl VersionVector {
         }
     }
 
-    /// Removes the entries for origins that are sealed in `context`.
+    /// Removes the entries for origins that `context` has sealed, that is, recorded as departed
+    /// with all their events seen.
     pub fn drop_sealed(&mut self, context: &Context) {
         if context.seals().is_empty() {
             return;
