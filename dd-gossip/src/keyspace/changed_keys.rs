@@ -14,7 +14,7 @@ const RETAINED_CAPACITY: usize = 64;
 /// A set of changed keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Changed {
-    /// The keys that changed, each with its number of changes (local updates or received units).
+    /// The keys that changed, each with its number of changes (local updates or received deltas).
     Keys(BTreeMap<Name, u64>),
     /// Too many keys changed to track them individually.
     All,

@@ -26,8 +26,8 @@ const MAX_CANDIDATE_ORIGINS: usize = 64;
 /// Maximum number of live events per request to search for a pair of differing events.
 pub(crate) const MAX_PAIR_SEARCH: u64 = 1 << 18;
 
-/// Threshold for summing events individually instead of by range: we do so if the seen sequence
-/// numbers have more than one gap per `EVENTS_PER_GAP` live events.
+/// Threshold for summing events individually instead of by range. We sum individually if the seen
+/// sequence numbers have more than one gap per `EVENTS_PER_GAP` live events.
 const EVENTS_PER_GAP: u64 = 16;
 
 /// The half-open range of events `first..end`, ordered by origin and then by sequence number.
@@ -150,8 +150,8 @@ impl Range {
             if let Some(dot) = known(differs).filter(is_live) {
                 return RangeDiff::Without(dot, None);
             }
-            // Skip sealed origins: all their sequence numbers count as seen, so there would be too
-            // many candidates.
+            // Skip sealed origins (departed incarnations): all their sequence numbers count as
+            // seen, so there would be too many candidates.
             let one_more = known(fingerprint.0.minus(local.0)).filter(|_| !here.is_sealed(origin));
             if one_more.is_some_and(|dot| !is_live(&dot)) {
                 return RangeDiff::OneMore;
@@ -206,7 +206,8 @@ impl Range {
             let before = live_seqs.sum_below(bounds.0).count;
             let first = live_seqs.nth(before)?;
             let last = live_seqs.nth((before + count).checked_sub(1)?)?;
-            // If most events are live, use the dead ones as the bound: each ends at most one run.
+            // If most events are live, bound the cost by the number of dead events instead: each
+            // dead event ends at most one run of consecutive live ones.
             (count > 0).then(|| count.min(last - first + 2 - count))
         };
         self.live(index).filter_map(runs).sum()
@@ -291,8 +292,8 @@ impl Multiplier {
     }
 }
 
-/// Sums the live events of `origin` that are in both `bounds` and `seqs`, including their cuts.
-/// Takes O(log n) per range of `seqs`.
+/// Sums the live events of `origin` that are in both `bounds` and `seqs`, including their cuts
+/// (partial counter resets). Takes O(log n) per range of `seqs`.
 fn sum_by_range(
     index: &LiveEvents,
     (origin, live_seqs): (ReplicaId, &LiveSeqs),
@@ -549,8 +550,8 @@ mod tests {
         );
     }
 
-    /// The hash of a cut can equal the hash of a valid sequence number, and for a sealed origin
-    /// every sequence number counts as seen.
+    /// The hash of a cut (a partial counter reset) can equal the hash of a valid sequence number,
+    /// and for a sealed (departed) origin every sequence number counts as seen.
     #[test]
     fn unknown_cut_is_not_mistaken_for_a_dead_event() {
         let replica = ReplicaId::new(1, 7);

@@ -38,7 +38,8 @@ impl Sums {
 impl<V> Measure<(Dot, u64), V> for EventSums {
     fn of((dot, cut): &(Dot, u64), _: &V) -> Self {
         let (count, mut sums) = (1, Sums::of(mix(mix(dot.seq) ^ cut)));
-        // Offset the check sum, so that a cut is never mistaken for a single event.
+        // Offset the check sum, so that a cut (a partial counter reset) is never mistaken for a
+        // single event.
         sums.squares = sums.squares.wrapping_add(1);
         Self { count, sums }
     }

@@ -11,8 +11,9 @@ use crdt_core::{Crdt, LwwRegister, LwwRegisterEdit, Name, holds};
 
 use crate::keyspace::key_names::DEADLINE;
 
-/// The expiry record of a key that does not expire. It overrides earlier deadlines that we have not
-/// received yet. Nodes that do not know this value read it as a deadline 292 million years away.
+/// The expiry record of a key that does not expire. This record overrides earlier deadlines that we
+/// have not received yet. Nodes that do not know this value read it as a deadline 292 million years
+/// away.
 pub(crate) const NEVER: u64 = i64::MAX as u64;
 
 /// The expiry record that marks an owned key as deleted by another node. Without it, the owner
@@ -60,8 +61,8 @@ pub(crate) fn rewrite_expiry(tx: &mut Transaction<'_>, key: &[u8]) {
 
 /// Removes the values of `key` and returns whether there were any.
 ///
-/// A deadline is kept, so that it also expires concurrent writes. A [`NEVER`] record is removed,
-/// because it would override the deadlines of those writes.
+/// The key's deadline is kept, so that concurrent writes expire at that deadline too. A [`NEVER`]
+/// record is removed, because it would override the deadlines of those writes.
 pub(crate) fn remove_values(tx: &mut Transaction<'_>, key: &[u8]) -> bool {
     let key = Name::new(key);
     let Some(node) = tx.node(std::slice::from_ref(&key)) else {

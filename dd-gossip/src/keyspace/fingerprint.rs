@@ -40,8 +40,9 @@ impl Hashes {
         hash(self.key, &w.finish())
     }
 
-    /// Hashes `context` with its seals replaced by their sum, so that the cost of a push does not
-    /// grow with the number of nodes that have ever written.
+    /// Hashes `context` with its seals (the entries for departed incarnations) replaced by a single
+    /// digest of them, so that the cost of a push does not grow with the number of nodes that have
+    /// ever written.
     ///
     /// Without seals, this equals the low 64 bits of [`context`](Self::context).
     pub(crate) fn context_by_sum(&self, context: &Context) -> u64 {

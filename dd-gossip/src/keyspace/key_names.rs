@@ -5,7 +5,7 @@ use std::ops::Bound;
 use crdt_core::Name;
 use crdt_core::kernel::Node;
 
-/// The shape that holds a key's expiry record; see
+/// The shape (type name) that holds a key's expiry record; see
 /// [`expiry_record`](crate::keyspace::expiry_record).
 pub(crate) const DEADLINE: &[u8] = b"deadline";
 /// The key that holds the idle timeout of each key prefix, in milliseconds.

@@ -22,7 +22,8 @@ use crate::keyspace::snapshot::Snapshot;
 use crate::keyspace::stale_view::{LONG_STEP_EVENTS, StaleViewGuard, StaleViews, is_large};
 use crate::keyspace::values::{ReadTime, Values};
 
-/// Maximum number of keys with conflicting shapes to remember until they are taken.
+/// Maximum number of keys with conflicting shapes (value types) to remember until the caller takes
+/// them.
 const MAX_CONFLICTS: usize = 1024;
 
 /// Number of live events that a reconciliation examines before it removes the dead ones among them.
@@ -35,14 +36,15 @@ pub(crate) struct KeySpace {
     observer: KeyObserver,
     context_hash: Option<u128>,
     changes: Changes,
-    /// Keys that have gained values of several shapes since the last `take_conflicts`.
+    /// Keys that have gained values of several shapes (types) since the last `take_conflicts`.
     conflicts: BTreeSet<Name>,
     /// Changed keys with one of these prefixes are also added to `watched_changes`.
     watched_prefixes: Vec<Name>,
     watched_changes: BTreeSet<Name>,
     stale_views: StaleViews,
-    /// The read time for stale views. Once any key has had a deadline, changes to keys with an
-    /// expiry record are also added to `watched_changes`.
+    /// The time that stale views (the snapshots that readers see during a long write) use to hide
+    /// expired keys. Once any key has had a deadline, changes to keys with an expiry record are
+    /// also added to `watched_changes`.
     read_time: ReadTime,
     pub(crate) paths: Paths,
     /// Counts changes that cannot be expressed as events: reconciliations, and tombstones that were
@@ -98,14 +100,14 @@ impl KeySpace {
         &self.stale_views
     }
 
-    /// Adopts the `stale_views` of the replica that this one replaces, so that existing readers
-    /// keep working.
+    /// Adopts the `stale_views` of the replica that this one replaces, so that existing readers of
+    /// those snapshots keep working.
     pub(crate) fn adopt_stale_views(&mut self, stale_views: &StaleViews) {
         self.stale_views = stale_views.clone();
     }
 
-    /// Publishes the current state as the stale view until the returned guard is dropped. Call this
-    /// before a long step.
+    /// Publishes the current state as the stale view, a snapshot that readers can use without the
+    /// replica lock, until the returned guard is dropped. Call this before a long step.
     pub(crate) fn publish_stale_view(&self) -> StaleViewGuard {
         self.stale_views
             .publish_stale_view(self.store(), self.read_time)
@@ -175,7 +177,8 @@ impl KeySpace {
         self.changes.clear();
     }
 
-    /// Returns the keys that have gained values of several shapes since the last `take_conflicts`.
+    /// Returns the keys that have gained values of several shapes (types) since the last
+    /// `take_conflicts`.
     pub(crate) fn conflicts(&self) -> &BTreeSet<Name> {
         &self.conflicts
     }
@@ -219,11 +222,12 @@ impl KeySpace {
         done
     }
 
-    /// Applies a received `unit`. `events` must be the events of that unit.
+    /// Applies the received delta `unit`. `events` must be the events of that delta.
     pub(crate) fn apply(&mut self, unit: &Unit, events: &[Dot]) {
         let root = self.store().root();
         // Data types write at leaves, so only a removal without a value can delete a large subtree.
-        // For push-sized units, the byte count decides instead (see `publish_stale_view_for`).
+        // For deltas the size of a push, the message size decides whether to publish a view (see
+        // `publish_stale_view_for`).
         let removes_many = |(path, _): (&Path, _)| is_large(root.get(path));
         let long = events.len() > 4 * LONG_STEP_EVENTS || unit.removals().any(removes_many);
         let _view_guard = long.then(|| self.publish_stale_view());
@@ -236,31 +240,33 @@ impl KeySpace {
         self.context_hash = None;
     }
 
-    /// Seals a node's incarnations up to `last`; see [`Context::seal`].
+    /// Seals a node's incarnations up to `last`, so that all their events count as seen; see
+    /// [`Context::seal`].
     pub(crate) fn seal(&mut self, last: ReplicaId, digest: u64) {
         self.store.seal(last, digest);
         self.context_hash = None;
     }
 
-    /// Returns whether every seal that only `other` has covers exactly the events that we have
-    /// seen.
+    /// Returns whether we can adopt the seals (entries for departed incarnations) that only `other`
+    /// has. Each must cover exactly the events that we have seen from those incarnations.
     pub(crate) fn can_adopt_seals(&self, other: &Context) -> bool {
         let local = self.context();
         let same = |(last, digest)| local.is_sealed(last) || local.digest_up_to(last) == digest;
         other.seals().iter().all(same)
     }
 
-    /// Adopts those seals of `other` for which we have seen the same events.
+    /// Adopts each seal (entry for departed incarnations) of `other` that covers exactly the events
+    /// that we have seen from those incarnations.
     pub(crate) fn adopt_seals(&mut self, other: &Context) {
         if self.store.adopt_seals(other) {
             self.context_hash = None;
         }
     }
 
-    /// Commits a reconciliation: removes the live events that satisfy `is_dead`, applies `units`,
-    /// and merges the sender's `context` and `floor`.
+    /// Commits a reconciliation: removes the live events that satisfy `is_dead`, applies the deltas
+    /// `units`, and merges the sender's `context` and garbage collection `floor`.
     ///
-    /// Each unit is dropped before the next one is requested. The state is only consistent again
+    /// Each delta is dropped before the next one is requested. The state is only consistent again
     /// when this returns.
     pub(crate) fn commit(
         &mut self,
@@ -291,7 +297,7 @@ impl KeySpace {
         self.take_over(context, floor);
     }
 
-    /// Removes the `dead` events and applies `unit`, without changing the context.
+    /// Removes the `dead` events and applies the delta `unit`, without changing the context.
     fn commit_part(&mut self, unit: Unit, dead: Vec<(Path, Dot)>) {
         let mut part = Comparison::default();
         part.stage(ComparisonPart {

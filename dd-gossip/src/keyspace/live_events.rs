@@ -17,8 +17,8 @@ const PREFIX_SUM_STRIDE: usize = 64;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LiveEvents {
     origins: BTreeMap<ReplicaId, LiveSeqs>,
-    /// Counter runs that have a cut, meaning that a prefix of the run was reset. Maps the run's dot
-    /// and its last cut event to its path.
+    /// Counter runs (one replica's increments) that have a cut, meaning that a prefix of the run
+    /// was reset. Maps the run's dot and its last reset increment to the counter's path.
     cuts: CowMap<(Dot, u64), Path, EventSums>,
 }
 
@@ -65,7 +65,8 @@ impl LiveEvents {
         })
     }
 
-    /// Returns the counter runs that have a cut, as a map from (dot, last cut event) to path.
+    /// Returns the counter runs (per-replica totals) that were partly reset, as a map from (dot,
+    /// last reset increment) to path.
     pub(crate) fn cuts(&self) -> &CowMap<(Dot, u64), Path, EventSums> {
         &self.cuts
     }
@@ -173,7 +174,7 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// Live events for tests, each with its cut.
+    /// Live events for tests, each with its cut: the last counter increment that was reset.
     pub(crate) type Events = BTreeMap<Dot, u64>;
 
     pub(crate) fn live(events: &Events) -> LiveEvents {

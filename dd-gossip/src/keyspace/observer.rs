@@ -24,7 +24,7 @@ pub(crate) struct KeyObserver {
     scratch: Writer,
     /// The keys of the changes that have not been taken yet. Changes to one key are usually
     /// consecutive. The flag is set if an entry was added without replacing another, in which case
-    /// the key may have gained a shape.
+    /// the key may have gained a value of another shape (type).
     pub(crate) keys: Vec<(Name, bool)>,
     /// The changed keys whose expiry record changed.
     pub(crate) expiry_changes: BTreeSet<Name>,

@@ -19,7 +19,7 @@ impl Snapshot {
         Self { store, live }
     }
 
-    /// Returns a snapshot that contains only the context and the floor.
+    /// Returns a snapshot that contains only the context and the garbage collection floor.
     pub(crate) fn without_values(&self) -> Self {
         let (context, floor) = (self.store.context().clone(), self.store.floor().clone());
         Self::of(DotStore::with(context, floor))

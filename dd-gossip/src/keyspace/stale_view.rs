@@ -40,7 +40,8 @@ struct Slot {
     depth: usize,
     /// Views that were still being read when their step finished.
     retired: Vec<View>,
-    /// Remaining number of medium messages for which to publish a view.
+    /// Number of further medium-sized messages for which to publish a view, because a reader asked
+    /// for one.
     wanted: u32,
     #[cfg(test)]
     shown: usize,
@@ -180,7 +181,7 @@ impl View {
         let read_time = ReadTime {
             wall: match self.read_time.wall {
                 0 => 0,
-                // Zero is reserved for stores without deadlines.
+                // A time of zero means that the store has no deadlines, so use at least 1.
                 _ => self.read_time.clock.to_cluster_time(wall).max(1),
             },
             ..self.read_time

@@ -25,7 +25,7 @@ pub struct Values<'a> {
     keys: ChildrenRef<'a>,
     read_time: ReadTime,
     /// The keys with a deadline that the transaction has changed, and whether each was hidden
-    /// before it.
+    /// before the transaction.
     touched: Option<&'a BTreeMap<Name, bool>>,
 }
 
@@ -216,12 +216,12 @@ impl<'a> Values<'a> {
 }
 
 impl<'a> KeyValues<'a> {
-    /// Returns the tree of `shape`.
+    /// Returns the tree of the key's value with the type `shape`.
     pub fn value(self, shape: &Shape) -> Option<NodeRef<'a>> {
         self.children.get(shape.name())
     }
 
-    /// Returns the tree of the shape whose name is `shape`.
+    /// Returns the tree of the key's value whose shape (type) has the name `shape`.
     pub fn place(self, shape: &[u8]) -> Option<NodeRef<'a>> {
         self.children.get(shape)
     }
