@@ -6,22 +6,26 @@ use std::collections::BTreeMap;
 use crdt_core::kernel::{AtomicGroup, DotStore, Unit, UnitBuilder};
 use crdt_core::{Context, Path, holds};
 
-/// Approximate maximum number of bytes that transactions may link together in a sync.
+/// Approximate maximum number of bytes that a sync may have to send atomically because transactions
+/// link them together, directly or by overlapping.
 ///
-/// Beyond this the peer gets a reconciliation, which is applied atomically whatever its size.
-/// Linked data forms one message, which both sides hold in full and the receiver decodes and
+/// Beyond this the peer gets a reconciliation, which is applied atomically whatever its size. Such
+/// linked data forms one message, which both sides hold in full and the receiver decodes and
 /// applies in one step. The limit is low enough to also stay within
 /// [`MAX_ITEMS`](crdt_core::kernel::MAX_ITEMS) paths.
 pub const MAX_LINKED: usize = 8 * 1024 * 1024;
 
-/// Number of transactions from which a part's unit is kept after its size has been checked.
+/// Minimum number of transactions in a part (a set of overlapping transactions) for which we keep
+/// the delta that was built to check the part's size.
 const LARGE_PART: usize = 256;
 
-/// The linked data exceeds [`MAX_LINKED`], or the search exceeded its [`SearchBudget`].
+/// The data that must be sent atomically exceeds [`MAX_LINKED`], or the search for that data
+/// exceeded its [`SearchBudget`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TooLarge;
 
-/// A work budget for finding linked data.
+/// A work budget for finding the data that transactions link together, and that must therefore be
+/// sent atomically.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SearchBudget {
     /// Maximum combined number of atomic groups and their paths.
@@ -55,17 +59,19 @@ pub(crate) struct ConnectedGroups {
 struct Part {
     all: Vec<AtomicGroup>,
     paths: Vec<Path>,
-    /// The unit that was built to check the size, if it was kept for sending.
+    /// The delta that was built to check this part's size, if we kept it for sending.
     built: Option<Unit>,
     sent: bool,
 }
 
 impl ConnectedGroups {
-    /// Computes the parts in which a peer with context `peer` is missing events.
+    /// Computes the parts of the key space that must each be sent atomically to a peer with context
+    /// `peer`.
     ///
-    /// If the peer is missing any event of a transaction, all of its paths are linked. This holds
-    /// even if the event was superseded, because its replacement is at the same path or above.
-    /// Transactions that share a path, or a tombstone above their paths, are linked transitively.
+    /// If the peer is missing any event of a transaction, all of the transaction's paths are
+    /// *linked*: they belong to the same part. This holds even if the event was superseded, because
+    /// its replacement is at the same path or above. Transactions that share a path, or a tombstone
+    /// above their paths, are linked transitively.
     pub(crate) fn of(store: &DotStore, peer: &Context) -> Result<Self, TooLarge> {
         Self::with_budget(SearchBudget::ANY, store, peer)
     }
@@ -84,8 +90,8 @@ impl ConnectedGroups {
         let mut groups = UnionFind::new(all.len());
         let numbered = all.iter().enumerate();
         let paths = numbered.flat_map(|(at, group)| group.paths.iter().map(move |path| (path, at)));
-        // Link equal paths first, so that the tree is searched once per path, however many
-        // transactions wrote to it.
+        // Merge the groups that have equal paths first, so that the tree is searched once per path,
+        // however many transactions wrote to that path.
         let distinct = groups.link_nested(paths.collect()).into_iter();
         let lifted =
             distinct.map(|(path, at)| (outermost_missing_tombstone(store, path, peer), at));
@@ -96,7 +102,8 @@ impl ConnectedGroups {
             let events = subtree.map_or(0, |subtree| subtree.count_up_to(max));
             SearchBudget::spend(&mut budget.events, events)?;
         }
-        // Maps the representative of each set of linked groups to the index of its part.
+        // Maps the union-find representative of each set of overlapping atomic groups to the index
+        // of the part that the set forms.
         let mut indices: BTreeMap<usize, usize> = BTreeMap::new();
         let mut parts: Vec<Part> = Vec::new();
         for (at, group) in all.into_iter().enumerate() {
@@ -111,8 +118,8 @@ impl ConnectedGroups {
             *index = indices[&groups.find(*index)];
             parts[*index].paths.push(path.clone());
         }
-        // Overlapping transactions form a few large parts. Keep their units, up to `MAX_LINKED`
-        // bytes in total, instead of building them twice.
+        // Overlapping transactions form a few large parts. Keep the deltas that were built for
+        // those parts, up to `MAX_LINKED` bytes in total, instead of building them twice.
         let mut room = MAX_LINKED;
         for part in &mut parts {
             let mut unit = UnitBuilder::new(store, peer);
@@ -133,7 +140,8 @@ impl ConnectedGroups {
         (holds!("transaction-is-one-unit") && path.starts_with(above)).then_some(*part)
     }
 
-    /// Adds `part` to `unit`, unless it has already been sent.
+    /// Adds the missing events of `part` to the delta `unit`, unless that part has already been
+    /// sent.
     pub(crate) fn send(&mut self, part: usize, unit: &mut UnitBuilder<'_>) {
         let part = &mut self.parts[part];
         if std::mem::replace(&mut part.sent, true) {
@@ -186,8 +194,8 @@ impl Part {
 fn outermost_missing_tombstone(store: &DotStore, path: &Path, peer: &Context) -> Path {
     let has_missing_tombstone = |depth: &usize| {
         let tombstones = store.tombstones_at(&path[..*depth]);
-        // Link such tombstones too. Otherwise a removal would arrive without the same transaction's
-        // write under it.
+        // Send such ancestor tombstones atomically with the transaction too. Otherwise a removal
+        // would arrive without the write that the same transaction made below the removed path.
         holds!("transaction-links-ancestor-tombstones")
             && tombstones
                 .iter()
@@ -205,8 +213,8 @@ impl UnionFind {
         Self((0..count).collect())
     }
 
-    /// Links the groups whose paths are equal or nested. Returns the outermost paths, sorted, each
-    /// with one of its groups.
+    /// Merges the sets of atomic groups whose paths are equal or nested. Returns the outermost
+    /// paths, sorted, each with one of its groups.
     fn link_nested<P: Borrow<Path> + Ord>(
         &mut self,
         mut paths: Vec<(P, usize)>,
@@ -233,8 +241,8 @@ impl UnionFind {
 
     fn union(&mut self, a: usize, b: usize) {
         let (a, b) = (self.find(a), self.find(b));
-        // Merge overlapping groups. Otherwise a transaction would carry half of another one that
-        // wrote the same key.
+        // Merge overlapping groups. Otherwise sending one transaction would also deliver half of
+        // another one that wrote the same key.
         if holds!("overlapping-transactions-are-linked") {
             self.0[a.max(b)] = a.min(b);
         }

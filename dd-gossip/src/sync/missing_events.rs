@@ -59,8 +59,8 @@ impl MissingPaths {
         }
     }
 
-    /// Lists the paths of recent events, ordered by their last update. Some may no longer have
-    /// anything new. Returns `None` if `seen` is also missing older events.
+    /// Lists the paths of recent events, ordered by their last update. Some paths may no longer
+    /// hold an event that `seen` is missing. Returns `None` if `seen` is also missing older events.
     fn recent(store: &DotStore, seen: &Context) -> Option<Self> {
         let mut paths = store.recent_paths(seen)?;
         if paths.len() > 1 {
@@ -247,8 +247,8 @@ pub(crate) struct MissingEvents {
     /// Atomic groups to send before anything else.
     first: VecDeque<AtomicGroup>,
     connected: ConnectedGroups,
-    /// The first snapshot's context, if the walk has been rebased. Events outside it are sent as
-    /// new events.
+    /// The first snapshot's context, if the walk has been rebased (moved to a newer snapshot).
+    /// Events outside that context are sent as new events.
     old: Option<Context>,
     /// The unsent changes since the previous snapshot.
     news: Option<NewEvents>,
@@ -264,8 +264,8 @@ struct NewEvents {
 }
 
 impl MissingEvents {
-    /// Creates a walk whose pieces are applied as they arrive, except for those linked in
-    /// `connected`.
+    /// Creates a walk whose output the peer applies path by path as it arrives, except for the
+    /// paths that `connected` groups together because of transactions.
     pub(crate) fn connected(connected: ConnectedGroups) -> Self {
         Self {
             paths: MissingPaths::from(Range::ALL.first()),
@@ -301,8 +301,9 @@ impl MissingEvents {
         walk
     }
 
-    /// Rebases the walk on a newer snapshot. `before` is the previous snapshot's context, and
-    /// `connected` holds the linked parts that the peer is now missing.
+    /// Continues the walk from a newer snapshot. `before` is the previous snapshot's context, and
+    /// `connected` holds the transactions that the peer is now missing, grouped into parts that
+    /// must each be sent atomically.
     pub(crate) fn rebase(&mut self, before: Context, connected: ConnectedGroups) {
         self.old.get_or_insert_with(|| before.clone());
         let paths = MissingPaths::from(Range::ALL.first());
@@ -317,8 +318,8 @@ impl MissingEvents {
         self.news.is_some()
     }
 
-    /// Returns about `weight` bytes of complete pieces that changed since the previous snapshot, or
-    /// `None` once all have been sent.
+    /// Returns about `weight` bytes of the changes since the previous snapshot, or `None` once all
+    /// have been sent. The events at one path are never split.
     pub(crate) fn news(
         &mut self,
         snapshot: &Snapshot,
@@ -340,8 +341,8 @@ impl MissingEvents {
         (!unit.is_empty()).then_some(unit)
     }
 
-    /// Returns true if an [atomic](Self::atomic) walk has, or may have, more
-    /// [`pieces`](Self::pieces).
+    /// Returns true if an [atomic](Self::atomic) walk has, or may have, more missing events for
+    /// [`pieces`](Self::pieces) to return.
     pub(crate) fn has_pieces(&mut self, snapshot: &Snapshot, peer: &Context) -> bool {
         !self.first.is_empty() || self.paths.has_next(&snapshot.store, peer)
     }
@@ -352,11 +353,12 @@ impl MissingEvents {
         self.is_searching
     }
 
-    /// Returns about `weight` bytes of complete pieces that `peer` is missing, or `None` at the
-    /// end.
+    /// Returns a delta with about `weight` bytes of the events that `peer` is missing, or `None` at
+    /// the end. The delta consists of complete pieces: all missing events at a path, plus the
+    /// tombstones above it.
     ///
-    /// The unit can be larger if transactions link more data, and smaller or empty if the missing
-    /// events are sparse.
+    /// The delta can be larger if transactions require more data to be sent atomically, and smaller
+    /// or empty if the missing events are sparse.
     pub(crate) fn pieces(
         &mut self,
         snapshot: &Snapshot,
@@ -385,8 +387,8 @@ impl MissingEvents {
                 break;
             };
             if self.old.as_ref().is_none_or(|old| old.contains(dot)) {
-                // Send whole pieces. Otherwise readers could see neither the old value nor its
-                // replacement.
+                // Send the events at a path together with their tombstones. Otherwise readers could
+                // see neither the old value nor its replacement.
                 if !holds!("path-travels-with-its-tombstones")
                     && self.connected.part_of(&path).is_none()
                 {
@@ -434,7 +436,8 @@ impl MissingEvents {
     }
 }
 
-/// Adds the piece at `path`, or the whole linked part that contains it.
+/// Adds the missing events at `path`. If transactions tie `path` to other paths, adds the missing
+/// events at all of them.
 fn add(connected: &mut ConnectedGroups, path: &Path, builder: &mut UnitBuilder<'_>) {
     match connected.part_of(path) {
         Some(part) => connected.send(part, builder),
@@ -476,8 +479,8 @@ impl LiveListing {
             self.next = Some(Dot::new(dot.replica, dot.seq + 1));
             done += 8;
             part.kept.insert(dot);
-            // If the dot is a counter run with a cut, resend it: the peer may not know about the
-            // cut.
+            // If the dot is a counter run (one replica's total) that was partly reset, resend it:
+            // the peer may not know about the reset.
             let mut cuts = snapshot.live().cuts().iter_from(Bound::Included(&(dot, 0)));
             let cut = cuts.next().filter(|((cut, _), _)| *cut == dot);
             if let Some((_, path)) = cut
@@ -609,7 +612,7 @@ mod tests {
         write(&mut keys, "here", false);
         let snapshot = keys.snapshot();
         assert_eq!(snapshot.store.tombstone_count(), 100);
-        // With this low a weight, the tombstones alone would fill a part if they were counted.
+        // With a size limit this low, the tombstones alone would fill a part if they were counted.
         let mut walk = MissingEvents::atomic(VecDeque::new());
         let mut part = ComparisonPart::default();
         while walk.add_missing(&snapshot, &peer, 48, &mut part) > 0 {}

@@ -98,8 +98,8 @@ impl Reconciliation {
         }
         let next = self.to_compare.len().min(MAX_COMPARED);
         let mut ranges: Vec<Range> = self.to_compare.drain(..next).collect();
-        // If a level spans several requests, subranges of its first ranges are queued after its
-        // last.
+        // If one round of splitting spans several requests, the subranges of that round's first
+        // ranges are queued after its last ranges, so the queue is out of order.
         ranges.sort_unstable_by_key(Range::first);
         let fingerprint = |range: &Range| (*range, range.fingerprint(index, seen));
         let request = ranges.iter().map(fingerprint).collect();
@@ -174,7 +174,8 @@ mod tests {
             encode(&request, &mut w);
             let bytes = w.finish();
             assert_eq!(decode(&mut Reader::new(&bytes)).as_ref(), Ok(&request));
-            // All ranges but the first differ, until one level no longer fits in a single request.
+            // All ranges but the first differ, until the ranges from one round of splitting no
+            // longer fit in a single request.
             let differs: Vec<bool> = (0..request.len()).map(|at| at > 0 && number <= 4).collect();
             assert!(reconciliation.answered(number, &differs, &index, &seen));
         }

@@ -1,6 +1,6 @@
 //! The sending side of a sync: streams the events that a peer is missing from a snapshot.
 //!
-//! The snapshot is taken when the sync starts, so the pieces, tombstones and final context are
+//! The snapshot is taken when the sync starts, so the events, tombstones and final context are
 //! consistent regardless of concurrent writes, merges and garbage collection. Frames are produced
 //! on demand, and only one encoded message is buffered.
 //!
@@ -25,22 +25,23 @@ use crate::wire::context_delta::ContextDelta;
 use crate::wire::frame::{Data, Ends, SyncKind};
 use crate::wire::message::{CarriedOrigins, Message, PushEnd, SeenEvents};
 
-/// Budget for finding connected atomic groups in a rebase. A sync that exceeds it is not rebased,
-/// because every rebase repeats the search.
+/// Budget for finding overlapping transactions when a sync is rebased (continued from a newer
+/// snapshot). A sync that exceeds the budget is not rebased, because every rebase repeats the
+/// search.
 const REBASE_BUDGET: SearchBudget = SearchBudget {
     paths: 256,
     events: 1024,
 };
 
-/// The interval between rebases is at least 1/1024 of the sync's age, because each rebase may leave
-/// a gap in the peer's context.
+/// The interval between rebases (switches to a newer snapshot) is at least 1/1024 of the sync's
+/// age, because each rebase may leave a gap in the peer's context.
 const REBASE_AGE_DIVISOR: u32 = 1024;
 
 /// Maximum size in bytes of a push that is cached for other peers.
 const MAX_SHARED: usize = 2 * PUSH_WEIGHT;
 
-/// Target size in bytes of a push's first unit. It usually holds the whole push, so that one
-/// message serves all peers. Later units are built under the replica lock and are kept small.
+/// Target size in bytes of a push's first delta. That delta usually holds the whole push, so that
+/// one message serves all peers. Later deltas are built under the replica lock and are kept small.
 const PUSH_WEIGHT: usize = 512 * 1024;
 
 /// Number of events from which a push is worth building outside the replica lock, and worth sending
@@ -52,12 +53,12 @@ pub(crate) const LARGE_PUSH: u64 = 64;
 pub(crate) struct Sizes {
     /// Maximum number of data bytes per frame.
     pub(crate) chunk: usize,
-    /// Maximum number of bytes of a unit per message.
+    /// Maximum number of bytes of a delta (`Unit`) per message.
     pub(crate) part: usize,
 }
 
 impl Sizes {
-    /// Returns the target size of a unit. Three quarters of a frame usually leaves room for
+    /// Returns the target size of a delta. Three quarters of a frame usually leaves room for
     /// overhead.
     fn weight(self) -> usize {
         self.chunk / 4 * 3
@@ -70,13 +71,14 @@ pub(crate) struct OutgoingSync {
     plan: Plan,
     snapshot: Snapshot,
     peer_context: Context,
-    /// Whether we have sent the floor (in a sync) or the context (in a reconciliation).
+    /// Whether we have sent the garbage collection floor (in a sync) or the context (in a
+    /// reconciliation).
     begun: bool,
     walk: MissingEvents,
-    /// The remaining parts of a unit that was split.
+    /// The remaining parts of a delta that was too large for one message.
     parts: VecDeque<Unit>,
-    /// The events of the unit being sent. They count as sent only after its last chunk, because
-    /// news may overtake it.
+    /// The events of the delta being sent. They count as sent only after the delta's last chunk,
+    /// because messages with newer events may overtake it.
     in_flight: Vec<Dot>,
     rebasing: Rebasing,
     message: Bytes,
@@ -95,24 +97,27 @@ enum Plan {
     Reconciliation(Box<Reconciliation>),
 }
 
-/// State for alternating between the old and new events of a rebased sync.
+/// State of a sync that was rebased (continued from a newer snapshot), and so alternates between
+/// the original events and the newer ones.
 #[derive(Clone, Debug, Default)]
 struct Rebasing {
     /// The times of the first and the most recent check for a newer snapshot.
     checked: Option<(Time, Time)>,
-    /// Whether rebasing has stopped, because the original events are sent or a rebase is
-    /// impossible.
+    /// Whether the sync has stopped switching to newer snapshots, because the original events are
+    /// sent or a switch is impossible.
     is_stopped: bool,
-    /// Whether news goes next, because the last message carried old events.
+    /// Whether the next message carries new events (from a newer snapshot), because the last one
+    /// carried old events.
     new_goes_next: bool,
-    /// Whether the current message carries news.
+    /// Whether the current message carries new events, which arrived after the sync started.
     is_news: bool,
-    /// News that does not fit in one frame and must wait until the current unit is sent.
+    /// A delta of new events that does not fit in one frame, and so must wait until the current
+    /// delta has been sent.
     waiting: Option<Unit>,
 }
 
-/// A push that was built for one peer and can be reused for peers with the same base. With many
-/// writers, listing the events that a push depends on takes longer than encoding its data.
+/// A push that was built for one peer and can be reused for peers with the same base context. With
+/// many writers, listing the events that a push depends on takes longer than encoding its data.
 #[derive(Clone, Debug)]
 pub(crate) struct SharedPush {
     base: Base,
@@ -163,7 +168,8 @@ impl PushOrigins {
         }
     }
 
-    /// Converts to the wire representation, relative to the origins in `news`.
+    /// Converts to the wire representation, relative to the origins in `news`, the events that we
+    /// have seen since the previous sync.
     fn of(&self, news: &Context) -> CarriedOrigins {
         let is_one = |(origin, _): (ReplicaId, _)| self.origins().binary_search(&origin).is_ok();
         match self {
@@ -177,15 +183,16 @@ impl PushOrigins {
 /// The state that a push is relative to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Base {
-    /// Our context at the end of the previous sync, or at a later time when the peer's was equal to
-    /// it.
+    /// Our context at the end of the previous sync, or at a later time when the peer's context was
+    /// equal to ours.
     pub(crate) context: Context,
     pub(crate) floor: VersionVector,
     /// Our context at the end of the previous sync, if the peer supports [`SeenEvents::Delta`]. A
     /// later point of equality cannot serve as the baseline, because the two sides learn of it at
     /// different times.
     pub(crate) last_end: Option<Context>,
-    /// Whether the peer supports context hashes that use a sum of the seals.
+    /// Whether the peer supports context hashes that cover one digest of all seals (the entries for
+    /// departed incarnations) instead of each seal.
     pub(crate) sums_seals: bool,
 }
 
@@ -224,7 +231,8 @@ impl SharedPush {
 
 impl OutgoingSync {
     /// Starts a sync of all events missing from `peer_context`, with `chunk` data bytes per frame.
-    /// Falls back to a reconciliation if the peer is behind the floor or too much data is linked.
+    /// Falls back to a reconciliation if the peer may have missed a garbage-collected tombstone, or
+    /// if transactions require too much data to be sent atomically.
     pub(crate) fn ordinary(
         id: u64,
         snapshot: Snapshot,
@@ -239,7 +247,8 @@ impl OutgoingSync {
             let walk = MissingEvents::connected(connected);
             return Self::new(id, Plan::Everything, snapshot, peer_context, walk);
         }
-        // A reconciliation is committed atomically, so its atomic groups need not be connected.
+        // A reconciliation is committed atomically, so there is no need to work out which
+        // transactions overlap.
         let atomic_groups = store.atomic_groups_missing_from(&peer_context).cloned();
         // Send the groups too. Otherwise the peer would forward a transaction's events one by one.
         let atomic_groups = atomic_groups.filter(|_| holds!("reconciliation-sends-transactions"));
@@ -355,8 +364,9 @@ impl OutgoingSync {
         self.ended
     }
 
-    /// Returns true if the sync should be rebased, at most once per `interval`. `context` is our
-    /// current context, and `has` checks whether the peer is known to have a set of events.
+    /// Returns true if the sync should be rebased (continued from a newer snapshot), at most once
+    /// per `interval`. `context` is our current context, and `has` checks whether the peer is known
+    /// to have a set of events.
     pub(crate) fn is_outdated(
         &mut self,
         now: Time,
@@ -377,12 +387,13 @@ impl OutgoingSync {
         !context.is_subset(self.context()) && !has(&context.difference(self.context()))
     }
 
-    /// Rebases the sync on a newer snapshot. Returns false, and disables rebasing, if the floor or
-    /// the seals prevent it or atomic groups link too much data.
+    /// Rebases the sync: continues it from the newer `snapshot`. Returns false, and disables
+    /// rebasing, if the garbage collection floor or the seals (entries for departed incarnations)
+    /// prevent it, or if transactions require too much data to be sent atomically.
     pub(crate) fn renew(&mut self, snapshot: Snapshot) -> bool {
         let (later, store) = (&snapshot.store, &self.snapshot.store);
-        // Stop if the floor has passed the peer. Otherwise the peer would keep values whose
-        // tombstones have since been collected.
+        // Stop rebasing if the peer is missing an event at or below the new garbage collection
+        // floor. Otherwise the peer would keep values whose tombstones have since been collected.
         self.rebasing.is_stopped = holds!("rebase-needs-uncollected-tombstones")
             && later.is_behind_floor(&self.peer_context)
             || later.context().seals() != store.context().seals();
@@ -406,7 +417,7 @@ impl OutgoingSync {
         self.snapshot.store.context()
     }
 
-    /// Returns the floor that the peer knows when the sync ends.
+    /// Returns the garbage collection floor that the peer knows when the sync ends.
     pub(crate) fn floor(&self) -> &VersionVector {
         self.snapshot.store.floor()
     }
@@ -447,8 +458,8 @@ impl OutgoingSync {
             self.message = self.next_message(now, sizes)?.encode();
         }
         let chunk = self.message.split_to(self.message.len().min(sizes.chunk));
-        // A message that spans several frames counts as old, so that news can be interleaved with
-        // it.
+        // A message that spans several frames counts as carrying old events, so that newer events
+        // can be interleaved with it.
         self.rebasing.new_goes_next = !self.rebasing.is_news || !self.message.is_empty();
         if let Plan::Reconciliation(ranges) = &mut self.plan {
             ranges.record_sent(now, chunk.len());
@@ -474,8 +485,9 @@ impl OutgoingSync {
     }
 
     fn next_message(&mut self, now: Time, sizes: Sizes) -> Option<Message> {
-        // Send the floor before the first piece. A tombstone only covers events that its creator
-        // knew, so the receiver must learn which tombstones the creator had collected.
+        // Send the garbage collection floor before the first events. A tombstone only covers events
+        // that its creator knew, so the receiver must learn which tombstones the creator had
+        // collected.
         if self.must_send_floor() {
             self.begun = true;
             let floor = self.floor().clone();
@@ -562,7 +574,7 @@ impl OutgoingSync {
         }
         let last = self.next_new_events(sizes);
         self.rebasing.is_news = last.is_some();
-        // Try again: atomic groups whose events are all dead are sent last, after the news.
+        // Try again: atomic groups whose events are all dead are sent last, after the new events.
         last.or_else(|| self.next_unit(sizes))
     }
 
@@ -578,8 +590,8 @@ impl OutgoingSync {
         self.walk.news(snapshot, peer_context, sizes.weight())
     }
 
-    /// Returns a news message to interleave with the unit being sent, if news is due and fits in
-    /// one frame.
+    /// Returns a message with new events to interleave with the delta being sent, if it is their
+    /// turn and they fit in one frame.
     fn next_interleaved(&mut self, sizes: Sizes) -> Option<Bytes> {
         if !self.rebasing.new_goes_next
             || self.rebasing.waiting.is_some()
@@ -608,13 +620,13 @@ impl OutgoingSync {
         None
     }
 
-    /// Returns true if the floor must be sent before the next piece.
+    /// Returns true if the garbage collection floor must be sent before any further events.
     fn must_send_floor(&self) -> bool {
         let is_sync = self.kind() == SyncKind::Ordinary;
         holds!("floor-precedes-first-piece") && is_sync && !self.begun && !self.floor().is_empty()
     }
 
-    /// Returns the next unit, or the next part of a unit that is too large for one message.
+    /// Returns the next delta, or the next part of a delta that is too large for one message.
     fn next_unit(&mut self, sizes: Sizes) -> Option<Message> {
         if self.parts.is_empty() {
             let (snapshot, peer_context) = (&self.snapshot, &self.peer_context);
@@ -623,15 +635,18 @@ impl OutgoingSync {
                 _ => sizes.weight(),
             };
             let unit = self.walk.pieces(snapshot, peer_context, weight);
-            // Stop rebasing. Otherwise the sync would never end under continuous writes.
+            // Stop switching to newer snapshots. Otherwise the sync would never end under
+            // continuous writes.
             self.rebasing.is_stopped |=
                 holds!("rebase-needs-remaining-old-events") && unit.is_none();
             let unit = unit?;
             if self.kind() == SyncKind::Ordinary && !unit.atomic_groups.is_empty() {
-                // Remember the events, so that linked data is not resent from a newer snapshot.
+                // Remember the events, so that a newer snapshot does not resend them as part of an
+                // overlapping transaction.
                 self.in_flight = unit.events();
-                // The events must not count as sent yet. Otherwise news would assume that this unit
-                // had arrived, and become visible before it.
+                // The events must not count as sent yet. Otherwise an interleaved message with
+                // newer events would assume that this delta had arrived, and become visible before
+                // it.
                 if !holds!("side-push-ignores-data-in-flight") {
                     self.peer_context.extend_sorted(&self.in_flight);
                 }

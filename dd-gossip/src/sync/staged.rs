@@ -29,8 +29,9 @@ pub(crate) struct Staged {
     /// The events in the parts.
     events: DotSet,
     atomic_groups: usize,
-    /// The first validation error. It is reported at the end, because only the sender's context
-    /// shows whether a seal explains events of ours that we never created.
+    /// The first validation error. It is reported at the end, once we have the sender's context.
+    /// Only that context shows whether a seal (which counts all of an incarnation's events as seen)
+    /// explains events of ours that we never created.
     error: Option<FrameError>,
 }
 
@@ -93,8 +94,8 @@ impl Staged {
         self.error.clone().map_or(Ok(()), Err)
     }
 
-    /// Stages `message`, which decodes to a part with `unit` under `limits`. `events` is the result
-    /// of validating that unit.
+    /// Stages `message`, which decodes to a part with the delta `unit` under `limits`. `events` is
+    /// the result of validating that delta.
     pub(crate) fn stage(
         &mut self,
         message: &[u8],
@@ -141,7 +142,8 @@ impl Staged {
         }
     }
 
-    /// Applies the reconciliation to `keys`. `context` and `floor` are the sender's.
+    /// Applies the reconciliation to `keys`. `context` and the garbage collection `floor` are the
+    /// sender's.
     pub(crate) fn commit(self, keys: &mut KeySpace, context: &Context, floor: &VersionVector) {
         let continued = self.continued_runs(keys.store());
         let is_dead = |dot| {
@@ -154,8 +156,9 @@ impl Staged {
         keys.commit(is_dead, units, context, floor);
     }
 
-    /// Returns the counter runs in `store` of which the sender has a later version. They are merged
-    /// with that version instead of being removed, because they may have a later cut.
+    /// Returns the counter runs (per-replica totals) in `store` of which the sender has a later
+    /// version. They are merged with that version instead of being removed, because our copy may
+    /// record a later reset.
     fn continued_runs(&self, store: &DotStore) -> DotSet {
         let mut continued = DotSet::default();
         for segment in self.segments.iter().filter(|segment| segment.has_counters) {
