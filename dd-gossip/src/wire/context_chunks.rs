@@ -12,7 +12,7 @@ pub const MAX_STATEMENT: usize = 64;
 
 /// Maximum encoded size of an origin in bytes, excluding its ranges.
 const ORIGIN_SIZE: usize = 40;
-/// Encoded size of a seal in bytes.
+/// Encoded size of a seal (the context entry for a node's departed incarnations) in bytes.
 const SEAL_SIZE: usize = 28;
 
 /// Splits the part of `context` that is not in `sent`, the context already sent to the peer, into
@@ -27,7 +27,8 @@ pub(crate) fn parts(context: &Context, sent: &Context) -> VecDeque<Context> {
         return VecDeque::from([unsent]);
     }
     let (mut parts, mut part, mut left) = (VecDeque::new(), Context::new(), MAX_CONTEXT);
-    // Send all seals first. Without them, the receiver cannot tell that the rest is a subset.
+    // Send all seals (the entries for departed incarnations) first. Without them, the receiver
+    // cannot tell that the rest is a subset.
     for (last, digest) in unsent.seals().iter() {
         if left < SEAL_SIZE {
             parts.push_back(std::mem::take(&mut part));

@@ -13,11 +13,12 @@
 use crdt_core::codec::{DecodeError, Reader, Writer};
 use crdt_core::{Context, MAX_SEQ, Seqs};
 
-/// Maximum number of new events that fit in the first varint of a step.
+/// Maximum number of new events that fit in the first varint of a step, the encoded increment for
+/// one origin.
 const MAX_INLINE: u64 = 7;
 
-/// Maximum number of steps in a push, far more than a cluster has nodes. The limit is needed
-/// because one byte on the wire decodes to 16 bytes in memory.
+/// Maximum number of steps (per-origin increments) in a push, far more than a cluster has nodes.
+/// The limit is needed because one byte on the wire decodes to 16 bytes in memory.
 pub(crate) const MAX_STEPS: usize = 65_536;
 
 /// The events that a context has gained since an earlier context.
@@ -29,8 +30,8 @@ pub(crate) struct ContextDelta {
 
 impl ContextDelta {
     /// Encodes `added` relative to `previous`, which must contain none of its events. Returns
-    /// `None` if there are too many origins, or if `added` has seals, which have no sequence
-    /// numbers.
+    /// `None` if there are too many origins, or if `added` has seals (entries for departed
+    /// incarnations), which have no sequence numbers.
     pub(crate) fn of(added: &Context, previous: &Context) -> Option<Self> {
         if !added.seals().is_empty() {
             return None;
@@ -42,8 +43,8 @@ impl ContextDelta {
                 skipped += 1;
             }
             let before = origins.next_if(|(known, _)| *known == origin);
-            // A step requires that neither side has gaps and that the new events directly follow
-            // the old.
+            // An origin can only be encoded as an increment if neither its old nor its new events
+            // have gaps, and the new events directly follow the old.
             let follows = before.is_some_and(|(_, before)| {
                 let last = before.max();
                 before.len() == last && seqs.max() - last == seqs.len()

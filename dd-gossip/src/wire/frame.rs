@@ -39,7 +39,8 @@
 //!
 //! Sync messages (see `message.rs`) may be split across frames at any byte, so the frame size does
 //! not limit them. A single-frame message may be interleaved with the frames of another message. It
-//! carries either a unit of newer events or the floor under which that unit was built.
+//! carries either a delta of newer events, or the garbage collection floor under which that delta
+//! was built.
 
 use bytes::Bytes;
 use crdt_core::codec::{DecodeError, Reader, Writer};
@@ -57,7 +58,8 @@ pub const FRAME_VERSION: u8 = 1;
 /// traffic later but is always safe.
 pub(crate) const MAX_CONTEXT: usize = MAX_FRAME - 1024;
 
-/// Maximum number of nodes whose incarnations are sealed in one round.
+/// Maximum number of nodes whose incarnations are sealed (have their events declared final) in one
+/// round.
 pub const MAX_SEALS: usize = 256;
 
 const HELLO: u8 = 1;
@@ -143,8 +145,8 @@ pub(crate) enum WantKind {
     Everything,
     /// Stop sending, because another peer is sending everything.
     Stop,
-    /// Send the events that several other peers did not. Only older versions request this, and they
-    /// get no response.
+    /// Send the events that several other peers have failed to send. Only older versions request
+    /// this, and they get no response.
     Rest,
 }
 
@@ -184,7 +186,7 @@ pub(crate) enum Body {
         hash: u128,
     },
     /// `votes` is true if the sender has everything that its node acknowledged before this process
-    /// started, to the extent that any node still has it.
+    /// started, except for events that no node has any more.
     Answer {
         number: u64,
         votes: bool,

@@ -1,4 +1,6 @@
-//! Sync messages, each of which is split across one or more frames.
+//! Sync messages, each of which is split across one or more frames. A *unit* is a delta that is
+//! applied atomically, and a *piece* is the part of it at one path. The *floor* is the newest
+//! garbage-collected event of each origin.
 //!
 //! ```text
 //! begin    = 4 floor
@@ -42,8 +44,8 @@ use crate::wire::context_delta::{ContextDelta, MAX_STEPS};
 use crate::wire::frame::{FrameError, read_bits, write_bits};
 
 /// Maximum size of a message in bytes, excluding a payload. A payload larger than
-/// [`MAX_PART`](crate::MAX_PART) is sent in its own message, and so are the counter cuts of a
-/// removal.
+/// [`MAX_PART`](crate::MAX_PART) is sent in its own message, and so are the counter increments that
+/// a removal lists as removed.
 const MAX_OVERHEAD: usize = 64 * 1024 * 1024;
 
 /// Returns the maximum size of a reassembled message: the largest allowed payload, plus 64 MiB for
@@ -72,7 +74,7 @@ pub(crate) enum Message {
         floor: VersionVector,
     },
     Unit(Unit),
-    /// A part of the next unit.
+    /// A part of the next delta, which is too large for one message.
     Staged(Unit),
     Part(ComparisonPart),
     Ranges {
@@ -96,7 +98,7 @@ pub(crate) struct PushEnd {
     pub(crate) carried: CarriedOrigins,
     /// A hash of the sender's whole context.
     pub(crate) hash: u64,
-    /// The entries of the sender's floor that have increased.
+    /// The entries of the sender's garbage collection floor that have increased.
     pub(crate) floor: VersionVector,
 }
 
@@ -106,7 +108,8 @@ pub(crate) enum CarriedOrigins {
     /// Only the sender.
     Own,
     All,
-    /// One flag per origin in the news, in order, set if that origin's events are carried.
+    /// One flag for each origin that has new events since the previous sync, in order. The flag is
+    /// set if the push carries that origin's events.
     Some(Vec<bool>),
 }
 

@@ -5,7 +5,8 @@ use crdt_core::codec::{DecodeError, Reader, Writer};
 
 use crate::wire::unsettled::Unsettled;
 
-/// Feature bit: a list of unsettled origins follows.
+/// Feature bit: a list of unsettled origins follows. Some events from these origins may have
+/// arrived ahead of their causes.
 const UNSETTLED: u64 = 1 << 16;
 /// Feature bit: the offset of a confirmed cluster clock follows.
 const CLOCK_OFFSET: u64 = 1 << 17;
@@ -13,13 +14,15 @@ const CLOCK_OFFSET: u64 = 1 << 17;
 const WANTS_READING: u64 = 1 << 18;
 /// Feature bit: the receiver's replication lag follows.
 const LAG: u64 = 1 << 19;
-/// Maximum number of unsettled origins that are sent, so that they fit in a frame.
+/// Maximum number of unsettled origins that are sent, so that they fit in a frame. An origin is
+/// unsettled if some of its events may have arrived ahead of their causes.
 const MAX_UNSETTLED: usize = 2048;
 
 /// The sender's current state. Each features frame replaces the previous one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct NodeState {
-    /// Applies to the data and digests that follow.
+    /// The sender's events that may have arrived ahead of their causes. This applies to the data
+    /// and digests that follow.
     pub(crate) unsettled: Unsettled,
     pub(crate) clock: ClockState,
     /// The age, in seconds, of the sender's oldest event that the receiver has not acknowledged.

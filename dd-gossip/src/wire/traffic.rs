@@ -42,7 +42,8 @@ pub struct TrafficByKind {
     pub query: Traffic,
     /// Responses to queries and confirmation requests.
     pub answer: Traffic,
-    /// Sealing requests and responses.
+    /// Requests and responses for sealing, which declares the events of departed incarnations
+    /// final.
     pub seal: Traffic,
     /// Frames of kinds that this version does not know.
     pub unknown: Traffic,

@@ -1,7 +1,7 @@
 //! Tracks events that may have arrived ahead of their causes.
 //!
-//! A sync sends one origin after another and skips overwritten values, so its pieces are not in
-//! causal order. An event is *settled* once everything that its writer had seen is present. The
+//! A sync sends one origin after another and skips overwritten values, so its events do not arrive
+//! in causal order. An event is *settled* once everything that its writer had seen is present. The
 //! settled events of an origin form a prefix, so one number per origin describes them. Peers tell
 //! each other these numbers, because a node that syncs from a partial state inherits its gaps.
 
@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 
 use crdt_core::{Context, Dot, ReplicaId};
 
-/// The origins that have unsettled events, each with the end of its settled prefix.
+/// The origins that have unsettled events (which may have arrived ahead of their causes), each with
+/// the end of its settled prefix.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Unsettled(pub(crate) BTreeMap<ReplicaId, u64>);
 
@@ -26,7 +27,8 @@ impl Unsettled {
         self.0.is_empty()
     }
 
-    /// Marks the `events` that are new to `here` as unsettled.
+    /// Marks the `events` that are new to `here` as unsettled, meaning that their causes may still
+    /// be missing.
     pub(crate) fn add(&mut self, events: &[Dot], here: &Context) {
         for events in events.chunk_by(|a, b| a.replica == b.replica) {
             if let Some(new) = events.iter().find(|dot| !here.contains(**dot)) {
@@ -50,7 +52,8 @@ impl Unsettled {
         }
     }
 
-    /// Marks the events that a peer had settled as settled, now that we have its whole `context`.
+    /// Marks events as settled (all their causes are present) if they were settled on a peer, now
+    /// that we have that peer's whole `context`.
     pub(crate) fn settle(&mut self, context: &Context, theirs: &Self) {
         for (origin, settled) in &mut self.0 {
             let limit = theirs.0.get(origin).copied().unwrap_or(u64::MAX);
@@ -60,8 +63,9 @@ impl Unsettled {
 
     /// Drops the origins that have no unsettled events left.
     ///
-    /// That includes sealed origins, whose missing events can no longer arrive, and `own`: a
-    /// replica has everything that it had seen, and no peer could settle its events for it.
+    /// That includes sealed (departed) origins, whose missing events can no longer arrive. It also
+    /// includes `own`: a replica always has the causes of its own events, and no peer could mark
+    /// those events as settled for it.
     pub(crate) fn prune(&mut self, here: &Context, own: ReplicaId) {
         self.0.retain(|origin, settled| {
             *origin != own && *settled < here.max(*origin) && !here.is_sealed(*origin)
