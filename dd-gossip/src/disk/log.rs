@@ -38,8 +38,9 @@ pub struct DiskLog<F> {
     min_log_size: u64,
     max_record: usize,
     current: Option<ActiveFile>,
-    /// A complete file whose rename reported an error but may have taken effect. It is retired when
-    /// the next file is written, so that retries don't each leave a copy behind.
+    /// A complete file whose rename reported an error but may have taken effect. The file is
+    /// removed or set aside when the next file is written, so that retries don't each leave a copy
+    /// behind.
     maybe_renamed: Option<ActiveFile>,
     /// Files that are wholly or partly unusable, or may hold the only copy of some events. They are
     /// renamed once a new file holds the state.
@@ -59,7 +60,8 @@ struct ActiveFile {
     /// The file length above which we compact.
     compact_at: u64,
     kept: PersistedState,
-    /// The offset of the vote record after the last commit, if any.
+    /// The offset of the vote record after the last commit, if any. That record states that the
+    /// file has everything that the node ever acknowledged.
     vote: Option<u64>,
     /// Forces the next commit to write a new file. Set when an append or fsync failed, or other
     /// files need to be set aside.
@@ -84,8 +86,9 @@ impl ActiveFile {
     }
 }
 
-/// Returns true if `context` has all events of `previous`. A seal marks more events as seen than it
-/// actually sealed, so the two must also agree on the sealed events.
+/// Returns true if `context` has all events of `previous`. A seal makes every sequence number of a
+/// departed incarnation count as seen, even those that were never received. So the two contexts
+/// must also agree on which events were sealed.
 fn has_all(context: &Context, previous: &Context) -> bool {
     previous.is_subset(context)
         && (!previous.contradicts(context) || !holds!("unsealed-events-are-set-aside"))
@@ -115,8 +118,8 @@ pub enum DiskNotice {
         /// Size of the incomplete commit in bytes.
         bytes: u64,
     },
-    /// The last commit was dropped, and looks damaged rather than interrupted. It may have been
-    /// acknowledged, so the node catches up before it votes.
+    /// The last commit was dropped, and looks damaged rather than interrupted. The commit may have
+    /// been acknowledged, so the node catches up before it counts towards a quorum.
     DamagedTail {
         /// The number of bytes that were removed from the file.
         bytes: u64,
@@ -222,7 +225,7 @@ impl<F: Storage> DiskLog<F> {
         length: u64,
         context: &Context,
     ) -> Result<bool, DiskError> {
-        // Don't load the content, because the newer file's is already in memory.
+        // Don't load this file's content, because the newer file's content is already in memory.
         let files = &mut self.files;
         let owner = Some((&self.cluster, &self.node));
         match scan(&mut |at, into| files.read(name, at, into), length, owner) {
@@ -375,7 +378,7 @@ impl<F: Storage> DiskLog<F> {
     ///
     /// Returns [`DiskError`] if the file's length can't be determined.
     pub fn check_file(&mut self) -> Result<bool, DiskError> {
-        // The next commit writes a new file in place of a suspect one.
+        // Stop using the current file if it is suspect, so that the next commit writes a new one.
         let Some(current) = self.current.take_if(|current| !current.needs_rewrite) else {
             return Ok(true);
         };
@@ -454,8 +457,8 @@ impl<F: Storage> DiskLog<F> {
     /// Like [`commit`](Self::commit), but allows commits [between](CompactionHook) the parts of a
     /// new base snapshot.
     ///
-    /// Those commits are durable, but only pass the result of this function to
-    /// [`Replica::handle_kept`](crate::Replica::handle_kept).
+    /// Those intermediate commits are durable, but don't report them to the replica. Pass only the
+    /// result of this function to [`Replica::handle_kept`](crate::Replica::handle_kept).
     ///
     /// # Errors
     ///
@@ -606,7 +609,7 @@ impl<F: Storage> DiskLog<F> {
         } else if let Err(error) = self.files.remove(&previous.name)
             && error.kind() != ErrorKind::NotFound
         {
-            // The next start removes it.
+            // The next start of the node removes the leftover file.
             tracing::warn!(node = %self.node, file = previous.name, %error, "failed to remove an old data file");
         }
     }
@@ -665,7 +668,8 @@ fn append(
 }
 
 /// Writes and fsyncs a new file with a base snapshot, calling `step` after each part. Returns the
-/// file's length and the offset of its vote record, if any.
+/// file's length and the offset of its vote record (the marker that the file has everything the
+/// node acknowledged), if any.
 fn write_file(
     files: &mut dyn Storage,
     name: &str,

@@ -1,4 +1,5 @@
-//! Persistence. The disk is treated like another peer, and is sent the events that it is missing.
+//! Persistence. The disk is treated like another peer, and is sent the events that the disk does
+//! not have yet.
 //!
 //! A file starts with a snapshot of the whole store (the *base*), followed by a write-ahead log of
 //! *commits*, each holding the changes since the previous one. Commits are atomic, so a restart

@@ -40,8 +40,8 @@ pub struct Restored {
 }
 
 impl Restored {
-    /// Returns the same state for a node that may have acknowledged more than it contains. The
-    /// node has to catch up before it votes.
+    /// Returns the same state for a node that may have acknowledged more than it contains. The node
+    /// has to catch up before it counts towards a quorum.
     #[must_use]
     pub fn without_vote(self) -> Self {
         Self {
@@ -104,7 +104,8 @@ pub struct DiskFile {
     pub(crate) mark: FileMarker,
     /// The end offset of the base snapshot.
     pub(crate) base: u64,
-    /// The offset of the vote record after the last commit, if any.
+    /// The offset of the vote record after the last commit, if any. That record states that the
+    /// file has everything that the node ever acknowledged.
     pub(crate) vote: Option<u64>,
 }
 
@@ -173,7 +174,7 @@ pub(super) fn damaged(reason: impl std::fmt::Display) -> ReadError {
 }
 
 /// Decodes one `part` of a snapshot into a store of its own. `base` is the snapshot's context and
-/// floor.
+/// garbage collection floor.
 pub(super) fn read_part(
     base: Option<&(Context, VersionVector)>,
     part: &[u8],
@@ -283,7 +284,8 @@ impl Records<'_> {
                 self.at = here;
                 while let Some(body) = self.next()? {
                     let record = Record::read(&body);
-                    // A vote is written with its commit.
+                    // A vote record is written together with its commit, so it is no evidence of a
+                    // later write.
                     if has_commit && !matches!(record, Ok(Record::Vote)) {
                         self.at = invalid_at;
                         return Ok(true);
@@ -438,8 +440,9 @@ pub(super) fn scan(
     };
     let is_in_doubt = !is_damaged && end.vote.is_some() && tail.looks_damaged()?;
     if let Some(at) = end.vote.take_if(|_| is_damaged || is_in_doubt) {
-        // The node may have acknowledged more since. Truncating the file here removes the vote, so
-        // a second restart does not regain it.
+        // The node may have acknowledged more events since the vote record was written. Truncating
+        // the file here removes that record, so that a second restart does not regain the quorum
+        // vote.
         end.at = at;
     }
     Ok(Layout {
@@ -466,7 +469,8 @@ pub(super) fn replay(
     skip: &dyn Fn(u64) -> Option<u64>,
 ) -> Result<DotStore, ReadError> {
     let (mut parts, mut store): (Option<StoreParts>, Option<DotStore>) = (None, None);
-    // The events of the current commit so far. Units repeat the tombstones above their paths.
+    // The events of the current commit that have been applied so far. An event can occur twice,
+    // because each delta repeats the tombstones above its paths.
     let mut applied = DotSet::default();
     while records.at < end.at {
         if let Some(next) = skip(records.at) {
@@ -483,7 +487,7 @@ pub(super) fn replay(
                 let parts = parts.ok_or_else(|| damaged(PART_OUTSIDE_SNAPSHOT))?;
                 parts.take(part, &LIMITS).map_err(damaged)?;
             }
-            // The commit is known to be complete, so its units need not be buffered.
+            // The commit is known to be complete, so its deltas need not be buffered.
             (Record::Unit(unit), Some(store)) => {
                 let mut unit = read_unit(unit).map_err(damaged)?;
                 retain_new(&mut unit, range, &mut applied);
@@ -505,7 +509,8 @@ pub(super) fn replay(
     store.ok_or_else(|| damaged("the snapshot is incomplete"))
 }
 
-/// Reduces `unit` to the events in `range` that are not in `applied`, and adds those to `applied`.
+/// Reduces the delta `unit` to the events in `range` that are not in `applied`, and adds those to
+/// `applied`.
 fn retain_new(unit: &mut Unit, range: &KeyRange, applied: &mut DotSet) {
     let is_in_range = |path: &[Name]| path.first().is_none_or(|key| range.contains(key));
     unit.tombstones

@@ -59,7 +59,7 @@ pub(crate) enum Record<'b> {
     },
     /// An encoded part of the snapshot.
     Part(&'b [u8]),
-    /// An encoded unit of a commit.
+    /// One encoded delta (`Unit`) of a commit.
     Unit(&'b [u8]),
     Commit {
         context: Context,

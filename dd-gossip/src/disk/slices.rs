@@ -63,7 +63,7 @@ struct Samples {
 
 impl Samples {
     fn add_unit(&mut self, unit: &Unit) {
-        // Units are small compared with a slice, so we can assume that all their paths are alike.
+        // A delta is small compared with a slice, so we can assume that all paths in it are alike.
         let paths = unit.adds.len() + unit.tombstones.len();
         let bytes = unit.weight() / paths.max(1) + PATH_OVERHEAD;
         let adds = unit.adds.iter().map(|(path, _)| path);

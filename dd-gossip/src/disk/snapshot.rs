@@ -12,7 +12,7 @@ use crate::sync::missing_events::MissingEvents;
 
 /// Approximate size in bytes of one part of a snapshot file.
 const PART_SIZE: usize = 1024 * 1024;
-/// Approximate size in bytes of one unit of a commit.
+/// Approximate size in bytes of one delta (`Unit`) of a commit.
 const UNIT_SIZE: usize = 48 * 1024;
 
 /// A replica's complete state at one point in time. Taking one is O(1).
@@ -27,7 +27,8 @@ pub struct DiskSnapshot {
     pub(crate) replaced: Vec<(Name, ReplicaId)>,
 }
 
-/// Identifies a process, and counts its state changes that a commit can't express.
+/// Identifies a process, and counts the changes to its state that can't be appended as a commit and
+/// so require a new file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RewriteEpoch {
     pub(crate) nonce: u64,
@@ -39,7 +40,8 @@ pub(crate) struct RewriteEpoch {
 pub struct PersistedState {
     /// The persisted events.
     pub(crate) context: Context,
-    /// Marks which tombstones have been collected.
+    /// The garbage collection floor: for each origin, the newest event whose tombstone was
+    /// collected.
     pub(crate) floor: VersionVector,
     /// The process that wrote the file, if it is still running.
     pub(crate) rewrite_epoch: Option<RewriteEpoch>,

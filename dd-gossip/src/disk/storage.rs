@@ -65,15 +65,16 @@ pub trait Storage: Send + 'static {
     fn sync(&mut self, file: &str) -> io::Result<()>;
 
     /// Reports writes that were overwritten before the next commit and so won't appear in it, as
-    /// pairs of key and writer. An implementation that keeps history can't learn of them otherwise.
-    /// The default does nothing. See [`Replica::note_replaced`](crate::Replica::note_replaced).
+    /// pairs of key and writer. An implementation that keeps history has no other way to learn of
+    /// these writes. The default does nothing. See
+    /// [`Replica::note_replaced`](crate::Replica::note_replaced).
     fn note_replaced(&mut self, writes: &[(Name, ReplicaId)]) {
         let _ = writes;
     }
 
     /// Reports that the files are up to date with a replica that has caught up, and that the next
-    /// report is due within `interval`. Storage that keeps a history learns from this which times
-    /// it covers. Does nothing by default.
+    /// report is due within `interval`. Storage that keeps a history uses these reports to tell
+    /// which periods the history covers. Does nothing by default.
     fn note_current(&mut self, interval: Duration) {
         let _ = interval;
     }
@@ -116,7 +117,8 @@ pub trait Storage: Send + 'static {
     fn remove(&mut self, file: &str) -> io::Result<()>;
 }
 
-// A provided method that is not forwarded would silently do nothing.
+// Forward every method, including those with a default implementation. Otherwise the default would
+// run instead of the boxed storage's version, and silently do nothing.
 #[warn(clippy::missing_trait_methods)]
 impl Storage for Box<dyn Storage> {
     fn list(&mut self) -> io::Result<Vec<(String, u64)>> {

@@ -1,9 +1,9 @@
 //! Distinguishes a torn last commit from a damaged one.
 //!
-//! A torn commit was never acknowledged, so the node keeps its vote without it. A commit that was
-//! damaged after its fsync may hold confirmed writes. A power failure leaves a commit that stops
-//! early, or one with sectors that were never written and read as zeros. Anything else is probably
-//! damage, although some file systems expose stale bytes after a power failure.
+//! A torn commit was never acknowledged, so the node can drop it and still count towards quorums. A
+//! commit that was damaged after its fsync may hold confirmed writes. A power failure leaves a
+//! commit that stops early, or one with sectors that were never written and read as zeros. Anything
+//! else is probably damage, although some file systems expose stale bytes after a power failure.
 
 use std::io;
 
@@ -12,7 +12,8 @@ use crate::disk::record::{FileMarker, HEAD_LEN, checksum_of, head};
 
 /// The smallest unit that a disk writes, in bytes.
 const SECTOR: u64 = 512;
-/// Length of a vote record in bytes. It is the only record without a body.
+/// Length in bytes of a vote record, which states that the file has everything that the node
+/// acknowledged. It is the only record without a body.
 const VOTE_LENGTH: usize = HEAD_LEN + 1;
 
 /// The part of a data file from its first unreadable record to its end.
@@ -34,7 +35,8 @@ impl Tail<'_> {
         Ok(is_complete && !self.has_unwritten_sector()?)
     }
 
-    /// Returns true if the record lengths lead to the end of the file without passing a vote.
+    /// Returns true if following the records' length fields leads to the end of the file without
+    /// passing a vote record, which would mark the end of a complete commit.
     fn stops_early(&mut self) -> io::Result<bool> {
         let mut at = self.start;
         while at + VOTE_LENGTH as u64 <= self.end {
