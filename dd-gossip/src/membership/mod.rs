@@ -5,9 +5,9 @@
 //! implement the trait itself.
 //!
 //! Membership is separate from reachability. An unresponsive member may only be partitioned and
-//! still be accepting writes, so it keeps counting towards majorities, and nothing is sealed
-//! without it. No matter how long it is unreachable, it remains a member until it leaves or is
-//! removed.
+//! still be accepting writes, so it keeps counting towards majorities, and no departed incarnation
+//! is sealed (has its events declared final) without its agreement. No matter how long it is
+//! unreachable, it remains a member until it leaves or is removed.
 
 mod member;
 mod reader;

@@ -67,7 +67,8 @@ struct Source {
     node: NodeId,
     /// When the source last responded.
     last_response: Time,
-    /// When the source, or a node upstream of it, last heard from a member.
+    /// When our source (the node that we replicate from), or a node upstream of the source, last
+    /// heard from a member.
     member_contact: Time,
 }
 
@@ -171,8 +172,8 @@ impl ReaderMembership {
         if let Some(requested_at) = self.connected.get_mut(from) {
             *requested_at = None;
         }
-        // Any node in contact with a member proves that the cluster exists, even if it is full or
-        // has not caught up.
+        // Any node in contact with a member proves that the cluster exists, even if that node has
+        // no free slot for us or has not caught up.
         self.has_joined |= response.heard < SILENCE_TIMEOUT;
         for (node, address) in response.others {
             let is_new = node != self.local && !address.is_empty();
@@ -228,7 +229,7 @@ impl ReaderMembership {
             }));
     }
 
-    /// Drops the connection to `node`, unless it is our source or we are its source.
+    /// Drops the connection to `node`, unless we replicate from `node` or it replicates from us.
     fn release(&mut self, node: &NodeId) {
         if !self.is_source(node) && !self.slots.has(node) {
             self.unwanted.push_back(node.clone());
@@ -249,8 +250,8 @@ impl ReaderMembership {
     /// Looks for a source: asks the connected nodes, and picks more candidates to dial.
     fn search_for_source(&mut self, now: Time) {
         for (node, requested_at) in self.connected.clone() {
-            // The node may run a version without read replicas, which would wait for us as if we
-            // were a member.
+            // A node that does not respond may run a version without read replicas. Such a node
+            // would wait for us as if we were a member.
             if requested_at.is_some_and(|requested_at| now.since(requested_at) >= SILENCE_TIMEOUT) {
                 self.candidates.retain(|candidates| *candidates != node);
                 self.known.remove(&node);

@@ -46,7 +46,8 @@ const ROSTER: u8 = 1;
 /// Message type: roster entries from a node that has not joined yet.
 const NEWCOMER: u8 = 2;
 
-/// If our generation is superseded twice within this time, another process probably has our name.
+/// If our generation (incarnation number) is superseded twice within this time, another process
+/// probably has our name.
 const NAME_CONFLICT_WINDOW: Duration = Duration::from_secs(60);
 
 /// A membership service based on the SWIM protocol.
@@ -66,8 +67,8 @@ pub struct Swim {
     connected: BTreeSet<NodeId>,
     /// When each connected node connected.
     connected_since: BTreeMap<NodeId, Time>,
-    /// The connected nodes that sync rosters by hash. Those in `legacy_peers` run the first
-    /// release, and must be sent every entry.
+    /// The connected nodes that sync rosters (membership tables) by comparing hashes. Those in
+    /// `legacy_peers` run the first release, and must be sent every entry.
     hash_peers: BTreeSet<NodeId>,
     legacy_peers: BTreeSet<NodeId>,
     /// The nodes from which we have requested roster differences and are still awaiting `COMPLETE`.
@@ -82,7 +83,8 @@ pub struct Swim {
     messages: VecDeque<Message>,
     /// The members that are down.
     down_members: BTreeMap<NodeId, Downtime>,
-    /// When we last raised our generation because a peer's roster had superseded it.
+    /// When we last raised our generation (incarnation number) because a peer's membership table
+    /// had superseded it.
     generation_raised_at: Option<Time>,
     /// A scheduled generation increase: when it is due, and the generation to exceed.
     pending_raise: Option<(Time, u64)>,
@@ -288,7 +290,8 @@ impl Swim {
                 let reported_by = from.unwrap_or(&self.local);
                 tracing::warn!(node = %self.local, member = %node, %reported_by, "member removed from the cluster");
             }
-            // The member's state stays `Removed`, but its `may_return` flag has changed.
+            // The member's state stays `Removed`, but its `may_return` flag has changed, so the
+            // member list needs a new version.
             self.version += u64::from(abandoned);
             self.gossip_entry(node, from);
         }
@@ -456,7 +459,8 @@ impl Swim {
         let local = self.generation();
         let is_superseded =
             entry.generation > local || (entry.generation == local && entry.gone.is_some());
-        // Without a new generation, a running node that was removed could never rejoin.
+        // Without a new generation (incarnation number), a running node that was removed could
+        // never rejoin.
         if self.left || !is_superseded || !holds!("removed-node-rejoins-as-new-generation") {
             return;
         }
@@ -627,8 +631,8 @@ impl Membership for Swim {
             let is_down = states.any(|(.., state)| *state == MemberState::Down);
             self.update_foca(node, generation, foca::State::Alive);
             // The node must learn that it was declared down, so that it rejoins with a new
-            // generation. Announce only in that case, because the reply is a packet full of
-            // members.
+            // generation. Announce ourselves only if the node is marked down, because the reply is
+            // a packet full of members.
             if is_down {
                 let node = node.clone();
                 let id = SwimId { node, generation };
@@ -645,7 +649,8 @@ impl Membership for Swim {
         self.connected_since.remove(node);
         self.region_pending.remove(node);
         self.clear_comparison(node);
-        // Track only roster nodes. Read replicas come and go under arbitrary names.
+        // Track only nodes that are in the membership table. Read replicas come and go under
+        // arbitrary names.
         if self.roster.get(node).is_some() {
             let members = self.states.iter().filter(|(.., state)| state.is_member());
             let members = members.map(|(node, ..)| node.clone()).collect();
@@ -670,8 +675,8 @@ impl Membership for Swim {
         let result = match message.split_first() {
             Some((&PACKET, packet)) => self.handle_packet(from, packet),
             Some((&ROSTER, updates)) => self.handle_roster(now, from, updates, true),
-            // Don't join through a newcomer, or two newcomers would each mistake the other for the
-            // cluster.
+            // Don't join through a newcomer (a node that has not joined yet), or two newcomers
+            // would each mistake the other for the cluster.
             Some((&NEWCOMER, updates)) => self.handle_roster(
                 now,
                 from,

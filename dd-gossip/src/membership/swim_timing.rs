@@ -36,8 +36,9 @@ pub struct SwimTiming {
     pub gossip: Duration,
     /// How long a removed member may still return and have its writes merged. Default: 24 h.
     ///
-    /// Nothing is sealed during this period. A member that returns later is reset and loses its
-    /// unreplicated writes. After a second such period, the member is forgotten.
+    /// No departed incarnation is sealed (has its events declared final) during this period. A
+    /// member that returns later is reset and loses its unreplicated writes. After a second such
+    /// period, the member is forgotten.
     ///
     /// This is not a timeout for members that are down. They are never removed for silence alone,
     /// but are logged once per period.

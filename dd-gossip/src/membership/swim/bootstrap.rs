@@ -72,7 +72,8 @@ impl Swim {
         for member in members.iter().filter(|member| member.node != self.local) {
             let gone = match member.state {
                 MemberState::Removed if member.may_return => Some(Departure::Removed),
-                // `Left` has the lowest rank, so a peer's record of the removal will override it.
+                // `Left` has the lowest precedence among departures, so a peer's record that the
+                // node was removed will override it.
                 MemberState::Left | MemberState::Removed => Some(Departure::Left),
                 MemberState::Up | MemberState::Suspect | MemberState::Down => None,
             };

@@ -2,9 +2,10 @@
 //! permanently gone or just partitioned.
 //!
 //! Automatically removing a member after a day of silence would lose data whenever that member is
-//! still running and accepting writes: its incarnations would be sealed, and it would be reset on
-//! its return. This applies equally to half of the cluster and to a single node. Silence alone
-//! therefore never removes a member, and is only logged.
+//! still running and accepting writes: its incarnations would be sealed (their events declared
+//! final), and the member would have to restart empty on its return. This applies equally to half
+//! of the cluster and to a single node. Silence alone therefore never removes a member, and is only
+//! logged.
 //!
 //! Once other nodes have replaced a member, however, quorums cannot wait for an operator. The
 //! member is removed and immediately stops counting towards majorities, but its writes are accepted
@@ -70,7 +71,8 @@ impl Swim {
         // were members when this one disconnected.
         let majority_remains = |node: &&NodeId| {
             self.members_at_disconnect.get(*node).is_some_and(|before| {
-                // Check connections, because an unresponsive node still looks up for a while.
+                // Check connections, because an unresponsive node still appears to be up for a
+                // while.
                 let is_connected =
                     |node: &&NodeId| **node == self.local || self.connected.contains(*node);
                 2 * before.iter().filter(is_connected).count() > before.len()

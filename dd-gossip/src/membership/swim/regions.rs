@@ -27,8 +27,8 @@ impl Swim {
         self
     }
 
-    /// Sends our region to a newly connected node as the first message, and expects the same from
-    /// it.
+    /// Sends our region to a newly connected node as the first message, and expects that node's
+    /// region as its first message.
     pub(super) fn send_region(&mut self, to: &NodeId) {
         self.region_pending.insert(to.clone());
         if let Some(region) = self.regions.get(&self.local) {

@@ -32,7 +32,8 @@ pub(super) const SUMMARY: u8 = 5;
 pub(super) const HASHES: u8 = 6;
 pub(super) const COMPLETE: u8 = 7;
 
-/// The part hashes that a newcomer sends. They match no roster, so it receives every entry.
+/// The hashes that a node sends for the parts of its roster before it has joined. They match no
+/// roster, so the node receives every entry.
 const MATCH_NOTHING: [u64; PARTS] = [u64::MAX; PARTS];
 
 const JOINED: u8 = 1;
@@ -45,7 +46,8 @@ const GOSSIP_FANOUT: usize = 4;
 /// Maximum number of immediate comparisons with newly connected nodes per gossip interval.
 const MAX_IMMEDIATE_COMPARISONS: usize = 4;
 
-/// Maximum number of members from which a newcomer requests the full roster concurrently.
+/// Maximum number of members from which a node that has not joined yet requests the full roster
+/// concurrently.
 const MAX_PENDING_COMPARISONS: usize = 2;
 
 impl Swim {
@@ -187,8 +189,8 @@ impl Swim {
             return Err(DecodeError::Invalid("roster flags").into());
         }
         self.hash_peers.insert(from.clone());
-        // Hashes exclude nodes that are permanently gone, but a newcomer needs those entries in
-        // order to delete the keys that they owned.
+        // The roster hashes exclude nodes that are permanently gone. A joining node still needs
+        // their entries, in order to delete the keys that the departed nodes owned.
         let is_newcomer = flags & JOINED == 0;
         let is_equal = hash == self.roster.hash() && !(is_newcomer && self.roster.has_departed());
         if flags & WANTS_COMPARISON != 0 {

@@ -9,8 +9,9 @@ use super::Swim;
 use crate::membership::MemberState;
 use crate::{NodeId, Time};
 
-/// How long a surplus must last, in suspicion timeouts (15 s by default). A crashed member still
-/// looks up for a few seconds after its replacement has joined, and that must not count.
+/// How long more members than configured must be up before they are exempt from automatic removal,
+/// in suspicion timeouts (15 s by default). A crashed member still appears to be up for a few
+/// seconds after its replacement has joined, and that must not count as a surplus.
 const MIN_SURPLUS_FACTOR: u32 = 3;
 
 #[derive(Debug, Default)]
