@@ -36,7 +36,7 @@ pub enum Kind {
     Write,
     /// Removes everything the author had seen at or below the path.
     Remove,
-    /// Adds `n` to the author's run that began at `start`.
+    /// Adds `n` to the author's counter run (series of increments) that began at `start`.
     Count {
         /// The amount to add.
         n: i128,
@@ -82,7 +82,7 @@ impl Event {
 pub struct Visible {
     /// Live dots by path, excluding counters.
     pub live: BTreeMap<Path, BTreeSet<Dot>>,
-    /// The start and value of each counter run, by path and replica.
+    /// The start and value of each counter run (one replica's increments), by path and replica.
     pub runs: BTreeMap<(Path, ReplicaId), (u64, i128)>,
 }
 
@@ -140,25 +140,26 @@ struct Leaf {
     removers: Vec<Dot>,
 }
 
-/// Identifies a run at a path by its replica and first sequence number.
+/// Identifies a counter run (one replica's series of increments) at a path by its replica and first
+/// sequence number.
 type RunId = (ReplicaId, u64);
 
-/// The increments of one run.
+/// The increments of one counter run, which are all by the same replica at the same path.
 #[derive(Clone, Debug, Default)]
 struct Run {
     /// Each event's sequence number, with the running total including that event.
     totals: Vec<(u64, i128)>,
-    /// Each removal, with the sequence number up to which it voids the run. Sorted in descending
-    /// order.
+    /// Each removal, with the sequence number up to which it cancels the run's increments. Sorted
+    /// in descending order.
     cuts: Vec<(u64, Dot)>,
-    /// The runs that this run's first event inherited.
+    /// The counter runs that this run's first event took over.
     inherited: Vec<RunId>,
-    /// The run that inherited this one, and this run's newest sequence number at that time. Later
-    /// events were lost.
+    /// The counter run that took over this one, and this run's newest sequence number at that time.
+    /// Later events were lost.
     heir: Option<(RunId, u64)>,
 }
 
-/// All runs at one path.
+/// All counter runs (per-replica series of increments) at one path.
 #[derive(Clone, Debug, Default)]
 struct Runs(BTreeMap<RunId, Run>);
 
@@ -173,7 +174,7 @@ impl Oracle {
         self.record_heir(dot, event, &[]);
     }
 
-    /// Records an increment that starts a run and inherits other runs at its path.
+    /// Records an increment that starts a counter run and takes over other runs at its path.
     ///
     /// `inherited` lists these by replica and first sequence number. They are runs of the node's
     /// earlier incarnations, on which all replicas agree, and the author's own previous run.
@@ -385,13 +386,14 @@ impl Run {
 }
 
 impl Runs {
-    /// Returns true if `context` contains an event of the run that inherited run `id`.
+    /// Returns true if `context` contains an event of the counter run that took over run `id`.
     fn is_inherited(&self, id: RunId, context: &Context) -> bool {
         let heir = self.0.get(&id).and_then(|run| run.heir);
         heir.is_some_and(|(heir, _)| self.newest(heir, context) > 0)
     }
 
-    /// Returns the newest sequence number of run `id` in `context`, or 0 if there is none.
+    /// Returns the newest sequence number of the counter run `id` in `context`, or 0 if there is
+    /// none.
     fn newest(&self, id: RunId, context: &Context) -> u64 {
         let Some(run) = self.0.get(&id) else { return 0 };
         if let Some((heir, newest)) = run.heir
@@ -405,20 +407,21 @@ impl Runs {
             .unwrap_or(0)
     }
 
-    /// Returns the sequence number up to which run `id` is void in `context`, or 0 if none of it
-    /// is.
+    /// Returns the sequence number up to which the increments of the counter run `id` are removed
+    /// in `context`, or 0 if none are.
     fn cut(&self, id: RunId, context: &Context) -> u64 {
         let cuts = self.0.get(&id).map_or(&[][..], |run| &run.cuts);
         let cut = cuts.iter().find(|cut| context.contains(cut.1));
         cut.map_or(0, |cut| cut.0)
     }
 
-    /// Returns true if part of run `id` is live in `context` and has not been inherited.
+    /// Returns true if part of the counter run `id` is live in `context` and has not been taken
+    /// over by another run.
     fn is_run_live(&self, id: RunId, context: &Context) -> bool {
         self.newest(id, context) > self.cut(id, context) && !self.is_inherited(id, context)
     }
 
-    /// Returns the sum of the run's live increments, including inherited ones.
+    /// Returns the sum of the counter run's live increments, including inherited ones.
     fn left(&self, id: RunId, context: &Context) -> i128 {
         let Some(run) = self.0.get(&id) else { return 0 };
         let newest = self.newest(id, context);

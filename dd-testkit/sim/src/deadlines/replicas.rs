@@ -23,7 +23,7 @@ pub(super) struct Replicas {
     nodes: Vec<Replica>,
     skew: i64,
     now: Time,
-    /// The time at which the steps so far end.
+    /// The virtual time at which the steps executed so far end.
     due: Time,
     partitioned: Option<usize>,
     /// Counter for generating unique set elements.

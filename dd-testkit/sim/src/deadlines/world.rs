@@ -266,8 +266,8 @@ impl World {
                 return Some("the latest decision was 'no deadline', but a value expired");
             }
         }
-        // A "no TTL" decision that was later deleted only protects the writes that had seen it,
-        // unless it replaced this deadline.
+        // If a "no TTL" decision was later deleted, it only keeps alive the writes that had seen
+        // it, unless that decision replaced this deadline.
         if let Some(expires_at) = expires_at
             && !self
                 .of(false)

@@ -270,7 +270,7 @@ impl WanNetwork {
         let due = timer.map_or(node.replica.poll_timeout(), |timer| {
             timer.min(node.replica.poll_timeout())
         });
-        // A frame that is due is only released once time advances.
+        // A replica only releases a due frame once time advances, so always move the clock forward.
         let due = due.max(now + Duration::from_micros(10));
         let is_earlier = node.due.is_none_or(|set| due < set);
         if is_earlier {

@@ -78,7 +78,8 @@ impl Mesh {
             if next > end {
                 break;
             }
-            // A frame that is due is only released once time advances.
+            // A replica only releases a due frame once time advances, so always move the clock
+            // forward.
             self.now = self.now.max(next) + Duration::from_micros(1);
             for replica in &mut self.replicas {
                 if replica.poll_timeout() <= self.now {

@@ -23,7 +23,7 @@ use crate::sim::Failure;
 pub enum DisabledRule {
     /// Acknowledgements confirm a write without a second round.
     OneRound,
-    /// A process votes as soon as it starts.
+    /// A process counts towards read quorums as soon as it starts, without catching up first.
     Vote,
 }
 
@@ -32,7 +32,8 @@ struct Process {
     nonce: u64,
     has: bool,
     votes: bool,
-    /// The members this process has caught up with since it started, and whether each had a vote.
+    /// The members this process has caught up with since it started, and whether each counted
+    /// towards read quorums.
     heard: BTreeMap<usize, bool>,
 }
 
@@ -85,8 +86,8 @@ pub fn run(seed: u64, broken: Option<DisabledRule>) -> Result<bool, Failure> {
                 None if nodes[a].has => {
                     acknowledged.insert(a, nodes[a].nonce);
                     if acknowledged.len() + 1 >= majority {
-                        // If only one other node is needed, both hold the write at the moment it
-                        // acknowledges.
+                        // If only one other node is needed, both hold the write at the moment that
+                        // the other node acknowledges it.
                         if majority <= 2 || broken == Some(DisabledRule::OneRound) {
                             confirmed = true;
                         } else {

@@ -1,6 +1,6 @@
 //! Abstract protocol models, without clocks or encodings, for properties that tests of the real
-//! code cannot show. [`majority`] models write confirmation, and [`sealing`] models the sealing of
-//! dead incarnations.
+//! code cannot show. [`majority`] models write confirmation, and [`sealing`] models how the events
+//! of dead incarnations are declared final (sealed).
 //!
 //! Each model can disable parts of its protocol, and must then fail.
 

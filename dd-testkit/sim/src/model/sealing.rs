@@ -52,13 +52,13 @@ pub enum DisabledRule {
     OneRound,
     /// Different processes may answer the first and second rounds.
     AnyProcess,
-    /// Members may answer while still connected to R.
+    /// Members may answer while still connected to R, the dead process that is being sealed.
     Connected,
 }
 
 type Events = BTreeSet<u8>;
 
-/// Number of events that R created.
+/// Number of events that R, the dead process, created.
 const EVENT_COUNT: u8 = 2;
 
 struct Member {
@@ -79,7 +79,7 @@ struct Request {
     rounds: Vec<Vec<Option<Response>>>,
 }
 
-/// Runs one history and returns whether R was sealed.
+/// Runs one history and returns whether the dead process R was sealed (its events declared final).
 ///
 /// # Errors
 ///
@@ -109,7 +109,7 @@ pub fn run(seed: u64, broken: Option<DisabledRule>) -> Result<bool, Failure> {
     for _ in 0..40 {
         let (a, b) = (rng.below(count), rng.below(count));
         match rng.below(20) {
-            // An in-flight event from R arrives.
+            // An in-flight event from the dead process R arrives.
             0 if members[a].connected => {
                 let event = rng.range(1, EVENT_COUNT.into()) as u8;
                 members[a].take(&[event].into());
@@ -185,8 +185,9 @@ impl Member {
         }
     }
 
-    /// Adopts a seal. In the real code, a process with a different set reconciles with the sender,
-    /// and any events it held beyond the seal become void.
+    /// Adopts a seal, which declares the dead process's set of events final. In the real code, a
+    /// process with a different set reconciles with the sender, and any events it held beyond the
+    /// seal become void.
     fn seal(&mut self, sealed: Events) {
         self.sealed.get_or_insert(sealed);
     }
@@ -199,13 +200,14 @@ impl Member {
             self.kept = Events::new();
         }
         self.holds = self.kept.clone();
-        // A new process is not connected to R and has not learned of any seal yet.
+        // A new process is not connected to the dead process R and has not learned of any seal yet.
         self.connected = false;
         self.sealed = None;
     }
 }
 
-/// Checks that no member holds an event that a seal voids.
+/// Checks that no member holds an event of the dead process beyond the set that a seal declared
+/// final.
 fn check(seed: u64, members: &[Member]) -> Result<(), Failure> {
     let Some(sealed) = members.iter().find_map(|member| member.sealed.as_ref()) else {
         return Ok(());
@@ -220,12 +222,13 @@ fn check(seed: u64, members: &[Member]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A part of the rules for replicas that were not asked that can be disabled.
+/// A rule that can be disabled, among those for replicas that the sealing member did not ask.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DisabledSplitRule {
     /// A replica with extra events reconciles instead of being reset.
     NoReset,
-    /// Data is accepted from a replica that has extra events and does not know the seal.
+    /// Data is accepted from a replica that does not know the seal and has events beyond the sealed
+    /// set.
     AcceptsSurplus,
     /// Different seals are treated as equal.
     AnySeal,
@@ -252,14 +255,15 @@ struct ModelReplica {
     live: Numbers,
     /// The removals that this replica still remembers.
     tombstones: Numbers,
-    /// R's events at the time of sealing. Once this is set, `seen` no longer contains them.
+    /// The events of the dead process R at the time that it was sealed. Once this is set, `seen` no
+    /// longer contains them.
     sealed: Option<Numbers>,
 }
 
 /// The outcome of [`run_split`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Split {
-    /// Whether R was sealed.
+    /// Whether the dead process R was sealed, meaning that its events were declared final.
     pub sealed: bool,
     /// Number of replica resets.
     pub resets: u64,
@@ -282,7 +286,7 @@ struct SplitRun {
 /// Returns a [`Failure`] if a replica's live events do not follow from the events it has seen.
 pub fn run_split(seed: u64, broken: Option<DisabledSplitRule>) -> Result<Split, Failure> {
     let mut rng = Rng::new(seed);
-    // The sealers have the lowest indexes, and R has the highest.
+    // The replicas that seal the dead process R have the lowest indexes, and R has the highest.
     let (sealers, others) = (rng.range(1, 2), rng.range(1, 2));
     let r = sealers + others;
     let mut run = SplitRun {
@@ -303,7 +307,8 @@ pub fn run_split(seed: u64, broken: Option<DisabledSplitRule>) -> Result<Split, 
             1 if parted && gone => run.seal(sealers..r),
             1 => gone |= parted,
             2..=4 if a != r || !gone => run.write(a, a == r, &mut rng),
-            // If R learned of the seal, it would always be reset and stop being R.
+            // If the process R learned that it was sealed, it would always be reset, and continue
+            // under a new id.
             _ if (a == r || b == r) && (gone || knows(a) || knows(b)) => {}
             _ if a == b => {}
             _ if !parted || healed || side(a) == side(b) => run.sync(a, b),
@@ -362,8 +367,8 @@ impl SplitRun {
         seen.filter(|number| self.made[*number].by_r).collect()
     }
 
-    /// Has the first of `nodes` seal R if they have all seen the same events from R. They consider
-    /// the other nodes gone.
+    /// Has the first of `nodes` seal the dead process R if they have all seen the same events from
+    /// R. They consider the other nodes gone.
     fn seal(&mut self, mut nodes: Range<usize>) {
         let first = nodes.start;
         let seen = self.of_r(first);

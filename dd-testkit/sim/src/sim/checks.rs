@@ -60,8 +60,9 @@ impl World {
 
     /// Records and checks seals that appear for the first time in this run.
     ///
-    /// A new seal claims that node `at` had seen all the events it covers. No running process may
-    /// have seen more, unless it is out of date and will be notified.
+    /// A seal declares the events of a departed incarnation final. A new one claims that node `at`
+    /// had seen all of those events. No running process may have seen more, unless that process is
+    /// out of date and will be notified.
     pub(super) fn record_seals(&mut self, at: usize, context: &Context) -> Result<(), String> {
         for (last, digest) in context.seals().iter() {
             if self.sealed.contains_key(&(last, digest)) {
@@ -91,7 +92,8 @@ impl World {
         Ok(())
     }
 
-    /// Returns `context` with each seal expanded into the events it replaced.
+    /// Returns `context` with each seal (entry for departed incarnations) expanded into the events
+    /// it replaced.
     pub(super) fn unsealed(&self, context: &Context) -> Result<Context, String> {
         let mut full: Context = Context::new();
         for (origin, seqs) in context.iter() {
@@ -122,7 +124,8 @@ impl World {
         self.await_convergence()?;
         self.check_equal()?;
         self.await_reader()?;
-        // Wait until there is nothing left to seal.
+        // Wait until every dead incarnation has been sealed (replaced in the contexts by a compact
+        // entry).
         if self.members.is_some() {
             self.await_condition(
                 "the sealing of dead incarnations",

@@ -1,10 +1,11 @@
 //! A misbehaving peer that connects normally, then sends corrupt, fabricated, reordered or
 //! excessive frames.
 //!
-//! Replicas trust members' contexts, floors, links and seals, so they believe well-formed claims
-//! about events that do not exist. The attack therefore runs against a copy of the victim, and
-//! accepted frames do not affect the run. Rejected frames must leave the state unchanged. They are
-//! then replayed to the real victim, which must keep working and converge with the others.
+//! Replicas trust members' contexts, garbage collection floors, atomic groups and seals, so they
+//! believe well-formed claims about events that do not exist. The attack therefore runs against a
+//! copy of the victim, and accepted frames do not affect the run. Rejected frames must leave the
+//! state unchanged. They are then replayed to the real victim, which must keep working and converge
+//! with the others.
 
 use std::fmt::Write as _;
 use std::ops::AddAssign;
@@ -211,7 +212,8 @@ fn rejects(victim: &mut Replica, now: Time, from: &NodeId, frame: &Bytes) -> Res
     Ok(true)
 }
 
-/// Builds a state with fabricated events, seals and floors.
+/// Builds a state with fabricated events, seals (entries for departed incarnations) and garbage
+/// collection floors.
 fn fabricated_state(victim: &Replica, rng: &mut Rng) -> DotStore {
     let mut state = match rng.below(2) {
         0 => DotStore::new(),

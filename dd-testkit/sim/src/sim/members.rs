@@ -6,7 +6,7 @@
 //! incarnation. Nodes that left permanently or were lost do not return.
 //!
 //! A removed node never removes others. If both sides of a partition removed each other, they would
-//! also seal each other, and one side would lose its writes.
+//! also seal each other (declare each other's events final), and one side would lose its writes.
 //!
 //! Occasionally the cluster is partitioned for longer than a removed member may return. No replica
 //! may be reset, and so no write lost, unless a node was removed explicitly. Half of the runs have
@@ -89,8 +89,8 @@ impl Members {
     pub(super) fn new(seed: u64, nodes: usize, network: &mut Network) -> Self {
         let mut rng = Rng::new(seed.rotate_left(48) ^ 0x5EED);
         network.cap_delays(MAX_LINK_DELAY);
-        // With a size one below the real one, any node that appears down is removed immediately,
-        // even if it is only partitioned.
+        // With a configured cluster size one below the real one, any node that appears down is
+        // removed immediately, even if it is only partitioned.
         let configured_size = (seed / 8 % 4 == 3 && nodes > 2).then_some(nodes - 1);
         let timing = SwimTiming {
             probe: Duration::from_millis(400),
@@ -122,7 +122,8 @@ impl Members {
         at == 0 || self.rng.chance(60)
     }
 
-    /// Picks the interval between sealing attempts. Every choice allows time for both rounds.
+    /// Picks the interval between sealing attempts. Every choice allows time for both rounds of the
+    /// protocol, which declares the events of dead incarnations final.
     pub(super) fn seal(&mut self) -> Duration {
         Duration::from_millis([300, 2_000, 10_000][self.rng.below(3)])
     }

@@ -44,13 +44,14 @@ enum What {
 /// The oracle's view of an operation.
 pub(crate) struct Footprint {
     pub(crate) path: Path,
-    /// `None` for an increment, whose run is only known after it executes.
+    /// `None` for an increment, whose counter run (the series of increments that it joins) is only
+    /// known after it executes.
     pub(crate) kind: Option<Kind>,
     pub(crate) n: i128,
 }
 
-/// Returns the runs at `place` from all incarnations of `node`, as (replica, first sequence
-/// number).
+/// Returns the counter runs (per-replica totals) at `place` from all incarnations of `node`, as
+/// (replica, first sequence number).
 pub(crate) fn runs_of(node: u64, place: Option<NodeRef<'_>>) -> Vec<(ReplicaId, u64)> {
     let entries = place.into_iter().flat_map(NodeRef::entries);
     let runs = entries.filter_map(|entry| match entry.value {
@@ -60,7 +61,8 @@ pub(crate) fn runs_of(node: u64, place: Option<NodeRef<'_>>) -> Vec<(ReplicaId, 
     runs.filter(|(replica, _)| replica.node() == node).collect()
 }
 
-/// Number of sequence numbers consumed by an increment that inherits runs.
+/// Number of sequence numbers consumed by an increment that takes over the counter runs of earlier
+/// incarnations.
 pub(crate) const HEIR_SEQUENCE_NUMBERS: u64 = 3;
 
 impl Footprint {

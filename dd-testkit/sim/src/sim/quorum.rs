@@ -40,7 +40,7 @@ struct Confirmed {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Guarantee {
-    /// The guarantee holds. A restarted node receives the write before it votes.
+    /// The guarantee holds. A restarted node receives the write before it counts towards a quorum.
     Holds,
     /// The nodes missing the write are too many for `Holds` but not a majority. The guarantee
     /// holds until a process exits.
@@ -204,8 +204,8 @@ impl Quorum {
         withdrawn
     }
 
-    /// Evaluates newly confirmed writes. If no member list has changed, checks that the voters
-    /// missing a write do not form a majority.
+    /// Evaluates newly confirmed writes. If no member list has changed, checks that the nodes that
+    /// count towards quorums but are missing a write do not form a majority.
     pub(super) fn evaluate_new(&mut self, views: &[View<'_>]) -> Result<(), String> {
         for write in &mut self.confirmed {
             let Some((node, steady)) = write.fresh.take() else {

@@ -41,9 +41,9 @@ pub(super) struct World {
     pub(super) transactions: Vec<Vec<Dot>>,
     pub(super) quorum: Quorum,
     pub(super) tally: Tally,
-    /// The events that each seal covers, keyed by its last incarnation and digest. The digest is
-    /// needed because, if all nodes lose a seal and only an older snapshot remains, a different
-    /// seal is created from that snapshot.
+    /// The events that each seal (context entry for departed incarnations) covers, keyed by its
+    /// last incarnation and digest. The digest is needed because, if all nodes lose a seal and only
+    /// an older snapshot remains, a different seal is created from that snapshot.
     pub(super) sealed: BTreeMap<(ReplicaId, u64), Context>,
     /// The hostile peer's RNG, if this run has one. Like the other optional features, it uses a
     /// separate RNG so that it does not affect the rest of the run.
@@ -82,7 +82,7 @@ pub(super) struct Node {
     /// The state recovered from disk for the next process.
     pub(super) restored: Option<Restored>,
     pub(super) checked: Context,
-    /// `checked`, with its seals expanded.
+    /// The context `checked`, with each seal expanded into the events that it replaced.
     pub(super) full: Context,
     pub(super) wall_offset: i64,
     pub(super) wall_drift: i64,
@@ -190,8 +190,8 @@ impl World {
         Ok(self.tally)
     }
 
-    /// Continues the run after all dead incarnations are sealed. Nodes inherit the counter runs of
-    /// their earlier incarnations while other nodes remove the counter.
+    /// Continues the simulation after all dead incarnations are sealed. Nodes take over the counter
+    /// totals of their earlier incarnations while other nodes remove the counter.
     fn continue_after_sealing(&mut self) -> Result<(), String> {
         self.one_counter = true;
         for _ in 0..ROUNDS {

@@ -172,8 +172,8 @@ impl World {
     fn check_cleanup(&self) -> Result<(), String> {
         self.check_equal()?;
         let running: Vec<_> = self.replicas().map(Replica::replica_id).collect();
-        // A node killed just after starting has no data directory yet. This is only common in
-        // ticket sales.
+        // A node killed just after starting has no data directory yet. This is only common in runs
+        // that simulate a ticket sale.
         let may_stay = self.has_gone_back && self.setting.tickets.is_some();
         for replica in self.replicas() {
             let (node, state) = (replica.node(), replica.state());

@@ -56,8 +56,8 @@ struct Write {
     number: u64,
     /// The nodes on which this write has been observed.
     seen_at: BTreeSet<usize>,
-    /// When one of those nodes last wrote the key, which renews this write's idle timeout in a
-    /// cart.
+    /// When one of those nodes last wrote the key, which renews this write's idle timeout if the
+    /// key is a cart (has an idle timeout).
     kept: Time,
     is_deleted: bool,
     /// Whether this write must be present until the key expires.
@@ -92,7 +92,7 @@ impl Key {
             None => (true, false),
         };
         let is_cart = name.starts_with(CART);
-        // An absent member may still be keeping the cart alive.
+        // An absent member may still be renewing the idle timeout of this cart key.
         is_over |= is_cart && !any_member_absent && now.since(last) > IDLE + SLACK * 6;
         let stands = |write: &&Write| !write.is_deleted && !is_over;
         let is_due = |write: &&Write| {
@@ -198,14 +198,14 @@ impl World {
         done.map_err(|error| format!("{command:?} was rejected: {error}"))?;
         let (id, context) = (store.replica.replica_id(), store.replica.context());
         let dot = Dot::new(id, context.max(id));
-        // A node that has just started knows only its own clock. It adds to a value that it hides,
-        // and that value may have expired.
+        // A node that has just started knows only its own clock. Its write adds to a value that it
+        // hides from clients, and that value may have expired.
         let is_hidden = store.replica.is_expired(key, wall) && now.since(store.began) < SLACK * 3;
 
         let removes = matches!(command, Replace(..) | Delete(_));
         let writes = matches!(command, Add(_) | Replace(..) | Count(_));
-        // A process that has not compared clocks yet repeats the deadline it knows, while a newer
-        // expiry record may have been deleted.
+        // A process that has not compared clocks yet rewrites the deadline that it knows, although
+        // a newer expiry record may have been deleted.
         let has_compared = !process.wires.is_empty() && now.since(store.began) >= SLACK * 3;
         let knows_word = known
             .expiry
@@ -218,7 +218,7 @@ impl World {
             let removed = removed.filter(|write| before.contains(&write.number));
             removed.for_each(|write| write.is_deleted = true);
         }
-        // Writing to an empty key starts a new lifetime.
+        // Writing to an empty key starts a new lifetime of the key.
         let begins = writes && before.is_empty() && known.expiry.is_some();
         let says = match command {
             Replace(_, duration) => Some(duration),
@@ -234,8 +234,8 @@ impl World {
             // A record is timestamped after the one it replaces, so it inherits any clock error.
             let is_timely =
                 ahead.abs() < 1_000 && known.expiry.as_ref().is_none_or(|w| w.is_timely);
-            // A new lifetime only writes a "no TTL" record if a member is absent. Otherwise a
-            // record that is still in flight applies.
+            // A write to an empty key only writes a "no TTL" record if a member is absent.
+            // Otherwise a record that is still in flight applies.
             let is_away = || {
                 members
                     .iter()

@@ -103,7 +103,8 @@ pub struct History {
 const HOUR: u64 = 3_600;
 const DAY: u64 = 24 * HOUR;
 
-/// Histories in which a node could act too early.
+/// Histories in which a node could decide too early that a key has expired, a member is gone or a
+/// record is no longer needed.
 pub const HISTORIES: &[History] = &[
     History {
         name: "rolling restart while clients write",

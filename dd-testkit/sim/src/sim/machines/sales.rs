@@ -18,11 +18,11 @@ const TICKETS: u64 = 20;
 const WINDOW: u64 = 10_000;
 /// Time allowed at the end for selling the remaining tickets.
 const SELL_OUT_TIMEOUT: Duration = Duration::from_secs(5 * 60);
-/// Timeout for a count. A count waits for removed nodes, so this exceeds the time within which they
-/// may return.
+/// Timeout for counting the remaining tickets. A count waits for removed nodes, so this exceeds the
+/// time within which they may return.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(90);
-/// Number of counts or windows within which everything must sell, if buying is possible at all.
-/// More attempts would hide lost units by replenishing them.
+/// Number of stock counts or time windows within which all tickets must sell, if buying is possible
+/// at all. More attempts would hide lost tickets by replenishing them.
 const TRIES: usize = 2;
 /// Number of rounds in which buyers request tickets on every node. All rounds fit in one window.
 const ROUNDS: usize = 16;
@@ -32,7 +32,7 @@ const ROUND: Duration = Duration::from_millis(500);
 pub(super) struct Sales {
     /// Tickets sold per window. A fixed stock has a single window.
     sold: BTreeMap<u64, u64>,
-    /// Whether a client has started a count, which opens the sale.
+    /// Whether a client has started counting the remaining tickets, which opens the sale.
     is_on: bool,
 }
 
@@ -41,7 +41,8 @@ pub(super) struct Counter {
     hand: Lease,
     count: Option<Count>,
     buyers: u64,
-    /// The number of the claim that the buyers are waiting for.
+    /// The number of the claim (request for tickets from the budget) that the buyers are waiting
+    /// for.
     claim: Option<u64>,
     /// Number of finished claims at the last check.
     ended: u64,
@@ -81,8 +82,8 @@ fn budget(supply: Supply) -> Budget {
     Budget { key, supply }
 }
 
-/// Returns a variant of the budget that does not grant units again after most nodes have forgotten
-/// them.
+/// Returns a variant of the budget that does not grant tickets again after most nodes have
+/// forgotten them.
 fn strict(supply: Supply) -> Budget {
     budget(match supply {
         Supply::Every { millis, limit, .. } => Supply::Every {
@@ -94,7 +95,7 @@ fn strict(supply: Supply) -> Budget {
     })
 }
 
-/// Returns the window in which `replica` is selling, or `None` if it may resell units that most
+/// Returns the window in which `replica` is selling, or `None` if it may resell tickets that most
 /// nodes have forgotten.
 fn window(replica: &Replica, time: Time, supply: Supply) -> Option<u64> {
     let Supply::Every { millis, .. } = supply else {
@@ -194,7 +195,7 @@ impl World {
                 break;
             }
         }
-        // New units only arrive when a claim finishes.
+        // New tickets only arrive when a claim on the budget finishes.
         let (ended, _) = sale.hand.ended();
         if sold == 0 && std::mem::replace(&mut sale.ended, ended) == ended {
             return Ok(());

@@ -17,8 +17,8 @@ use crate::trace::Trace;
 /// How long a removed member may return, and how long tombstones are kept for an absent one. A real
 /// cluster uses one day.
 pub(super) const DAY: Duration = Duration::from_secs(5 * 60);
-/// Factor by which days, faults and quiet periods are shortened in ticket sales. A claim takes only
-/// milliseconds, and that is when it can go wrong.
+/// Factor by which days, faults and quiet periods are shortened in ticket sales. A claim for
+/// tickets takes only milliseconds, and can only go wrong during that time.
 pub(super) const SALE_SPEEDUP: u32 = 8;
 /// Interval between reachability checks.
 const REACHABILITY_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,5 +1,5 @@
 //! Final membership checks. All nodes must agree on liveness and membership, and all dead
-//! incarnations must be sealed.
+//! incarnations must be sealed (have their events declared final).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -85,7 +85,8 @@ impl World {
         })
     }
 
-    /// Describes a dead incarnation that has not been sealed, if there is one.
+    /// Describes a dead incarnation that has not been sealed (replaced in the contexts by a compact
+    /// entry), if there is one.
     pub(in crate::sim) fn unsealed_incarnation(&self) -> Option<String> {
         self.members.as_ref()?;
         let replicas = self.nodes.iter().filter_map(|node| node.replica.as_ref());
