@@ -110,7 +110,8 @@ impl<T: Crdt> Causal<T> {
 
     /// Atomically modifies the value by running the closure `update`.
     ///
-    /// Types that store timestamps get a logical one, which counts updates. Use
+    /// Types that store timestamps get a logical one, which counts updates. Among concurrent
+    /// writes, the replica that has made more updates therefore wins, even if it wrote earlier. Use
     /// [`update_at`](Self::update_at) to supply a real time.
     ///
     /// # Errors

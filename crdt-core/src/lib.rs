@@ -36,7 +36,7 @@
 //! | a set where removed elements must stay removed | [`RemoveWinsSet`] | removal wins over insertion |
 //! | a flag that favors on | [`EwFlag`] | enabling wins |
 //! | a flag that favors off | [`DwFlag`] | disabling wins |
-//! | a single value, where the latest is good enough | [`LwwRegister`] | the latest timestamp wins; the losing values can be inspected |
+//! | a single value, where the latest is good enough | [`LwwRegister`] | the latest timestamp wins, which under plain [`Causal::update`] is that of the [busier replica](#timestamps); the losing values can be inspected |
 //! | a single value, where the application resolves conflicts | [`MvRegister`] | all values are kept until overwritten |
 //! | a single value that is both set and incremented | [`CountedRegister`] | the latest value, plus all increments since |
 //! | values by key, where the latest is good enough | [`LwwMap`] | like `LwwRegister`, per key |
@@ -83,6 +83,14 @@
 //! | list [] | `push_back(1)`, `push_back(2)` | `push_back(3)`, `push_back(4)` | [1, 2, 3, 4] | [1, 3, 2, 4] |
 //! | maximum is 5, under a key | the key is removed | `raise(4)` | 4 | 5 |
 //!
+//! # Timestamps
+//!
+//! This crate has no clock, so [`Causal::update`] counts updates instead. Among concurrent writes
+//! to an [`LwwRegister`], an [`LwwMap`] entry, a [`CountedRegister`] or a [`List`] element, **the
+//! replica that has made more updates wins, even if it wrote earlier**. To let the later write win,
+//! call [`Causal::update_at`] with a timestamp from a [`HybridClock`]. The store of `dd-extension`
+//! does this for every write.
+//!
 //! # Performance
 //!
 //! Lookups and changes take O(log n) time in a value with n entries, plus O(depth) for nested maps.
@@ -116,7 +124,8 @@
 //! Set elements and map keys must implement [`Element`]. They are identified by their encoding, so
 //! the compiler rejects floats, hash maps and arbitrary serde types. Register values are
 //! [`Payload`]s, which can be any serde type. A write fails if its payload could not be decoded
-//! again.
+//! again. The `Json` wrapper, which lets a payload gain and lose fields, is in
+//! `dd_extension::types`, because this crate does not depend on `serde_json`.
 //!
 //! A value's [`Shape`] names its type, including nested types, so `or_set<u32>` and `or_set<u64>`
 //! are distinct. Data of one shape is never decoded as another: [`Causal::load`] rejects it, and

@@ -26,7 +26,7 @@ const INITIAL_CAPACITY: usize = 64;
 /// A last-writer-wins register.
 ///
 /// Among concurrent writes, the one with the latest timestamp wins. Ties go to the higher replica
-/// id.
+/// id. Without a store, [supply the time yourself](crate#timestamps), or the busier replica wins.
 ///
 /// A write always replaces the values it has seen, regardless of clocks, because it gets a later
 /// timestamp than any of them. The losers of a conflict are kept until the next write. You can
