@@ -1,8 +1,11 @@
 //! JSON-encoded payloads, which support adding and removing fields.
 
+use std::cell::Cell;
+
 use serde::de::{DeserializeOwned, Error as _};
 use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::Value;
 
 /// A payload that is stored as JSON, including its field names.
 ///
@@ -38,22 +41,55 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 ///
 /// JSON is larger and slower than the default encoding. A value written as `T` cannot be read as
 /// `Json<T>`.
+///
+/// In a human-readable format, such as a view of a record passed to `serde_json`, a `Json<T>`
+/// appears exactly like a `T`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Json<T>(pub T);
 
 impl<T: Serialize> Serialize for Json<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let text = serde_json::to_string(&self.0).map_err(S::Error::custom)?;
+        if serializer.is_human_readable() && !IN_STORED_TEXT.get() {
+            return self.0.serialize(serializer);
+        }
+        let text = in_stored_text(|| serde_json::to_string(&self.0)).map_err(S::Error::custom)?;
         serializer.serialize_str(&text)
     }
 }
 
+/// From a human-readable format, this accepts either a `T` or a string that holds a `T` as JSON.
 impl<'de, T: DeserializeOwned> Deserialize<'de> for Json<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let text = String::deserialize(deserializer)?;
-        let value = serde_json::from_str(&text).map_err(D::Error::custom)?;
-        Ok(Self(value))
+        let value = if deserializer.is_human_readable() && !IN_STORED_TEXT.get() {
+            let shown = Value::deserialize(deserializer)?;
+            T::deserialize(&shown).or_else(|error| shown.as_str().map_or(Err(error), parse_stored))
+        } else {
+            parse_stored(&String::deserialize(deserializer)?)
+        };
+        value.map(Self).map_err(D::Error::custom)
     }
+}
+
+thread_local! {
+    /// Whether this thread is writing or parsing the stored text of a `Json`. A `Json` nested in it
+    /// is stored as a string too, although its serializer is human-readable.
+    static IN_STORED_TEXT: Cell<bool> = const { Cell::new(false) };
+}
+
+fn parse_stored<T: DeserializeOwned>(text: &str) -> serde_json::Result<T> {
+    in_stored_text(|| serde_json::from_str(text))
+}
+
+/// Runs `convert` with [`IN_STORED_TEXT`] set. The previous value is restored even on panic.
+fn in_stored_text<R>(convert: impl FnOnce() -> R) -> R {
+    struct Restore(bool);
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            IN_STORED_TEXT.set(self.0);
+        }
+    }
+    let _restore = Restore(IN_STORED_TEXT.replace(true));
+    convert()
 }
 
 #[cfg(test)]
