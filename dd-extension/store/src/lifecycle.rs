@@ -267,8 +267,10 @@ impl Running {
             Some(opened) => (Some(opened.log), opened.restored),
             None => (None, None),
         };
+        let is_joining = !network.has_joined() && !settings.bootstrap;
         let mut replica = match restored {
             restored if cluster.is_reader() => Replica::reader(settings, restored, Time::ZERO),
+            restored if is_joining => Replica::joining(settings, restored, Time::ZERO),
             Some(restored) => Replica::resume(settings, restored, Time::ZERO),
             None => Replica::new(settings, Time::ZERO),
         };

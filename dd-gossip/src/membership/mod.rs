@@ -10,6 +10,7 @@
 //! unreachable, it remains a member until it leaves or is removed.
 
 mod member;
+mod reachability;
 mod reader;
 mod reader_slots;
 mod region_message;
@@ -49,8 +50,17 @@ pub trait Membership: Send + Debug {
         Vec::new()
     }
 
-    /// Returns a number that changes whenever [`members`](Self::members) or
-    /// [`readers`](Self::readers) changes.
+    /// Returns the members that are [down](MemberState::Down) for this node, although other members
+    /// still reach them. Their owned keys are not deleted.
+    ///
+    /// A service that consults other nodes before it declares a member down, as [`Swim`] does, has
+    /// no such members.
+    fn reachable_indirectly(&self) -> Vec<NodeId> {
+        Vec::new()
+    }
+
+    /// Returns a number that changes whenever [`members`](Self::members),
+    /// [`readers`](Self::readers) or [`reachable_indirectly`](Self::reachable_indirectly) changes.
     fn version(&self) -> u64;
 
     /// Called when a connection to a node is established.

@@ -236,10 +236,16 @@ impl Replica {
     /// must never have been used.
     pub fn restore(config: Config, state: DotStore, now: Time) -> Self {
         let keys = KeySpace::restore(state, Hashes::new(&config.cluster));
-        Self::from_key_space(config, keys, Role::Member, now)
+        Self::from_key_space(config, keys, Role::Member, true, now)
     }
 
-    fn from_key_space(config: Config, keys: KeySpace, role: Role, now: Time) -> Self {
+    fn from_key_space(
+        config: Config,
+        keys: KeySpace,
+        role: Role,
+        has_joined: bool,
+        now: Time,
+    ) -> Self {
         let (timing, is_member) = (config.timing, matches!(role, Role::Member));
         let mut rng = Rng::new(config.seed ^ config.nonce);
         let peer = |node: &NodeId| (node.clone(), Peer::new(node.clone(), true, now));
@@ -250,7 +256,7 @@ impl Replica {
             keys,
             clock: HybridClock::default(),
             role,
-            startup: Startup::new(peers.is_empty() && is_member, now + timing.retry * 2),
+            startup: Startup::new(has_joined, peers.is_empty() && is_member, now, &config),
             disk: Disk::default(),
             syncing: Syncing::default(),
             intake: Intake::default(),

@@ -112,6 +112,10 @@ impl Cluster {
     ///
     /// [`Swim`] is a membership service that works over any transport. Members are dialled at the
     /// addresses that the service reports.
+    ///
+    /// This returns at once, and a store can be started on the result. Until the service
+    /// [has joined](Membership::has_joined) a cluster, the store is not
+    /// [ready](crate::Store::ready), and its majority reads and writes time out.
     pub fn with_membership(
         id: ClusterId,
         node: NodeId,

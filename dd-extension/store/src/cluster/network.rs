@@ -14,8 +14,8 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use dd_gossip::{
-    FedReader, Member, MemberState, Membership, NodeId, SendError, StaticMembers, Time, Transport,
-    TransportEvent, membership_frame, membership_message,
+    FedReader, Member, MemberState, Membership, NodeId, Replica, SendError, StaticMembers, Time,
+    Transport, TransportEvent, membership_frame, membership_message,
 };
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
@@ -201,7 +201,8 @@ pub(crate) struct NetworkHandle {
     tries_seeds: bool,
     connected: BTreeSet<NodeId>,
     waiting: BTreeMap<NodeId, VecDeque<Bytes>>,
-    version: Option<u64>,
+    /// The membership version and whether the node had joined, when a change was last reported.
+    version: Option<(u64, bool)>,
     timer: Option<Pin<Box<Sleep>>>,
     /// Timer for the next certificate expiry check.
     certificate_timer: Option<Pin<Box<Sleep>>>,
@@ -256,6 +257,22 @@ impl NetworkHandle {
     /// Returns all known members.
     pub(crate) fn members(&self) -> Vec<Member> {
         self.membership.members()
+    }
+
+    /// Returns whether this node has joined a cluster, so that it knows all members.
+    pub(crate) fn has_joined(&self) -> bool {
+        self.membership.has_joined()
+    }
+
+    /// Passes the current membership to `replica`, and returns the members.
+    pub(crate) fn update_members(&self, now: Time, replica: &mut Replica) -> Vec<Member> {
+        let members = self.members();
+        replica.set_reachable_indirectly(self.membership.reachable_indirectly());
+        replica.set_members(now, &members);
+        if self.has_joined() {
+            replica.handle_joined(now);
+        }
+        members
     }
 
     /// Returns all known read replicas.
@@ -385,7 +402,7 @@ impl NetworkHandle {
             self.dialled.remove(&node);
             self.transport.forget(&node);
         }
-        let version = self.membership.version();
+        let version = (self.membership.version(), self.membership.has_joined());
         if self.version == Some(version) {
             return false;
         }

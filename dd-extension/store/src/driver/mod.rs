@@ -95,9 +95,8 @@ impl Driver {
         let now = store.now();
         let connected = network.connected().iter().cloned();
         let peers: BTreeMap<_, _> = connected.map(|peer| (peer, None)).collect();
-        let members = network.members();
         let mut replica = store.replica.write();
-        replica.set_members(now, &members);
+        let members = network.update_members(now, &mut replica);
         for peer in peers.keys() {
             replica.handle_connected(now, peer);
         }
@@ -308,8 +307,9 @@ impl Driver {
                 return;
             }
             NetworkEvent::Members => {
-                let members = self.network.members();
-                self.store.replica.write().set_members(now, &members);
+                let members = self
+                    .network
+                    .update_members(now, &mut self.store.replica.write());
                 let mut log = self.store.membership.log.lock();
                 log.record(now, &self.store.node, &members);
                 drop(log);

@@ -114,7 +114,7 @@ impl Driver {
         *replica = replica.reset(id, nonce, now);
         *self.store.replica_id.lock() = replica.replica_id();
         replica.set_wall(self.store.now(), wall());
-        replica.set_members(now, &self.network.members());
+        self.network.update_members(now, replica);
         for peer in self.peers.keys() {
             replica.handle_connected(now, peer);
         }

@@ -49,6 +49,8 @@ pub(crate) struct Owned {
     local_values: BTreeMap<Name, Node>,
     /// Dead nodes whose keys are to be deleted.
     dead: BTreeMap<NodeId, DeadNode>,
+    /// Members that are down for this node, but that other members still reach.
+    reachable_indirectly: BTreeSet<NodeId>,
     next_check: Option<Time>,
 }
 
@@ -85,7 +87,9 @@ impl Owned {
         let own = &config.node;
         // Never delete the keys of a live node.
         let is_dead = |member: &&Member| {
-            !member.state.is_alive() || !holds!("only-orphaned-keys-are-deleted")
+            let is_alive =
+                member.state.is_alive() || self.reachable_indirectly.contains(&member.node);
+            !is_alive || !holds!("only-orphaned-keys-are-deleted")
         };
         let dead = members.iter().filter(is_dead);
         let dead: BTreeSet<&NodeId> = dead.map(|member| &member.node).collect();
@@ -156,6 +160,13 @@ impl Replica {
             Ok::<_, UpdateError>(())
         };
         self.write_at::<GSet<Vec<u8>>, _, _>(now, Timestamp::ZERO, OWNED_PREFIXES, insert)
+    }
+
+    /// Sets the members that are down for this node but that
+    /// [other members still reach](crate::Membership::reachable_indirectly). Their owned keys are
+    /// not deleted. Takes effect with the next call to [`set_members`](Self::set_members).
+    pub fn set_reachable_indirectly(&mut self, members: impl IntoIterator<Item = NodeId>) {
+        self.owned.reachable_indirectly = members.into_iter().collect();
     }
 
     /// Deletes a batch of this process's owned keys, and returns whether any remain.

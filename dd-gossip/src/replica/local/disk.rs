@@ -151,7 +151,17 @@ impl Replica {
     ///
     /// The nonce in `config` must never have been used. The incarnation is raised above all earlier
     /// incarnations of the node, regardless of the clock.
-    pub fn resume(mut config: Config, restored: Restored, now: Time) -> Self {
+    pub fn resume(config: Config, restored: Restored, now: Time) -> Self {
+        Self::from_disk(config, restored, true, now)
+    }
+
+    /// Like [`resume`](Self::resume), for a node that may not have joined a cluster yet.
+    pub(crate) fn from_disk(
+        mut config: Config,
+        restored: Restored,
+        has_joined: bool,
+        now: Time,
+    ) -> Self {
         let context = restored.keys.context();
         let own = config.replica.node();
         let seen = context.iter().map(|(origin, _)| origin);
@@ -169,7 +179,8 @@ impl Replica {
         }
         // The restored state includes the writes that this node acknowledged earlier.
         config.bootstrap |= restored.votes;
-        let mut replica = Self::from_key_space(config, restored.keys, Role::Member, now);
+        let mut replica =
+            Self::from_key_space(config, restored.keys, Role::Member, has_joined, now);
         replica.startup.set_resumed(true);
         replica
             .syncing

@@ -231,8 +231,10 @@ impl Replica {
         };
         let mut next = if self.is_reader() {
             Self::reader(config, None, now)
-        } else {
+        } else if self.startup.has_joined() {
             Self::new(config, now)
+        } else {
+            Self::joining(config, None, now)
         };
         // Resync from the peer that reported the seal. Other peers may need a reset too, and would
         // give us our old state back.

@@ -384,6 +384,10 @@ impl Replica {
         let Some(confirmation) = self.quorum.confirmations.get(&confirm) else {
             return Vec::new();
         };
+        // A node that has not joined yet does not know how many nodes a majority is.
+        if confirmation.level.is_some() && !self.startup.has_joined() {
+            return Vec::new();
+        }
         let mut nodes = self
             .quorum
             .acknowledged_by(confirmation, &self.config, &self.disk);

@@ -339,6 +339,10 @@ impl Replica {
     /// Returns the voting nodes that responded to `refresh` and whose reported events have all
     /// arrived. This node comes first, if it votes.
     pub fn refreshed_by(&self, refresh: Refresh) -> Vec<NodeId> {
+        // A vote restored from disk would otherwise be a majority of the one member that we know.
+        if !self.startup.has_joined() {
+            return Vec::new();
+        }
         let own = self.quorum.votes.then_some(&self.config.node);
         let others = self
             .quorum
@@ -433,7 +437,7 @@ impl Replica {
     /// Grants this process its vote if it qualifies, and records a gap if writes may have been
     /// lost.
     pub(crate) fn try_gain_vote(&mut self, now: Time) {
-        if self.quorum.update_vote(&self.peers) {
+        if self.startup.has_joined() && self.quorum.update_vote(&self.peers) {
             self.record_gap(now);
         }
     }

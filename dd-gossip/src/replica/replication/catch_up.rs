@@ -3,6 +3,7 @@
 use crdt_core::{Context, holds};
 
 use crate::NodeId;
+use crate::config::Config;
 use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peer::{Peer, Process};
 use crate::replica::peers::Peers;
@@ -12,6 +13,8 @@ use crate::time::Time;
 /// Startup state of this process.
 #[derive(Clone, Debug)]
 pub(crate) struct Startup {
+    /// Whether the node has joined a cluster, so that it knows all members.
+    has_joined: bool,
     is_caught_up: bool,
     /// Deadline until which an empty replica waits for members that it has not heard from. `None`
     /// once it has passed.
@@ -21,12 +24,24 @@ pub(crate) struct Startup {
 }
 
 impl Startup {
-    pub(crate) fn new(is_caught_up: bool, catch_up_deadline: Time) -> Self {
+    /// Creates the initial state. `is_only_member` is whether the node knows no other member.
+    pub(crate) fn new(has_joined: bool, is_only_member: bool, now: Time, config: &Config) -> Self {
         Self {
-            is_caught_up,
-            catch_up_deadline: Some(catch_up_deadline),
+            has_joined,
+            is_caught_up: has_joined && is_only_member,
+            catch_up_deadline: Some(catch_up_deadline(now, config)),
             has_resumed: false,
         }
+    }
+
+    pub(crate) fn has_joined(&self) -> bool {
+        self.has_joined
+    }
+
+    /// Records that the node has joined, and restarts the wait for the members that it now knows.
+    pub(crate) fn set_joined(&mut self, now: Time, config: &Config) {
+        self.has_joined = true;
+        self.catch_up_deadline = Some(catch_up_deadline(now, config));
     }
 
     pub(crate) fn is_caught_up(&self) -> bool {
@@ -59,6 +74,11 @@ impl Startup {
         let waits = self.catch_up_deadline.is_some() && here.is_empty();
         waits && peers.values().any(unheard)
     }
+}
+
+/// Returns when a wait for unresponsive members that begins at `now` ends.
+fn catch_up_deadline(now: Time, config: &Config) -> Time {
+    now + config.timing.retry * 2
 }
 
 impl Replica {
@@ -95,7 +115,11 @@ impl Replica {
         }
     }
 
-    fn finish_catch_up(&mut self) {
+    /// Marks the replica as caught up, unless its node has yet to join a cluster.
+    pub(crate) fn finish_catch_up(&mut self) {
+        if !self.startup.has_joined {
+            return;
+        }
         self.startup.is_caught_up = true;
         self.emit(Event::CaughtUp);
     }

@@ -1,5 +1,6 @@
 //! The nodes of the cluster and their roles: members, regions and read replicas.
 
+mod joining;
 pub(super) mod members;
 pub(super) mod memory;
 pub(super) mod profiles;

@@ -154,7 +154,7 @@ impl Replica {
         let has_resumed = restored.is_some();
         let empty = || KeySpace::restore(DotStore::new(), Hashes::new(&config.cluster));
         let keys = restored.map_or_else(empty, |restored| restored.keys);
-        let mut replica = Self::from_key_space(config, keys, Role::READER, now);
+        let mut replica = Self::from_key_space(config, keys, Role::READER, true, now);
         replica.startup.set_resumed(has_resumed);
         replica
     }
