@@ -12,10 +12,10 @@ pub enum StoreError {
     /// The store has been stopped.
     #[error("the store was stopped: start it again and use the new handle")]
     Stopped,
-    /// The call was made from inside a closure that was passed to a store.
+    /// The call was made from inside the closure of an update or transaction, which holds a lock.
     #[error(
-        "a store was called from inside an update or read closure: fetch what the closure needs \
-         beforehand, or return a value and act on it afterwards"
+        "a store was called from inside an update or transaction closure: fetch what the closure \
+         needs beforehand, or return a value and act on it afterwards"
     )]
     InsideClosure,
     /// A member has reached its [memory limit](crate::StoreConfig::max_memory). Every node stores

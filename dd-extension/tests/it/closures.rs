@@ -113,7 +113,6 @@ async fn a_store_call_inside_of_a_closure_is_an_error() {
         };
         refused(store.update(&CART, |_| calls()).unwrap());
         refused(store.try_update(&CART, |_| Ok::<_, ()>(calls())).unwrap());
-        refused(store.read(&CART, |_| calls()).unwrap());
         // Calls that don't need the replica work inside a closure.
         let asked = store.update(&CART, |_| (store.node().clone(), store.replica_id()));
         assert_eq!(asked, Ok((store.node().clone(), store.replica_id())));
@@ -142,4 +141,24 @@ async fn a_read_holds_no_lock() {
     });
     assert_eq!(read, Ok(1));
     assert_eq!(store.read(&HITS, |hits| hits.value()), Ok(2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_store_can_be_called_inside_read_and_wait_for() {
+    let (node, other) = (Node::alone().await, Node::alone().await);
+    let store = &node.store;
+    let calls = || every_call(store, &other.store).map(Result::unwrap);
+    store.read(&CART, |_| calls()).unwrap();
+    let key = CART;
+    let is_wanted = store.wait_for(&key, |cart| {
+        calls();
+        cart.is_empty()
+    });
+    is_wanted.await.unwrap();
+
+    // An update inside a read still rejects calls from its own closure.
+    let nested = store.read(&CART, |_| {
+        store.update(&HITS, |_| store.read(&CART, |_| ()))
+    });
+    assert_eq!(nested, Ok(Ok(Err(StoreError::InsideClosure))));
 }

@@ -1,4 +1,4 @@
-//! Detects calls to a store from inside a closure that a store is running.
+//! Detects calls to a store from inside the closure of an update or transaction.
 
 use std::cell::Cell;
 

@@ -26,7 +26,8 @@ use crate::wall_clock::{self, wall};
 /// Reads and updates are local and never wait for the network. Both wait for a running update
 /// closure, so keep closures short. During a large merge or delete, updates and
 /// [`status`](Self::status) wait, and reads return the previous state. Calling a store from inside
-/// a closure fails with [`StoreError::InsideClosure`]. If a closure panics, nothing is changed.
+/// the closure of an update or transaction fails with [`StoreError::InsideClosure`]. If a closure
+/// panics, nothing is changed.
 #[derive(Clone, Debug)]
 pub struct Store {
     pub(crate) inner: Arc<Inner>,
@@ -62,6 +63,7 @@ impl Store {
     /// Passes the value at `key` to `read`. A missing key reads as the empty value.
     ///
     /// Only the parts that the closure accesses are decoded, and no lock is held while it runs.
+    /// The closure may call the store, and those calls can see a newer state than its argument.
     ///
     /// # Errors
     ///
@@ -72,8 +74,7 @@ impl Store {
         key: &Key<T>,
         read: impl FnOnce(T::View<'_>) -> R,
     ) -> Result<R, StoreError> {
-        let snapshot = self.get(key)?;
-        Ok(reentrancy::run(|| read(snapshot.view())))
+        Ok(read(self.get(key)?.view()))
     }
 
     /// Deletes the values of all types that this replica has seen at `key`. Returns true if there
@@ -117,6 +118,8 @@ impl Store {
     /// Returns immediately if it already does. There is no built-in timeout, so wrap the call in
     /// your own. Cancel-safe.
     ///
+    /// `is_wanted` may call the store, but it only runs again when the value at `key` changes.
+    ///
     /// ```
     /// # use dd_extension::{Key, Store, StoreError, types::PnCounter};
     /// # const HITS: Key<PnCounter> = Key::new("hits");
@@ -138,7 +141,7 @@ impl Store {
     ) -> Result<Snapshot<T>, StoreError> {
         let mut changes = self.subscribe(key)?;
         while let Some(change) = changes.next().await {
-            if reentrancy::run(|| is_wanted(change.after())) {
+            if is_wanted(change.after()) {
                 return Ok(change.after);
             }
         }
@@ -359,6 +362,9 @@ impl Store {
     ///   empty.
     /// * All other members are down, but this node has its data [on disk](crate::Cluster::data): it
     ///   returns after a few seconds.
+    /// * The node is still looking for its cluster, as it can be after
+    ///   [`Cluster::with_membership`](crate::Cluster::with_membership): it first waits until the
+    ///   node has joined.
     ///
     /// After a replica is [reset](crate::Repair), this waits again. To also get all the data that a
     /// majority has, call [`refreshed`](Self::refreshed) afterwards.
