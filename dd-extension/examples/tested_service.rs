@@ -1,15 +1,13 @@
-//! Tests a service without sockets. Two nodes communicate over an in-memory network, which the test
-//! partitions and then heals.
+//! Tests a service without sockets. Three nodes communicate over an in-memory network, which the
+//! test partitions and then heals.
 //!
 //! ```text
 //! cargo test -p dd-extension --example tested_service
 //! ```
 
-use std::error::Error;
-
 use dd_extension::types::OrSet;
-use dd_extension::{Cluster, DistributedData, Keys, NodeId, Store, StoreConfig, StoreError};
-use dd_testkit::MemoryNetwork;
+use dd_extension::{Error, Keys, Store, StoreConfig, StoreError};
+use dd_testkit::TestCluster;
 
 const CARTS: Keys<OrSet<String>> = Keys::with_prefix("cart/");
 
@@ -27,44 +25,24 @@ impl Shop {
 }
 
 #[test]
-fn carts_of_both_sides_are_merged() -> Result<(), Box<dyn Error>> {
+fn carts_of_both_sides_are_merged() -> Result<(), Error> {
     main()
 }
 
 /// Runs with a paused clock, which skips ahead whenever all tasks are idle.
 #[tokio::main(flavor = "current_thread", start_paused = true)]
-async fn main() -> Result<(), Box<dyn Error>> {
-    let network = MemoryNetwork::new();
-    let [a, b]: [NodeId; 2] = ["a".parse()?, "b".parse()?];
-    let mut nodes = Vec::new();
-    for (own, other) in [(&a, &b), (&b, &a)] {
-        let transport = Box::new(network.transport(own.clone()));
-        let peers = vec![(other.clone(), other.to_string())];
-        let cluster = Cluster::with_transport("shop".parse()?, own.clone(), peers, transport)?;
-        // A real application has just one of these, in a `static`.
-        let dd = DistributedData::new();
-        let shop = Shop(dd.start(&cluster, StoreConfig::default()).await?);
-        nodes.push((dd, shop));
-    }
-    // Start both nodes before waiting, because each needs the other to become ready.
-    for (_, shop) in &nodes {
-        shop.0.ready().await?;
-    }
-    let [(_, at_a), (_, at_b)] = &nodes[..] else {
-        return Err("expected two nodes".into());
-    };
-    network.cut(&a, &b);
+async fn main() -> Result<(), Error> {
+    let mut cluster = TestCluster::start(StoreConfig::default()).await;
+    let [at_a, at_c] = ["a", "c"].map(|node| Shop(cluster.store(node)));
+    cluster.isolate("c");
     at_a.order("ann", "apple")?;
-    at_b.order("ann", "pear")?;
-    assert_eq!((at_a.cart("ann")?.len(), at_b.cart("ann")?.len()), (1, 1));
-    network.heal(&a, &b);
-    let ann = CARTS.key("ann");
-    for Shop(store) in [at_a, at_b] {
-        store.wait_for(&ann, |cart| cart.len() == 2).await?;
-    }
-    println!(
-        "after the partition heals, ann's cart is {:?} on both nodes",
-        at_a.cart("ann")?
-    );
+    at_c.order("ann", "pear")?;
+    cluster.converged().await;
+    assert_eq!(at_a.cart("ann")?, ["apple"]);
+
+    cluster.heal();
+    cluster.converged().await;
+    assert_eq!(at_a.cart("ann")?, ["apple", "pear"]);
+    println!("after the partition heals: {:?}", at_c.cart("ann")?);
     Ok(())
 }

@@ -53,6 +53,8 @@
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+mod error;
+
 #[cfg(feature = "redis")]
 #[doc(inline)]
 pub use dd_redis as redis;
@@ -74,6 +76,9 @@ pub use dd_store::{
 #[cfg(feature = "quic")]
 #[doc(inline)]
 pub use dd_store::{ClusterConfig, Identity};
+#[doc(inline)]
+pub use dd_store::{Presence, PresenceChange, PresenceChanges, PresenceGuard};
+pub use error::Error;
 
 /// Node certificates, the certificate authority and enrolment tokens.
 ///
@@ -160,7 +165,7 @@ pub mod types {
 /// | Topic | Pages |
 /// | --- | --- |
 /// | Getting started | [Tutorial](guide::tutorial), [Choosing a type](guide::types) |
-/// | Writing an application | [Payloads](guide::payloads), [Consistency](guide::consistency), [Budgets](guide::budgets), [Testing a service](guide::testing_a_service), [Browsers](guide::browsers) |
+/// | Writing an application | [Payloads](guide::payloads), [Consistency](guide::consistency), [Budgets](guide::budgets), [Presence](guide::presence), [Testing a service](guide::testing_a_service), [Browsers](guide::browsers) |
 /// | Other languages | [Redis clients](guide::redis), [Redis commands](guide::redis_commands), [Change feed](guide::changes) |
 /// | Deploying | [Installing](guide::installing), [Certificates](guide::certificates), [Persistence](guide::disk), [Regions](guide::regions), [Read replicas](guide::readers) |
 /// | Running | [Operating a cluster](guide::operations), [Monitoring](guide::metrics), [Memory](guide::memory), [Backups](guide::backups), [Troubleshooting](guide::wrong) |
@@ -200,6 +205,8 @@ mod pages {
     struct Payloads;
     #[doc = include_str!("../docs/budgets.md")]
     struct Budgets;
+    #[doc = include_str!("../docs/presence.md")]
+    struct Presence;
     #[doc = include_str!("../docs/types.md")]
     struct Types;
     #[doc = include_str!("../docs/testing-a-service.md")]

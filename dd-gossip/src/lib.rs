@@ -21,6 +21,7 @@ mod former_names;
 mod keyspace;
 mod membership;
 mod node_id;
+mod node_launcher;
 mod replica;
 mod rng;
 mod salvage;
@@ -48,6 +49,8 @@ pub use membership::{
     SwimTiming,
 };
 pub use node_id::{ClusterId, NameError, NodeId, Region};
+#[doc(hidden)]
+pub use node_launcher::NodeLauncher;
 pub use replica::{
     Confirm, Counts, Damage, Event, ExpiredValuesKept, PeerStatus, PushProgress, Refresh,
     RegionStatus, Replica, Status, TombstonesAwaited, TooManyBarriers, Transaction, UpdateError,

@@ -2,7 +2,8 @@
 //!
 //! | To | Use |
 //! | --- | --- |
-//! | test an application without sockets | [`MemoryNetwork`] |
+//! | test an application on three nodes, with partitions and restarts | [`TestCluster`] |
+//! | connect nodes without sockets | [`MemoryNetwork`] |
 //! | partition or throttle real connections | [`Relay`], [`free_address`] |
 //! | test a data directory on a failing disk | [`FaultyDisk`] |
 //! | test a custom transport | [`transport_suite`] |
@@ -16,11 +17,13 @@ pub mod process;
 #[doc(hidden)]
 pub mod redis;
 mod rng;
+mod test_cluster;
 mod transport;
 pub mod vectors;
 
 pub use faulty_disk::{DiskFaults, FaultyDisk};
 pub use rng::Rng;
+pub use test_cluster::TestCluster;
 pub use transport::free_address::free_address;
 pub use transport::memory::{MemoryNetwork, MemoryTransport};
 pub use transport::relay::Relay;

@@ -240,3 +240,34 @@ fn dd_node_is_installable_and_built_once() {
         .collect();
     assert_eq!(others, ["dd-node"], "update `default-members`");
 }
+
+/// Every error type that applications can name must convert into `dd_extension::Error`.
+#[test]
+fn all_error_types_convert_into_the_common_error() {
+    // `dd-extension` does not export these.
+    const INTERNAL: [&str; 2] = ["DiskError", "ReadError"];
+    let conversions = code(&root().join("dd-extension/src/error.rs"));
+    let libraries = CRATES.iter().filter(|package| !package.ends_with("/node"));
+    let mut errors = Vec::new();
+    for path in libraries.flat_map(|package| files(&root().join(package).join("src"), "rs")) {
+        for item in code(&path).split("thiserror::Error").skip(1) {
+            let mut lines = item.lines();
+            let header =
+                lines.find(|line| !line.starts_with([')', ',', '#', ' ']) && !line.is_empty());
+            let mut words = header.unwrap().split(|c: char| !c.is_alphanumeric());
+            if let (Some("pub"), Some("enum" | "struct")) = (words.next(), words.next()) {
+                errors.extend(words.next().map(str::to_owned));
+            }
+        }
+    }
+    assert!(errors.len() > 36, "{errors:?}");
+    errors.retain(|name| {
+        let is_listed = conversions.contains(&format!("::{name},"))
+            || conversions.contains(&format!("From<{name}<"));
+        !is_listed && !INTERNAL.contains(&name.as_str())
+    });
+    assert!(
+        errors.is_empty(),
+        "add to dd-extension/src/error.rs: {errors:?}"
+    );
+}

@@ -46,6 +46,7 @@ mod leaving;
 mod lifecycle;
 #[cfg(feature = "listen")]
 mod listen;
+mod node_launcher;
 #[cfg(feature = "listen")]
 mod secrets;
 mod state;
@@ -64,6 +65,7 @@ pub use log::joined;
 pub use status::show;
 
 pub use api::budgets::{Budgets, CountBudgetError, OpenBudgets};
+pub use api::presence::{Presence, PresenceChange, PresenceChanges, PresenceGuard};
 pub use api::quorum::{BarrierError, MAX_DEADLINE, Token};
 pub use api::snapshot::{Change, Snapshot};
 pub use api::subscription::{Subscription, SubscriptionAll};

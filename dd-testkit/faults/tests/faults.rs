@@ -54,6 +54,7 @@ fn promises_hold_under_faults() {
             "majority reads",
             "majority writes",
             "messages received",
+            "presence changes",
             "throttle grants",
         ] {
             assert!(counts.get(name) > Some(&50), "too few {name}");
@@ -64,7 +65,12 @@ fn promises_hold_under_faults() {
 
 #[test]
 fn a_seed_replays_identically() {
-    for (seed, workload) in [(9, "sessions"), (12, "pub/sub"), (14, "throttle")] {
+    for (seed, workload) in [
+        (9, "sessions"),
+        (12, "pub/sub"),
+        (14, "throttle"),
+        (16, "presence"),
+    ] {
         assert_eq!(run_named(seed, workload), run_named(seed, workload));
     }
 }

@@ -10,6 +10,7 @@ mod backpressure;
 pub(crate) mod budgets;
 pub mod by_bytes;
 pub(crate) mod expiry;
+pub(crate) mod presence;
 pub(crate) mod quorum;
 pub(crate) mod reentrancy;
 pub(crate) mod snapshot;

@@ -280,27 +280,8 @@ impl<T> fmt::Debug for Keys<T> {
 /// assert_eq!(SESSIONS.owner_of(&key), Some(("a".parse().unwrap(), "web")));
 /// ```
 ///
-/// This example tracks who is in a room [across all nodes](Self::of_all). A user can have several
-/// connections, so each connection is a separate element:
-///
-/// ```
-/// # use std::collections::BTreeSet;
-/// # use dd_extension::{Keys, OwnedKeys, Store, StoreError, types::OrSet};
-/// const PRESENT: OwnedKeys<OrSet<(String, u64)>> = Keys::owned("present/");
-///
-/// fn enter(store: &Store, room: &str, user: &str, connection: u64) -> Result<bool, StoreError> {
-///     let connection = (user.to_owned(), connection);
-///     store.update(&store.own(&PRESENT, room)?, |present| present.insert(&connection))
-/// }
-///
-/// fn present(store: &Store, room: &str) -> Result<BTreeSet<String>, StoreError> {
-///     let mut users = BTreeSet::new();
-///     for (_, present) in store.read_all(&PRESENT.of_all(room))? {
-///         users.extend(present.view().iter().map(|(user, _)| user));
-///     }
-///     Ok(users)
-/// }
-/// ```
+/// To track which users are in a room, use [`Presence`](crate::Presence), which is built on owned
+/// keys.
 #[doc(alias("ephemeral keys", "presence"))]
 pub struct OwnedKeys<T>(Keys<T>);
 

@@ -7,6 +7,7 @@ pub(crate) mod disk;
 pub(crate) mod leases;
 pub(crate) mod member_log;
 pub(crate) mod memory;
+pub(crate) mod presence;
 pub(crate) mod subscribers;
 
 use std::sync::Arc;
@@ -29,6 +30,7 @@ use crate::state::leases::BudgetLeases;
 use crate::state::member_log::MemberLog;
 use crate::state::memory::Memory;
 use crate::state::memory::limit::MaxMemory;
+use crate::state::presence::PresenceState;
 use crate::state::subscribers::Subscribers;
 use crate::wall_clock::wall;
 
@@ -77,6 +79,7 @@ pub(crate) struct Inner {
     pub(crate) leases: BudgetLeases,
     pub(crate) backpressure: WriteBackpressure,
     pub(crate) membership: MembershipState,
+    pub(crate) presence: PresenceState,
     pub(crate) diagnostics: Diagnostics,
     /// Persistence state, if the node has a data directory.
     pub(crate) disk: Option<Arc<Disk>>,
@@ -161,6 +164,7 @@ impl Inner {
                 certificate,
                 ..MembershipState::default()
             },
+            presence: PresenceState::new(),
             diagnostics: Diagnostics::default(),
             disk,
             memory,

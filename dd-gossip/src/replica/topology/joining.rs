@@ -1,7 +1,7 @@
 //! A replica that starts before its node has joined a cluster.
 //!
 //! Such a node knows none or only some of the members, so it would mistake itself for the whole
-//! cluster. It would be caught up and have a vote at once, and it would keep that vote after joining
+//! cluster. It would be caught up and have a vote at once, and would keep that vote after joining
 //! the minority side of a partition. Until it has joined, it therefore does not finish its
 //! catch-up, gains no vote and completes no majority barrier.
 

@@ -8,6 +8,7 @@ mod hyper_log_log;
 mod memory;
 mod memory_ceiling;
 mod overload;
+mod presence;
 mod pub_sub;
 mod queue;
 mod quorum;
@@ -73,6 +74,9 @@ pub(crate) const WORKLOADS: &[(&str, Start)] = &[
     ("cache", |setup| start(memory::Cache, setup)),
     ("full store", |setup| start(memory::FullStore, setup)),
     ("eviction", |setup| start(memory::Eviction, setup)),
+    ("presence", |setup| {
+        start(presence::Presence::default(), setup)
+    }),
 ];
 
 /// A use of the store, with the checks of what the manual promises for it. One client per node

@@ -1,0 +1,146 @@
+//! The error type that all other errors of this crate convert into.
+
+use std::error::Error as StdError;
+use std::fmt;
+
+use dd_store::TryUpdateError;
+
+type Boxed = Box<dyn StdError + Send + Sync>;
+
+/// Any error of this crate, for functions that call several parts of the API.
+///
+/// Each operation returns its own error type, and `?` converts all of them into this one. I/O
+/// errors and invalid socket addresses convert too. The message and the source are those of the
+/// original error, which [`downcast_ref`](Self::downcast_ref) returns.
+///
+/// ```
+/// use dd_extension::{BarrierError, Consistency, Error, Key, Store, types::PnCounter};
+///
+/// const HITS: Key<PnCounter> = Key::new("hits");
+///
+/// async fn count(store: &Store) -> Result<(), Error> {
+///     store.update(&HITS, |hits| hits.add(1))?; // a `StoreError`
+///     store.confirmed(Consistency::majority()).await?; // a `BarrierError`
+///     Ok(())
+/// }
+///
+/// fn is_timeout(error: &Error) -> bool {
+///     matches!(error.downcast_ref(), Some(BarrierError::TimedOut { .. }))
+/// }
+/// ```
+pub struct Error(Boxed);
+
+impl Error {
+    /// Wraps an error of your own, or a message.
+    pub fn other(error: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
+        let error: Boxed = error.into();
+        error.downcast::<Self>().map_or_else(Self, |own| *own)
+    }
+
+    /// Returns the original error if it is an `E`.
+    ///
+    /// A [`TryUpdateError`] is unwrapped on conversion, so ask for the closure's error or for a
+    /// [`StoreError`](crate::StoreError).
+    pub fn downcast_ref<E: StdError + 'static>(&self) -> Option<&E> {
+        self.0.downcast_ref()
+    }
+
+    /// Returns the original error.
+    pub fn into_inner(self) -> Box<dyn StdError + Send + Sync> {
+        self.0
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(&self.0, f)
+    }
+}
+
+/// Includes the message, because this is what a failing `main` or test prints.
+impl fmt::Debug for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} ({:?})", self.0, self.0)
+    }
+}
+
+impl StdError for Error {
+    fn source(&self) -> Option<&(dyn StdError + 'static)> {
+        self.0.source()
+    }
+}
+
+impl<E: Into<Box<dyn StdError + Send + Sync>>> From<TryUpdateError<E>> for Error {
+    fn from(error: TryUpdateError<E>) -> Self {
+        match error {
+            TryUpdateError::Closure(error) => Self::other(error),
+            TryUpdateError::Store(error) => error.into(),
+        }
+    }
+}
+
+/// Implements `From` for each of the listed error types.
+macro_rules! convert {
+    ($($source:ty,)*) => {$(
+        impl From<$source> for Error {
+            fn from(error: $source) -> Self {
+                Self(Box::new(error))
+            }
+        }
+    )*};
+}
+
+convert! {
+    std::io::Error,
+    std::net::AddrParseError,
+    dd_store::AddressError,
+    dd_store::BarrierError,
+    dd_store::ConfigError,
+    dd_store::CountBudgetError,
+    dd_store::CountError,
+    dd_store::DecodeError,
+    dd_store::FileDamage,
+    dd_store::FolderError,
+    dd_store::FrameError,
+    dd_store::JoinError,
+    dd_store::MergeAsideError,
+    dd_store::NameError,
+    dd_store::NotStarted,
+    dd_store::OpenError,
+    dd_store::PersistError,
+    dd_store::RemoveError,
+    dd_store::RenewError,
+    dd_store::RestoreError,
+    dd_store::RestoreKeysError,
+    dd_store::SendError,
+    dd_store::SpendError,
+    dd_store::StartError,
+    dd_store::StopError,
+    dd_store::StoreError,
+    dd_store::TooManyBarriers,
+    dd_store::UpdateError,
+    dd_store::VerifyError,
+    dd_store::types::ApplyError,
+    dd_store::types::ClockDriftError,
+    dd_store::types::DuplicateReplicaId,
+    dd_store::types::EditError,
+    dd_store::types::LoadError,
+    dd_store::types::MissingEvents,
+    dd_store::types::PayloadError,
+}
+
+#[cfg(feature = "quic")]
+convert! {
+    dd_store::AuthorityError,
+    dd_store::BindError,
+    dd_store::CertificateFolderError,
+    dd_store::EnrolError,
+    dd_store::IdentityError,
+    dd_store::TokenError,
+}
+
+#[cfg(feature = "redis")]
+convert! {
+    dd_redis::NoNotifications,
+    dd_redis::TlsError,
+}

@@ -1,0 +1,44 @@
+//! Lets the test cluster of `dd-testkit` run stores without depending on this crate.
+
+use std::error::Error;
+use std::time::Duration;
+
+use dd_gossip::{ClusterId, NodeId, NodeLauncher, Status, Transport};
+
+use crate::api::Store;
+use crate::cluster::Cluster;
+use crate::config::StoreConfig;
+use crate::lifecycle::DistributedData;
+
+#[doc(hidden)]
+impl NodeLauncher for StoreConfig {
+    type Store = Store;
+    type Process = DistributedData;
+
+    async fn launch(
+        &self,
+        cluster: ClusterId,
+        node: NodeId,
+        peers: Vec<(NodeId, String)>,
+        transport: Box<dyn Transport>,
+    ) -> Result<(DistributedData, Store), Box<dyn Error>> {
+        let cluster = Cluster::with_transport(cluster, node, peers, transport)?;
+        let process = DistributedData::new();
+        let store = process.start(&cluster, *self).await?;
+        // Dropping a `DistributedData` only stops a store that has been used.
+        store.inner.record_use();
+        Ok((process, store))
+    }
+
+    async fn stop(process: DistributedData) -> Result<(), Box<dyn Error>> {
+        Ok(process.stop().await?)
+    }
+
+    fn status(store: &Store) -> Option<Status> {
+        store.status().ok().map(|status| status.replica)
+    }
+
+    async fn sleep(duration: Duration) {
+        tokio::time::sleep(duration).await;
+    }
+}
