@@ -3,7 +3,7 @@
 use std::error::Error as StdError;
 use std::fmt;
 
-use dd_store::TryUpdateError;
+use dd_store::{TryCountError, TryUpdateError};
 
 type Boxed = Box<dyn StdError + Send + Sync>;
 
@@ -79,6 +79,15 @@ impl<E: Into<Box<dyn StdError + Send + Sync>>> From<TryUpdateError<E>> for Error
     }
 }
 
+impl<E: Into<Box<dyn StdError + Send + Sync>>> From<TryCountError<E>> for Error {
+    fn from(error: TryCountError<E>) -> Self {
+        match error {
+            TryCountError::Closure(error) => Self::other(error),
+            TryCountError::Count(error) => error.into(),
+        }
+    }
+}
+
 /// Implements `From` for each of the listed error types.
 macro_rules! convert {
     ($($source:ty,)*) => {$(
@@ -110,6 +119,7 @@ convert! {
     dd_store::PersistError,
     dd_store::RemoveError,
     dd_store::RenewError,
+    dd_store::ReserveError,
     dd_store::RestoreError,
     dd_store::RestoreKeysError,
     dd_store::SendError,

@@ -77,6 +77,8 @@ pub use dd_store::{
 #[doc(inline)]
 pub use dd_store::{ClusterConfig, Identity};
 #[doc(inline)]
+pub use dd_store::{Permit, ReserveError, TryCountError};
+#[doc(inline)]
 pub use dd_store::{Presence, PresenceChange, PresenceChanges, PresenceGuard};
 pub use error::Error;
 
@@ -122,7 +124,7 @@ pub mod status {
     pub use dd_store::{
         Agreement, BarrierCounts, Counts, Damage, ExpiredValuesKept, FedReader, MemberEvent,
         NodeProfile, PeerStatus, Problem, ProblemKind, RegionStatus, Repair, Severity, Status,
-        StoreStatus, TombstonesAwaited, Traffic, TrafficByKind,
+        StockStatus, StoreStatus, TombstonesAwaited, Traffic, TrafficByKind,
     };
 }
 

@@ -30,7 +30,10 @@ mod time;
 mod transport;
 mod wire;
 
-pub use budgets::{Budget, ClaimOutcome, Count, CountError, Lease, Supply};
+pub use budgets::{
+    Budget, ClaimOutcome, Count, CountError, Holdings, Lease, Reservation, StockState, Supply,
+    is_budget_counter, is_budget_key, rate_limit_counters,
+};
 pub use config::{Config, ConfigError, Timing};
 pub use consistency::Consistency;
 pub use disk::error::{DiskError, OpenError};

@@ -646,10 +646,11 @@ pub enum SpendError {
          node, or later"
     )]
     CutOff,
-    /// The number of remaining units is unknown.
+    /// The number of remaining units is unknown: the stock has not been created or must be counted,
+    /// or a rate limit is closed because a majority of the nodes lost their state.
     #[error(
-        "the number of remaining units is unknown: `count` the stock. A budget that refills per \
-         time window has units again after at most two windows"
+        "the number of remaining units is unknown: `create` or `count` the stock, or `reopen` the \
+         rate limit"
     )]
     Uncounted,
     /// The store rejected the write or has stopped.

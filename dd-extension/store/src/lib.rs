@@ -64,7 +64,9 @@ pub use log::joined;
 #[doc(hidden)]
 pub use status::show;
 
-pub use api::budgets::{Budgets, CountBudgetError, OpenBudgets};
+pub use api::budgets::{Budgets, OpenBudgets};
+pub use api::counting::{CountBudgetError, TryCountError};
+pub use api::permit::{Permit, ReserveError};
 pub use api::presence::{Presence, PresenceChange, PresenceChanges, PresenceGuard};
 pub use api::quorum::{BarrierError, MAX_DEADLINE, Token};
 pub use api::snapshot::{Change, Snapshot};
@@ -100,6 +102,7 @@ pub use state::subscribers::MAX_PENDING_KEYS;
 pub use status::metrics;
 pub use status::problems::{Problem, ProblemKind, Severity};
 pub use status::profile::NodeProfile;
+pub use status::stocks::StockStatus;
 pub use status::{Agreement, StoreStatus};
 
 pub use crdt_core::codec::DecodeError;

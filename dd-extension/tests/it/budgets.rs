@@ -9,11 +9,11 @@ use tokio::time::Instant;
 use crate::members::{self, state};
 use crate::node::{Node, id, is_up, mesh, soon, until};
 
-const TICKETS: Budgets = Budgets::stock("tickets/");
+pub(crate) const TICKETS: Budgets = Budgets::stock("tickets/");
 const CALLS: Budgets = Budgets::every(Duration::from_secs(60), 100, "calls/");
 
 /// Starts three voting nodes and opens the ticket budgets on each.
-async fn three(network: &MemoryNetwork) -> ([Node; 3], Vec<OpenBudgets>) {
+pub(crate) async fn three(network: &MemoryNetwork) -> ([Node; 3], Vec<OpenBudgets>) {
     let nodes = mesh(network, ["a", "b", "c"]).await;
     let votes = |node: &Node| node.store.status().unwrap().replica.votes;
     until(|| nodes.iter().all(votes)).await;
@@ -26,7 +26,7 @@ async fn three(network: &MemoryNetwork) -> ([Node; 3], Vec<OpenBudgets>) {
 
 /// Sells up to `at_most` tickets one at a time, stopping at the first refusal. Returns the number
 /// sold.
-async fn sell(tickets: &OpenBudgets, at_most: u64) -> u64 {
+pub(crate) async fn sell(tickets: &OpenBudgets, at_most: u64) -> u64 {
     for sold in 0..at_most {
         match soon(tickets.spend("gala", 1)).await {
             Ok(()) => {}

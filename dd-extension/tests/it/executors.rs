@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use dd_extension::by_bytes::{Budget, Supply};
 use dd_extension::types::PnCounter;
-use dd_extension::{BarrierError, Consistency, Key, StoreConfig, StoreError};
+use dd_extension::{BarrierError, Budgets, Consistency, Key, Keys, StoreConfig, StoreError};
 use dd_testkit::MemoryNetwork;
+use futures::FutureExt;
 use futures::executor::block_on;
 
 use crate::node::{Node, cluster_over, id, is_up, until};
@@ -74,4 +76,65 @@ async fn timeouts_and_stops_wake_futures_on_any_executor() {
     assert_eq!(error, Err(BarrierError::Store(StoreError::Stopped)));
     stopped.unwrap();
     drop(b);
+}
+
+/// Add each new async method of `Store`, and of the handles that it returns, to this test.
+#[tokio::test]
+async fn every_async_method_works_on_any_executor() {
+    const TICKETS: Budgets = Budgets::stock("tickets/");
+    const CALLS: Budgets = Budgets::every(Duration::from_secs(60), 9, "calls/");
+    const ALL: Keys<PnCounter> = Keys::with_prefix("h");
+    let network = MemoryNetwork::new();
+    let [a, b] = pair(&network, Duration::from_secs(30)).await;
+    let (store, other) = (a.store.clone(), b.store.clone());
+    elsewhere(move || {
+        block_on(store.ready()).unwrap();
+        let mut changes = store.subscribe_all(&ALL).unwrap();
+        let (mut hits, raw) = (store.subscribe(&HITS).unwrap(), store.by_bytes());
+        let raw_changes = raw.changes(b"h");
+        other.update(&HITS, |hits| hits.add(1)).unwrap();
+        block_on(store.caught_up_to(&other.token().unwrap())).unwrap();
+        block_on(store.wait_for(&HITS, |hits| hits.value() == 1)).unwrap();
+        assert!(block_on(changes.next()).is_some() && block_on(hits.next()).is_some());
+        assert!(block_on(raw_changes.wait()));
+        block_on(
+            store
+                .update_at(Consistency::All, &HITS, |hits| hits.add(1))
+                .unwrap(),
+        )
+        .unwrap();
+        block_on(store.confirmed(Consistency::All)).unwrap();
+        block_on(store.confirmed_by(2, Duration::from_secs(30))).unwrap();
+        block_on(store.refreshed(Consistency::All)).unwrap();
+        block_on(store.handed_over()).unwrap();
+
+        let tickets = store.budgets(&TICKETS).unwrap();
+        block_on(tickets.create("gala", 9)).unwrap();
+        block_on(tickets.count("gala", async || 4)).unwrap();
+        block_on(tickets.try_count("gala", async || Err(()))).unwrap_err();
+        block_on(tickets.spend("gala", 2)).unwrap();
+        block_on(tickets.reserve("gala", 1)).unwrap().commit();
+        let (key, supply) = (b"tickets/gala".to_vec(), Supply::Stock);
+        block_on(raw.spend(&Budget { key, supply }, 1)).unwrap();
+        // A refusal waits for timers as well as for peers.
+        block_on(tickets.spend("gala", 1)).unwrap_err();
+        block_on(tickets.remove("gala")).unwrap();
+        block_on(store.budgets(&CALLS).unwrap().reopen()).unwrap();
+
+        block_on(store.wait_for_room()).unwrap();
+        block_on(raw.pace_writes());
+        drop(block_on(raw.write_permit()));
+        drop(block_on(raw.exclusive_permit()));
+        assert!(raw.stopped().now_or_never().is_none());
+        assert!(store.publish_profile().now_or_never().is_none());
+
+        let folder = tempfile::tempdir().unwrap();
+        block_on(store.backup(folder.path())).unwrap();
+        block_on(store.backup_to(std::io::sink())).unwrap();
+        // These need a data directory.
+        block_on(store.persisted()).unwrap_err();
+        block_on(store.keys_to_merge()).unwrap_err();
+        block_on(store.merge_aside()).unwrap_err();
+    })
+    .await;
 }

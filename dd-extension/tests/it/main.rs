@@ -38,6 +38,7 @@ mod quic;
 mod readers;
 mod regions;
 mod repair;
+mod sales;
 mod scripted;
 mod set_aside;
 mod stale_disks;

@@ -133,3 +133,84 @@ async fn limit_is_shared_with_the_rust_api() {
     let command = format!("CL.THROTTLE calls/ann {LIMIT}");
     assert_eq!(ask(&mut served.connect(), &command), "0 5 1 -1");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn del_resets_a_limit_and_listings_hide_its_counter() {
+    let nodes = Served::three().await;
+    let mut client = nodes[0].connect();
+    let call = format!("CL.THROTTLE ann {LIMIT}");
+    let granted = |client: &mut Client, calls: usize| {
+        (0..calls)
+            .filter(|_| ask(client, &call).starts_with('0'))
+            .count()
+    };
+    client.ask("SET ann#7 mine EX 1000");
+    assert_eq!(granted(&mut client, 7), 5);
+    assert_eq!(client.ask("KEYS *"), r#"*["ann#7"]"#);
+    assert_eq!(client.ask("SCAN 0"), r#"*["0", *["ann#7"]]"#);
+    assert_eq!(client.ask("RANDOMKEY"), r#""ann#7""#);
+    assert_eq!(client.ask("DEL ann"), ":1");
+    assert_eq!(client.ask("DEL ann"), ":0");
+    assert_eq!(client.ask("GET ann#7"), r#""mine""#);
+    assert_eq!(granted(&mut client, 7), 5);
+    client.ask("FLUSHALL");
+    assert_eq!(granted(&mut client, 7), 5);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn del_voids_the_leased_units() {
+    let served = Served::alone().await;
+    let mut client = served.connect();
+    let call = "CL.THROTTLE ann 99 100 1000000000";
+    for _ in 0..20 {
+        ask(&mut client, call);
+    }
+    client.ask("DEL ann");
+    let granted = (0..150).filter(|_| ask(&mut client, call).starts_with('0'));
+    assert_eq!(granted.count(), 100);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pipelined_calls_claim_ahead() {
+    const CALLS: Budgets = Budgets::every(Duration::from_secs(1_000_000_000), 5, "b").forgiving();
+    let nodes = Served::three().await;
+    let mut client = nodes[0].connect();
+    // The second call cannot run while the pop blocks, but its claim must.
+    let sent = format!("CL.THROTTLE ann {LIMIT}\r\nBLPOP jobs 0\r\nCL.THROTTLE bob {LIMIT} 3\r\n");
+    client.send(sent.as_bytes());
+    assert_eq!(without_times(&client.reply()), "0 5 4 -1");
+    let calls = nodes[0].store.budgets(&CALLS).unwrap();
+    let claimed = async {
+        while calls.leased("ob") != Ok(3) {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), claimed)
+        .await
+        .unwrap();
+    nodes[0].connect().ask("RPUSH jobs one");
+    client.reply();
+    assert_eq!(without_times(&client.reply()), "0 5 2 -1");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn quantity_that_does_not_fit_leaves_the_rest_for_other_calls() {
+    let nodes = Served::three().await;
+    let mut large = nodes[0].connect();
+    assert_eq!(
+        ask(&mut large, &format!("CL.THROTTLE ann {LIMIT} 2")),
+        "0 5 3 -1"
+    );
+    large.send(
+        format!("CL.THROTTLE ann {LIMIT} 4\r\n")
+            .repeat(50)
+            .as_bytes(),
+    );
+    let mut small = nodes[1].connect();
+    for _ in 0..3 {
+        assert!(ask(&mut small, &format!("CL.THROTTLE ann {LIMIT}")).starts_with('0'));
+    }
+    for _ in 0..50 {
+        assert!(without_times(&large.reply()).starts_with('1'));
+    }
+}

@@ -3,12 +3,14 @@
 
 use std::convert::Infallible;
 
-use crdt_core::{MaxRegister, PnCounter, holds};
+use crdt_core::{MaxRegister, PnCounter, ReplicaId, holds};
 
-use crate::Consistency;
-use crate::budgets::{Budget, Period, StockPeriod, signed};
-use crate::replica::{Confirm, Replica, TooManyBarriers, UpdateError};
+use crate::budgets::holdings::NOBODY;
+use crate::budgets::keys::{CounterKind, counters};
+use crate::budgets::{Budget, Period, StockPeriod, StockState, gap_count, signed};
+use crate::replica::{Confirm, Liveness, Replica, TooManyBarriers, UpdateError};
 use crate::time::Time;
+use crate::{Consistency, NodeId};
 
 /// The reason why a count failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -37,13 +39,16 @@ impl From<Infallible> for CountError {
 /// A count in progress. Once it has begun, the stock cannot be spent until [`fill`](Self::fill)
 /// supplies the new units.
 ///
-/// Always finish a count by calling either [`fill`](Self::fill) or [`end`](Self::end).
+/// Always finish a count by calling [`fill`](Self::fill), [`reopen`](Self::reopen),
+/// [`remove`](Self::remove) or [`end`](Self::end).
 #[derive(Clone, Debug)]
 pub struct Count {
     budget: Budget,
     period: StockPeriod,
     /// Whether this is the stock's first period.
     is_first: bool,
+    /// The period that this count closed, if the stock was on sale.
+    closed: Option<StockPeriod>,
     confirm: Confirm,
 }
 
@@ -71,7 +76,8 @@ impl Count {
         let number = previous
             .map_or(0, |(_, number, ..)| number)
             .saturating_add(1);
-        let gaps = replica.gaps().map_or(0, |(count, _)| count);
+        let closed = previous.filter(|_| budget.stock_state(replica) == StockState::Open);
+        let gaps = gap_count(replica);
         let replica_id = replica.replica_id().to_bytes();
         let period = (gaps, number, replica_id, false);
         replica.update::<MaxRegister<StockPeriod>, _, UpdateError>(
@@ -83,6 +89,7 @@ impl Count {
                 Ok(())
             },
         )?;
+        budget.set_listed(replica, now, true)?;
         let level = if holds!("recount-waits-for-all-members") {
             Consistency::All
         } else {
@@ -93,6 +100,7 @@ impl Count {
             budget,
             period,
             is_first: previous.is_none(),
+            closed,
             confirm,
         })
     }
@@ -111,6 +119,36 @@ impl Count {
         replica.confirmed_by(self.confirm).len() >= needed && !awaits_removed
     }
 
+    /// Returns the nodes that may still have a lease or an unfinished
+    /// [`Reservation`](crate::Reservation) from an earlier period.
+    ///
+    /// The list is complete after a read from all members that began once the count
+    /// [was known](Self::is_known). That read also reveals any concurrent count.
+    pub fn awaited_nodes(&self, replica: &Replica) -> Vec<NodeId> {
+        let holders = self.budget.holders(replica).into_iter();
+        let running = holders.filter_map(|(holder, _)| match replica.liveness(holder) {
+            Liveness::Up(node) | Liveness::Unreachable(node) => Some(node.clone()),
+            Liveness::Ended => None,
+        });
+        running.collect()
+    }
+
+    /// Checks that the count can still be completed.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the replica was reset, or another count has started.
+    pub fn check(&self, replica: &Replica) -> Result<(), CountError> {
+        let (_, _, replica_id, _) = self.period;
+        if replica_id != replica.replica_id().to_bytes() {
+            return Err(CountError::Repaired);
+        }
+        if self.budget.stock_period(replica) != Some(self.period) {
+            return Err(CountError::Overtaken);
+        }
+        Ok(())
+    }
+
     /// Completes the count by opening the new period with `units`.
     ///
     /// # Errors
@@ -124,22 +162,54 @@ impl Count {
         units: u64,
     ) -> Result<(), CountError> {
         replica.end_confirm(self.confirm);
-        let (gaps, number, replica_id, _) = self.period;
-        if replica_id != replica.replica_id().to_bytes() {
-            return Err(CountError::Repaired);
+        self.check(replica)?;
+        Ok(self.open(replica, now, wall, units)?)
+    }
+
+    /// Abandons the count, and puts the unclaimed units of the previous period back on sale.
+    /// Returns `false` and leaves the stock closed if it was not on sale before, or if another
+    /// count has started.
+    ///
+    /// A majority must have confirmed the start of the count, and a majority read must have
+    /// followed. Otherwise this replica may be missing claims from the previous period.
+    ///
+    /// # Errors
+    ///
+    /// Returns an [`UpdateError`] if the replica rejects a write.
+    pub fn reopen(self, replica: &mut Replica, now: Time, wall: u64) -> Result<bool, UpdateError> {
+        replica.end_confirm(self.confirm);
+        let is_only_count = self.check(replica).is_ok() && !self.budget.is_contested(replica);
+        let Some(closed) = self.closed.filter(|_| is_only_count) else {
+            return Ok(false);
+        };
+        let remaining = self.budget.remaining(replica, Period::Stock(closed));
+        // Units that are still held can only be returned to the previous period's counter.
+        let holders = self.budget.holders(replica).into_iter();
+        let held = holders.filter_map(|(_, holding)| holding.filter(|holding| holding.0 == closed));
+        let held: i128 = held
+            .map(|(_, leased, reserved)| i128::from(leased) + i128::from(reserved))
+            .sum();
+        self.open(replica, now, wall, u64::try_from(remaining).unwrap_or(0))?;
+        if let Ok(written_off @ 1..) = u64::try_from(held + remaining.min(0)) {
+            let holding = (self.open_period(), written_off, 0);
+            let nobody = ReplicaId::from_bytes(NOBODY);
+            self.budget
+                .record_holding(replica, now, nobody, Some(holding))?;
         }
-        let key = &self.budget.key;
-        if self.budget.stock_period(replica) != Some(self.period) {
-            return Err(CountError::Overtaken);
-        }
-        let open = (gaps, number, replica_id, true);
-        let counter = self.budget.counter(Period::Stock(open));
-        replica.transaction(now, wall, |tx| {
-            tx.edit::<PnCounter>(&counter).add(signed(units));
-            tx.edit::<MaxRegister<StockPeriod>>(key).raise(&open);
-            Ok::<(), UpdateError>(())
-        })?;
-        self.delete_old_counters(replica, now, &counter)
+        Ok(true)
+    }
+
+    /// Completes the count by deleting the stock.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the replica was reset, another count has started, or a write is rejected.
+    pub fn remove(self, replica: &mut Replica, now: Time, wall: u64) -> Result<(), CountError> {
+        replica.end_confirm(self.confirm);
+        self.check(replica)?;
+        self.delete_earlier_periods(replica, now, wall)?;
+        replica.delete(now, &self.budget.key)?;
+        Ok(self.budget.set_listed(replica, now, false)?)
     }
 
     /// Abandons the count. The stock cannot be spent until it is counted again.
@@ -147,21 +217,47 @@ impl Count {
         replica.end_confirm(self.confirm);
     }
 
-    /// Deletes the counters of earlier periods, keeping the one at the key `current`.
-    fn delete_old_counters(
+    fn open_period(&self) -> StockPeriod {
+        let (gaps, number, replica_id, _) = self.period;
+        (gaps, number, replica_id, true)
+    }
+
+    fn open(
         &self,
         replica: &mut Replica,
         now: Time,
-        current: &[u8],
-    ) -> Result<(), CountError> {
-        let all = [&self.budget.key, &b"#"[..]].concat();
-        let old_keys = replica.keys(&all, None, MAX_DELETED_COUNTERS);
-        for key in old_keys.iter().filter(|key| ***key != *current) {
-            replica.delete(now, key)?;
+        wall: u64,
+        units: u64,
+    ) -> Result<(), UpdateError> {
+        let open = self.open_period();
+        let counter = self.budget.counter(Period::Stock(open));
+        replica.transaction(now, wall, |tx| {
+            tx.edit::<PnCounter>(&counter).add(signed(units));
+            tx.edit::<MaxRegister<StockPeriod>>(&self.budget.key)
+                .raise(&open);
+            Ok::<(), UpdateError>(())
+        })?;
+        self.delete_earlier_periods(replica, now, wall)
+    }
+
+    /// Deletes the counters of earlier periods, and the holdings of processes that have ended.
+    fn delete_earlier_periods(
+        &self,
+        replica: &mut Replica,
+        now: Time,
+        wall: u64,
+    ) -> Result<(), UpdateError> {
+        let current = self.budget.counter(Period::Stock(self.period));
+        for key in counters(replica.values(wall), &self.budget.key, CounterKind::Stock) {
+            if *key != *current {
+                replica.delete(now, &key)?;
+            }
+        }
+        for (holder, _) in self.budget.holders(replica) {
+            if replica.liveness(holder) == Liveness::Ended {
+                self.budget.record_holding(replica, now, holder, None)?;
+            }
         }
         Ok(())
     }
 }
-
-/// Maximum number of old period counters that one count deletes.
-const MAX_DELETED_COUNTERS: usize = 64;

@@ -1,10 +1,13 @@
 //! Leases: the units that one process may spend locally, and the claim protocol that acquires them.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use crdt_core::{ReplicaId, holds};
 
-use crate::budgets::{Budget, MAX_UNITS, Period, signed};
+use crate::budgets::holdings::Holding;
+use crate::budgets::reservation::{Reservation, Reserved};
+use crate::budgets::{Budget, MAX_UNITS, Period, Supply, signed};
 use crate::consistency::Consistency;
 use crate::replica::{Confirm, Refresh, Replica, UpdateError};
 use crate::rng::mix;
@@ -22,6 +25,8 @@ const MAX_RETRIES: u32 = 5;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A claim attempt is withdrawn if a majority has not responded within this time.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long after the last spend the replicated record of a stock's lease is brought up to date.
+const RECORD_DELAY: Duration = Duration::from_millis(100);
 
 /// A lease: the units of one budget that this process may spend without contacting other nodes.
 #[derive(Clone, Debug)]
@@ -34,9 +39,27 @@ pub struct Lease {
     claim: Option<Claim>,
     /// The number of finished claims, and the outcome of the last one.
     finished: (u64, Option<ClaimOutcome>),
-    /// When the last claim ended for lack of units.
-    last_shortage: Option<Time>,
+    shortage: Option<Shortage>,
     rate: SpendRate,
+    /// The `needed` and `wanted` units of a claim for the next poll to start.
+    request: Option<(u64, u64)>,
+    /// The value of the recall counter when it was last acted on.
+    recalls: i128,
+    reserved: Arc<Reserved>,
+    /// What the store says that this process holds of a stock, and under which replica ID.
+    recorded: Option<(ReplicaId, Holding)>,
+}
+
+/// A claim that ended for lack of units. Orders of at least its size are refused locally.
+#[derive(Clone, Copy, Debug)]
+struct Shortage {
+    at: Time,
+    period: Period,
+    needed: u64,
+    /// The units that were unclaimed or in this lease at that time.
+    available: i128,
+    /// When an order was last refused.
+    last_refusal: Time,
 }
 
 /// The outcome of a claim.
@@ -73,6 +96,9 @@ enum Stage {
     Refresh(Refresh, Check),
     /// Too few units were left. Refresh and recheck at this time.
     Recheck(Time),
+    /// The local counter does not cover the order, and nothing is subtracted. Waiting for a
+    /// majority read to show whether the order can fit.
+    Survey(Refresh),
     /// Waiting to start an attempt at this time. A claim returns here, with all its units given
     /// back, if competing claims left it short. It retries only if enough units are left by then.
     Backoff(Time),
@@ -128,8 +154,12 @@ impl Lease {
             units: 0,
             claim: None,
             finished: (0, None),
-            last_shortage: None,
+            shortage: None,
             rate: SpendRate::default(),
+            request: None,
+            recalls: 0,
+            reserved: Arc::default(),
+            recorded: None,
         }
     }
 
@@ -160,6 +190,87 @@ impl Lease {
         is_enough
     }
 
+    /// Like [`spend`](Self::spend), but a count of the stock waits for the returned reservation.
+    pub fn reserve(&mut self, replica: &Replica, now: Time, units: u64) -> Option<Reservation> {
+        let claimed_under = self.claimed_under?;
+        self.spend(replica, now, units)
+            .then(|| Reservation::new(units, claimed_under, &self.reserved))
+    }
+
+    /// Returns the units of a `reservation` from this lease to the period that they came from.
+    ///
+    /// # Errors
+    ///
+    /// Returns an [`UpdateError`] if the replica rejects a write.
+    pub fn refund(
+        &mut self,
+        replica: &mut Replica,
+        now: Time,
+        wall: u64,
+        reservation: &mut Reservation,
+    ) -> Result<(), UpdateError> {
+        let units = reservation.units;
+        reservation.finish();
+        self.return_units(replica, now, wall, reservation.claimed_under, units)?;
+        self.poll(replica, now, wall)
+    }
+
+    /// Makes the next [`poll`](Self::poll) start a claim for at least `needed` units, which
+    /// fills the lease to `wanted` units if there are that many. Returns `false` if a claim is
+    /// already under way.
+    pub fn request(&mut self, needed: u64, wanted: u64) -> bool {
+        if self.claim.is_some() {
+            return false;
+        }
+        let earlier = self.request.take();
+        // The smallest order decides, so that one that is too large does not block it.
+        self.request = Some(earlier.map_or((needed, wanted), |earlier| {
+            (needed.min(earlier.0), wanted.max(earlier.1))
+        }));
+        earlier.is_none()
+    }
+
+    /// Returns whether an order for `units` can be refused without asking other nodes: it exceeds a
+    /// whole window, or an order of at most that size was refused and no units have appeared since.
+    pub fn refuses(&mut self, replica: &Replica, now: Time, units: u64) -> bool {
+        let Some(period) = self.budget.period(replica, now) else {
+            return false;
+        };
+        let available = self.available(replica, now, period);
+        if available >= i128::from(units) {
+            return false;
+        }
+        self.expire_shortage(replica, now);
+        if let Some(shortage) = self.shortage.as_mut().filter(|of| units >= of.needed) {
+            shortage.last_refusal = now;
+            return true;
+        }
+        matches!(self.budget.supply, Supply::Every { limit, .. } if units > limit)
+    }
+
+    /// Returns the units that are unclaimed or in this lease.
+    fn available(&self, replica: &Replica, now: Time, period: Period) -> i128 {
+        self.budget.remaining(replica, period).max(0) + i128::from(self.units(replica, now))
+    }
+
+    /// Forgets the last shortage if it may be out of date.
+    fn expire_shortage(&mut self, replica: &Replica, now: Time) {
+        let Some(shortage) = self.shortage else {
+            return;
+        };
+        let expires_at = match self.budget.supply {
+            // Any node can add units at any time, so ask again soon.
+            Supply::Stock => shortage.at + RETRY_BACKOFF,
+            Supply::Every { .. } => shortage.last_refusal + IDLE_TIMEOUT,
+        };
+        if now >= expires_at
+            || self.budget.period(replica, now) != Some(shortage.period)
+            || self.available(replica, now, shortage.period) > shortage.available
+        {
+            self.shortage = None;
+        }
+    }
+
     /// Returns whether the lease should be topped up now, so that callers won't have to wait later.
     /// [`poll`](Self::poll) starts that claim.
     pub fn runs_low(&self, now: Time) -> bool {
@@ -176,6 +287,20 @@ impl Lease {
         self.claim.is_some()
     }
 
+    /// Returns the size of the order that the claim in progress is for. If the claim ends
+    /// [short](ClaimOutcome::Short), smaller orders may still fit.
+    pub fn claimed_for(&self) -> Option<u64> {
+        self.claim.as_ref().map(|claim| claim.needed)
+    }
+
+    /// Returns whether the lease has no state left, so that it can be dropped.
+    pub fn is_unused(&self) -> bool {
+        self.is_empty()
+            && self.request.is_none()
+            && self.shortage.is_none()
+            && self.recorded.is_none()
+    }
+
     /// Returns whether the lease has no units and no claim in progress.
     pub fn is_empty(&self) -> bool {
         self.units == 0 && self.claim.is_none()
@@ -189,19 +314,27 @@ impl Lease {
                 ..
             }) => Some(*due),
             Some(claim) => Some(claim.started_at + CLAIM_TIMEOUT),
-            None if self.units > 0 => self
-                .rate
-                .last_used
-                .map(|last_used| last_used + IDLE_TIMEOUT),
-            None => None,
+            None => {
+                let last_used = self.rate.last_used.unwrap_or(Time::ZERO);
+                let is_outdated = self.recorded.is_some_and(|(_, (_, leased, reserved))| {
+                    (leased, reserved) != (self.units, self.reserved.units())
+                });
+                let timeouts = [
+                    self.request.map(|_| Time::ZERO),
+                    is_outdated.then(|| last_used + RECORD_DELAY),
+                    (self.units > 0).then(|| last_used + IDLE_TIMEOUT),
+                    self.shortage.map(|of| of.last_refusal + IDLE_TIMEOUT),
+                ];
+                timeouts.into_iter().flatten().min()
+            }
         }
     }
 
     /// Starts a claim for at least `needed` units, unless one is already in progress.
     ///
     /// Returns `false` if no claim can start: either the budget has no valid period, for example
-    /// because it must be [counted](crate::Count), or a claim has just come up short and the budget
-    /// is still empty.
+    /// because it must be [counted](crate::Count), or the lease [refuses](Self::refuses) the
+    /// order.
     ///
     /// # Errors
     ///
@@ -214,26 +347,40 @@ impl Lease {
         needed: u64,
     ) -> Result<bool, UpdateError> {
         self.poll(replica, now, wall)?;
-        if self.claim.is_some() {
-            return Ok(true);
+        if self.claim.is_none() && !self.start_claim(replica, now, needed, needed)? {
+            return Ok(false);
         }
+        self.poll(replica, now, wall)?;
+        Ok(true)
+    }
+
+    fn start_claim(
+        &mut self,
+        replica: &mut Replica,
+        now: Time,
+        needed: u64,
+        wanted: u64,
+    ) -> Result<bool, UpdateError> {
         let Some(period) = self.budget.period(replica, now) else {
             return Ok(false);
         };
-        let remaining = self.budget.remaining(replica, period);
-        if remaining <= 0
-            && self
-                .last_shortage
-                .is_some_and(|last_shortage| now < last_shortage + RETRY_BACKOFF)
-        {
+        if replica.is_reader() {
+            return Err(UpdateError::ReadOnly);
+        }
+        if self.refuses(replica, now, needed) {
             return Ok(false);
         }
         replica.track_gaps(now)?;
         self.claimed_under = Some((replica.replica_id(), period));
+        if self.units == 0 {
+            self.recalls = self.budget.recalls(replica, period);
+        }
         let fair_share = self.fair_share(replica, period);
-        let units = self.rate.units(now).min(fair_share).max(needed);
+        let wanted = wanted.saturating_sub(self.units);
+        let fits = i128::from(wanted) <= self.budget.remaining(replica, period);
+        let wanted = if fits { wanted.max(needed) } else { needed };
+        let units = self.rate.units(now).min(fair_share).max(wanted);
         self.begin(now, units.clamp(1, MAX_UNITS), needed.max(1));
-        self.poll(replica, now, wall)?;
         Ok(true)
     }
 
@@ -264,36 +411,93 @@ impl Lease {
     /// Returns an [`UpdateError`] if the replica rejects a write.
     pub fn poll(&mut self, replica: &mut Replica, now: Time, wall: u64) -> Result<(), UpdateError> {
         // Fast path for the common case.
-        if self.is_empty() && !self.runs_low(now) {
+        if self.is_unused() && !self.runs_low(now) {
             return Ok(());
         }
+        self.expire_shortage(replica, now);
+        let advanced = self.advance(replica, now, wall).and_then(|()| {
+            match self.request.take().filter(|_| self.claim.is_none()) {
+                Some((needed, wanted))
+                    if self.units < wanted && self.start_claim(replica, now, needed, wanted)? =>
+                {
+                    self.advance(replica, now, wall)
+                }
+                _ => Ok(()),
+            }
+        });
+        advanced.and(self.record(replica, now))
+    }
+
+    /// Updates the replicated record of what this process holds of a stock. A count waits until
+    /// the record is removed.
+    fn record(&mut self, replica: &mut Replica, now: Time) -> Result<(), UpdateError> {
+        let period = match (self.claimed_under, self.recorded) {
+            (Some((_, Period::Stock(period))), _) | (None, Some((_, (period, ..)))) => period,
+            _ => return Ok(()),
+        };
+        self.reserved.set_awaited(self.claimed_under.is_none());
+        let claimed = self.claim.as_ref().map_or(0, |claim| claim.units);
+        let (leased, reserved) = (self.units.saturating_add(claimed), self.reserved.units());
+        let holder = replica.replica_id();
+        let holding = (leased > 0 || reserved > 0).then_some((period, leased, reserved));
+        let current = holding.map(|holding| (holder, holding));
+        if current != self.recorded {
+            if leased > 0 {
+                self.budget.set_listed(replica, now, true)?;
+            }
+            self.budget.record_holding(replica, now, holder, holding)?;
+            self.recorded = current;
+        }
+        Ok(())
+    }
+
+    fn advance(&mut self, replica: &mut Replica, now: Time, wall: u64) -> Result<(), UpdateError> {
         let Some((_, period)) = self.claimed_under.filter(|_| self.is_valid(replica, now)) else {
-            self.invalidate(replica);
-            return Ok(());
+            return self.invalidate(replica, now, wall);
         };
         while let Some(claim) = self.claim.as_mut() {
             let majority = majority(replica);
+            let shortfall = i128::from(claim.needed.saturating_sub(self.units).max(1));
             match claim.stage {
                 Stage::Backoff(due) if now >= due => {
+                    claim.started_at = now;
                     let remaining = self.budget.remaining(replica, period);
-                    let mut units = claim.wanted;
-                    if claim.retries > 0 {
-                        if remaining < i128::from(claim.needed) {
-                            return self.abort_claim(replica, now, wall, ClaimOutcome::Short);
-                        }
-                        units = units.min(u64::try_from(remaining).unwrap_or(MAX_UNITS));
+                    // Overdrawing by one unit takes nothing from other buyers. It makes nodes of
+                    // all versions return their leases.
+                    let overdraws = claim.needed == 1 && claim.retries == 0;
+                    if remaining < shortfall && !overdraws {
+                        let Ok(refresh) = replica.begin_refresh() else {
+                            return self.abort_claim(replica, now, wall, ClaimOutcome::CutOff);
+                        };
+                        claim.stage = Stage::Survey(refresh);
+                        continue;
                     }
+                    let units = remaining.clamp(1, i128::from(claim.wanted)) as u64;
                     // Subtract before reading the total. If two nodes claim the last unit, at least
                     // one of them then sees the other's claim.
-                    if holds!("claim-is-written-before-summing") {
-                        self.budget
-                            .add(replica, now, wall, period, -signed(units))?;
+                    if holds!("claim-is-written-before-summing")
+                        && let Err(error) =
+                            self.budget.add(replica, now, wall, period, -signed(units))
+                    {
+                        self.end(ClaimOutcome::Void);
+                        return Err(error);
                     }
-                    (claim.units, claim.started_at) = (units, now);
+                    claim.units = units;
                     let Ok(confirm) = replica.begin_confirm_at(Consistency::majority()) else {
                         return self.abort_claim(replica, now, wall, ClaimOutcome::CutOff);
                     };
                     claim.stage = Stage::Confirm(confirm);
+                }
+                Stage::Survey(refresh) if replica.refreshed_by(refresh).len() >= majority => {
+                    replica.end_refresh(refresh);
+                    claim.stage = Stage::Backoff(now);
+                    if self.budget.remaining(replica, period) >= shortfall {
+                        continue;
+                    }
+                    if !self.may_fit(replica, now, period) {
+                        return self.abort_claim(replica, now, wall, ClaimOutcome::Short);
+                    }
+                    return self.recall(replica, now, wall, period);
                 }
                 Stage::Backoff(_) => return Ok(()),
                 Stage::Confirm(confirm) if replica.confirmed_by(confirm).len() >= majority => {
@@ -319,11 +523,13 @@ impl Lease {
                     claim.units -= granted;
                     self.units += granted;
                     self.rate.last_used = Some(now);
-                    if self.units >= claim.needed {
+                    // Other callers may have spent from the lease meanwhile, so even a claim that
+                    // was granted in full can leave it below `needed`.
+                    if self.units >= claim.needed || claim.units == 0 {
                         return self.finish_claim(replica, now, wall, period, ClaimOutcome::Took);
-                    } else if check == Check::First {
+                    } else if check == Check::First && majority > 1 {
                         claim.stage = Stage::Recheck(now + RECHECK_DELAY);
-                    } else if claim.retries < MAX_RETRIES {
+                    } else if claim.retries < MAX_RETRIES && majority > 1 {
                         return self.retry_later(replica, now, wall, period);
                     } else {
                         return self.abort_claim(replica, now, wall, ClaimOutcome::Short);
@@ -345,19 +551,61 @@ impl Lease {
             .rate
             .last_used
             .is_none_or(|last_used| now >= last_used + IDLE_TIMEOUT);
+        let recalls = self.budget.recalls(replica, period);
+        let is_recalled = std::mem::replace(&mut self.recalls, recalls) != recalls;
         let is_wanted = || {
-            self.budget.remaining(replica, period) < 0 && holds!("lease-is-returned-on-shortage")
+            (is_recalled || self.budget.remaining(replica, period) < 0)
+                && holds!("lease-is-returned-on-shortage")
         };
         if self.units > 0 && (is_idle || is_wanted()) {
-            return self.give_back(replica, now, wall);
+            return self.release(replica, now, wall);
         }
         // Leave the last units for callers that are waiting. Otherwise, nodes that are only topping
         // up would keep taking them from each other.
         let fair_share = self.fair_share(replica, period);
         if fair_share > 0 && self.runs_low(now) {
             self.begin(now, self.rate.units(now).min(fair_share), 1);
-            return self.poll(replica, now, wall);
+            return self.advance(replica, now, wall);
         }
+        Ok(())
+    }
+
+    /// Returns whether the order that the claim is for may fit if other nodes return their leases.
+    fn may_fit(&self, replica: &Replica, now: Time, period: Period) -> bool {
+        let Some(claim) = self.claim.as_ref().filter(|_| replica.nodes() > 1) else {
+            return false;
+        };
+        match self.budget.supply {
+            Supply::Stock => {
+                let held = i128::from(self.budget.holdings(replica, now).reachable);
+                let total = self.budget.remaining(replica, period) + i128::from(self.units) + held;
+                claim.retries < MAX_RETRIES && held > 0 && total >= i128::from(claim.needed)
+            }
+            // Leases of rate limits are not recorded, so ask for them once.
+            Supply::Every { .. } => claim.retries == 0,
+        }
+    }
+
+    /// Asks all nodes to return their leases, and retries the claim afterwards.
+    fn recall(
+        &mut self,
+        replica: &mut Replica,
+        now: Time,
+        wall: u64,
+        period: Period,
+    ) -> Result<(), UpdateError> {
+        // Return our own lease too. Two nodes that each need the other's would both fail otherwise.
+        self.retry_later(replica, now, wall, period)?;
+        if let Some(Claim {
+            stage: Stage::Backoff(due),
+            ..
+        }) = &mut self.claim
+        {
+            *due = *due + RECHECK_DELAY;
+        }
+        let key = self.budget.recall_counter(period);
+        self.budget.add_at(replica, now, wall, period, &key, 1)?;
+        self.recalls = self.budget.recalls(replica, period);
         Ok(())
     }
 
@@ -373,20 +621,45 @@ impl Lease {
         now: Time,
         wall: u64,
     ) -> Result<(), UpdateError> {
-        if self.claim.is_some() {
-            return self.abort_claim(replica, now, wall, ClaimOutcome::Void);
-        }
-        let Some((_, period)) = self.claimed_under.filter(|_| self.is_valid(replica, now)) else {
+        self.request = None;
+        let released = match self.is_valid(replica, now) {
+            true => self
+                .abort_claim(replica, now, wall, ClaimOutcome::Void)
+                .and_then(|()| self.release(replica, now, wall)),
+            false => self.invalidate(replica, now, wall),
+        };
+        released.and(self.record(replica, now))
+    }
+
+    /// Returns the leased units to the budget.
+    fn release(&mut self, replica: &mut Replica, now: Time, wall: u64) -> Result<(), UpdateError> {
+        let Some(claimed_under) = self.claimed_under else {
             return Ok(());
         };
         // Empty the lease first, so that we can't spend units that other nodes can already claim.
         let units = std::mem::take(&mut self.units);
         // Reset the rate, so that the next claim is sized for its caller and not for past demand.
         self.rate = SpendRate::default();
-        if units > 0 {
-            self.budget.add(replica, now, wall, period, signed(units))?;
+        self.return_units(replica, now, wall, claimed_under, units)
+    }
+
+    /// Adds `units` back to the counter that they were claimed from. They are dropped if the record
+    /// of their claim may be gone, because the replica was reset or the counter deleted.
+    fn return_units(
+        &self,
+        replica: &mut Replica,
+        now: Time,
+        wall: u64,
+        (replica_id, period): (ReplicaId, Period),
+        units: u64,
+    ) -> Result<(), UpdateError> {
+        if units == 0
+            || replica_id != replica.replica_id()
+            || !self.budget.has_counter(replica, period)
+        {
+            return Ok(());
         }
-        Ok(())
+        self.budget.add(replica, now, wall, period, signed(units))
     }
 
     /// Ends the claim, keeping the lease and returning the claimed units that were not granted.
@@ -432,11 +705,14 @@ impl Lease {
         };
         claim.units = 0;
         let units = std::mem::take(&mut self.units) + remaining;
-        self.budget.add(replica, now, wall, period, signed(units))
+        if units > 0 {
+            self.budget.add(replica, now, wall, period, signed(units))?;
+        }
+        Ok(())
     }
 
-    /// Ends the claim and returns its units. Also returns the lease, unless the outcome is
-    /// `CutOff`.
+    /// Ends the claim, if there is one, and returns its units. The lease is kept: it can be spent
+    /// without a majority, and on smaller orders.
     fn abort_claim(
         &mut self,
         replica: &mut Replica,
@@ -444,19 +720,22 @@ impl Lease {
         wall: u64,
         outcome: ClaimOutcome,
     ) -> Result<(), UpdateError> {
-        if let Some(claim) = &self.claim {
-            end_stage(replica, claim.stage);
-            if let (ClaimOutcome::CutOff, Some((_, period))) = (outcome, self.claimed_under) {
-                // Units that are already leased can still be spent without a majority.
-                return self.finish_claim(replica, now, wall, period, outcome);
-            }
-            if holds!("claim-returns-remainder") {
-                self.units += claim.units;
-            }
+        let (Some(claim), Some((_, period))) = (&self.claim, self.claimed_under) else {
+            return Ok(());
+        };
+        let needed = claim.needed;
+        end_stage(replica, claim.stage);
+        self.finish_claim(replica, now, wall, period, outcome)?;
+        if outcome == ClaimOutcome::Short {
+            self.shortage = Some(Shortage {
+                at: now,
+                period,
+                needed,
+                available: self.available(replica, now, period),
+                last_refusal: now,
+            });
         }
-        self.end(outcome);
-        self.last_shortage = (outcome == ClaimOutcome::Short).then_some(now);
-        self.give_back(replica, now, wall)
+        Ok(())
     }
 
     fn end(&mut self, outcome: ClaimOutcome) {
@@ -472,14 +751,35 @@ impl Lease {
         };
         let is_same = replica_id == replica.replica_id() || !holds!("reset-drops-leases");
         let is_current = || self.budget.period(replica, now) == Some(period);
-        is_same && (is_current() || !holds!("lease-ends-with-period"))
+        // Deleting the counter of a window resets the limit, and erases the claims.
+        let was_reset = || {
+            let holds_units = self.units > 0 || self.claim.as_ref().is_some_and(|of| of.units > 0);
+            matches!(period, Period::Window { .. })
+                && holds_units
+                && !self.budget.has_counter(replica, period)
+        };
+        is_same && (is_current() || !holds!("lease-ends-with-period")) && !was_reset()
     }
 
-    fn invalidate(&mut self, replica: &mut Replica) {
-        (self.claimed_under, self.units) = (None, 0);
+    /// Empties a lease that is no longer valid. The units of a stock go back to their period's
+    /// counter, from which a count that fails [reopens](crate::Count::reopen) the stock.
+    fn invalidate(
+        &mut self,
+        replica: &mut Replica,
+        now: Time,
+        wall: u64,
+    ) -> Result<(), UpdateError> {
+        let mut units = std::mem::take(&mut self.units);
         if let Some(claim) = self.claim.take() {
+            units = units.saturating_add(claim.units);
             end_stage(replica, claim.stage);
             self.end(ClaimOutcome::Void);
+        }
+        match self.claimed_under.take() {
+            Some(under @ (_, Period::Stock(_))) => {
+                self.return_units(replica, now, wall, under, units)
+            }
+            _ => Ok(()),
         }
     }
 }
@@ -491,7 +791,7 @@ fn majority(replica: &Replica) -> usize {
 fn end_stage(replica: &mut Replica, stage: Stage) {
     match stage {
         Stage::Confirm(confirm) => replica.end_confirm(confirm),
-        Stage::Refresh(refresh, _) => replica.end_refresh(refresh),
+        Stage::Refresh(refresh, _) | Stage::Survey(refresh) => replica.end_refresh(refresh),
         Stage::Recheck(_) | Stage::Backoff(_) => {}
     }
 }

@@ -11,21 +11,34 @@
 //! Among concurrent claims, the last one to reach a majority sees all the others. The limit
 //! therefore holds without a leader or a lock.
 //!
+//! A node only subtracts what the counter appears to cover, or a single unit. For a larger order it
+//! first reads from a majority and, if the order may fit, *recalls* the other nodes' leases. An
+//! order that does not fit therefore takes no units away from other buyers.
+//!
 //! If a process crashes, its lease is lost, because no other node knows how much of it was spent. A
 //! [`Count`] recovers those units.
 
 mod count;
+mod create;
+mod holdings;
+mod keys;
 mod lease;
+mod reopen;
+mod reservation;
 
-use std::sync::LazyLock;
 use std::time::Duration;
 
-use crdt_core::{Crdt, MaxRegister, PnCounter, ReplicaId, Shape, holds};
+use crdt_core::kernel::ValueRef;
+use crdt_core::{Crdt, MaxRegister, PnCounter, ReplicaId, holds};
 
 pub use count::{Count, CountError};
+pub use holdings::Holdings;
+pub use keys::{is_budget_counter, is_budget_key, rate_limit_counters};
 pub use lease::{ClaimOutcome, Lease};
+pub use reservation::Reservation;
 
-use crate::replica::{Replica, UpdateError};
+use crate::budgets::keys::{COUNTER_SHAPE, PERIOD_SHAPE};
+use crate::replica::{Liveness, Replica, UpdateError};
 use crate::time::Time;
 
 /// Maximum number of units that one call can move. Large enough for any amount of money in cents.
@@ -45,7 +58,7 @@ pub enum Supply {
         limit: u64,
         /// The policy after a majority of nodes lose their state at once. If `true`, units whose
         /// use was forgotten can be granted again. If `false`, nothing is granted until the end of
-        /// the next window.
+        /// the next window, or until the limit is [reopened](Budget::reopen_all).
         forgives: bool,
     },
 }
@@ -73,7 +86,26 @@ pub(crate) type StockPeriod = (u64, u64, [u8; ReplicaId::LEN], bool);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Period {
     Stock(StockPeriod),
-    Window(u64),
+    /// A window of a rate limit. `gaps` is the number of gaps so far, or 0 if they are forgiven.
+    Window {
+        number: u64,
+        gaps: u64,
+    },
+}
+
+/// Whether a stock can be spent, and if not, why.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StockState {
+    /// The stock has not been created, or has been removed.
+    Missing,
+    /// The stock is on sale.
+    Open,
+    /// A process that is still running has started a count and not completed it.
+    Counting,
+    /// The stock must be counted: a count was interrupted, two counts did not see each other, or
+    /// the cluster may have lost claims.
+    Uncounted,
 }
 
 impl Budget {
@@ -84,6 +116,11 @@ impl Budget {
     pub fn left(&self, replica: &Replica, now: Time) -> Option<u64> {
         let period = self.period(replica, now)?;
         Some(u64::try_from(self.remaining(replica, period)).unwrap_or(0))
+    }
+
+    /// Like [`left`](Self::left), but negative while more units are claimed than exist.
+    pub fn balance(&self, replica: &Replica, now: Time) -> Option<i128> {
+        Some(self.remaining(replica, self.period(replica, now)?))
     }
 
     /// Returns the time until the current window ends and the units are replenished, or `None` for
@@ -115,54 +152,95 @@ impl Budget {
         Ok(true)
     }
 
-    fn period(&self, replica: &Replica, now: Time) -> Option<Period> {
-        match self.supply {
-            Supply::Stock => {
-                let stock_period = self.stock_period(replica)?;
-                let (known, .., is_open) = stock_period;
-                let gaps = replica.gaps().map_or(0, |(count, _)| count);
-                let is_void = known < gaps && holds!("memory-gap-closes-period");
-                (is_open && !is_void).then_some(Period::Stock(stock_period))
-            }
-            Supply::Every {
-                millis, forgives, ..
-            } => {
-                let window = |at: u64| at / millis.max(1);
-                let current = window(replica.cluster_time(now)?);
-                // Clocks differ, so some nodes may already have been in the next window at the time
-                // of the gap.
-                let is_void = |at| current <= window(at).saturating_add(1);
-                let has_gap = || {
-                    let gaps = replica.gaps();
-                    gaps.is_some_and(|(count, at)| count > 0 && is_void(at))
-                };
-                (forgives || !has_gap()).then_some(Period::Window(current))
-            }
+    /// Returns the state of the stock at this budget's key.
+    pub fn stock_state(&self, replica: &Replica) -> StockState {
+        let Some(period) = self.stock_period(replica) else {
+            return StockState::Missing;
+        };
+        let (gaps, _, counted_by, is_open) = period;
+        if !is_open {
+            return match replica.liveness(ReplicaId::from_bytes(counted_by)) {
+                Liveness::Up(_) => StockState::Counting,
+                Liveness::Unreachable(_) | Liveness::Ended => StockState::Uncounted,
+            };
         }
+        let is_void = gaps < gap_count(replica) && holds!("memory-gap-closes-period");
+        let is_contested = self.is_contested(replica) && holds!("concurrent-counts-close-stock");
+        match is_void || is_contested {
+            true => StockState::Uncounted,
+            false => StockState::Open,
+        }
+    }
+
+    /// Returns the period in which units can be spent now, if there is one.
+    fn period(&self, replica: &Replica, now: Time) -> Option<Period> {
+        let Supply::Every {
+            millis, forgives, ..
+        } = self.supply
+        else {
+            let is_open = self.stock_state(replica) == StockState::Open;
+            return self
+                .stock_period(replica)
+                .filter(|_| is_open)
+                .map(Period::Stock);
+        };
+        let window = self.window(replica, now)?;
+        let gaps = if forgives { None } else { replica.gaps() };
+        let (Period::Window { number, .. }, Some((gaps @ 1.., at))) = (window, gaps) else {
+            return Some(window);
+        };
+        // Clocks differ, so some nodes may already have been in the next window at the time of the
+        // gap.
+        let is_void = number <= (at / millis.max(1)).saturating_add(1);
+        (!is_void || self.is_reopened(replica, gaps)).then_some(window)
+    }
+
+    /// Returns the current window of a rate limit, whether or not it is open.
+    fn window(&self, replica: &Replica, now: Time) -> Option<Period> {
+        let Supply::Every {
+            millis, forgives, ..
+        } = self.supply
+        else {
+            return None;
+        };
+        Some(Period::Window {
+            number: replica.cluster_time(now)? / millis.max(1),
+            gaps: if forgives { 0 } else { gap_count(replica) },
+        })
     }
 
     /// Returns the stock's most recently started period.
     fn stock_period(&self, replica: &Replica) -> Option<StockPeriod> {
-        // Cached because every spend needs it.
-        static SHAPE: LazyLock<Shape> = LazyLock::new(Shape::of::<MaxRegister<StockPeriod>>);
-        MaxRegister::view(replica.value(&self.key, &SHAPE)).get()
+        MaxRegister::view(replica.value(&self.key, &PERIOD_SHAPE)).get()
     }
 
-    /// Returns the key of the counter for `period`. Eviction recognizes a window's counter by its
-    /// name.
-    fn counter(&self, period: Period) -> Vec<u8> {
-        let name = match period {
-            Period::Stock((gaps, count, replica_id, _)) => {
-                format!("#{gaps}.{count}.{:x}", u128::from_be_bytes(replica_id))
-            }
-            Period::Window(number) => format!("#{number}"),
-        };
-        [&self.key, name.as_bytes()].concat()
+    /// Returns whether the stock has different periods that were written concurrently. Units may
+    /// have been sold in each of them, so neither counter says how many are left.
+    fn is_contested(&self, replica: &Replica) -> bool {
+        let register = replica.value(&self.key, &PERIOD_SHAPE);
+        let entries = register.into_iter().flat_map(|node| node.entries());
+        let mut periods = entries.filter_map(|entry| match entry.value {
+            ValueRef::Bytes(bytes) => Some(bytes),
+            _ => None,
+        });
+        let first = periods.next();
+        periods.any(|other| Some(other) != first)
+    }
+
+    /// Returns whether the counter of `period` exists.
+    fn has_counter(&self, replica: &Replica, period: Period) -> bool {
+        let counter = replica.value(&self.counter(period), &COUNTER_SHAPE);
+        counter.is_some()
+    }
+
+    /// Returns how often the leases of `period` have been recalled.
+    fn recalls(&self, replica: &Replica, period: Period) -> i128 {
+        PnCounter::view(replica.value(&self.recall_counter(period), &COUNTER_SHAPE)).value()
     }
 
     /// Returns the number of unclaimed units, which is negative if the budget is oversubscribed.
     fn remaining(&self, replica: &Replica, period: Period) -> i128 {
-        let taken = replica.view::<PnCounter>(&self.counter(period)).value();
+        let taken = PnCounter::view(replica.value(&self.counter(period), &COUNTER_SHAPE)).value();
         match self.supply {
             Supply::Stock => taken,
             Supply::Every { limit, .. } => taken + i128::from(limit),
@@ -177,9 +255,22 @@ impl Budget {
         period: Period,
         units: i64,
     ) -> Result<(), UpdateError> {
-        let key = self.counter(period);
-        let (Period::Window(number), Supply::Every { millis, .. }) = (period, self.supply) else {
-            return replica.update::<PnCounter, _, _>(now, wall, &key, |counter| {
+        self.add_at(replica, now, wall, period, &self.counter(period), units)
+    }
+
+    /// Adds `units` to the counter at `key`, which lives as long as `period`.
+    fn add_at(
+        &self,
+        replica: &mut Replica,
+        now: Time,
+        wall: u64,
+        period: Period,
+        key: &[u8],
+        units: i64,
+    ) -> Result<(), UpdateError> {
+        let (Period::Window { number, .. }, Supply::Every { millis, .. }) = (period, self.supply)
+        else {
+            return replica.update::<PnCounter, _, _>(now, wall, key, |counter| {
                 counter.add(units);
                 Ok(())
             });
@@ -190,11 +281,15 @@ impl Budget {
         let current = replica.cluster_time(now).unwrap_or(wall);
         let expires_at = wall.saturating_add(expires_at.saturating_sub(current));
         replica.transaction(now, wall, |tx| {
-            tx.edit::<PnCounter>(&key).add(units);
-            tx.expire_at(&key, Some(expires_at));
+            tx.edit::<PnCounter>(key).add(units);
+            tx.expire_at(key, Some(expires_at));
             Ok(())
         })
     }
+}
+
+fn gap_count(replica: &Replica) -> u64 {
+    replica.gaps().map_or(0, |(count, _)| count)
 }
 
 fn signed(units: u64) -> i64 {

@@ -123,6 +123,19 @@ impl<'a> Values<'a> {
         visible.map(|(key, _)| key)
     }
 
+    /// Iterates in order over the keys that start with `prefix`, including those without a visible
+    /// value. Unlike [`keys`](Self::keys), it never has to skip a long run of expired keys.
+    pub(crate) fn stored_keys(self, prefix: &[u8]) -> impl Iterator<Item = &'a [u8]> {
+        let keys = self.keys.iter_from(Bound::Included(prefix));
+        keys.map(|(key, _)| key)
+            .take_while(move |key| key.starts_with(prefix))
+    }
+
+    /// Returns `false` if no key has a deadline.
+    pub(crate) fn has_deadlines(self) -> bool {
+        self.read_time.wall != 0
+    }
+
     /// Returns up to `limit` keys that start with `prefix` and sort after `after`, in order.
     pub fn page(self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Vec<Name> {
         let from = match after {

@@ -77,6 +77,7 @@ pub use quorum::{Confirm, MAX_BARRIERS, Refresh, TooManyBarriers};
 pub use replication::lag::PushProgress;
 pub use replication::pushes::MAX_PUSH_EVENTS;
 pub use status::{PeerStatus, Status};
+pub(crate) use topology::members::Liveness;
 pub use topology::regions::RegionStatus;
 
 /// A sans-I/O replica of the store.

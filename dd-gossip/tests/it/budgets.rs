@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crdt_core::{MaxRegister, PnCounter};
 use dd_gossip::{
     Budget, ClaimOutcome, Count, CountError, Lease, Member, MemberState, Replica, Supply,
+    UpdateError,
 };
 
 use crate::support::net::Net;
@@ -287,4 +289,138 @@ fn partitioned_node_keeps_its_lease_when_a_claim_fails() {
     assert_eq!(lease.ended().1, Some(ClaimOutcome::CutOff));
     assert!(before > 0);
     assert_eq!(lease.units(&shop.net["a"], now), before);
+}
+
+impl Shop {
+    /// Claims `units` on `name` and waits for the outcome.
+    fn order(&mut self, name: &'static str, units: u64) -> bool {
+        let now = self.net.now;
+        let lease = self.leases.get_mut(name).expect("node exists");
+        let claimed = lease.claim(&mut self.net[name], now, WALL, units);
+        claimed.expect("write succeeds");
+        while self.leases[name].is_claiming() {
+            self.run(STEP);
+        }
+        let now = self.net.now;
+        let lease = self.leases.get_mut(name).expect("node exists");
+        lease.spend(&self.net[name], now, units)
+    }
+
+    fn left(&self, name: &str) -> Option<u64> {
+        tickets().left(&self.net[name], self.net.now)
+    }
+}
+
+#[test]
+fn order_that_cannot_fit_writes_nothing() {
+    let mut shop = Shop::new(&tickets());
+    shop.count("a", 60);
+    assert_eq!(shop.buy("b", 13), 13);
+    shop.run(Duration::from_secs(2));
+    let before = shop.net["a"].context().clone();
+    assert!(!shop.order("a", 48));
+    assert_eq!(*shop.net["a"].context(), before);
+    // One unit fewer fits, but only with b's lease.
+    assert!(shop.left("a") < Some(47));
+    assert!(shop.order("a", 47));
+}
+
+#[test]
+fn counts_that_did_not_see_each_other_leave_the_stock_uncounted() {
+    let mut shop = Shop::new(&tickets());
+    shop.count("c", 500);
+    shop.count("c", 500);
+    // a and b restart empty, and form a cluster of their own.
+    for name in ["a", "b"] {
+        shop.net.take(name);
+    }
+    for name in ["a", "b"] {
+        let now = shop.net.now;
+        shop.net
+            .put(Replica::new(restarted(name, 2, &["a", "b"]), now));
+    }
+    shop.net.connect("a", "b");
+    shop.run(Duration::from_secs(5));
+    shop.count("a", 500);
+    assert!(shop.order("a", 400));
+
+    let members = NAMES.map(|of| Member::new(node(of), String::new(), 1, MemberState::Up));
+    for name in ["a", "b"] {
+        let now = shop.net.now;
+        shop.net[name].set_members(now, &members);
+        shop.net.connect(name, "c");
+    }
+    shop.run(Duration::from_secs(20));
+    assert_eq!(NAMES.map(|name| shop.left(name)), [None; 3]);
+    shop.count("b", 100);
+    assert_eq!(shop.buy("c", 500), 100);
+}
+
+#[test]
+fn concurrent_creates_merge_into_one_stock() {
+    let mut shop = Shop::new(&tickets());
+    let now = shop.net.now;
+    for name in NAMES {
+        let created = tickets().create(&mut shop.net[name], now, WALL, 30);
+        assert_eq!(created, Ok(true));
+    }
+    shop.run(Duration::from_secs(1));
+    assert_eq!(NAMES.map(|name| shop.left(name)), [Some(30); 3]);
+    assert_eq!(NAMES.map(|name| shop.buy(name, 20)), [20, 10, 0]);
+}
+
+/// A seller of the first release, reduced to what it reads and writes. It knows nothing of holdings
+/// and recalls, and spells out the stored names and types, which must never change.
+struct FirstReleaseSeller(&'static str);
+
+impl FirstReleaseSeller {
+    fn counter(&self, shop: &Shop) -> Vec<u8> {
+        let register = shop.net[self.0].view::<MaxRegister<(u64, u64, [u8; 16], bool)>>(b"tickets");
+        let (gaps, count, replica, is_open) = register.get().expect("the stock exists");
+        assert!(is_open);
+        format!("tickets#{gaps}.{count}.{:x}", u128::from_be_bytes(replica)).into_bytes()
+    }
+
+    fn add(&self, shop: &mut Shop, units: i64) {
+        let (counter, now) = (self.counter(shop), shop.net.now);
+        let added =
+            shop.net[self.0].update::<PnCounter, _, UpdateError>(now, WALL, &counter, |it| {
+                it.add(units);
+                Ok(())
+            });
+        added.expect("write succeeds");
+    }
+
+    /// Subtracts `units`, waits for the other nodes, and keeps what fits.
+    fn buy(&self, shop: &mut Shop, units: i64) -> u64 {
+        self.add(shop, -units);
+        shop.run(Duration::from_millis(500));
+        let left = shop.net[self.0]
+            .view::<PnCounter>(&self.counter(shop))
+            .value();
+        let granted = (left as i64 + units).clamp(0, units);
+        self.add(shop, units - granted);
+        granted as u64
+    }
+}
+
+#[test]
+fn nodes_of_the_first_release_sell_from_the_same_stock() {
+    for is_created in [true, false] {
+        let mut shop = Shop::new(&tickets());
+        if is_created {
+            let now = shop.net.now;
+            let created = tickets().create(&mut shop.net["a"], now, WALL, 100);
+            assert_eq!(created, Ok(true));
+            shop.run(Duration::from_secs(1));
+        } else {
+            shop.count("a", 100);
+        }
+        let old = FirstReleaseSeller("c");
+        let mut sold = 0;
+        for _ in 0..8 {
+            sold += shop.buy("a", 7) + old.buy(&mut shop, 5) + shop.buy("b", 3);
+        }
+        assert_eq!(sold, 100);
+    }
 }

@@ -296,7 +296,7 @@ async fn run(node: &Running, request: Request) -> Result<Value, Failure> {
             dry_run,
         } => {
             catch_up(node).await;
-            let store = node.store.clone();
+            let (store, skipped) = (node.store.clone(), node.store.skipped_budget_keys());
             let restore = move || match (dry_run, is_exact) {
                 (true, false) => store.keys_to_restore(source, &prefix),
                 (false, false) => store.restore_keys(source, &prefix),
@@ -311,7 +311,11 @@ async fn run(node: &Running, request: Request) -> Result<Value, Failure> {
                 }
             };
             let restored = tokio::task::spawn_blocking(restore).await?;
-            restored.map_err(with_history_bounds)?.into()
+            let keys = restored.map_err(with_history_bounds)?;
+            match node.store.skipped_budget_keys() - skipped {
+                0 => keys.into(),
+                skipped => json!({ "keys": keys, "skipped_budget_keys": skipped }),
+            }
         }
         Request::Revert {
             node: name,
@@ -327,6 +331,7 @@ async fn run(node: &Running, request: Request) -> Result<Value, Failure> {
                 .iter()
                 .any(|member| member.node == name);
             let unknown = format!("{name} is not a member, and has no writes since that time");
+            let skipped = store.skipped_budget_keys();
             let revert = move || match dry_run {
                 true => store.keys_to_revert(&name, since),
                 false => store.revert(&name, since),
@@ -336,7 +341,11 @@ async fn run(node: &Running, request: Request) -> Result<Value, Failure> {
             if !is_member && reverted.keys.is_empty() && reverted.shared.is_empty() {
                 return Err(unknown.into());
             }
-            json!({ "keys": reverted.keys, "shared": reverted.shared })
+            let mut reply = json!({ "keys": reverted.keys, "shared": reverted.shared });
+            if let skipped @ 1.. = node.store.skipped_budget_keys() - skipped {
+                reply["skipped_budget_keys"] = skipped.into();
+            }
+            reply
         }
         Request::MergeAside { dry_run } => {
             catch_up(node).await;

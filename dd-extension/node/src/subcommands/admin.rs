@@ -233,11 +233,17 @@ impl AdminCommand {
         {
             confirm(&socket, &dry_run)?;
         }
-        let reply = match (send_request(&socket, &request), self) {
+        let mut reply = match (send_request(&socket, &request), self) {
             // Monitoring tools read standard output, so report the error there.
             (Err(error), Self::Status { check: true, .. }) => return report_check_failure(&error),
             (reply, _) => reply?,
         };
+        if let Some(skipped) = reply["skipped_budget_keys"].as_u64() {
+            eprintln!("skipped keys of budgets ({skipped}): use `count` to correct a stock");
+            if matches!(request, Request::RestoreKeys { .. }) {
+                reply = reply["keys"].take();
+            }
+        }
         let mut status = 0;
         let text = match &request {
             Request::Status if matches!(self, Self::Status { check: true, .. }) => {
@@ -248,7 +254,6 @@ impl AdminCommand {
             _ if node.json => format_json(&reply),
             Request::Members => members(&reply)?,
             Request::Status => {
-                let mut reply = reply;
                 node.qualify_commands(&mut reply)?;
                 report(&reply)?
             }

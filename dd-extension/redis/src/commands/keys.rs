@@ -18,7 +18,10 @@ use crate::types::{Hash, Items, Kind, RedisSet, RedisSortedSet, Text, text};
 type CommandResult = Result<(), ErrorReply>;
 
 pub(crate) fn del(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
-    let deleted = args.iter().filter(|name| w.delete(name)).count();
+    let deleted = args
+        .iter()
+        .filter(|name| w.delete(name) | w.reset_limit(name))
+        .count();
     reply.count(deleted);
     Ok(())
 }
@@ -133,7 +136,7 @@ pub(crate) fn keys(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Com
         .take_while(|name| name.starts_with(prefix));
     let names: Vec<&[u8]> = r
         .memory
-        .collect(from.filter(|name| glob::matches(pattern, name)))?;
+        .collect(from.filter(|name| glob::matches(pattern, name) && r.is_listed(name)))?;
     reply.array(names.len());
     names.into_iter().for_each(|name| reply.bulk(name));
     Ok(())
@@ -150,6 +153,7 @@ pub(crate) fn scan(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Com
     let scan = Scan::of_keys(cursors, &args)?;
     let names = r.names(scan.from());
     let mut page = scan.page(cursors, names, |name| *name, reply);
+    page.retain(|name| r.is_listed(name));
     if let Some(kind) = scan.kind {
         page.retain(|name| r.kind(name).is_some_and(|own| is(kind, &own)));
     }
@@ -167,8 +171,10 @@ pub(crate) fn randomkey(r: Reader<'_>, _: Arguments<'_>, reply: &mut Reply) -> C
     /// Maximum number of random picks. Expired keys are skipped, and there may be many of them.
     const ATTEMPTS: usize = 100;
     let random = || r.name_at(below(r.len()));
-    let found = (0..ATTEMPTS).find_map(|_| random().filter(|name| r.exists(name)));
-    reply.bulk_or_null(found.or_else(|| r.names(Bound::Unbounded).next()));
+    let found =
+        (0..ATTEMPTS).find_map(|_| random().filter(|name| r.exists(name) && r.is_listed(name)));
+    let first = || r.names(Bound::Unbounded).find(|name| r.is_listed(name));
+    reply.bulk_or_null(found.or_else(first));
     Ok(())
 }
 

@@ -1,15 +1,20 @@
 //! `CL.THROTTLE` from the redis-cell module, implemented as a rate limit shared by all nodes.
 
+use std::collections::BTreeMap;
+
 use dd_store::SpendError;
 use dd_store::by_bytes::{Budget, ByteStore, MAX_UNITS, Supply};
 
 use crate::keyspace::key_of;
-use crate::protocol::arguments::{Arguments, to_integer};
+use crate::protocol::arguments::{Arguments, is, to_integer};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
+use crate::protocol::requests::Requests;
 
 /// Minimum window length in milliseconds, because the nodes have to coordinate in every window.
 const MIN_WINDOW_MS: u128 = 1000;
+/// Maximum number of buffered bytes that are searched for pipelined calls.
+const MAX_LOOKAHEAD: usize = 64 * 1024;
 
 /// A client's request for units of a rate limit.
 pub(crate) struct Throttle {
@@ -55,16 +60,50 @@ impl Throttle {
         })
     }
 
-    /// Spends units from this node's lease (its share of the limit) and writes the reply. If the
-    /// lease is too small, returns `self` without replying.
+    /// Grants the call from this node's lease (its share of the limit), or denies it if the limit
+    /// is known to be used up. Returns `self` without replying if other nodes must be asked.
     pub(crate) fn spend(self, store: &ByteStore, reply: &mut Reply) -> Option<Self> {
-        let is_too_much = self.units > self.limit;
-        let is_done = is_too_much || self.units == 0 || store.try_spend(&self.budget, self.units);
-        if !is_done {
+        let is_granted = match self.units {
+            0 => Some(true),
+            units if units > self.limit => Some(false),
+            units => store.spend_locally(&self.budget, units),
+        };
+        let Some(is_granted) = is_granted else {
             return Some(self);
-        }
-        self.write_reply(store, is_too_much, reply);
+        };
+        self.write_reply(store, !is_granted, reply);
         None
+    }
+
+    /// Starts the claims for this call and for the calls that follow it in `requests`, so that they
+    /// share their round trips. The calls themselves still run in order.
+    pub(crate) fn claim_ahead(&self, store: &ByteStore, requests: &Requests) {
+        // If a claim is under way, an earlier call has searched the buffer already.
+        if !requests.is_incomplete() || !store.claim_ahead(&self.budget, self.units, self.units) {
+            return;
+        }
+        let mut calls = BTreeMap::from([(self.budget.clone(), vec![self.units])]);
+        let mut ahead = requests.lookahead(MAX_LOOKAHEAD);
+        while let Ok(Some(argv)) = ahead.next(true) {
+            if argv.len() >= 5
+                && is(argv[0], "CL.THROTTLE")
+                && let Ok(call) = Self::parse(&argv[1..])
+                && (1..=call.limit).contains(&call.units)
+            {
+                calls.entry(call.budget).or_default().push(call.units);
+            }
+        }
+        for (budget, orders) in calls {
+            let needed = orders.iter().copied().min().unwrap_or(1);
+            let (left, _) = store.left(&budget).unwrap_or_default();
+            // Claim nothing for the calls that will not fit.
+            let wanted = orders.into_iter().fold(0, |sum: u64, units| {
+                sum.checked_add(units)
+                    .filter(|sum| *sum <= left)
+                    .unwrap_or(sum)
+            });
+            store.claim_ahead(&budget, needed, wanted.max(needed));
+        }
     }
 
     /// Spends the units, waiting for other nodes to release them if necessary, and writes the

@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crdt_core::kernel::NodeRef;
 use crdt_core::{Context, Crdt};
-use dd_gossip::{KeyValues, Transaction, Values};
+use dd_gossip::{KeyValues, Transaction, Values, is_budget_counter, rate_limit_counters};
 
 use crate::keyspace::budget::WriteBudget;
 use crate::keyspace::cursors::Cursors;
@@ -195,6 +195,12 @@ impl<'a> Reader<'a> {
     ) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let values = self.values.including_expired();
         Self { values, ..self }.names(from)
+    }
+
+    /// Returns whether commands that list keys should show `name`. They omit the counters of rate
+    /// limits and stocks.
+    pub(crate) fn is_listed(self, name: &[u8]) -> bool {
+        !is_budget_counter(self.values, &key_of(name))
     }
 
     /// Returns the number of names, including expired ones that have not been deleted yet.
@@ -395,6 +401,15 @@ impl Writer<'_, '_> {
 
     pub(crate) fn delete(&mut self, name: &[u8]) -> bool {
         self.tx.delete(&key_of(name))
+    }
+
+    /// Resets the `CL.THROTTLE` limit of `name`. Returns `true` if it had been used.
+    pub(crate) fn reset_limit(&mut self, name: &[u8]) -> bool {
+        let counters = rate_limit_counters(self.tx.values(), &key_of(name));
+        for counter in &counters {
+            self.tx.delete(counter);
+        }
+        !counters.is_empty()
     }
 
     /// Deletes `names` without sending keyspace notifications.

@@ -101,6 +101,15 @@ impl Requests {
         self.at < self.bytes.len()
     }
 
+    /// Returns a separate parser for up to `max` bytes of the input that has not been consumed.
+    pub(crate) fn lookahead(&self, max: usize) -> Self {
+        let rest = &self.bytes[self.start..];
+        Self {
+            bytes: rest[..rest.len().min(max)].to_vec(),
+            ..Self::default()
+        }
+    }
+
     /// Parses the next command without consuming it. Returns `true` if it is complete.
     pub(crate) fn has_next(&mut self, is_authenticated: bool) -> Result<bool, Malformed> {
         let limits = if is_authenticated {

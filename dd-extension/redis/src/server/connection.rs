@@ -283,6 +283,9 @@ async fn finish(
         },
         Next::Throttle(throttle) => {
             let store = session.shared.store.by_bytes();
+            let permit = store.write_permit().await;
+            throttle.claim_ahead(&store, requests);
+            drop(permit);
             throttle.wait(&store, reply).await;
         }
         Next::Block(mut handle) => loop {

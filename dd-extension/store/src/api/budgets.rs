@@ -1,15 +1,13 @@
 //! Budgets: cluster-wide quotas that are never overspent.
 
-use std::future::Future;
 use std::time::Duration;
 
-use dd_gossip::{Budget, Consistency, Count, CountError, Supply};
-use tokio::time::timeout_at;
+use dd_gossip::{Budget, Consistency, Lease, Supply};
 
 use crate::api::Store;
-use crate::api::quorum::BarrierError;
+use crate::api::permit::{Permit, ReserveError};
 use crate::error::{SpendError, StoreError};
-use crate::state::leases::{LEASE_POLL_INTERVAL, SpendStep};
+use crate::state::leases::{SharedLease, SpendStep, Take};
 use crate::wall_clock::wall;
 
 /// A group of budgets that share a key prefix. Open it with [`Store::budgets`].
@@ -33,7 +31,7 @@ pub struct Budgets {
 
 impl Budgets {
     /// Declares budgets whose units are spent once, stored under `prefix`. Each stock must be
-    /// [counted](OpenBudgets::count) before it can be spent.
+    /// [created](OpenBudgets::create) before it can be spent.
     pub const fn stock(prefix: &'static str) -> Self {
         Self {
             prefix,
@@ -45,6 +43,10 @@ impl Budgets {
     ///
     /// Windows are at least one millisecond long and follow the cluster clock. If nodes have
     /// different limits, as in a rolling upgrade, the highest applies.
+    ///
+    /// If a majority of the nodes crash at once, these budgets refuse all calls for up to two
+    /// windows, or until you [reopen](OpenBudgets::reopen) them. Most rate limits should be
+    /// [`forgiving`](Self::forgiving) instead.
     pub const fn every(window: Duration, limit: u64, prefix: &'static str) -> Self {
         let millis = window.as_millis() as u64;
         let supply = Supply::Every {
@@ -54,33 +56,29 @@ impl Budgets {
         };
         Self { prefix, supply }
     }
-}
 
-/// The reason why counting a stock failed. A stock cannot be spent until it has been counted.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum CountBudgetError {
-    /// A member did not respond, and may still be spending its leased units.
-    #[error(
-        "every member must acknowledge that the stock is being counted: start the members that \
-         are down, or remove them. {0}"
-    )]
-    Members(#[from] BarrierError),
-    /// A removed node may still return, having spent units in the meantime.
-    #[error(
-        "a removed node may still be running and spending its leased units: count after it has \
-         left, or one day after its removal"
-    )]
-    Removed,
-    /// The count was superseded, or the store rejected the write.
-    #[error(transparent)]
-    Count(#[from] CountError),
+    /// Keeps these rate limits open after a majority of the nodes crash at once. Calls that the
+    /// cluster has forgotten are then granted again, as with `CL.THROTTLE`. Has no effect on
+    /// stocks.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use dd_extension::Budgets;
+    /// const CALLS: Budgets = Budgets::every(Duration::from_secs(60), 1000, "calls/").forgiving();
+    /// ```
+    #[must_use]
+    pub const fn forgiving(mut self) -> Self {
+        if let Supply::Every { forgives, .. } = &mut self.supply {
+            *forgives = true;
+        }
+        self
+    }
 }
 
 /// A handle for spending from a group of budgets. All handles in a process share the same leases.
 #[derive(Clone, Debug)]
 pub struct OpenBudgets {
-    store: Store,
+    pub(super) store: Store,
     family: Budgets,
 }
 
@@ -96,8 +94,8 @@ impl Store {
     ///
     /// # async fn example(store: Store) -> Result<(), Box<dyn std::error::Error>> {
     /// let tickets = store.budgets(&TICKETS)?;
-    /// // Once, when the sale is set up:
-    /// tickets.count("gala", async || 500).await?;
+    /// // On every node, at every start:
+    /// tickets.create("gala", 500).await?;
     /// // At each sale:
     /// match tickets.spend("gala", 2).await {
     ///     Ok(()) => println!("sold"),
@@ -136,8 +134,42 @@ impl OpenBudgets {
         self.store.spend(&self.budget(name), units).await
     }
 
-    /// Spends `units` from this node's lease. Returns false if the lease is too small, in which
-    /// case [`spend`](Self::spend) can obtain more.
+    /// Like [`spend`](Self::spend), but returns a [`Permit`] to hold while you record the sale, and
+    /// explains a refusal in detail.
+    ///
+    /// ```no_run
+    /// # async fn record_sale() -> std::io::Result<()> { Ok(()) }
+    /// # use dd_extension::OpenBudgets;
+    /// # async fn example(tickets: OpenBudgets) -> Result<(), Box<dyn std::error::Error>> {
+    /// let permit = tickets.reserve("gala", 2).await?;
+    /// match record_sale().await {
+    ///     Ok(()) => permit.commit(),
+    ///     Err(_) => permit.cancel()?,
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`ReserveError`] if the units could not be obtained.
+    pub async fn reserve(&self, name: &str, units: u64) -> Result<Permit, ReserveError> {
+        self.store.check()?;
+        let budget = self.budget(name);
+        let lease = self.store.inner.lease(&budget);
+        match self.store.obtain(&lease, units, Lease::reserve).await {
+            Ok(reservation) => Ok(Permit {
+                store: self.store.clone(),
+                budget,
+                lease,
+                reservation,
+            }),
+            Err(error) => Err(self.store.explain(&budget, units, error).await),
+        }
+    }
+
+    /// Spends `units` from this node's lease, without waiting. If the lease is too small, returns
+    /// false and starts a claim in the background, so that a later call can succeed.
     ///
     /// # Errors
     ///
@@ -190,69 +222,6 @@ impl OpenBudgets {
         Ok(is_in)
     }
 
-    /// Initializes or recounts a stock.
-    ///
-    /// Recount after losing a node that had leased units, after a restore, or on
-    /// [`SpendError::Uncounted`].
-    ///
-    /// This first revokes every member's lease, which stops all spending. It then calls `left`,
-    /// which must wait for sales in progress and return the remaining units according to your own
-    /// records.
-    ///
-    /// # Errors
-    ///
-    /// Returns a [`CountBudgetError`] if the count fails. Members that are down, and removed
-    /// members that may still be spending, are detected before anything changes. After a later
-    /// failure, the stock cannot be spent until it is counted again.
-    pub async fn count<F: Future<Output = u64>>(
-        &self,
-        name: &str,
-        left: impl FnOnce() -> F,
-    ) -> Result<(), CountBudgetError> {
-        let (handle, budget) = (&self.store, self.budget(name));
-        // Check first that all members respond, so that an absent one does not interrupt spending.
-        handle.refreshed(Consistency::All).await?;
-        let store = &handle.inner;
-        if Count::awaits_removed(&store.replica.read(), &budget) {
-            return Err(CountBudgetError::Removed);
-        }
-        let mut counting = CountGuard {
-            store: handle,
-            count: None,
-        };
-        let began = store.now();
-        let count = Count::begin(&mut store.replica.write(), began, wall(), budget)?;
-        counting.count = Some(count);
-        loop {
-            let mut progress = std::pin::pin!(store.progress.notified());
-            progress.as_mut().enable();
-            store.driver.wake();
-            let permit = store.write_permits.read().await;
-            let is_known = {
-                let replica = store.replica.read();
-                let count = counting.count.as_ref();
-                count.is_some_and(|count| count.is_known(&replica))
-            };
-            drop(permit);
-            if is_known {
-                break;
-            }
-            if store.now() >= began + store.barriers.timeout {
-                // The barrier's error identifies the missing members.
-                handle.confirmed(Consistency::All).await?;
-                return Err(CountBudgetError::Removed);
-            }
-            let _late =
-                timeout_at(store.instant(store.now() + LEASE_POLL_INTERVAL), progress).await;
-        }
-        let units = left().await;
-        if let Some(count) = counting.count.take() {
-            count.fill(&mut store.replica.write(), store.now(), wall(), units)?;
-        }
-        // Once a majority has the units, a spend on any node will find them.
-        Ok(handle.confirmed(Consistency::majority()).await?)
-    }
-
     /// Releases this node's leases so that other nodes can spend the units.
     ///
     /// This happens automatically when the store stops, when other nodes run short, and when this
@@ -272,7 +241,7 @@ impl OpenBudgets {
         Ok(())
     }
 
-    fn budget(&self, name: &str) -> Budget {
+    pub(super) fn budget(&self, name: &str) -> Budget {
         Budget {
             key: [self.family.prefix, name].concat().into_bytes(),
             supply: self.family.supply,
@@ -280,42 +249,37 @@ impl OpenBudgets {
     }
 }
 
-/// A guard that aborts the count if the caller cancels it.
-struct CountGuard<'s> {
-    store: &'s Store,
-    count: Option<Count>,
-}
-
-impl Drop for CountGuard<'_> {
-    fn drop(&mut self) {
-        if let Some(count) = self.count.take() {
-            count.end(&mut self.store.inner.replica.write());
-        }
-    }
-}
-
 impl Store {
     /// Spends `units` from the local lease, claiming more from a majority of nodes if necessary.
     pub(crate) async fn spend(&self, budget: &Budget, units: u64) -> Result<(), SpendError> {
+        let spend: Take<()> =
+            |lease, replica, now, units| lease.spend(replica, now, units).then_some(());
+        self.obtain(&self.inner.lease(budget), units, spend).await
+    }
+
+    /// Takes `units` from `lease` with `take`, claiming more if necessary.
+    async fn obtain<T>(
+        &self,
+        lease: &SharedLease,
+        units: u64,
+        take: Take<T>,
+    ) -> Result<T, SpendError> {
         let store = &self.inner;
         // Fast path: the lease usually has enough units.
-        if store
-            .write_permits
-            .try_read()
-            .is_ok_and(|_permit| store.try_spend(budget, units))
+        if let Ok(_permit) = store.write_permits.try_read()
+            && let Some(taken) = store.take(&mut lease.lock(), units, take)
         {
-            return Ok(());
+            return Ok(taken);
         }
-        let lease = store.lease(budget);
         let (mut claim, mut has_refreshed) = (None, false);
         loop {
             let mut progress = std::pin::pin!(store.progress.notified());
             progress.as_mut().enable();
             let permit = store.write_permits.read().await;
-            let next = store.spend_or_claim(&lease, units, &mut claim)?;
+            let next = store.spend_or_claim(lease, units, take, &mut claim)?;
             drop(permit);
             let due = match next {
-                SpendStep::Done => return Ok(()),
+                SpendStep::Done(taken) => return Ok(taken),
                 SpendStep::QuorumRead if has_refreshed => return Err(SpendError::Uncounted),
                 SpendStep::QuorumRead => {
                     let refreshed = self.refreshed(Consistency::majority()).await;
@@ -325,9 +289,9 @@ impl Store {
                 }
                 SpendStep::Wait(due) => due,
             };
-            store.driver.wake();
             // Check again at `due`, even if no peer has responded.
-            let _late = timeout_at(store.instant(due), progress).await;
+            let _timer = store.notify_at(due);
+            progress.await;
         }
     }
 }

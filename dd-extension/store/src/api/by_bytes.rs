@@ -30,7 +30,7 @@ use crdt_core::{Context, Name, Shape};
 use dd_gossip::{Changed, Member, MemberState, Replica, Transaction, UpdateError, View};
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, TryLockError};
 
-pub use dd_gossip::{Budget, MAX_UNITS, Supply};
+pub use dd_gossip::{Budget, MAX_UNITS, Supply, is_budget_counter, is_budget_key};
 
 use crate::StoreError;
 use crate::api::Store;
@@ -142,10 +142,25 @@ impl ByteStore {
         self.0.spend(budget, units).await
     }
 
-    /// Spends `units` from this node's lease. Returns false if the lease has too few, in which case
-    /// [`spend`](Self::spend) can claim more.
+    /// Spends `units` from this node's lease. If the lease has too few, returns false and starts a
+    /// claim in the background.
     pub fn try_spend(&self, budget: &Budget, units: u64) -> bool {
         self.0.inner.try_spend(budget, units)
+    }
+
+    /// Answers an order for `units` without other nodes: `Some(true)` if they were spent from this
+    /// node's lease, and `Some(false)` if the budget is known to have too few. Returns `None` if
+    /// only [`spend`](Self::spend) can tell.
+    pub fn spend_locally(&self, budget: &Budget, units: u64) -> Option<bool> {
+        self.0.inner.spend_locally(budget, units)
+    }
+
+    /// Starts a background claim for upcoming orders, of which the smallest is for `needed` units
+    /// and all together are for `wanted`. Returns false if it did not start one, for example
+    /// because one is under way.
+    pub fn claim_ahead(&self, budget: &Budget, needed: u64, wanted: u64) -> bool {
+        let store = &self.0.inner;
+        store.request(&mut store.lease(budget).lock(), needed, wanted)
     }
 
     /// Returns the number of units that are leased to this node or unclaimed, and the time left in

@@ -109,7 +109,9 @@ impl Store {
         work: impl FnOnce(&Self) -> Result<T, MergeAsideError> + Send + 'static,
     ) -> Result<T, MergeAsideError> {
         let store = self.clone();
-        let task = tokio::task::spawn_blocking(move || work(&store));
+        let task = self
+            .inner
+            .in_runtime(|| tokio::task::spawn_blocking(move || work(&store)));
         task.await.map_err(io::Error::other)?
     }
 

@@ -3,6 +3,7 @@
 //! The files themselves are managed by `data_dir`, and their format by `dd_gossip::DiskLog`.
 
 pub(crate) mod backup;
+mod budget_keys;
 pub(crate) mod merge_aside;
 pub(crate) mod restore;
 pub(crate) mod restore_keys;

@@ -78,6 +78,7 @@ impl Store {
     /// the limit, and fails if the process gets close to its ceiling.
     ///
     /// Keys that didn't exist then, are unchanged, or whose TTL has expired are left alone.
+    /// So are the keys of [budgets](Self::budgets), with a warning in the log.
     /// Concurrent writes to a key are kept alongside its restored values. Several nodes can restore
     /// at the same time without duplicating values.
     ///
@@ -290,6 +291,7 @@ impl Store {
                 return Ok(done);
             }
             self.check()?;
+            let some = self.without_budget_keys(restored, some);
             done.extend(match task.changes {
                 true => self.restore_batch(restored, &some, task.removes)?,
                 false => self.differing_keys(restored, &some, task.removes),

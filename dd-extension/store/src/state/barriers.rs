@@ -84,6 +84,22 @@ impl Deadlines {
     }
 }
 
+/// A deadline that is removed when this is dropped.
+pub(crate) struct Timer<'d>(&'d Deadlines, Deadline);
+
+impl<'d> Timer<'d> {
+    /// Registers a deadline. The caller must wake the driver afterwards.
+    pub(crate) fn new(deadlines: &'d Deadlines, at: Time) -> Self {
+        Self(deadlines, deadlines.add(at))
+    }
+}
+
+impl Drop for Timer<'_> {
+    fn drop(&mut self) {
+        self.0.remove(self.1);
+    }
+}
+
 /// A barrier that is registered with the replica.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Barrier {

@@ -18,6 +18,8 @@ pub(crate) struct Diagnostics {
     pub(crate) refusals: Mutex<VecDeque<((String, String), SystemTime)>>,
     /// Total number of refusals.
     pub(crate) refusal_count: AtomicU64,
+    /// Number of budget keys that restores and reverts have skipped.
+    pub(crate) skipped_budget_keys: AtomicU64,
     /// Keys that were found with values of several types. Lock this before the replica.
     pub(crate) conflicts: Mutex<BTreeSet<Name>>,
     /// Peers that had a different state after the same events, and when that was first detected.

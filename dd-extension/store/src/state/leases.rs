@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use crdt_core::Name;
 use dd_gossip::{
-    Budget, Changed, ClaimOutcome, Consistency, Lease, Replica, Supply, Time, UpdateError,
+    Budget, Changed, ClaimOutcome, Consistency, Lease, Replica, Reservation, Supply, Time,
+    UpdateError,
 };
 use parking_lot::Mutex;
 use tokio::time::sleep_until;
@@ -20,19 +21,21 @@ use crate::state::subscribers::DirtyKeys;
 use crate::wall_clock::{self, wall};
 
 /// Interval between checks for idle units to return.
-pub(crate) const LEASE_POLL_INTERVAL: Duration = Duration::from_secs(1);
+const LEASE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a member must be down before we stop waiting for it. Otherwise every call would take
 /// seconds during a partition. A dropped connection recovers in less time than this.
 const PARTITION_THRESHOLD: Duration = Duration::from_secs(1);
 
-type SharedLease = Arc<Mutex<Lease>>;
+pub(crate) type SharedLease = Arc<Mutex<Lease>>;
+
+/// A way to take units from a lease, such as [`Lease::reserve`].
+pub(crate) type Take<T> = fn(&mut Lease, &Replica, Time, u64) -> Option<T>;
 
 /// This node's leases, by budget.
 #[derive(Debug, Default)]
 pub(crate) struct BudgetLeases {
     all: Mutex<BTreeMap<Budget, SharedLease>>,
-    /// Marks the counters of budgets that other nodes are claiming from, or whose lease is running
-    /// low.
+    /// Marks the keys of budgets that have changed, or whose lease has work to do.
     due: Arc<DirtyKeys>,
     /// Set when the node stops or leaves, to prevent new leases. Read while holding a lease's lock.
     is_closed: AtomicBool,
@@ -48,6 +51,11 @@ impl BudgetLeases {
         self.is_closed.load(Ordering::Acquire)
     }
 
+    /// Makes the lease task poll the lease of `budget`.
+    pub(crate) fn schedule(&self, budget: &Budget) {
+        self.due.set(&counter_prefix(budget), 1);
+    }
+
     /// Returns the leases whose timeout is due at `now`.
     fn due_at(&self, now: Time) -> BTreeMap<Budget, SharedLease> {
         let mut due = self.all.lock().clone();
@@ -55,19 +63,21 @@ impl BudgetLeases {
         due
     }
 
-    /// Returns the leases of the budgets that the changed `counters` belong to.
-    fn for_counters(&self, counters: &Changed) -> BTreeMap<Budget, SharedLease> {
+    /// Returns the leases of the budgets that the `changed` keys belong to.
+    fn for_keys(&self, changed: &Changed) -> BTreeMap<Budget, SharedLease> {
         let all = self.all.lock();
-        let Changed::Keys(keys) = counters else {
+        let Changed::Keys(keys) = changed else {
             return all.clone();
         };
+        // A changed key is either a stock's own key, or a budget's key followed by `#` and more.
+        let owners = keys.keys().flat_map(|key| {
+            let end = key.iter().rposition(|byte| *byte == b'#');
+            [Some(key.as_bytes()), end.map(|end| &key[..end])]
+        });
         let mut found = BTreeMap::new();
-        for key in keys.keys() {
-            let Some(end) = key.iter().rposition(|byte| *byte == b'#') else {
-                continue;
-            };
+        for key in owners.flatten() {
             let first = Budget {
-                key: key[..end].to_vec(),
+                key: key.to_vec(),
                 supply: Supply::Stock,
             };
             let candidates = all.range(&first..);
@@ -79,12 +89,20 @@ impl BudgetLeases {
 }
 
 /// The next step of a `spend` call.
-pub(crate) enum SpendStep {
-    Done,
+pub(crate) enum SpendStep<T> {
+    Done(T),
     /// Wait for peers to respond, or until this time.
     Wait(Time),
     /// Do a quorum read, because another node may have just counted the budget's units.
     QuorumRead,
+}
+
+/// The claim that a `spend` call is waiting for.
+pub(crate) struct AwaitedClaim {
+    /// The number of finished claims once this one has finished.
+    number: u64,
+    /// The size of the order that started the claim, which may be another caller's.
+    units: u64,
 }
 
 impl Inner {
@@ -98,16 +116,76 @@ impl Inner {
         let due = &self.leases.due;
         self.subscribers
             .register_prefix(counter_prefix(budget), Arc::clone(due));
+        if budget.supply == Supply::Stock {
+            // A count waits until the lease has noticed the new period.
+            self.subscribers
+                .register_key(Name::new(&budget.key), Arc::clone(due));
+        }
         // Wake the lease task, which sleeps while there are no leases.
         DirtyKeys::notify(due.due.lock());
         lease
     }
 
-    /// Spends `units` from the local lease. Returns false if it has too few.
+    /// Spends `units` from the local lease. If it has too few, requests a claim and returns false.
     pub(crate) fn try_spend(&self, budget: &Budget, units: u64) -> bool {
+        self.spend_locally(budget, units).unwrap_or_else(|| {
+            let lease = self.lease(budget);
+            let mut lease = lease.lock();
+            let (now, replica) = (self.now(), self.replica.read());
+            let missing = units.saturating_sub(lease.units(&replica, now));
+            // Leave other nodes' leases alone. With no caller waiting for the last units, the nodes
+            // would keep taking them from each other before anyone spends them.
+            let fits = budget
+                .left(&replica, now)
+                .is_none_or(|left| left >= missing);
+            drop(replica);
+            if fits {
+                self.request(&mut lease, units, units);
+            }
+            false
+        })
+    }
+
+    /// Spends `units` from the local lease, or refuses them. Returns `None` if that takes a claim.
+    pub(crate) fn spend_locally(&self, budget: &Budget, units: u64) -> Option<bool> {
         let lease = self.lease(budget);
         let mut lease = lease.lock();
-        !self.leases.is_closed() && self.take(&mut lease, units)
+        let spend: Take<bool> =
+            |lease, replica, now, units| lease.spend(replica, now, units).then_some(true);
+        self.take(&mut lease, units, spend).or_else(|| {
+            let is_refused = lease.refuses(&self.replica.read(), self.now(), units);
+            is_refused.then_some(false)
+        })
+    }
+
+    /// Makes the lease task start a claim, if one can succeed. See [`Lease::request`].
+    pub(crate) fn request(&self, lease: &mut Lease, needed: u64, wanted: u64) -> bool {
+        let now = self.now();
+        if self.check_memory(now).is_err() {
+            return false;
+        }
+        let replica = self.replica.read();
+        let is_requested = !replica.is_reader()
+            && !self.lacks_majority(&replica, now)
+            && !lease.refuses(&replica, now, needed)
+            && lease.units(&replica, now) < wanted
+            && lease.request(needed, wanted);
+        if is_requested {
+            self.leases.schedule(lease.budget());
+        }
+        is_requested
+    }
+
+    /// Returns the units of `reservation`, which was taken from `lease`.
+    pub(crate) fn refund(
+        &self,
+        lease: &Mutex<Lease>,
+        reservation: &mut Reservation,
+    ) -> Result<(), UpdateError> {
+        let (mut lease, mut replica) = (lease.lock(), self.replica.write());
+        let refunded = lease.refund(&mut replica, self.now(), wall(), reservation);
+        self.wake_after(&replica);
+        refunded
     }
 
     /// Returns the lease for `budget`, if this node has one.
@@ -135,13 +213,16 @@ impl Inner {
 
     /// Takes `units` from the lease if it has enough. Schedules a refill when it runs low, so that
     /// callers needn't wait for one.
-    fn take(&self, lease: &mut Lease, units: u64) -> bool {
-        let now = self.now();
-        let has = lease.spend(&self.replica.read(), now, units);
-        if has && lease.runs_low(now) {
-            self.leases.due.set(&counter_prefix(lease.budget()), 1);
+    pub(crate) fn take<T>(&self, lease: &mut Lease, units: u64, take: Take<T>) -> Option<T> {
+        if self.leases.is_closed() {
+            return None;
         }
-        has
+        let now = self.now();
+        let taken = take(lease, &self.replica.read(), now, units)?;
+        if lease.runs_low(now) {
+            self.leases.schedule(lease.budget());
+        }
+        Some(taken)
     }
 
     /// Returns whether too many members are down to reach a majority.
@@ -155,20 +236,21 @@ impl Inner {
         nodes.saturating_sub(down) < Consistency::majority().needed(nodes)
     }
 
-    /// Spends from the lease, or claims more units. `claim` tracks the sequence number of the claim
-    /// made for this call.
-    pub(crate) fn spend_or_claim(
+    /// Takes `units` from the lease, or claims more. `claim` tracks the claim that this call is
+    /// waiting for.
+    pub(crate) fn spend_or_claim<T>(
         &self,
         lease: &Mutex<Lease>,
         units: u64,
-        claim: &mut Option<u64>,
-    ) -> Result<SpendStep, SpendError> {
+        take: Take<T>,
+        claim: &mut Option<AwaitedClaim>,
+    ) -> Result<SpendStep<T>, SpendError> {
         let mut lease = lease.lock();
         if self.leases.is_closed() || self.is_stopped() {
             return Err(StoreError::Stopped.into());
         }
-        if self.take(&mut lease, units) {
-            return Ok(SpendStep::Done);
+        if let Some(taken) = self.take(&mut lease, units, take) {
+            return Ok(SpendStep::Done(taken));
         }
         let mut replica = self.replica.write();
         let now = self.now();
@@ -176,42 +258,53 @@ impl Inner {
         // startup.
         replica.set_wall(now, wall());
         lease.poll(&mut replica, now, wall())?;
+        self.wake_after(&replica);
         let budget = lease.budget().clone();
         let spent = |replica: &Replica| SpendError::Spent {
             until: budget
                 .ends_in(replica, now)
                 .map(|ends| wall_clock::now() + ends),
         };
-        let (ended, how) = lease.ended();
-        if claim.take_if(|number| ended >= *number).is_some() {
-            match how {
-                Some(ClaimOutcome::Short) => return Err(spent(&replica)),
-                Some(ClaimOutcome::CutOff) => return Err(SpendError::CutOff),
-                _ => {}
+        loop {
+            if let Some(taken) = take(&mut lease, &replica, now, units) {
+                return Ok(SpendStep::Done(taken));
             }
-        }
-        if claim.is_none() && !lease.spend(&replica, now, units) {
+            let (ended, how) = lease.ended();
+            if let Some(awaited) = claim.take_if(|awaited| ended >= awaited.number) {
+                // The failure of a larger order, or of a later one, says nothing about this one.
+                let is_conclusive = ended == awaited.number && awaited.units <= units;
+                match how {
+                    Some(ClaimOutcome::Short) if is_conclusive => return Err(spent(&replica)),
+                    Some(ClaimOutcome::CutOff) => return Err(SpendError::CutOff),
+                    _ => {}
+                }
+            }
+            if claim.is_some() {
+                let due = lease.poll_timeout().unwrap_or(now + LEASE_POLL_INTERVAL);
+                return Ok(SpendStep::Wait(due));
+            }
+            if lease.refuses(&replica, now, units) {
+                return Err(spent(&replica));
+            }
             self.check_memory(now)?;
             if self.lacks_majority(&replica, now) {
                 return Err(SpendError::CutOff);
             }
+            let claimed_for = lease.claimed_for().unwrap_or(units);
             if !lease.claim(&mut replica, now, wall(), units)? {
                 let left = budget.left(&replica, now);
                 return left.map_or(Ok(SpendStep::QuorumRead), |_| Err(spent(&replica)));
             }
             self.wake_after(&replica);
-            *claim = Some(ended + 1);
-            if !lease.spend(&replica, now, units) {
-                return Ok(SpendStep::Wait(
-                    lease.poll_timeout().unwrap_or(now + LEASE_POLL_INTERVAL),
-                ));
+            if lease.is_claiming() {
+                // The lease task completes the claim if the caller gives up.
+                self.leases.schedule(&budget);
             }
-        } else if claim.is_some() {
-            return Ok(SpendStep::Wait(
-                lease.poll_timeout().unwrap_or(now + LEASE_POLL_INTERVAL),
-            ));
+            *claim = Some(AwaitedClaim {
+                number: ended + 1,
+                units: claimed_for,
+            });
         }
-        Ok(SpendStep::Done)
     }
 
     /// Returns the leased units to every budget that matches the predicate `matches`.
@@ -251,15 +344,24 @@ impl Inner {
             return Ok(None);
         }
         let (now, mut replica) = (self.now(), self.replica.write());
+        replica.set_wall(now, wall());
+        let (ended, _) = lease.ended();
         lease.poll(&mut replica, now, wall())?;
         self.wake_after(&replica);
+        if lease.is_claiming() {
+            // A majority read is not a write, so `wake_after` may not notice it.
+            self.driver.wake();
+        } else if lease.ended().0 != ended && lease.units(&replica, now) == 0 {
+            // A claim can end without input from a peer, and its callers would not wake up.
+            self.progress.notify_waiters();
+        }
         Ok(lease.poll_timeout().filter(|_| lease.is_claiming()))
     }
 
     /// Drops empty leases, unless a caller is about to spend from them.
     fn drop_empty_leases(&self) {
         self.leases.all.lock().retain(|budget, lease| {
-            let is_used = Arc::strong_count(lease) > 1 || !lease.lock().is_empty();
+            let is_used = Arc::strong_count(lease) > 1 || !lease.lock().is_unused();
             if !is_used {
                 self.unwatch_budget(budget);
             }
@@ -270,6 +372,10 @@ impl Inner {
     fn unwatch_budget(&self, budget: &Budget) {
         self.subscribers
             .remove_from_prefix(&counter_prefix(budget), &self.leases.due);
+        if budget.supply == Supply::Stock {
+            self.subscribers
+                .remove_from_key(&budget.key, &self.leases.due);
+        }
     }
 }
 
@@ -282,7 +388,7 @@ pub(crate) async fn maintain_leases(store: Arc<Inner>) {
         let mut progress = std::pin::pin!(store.progress.notified());
         progress.as_mut().enable();
         let mut due = std::mem::take(&mut claiming);
-        due.extend(leases.for_counters(&leases.due.take()));
+        due.extend(leases.for_keys(&leases.due.take()));
         let now = store.now();
         if now >= next_check {
             next_check = now + LEASE_POLL_INTERVAL;

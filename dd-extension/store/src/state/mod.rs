@@ -18,12 +18,13 @@ use crdt_core::kernel::{Node, NodeRef};
 use crdt_core::{Name, ReplicaId, Shape};
 use dd_gossip::{FedReader, Member, NodeId, Replica, StaleViews, Time, View};
 use parking_lot::{Mutex, RwLock};
+use tokio::runtime::{EnterGuard, Handle};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use crate::cluster::certificate::Certificate;
 use crate::state::backpressure::WriteBackpressure;
-use crate::state::barriers::Barriers;
+use crate::state::barriers::{Barriers, Timer};
 use crate::state::diagnostics::{Contribution, Diagnostics};
 use crate::state::disk::Disk;
 use crate::state::leases::BudgetLeases;
@@ -84,6 +85,8 @@ pub(crate) struct Inner {
     /// Persistence state, if the node has a data directory.
     pub(crate) disk: Option<Arc<Disk>>,
     pub(crate) memory: Memory,
+    /// The runtime that started the store.
+    runtime: Option<Handle>,
     /// The instant from which the replica's [`Time`] is measured.
     started: Instant,
 }
@@ -168,6 +171,7 @@ impl Inner {
             diagnostics: Diagnostics::default(),
             disk,
             memory,
+            runtime: Handle::try_current().ok(),
             started,
         }
     }
@@ -200,6 +204,21 @@ impl Inner {
             .sleeps_until
             .store(nanos(due), Ordering::Relaxed);
         due
+    }
+
+    /// Makes the driver notify [`progress`](Self::progress) at `due`, unless the timer is dropped.
+    /// Unlike tokio's timers, this works for a caller on any executor.
+    pub(crate) fn notify_at(&self, due: Time) -> Timer<'_> {
+        let timer = Timer::new(&self.barriers.deadlines, due);
+        self.driver.wake();
+        timer
+    }
+
+    /// Runs `start` in the store's runtime, so that it can create a timer or a blocking task for a
+    /// caller on any executor.
+    pub(crate) fn in_runtime<R>(&self, start: impl FnOnce() -> R) -> R {
+        let _entered: Option<EnterGuard<'_>> = self.runtime.as_ref().map(Handle::enter);
+        start()
     }
 
     /// Records that the driver is awake.

@@ -131,6 +131,7 @@ fn as_json(status: &StoreStatus) -> Value {
         "subscriptions": status.subscriptions,
         "subscriptions_behind": status.subscriptions_behind,
         "conflicts": status.conflicts,
+        "stocks": status.stocks,
         "records": {
             "kept": replica.records,
             "awaited": awaited,

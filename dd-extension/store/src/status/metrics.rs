@@ -24,6 +24,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
+use crate::status::stocks::total_units;
 use crate::{CertificateState, ProblemKind, Store, StoreStatus};
 
 /// Member states that are reported even when their count is zero.
@@ -92,6 +93,7 @@ impl Collector for StoreMetrics {
             families.tombstones(&status);
             families.traffic(&status);
             families.callers(&status);
+            families.stocks(&status);
             families.disk(&status);
             families.faults(&status);
             families.redis(store);
@@ -435,6 +437,25 @@ impl Families {
             "dd_subscriptions_behind",
             "Subscriptions with changes that the application has not consumed yet",
             [([], behind as u64)],
+        );
+    }
+
+    fn stocks(&mut self, status: &StoreStatus) {
+        let stocks = &status.stocks;
+        self.gauge(
+            "dd_stocks_uncounted",
+            "Stocks that cannot be spent until a count completes",
+            [([], stocks.uncounted.len() as u64)],
+        );
+        self.gauge(
+            "dd_stock_units_written_off",
+            "Units of stocks that processes held when they crashed, at most",
+            [([], total_units(&stocks.written_off))],
+        );
+        self.gauge(
+            "dd_stock_units_unreachable",
+            "Units of stocks that unreachable nodes hold, at most",
+            [([], total_units(&stocks.unreachable))],
         );
     }
 

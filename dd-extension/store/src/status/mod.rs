@@ -8,6 +8,7 @@ pub(crate) mod profile;
 #[cfg(feature = "status-page")]
 #[doc(hidden)]
 pub mod show;
+pub(crate) mod stocks;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -30,6 +31,7 @@ use crate::state::memory::resident::{is_near_ceiling, resident};
 use crate::state::{Inner, MAX_CONFLICTS};
 use crate::status::problems::Problem;
 use crate::status::profile::NodeProfile;
+use crate::status::stocks::StockStatus;
 use crate::wall_clock::wall;
 
 /// Replication lag at which a region counts as late. A shorter lag may only mean that the member we
@@ -71,6 +73,7 @@ const MAX_PREFIXES: usize = 32;
 /// | `memory_in_use_bytes`, `memory_limit_bytes` | the size of the stored data, and its [limit](crate::MaxMemory), null without one |
 /// | `memory_bytes`, `memory_ceiling_bytes` | the resident memory of this process, null where the system does not say, and its ceiling, null without one |
 /// | `out_of_memory` | members that have none left |
+/// | `stocks` | keys of `uncounted` stocks, and pairs of key and units that are `written_off` or `unreachable`: [`StockStatus`] |
 /// | `barriers` | of those that have ended how many were `reached` and `missed`, and how long all waited (`waited_ms`) |
 /// | `records` | tombstones: `kept`, `awaited` by node, `awaited_of_counters`, `forgotten` |
 /// | `traffic`, `transport`, `sessions`, `frames_refused`, `scrubs`, `sealed` | counts since the start |
@@ -133,6 +136,8 @@ pub struct StoreStatus {
     /// Number of refusals since startup. Repeats count once, and unanswered connection attempts
     /// don't count.
     pub refusal_count: u64,
+    /// Stocks that are uncounted, or have units that cannot be sold.
+    pub stocks: StockStatus,
     /// Statistics for calls that wait for other nodes.
     pub barriers: BarrierCounts,
     /// Total time that writers have [waited for room](Store::wait_for_room) since startup.
@@ -251,6 +256,7 @@ impl StoreStatus {
             .collect();
         let count_awaited = replica.defer_tombstones_awaited(store.now());
         let expired_values_kept = replica.expired_values_kept();
+        let stocks = StockStatus::of(&replica, store.now());
         let disk = DiskStatus::of(store, &replica);
         let profiles = NodeProfile::all(store, &replica);
         let out_of_memory = replica.out_of_memory().cloned().collect();
@@ -293,6 +299,7 @@ impl StoreStatus {
             subscriptions: store.subscribers.len(),
             subscriptions_behind: store.subscribers.behind(),
             conflicts,
+            stocks,
             refusals,
             refused_at,
             is_memory_critical: memory

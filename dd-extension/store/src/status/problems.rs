@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 use dd_gossip::{ExpiredValuesKept, Member, MemberState, NOBODY_ANSWERED, NodeId, Region};
 
 use crate::status::is_late;
+use crate::status::stocks::total_units;
 use crate::{Agreement, CertificateState, StoreStatus};
 
 /// How long a refusal is listed after it was reported. A persistent refusal is reported only once,
@@ -103,6 +104,10 @@ pub enum ProblemKind {
     TooManyNodes,
     /// A data file of this node was set aside, and may hold writes that the store lacks.
     SetAside,
+    /// A stock cannot be spent until it is counted.
+    StockUncounted,
+    /// A crashed process held units of a stock, which only a count recovers.
+    UnitsWrittenOff,
     /// A key has values of several types.
     TypeConflict,
     /// This node hasn't finished its initial catch-up.
@@ -120,7 +125,7 @@ pub enum ProblemKind {
 
 impl ProblemKind {
     #[cfg(feature = "metrics")]
-    pub(crate) const ALL: [Self; 30] = [
+    pub(crate) const ALL: [Self; 32] = [
         Self::Diverged,
         Self::NoSource,
         Self::CutOff,
@@ -145,6 +150,8 @@ impl ProblemKind {
         Self::Reset,
         Self::TooManyNodes,
         Self::SetAside,
+        Self::StockUncounted,
+        Self::UnitsWrittenOff,
         Self::TypeConflict,
         Self::CatchingUp,
         Self::StoodStill,
@@ -227,6 +234,7 @@ impl StoreStatus {
             found: Vec::new(),
         };
         diagnosis.check_data();
+        diagnosis.check_stocks();
         diagnosis.check_members();
         diagnosis.check_clocks();
         diagnosis.check_resources();
@@ -312,6 +320,28 @@ impl<'s> Diagnosis<'s> {
             let remedy =
                 "Applications disagree about its type: fix one of them, then delete the key";
             self.report(ProblemKind::TypeConflict, text, remedy);
+        }
+    }
+
+    fn check_stocks(&mut self) {
+        let stocks = &self.status.stocks;
+        let subject = |first: &str, count: usize| match count - 1 {
+            0 => format!("the stock {first:?}"),
+            more => format!("the stock {first:?} and {more} more"),
+        };
+        if let Some(first) = stocks.uncounted.first() {
+            let subject = subject(first, stocks.uncounted.len());
+            let text = format!("{subject} cannot be sold until a count completes");
+            let remedy = "Unless a count is running, call `count` in the application";
+            self.report(ProblemKind::StockUncounted, text, remedy);
+        }
+        if let Some((first, _)) = stocks.written_off.first() {
+            let subject = subject(first, stocks.written_off.len());
+            let units = total_units(&stocks.written_off);
+            let text = format!("up to {units} units of {subject} were written off");
+            let remedy = "A process ended while it held them. Call `count` in the application to \
+                put the unsold ones back on sale";
+            self.report(ProblemKind::UnitsWrittenOff, text, remedy);
         }
     }
 

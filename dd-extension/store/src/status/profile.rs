@@ -151,14 +151,14 @@ impl Store {
         if self.ready().await.is_err() {
             return;
         }
-        sleep(FIRST_PUBLISH_DELAY).await;
+        self.inner.in_runtime(|| sleep(FIRST_PUBLISH_DELAY)).await;
         while !self.inner.is_stopped() {
             let permit = self.by_bytes().write_permit().await;
             if let Err(error) = self.publish_profile_now() {
                 log!(debug, %error, "failed to publish this node's profile");
             }
             drop(permit);
-            sleep(PUBLISH_INTERVAL).await;
+            self.inner.in_runtime(|| sleep(PUBLISH_INTERVAL)).await;
         }
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crdt_core::{Context, holds};
+use crdt_core::{Context, ReplicaId, holds};
 
 use crate::NodeId;
 use crate::config::Config;
@@ -17,6 +17,17 @@ use crate::time::Time;
 /// How long each live member waits for its predecessor to make a deletion that any member could
 /// make. Also sets the pace of checks for more data to delete.
 pub(crate) const DELETION_STAGGER: Duration = Duration::from_secs(1);
+
+/// Whether the process behind a replica ID is still running.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Liveness<'a> {
+    /// It is this process, or a connected one.
+    Up(&'a NodeId),
+    /// Its node is not connected, but is a member or may return.
+    Unreachable(&'a NodeId),
+    /// Its node has restarted, been reset or left for good.
+    Ended,
+}
 
 impl Peers {
     /// Returns the members that count towards majorities, excluding this node.
@@ -137,6 +148,27 @@ impl Replica {
     /// Returns `true` if any removed node may still return.
     pub fn may_anybody_return(&self) -> bool {
         self.peers.values().any(|peer| peer.may_return)
+    }
+
+    /// Returns what is known about the process that writes as `replica`.
+    pub(crate) fn liveness(&self, replica: ReplicaId) -> Liveness<'_> {
+        if replica == self.config.replica {
+            return Liveness::Up(&self.config.node);
+        }
+        let mut liveness = Liveness::Ended;
+        for peer in self.peers.values() {
+            if peer
+                .process
+                .as_ref()
+                .is_some_and(|it| it.replica == replica)
+            {
+                return Liveness::Up(&peer.node);
+            }
+            if peer.is_absent() && peer.node.hashed() == replica.node() {
+                liveness = Liveness::Unreachable(&peer.node);
+            }
+        }
+        liveness
     }
 
     /// Returns true if the connected members that have reported having all of `events` form a

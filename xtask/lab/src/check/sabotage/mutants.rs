@@ -127,6 +127,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("lease-ends-with-period", "a lease is valid only in its period", Test("dd-gossip", "a_count_voids_the_leases_of_other_nodes")),
     rule("reset-drops-leases", "a replica reset drops all leases", Test("dd-gossip", "reset_replica_loses_its_lease")),
     rule("memory-gap-closes-period", "nothing is claimed from a period that began before the cluster lost its state", Test("dd-gossip", "stock_needs_a_recount_after_a_majority_loses_its_state")),
+    rule("concurrent-counts-close-stock", "two counts that did not see each other leave the stock uncounted", Test("dd-gossip", "counts_that_did_not_see_each_other_leave_the_stock_uncounted")),
     rule("recount-waits-for-all-members", "a recount waits until every member knows of the new period", Test("dd-gossip", "count_waits_for_partitioned_and_removed_members")),
     rule("removed-node-may-spend-lease", "a removed node may still spend its lease", Test("dd-gossip", "count_waits_for_partitioned_and_removed_members")),
     rule("late-events-need-sender-confirmation", "an event that arrived during a range comparison stays live only if the sender sends it", Test("dd-gossip", "removed_event_arriving_during_a_reconciliation_does_not_survive")),

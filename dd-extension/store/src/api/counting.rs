@@ -1,0 +1,373 @@
+//! Creating, counting and removing stocks, and reopening rate limits.
+//!
+//! A count has these steps:
+//!
+//! 1. Close the stock, and wait until every member knows. No node spends from then on.
+//! 2. Read from every member. This shows concurrent counts, and which nodes hold permits.
+//! 3. Wait until those nodes report that their permits are finished.
+//! 4. Ask the application what is left, and open a new period with that many units.
+
+use std::convert::Infallible;
+use std::future::Future;
+use std::time::Duration;
+
+use dd_gossip::{Budget, Consistency, Count, CountError, NodeId, Replica, StockState, Supply};
+
+use crate::api::Store;
+use crate::api::budgets::OpenBudgets;
+use crate::api::quorum::BarrierError;
+use crate::error::{PersistError, StoreError, listed};
+use crate::wall_clock::wall;
+
+/// Interval at which a count checks for permits that were finished on this node.
+const PERMIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The reason why creating, counting, reopening or removing a budget failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum CountBudgetError {
+    /// Too few members responded, or the store has stopped. A count needs all members, because each
+    /// may still be spending its leased units.
+    #[error("too few members responded: start the members that are down, or remove them. {0}")]
+    Members(#[from] BarrierError),
+    /// A removed node may still return, having spent units in the meantime.
+    #[error(
+        "a removed node may still be running and spending its leased units: count after it has \
+         left, or one day after its removal"
+    )]
+    Removed,
+    /// The count was superseded, or the store rejected the write.
+    #[error(transparent)]
+    Count(#[from] CountError),
+    /// [Permits](crate::Permit) were not finished within
+    /// [`StoreConfig::deadline`](crate::StoreConfig::deadline).
+    #[error(
+        "permits on {} were not committed or cancelled in time: count again, and do not hold a \
+         permit while counting",
+        listed(.nodes)
+    )]
+    Permits {
+        /// The nodes that have unfinished permits.
+        nodes: Vec<NodeId>,
+    },
+}
+
+/// The reason why [`OpenBudgets::try_count`] failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TryCountError<E> {
+    /// The closure returned an error.
+    #[error(transparent)]
+    Closure(E),
+    /// The count failed for another reason.
+    #[error(transparent)]
+    Count(#[from] CountBudgetError),
+}
+
+impl OpenBudgets {
+    /// Creates the stock `name` with `units`, unless it exists. Returns whether this call wrote it.
+    ///
+    /// It is safe to call this on every node at every start. It never changes an existing stock,
+    /// even one that is sold out or must be counted, and does not wait if this node has the stock.
+    /// Concurrent calls create one stock with the `units` of one of them, and may all return
+    /// `true`. Rate limits need not be created. Cancel-safe.
+    ///
+    /// A cluster that has lost all its data creates the stock again, so give the nodes data
+    /// directories.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`CountBudgetError`] if no majority responds, or the store rejects the write.
+    pub async fn create(&self, name: &str, units: u64) -> Result<bool, CountBudgetError> {
+        let (handle, budget) = (&self.store, self.budget(name));
+        let store = &handle.inner;
+        handle.check().map_err(BarrierError::from)?;
+        let is_missing = |replica: &Replica| budget.stock_state(replica) == StockState::Missing;
+        if budget.supply != Supply::Stock || !handle.with_replica(|it| is_missing(it)).await {
+            return Ok(false);
+        }
+        handle.refreshed(Consistency::majority()).await?;
+        // In a new cluster, a member that gains its vote after the stock was created would take
+        // that for a loss of state, and close the stock. So wait for all members if they are up.
+        let down = store
+            .membership
+            .log
+            .lock()
+            .down_for(store.now(), Duration::ZERO);
+        if down == 0 && handle.with_replica(|it| is_missing(it)).await {
+            match handle.refreshed(Consistency::All).await {
+                Ok(()) | Err(BarrierError::TimedOut { .. }) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        let create = |replica: &mut Replica| budget.create(replica, store.now(), wall(), units);
+        if !handle
+            .with_replica(create)
+            .await
+            .map_err(CountError::from)?
+        {
+            return Ok(false);
+        }
+        // A stock that a power failure erased would be created again, with all its units.
+        match handle.persisted().await {
+            Ok(()) | Err(PersistError::NoFolder) => {}
+            Err(error) => log!(warn, %error, "failed to write a new stock to disk"),
+        }
+        handle.confirmed(Consistency::majority()).await?;
+        Ok(true)
+    }
+
+    /// Sets the remaining units of a stock from your own records.
+    ///
+    /// Count after losing a node that had leased units, after a restore, or on
+    /// [`SpendError::Uncounted`](crate::SpendError::Uncounted). To set up a stock at startup, use
+    /// [`create`](Self::create) instead.
+    ///
+    /// This first stops all spending, and waits for the [permits](crate::Permit) of every node. It
+    /// then calls `left`, which returns the remaining units. Sales made with
+    /// [`spend`](Self::spend) have no permit, so `left` must wait for those itself.
+    ///
+    /// For a rate limit that is closed after a loss of state, this reopens `name` with at most
+    /// `left` units in the current window. A rate limit that is open stays as it is.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`CountBudgetError`] if the count fails. Members that are down, and removed
+    /// members that may still be spending, are detected before anything changes. After a later
+    /// failure, a stock that was on sale is reopened with the units that it had, provided that a
+    /// majority responds and no other count has started. Otherwise it must be counted again.
+    pub async fn count<F: Future<Output = u64>>(
+        &self,
+        name: &str,
+        left: impl FnOnce() -> F,
+    ) -> Result<(), CountBudgetError> {
+        let left = || async { Ok::<_, Infallible>(left().await) };
+        self.try_count(name, left)
+            .await
+            .map_err(|error| match error {
+                TryCountError::Count(error) => error,
+                TryCountError::Closure(never) => match never {},
+            })
+    }
+
+    /// Like [`count`](Self::count), but `left` can fail. The stock is then reopened with the units
+    /// that it had. The same happens if `left` panics, or the call is cancelled while `left` runs.
+    ///
+    /// # Errors
+    ///
+    /// Returns the closure's error, or fails like [`count`](Self::count).
+    pub async fn try_count<E, F: Future<Output = Result<u64, E>>>(
+        &self,
+        name: &str,
+        left: impl FnOnce() -> F,
+    ) -> Result<(), TryCountError<E>> {
+        let (handle, budget) = (&self.store, self.budget(name));
+        let store = &handle.inner;
+        if budget.supply != Supply::Stock {
+            let units = left().await.map_err(TryCountError::Closure)?;
+            let reopen = |replica: &mut Replica| {
+                replica.set_wall(store.now(), wall());
+                Ok(budget.reopen(replica, store.now(), wall(), units)?)
+            };
+            return Ok(handle.write_to_majority(reopen).await?);
+        }
+        let counting = CountGuard::close(handle, budget).await?;
+        let units = match left().await {
+            Ok(units) => units,
+            Err(error) => {
+                counting.abandon().await;
+                return Err(TryCountError::Closure(error));
+            }
+        };
+        let fill =
+            |count: Count, replica: &mut Replica| count.fill(replica, store.now(), wall(), units);
+        Ok(counting.complete(fill).await?)
+    }
+
+    /// Deletes a finished stock from all nodes, after waiting for its permits like
+    /// [`count`](Self::count). Does nothing for a rate limit, whose counters expire.
+    ///
+    /// A later [`create`](Self::create) puts the stock on sale again, so remove that call first.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`count`](Self::count).
+    pub async fn remove(&self, name: &str) -> Result<(), CountBudgetError> {
+        let (handle, budget) = (&self.store, self.budget(name));
+        if budget.supply != Supply::Stock {
+            return Ok(());
+        }
+        let counting = CountGuard::close(handle, budget).await?;
+        let remove =
+            |count: Count, replica: &mut Replica| count.remove(replica, handle.inner.now(), wall());
+        counting.complete(remove).await
+    }
+
+    /// Reopens all rate limits under this group's prefix, on all nodes, after they were closed
+    /// because a majority lost its state. Calls that the cluster has forgotten can be granted
+    /// again. Does nothing for stocks, which must be [counted](Self::count).
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`CountBudgetError`] if no majority responds, or the store rejects the write.
+    pub async fn reopen(&self) -> Result<(), CountBudgetError> {
+        let (handle, group) = (&self.store, self.budget(""));
+        if group.supply == Supply::Stock {
+            return Ok(());
+        }
+        let reopen = |replica: &mut Replica| {
+            Ok(Budget::reopen_all(replica, handle.inner.now(), &group.key)?)
+        };
+        handle.write_to_majority(reopen).await
+    }
+}
+
+impl Store {
+    /// Runs `run` on the replica once no long operation holds it.
+    async fn with_replica<R>(&self, run: impl FnOnce(&mut Replica) -> R) -> R {
+        let _permit = self.inner.write_permits.read().await;
+        let mut replica = self.inner.replica.write();
+        let result = run(&mut replica);
+        self.inner.wake_after(&replica);
+        result
+    }
+
+    /// Runs `write` after a majority read, and waits until a majority has its changes.
+    async fn write_to_majority(
+        &self,
+        write: impl FnOnce(&mut Replica) -> Result<(), CountError>,
+    ) -> Result<(), CountBudgetError> {
+        self.refreshed(Consistency::majority()).await?;
+        self.with_replica(write).await?;
+        Ok(self.confirmed(Consistency::majority()).await?)
+    }
+}
+
+/// A count in progress. Dropping it abandons the count.
+struct CountGuard<'s> {
+    store: &'s Store,
+    count: Option<Count>,
+    /// Whether this node has seen every claim of the closed period, so that it may reopen it.
+    has_all_claims: bool,
+}
+
+impl<'s> CountGuard<'s> {
+    /// Closes the stock, and waits until no node can spend from it or has a permit for it.
+    async fn close(handle: &'s Store, budget: Budget) -> Result<Self, CountBudgetError> {
+        // Check first that all members respond, so that an absent one does not interrupt spending.
+        handle.refreshed(Consistency::All).await?;
+        let begin = |replica: &mut Replica| match Count::awaits_removed(replica, &budget) {
+            true => Err(CountBudgetError::Removed),
+            false => Ok(Count::begin(replica, handle.inner.now(), wall(), budget)?),
+        };
+        let mut guard = Self {
+            store: handle,
+            count: Some(handle.with_replica(begin).await?),
+            has_all_claims: false,
+        };
+        match guard.drain().await {
+            Ok(()) => Ok(guard),
+            Err(error) => {
+                guard.abandon().await;
+                Err(error)
+            }
+        }
+    }
+
+    async fn drain(&mut self) -> Result<(), CountBudgetError> {
+        let (handle, Some(count)) = (self.store, &self.count) else {
+            return Ok(());
+        };
+        if !handle.wait_until(|replica| count.is_known(replica)).await? {
+            // The barrier's error identifies the missing members.
+            handle.confirmed(Consistency::All).await?;
+            return Err(CountBudgetError::Removed);
+        }
+        handle.refreshed(Consistency::All).await?;
+        self.has_all_claims = true;
+        let (mut checked, mut nodes) = (Ok(()), Vec::new());
+        let is_over = |replica: &Replica| {
+            (checked, nodes) = (count.check(replica), count.awaited_nodes(replica));
+            checked.is_err() || nodes.is_empty()
+        };
+        match handle.wait_until(is_over).await? {
+            true => Ok(checked?),
+            false => Err(CountBudgetError::Permits { nodes }),
+        }
+    }
+
+    async fn complete(
+        mut self,
+        complete: impl FnOnce(Count, &mut Replica) -> Result<(), CountError>,
+    ) -> Result<(), CountBudgetError> {
+        let handle = self.store;
+        let complete = |replica: &mut Replica| {
+            let count = self.count.take();
+            count.map_or(Ok(()), |count| complete(count, replica))
+        };
+        handle.with_replica(complete).await?;
+        // Once a majority has the new state, a spend on any node will find it.
+        Ok(handle.confirmed(Consistency::majority()).await?)
+    }
+
+    /// Reopens the stock if possible. The caller reports the error that ended the count.
+    async fn abandon(mut self) {
+        let handle = self.store;
+        let reopened = async move {
+            if !self.has_all_claims {
+                handle.confirmed(Consistency::majority()).await?;
+                handle.refreshed(Consistency::majority()).await?;
+                self.has_all_claims = true;
+            }
+            let permit = handle.inner.write_permits.read().await;
+            drop(self);
+            drop(permit);
+            handle.confirmed(Consistency::majority()).await
+        };
+        if let Err(error) = reopened.await {
+            log!(warn, %error, "a stock may stay closed after a failed count; count it again");
+        }
+    }
+}
+
+impl Drop for CountGuard<'_> {
+    fn drop(&mut self) {
+        let Some(count) = self.count.take() else {
+            return;
+        };
+        let store = &self.store.inner;
+        let mut replica = store.replica.write();
+        if !self.has_all_claims {
+            return count.end(&mut replica);
+        }
+        if let Err(error) = count.reopen(&mut replica, store.now(), wall()) {
+            log!(warn, %error, "failed to reopen a stock after a failed count; count it again");
+        }
+        store.wake_after(&replica);
+    }
+}
+
+impl Store {
+    /// Waits until `is_done` holds for the replica. Returns `false` if the barrier timeout passes.
+    async fn wait_until(
+        &self,
+        mut is_done: impl FnMut(&Replica) -> bool,
+    ) -> Result<bool, BarrierError> {
+        let store = &self.inner;
+        let deadline = store.now() + store.barriers.timeout;
+        loop {
+            let mut progress = std::pin::pin!(store.progress.notified());
+            progress.as_mut().enable();
+            if store.is_stopped() {
+                return Err(StoreError::Stopped.into());
+            }
+            if self.with_replica(|replica| is_done(replica)).await {
+                return Ok(true);
+            }
+            if store.now() >= deadline {
+                return Ok(false);
+            }
+            let _timer = store.notify_at(store.now() + PERMIT_POLL_INTERVAL);
+            progress.await;
+        }
+    }
+}

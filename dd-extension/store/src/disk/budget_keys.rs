@@ -1,0 +1,45 @@
+//! Keeps restores and reverts away from the keys of budgets. An earlier value of such a key would
+//! put units back on sale that have been spent since.
+
+use std::sync::atomic::Ordering;
+
+use dd_gossip::{Restored, is_budget_key};
+
+use crate::api::Store;
+use crate::key::text::key_text;
+use crate::wall_clock::wall;
+
+impl Store {
+    /// Returns how many budget keys this process has skipped in restores, reverts and their dry
+    /// runs.
+    #[doc(hidden)]
+    pub fn skipped_budget_keys(&self) -> u64 {
+        self.inner
+            .diagnostics
+            .skipped_budget_keys
+            .load(Ordering::Relaxed)
+    }
+
+    /// Removes the `keys` that belong to a budget, either now or in `restored`, and reports them.
+    pub(super) fn without_budget_keys<'k>(
+        &self,
+        restored: &Restored,
+        keys: Vec<&'k [u8]>,
+    ) -> Vec<&'k [u8]> {
+        let (wall, replica) = (wall(), self.inner.replica.read());
+        let states = [replica.values(wall), replica.former_values(restored, wall)];
+        let (skipped, others): (Vec<_>, Vec<_>) = keys
+            .into_iter()
+            .partition(|key| states.iter().any(|values| is_budget_key(*values, key)));
+        drop(replica);
+        if let Some(first) = skipped.first() {
+            let (first, keys) = (key_text(first), skipped.len() as u64);
+            log!(warn, %first, keys, "skipped the keys of budgets; use `count` to correct a stock");
+            self.inner
+                .diagnostics
+                .skipped_budget_keys
+                .fetch_add(keys, Ordering::Relaxed);
+        }
+        others
+    }
+}

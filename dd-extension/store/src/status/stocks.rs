@@ -1,0 +1,47 @@
+//! The stocks that need attention, for the status report.
+
+use dd_gossip::{Budget, Replica, StockState, Time};
+
+use crate::key::text::key_text;
+
+/// The [stocks](crate::Budgets::stock) whose units cannot all be sold, by key. Only the first 4096
+/// stocks are examined. Numbers of units are upper bounds.
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
+#[non_exhaustive]
+pub struct StockStatus {
+    /// Stocks that cannot be spent until a count completes.
+    pub uncounted: Vec<String>,
+    /// Units that processes held when they crashed. A count recovers the unsold ones.
+    pub written_off: Vec<(String, u64)>,
+    /// Units held by nodes that are down or partitioned.
+    pub unreachable: Vec<(String, u64)>,
+}
+
+impl StockStatus {
+    pub(super) fn of(replica: &Replica, now: Time) -> Self {
+        let mut status = Self::default();
+        for stock in Budget::stocks(replica) {
+            let key = || key_text(&stock.key).into_owned();
+            if matches!(
+                stock.stock_state(replica),
+                StockState::Counting | StockState::Uncounted
+            ) {
+                status.uncounted.push(key());
+            }
+            let held = stock.holdings(replica, now);
+            if held.written_off > 0 {
+                status.written_off.push((key(), held.written_off));
+            }
+            if held.unreachable > 0 {
+                status.unreachable.push((key(), held.unreachable));
+            }
+        }
+        status
+    }
+}
+
+/// Adds up the units of all `stocks`.
+pub(super) fn total_units(stocks: &[(String, u64)]) -> u64 {
+    let units = stocks.iter().map(|(_, units)| *units);
+    units.fold(0, u64::saturating_add)
+}

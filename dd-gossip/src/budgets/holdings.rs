@@ -1,0 +1,129 @@
+//! A replicated record of the units of each stock that each process holds.
+//!
+//! Spends are not written, so a record is an upper bound. It never decides whether units are
+//! granted. It tells a node that is short of units whether asking for them can help, tells a count
+//! which permits to wait for, and explains where missing units are.
+
+use std::sync::LazyLock;
+
+use crdt_core::{Crdt, LwwMap, OrMap, OrSet, ReplicaId, Shape, Timestamp};
+
+use crate::NodeId;
+use crate::budgets::{Budget, Period, StockPeriod, Supply};
+use crate::keyspace::key_names::{HOLDINGS, STOCKS};
+use crate::replica::{Liveness, Replica, UpdateError};
+use crate::time::Time;
+
+/// Maximum number of stocks that [`Budget::stocks`] lists, which bounds the cost of a status.
+const MAX_LISTED_STOCKS: usize = 4096;
+
+/// The replica ID that stands for no process.
+pub(super) const NOBODY: [u8; ReplicaId::LEN] = [0; ReplicaId::LEN];
+
+/// The period, the units that are leased or being claimed, and the units in unfinished permits.
+pub(super) type Holding = (StockPeriod, u64, u64);
+
+/// The holdings of each stock, by replica.
+type Table = OrMap<Vec<u8>, LwwMap<[u8; ReplicaId::LEN], Holding>>;
+type Stocks = OrSet<Vec<u8>>;
+
+static TABLE_SHAPE: LazyLock<Shape> = LazyLock::new(Shape::of::<Table>);
+static STOCKS_SHAPE: LazyLock<Shape> = LazyLock::new(Shape::of::<Stocks>);
+
+/// Upper bounds for the units of a stock that other processes hold.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Holdings {
+    /// Units leased by connected nodes, which return them on request.
+    pub reachable: u64,
+    /// Units held by nodes that are down or partitioned.
+    pub unreachable: u64,
+    /// The nodes that hold the `unreachable` units.
+    pub unreachable_nodes: Vec<NodeId>,
+    /// Units that processes held when they ended. Only a count recovers the unsold ones.
+    pub written_off: u64,
+}
+
+impl Budget {
+    /// Lists the first 4096 stocks in the store.
+    pub fn stocks(replica: &Replica) -> impl Iterator<Item = Self> {
+        let keys = Stocks::view(replica.value(STOCKS, &STOCKS_SHAPE)).iter();
+        keys.take(MAX_LISTED_STOCKS).map(|key| Self {
+            key,
+            supply: Supply::Stock,
+        })
+    }
+
+    /// Returns the units that other processes hold. Empty for a rate limit, and on a read replica,
+    /// which does not know which processes are running.
+    pub fn holdings(&self, replica: &Replica, now: Time) -> Holdings {
+        let mut all = Holdings::default();
+        let period = self.period(replica, now).filter(|_| !replica.is_reader());
+        let Some(Period::Stock(current)) = period else {
+            return all;
+        };
+        for (holder, holding) in self.holders(replica) {
+            let Some((_, leased, reserved)) = holding.filter(|holding| holding.0 == current) else {
+                continue;
+            };
+            let both = leased.saturating_add(reserved);
+            match replica.liveness(holder) {
+                Liveness::Up(node) if node == replica.node() => {}
+                Liveness::Up(_) => all.reachable = all.reachable.saturating_add(leased),
+                Liveness::Unreachable(node) => {
+                    all.unreachable = all.unreachable.saturating_add(both);
+                    all.unreachable_nodes.push(node.clone());
+                }
+                Liveness::Ended => all.written_off = all.written_off.saturating_add(both),
+            }
+        }
+        all.unreachable_nodes.dedup();
+        all
+    }
+
+    /// Returns each process that has a record for this stock, and the record if it can be decoded.
+    pub(super) fn holders(&self, replica: &Replica) -> Vec<(ReplicaId, Option<Holding>)> {
+        let table = Table::view(replica.value(HOLDINGS, &TABLE_SHAPE));
+        let holders = table.get(&self.key).into_iter().flat_map(|map| map.iter());
+        holders
+            .map(|(holder, holding)| (ReplicaId::from_bytes(holder), holding.ok()))
+            .collect()
+    }
+
+    /// Replaces the record of `holder`, or removes it if `holding` is `None`.
+    pub(super) fn record_holding(
+        &self,
+        replica: &mut Replica,
+        now: Time,
+        holder: ReplicaId,
+        holding: Option<Holding>,
+    ) -> Result<(), UpdateError> {
+        replica.write_at::<Table, _, _>(now, Timestamp::ZERO, HOLDINGS, |table| {
+            let mut holders = table.entry(&self.key);
+            match &holding {
+                Some(holding) => _ = holders.insert(&holder.to_bytes(), holding),
+                None => _ = holders.remove(&holder.to_bytes()),
+            }
+            Ok(())
+        })
+    }
+
+    /// Adds this stock to the list of [`stocks`](Self::stocks), or removes it.
+    pub(super) fn set_listed(
+        &self,
+        replica: &mut Replica,
+        now: Time,
+        is_listed: bool,
+    ) -> Result<(), UpdateError> {
+        if Stocks::view(replica.value(STOCKS, &STOCKS_SHAPE)).contains(&self.key) == is_listed {
+            return Ok(());
+        }
+        replica.write_at::<Stocks, _, _>(now, Timestamp::ZERO, STOCKS, |stocks| {
+            match is_listed {
+                true => stocks.insert(&self.key),
+                false => stocks.remove(&self.key),
+            };
+            Ok(())
+        })
+    }
+}

@@ -1,0 +1,72 @@
+//! Reopening rate limits that were closed because the cluster may have forgotten some spends.
+
+use std::sync::LazyLock;
+
+use crdt_core::{Crdt, OrMultiMap, Shape, Timestamp};
+
+use crate::budgets::{Budget, Supply, gap_count, signed};
+use crate::keyspace::key_names::REOPENED;
+use crate::replica::{Replica, UpdateError};
+use crate::time::Time;
+
+/// The prefixes of the counters that were reopened, by the number of the gap that closed them.
+type Reopened = OrMultiMap<u64, Vec<u8>>;
+
+impl Budget {
+    /// Reopens all rate limits whose keys start with `prefix`, until the next gap. Units whose use
+    /// was forgotten can be granted again.
+    ///
+    /// # Errors
+    ///
+    /// Returns an [`UpdateError`] if the replica rejects the write.
+    pub fn reopen_all(replica: &mut Replica, now: Time, prefix: &[u8]) -> Result<(), UpdateError> {
+        let gap = gap_count(replica);
+        if gap == 0 {
+            return Ok(());
+        }
+        replica.write_at::<Reopened, _, _>(now, Timestamp::ZERO, REOPENED, |reopened| {
+            let earlier: Vec<u64> = reopened.view().keys().filter(|of| *of < gap).collect();
+            for earlier in earlier {
+                reopened.remove(&earlier);
+            }
+            reopened.entry(&gap).ensure(prefix);
+            Ok(())
+        })
+    }
+
+    /// Reopens this rate limit with at most `units` for the current window. Does nothing if it is
+    /// open, or if this is a stock.
+    ///
+    /// # Errors
+    ///
+    /// Returns an [`UpdateError`] if the replica rejects a write.
+    pub fn reopen(
+        &self,
+        replica: &mut Replica,
+        now: Time,
+        wall: u64,
+        units: u64,
+    ) -> Result<(), UpdateError> {
+        if self.supply == Supply::Stock || self.period(replica, now).is_some() {
+            return Ok(());
+        }
+        // Subtract first, so that no node sees the limit open with too many units.
+        if let Some(window) = self.window(replica, now) {
+            let excess = self.remaining(replica, window) - i128::from(units);
+            if let Ok(excess @ 1..) = u64::try_from(excess) {
+                self.add(replica, now, wall, window, -signed(excess))?;
+            }
+        }
+        Self::reopen_all(replica, now, &[&self.key, &b"#"[..]].concat())
+    }
+
+    /// Returns whether this rate limit was reopened after gap number `gap`.
+    pub(super) fn is_reopened(&self, replica: &Replica, gap: u64) -> bool {
+        static SHAPE: LazyLock<Shape> = LazyLock::new(Shape::of::<Reopened>);
+        let Some(prefixes) = Reopened::view(replica.value(REOPENED, &SHAPE)).get(&gap) else {
+            return false;
+        };
+        let counters = [&self.key, &b"#"[..]].concat();
+        (0..=counters.len()).any(|len| prefixes.contains(&counters[..len]))
+    }
+}
