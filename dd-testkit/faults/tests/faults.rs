@@ -56,6 +56,7 @@ fn promises_hold_under_faults() {
             "messages received",
             "presence changes",
             "throttle grants",
+            "tickets sold",
         ] {
             assert!(counts.get(name) > Some(&50), "too few {name}");
         }

@@ -12,6 +12,7 @@ mod presence;
 mod pub_sub;
 mod queue;
 mod quorum;
+mod sale;
 mod sessions;
 mod stream;
 mod throttle;
@@ -67,6 +68,7 @@ pub(crate) const WORKLOADS: &[(&str, Start)] = &[
         start(hyper_log_log::HyperLogLog, setup)
     }),
     ("throttle", |setup| start(throttle::Throttle, setup)),
+    ("sale", |setup| start(sale::Sale::default(), setup)),
     ("quorum", |setup| start(quorum::Quorum::default(), setup)),
     (MEMORY_CEILING, |setup| {
         start(memory_ceiling::MemoryCeiling, setup)
