@@ -1,7 +1,7 @@
 //! A ticket sale, in which clients on every node buy units of a [budget](dd_gossip::Budget).
 //! Tickets must never be oversold, and at the end no buyer may be turned away while tickets remain.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dd_gossip::{
@@ -132,23 +132,31 @@ impl World {
         self.tick(at)
     }
 
-    /// Records whether a removal by node `at` creates two majorities, which voids the budget's
-    /// guarantees.
+    /// Records whether the removal that node `at` has just made creates a second majority, which
+    /// voids the budget's guarantees.
     ///
-    /// This happens if `at` cannot reach a majority, or if the unreachable nodes form a majority of
-    /// the members that one of them knows.
+    /// That takes so many removals that a majority of the members that `at` knows need not overlap
+    /// with a majority of the members that a node out of its reach knows. Removing one member is
+    /// never enough.
     pub(super) fn record_removal(&mut self, at: usize) {
-        let is_there = |other: &usize| self.machines[*other].is_awake() && self.reach(at, *other);
-        let sides = |by: usize| {
-            let members = self.machines[by].process.as_ref()?.membership.members();
-            let members = members.iter().filter(|member| member.state.is_member());
-            let members = members.filter_map(|member| self.number(&member.node));
-            let (here, away): (Vec<_>, Vec<_>) = members.partition(is_there);
-            Some((here.len(), away.len()))
+        let listed = |of: usize, is_member: bool| -> BTreeSet<usize> {
+            let process = self.machines[of].process.iter();
+            let members = process.flat_map(|process| process.membership.members());
+            let members = members.filter(|member| member.state.is_member() == is_member);
+            members
+                .filter_map(|member| self.number(&member.node))
+                .collect()
         };
-        let others = (0..self.machines.len()).filter(|other| !self.reach(at, *other));
-        let has_two_majorities = sides(at).is_some_and(|(here, away)| here <= away)
-            || others.filter_map(sides).any(|(here, away)| here < away);
+        let own = listed(at, true);
+        let removed = self.removed.keys().map(|(node, _)| *node);
+        let all: BTreeSet<usize> = removed.chain(own.iter().copied()).collect();
+        // Another node counts everyone as a member whose removal it has not heard of.
+        let members = |of: usize| &(&all | &listed(of, true)) - &listed(of, false);
+        let majority = |members: &BTreeSet<usize>| members.len() / 2 + 1;
+        let is_away = |other: &usize| !self.machines[*other].is_awake() || !self.reach(at, *other);
+        let mut others = all.iter().copied().filter(is_away).map(members);
+        let has_two_majorities =
+            others.any(|other| majority(&own) + majority(&other) <= own.union(&other).count());
         self.tally.two_majorities |= u64::from(has_two_majorities);
     }
 

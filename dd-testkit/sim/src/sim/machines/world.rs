@@ -257,7 +257,6 @@ impl World {
 
     /// Has node `at` remove `whom` from the cluster.
     pub(super) fn remove(&mut self, at: usize, whom: usize) -> Result<(), String> {
-        self.record_removal(at);
         let (now, name) = (self.now, self.machines[whom].name.clone());
         let machine = &mut self.machines[at];
         let is_awake = machine.is_awake();
@@ -271,6 +270,7 @@ impl World {
             let lives = members.into_iter().filter(|member| member.node == name);
             let lives = lives.map(|member| ((whom, member.generation), now));
             self.removed.extend(lives);
+            self.record_removal(at);
         }
         self.tick(at)
     }
