@@ -112,6 +112,7 @@ fn programs() -> Result<()> {
     lab(&["experiment", "latency", "--rates", "200", "--seconds", "1"])?;
     lab(&["experiment", "scale", "--nodes", "20", "--hours", "1"])?;
     lab(&["experiment", "budget", "--tickets", "1000"])?;
+    lab(&["experiment", "sale", "--tickets", "1000"])?;
     let large = ["experiment", "large", "--keys", "20", "--value", "100000"];
     lab(&[&large[..], &["--wire", "1250000"]].concat())?;
     lab(&[

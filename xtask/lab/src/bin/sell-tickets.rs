@@ -1,15 +1,19 @@
 //! A node that sells tickets. `cargo xtask experiment budget` starts it and buys tickets through
-//! line commands on stdin.
+//! line commands on stdin. `cargo xtask experiment sale` has it run buyers of its own.
 
-use std::io::{Lines, StdinLock, stdin};
+use std::fs::File;
+use std::io::{Lines, StdinLock, Write, stdin};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use dd_extension::types::PnCounter;
 use dd_extension::{
-    Budgets, Cluster, ClusterConfig, DistributedData, Identity, Key, OpenBudgets, SpendError,
-    Store, StoreConfig,
+    Budgets, Cluster, ClusterConfig, DistributedData, Identity, Key, OpenBudgets, ReserveError,
+    SpendError, Store, StoreConfig, TryCountError,
 };
+use dd_testkit::Rng;
+use tokio::time::sleep;
 
 /// The same allocator as in `dd-node`.
 #[global_allocator]
@@ -22,6 +26,74 @@ const RATED: Key<PnCounter> = Key::new("rated");
 const RATE: Duration = Duration::from_secs(2);
 /// Number of calls between two clock reads.
 const CALLS: u64 = 1000;
+/// Number of concurrent buyers on each node of a [`Sale`].
+const BUYERS: u64 = 4;
+
+/// A sale whose records are a file that all nodes append to, one byte per ticket.
+struct Sale {
+    tickets: OpenBudgets,
+    total: u64,
+    books: File,
+}
+
+impl Sale {
+    /// Creates the stock unless it exists, and starts the buyers. `args` is `TICKETS PATH`.
+    async fn open(tickets: &OpenBudgets, args: &str) -> Result<Arc<Self>> {
+        let (total, path) = args.split_once(' ').context("expected TICKETS PATH")?;
+        let sale = Arc::new(Self {
+            tickets: tickets.clone(),
+            total: total.parse()?,
+            books: File::options().append(true).open(path)?,
+        });
+        tickets.create("gala", sale.total).await?;
+        for buyer in 0..BUYERS {
+            let sale = Arc::clone(&sale);
+            let rng = Rng::new(u64::from(std::process::id()) * BUYERS + buyer);
+            tokio::spawn(async move {
+                if let Err(error) = sale.buy(rng).await {
+                    eprintln!("a buyer gave up: {error}");
+                }
+            });
+        }
+        Ok(sale)
+    }
+
+    /// Places orders until the store stops.
+    async fn buy(&self, mut rng: Rng) -> Result<()> {
+        loop {
+            sleep(Duration::from_millis(rng.below(100) as u64)).await;
+            let units = match rng.chance(5) {
+                true => self.total + 1,
+                false => rng.range(1, 4) as u64,
+            };
+            let permit = match self.tickets.reserve("gala", units).await {
+                Ok(permit) => permit,
+                Err(ReserveError::Store(_)) => return Ok(()),
+                Err(_) => continue,
+            };
+            // Taking the payment takes a while, and sometimes fails.
+            sleep(Duration::from_millis(rng.below(50) as u64)).await;
+            if rng.chance(10) {
+                permit.cancel()?;
+            } else {
+                (&self.books).write_all(&vec![b'.'; usize::try_from(units)?])?;
+                permit.commit();
+            }
+        }
+    }
+
+    async fn recount(&self, has_records: bool) -> String {
+        let left = async || {
+            ensure!(has_records, "the records are unavailable");
+            Ok(self.total.saturating_sub(self.books.metadata()?.len()))
+        };
+        match self.tickets.try_count("gala", left).await {
+            Ok(()) => "counted".to_owned(),
+            Err(TryCountError::Closure(error)) => error.to_string(),
+            Err(TryCountError::Count(error)) => error.to_string(),
+        }
+    }
+}
 
 fn main() -> Result<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
@@ -47,14 +119,22 @@ fn main() -> Result<()> {
             if replica.votes && replica.peers.iter().all(|peer| peer.up) {
                 return anyhow::Ok(store);
             }
-            tokio::time::sleep(Duration::from_millis(10)).await;
+            sleep(Duration::from_millis(10)).await;
         }
     })?;
     println!("ready");
     let tickets = store.budgets(&TICKETS)?;
     let mut lines = stdin().lines();
+    let mut sale: Option<Arc<Sale>> = None;
     while let Some(line) = lines.next().transpose()? {
-        let output_text = runtime.block_on(answer(&store, &tickets, &line, &mut lines))?;
+        let output_text = if let Some(args) = line.strip_prefix("open ") {
+            sale = Some(runtime.block_on(Sale::open(&tickets, args))?);
+            "open".to_owned()
+        } else if let Some(sale) = sale.as_ref().filter(|_| line.starts_with("recount")) {
+            runtime.block_on(sale.recount(line == "recount"))
+        } else {
+            runtime.block_on(answer(&store, &tickets, &line, &mut lines))?
+        };
         println!("{output_text}");
     }
     Ok(runtime.block_on(data.stop())?)

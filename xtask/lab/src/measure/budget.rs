@@ -16,7 +16,7 @@ use super::chart::Chart;
 use super::report::{About, Column, Output, Report, cells, number, text};
 use super::threads;
 
-const NODES: usize = 3;
+pub(super) const NODES: usize = 3;
 const ALL: [usize; NODES] = [0, 1, 2];
 
 const COLUMNS: [Column; 4] = [
@@ -36,13 +36,18 @@ pub(crate) struct Budget {
     /// Buyers per second at each node
     #[arg(long, default_value_t = 500)]
     rate: u32,
+    /// Run this older sell-tickets binary on the third node, for a cluster of mixed versions
+    #[arg(long, value_name = "PATH")]
+    before: Option<PathBuf>,
 }
 
 /// The seller processes and the relays that connect them.
-struct Shop {
+pub(super) struct Shop {
     program: PathBuf,
+    /// The program of the last node, if it runs an older version.
+    before: Option<PathBuf>,
     relays: Vec<(SocketAddr, Relay)>,
-    sellers: Vec<Process>,
+    pub(super) sellers: Vec<Process>,
 }
 
 /// The number of tickets sold and the time of the last sale.
@@ -64,7 +69,7 @@ impl Budget {
             columns: &COLUMNS,
             chart: Chart::bars(&[""], &["tickets"]),
         });
-        let mut shop = Shop::open()?;
+        let mut shop = Shop::open(self.before.clone())?;
         let total = self.tickets;
         shop.count(0, total)?;
         let pause = Duration::from_secs(1) / self.rate.max(1);
@@ -139,9 +144,10 @@ impl Budget {
 }
 
 impl Shop {
-    fn open() -> Result<Self> {
+    pub(super) fn open(before: Option<PathBuf>) -> Result<Self> {
         let mut shop = Self {
             program: build("sell-tickets", Profile::current())?,
+            before,
             relays: threads::relays(NODES, None)?,
             sellers: Vec::new(),
         };
@@ -153,8 +159,9 @@ impl Shop {
         Ok(shop)
     }
 
-    fn start(&self, at: usize) -> Result<Process> {
-        let program: &Path = &self.program;
+    pub(super) fn start(&self, at: usize) -> Result<Process> {
+        let before = self.before.as_ref().filter(|_| at == NODES - 1);
+        let program: &Path = before.unwrap_or(&self.program);
         let (listen, relay) = &self.relays[at];
         let mut command = Command::new(program);
         command.arg(threads::name(at)).arg(listen.to_string());
@@ -166,7 +173,7 @@ impl Shop {
         Process::start(&mut command, Some).context("starting a seller")
     }
 
-    fn await_ready(&mut self, at: usize) -> Result<()> {
+    pub(super) fn await_ready(&mut self, at: usize) -> Result<()> {
         let output_text = self.sellers[at].line()?;
         ensure!(
             output_text == "ready",
@@ -175,9 +182,19 @@ impl Shop {
         Ok(())
     }
 
-    fn ask(&mut self, at: usize, line: &str) -> Result<String> {
+    pub(super) fn ask(&mut self, at: usize, line: &str) -> Result<String> {
         self.sellers[at].say(line)?;
         Ok(self.sellers[at].line()?)
+    }
+
+    /// Sends `line` to node `at`, and fails unless it responds with `expected`.
+    pub(super) fn expect(&mut self, at: usize, line: &str, expected: &str) -> Result<()> {
+        let response = self.ask(at, line)?;
+        ensure!(
+            response == expected,
+            "unexpected response from a seller: {response}"
+        );
+        Ok(())
     }
 
     fn cut_off(&self, at: usize, cut: bool) {
@@ -189,17 +206,8 @@ impl Shop {
 
     /// Recounts the stock on node `at`. No sales are in progress, so `left` is exact.
     fn count(&mut self, at: usize, left: u64) -> Result<()> {
-        let output_text = self.ask(at, "count")?;
-        ensure!(
-            output_text == "left?",
-            "unexpected response from a seller: {output_text}"
-        );
-        let output_text = self.ask(at, &left.to_string())?;
-        ensure!(
-            output_text == "counted",
-            "unexpected response from a seller: {output_text}"
-        );
-        Ok(())
+        self.expect(at, "count", "left?")?;
+        self.expect(at, &left.to_string(), "counted")
     }
 
     /// Sends `buyers` sequential purchases to each node in `at`. Stops at a node as soon as it

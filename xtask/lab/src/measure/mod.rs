@@ -24,9 +24,11 @@ mod redis_client;
 mod redis_server;
 mod redis_waits;
 mod report;
+mod sale;
 mod scale;
 mod small_writes;
 mod threads;
+mod throttle;
 mod throughput;
 mod times;
 
@@ -76,6 +78,8 @@ enum Which {
     Churn(churn::Churn),
     Disk(disk::Disk),
     Budget(budget::Budget),
+    Sale(sale::Sale),
+    Throttle(throttle::Throttle),
     Ending(ending::Ending),
     Scale(scale::Scale),
 }
@@ -104,6 +108,8 @@ impl Experiment {
             Which::Churn(churn) => ("churn", churn.run(output)),
             Which::Disk(disk) => ("disk", disk.run(output)),
             Which::Budget(budget) => ("budget", budget.run(output)),
+            Which::Sale(sale) => ("sale", sale.run(output)),
+            Which::Throttle(throttle) => ("throttle", throttle.run(output)),
             Which::Ending(ending) => ("ending", ending.run(output)),
             Which::Scale(scale) => ("scale", scale.run(output)),
         };
