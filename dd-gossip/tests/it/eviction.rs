@@ -2,7 +2,9 @@
 
 use crdt_core::{Name, PnCounter, ReplicaId};
 
-use crate::memory_pressure::{DAY, SECOND, THREE, cluster, isolate, press, run, set, stores};
+use crate::memory_pressure::{
+    DAY, SECOND, THREE, cluster, isolate, press, restart, run, set, stores,
+};
 use crate::support::net::Net;
 
 const LIMIT: u64 = 200_000;
@@ -131,4 +133,18 @@ fn eviction_survives_a_reset() {
     set(&mut net, "b", "c:key", 1, Some(DAY));
     net.run_millis(10 * SECOND);
     assert!(net["a"].can_evict());
+}
+
+#[test]
+fn a_node_that_restarted_alone_does_not_evict_by_its_old_deadlines() {
+    let mut net = cluster(&THREE);
+    set(&mut net, "a", "c:key", LIMIT as usize, Some(DAY));
+    net.run_millis(SECOND);
+    restart(&mut net, "a", &THREE, 0);
+    enable(&mut net, "a", "c:");
+    net.run_millis(60 * SECOND);
+    assert!(stores(&net, "a", "c:key"));
+    net.connect_all();
+    net.run_millis(10 * SECOND);
+    assert!(!stores(&net, "a", "c:key"));
 }

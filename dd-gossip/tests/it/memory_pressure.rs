@@ -30,7 +30,7 @@ pub(crate) fn cluster(names: &[&str]) -> Net {
 }
 
 /// Restarts a node with its data, disconnected, and with its clock `ahead` milliseconds fast.
-fn restart(net: &mut Net, name: &str, members: &[&str], ahead: u64) {
+pub(crate) fn restart(net: &mut Net, name: &str, members: &[&str], ahead: u64) {
     let (config, state) = (restarted(name, 2, members), net[name].state());
     net.put(Replica::restore(config, state, net.now));
     set_clock(net, name, ahead);
@@ -276,4 +276,19 @@ fn deletes_remove_expired_values() {
     assert!(!net.delete("a", "one"));
     run(&mut net, "a", |tx, _| assert!(!tx.delete(b"two")));
     assert!(!stores(&net, "a", "one") && !stores(&net, "a", "two"));
+}
+
+#[test]
+fn tombstones_are_collected_once_an_unresponsive_peer_disconnects() {
+    let mut net = cluster(&["a", "b"]);
+    set(&mut net, "a", "key", 100, None);
+    press(&mut net, "a");
+    net.run_millis(SECOND);
+    net.pause_link("a", "b");
+    net.delete("a", "key");
+    net.run_millis(2 * SECOND);
+    assert_eq!(net["a"].status().records, 1);
+    net.disconnect("a", "b");
+    net.run_millis(SECOND);
+    assert_eq!(net["a"].status().records, 0);
 }

@@ -329,8 +329,9 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// Returns [`BarrierError::TimedOut`] if too few members confirmed in time, [`BarrierError::Store`]
-    /// if the store has stopped, and [`BarrierError::TooMany`] if too many barriers are waiting.
+    /// Returns [`BarrierError::TimedOut`] if too few members confirmed in time,
+    /// [`BarrierError::Store`] if the store has stopped, and [`BarrierError::TooMany`] if too many
+    /// barriers are waiting.
     pub async fn handed_over(&self) -> Result<(), BarrierError> {
         let permit = self.inner.write_permits.read().await;
         let events = self.token()?.0;

@@ -15,6 +15,9 @@ const LARGE_FILE: u64 = 1024 * 1024;
 /// Minimum age of a smaller file. A queue that keeps running empty would otherwise cause a new file
 /// for each commit.
 const MIN_SMALL_FILE_AGE: Duration = Duration::from_secs(10);
+/// File bytes that each deleted key pays for. Without this, a store with one huge key would be
+/// rewritten whenever its second key is deleted.
+const BYTES_PER_DELETED_KEY: u64 = 1024;
 /// Delay after a compaction that failed, for example on a full disk.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
 
@@ -74,8 +77,10 @@ impl ShrinkPolicy {
         self.peak.bytes = self.peak.bytes.max(usage.bytes);
         self.peak.keys = self.peak.keys.max(usage.keys);
         let is_halved = |current: u64, peak: u64| peak > 0 && current <= peak / 2;
-        let has_shrunk =
-            is_halved(usage.bytes, self.peak.bytes) || is_halved(usage.keys, self.peak.keys);
+        let deleted_keys = self.peak.keys - usage.keys;
+        let has_lost_many_keys = is_halved(usage.keys, self.peak.keys)
+            && (file_bytes < LARGE_FILE || deleted_keys >= file_bytes / BYTES_PER_DELETED_KEY);
+        let has_shrunk = is_halved(usage.bytes, self.peak.bytes) || has_lost_many_keys;
         // A history keeps the old file, so replacing a small one gains nothing.
         let is_worthwhile =
             file_bytes >= LARGE_FILE || !has_history && now >= self.since + MIN_SMALL_FILE_AGE;
@@ -94,18 +99,25 @@ mod tests {
 
     const FULL: Usage = Usage {
         bytes: 1000,
-        keys: 10,
+        keys: 4000,
     };
 
     #[test]
     fn a_large_file_is_compacted_once_half_is_gone_and_retried_later() {
-        for (bytes, keys, expected) in [(501, 6, false), (500, 10, true), (1000, 5, true)] {
+        for (bytes, keys, expected) in [(501, 2001, false), (500, 4000, true), (1000, 2000, true)] {
             let (mut policy, usage) = (ShrinkPolicy::new(Time::ZERO, FULL), Usage { bytes, keys });
             let mut is_due = |now| policy.is_due(now, usage, LARGE_FILE, true);
             assert_eq!(is_due(Time::ZERO), expected);
             assert!(!is_due(Time::ZERO + RETRY_DELAY / 2));
             assert_eq!(is_due(Time::ZERO + RETRY_DELAY), expected);
         }
+    }
+
+    #[test]
+    fn deleting_one_of_two_keys_does_not_rewrite_a_large_file() {
+        let usage = |keys| Usage { keys, ..FULL };
+        let mut policy = ShrinkPolicy::new(Time::ZERO, usage(2));
+        assert!(!policy.is_due(Time::ZERO, usage(1), LARGE_FILE, true));
     }
 
     #[test]

@@ -30,8 +30,8 @@ const MAX_VERSION_CHARS: usize = 64;
 pub struct NodeProfile {
     /// The node's software version.
     pub version: String,
-    /// Resident memory of the process in bytes, if the OS reports it. The size of the stored data is
-    /// not part of a profile, because every node stores the same data.
+    /// Resident memory of the process in bytes, if the OS reports it. The size of the stored data
+    /// is not part of a profile, because every node stores the same data.
     pub memory: Option<u64>,
     /// Number of connected Redis clients, if the node runs a Redis server.
     pub redis_clients: Option<u64>,

@@ -1,7 +1,7 @@
 //! Eviction: deletes cache keys before their deadline when the data approaches the memory limit.
 //!
 //! Victims are the keys under the configured prefixes that have a deadline, nearest deadline first.
-//! They are removed with ordinary deletes. That needs neither a clock nor the other members, and
+//! They are removed with ordinary deletes. That does not wait for the other members, and
 //! replicas that evict at the same time pick the same victims.
 //!
 //! Each eviction must lower the amount that is compared with the target. Otherwise a replica whose
@@ -94,7 +94,8 @@ impl Replica {
     /// Returns whether [`evict`](Self::evict) has work to do.
     pub(crate) fn must_evict(&self) -> bool {
         // The deadlines on a restarted node may have been extended or removed in the meantime.
-        if !self.can_evict() || !self.is_caught_up() {
+        // A node that restarted alone counts as caught up, but has not compared its clock.
+        if !self.can_evict() || !self.is_caught_up() || !self.cluster_clock.is_known(&self.peers) {
             return false;
         }
         let evictable = &self.deadlines.evictable;

@@ -88,6 +88,10 @@ impl Replica {
             self.quorum
                 .update_all_holders(&self.config, &self.disk, &mut self.peers);
             self.emit(Event::PeerDown(node.clone()));
+            // Under memory pressure, tombstones only wait for connected peers.
+            if self.is_under_pressure() {
+                self.tombstone_gc.schedule(now, &self.keys);
+            }
         }
         let resync_source = self.scrub.resync_source();
         let was_resync_source =
