@@ -22,8 +22,8 @@ use crate::error::Failure;
 
 /// The destination argument that selects standard output instead of a directory.
 pub(crate) const STDOUT: &str = "-";
-/// Maximum number of chunks queued for the client. A chunk is about 1 MiB.
-const MAX_QUEUED_CHUNKS: usize = 2;
+/// Maximum number of chunks queued for the client. A chunk is at most 32 KiB.
+const MAX_QUEUED_CHUNKS: usize = 16;
 /// Timeout for sending one chunk. It is long because a command further down the client's pipeline
 /// may be prompting for a password.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(10 * 60);

@@ -23,6 +23,9 @@ use crate::state::Inner;
 
 /// Interval at which a blocked backup checks the memory of the process.
 const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(10);
+/// Maximum size in bytes of a chunk that is passed between threads. Allocators are slow to reuse
+/// large blocks that another thread has freed, which made a backup take tens of megabytes.
+const CHUNK_SIZE: usize = 32 * 1024;
 
 /// The backup's file name, and its extension while incomplete. Startup ignores incomplete files.
 const NAME: &str = "00000001";
@@ -162,7 +165,8 @@ impl Storage for Stream {
     }
 
     fn append(&mut self, _: &str, bytes: &[u8]) -> io::Result<()> {
-        self.send(Some(bytes))
+        let mut chunks = bytes.chunks(CHUNK_SIZE);
+        chunks.try_for_each(|chunk| self.send(Some(chunk)))
     }
 
     fn sync(&mut self, _: &str) -> io::Result<()> {
