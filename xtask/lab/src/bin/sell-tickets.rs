@@ -2,6 +2,7 @@
 //! line commands on stdin. `cargo xtask experiment sale` has it run buyers of its own.
 
 use std::fs::File;
+use std::hash::{BuildHasher, RandomState};
 use std::io::{Lines, StdinLock, Write, stdin};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,7 +13,6 @@ use dd_extension::{
     Budgets, Cluster, ClusterConfig, DistributedData, Identity, Key, OpenBudgets, ReserveError,
     SpendError, Store, StoreConfig, TryCountError,
 };
-use dd_testkit::Rng;
 use tokio::time::sleep;
 
 /// The same allocator as in `dd-node`.
@@ -46,11 +46,10 @@ impl Sale {
             books: File::options().append(true).open(path)?,
         });
         tickets.create("gala", sale.total).await?;
-        for buyer in 0..BUYERS {
+        for _ in 0..BUYERS {
             let sale = Arc::clone(&sale);
-            let rng = Rng::new(u64::from(std::process::id()) * BUYERS + buyer);
             tokio::spawn(async move {
-                if let Err(error) = sale.buy(rng).await {
+                if let Err(error) = sale.buy().await {
                     eprintln!("a buyer gave up: {error}");
                 }
             });
@@ -59,12 +58,12 @@ impl Sale {
     }
 
     /// Places orders until the store stops.
-    async fn buy(&self, mut rng: Rng) -> Result<()> {
+    async fn buy(&self) -> Result<()> {
         loop {
-            sleep(Duration::from_millis(rng.below(100) as u64)).await;
-            let units = match rng.chance(5) {
+            sleep(Duration::from_millis(random_below(100))).await;
+            let units = match random_below(20) == 0 {
                 true => self.total + 1,
-                false => rng.range(1, 4) as u64,
+                false => 1 + random_below(4),
             };
             let permit = match self.tickets.reserve("gala", units).await {
                 Ok(permit) => permit,
@@ -72,8 +71,8 @@ impl Sale {
                 Err(_) => continue,
             };
             // Taking the payment takes a while, and sometimes fails.
-            sleep(Duration::from_millis(rng.below(50) as u64)).await;
-            if rng.chance(10) {
+            sleep(Duration::from_millis(random_below(50))).await;
+            if random_below(10) == 0 {
                 permit.cancel()?;
             } else {
                 (&self.books).write_all(&vec![b'.'; usize::try_from(units)?])?;
@@ -93,6 +92,11 @@ impl Sale {
             Err(TryCountError::Count(error)) => error.to_string(),
         }
     }
+}
+
+/// Returns a random number below `bound`. Each `RandomState` hashes with a different key.
+fn random_below(bound: u64) -> u64 {
+    RandomState::new().hash_one(bound) % bound
 }
 
 fn main() -> Result<()> {
