@@ -646,8 +646,9 @@ pub enum SpendError {
          node, or later"
     )]
     CutOff,
-    /// The number of remaining units is unknown: the stock has not been created or must be counted,
-    /// or a rate limit is closed because a majority of the nodes lost their state.
+    /// The number of remaining units is unknown: the stock has not been created or must be
+    /// recounted, or a rate limit refuses all calls because a majority of the nodes lost their
+    /// state.
     #[error(
         "the number of remaining units is unknown: `create` or `count` the stock, or `reopen` the \
          rate limit"

@@ -30,8 +30,8 @@ pub struct Budgets {
 }
 
 impl Budgets {
-    /// Declares budgets whose units are spent once, stored under `prefix`. Each stock must be
-    /// [created](OpenBudgets::create) before it can be spent.
+    /// Declares budgets whose units are spent once, stored under `prefix`. Such a budget is called
+    /// a stock, and must be [created](OpenBudgets::create) before it can be spent.
     pub const fn stock(prefix: &'static str) -> Self {
         Self {
             prefix,
@@ -57,9 +57,9 @@ impl Budgets {
         Self { prefix, supply }
     }
 
-    /// Keeps these rate limits open after a majority of the nodes crash at once. Calls that the
-    /// cluster has forgotten are then granted again, as with `CL.THROTTLE`. Has no effect on
-    /// stocks.
+    /// Keeps these rate limits granting calls after a majority of the nodes crash at once. Calls
+    /// that the cluster has forgotten are then granted again, as with `CL.THROTTLE`. Has no effect
+    /// on stocks.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -169,7 +169,7 @@ impl OpenBudgets {
     }
 
     /// Spends `units` from this node's lease, without waiting. If the lease is too small, returns
-    /// false and starts a claim in the background, so that a later call can succeed.
+    /// false and starts leasing more units in the background, so that a later call can succeed.
     ///
     /// # Errors
     ///
@@ -206,7 +206,8 @@ impl OpenBudgets {
         Ok(self.store.inner.leased(&self.budget(name)))
     }
 
-    /// Adds new or refunded units to a stock. Returns false if the stock has not been counted.
+    /// Adds new or refunded units to a stock. Returns false if the stock's remaining quantity is
+    /// unknown, so that it must first be created or recounted.
     ///
     /// Add the units first, and update your own records afterwards.
     ///
@@ -250,14 +251,15 @@ impl OpenBudgets {
 }
 
 impl Store {
-    /// Spends `units` from the local lease, claiming more from a majority of nodes if necessary.
+    /// Spends `units` from this node's lease (its share of the budget), leasing more through a
+    /// majority of nodes if necessary.
     pub(crate) async fn spend(&self, budget: &Budget, units: u64) -> Result<(), SpendError> {
         let spend: Take<()> =
             |lease, replica, now, units| lease.spend(replica, now, units).then_some(());
         self.obtain(&self.inner.lease(budget), units, spend).await
     }
 
-    /// Takes `units` from `lease` with `take`, claiming more if necessary.
+    /// Takes `units` from `lease` with `take`, leasing more units from the budget if necessary.
     async fn obtain<T>(
         &self,
         lease: &SharedLease,

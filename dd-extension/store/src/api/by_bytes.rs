@@ -142,8 +142,8 @@ impl ByteStore {
         self.0.spend(budget, units).await
     }
 
-    /// Spends `units` from this node's lease. If the lease has too few, returns false and starts a
-    /// claim in the background.
+    /// Spends `units` from this node's lease. If the lease has too few, returns false and starts
+    /// leasing more units in the background.
     pub fn try_spend(&self, budget: &Budget, units: u64) -> bool {
         self.0.inner.try_spend(budget, units)
     }
@@ -155,16 +155,16 @@ impl ByteStore {
         self.0.inner.spend_locally(budget, units)
     }
 
-    /// Starts a background claim for upcoming orders, of which the smallest is for `needed` units
-    /// and all together are for `wanted`. Returns false if it did not start one, for example
-    /// because one is under way.
+    /// Starts a background claim (an attempt to lease more units) for upcoming orders, of which the
+    /// smallest is for `needed` units and all together are for `wanted`. Returns false if it did
+    /// not start one, for example because one is under way.
     pub fn claim_ahead(&self, budget: &Budget, needed: u64, wanted: u64) -> bool {
         let store = &self.0.inner;
         store.request(&mut store.lease(budget).lock(), needed, wanted)
     }
 
-    /// Returns the number of units that are leased to this node or unclaimed, and the time left in
-    /// the current window. A stock has no window.
+    /// Returns the number of units that are leased to this node or to no node, and the time left in
+    /// the current window. A stock (a budget that is not refilled) has no window.
     pub fn left(&self, budget: &Budget) -> Option<(u64, Duration)> {
         self.0.inner.left(budget)
     }

@@ -1,6 +1,9 @@
-//! Creating, counting and removing stocks, and reopening rate limits.
+//! Creating, recounting and removing stocks (budgets that are not refilled), and reopening rate
+//! limits.
 //!
-//! A count has these steps:
+//! A count is a recount, as in taking inventory: it resets a stock's remaining units from the
+//! application's records. It must wait for permits, which are reservations for sales in progress.
+//! It has these steps:
 //!
 //! 1. Close the stock, and wait until every member knows. No node spends from then on.
 //! 2. Read from every member. This shows concurrent counts, and which nodes hold permits.
@@ -19,15 +22,16 @@ use crate::api::quorum::BarrierError;
 use crate::error::{PersistError, StoreError, listed};
 use crate::wall_clock::wall;
 
-/// Interval at which a count checks for permits that were finished on this node.
+/// Interval at which a recount of a stock checks whether this node's permits (reservations for
+/// sales in progress) have been committed, cancelled or dropped.
 const PERMIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The reason why creating, counting, reopening or removing a budget failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CountBudgetError {
-    /// Too few members responded, or the store has stopped. A count needs all members, because each
-    /// may still be spending its leased units.
+    /// Too few members responded, or the store has stopped. Recounting a stock's units needs all
+    /// members, because each may still be spending its leased units.
     #[error("too few members responded: start the members that are down, or remove them. {0}")]
     Members(#[from] BarrierError),
     /// A removed node may still return, having spent units in the meantime.
@@ -36,18 +40,18 @@ pub enum CountBudgetError {
          left, or one day after its removal"
     )]
     Removed,
-    /// The count was superseded, or the store rejected the write.
+    /// Another recount of the stock superseded this one, or the store rejected the write.
     #[error(transparent)]
     Count(#[from] CountError),
-    /// [Permits](crate::Permit) were not finished within
-    /// [`StoreConfig::deadline`](crate::StoreConfig::deadline).
+    /// [Permits](crate::Permit) for sales in progress were not committed, cancelled or dropped
+    /// within [`StoreConfig::deadline`](crate::StoreConfig::deadline).
     #[error(
         "permits on {} were not committed or cancelled in time: count again, and do not hold a \
          permit while counting",
         listed(.nodes)
     )]
     Permits {
-        /// The nodes that have unfinished permits.
+        /// The nodes that still hold permits for sales in progress.
         nodes: Vec<NodeId>,
     },
 }
@@ -58,7 +62,7 @@ pub enum TryCountError<E> {
     /// The closure returned an error.
     #[error(transparent)]
     Closure(E),
-    /// The count failed for another reason.
+    /// The recount failed for a reason other than the closure.
     #[error(transparent)]
     Count(#[from] CountBudgetError),
 }
@@ -86,8 +90,9 @@ impl OpenBudgets {
             return Ok(false);
         }
         handle.refreshed(Consistency::majority()).await?;
-        // In a new cluster, a member that gains its vote after the stock was created would take
-        // that for a loss of state, and close the stock. So wait for all members if they are up.
+        // In a new cluster, a member may gain its vote (start to count in majority reads) after the
+        // stock was created. It would take that for a loss of state, and stop all spending from the
+        // stock. So wait for all members if they are up.
         let down = store
             .membership
             .log
@@ -107,7 +112,8 @@ impl OpenBudgets {
         {
             return Ok(false);
         }
-        // A stock that a power failure erased would be created again, with all its units.
+        // Wait for the disk: if a power failure erased the stock, the next `create` would write it
+        // again, with all its units.
         match handle.persisted().await {
             Ok(()) | Err(PersistError::NoFolder) => {}
             Err(error) => log!(warn, %error, "failed to write a new stock to disk"),
@@ -118,7 +124,7 @@ impl OpenBudgets {
 
     /// Sets the remaining units of a stock from your own records.
     ///
-    /// Count after losing a node that had leased units, after a restore, or on
+    /// Recount a stock after losing a node that had leased units, after a restore, or on
     /// [`SpendError::Uncounted`](crate::SpendError::Uncounted). To set up a stock at startup, use
     /// [`create`](Self::create) instead.
     ///
@@ -126,15 +132,17 @@ impl OpenBudgets {
     /// then calls `left`, which returns the remaining units. Sales made with
     /// [`spend`](Self::spend) have no permit, so `left` must wait for those itself.
     ///
-    /// For a rate limit that is closed after a loss of state, this reopens `name` with at most
-    /// `left` units in the current window. A rate limit that is open stays as it is.
+    /// For a rate limit that refuses all calls after a loss of state, this reopens `name` with at
+    /// most `left` units in the current window. A rate limit that was not closed in this way stays
+    /// as it is.
     ///
     /// # Errors
     ///
     /// Returns a [`CountBudgetError`] if the count fails. Members that are down, and removed
     /// members that may still be spending, are detected before anything changes. After a later
     /// failure, a stock that was on sale is reopened with the units that it had, provided that a
-    /// majority responds and no other count has started. Otherwise it must be counted again.
+    /// majority responds and no other count has started. If either condition fails, the stock must
+    /// be recounted before it can be spent.
     pub async fn count<F: Future<Output = u64>>(
         &self,
         name: &str,
@@ -149,8 +157,9 @@ impl OpenBudgets {
             })
     }
 
-    /// Like [`count`](Self::count), but `left` can fail. The stock is then reopened with the units
-    /// that it had. The same happens if `left` panics, or the call is cancelled while `left` runs.
+    /// Like [`count`](Self::count), but `left` can fail. If it does, spending resumes with the
+    /// units that the stock had before. The same happens if `left` panics, or the call is cancelled
+    /// while `left` runs.
     ///
     /// # Errors
     ///
@@ -202,9 +211,9 @@ impl OpenBudgets {
         counting.complete(remove).await
     }
 
-    /// Reopens all rate limits under this group's prefix, on all nodes, after they were closed
-    /// because a majority lost its state. Calls that the cluster has forgotten can be granted
-    /// again. Does nothing for stocks, which must be [counted](Self::count).
+    /// Reopens all rate limits under this group's prefix, on all nodes, after they began to refuse
+    /// all calls because a majority lost its state. Calls that the cluster has forgotten can be
+    /// granted again. Does nothing for stocks, which must be [counted](Self::count).
     ///
     /// # Errors
     ///
@@ -242,16 +251,20 @@ impl Store {
     }
 }
 
-/// A count in progress. Dropping it abandons the count.
+/// A recount of a stock's remaining units that is in progress. Dropping the guard abandons the
+/// recount.
 struct CountGuard<'s> {
     store: &'s Store,
     count: Option<Count>,
-    /// Whether this node has seen every claim of the closed period, so that it may reopen it.
+    /// Whether this node has seen every claim (subtraction of units for a lease) made before the
+    /// recount stopped spending. Only then does it know how many units are left, and may resume
+    /// spending if the recount fails.
     has_all_claims: bool,
 }
 
 impl<'s> CountGuard<'s> {
-    /// Closes the stock, and waits until no node can spend from it or has a permit for it.
+    /// Closes the stock to spending, and waits until no node can spend from it or holds a permit
+    /// for a sale in progress.
     async fn close(handle: &'s Store, budget: Budget) -> Result<Self, CountBudgetError> {
         // Check first that all members respond, so that an absent one does not interrupt spending.
         handle.refreshed(Consistency::All).await?;
@@ -309,7 +322,8 @@ impl<'s> CountGuard<'s> {
         Ok(handle.confirmed(Consistency::majority()).await?)
     }
 
-    /// Reopens the stock if possible. The caller reports the error that ended the count.
+    /// Gives up the recount, and lets spending from the stock resume if possible. The caller
+    /// reports the error that ended the recount.
     async fn abandon(mut self) {
         let handle = self.store;
         let reopened = async move {

@@ -11,9 +11,10 @@ use crate::state::leases::SharedLease;
 
 /// Units that were [reserved](crate::OpenBudgets::reserve) for a sale.
 ///
-/// Keep the permit until the sale is in your own records: a [count](crate::OpenBudgets::count) on
-/// any node waits for it. Dropping it leaves the units spent, like [`commit`](Self::commit),
-/// because the sale may have been recorded. Only [`cancel`](Self::cancel) returns them.
+/// Keep the permit until the sale is in your own records: a [recount](crate::OpenBudgets::count) of
+/// the remaining units, on any node, waits for the permit. Dropping the permit leaves the units
+/// spent, like [`commit`](Self::commit), because the sale may have been recorded. Only
+/// [`cancel`](Self::cancel) returns the units.
 #[must_use = "dropping the permit spends the units, and lets a count go ahead"]
 pub struct Permit {
     pub(super) store: Store,
@@ -36,7 +37,7 @@ impl Permit {
     /// # Errors
     ///
     /// Returns a [`StoreError`] if the store has stopped or rejects the write, or this is called
-    /// from inside a store closure. The units then stay spent until the next count.
+    /// from inside a store closure. The units then stay spent until the budget is next recounted.
     pub fn cancel(mut self) -> Result<(), StoreError> {
         self.store.check()?;
         Ok(self
@@ -98,7 +99,7 @@ pub enum ReserveError {
         /// Number of units that were written off.
         units: u64,
     },
-    /// A count has started and is not complete.
+    /// A recount of the remaining units is in progress or was not completed, so spending is paused.
     #[error("the stock is being counted: retry shortly, and `count` it again if this persists")]
     Counting,
     /// The number of remaining units is unknown. See [`SpendError::Uncounted`].
@@ -128,7 +129,8 @@ impl Store {
             SpendError::Store(error) => return ReserveError::Store(error),
             SpendError::Uncounted => {
                 return match budget.stock_state(&store.replica.read()) {
-                    // The stock is open if the count has finished in the meantime.
+                    // `Open` means that the recount that blocked this order has since finished, so
+                    // the caller should retry in that case too.
                     StockState::Counting | StockState::Open => ReserveError::Counting,
                     _ => ReserveError::Uncounted,
                 };

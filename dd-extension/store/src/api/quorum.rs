@@ -251,9 +251,9 @@ impl Store {
     /// all had the writes at the same moment.
     ///
     /// A majority refers to the current members, even if they change during the wait. Nodes that
-    /// joined on the minority side of a partition have no vote and cannot turn it into a majority:
-    /// the nodes that hold the writes and have had a vote must be at least as many as the members
-    /// without the writes.
+    /// joined on the minority side of a partition have no vote (they do not count in majority
+    /// reads) and cannot turn that side into a majority: the nodes that hold the writes and have
+    /// had a vote must be at least as many as the members without the writes.
     ///
     /// A node counts only while the process that acknowledged is running. Without persistence, a
     /// write held by a majority is lost if all of those processes exit before it replicates

@@ -15,7 +15,9 @@ use crate::data_dir::file_system::{explain_io, open_private, sync_dir};
 
 const STAMP: &str = "stamp";
 
-/// Removes the vote from `opened` and its data file if `folder` is a copy, and renews the stamp.
+/// If `folder` is a copy, removes the vote (the mark that lets a node count in majority reads) from
+/// `opened` and its data file, because a copy may lack acknowledged writes. Renews the stamp that
+/// marks `folder` as the original.
 pub(crate) fn withhold_vote_of_copy(
     folder: &Path,
     node: &NodeId,
@@ -47,7 +49,8 @@ fn is_copy(folder: &Path) -> io::Result<bool> {
     }
 }
 
-/// Marks `folder` as the original. Remove the vote from a copy's data file before calling this.
+/// Marks `folder` as the original. Remove the vote (the mark that lets a node count in majority
+/// reads) from a copy's data file before calling this.
 fn renew(folder: &Path) -> io::Result<()> {
     let new = folder.join(format!("{STAMP}.new"));
     let mut file = open_private(&new, OpenOptions::new().write(true).truncate(true))?;

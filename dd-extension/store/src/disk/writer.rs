@@ -192,7 +192,8 @@ impl DiskWriter {
         self.disk.finish(number, error);
     }
 
-    /// Commits the replica's current state. Set `votes` if everything acknowledged is on disk.
+    /// Commits the replica's current state. Set `votes` if everything acknowledged is on disk, so
+    /// that the node may count in majority reads after a restart.
     ///
     /// Returns `None` if the replica was reset and is still missing events that are on disk. The
     /// files are left untouched until it has caught up.
@@ -329,7 +330,8 @@ impl DiskWriter {
     }
 }
 
-/// Takes a snapshot to commit. Set `votes` if everything acknowledged is on disk.
+/// Takes a snapshot to commit. Set `votes` if everything acknowledged is on disk, so that the node
+/// may count in majority reads after a restart.
 fn snapshot(replica: &Replica, votes: bool) -> DiskSnapshot {
     let snapshot = replica.disk_snapshot();
     match votes && replica.votes() {

@@ -44,8 +44,9 @@ pub(crate) struct Repairs {
 impl Repairs {
     /// Returns whether the last repair is too recent to allow another one.
     fn is_rate_limited(&self, damage: Damage) -> bool {
-        // After a partition, a replica may learn of several seals in a row. Their number is finite
-        // and they indicate no fault, so they are not rate-limited.
+        // After a partition, a replica may learn of several seals (context entries that replace a
+        // node's departed incarnations) in a row. Their number is finite and they indicate no
+        // fault, so they are not rate-limited.
         let last = self.last.filter(|_| damage != Damage::Sealed);
         last.is_some_and(|last| last.elapsed() < min_interval(damage))
     }

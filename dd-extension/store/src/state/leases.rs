@@ -22,8 +22,8 @@ use crate::wall_clock::{self, wall};
 
 /// Interval between checks for idle units to return.
 const LEASE_POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a member must be down before we stop waiting for it. Otherwise every call would take
-/// seconds during a partition. A dropped connection recovers in less time than this.
+/// How long a member must be down before we stop waiting for it. If we kept waiting, every call
+/// would take seconds during a partition. A dropped connection recovers in less time than this.
 const PARTITION_THRESHOLD: Duration = Duration::from_secs(1);
 
 pub(crate) type SharedLease = Arc<Mutex<Lease>>;
@@ -93,15 +93,18 @@ pub(crate) enum SpendStep<T> {
     Done(T),
     /// Wait for peers to respond, or until this time.
     Wait(Time),
-    /// Do a quorum read, because another node may have just counted the budget's units.
+    /// Do a quorum read, because another node may have just recounted the budget's remaining units,
+    /// and this node may not have the result yet.
     QuorumRead,
 }
 
-/// The claim that a `spend` call is waiting for.
+/// The claim (attempt to lease more units) that a `spend` call is waiting for.
 pub(crate) struct AwaitedClaim {
-    /// The number of finished claims once this one has finished.
+    /// The lease's number of finished claims (attempts to lease more units) once this one has
+    /// finished.
     number: u64,
-    /// The size of the order that started the claim, which may be another caller's.
+    /// The size of the order that started this attempt to lease more units. The order may be
+    /// another caller's.
     units: u64,
 }
 
@@ -117,7 +120,8 @@ impl Inner {
         self.subscribers
             .register_prefix(counter_prefix(budget), Arc::clone(due));
         if budget.supply == Supply::Stock {
-            // A count waits until the lease has noticed the new period.
+            // A recount of the budget starts a new period and waits until this lease has noticed
+            // it, so watch the budget's keys.
             self.subscribers
                 .register_key(Name::new(&budget.key), Arc::clone(due));
         }
@@ -126,7 +130,8 @@ impl Inner {
         lease
     }
 
-    /// Spends `units` from the local lease. If it has too few, requests a claim and returns false.
+    /// Spends `units` from the local lease. If the lease has too few, requests more in the
+    /// background and returns false.
     pub(crate) fn try_spend(&self, budget: &Budget, units: u64) -> bool {
         self.spend_locally(budget, units).unwrap_or_else(|| {
             let lease = self.lease(budget);
@@ -146,7 +151,8 @@ impl Inner {
         })
     }
 
-    /// Spends `units` from the local lease, or refuses them. Returns `None` if that takes a claim.
+    /// Spends `units` from the local lease, or refuses them. Returns `None` if deciding requires an
+    /// attempt to lease more units.
     pub(crate) fn spend_locally(&self, budget: &Budget, units: u64) -> Option<bool> {
         let lease = self.lease(budget);
         let mut lease = lease.lock();
@@ -158,7 +164,8 @@ impl Inner {
         })
     }
 
-    /// Makes the lease task start a claim, if one can succeed. See [`Lease::request`].
+    /// Makes the lease task start a claim (an attempt to lease more units), if one can succeed. See
+    /// [`Lease::request`].
     pub(crate) fn request(&self, lease: &mut Lease, needed: u64, wanted: u64) -> bool {
         let now = self.now();
         if self.check_memory(now).is_err() {
@@ -200,8 +207,8 @@ impl Inner {
         lease.map_or(0, units)
     }
 
-    /// Returns the number of units that are leased locally or unclaimed, and the time left in the
-    /// current window.
+    /// Returns the number of units that are leased to this node or to no node, and the time left in
+    /// the current window.
     pub(crate) fn left(&self, budget: &Budget) -> Option<(u64, Duration)> {
         let lease = self.existing_lease(budget);
         let lease = lease.as_deref().map(Mutex::lock);
@@ -236,8 +243,8 @@ impl Inner {
         nodes.saturating_sub(down) < Consistency::majority().needed(nodes)
     }
 
-    /// Takes `units` from the lease, or claims more. `claim` tracks the claim that this call is
-    /// waiting for.
+    /// Takes `units` from the lease, or tries to lease more. `claim` tracks the attempt that this
+    /// call is waiting for.
     pub(crate) fn spend_or_claim<T>(
         &self,
         lease: &Mutex<Lease>,
@@ -297,7 +304,7 @@ impl Inner {
             }
             self.wake_after(&replica);
             if lease.is_claiming() {
-                // The lease task completes the claim if the caller gives up.
+                // The lease task finishes leasing the units if the caller gives up.
                 self.leases.schedule(&budget);
             }
             *claim = Some(AwaitedClaim {
@@ -324,7 +331,8 @@ impl Inner {
     /// the units.
     pub(crate) async fn close_leases(&self) {
         self.leases.is_closed.store(true, Ordering::Release);
-        // Wake callers waiting on a claim so that they see that the store is stopping.
+        // Wake callers that are waiting for more leased units, so that they see that the store is
+        // stopping.
         self.progress.notify_waiters();
         let all = std::mem::take(&mut *self.leases.all.lock());
         for (budget, lease) in all {
@@ -337,7 +345,8 @@ impl Inner {
         }
     }
 
-    /// Runs pending work for a lease. Returns its next timeout if a claim is in progress.
+    /// Runs pending work for a lease. Returns the lease's next timeout if a claim (an attempt to
+    /// lease more units) is in progress.
     fn poll_lease(&self, lease: &Mutex<Lease>) -> Result<Option<Time>, UpdateError> {
         let mut lease = lease.lock();
         if self.leases.is_closed() {
@@ -352,7 +361,8 @@ impl Inner {
             // A majority read is not a write, so `wake_after` may not notice it.
             self.driver.wake();
         } else if lease.ended().0 != ended && lease.units(&replica, now) == 0 {
-            // A claim can end without input from a peer, and its callers would not wake up.
+            // An attempt to lease units can end without input from a peer, so nothing else would
+            // wake the callers that wait for it.
             self.progress.notify_waiters();
         }
         Ok(lease.poll_timeout().filter(|_| lease.is_claiming()))

@@ -68,12 +68,13 @@ pub(crate) struct Inner {
     /// A copy of the replica's ID, so that it can be read inside closures, which hold the replica
     /// lock.
     pub(crate) replica_id: Mutex<ReplicaId>,
-    /// Write-locked during long operations on the replica. Async tasks take a read permit before
-    /// they take the replica lock, which would otherwise block a runtime thread.
+    /// Write-locked during long operations on the replica. Async tasks read-lock this before they
+    /// take the replica lock, because waiting for the replica lock itself would block a runtime
+    /// thread.
     pub(crate) write_permits: Arc<tokio::sync::RwLock<()>>,
     pub(crate) lifecycle: LifecycleFlags,
     pub(crate) driver: DriverWaker,
-    /// Wakes tasks that are waiting for other nodes: barriers, and claims of budget units.
+    /// Wakes tasks that are waiting for other nodes: barriers, and attempts to lease budget units.
     pub(crate) progress: Notify,
     pub(crate) barriers: Barriers,
     pub(crate) subscribers: Subscribers,

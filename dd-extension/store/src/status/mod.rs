@@ -136,7 +136,8 @@ pub struct StoreStatus {
     /// Number of refusals since startup. Repeats count once, and unanswered connection attempts
     /// don't count.
     pub refusal_count: u64,
-    /// Stocks that are uncounted, or have units that cannot be sold.
+    /// Stocks (budgets that are not refilled) that need a recount, or have units that cannot be
+    /// sold.
     pub stocks: StockStatus,
     /// Statistics for calls that wait for other nodes.
     pub barriers: BarrierCounts,

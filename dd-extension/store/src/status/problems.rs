@@ -104,9 +104,10 @@ pub enum ProblemKind {
     TooManyNodes,
     /// A data file of this node was set aside, and may hold writes that the store lacks.
     SetAside,
-    /// A stock cannot be spent until it is counted.
+    /// A stock (a budget that is not refilled) cannot be spent until its units are recounted.
     StockUncounted,
-    /// A crashed process held units of a stock, which only a count recovers.
+    /// A crashed process held units of a stock (a budget that is not refilled). They cannot be
+    /// spent until the stock is recounted.
     UnitsWrittenOff,
     /// A key has values of several types.
     TypeConflict,

@@ -1,4 +1,4 @@
-//! The stocks that need attention, for the status report.
+//! The stocks (budgets that are not refilled) that need attention, for the status report.
 
 use dd_gossip::{Budget, Replica, StockState, Time};
 
@@ -9,9 +9,9 @@ use crate::key::text::key_text;
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
 #[non_exhaustive]
 pub struct StockStatus {
-    /// Stocks that cannot be spent until a count completes.
+    /// Keys of the budgets that cannot be spent until their remaining units have been recounted.
     pub uncounted: Vec<String>,
-    /// Units that processes held when they crashed. A count recovers the unsold ones.
+    /// Units that processes held when they crashed. Recounting the budget recovers the unsold ones.
     pub written_off: Vec<(String, u64)>,
     /// Units held by nodes that are down or partitioned.
     pub unreachable: Vec<(String, u64)>,
