@@ -12,7 +12,7 @@ use crate::node::{Node, id, is_up, mesh, soon, until};
 pub(crate) const TICKETS: Budgets = Budgets::stock("tickets/");
 const CALLS: Budgets = Budgets::every(Duration::from_secs(60), 100, "calls/");
 
-/// Starts three voting nodes and opens the ticket budgets on each.
+/// Starts three nodes that vote (count towards majorities), and opens the ticket budgets on each.
 pub(crate) async fn three(network: &MemoryNetwork) -> ([Node; 3], Vec<OpenBudgets>) {
     let nodes = mesh(network, ["a", "b", "c"]).await;
     let votes = |node: &Node| node.store.status().unwrap().replica.votes;
@@ -124,7 +124,7 @@ async fn stopping_node_returns_its_lease() {
     };
     soon(nodes[2].dd.stop()).await.unwrap();
     assert!(soon(waits).await.unwrap().is_err());
-    // No units are lost, so no recount is needed.
+    // Stopping the node lost no units, so the remaining tickets sell without being recounted.
     assert_eq!(tickets[0].left("gala"), Ok(Some(79)));
     assert_eq!(sell(&tickets[0], 100).await, 79);
 }

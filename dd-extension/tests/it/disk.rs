@@ -534,7 +534,8 @@ async fn concurrent_restores_of_one_backup_do_not_duplicate_data() {
     assert_eq!(read(b), (10, (Some(8), 0), Some(7), 1));
 }
 
-/// Such a node would write everything it is missing, duplicating the data on the other nodes.
+/// Checks that a node refuses to restore keys before it has caught up. It would write everything it
+/// is missing, duplicating the data on the other nodes.
 #[tokio::test]
 async fn restore_is_refused_before_catch_up() {
     let node = Node::in_memory(&MemoryNetwork::new(), "a", &["a", "b"]).await;

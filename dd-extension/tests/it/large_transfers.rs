@@ -44,7 +44,8 @@ fn fill(node: &Node, keys: usize, word: &str) {
 async fn the_backup_of_a_full_store_fits_into_a_node_of_the_same_size() {
     let place = tempfile::tempdir().unwrap();
     let source = Node::alone().await;
-    // A full cluster is a little over the limit, because nodes learn of it late.
+    // Fill the store a little over the memory limit, as in a full cluster, whose nodes learn late
+    // that the limit has been reached.
     let mut keys = 0;
     while source.store.status().unwrap().memory_in_use < Some(ROOMY.bytes() * 105 / 100) {
         (keys..keys + 10).for_each(|n| set(&source, n, "x").unwrap());
@@ -154,7 +155,7 @@ async fn a_node_without_room_for_a_reconciliation_starts_over_and_loses_nothing(
 /// Returns true if a file in `folder` contains `word`.
 fn holds(folder: &Path, word: &str) -> bool {
     fs::read_dir(folder).unwrap().any(|entry| {
-        // The node may have just replaced the file, so assume the worst.
+        // The node may have just replaced the file. If reading fails, assume that it has `word`.
         let bytes = fs::read(entry.unwrap().path());
         bytes.map_or(true, |bytes| String::from_utf8_lossy(&bytes).contains(word))
     })

@@ -59,7 +59,8 @@ async fn new_nodes_do_not_make_a_minority_a_majority() {
             );
         }
     }
-    // A plain number of copies does not depend on votes.
+    // Waiting for a fixed number of copies works even if the nodes don't vote (count towards
+    // majorities) yet.
     let copies = Consistency::nodes(5).unwrap();
     soon(side[0].store.confirmed(copies)).await.unwrap();
     soon(b.store.refreshed(MAJORITY)).await.unwrap();

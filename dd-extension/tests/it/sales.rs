@@ -128,7 +128,7 @@ async fn create_on_every_node_at_every_start_opens_one_stock() {
         wait_for_vote(&nodes[2].0).await;
     }
     assert_eq!(sold + sell(&nodes[0].1, 100).await, 50);
-    // Creating needs only a majority.
+    // Creating a budget needs only a majority of the nodes, so it works with one node down.
     drop(nodes.pop());
     assert_eq!(soon(nodes[0].1.create("gala", 50)).await, Ok(false));
     assert_eq!(soon(nodes[0].1.create("matinee", 5)).await, Ok(true));

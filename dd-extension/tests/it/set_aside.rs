@@ -124,7 +124,8 @@ async fn set_aside_writes_are_a_problem_across_restarts_until_they_are_merged() 
     let command = problem(&c).unwrap().command;
     assert_eq!(command.as_deref(), Some("dd-node merge-aside"));
 
-    // The restart replaces c's seal, and the last increment inherits its former counter runs.
+    // The restart replaces c's seal (the context entry for its departed incarnations). With the
+    // last increment, c takes over the counter totals of those incarnations.
     add(&c, "both", 10_000);
     until(|| agree(&[&a, &b, &c])).await;
     c.dd.stop().await.unwrap();

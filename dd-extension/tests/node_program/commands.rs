@@ -119,7 +119,8 @@ fn admin_commands_find_a_node_by_its_data_directory() {
     assert!(!data.join("dd-node.sock").exists());
 }
 
-/// Docker and Kubernetes restart every process that exits.
+/// Checks that a node that left the cluster waits when it is started again, because Docker and
+/// Kubernetes restart every process that exits.
 #[test]
 fn a_node_that_left_waits_when_it_is_started_again() {
     let folder = tempfile::tempdir().unwrap();
@@ -630,7 +631,8 @@ fn control_characters_in_keys_and_values_are_escaped() {
     assert_eq!(as_json(&data, &["keys"]), json!([key]));
 }
 
-/// Redis keys can contain arbitrary bytes.
+/// Checks that binary keys can be passed as arguments, since Redis keys can contain arbitrary
+/// bytes.
 #[test]
 fn binary_keys_can_be_passed_as_arguments() {
     let folder = tempfile::tempdir().unwrap();

@@ -13,7 +13,8 @@ fn read(file: &str) -> String {
     std::fs::read_to_string(root.join(file)).unwrap()
 }
 
-/// systemd only restarts the node after other failures, which may be temporary.
+/// Checks that systemd does not restart the node after an invalid option. It only restarts the node
+/// after other failures, which may be temporary.
 #[test]
 fn the_service_does_not_restart_after_an_invalid_option() {
     let unit = read("dd-extension/packaging/systemd/dd-node.service");

@@ -29,7 +29,8 @@ async fn protocol_error_closes_the_connection() {
     assert_eq!(served.connect().ask("PING"), "+PONG");
 }
 
-/// A web page can make the user's browser send such requests.
+/// Checks that a client that sends an HTTP request is disconnected before the body runs as
+/// commands. A web page can make the user's browser send such requests.
 #[tokio::test(flavor = "multi_thread")]
 async fn http_request_is_disconnected_before_its_body_runs() {
     let served = Served::alone().await;

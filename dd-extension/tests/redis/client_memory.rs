@@ -371,7 +371,7 @@ async fn a_write_that_would_take_the_data_far_past_the_limit_is_rolled_back() {
         "SORT list ALPHA STORE to",
         "SETRANGE to 400000 x",
         "BITOP NOT to string",
-        // This only ends if it is stopped while it runs.
+        // This script only ends if the memory limit is enforced while it runs.
         "EVAL \"for n = 1, 1e9 do redis.call('SETRANGE', n, 50000, 'x') end\" 0",
     ] {
         let reply = client.ask(command);

@@ -181,7 +181,8 @@ async fn lock_excludes_clients_of_the_same_node() {
     }
 }
 
-/// Changes from other nodes also abort the transaction, once they have been replicated.
+/// Checks that another node's write to a watched key aborts the transaction, once the write has
+/// been replicated.
 #[tokio::test(flavor = "multi_thread")]
 async fn remote_write_to_a_watched_key_aborts_exec() {
     let nodes = Served::three().await;
@@ -195,7 +196,8 @@ async fn remote_write_to_a_watched_key_aborts_exec() {
     assert_eq!(client.ask("GET k"), "\"1\"");
 }
 
-/// Load balancers use `PING` to decide where to route clients.
+/// Checks that a loading or stopped node rejects clients. Load balancers use `PING` to decide where
+/// to route clients.
 #[tokio::test(flavor = "multi_thread")]
 async fn loading_or_stopped_node_rejects_clients() {
     let loading = Served::loading().await;
@@ -253,7 +255,8 @@ async fn subscribers_are_counted_on_all_nodes() {
     assert_eq!(shard.reply(), r#"*["smessage", "news", "hi"]"#);
 }
 
-/// Client libraries wrap pipelines in transactions, even read-only ones.
+/// Checks that a read replica serves read-only commands, also inside a transaction. Client
+/// libraries wrap pipelines in transactions, even read-only ones.
 #[tokio::test(flavor = "multi_thread")]
 async fn read_replica_serves_read_only_commands() {
     let served = Served::alone().await;

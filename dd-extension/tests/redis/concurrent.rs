@@ -105,7 +105,8 @@ async fn bitfield_writes_to_one_field_merge_as_documented() {
     assert_on_both(&mut pair, "BITFIELD_RO k GET u8 0 GET u8 8", "*[:15, :2]");
 }
 
-/// The nodes stay connected, so neither has a reason to expect a concurrent write.
+/// Checks that a plain `SET` does not inherit the TTL of a concurrent `SET`. The nodes stay
+/// connected, so neither has a reason to expect a concurrent write.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_plain_set_does_not_inherit_the_ttl_of_a_concurrent_set() {
     let mut pair = Pair::start().await;

@@ -18,7 +18,8 @@ async fn bgrewriteaof_removes_a_deleted_value_from_the_disk() {
     let node = Served::of(cluster, RedisConfig::default(), StoreConfig::default()).await;
     let holds = |word: &str| {
         fs::read_dir(folder.path()).unwrap().any(|entry| {
-            // The node may have just replaced the file, so assume the worst.
+            // The node may have just replaced the file. If reading fails, assume that it has
+            // `word`.
             let bytes = fs::read(entry.unwrap().path());
             bytes.map_or(true, |bytes| String::from_utf8_lossy(&bytes).contains(word))
         })

@@ -102,8 +102,8 @@ async fn read_during_sync(producer_name: &str, consumer_name: &str) -> bool {
 
 #[tokio::test(start_paused = true)]
 async fn progress_in_a_log_that_has_yet_to_arrive_is_kept() {
-    // A sync sends one origin after another, so one of the two role assignments delivers the
-    // progress before the log.
+    // A sync sends the events of one node after another, so one of the two role assignments
+    // delivers the group's progress before the producer's log of stream entries.
     assert!(read_during_sync("a", "b").await || read_during_sync("b", "a").await);
 }
 

@@ -16,7 +16,8 @@ use crate::streams::ids;
 #[tokio::test(start_paused = true)]
 async fn bookkeeping_stays_bounded_over_1000_restarts() {
     const RESTARTS: usize = 1000;
-    /// Allows for the incarnations that are not sealed yet.
+    /// Maximum number of bookkeeping records. Leaves room for past incarnations that are not sealed
+    /// (known to write no more events) yet.
     const MAX_RECORDS: usize = 20;
     let mut config = StoreConfig::default();
     config.timing.seal = Duration::from_secs(1);

@@ -175,7 +175,8 @@ async fn pipelined_calls_claim_ahead() {
     const CALLS: Budgets = Budgets::every(Duration::from_secs(1_000_000_000), 5, "b").forgiving();
     let nodes = Served::three().await;
     let mut client = nodes[0].connect();
-    // The second call cannot run while the pop blocks, but its claim must.
+    // The second `CL.THROTTLE` cannot run while `BLPOP` blocks, but the node must already claim
+    // (reserve) its units from the shared limit.
     let sent = format!("CL.THROTTLE ann {LIMIT}\r\nBLPOP jobs 0\r\nCL.THROTTLE bob {LIMIT} 3\r\n");
     client.send(sent.as_bytes());
     assert_eq!(without_times(&client.reply()), "0 5 4 -1");

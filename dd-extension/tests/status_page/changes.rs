@@ -230,7 +230,7 @@ async fn a_resuming_client_sees_keys_that_expired_while_a_member_is_down() {
     a.dd.stop().await.unwrap();
 }
 
-/// Redis keys can contain arbitrary bytes.
+/// Checks that events escape binary keys, since Redis keys can contain arbitrary bytes.
 #[tokio::test]
 async fn binary_keys_are_escaped_in_events() {
     let served = Served::start().await;

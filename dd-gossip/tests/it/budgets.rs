@@ -320,7 +320,7 @@ fn order_that_cannot_fit_writes_nothing() {
     let before = shop.net["a"].context().clone();
     assert!(!shop.order("a", 48));
     assert_eq!(*shop.net["a"].context(), before);
-    // One unit fewer fits, but only with b's lease.
+    // An order for one unit fewer succeeds, but needs the units that b has leased for itself.
     assert!(shop.left("a") < Some(47));
     assert!(shop.order("a", 47));
 }

@@ -23,7 +23,8 @@ fn value(net: &Net, name: &str) -> i128 {
     net[name].view::<PnCounter>(b"hits").value()
 }
 
-/// Returns the total number of runs in a replica's counters.
+/// Returns the total number of runs (totals of one incarnation's increments) in a replica's
+/// counters.
 fn runs(net: &Net, name: &str) -> usize {
     let mut runs = 0;
     let state = net[name].state();
@@ -238,7 +239,9 @@ fn removal_by_a_long_absent_node_subtracts_the_observed_amount() {
     assert_eq!(NAMES.map(|name| value(&net, name)), [3; 3]);
 }
 
-/// The old disk has the original runs, but not the tombstone that refers to them.
+/// Checks that a node restored from an old disk deletes only the increments that it has seen. That
+/// disk has the original runs (each incarnation's total of increments), but not the tombstone that
+/// refers to them.
 #[test]
 fn removal_after_restoring_an_old_disk_subtracts_the_observed_amount() {
     let mut net = with_inheritance();

@@ -1,4 +1,5 @@
-//! Votes after a restart that dropped the last commit of the data file.
+//! Whether a node still votes (counts in quorum reads) after a restart that dropped the last commit
+//! of the data file.
 #![expect(
     clippy::unwrap_used,
     reason = "a panic in a helper fails the calling test"
@@ -13,7 +14,8 @@ use crate::support::{cluster, node, restarted};
 
 const ALL: [&str; 3] = ["a", "b", "c"];
 
-/// A data file with two commits, both with a vote.
+/// A data file with two commits. Each is followed by a vote record, which states that the file has
+/// everything that the node ever acknowledged.
 #[derive(Clone)]
 struct DataFile {
     name: String,
@@ -112,7 +114,7 @@ fn a_node_with_a_damaged_commit_votes_once_it_has_the_confirmed_write() {
 
 #[test]
 fn a_torn_commit_keeps_the_vote() {
-    /// Length of a vote record.
+    /// Length in bytes of a vote record, which marks the file as having all acknowledged writes.
     const VOTE: usize = 17;
     let [_, b, _] = files();
     for length in b.last..b.bytes.len() - VOTE {

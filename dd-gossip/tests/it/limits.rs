@@ -385,7 +385,8 @@ fn tombstones_beyond_the_limit_are_collected_despite_absent_peers() {
         now = now + Duration::from_millis(1);
     }
     assert_eq!(b.counts().records_forgotten, MAX_TOMBSTONES as u64 + 1);
-    // Node a is missing collected tombstones, so it gets a reconciliation instead of a push.
+    // Node a is missing tombstones that were already collected, so it gets a reconciliation (a
+    // comparison of live events) instead of a push.
     let heard = scripted.receive(&mut b);
     let data = heard.iter().find_map(|frame| craft::data_frame(frame));
     let kind = data.expect("own events are due").flags & 3;

@@ -610,7 +610,8 @@ fn rejects_seal_responses_that_match_no_request() {
         Ok(())
     );
     assert!(!a.context().is_sealed(gone));
-    // The correct digest from the process that was asked seals, after two rounds.
+    // The correct digest from the process that was asked seals the previous incarnation (closes it
+    // to further events), after two rounds of requests.
     ask(&mut a, 6);
     assert_eq!(
         other.send(&mut a, &other.seal_response(3, &[digest])),

@@ -117,8 +117,9 @@ fn awaited_write_is_pushed_once_the_previous_one_is_acknowledged() {
     }
 }
 
-/// One of five nodes acknowledges a write, restarts and votes before a second node acknowledges it.
-/// The two never held the write at the same time.
+/// Checks that two acknowledgements don't add up if the nodes never held the write at the same
+/// time. One of five nodes acknowledges a write, restarts and votes (counts in quorum reads) again
+/// before a second node acknowledges the write.
 #[test]
 fn acknowledgements_from_non_overlapping_processes_do_not_add_up() {
     const FIVE: [&str; 5] = ["a", "b", "c", "d", "e"];
@@ -184,8 +185,9 @@ fn single_or_bootstrapping_node_votes_immediately() {
     assert!(!Replica::new(config("a", &NAMES), now).votes());
 }
 
-/// The counterexample that motivates the voting rule: a and b confirm a write, b restarts with no
-/// state, and a read then queries b and c.
+/// Checks that a majority read sees a write that a and b confirmed, even if b restarts with no
+/// state and the read then queries b and c. This case is why a restarted node must catch up before
+/// it votes (counts in quorum reads).
 #[test]
 fn s26_majority_read_sees_a_majority_write_after_a_restart() {
     let mut net = Net::mesh(&NAMES);
@@ -272,7 +274,8 @@ fn lost_query_is_retried() {
     assert_eq!(confirmed(&mut net, "b"), "b", "a has not received z");
 }
 
-/// Such a response describes the peer's state from before the read started.
+/// Checks that a response does not count for a read that started after the query was sent, because
+/// the response may describe the peer's state from before that read.
 #[test]
 fn response_does_not_count_for_reads_started_after_the_query() {
     let mut net = Net::mesh(&["a", "b"]);

@@ -109,8 +109,9 @@ fn tombstone_collection_does_not_wait_for_read_replicas() {
     assert_eq!(net["r"].keys(b"", None, 100).len(), 10);
 }
 
-/// One member increments a counter, another removes it, and the read replica receives the removal.
-/// It then switches to a source that has not seen the removal but has newer increments.
+/// Checks that a read replica ignores a source (the node that feeds it) that is behind. One member
+/// increments a counter, another removes it, and the read replica receives the removal. The read
+/// replica then switches to a source that has not seen the removal but has newer increments.
 #[test]
 fn read_replica_ignores_a_source_that_is_behind_it() {
     let mut net = with_reader(&["a", "b", "c"]);
@@ -169,8 +170,9 @@ fn read_replica_with_lost_events_is_reset() {
     assert_eq!(net["r"].keys(b"", None, 10)[0].as_bytes(), b"kept");
 }
 
-/// Each member's old incarnation is sealed while the read replica is absent, so it cannot tell from
-/// which incarnations it has all events.
+/// Checks that a read replica catches up after missing a rolling restart. Each member's old
+/// incarnation is sealed (replaced by a summary in the context) in the meantime, so the read
+/// replica cannot tell from which incarnations it has all events.
 #[test]
 fn read_replica_catches_up_after_a_rolling_restart() {
     const VALUE: usize = 1_000;
@@ -217,7 +219,8 @@ fn damages(net: &mut Net, reader: &str) -> usize {
     damages.count()
 }
 
-/// A member without a disk restarts and takes minutes to catch up.
+/// Checks that a read replica keeps its data while the member that feeds it restarts without a disk
+/// and takes minutes to catch up.
 #[test]
 fn read_replica_keeps_its_state_while_its_source_catches_up() {
     let names = ["a", "b"];
@@ -238,7 +241,8 @@ fn read_replica_keeps_its_state_while_its_source_catches_up() {
     net.assert_equal();
 }
 
-/// The read replica was ahead of its source when their connection closed.
+/// Checks that a disconnected read replica keeps its data, even if it was ahead of the node that
+/// fed it when their connection closed.
 #[test]
 fn read_replica_without_a_source_keeps_its_state() {
     let mut net = with_reader(&["a", "b"]);
@@ -259,8 +263,9 @@ fn read_replica_without_a_source_keeps_its_state() {
     net.assert_equal();
 }
 
-/// Such connections occur because a member's seeds may be read replicas, and because a read replica
-/// connects to several members while it looks for a source.
+/// Checks that tombstone collection does not wait for a read replica that a member is connected to
+/// but does not feed. Such connections occur because a member's seeds may be read replicas, and
+/// because a read replica connects to several members while it looks for one to feed it.
 #[test]
 fn member_does_not_wait_for_a_read_replica_that_it_does_not_serve() {
     let mut net = with_reader(&["a", "b"]);
@@ -275,7 +280,8 @@ fn member_does_not_wait_for_a_read_replica_that_it_does_not_serve() {
     net.assert_equal();
 }
 
-/// The node's previous process was a member, and the node was never removed.
+/// Checks that a read replica does not count towards confirming a write, even if the node's
+/// previous process was a member and the node was never removed.
 #[test]
 fn read_replica_with_a_member_name_confirms_nothing() {
     let mut net = Net::mesh(&["a", "b", "c"]);
@@ -320,7 +326,8 @@ fn frames_from_a_previous_source_are_ignored() {
     net.assert_equal();
 }
 
-/// A member that restarted empty shuts down while its read replica has events that it lacks.
+/// Checks that a member that restarted empty can shut down without waiting for its read replica,
+/// which has events that the member lacks.
 #[test]
 fn stopping_member_does_not_wait_for_read_replicas() {
     let mut net = with_reader(&["a"]);
@@ -371,7 +378,8 @@ fn read_replica_hides_expired_keys_by_the_cluster_clock() {
     }
 }
 
-/// Both start empty, so their states are equal.
+/// Checks that a read replica is not caught up before the node that feeds it is, although both
+/// start empty and so have equal states.
 #[test]
 fn read_replica_is_not_ready_before_its_source() {
     // The peer with the lower name starts the comparison, so test both orders.
@@ -431,7 +439,9 @@ fn read_replica_cannot_force_a_member_to_reset() {
     assert!(!net["a"].is_damaged());
 }
 
-/// The only member that had a removal is lost, and its incarnation is sealed without that removal.
+/// Checks that a read replica asks to be reset at once if it holds a removal that the cluster has
+/// lost. The only member that had the removal is gone, and its incarnation was sealed (closed to
+/// further events) without that removal.
 #[test]
 fn read_replica_with_a_removal_outside_a_seal_resets_immediately() {
     let mut net = with_reader(&["a", "b"]);

@@ -150,7 +150,8 @@ fn events_arrive_when_only_the_gateway_is_partitioned() {
     net.assert_equal();
 }
 
-/// Otherwise a client could see an effect without its cause.
+/// Checks that a write forwarded by a region's gateway stays invisible until the writes it depends
+/// on have arrived from other nodes. A client could otherwise see an effect without its cause.
 #[test]
 fn gateway_push_waits_for_dependencies_from_other_nodes() {
     let mut net = two_regions();
@@ -428,7 +429,8 @@ fn writes_are_confirmed_under_continuous_writes() {
     assert!(lag.unwrap() < Duration::from_millis(50), "{lag:?}");
 }
 
-/// The other nodes would fetch the events too if they considered them overdue.
+/// Checks that only the region's gateway fetches a backlog that arrives slowly from another region.
+/// The other nodes must not consider the events overdue, or they would fetch them too.
 #[test]
 fn only_the_gateway_fetches_a_slow_backlog() {
     let mut net = two_regions();
@@ -567,7 +569,8 @@ fn reset_if_needed(net: &mut Net, name: &str, number: u64, members: &[Member]) -
     true
 }
 
-/// The other nodes in its region would immediately give it its old state back.
+/// Checks that a replica that was reset resyncs from the node that revealed the conflict. The other
+/// nodes in the replica's own region would immediately give it its old state back.
 #[test]
 fn reset_replica_resyncs_from_the_node_that_revealed_the_conflict() {
     let (mut net, members) = after_a_removal();

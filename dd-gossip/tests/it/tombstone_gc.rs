@@ -280,7 +280,8 @@ fn counter_tombstone_waits_indefinitely_for_contributors() {
     assert_eq!(net["a"].view::<PnCounter>(b"hits").value(), 11);
 }
 
-/// Only b has seen the last increment from c's previous process.
+/// Checks that a counter's tombstone is kept while b is unreachable, because only b has seen the
+/// last increment from c's previous process.
 #[test]
 fn counter_tombstone_waits_for_peers_with_increments_of_a_dead_process() {
     let mut net = Net::with(NAMES.map(short_absence_config).to_vec());
@@ -348,7 +349,8 @@ fn reconciliation_skips_removals_that_the_peer_has() {
     assert!(net["b"].view::<OrSet<String>>(b"stays").contains("x"));
 }
 
-/// Node c has the run but not its partial removal, whose tombstone has been collected.
+/// Checks that a reconciliation sends c a counter reset whose tombstone has been collected. Node c
+/// has a's run (the total of a's increments), but not the cut (the part of it that was reset).
 #[test]
 fn reconciliation_sends_cuts_of_runs_that_the_peer_has() {
     let mut net = Net::with(NAMES.map(short_absence_config).to_vec());
@@ -375,8 +377,9 @@ fn reconciliation_sends_cuts_of_runs_that_the_peer_has() {
     assert_eq!(net["c"].view::<PnCounter>(b"hits").value(), 3);
 }
 
-/// A replica that received the piece first could forward it before learning the floor under which
-/// it was built.
+/// Checks that a sync sends the floor (the newest collected tombstone of each origin) before the
+/// first piece of data. A replica that received the piece first could forward it without knowing
+/// the floor under which it was built.
 #[test]
 fn the_floor_comes_before_the_first_piece() {
     let mut net = Net::mesh(&NAMES);
@@ -414,9 +417,10 @@ fn local_increments_do_not_delay_collection() {
     assert_eq!(net["a"].status().records, 0, "b has acknowledged");
 }
 
-/// An acknowledgement shows that the removal arrived, but not what its sender had counted before.
-/// Those increments may still be in flight, without the cut, from a node that received them
-/// earlier.
+/// Checks that an acknowledgement is not enough to discard a cut (the record of which counter
+/// increments were removed). It shows that the removal arrived, but not which increments the
+/// acknowledging node had made before. Those may still be in flight, without the cut, from a node
+/// that received them earlier.
 #[test]
 fn acknowledgement_alone_does_not_release_a_cut() {
     let mut net = Net::mesh(&NAMES);

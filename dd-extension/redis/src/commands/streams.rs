@@ -206,8 +206,8 @@ fn remove(w: &mut Writer<'_, '_>, name: &[u8], entries: &[(u64, Id)]) -> Result<
     Ok(removed)
 }
 
-/// Drops the metadata of each empty log whose writer's incarnation is sealed, and so can never
-/// append again.
+/// Drops the metadata of each writer's log of entries that is empty and can never grow again,
+/// because the writer's incarnation is sealed (closed to further events).
 fn retire_logs(w: &mut Writer<'_, '_>, name: &[u8]) -> CommandResult {
     let r = w.read();
     for (log, node) in r.view::<RedisStream>(name)?.finished_logs(r.context) {

@@ -75,8 +75,9 @@ impl Throttle {
         None
     }
 
-    /// Starts the claims for this call and for the calls that follow it in `requests`, so that they
-    /// share their round trips. The calls themselves still run in order.
+    /// Starts claiming (requesting from the shared limit) the units for this call and for the calls
+    /// that follow it in `requests`, so that the claims share their round trips. The calls
+    /// themselves still run in order.
     pub(crate) fn claim_ahead(&self, store: &ByteStore, requests: &Requests) {
         // If a claim is under way, an earlier call has searched the buffer already.
         if !requests.is_incomplete() || !store.claim_ahead(&self.budget, self.units, self.units) {

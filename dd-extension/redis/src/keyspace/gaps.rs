@@ -13,7 +13,8 @@ use dd_store::Store;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-/// Time without a new event from an origin after which its entries are released.
+/// Time without a new event from a replica after which its stream entries are delivered, even
+/// though some of its earlier events are still missing.
 const RELEASE_AFTER: Duration = Duration::from_secs(20);
 /// Delay between two checks of the causal context.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -197,8 +197,8 @@ impl<'a> Reader<'a> {
         Self { values, ..self }.names(from)
     }
 
-    /// Returns whether commands that list keys should show `name`. They omit the counters of rate
-    /// limits and stocks.
+    /// Returns whether commands that list keys should show `name`. Those commands omit the counters
+    /// behind rate limits and stocks (budgets with a fixed supply of units).
     pub(crate) fn is_listed(self, name: &[u8]) -> bool {
         !is_budget_counter(self.values, &key_of(name))
     }

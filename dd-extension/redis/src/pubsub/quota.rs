@@ -19,7 +19,8 @@ use crate::pubsub::relay::PREFIX;
 const MAX_MESSAGES_PERCENT: usize = 10;
 /// Upper bound on the bytes that a stored message uses on top of its content.
 const MESSAGE_OVERHEAD: usize = 64;
-/// Maximum age of a count of the stored messages, in milliseconds. A count visits all their keys.
+/// How long a measurement of the stored messages' size is reused, in milliseconds. Measuring visits
+/// all message keys.
 const RECOUNT_MS: u64 = 20;
 
 const FULL: ErrorReply = ErrorReply::from_static(
@@ -35,7 +36,7 @@ pub(crate) struct MessageQuota(Mutex<State>);
 #[derive(Default)]
 struct State {
     nodes: usize,
-    /// The wall-clock time of the last count.
+    /// The wall-clock time at which the size of the stored messages was last measured.
     counted_at: u64,
     /// Bytes of the stored messages of all nodes, and of this node.
     all: usize,

@@ -27,14 +27,16 @@ const TTL_MS: u64 = 15_000;
 /// Maximum number of message keys to scan at startup, or when too many keys changed to be reported
 /// individually.
 const MAX_SCANNED_KEYS: usize = 10_000;
-/// Maximum time that a message waits for a gap to close. Older messages have expired by then.
+/// Maximum time that a message waits for missing earlier events from its publisher. Older messages
+/// have expired by then.
 const MAX_HOLD: Duration = Duration::from_millis(TTL_MS);
-/// Maximum size of the messages that wait for gaps to close. Any excess is delivered early.
+/// Maximum total size in bytes of the messages that wait for missing earlier events from their
+/// publishers. Any excess is delivered early.
 const MAX_HELD_BYTES: usize = 64 * 1024 * 1024;
 /// Maximum number of origins whose last delivered message is remembered. Every restart of a node
 /// adds one, and the origin that has been silent longest is forgotten first.
 const MAX_ORIGINS: usize = 4096;
-/// Delay between two checks whether a gap has closed.
+/// Delay between two checks whether the missing events that a message waits for have arrived.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The channel and payload of each message, by ascending message number.

@@ -55,7 +55,7 @@ impl fmt::Display for Id {
 /// The content of an entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// The entry's 1-based index among all entries ever added to its log.
+    /// The entry's 1-based index among all entries that its writer ever added to the stream.
     pub number: u64,
     /// Alternating field names and values.
     pub fields: Vec<Blob>,
@@ -86,7 +86,8 @@ record! {
     pub struct RedisStream: "redis_stream", RedisStreamView, RedisStreamEdit {
         /// The entries.
         entries: Logs,
-        /// The ID and number of each log's last entry, if that entry has been removed.
+        /// The ID and number of the last entry in each writer's log, if that entry has been
+        /// removed.
         ends: OrMap<u64, MaxRegister<(u128, u64)>>,
         /// The node and incarnation that write each log, until the log is retired.
         writers: OrMap<u64, MaxRegister<(u64, u64)>>,
@@ -102,7 +103,7 @@ record! {
     pub struct StreamGroup: "redis_stream_group", StreamGroupView, StreamGroupEdit {
         /// The ID after which the group starts reading.
         begin: LwwRegister<u128>,
-        /// The ID of the last entry delivered from each log.
+        /// The ID of the last entry delivered from each writer's log of entries.
         passed: OrMap<u64, MaxRegister<u128>>,
         /// A copy of `passed` by epoch and log, which identifies progress that was made
         /// concurrently with `XGROUP SETID` or `XGROUP DESTROY`.
@@ -234,7 +235,7 @@ fn below(log: ChildrenRef<'_>, id: u128) -> usize {
     start
 }
 
-/// The entries that a reader has received, as one ID per log.
+/// The entries that a reader has received, as the last received ID in each writer's log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Had {
     /// The last received ID for logs that are not listed in `of_nodes`.

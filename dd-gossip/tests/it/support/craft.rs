@@ -302,7 +302,8 @@ impl ScriptedPeer {
         self.bound(SEAL_REQUEST, &w.finish())
     }
 
-    /// Builds a response to a seal request.
+    /// Builds a response to a seal request, which asks for digests of the events seen from departed
+    /// incarnations.
     pub(crate) fn seal_response(&self, number: u64, digests: &[Option<u64>]) -> Bytes {
         let mut w = Writer::new();
         w.varint(number);

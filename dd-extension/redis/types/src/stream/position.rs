@@ -20,7 +20,8 @@ use super::{
 pub struct Horizon<'a> {
     /// The causal context of the state that is read.
     pub context: &'a Context,
-    /// The origins whose entries are delivered in spite of a gap.
+    /// The replicas whose entries are delivered even though some of their earlier events are
+    /// missing.
     pub released: BTreeSet<ReplicaId>,
     /// Whether a group's progress may have arrived ahead of the logs that it refers to. During a
     /// sync, all events of an origin may still be missing, which `context` does not show as a gap.
@@ -28,7 +29,8 @@ pub struct Horizon<'a> {
 }
 
 impl Horizon<'_> {
-    /// Counts the leading entries of `log` that lie within their origin's gapless prefix.
+    /// Counts the leading entries of one writer's `log` for which all earlier events of that writer
+    /// have arrived.
     fn gapless_len(&self, log: ChildrenRef<'_>) -> usize {
         self.len_before_gap(log, |_| true)
     }

@@ -8,7 +8,8 @@ use crdt_core::{Context, ReplicaId};
 use super::{RedisStreamEdit, RedisStreamView};
 
 impl RedisStreamView<'_> {
-    /// Returns the logs that can be retired, each with the node that wrote it.
+    /// Returns the logs (one writer's entries each) that are empty and can never have entries
+    /// again, so that their bookkeeping can be dropped. Each comes with the node that wrote it.
     pub fn finished_logs(&self, context: &Context) -> Vec<(u64, u64)> {
         let finished = self.writers().iter().filter_map(|(log, writer)| {
             let (node, incarnation) = writer.get()?;

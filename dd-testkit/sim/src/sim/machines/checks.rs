@@ -201,7 +201,8 @@ impl World {
         self.check_owned()
     }
 
-    /// Checks that exactly the running members have their owned keys.
+    /// Checks that the owned keys (keys deleted when their node goes away) of all running members
+    /// exist, and no others.
     fn check_owned(&self) -> Result<(), String> {
         let Some(first) = self.replicas().next() else {
             return Ok(());

@@ -18,7 +18,7 @@ pub(super) type Set = OrSet<u64>;
 pub(super) const CART: &str = "cart-";
 pub(super) const IDLE: Duration = Duration::from_secs(15);
 const COUNT: &str = "count-";
-/// Prefix of owned keys. Each node owns one.
+/// Prefix of owned keys, which are deleted when their node goes away. Each node owns one.
 pub(super) const ONLINE: &[u8] = b"online-";
 /// Timing errors below this tolerance are ignored.
 const SLACK: Duration = Duration::from_secs(5);
@@ -48,7 +48,7 @@ pub(super) struct Key {
     expiry: Option<ExpiryRecord>,
     /// When the key was last modified through each node.
     touched: BTreeMap<usize, Time>,
-    /// Whether the expected value is indeterminate.
+    /// Whether the model can't predict the key's value.
     pub(super) is_indeterminate: bool,
 }
 
@@ -231,11 +231,13 @@ impl World {
         let expires_at = known.expires_at().filter(|_| says.is_some());
         let had_ended = expires_at.is_some_and(|expires_at| expires_at < now + SLACK);
         if let Some(duration) = says {
-            // A record is timestamped after the one it replaces, so it inherits any clock error.
+            // An expiry record is timestamped after the record it replaces, so it inherits any
+            // clock error of that record.
             let is_timely =
                 ahead.abs() < 1_000 && known.expiry.as_ref().is_none_or(|w| w.is_timely);
-            // A write to an empty key only writes a "no TTL" record if a member is absent.
-            // Otherwise a record that is still in flight applies.
+            // A write to an empty key only adds a "no TTL" expiry record if a member is absent.
+            // With all members present, an expiry record that is still in flight applies to the
+            // write.
             let is_away = || {
                 members
                     .iter()

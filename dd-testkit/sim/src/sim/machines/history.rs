@@ -44,7 +44,7 @@ pub enum Command {
     Delete(&'static str),
     /// Requests one ticket each for this many buyers.
     Buy(u64),
-    /// Counts the remaining tickets.
+    /// Recounts the unsold tickets and refills the budget with them. Also opens the sale.
     CountTickets,
 }
 

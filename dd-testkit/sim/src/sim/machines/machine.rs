@@ -39,7 +39,8 @@ pub(super) struct Machine {
     pub(super) belongs: bool,
     /// The highest wall clock reading at any process start.
     started: u64,
-    /// Whether the data directory has recorded that start.
+    /// Whether the data directory has recorded the process start with the highest wall clock
+    /// reading (`started`).
     pub(super) keeps_start: bool,
     /// Whether the node has ever had a store.
     pub(super) has_run: bool,

@@ -18,11 +18,12 @@ const TICKETS: u64 = 20;
 const WINDOW: u64 = 10_000;
 /// Time allowed at the end for selling the remaining tickets.
 const SELL_OUT_TIMEOUT: Duration = Duration::from_secs(5 * 60);
-/// Timeout for counting the remaining tickets. A count waits for removed nodes, so this exceeds the
-/// time within which they may return.
+/// Timeout for recounting the unsold tickets. A recount waits for removed nodes, so the timeout
+/// exceeds the time within which those nodes may return.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(90);
-/// Number of stock counts or time windows within which all tickets must sell, if buying is possible
-/// at all. More attempts would hide lost tickets by replenishing them.
+/// Number of attempts within which all tickets must sell, if buying is possible at all. Each
+/// attempt recounts the unsold tickets or waits for a new time window. Both replenish the budget,
+/// so more attempts would hide lost tickets.
 const TRIES: usize = 2;
 /// Number of rounds in which buyers request tickets on every node. All rounds fit in one window.
 const ROUNDS: usize = 16;
@@ -30,7 +31,7 @@ const ROUND: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 pub(super) struct Sales {
-    /// Tickets sold per window. A fixed stock has a single window.
+    /// Tickets sold per time window. A fixed supply, which is never renewed, has a single window.
     sold: BTreeMap<u64, u64>,
     /// Whether a client has started counting the remaining tickets, which opens the sale.
     is_on: bool,
@@ -44,7 +45,7 @@ pub(super) struct Counter {
     /// The number of the claim (request for tickets from the budget) that the buyers are waiting
     /// for.
     claim: Option<u64>,
-    /// Number of finished claims at the last check.
+    /// Number of claims (requests for tickets from the budget) that had finished at the last check.
     ended: u64,
 }
 
@@ -114,7 +115,8 @@ impl World {
         self.tick(at)
     }
 
-    /// Opens the sale and, for a fixed stock, starts counting the remaining tickets on node `at`.
+    /// Opens the sale. If the supply is fixed instead of renewed per time window, also starts a
+    /// recount of the unsold tickets on node `at`, whose result refills the budget.
     pub(super) fn count_tickets(&mut self, at: usize) -> Result<(), String> {
         self.sales.is_on = true;
         let (now, wall, supply) = (self.now, self.wall(at), self.setting.tickets);
@@ -150,7 +152,7 @@ impl World {
         let own = listed(at, true);
         let removed = self.removed.keys().map(|(node, _)| *node);
         let all: BTreeSet<usize> = removed.chain(own.iter().copied()).collect();
-        // Another node counts everyone as a member whose removal it has not heard of.
+        // Each other node still regards a removed node as a member until it hears of the removal.
         let members = |of: usize| &(&all | &listed(of, true)) - &listed(of, false);
         let majority = |members: &BTreeSet<usize>| members.len() / 2 + 1;
         let is_away = |other: &usize| !self.machines[*other].is_awake() || !self.reach(at, *other);
@@ -160,7 +162,8 @@ impl World {
         self.tally.two_majorities |= u64::from(has_two_majorities);
     }
 
-    /// Advances the count, the claims and the sales on node `at`.
+    /// Advances the sale on node `at`: finishes any recount of the unsold tickets, requests tickets
+    /// from the budget, and sells them to the waiting buyers.
     pub(super) fn sell(&mut self, at: usize, time: Time) -> Result<(), String> {
         let wall = self.wall(at);
         let Some(supply) = self.setting.tickets.filter(|_| self.sales.is_on) else {
@@ -214,7 +217,8 @@ impl World {
         self.check_sales(supply)
     }
 
-    /// Checks that sold and leased tickets together do not exceed the supply.
+    /// Checks that the tickets sold, plus those that nodes have leased (reserved for selling
+    /// locally), do not exceed the supply.
     fn check_sales(&self, supply: Supply) -> Result<(), String> {
         let mut sold = self.sales.sold.clone();
         let awake = self.machines.iter().filter(|machine| machine.is_awake());
@@ -239,7 +243,8 @@ impl World {
         }
     }
 
-    /// Checks that the rest of the stock, or one whole window, can be sold.
+    /// Checks that all remaining tickets of a fixed supply, or all tickets of one time window, can
+    /// be sold.
     pub(super) fn sell_out(&mut self) -> Result<(), String> {
         if !self.sales.is_on || self.tally.two_majorities > 0 {
             return Ok(());
@@ -275,7 +280,8 @@ impl World {
         left.is_some()
     }
 
-    /// Counts the stock or waits for the next window. Returns the window's number.
+    /// Replenishes the budget, by recounting the unsold tickets of a fixed supply or by waiting for
+    /// the next time window. Returns the window's number, which is 0 for a fixed supply.
     fn start_selling(&mut self) -> Result<u64, String> {
         if self.setting.tickets != Some(Supply::Stock) {
             let rest = WINDOW - self.wall(0) % WINDOW;

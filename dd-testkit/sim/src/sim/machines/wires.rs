@@ -216,7 +216,7 @@ impl World {
         self.update_connections()
     }
 
-    /// Handles `input`. Returns false if it did not concern the store.
+    /// Handles `input` on node `at`. Returns false if the input did not concern the store.
     fn take(&mut self, at: usize, input: Input) -> Result<bool, String> {
         let now = self.now;
         let other = match &input {

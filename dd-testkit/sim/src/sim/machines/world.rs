@@ -14,11 +14,12 @@ use crate::sim::machines::sales::Sales;
 use crate::sim::machines::wires::{Connection, Frame};
 use crate::trace::Trace;
 
-/// How long a removed member may return, and how long tombstones are kept for an absent one. A real
-/// cluster uses one day.
+/// How long a removed member may return, and how long tombstones are kept for an absent member.
+/// This is the simulated day: a real cluster uses a whole day.
 pub(super) const DAY: Duration = Duration::from_secs(5 * 60);
-/// Factor by which days, faults and quiet periods are shortened in ticket sales. A claim for
-/// tickets takes only milliseconds, and can only go wrong during that time.
+/// Factor by which days, faults and quiet periods are shortened in ticket sales. A node's claim
+/// (request for tickets from the shared budget) takes only milliseconds and can only go wrong
+/// during that time, so long periods add nothing.
 pub(super) const SALE_SPEEDUP: u32 = 8;
 /// Interval between reachability checks.
 const REACHABILITY_INTERVAL: Duration = Duration::from_secs(1);
@@ -27,7 +28,7 @@ const INITIAL_NODES: usize = 3;
 /// Time allowed for the initial cluster to form.
 const FORMATION_TIME: Duration = Duration::from_secs(20);
 
-/// The configuration of a run.
+/// The configuration of one simulation run.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct RunConfig {
     /// The configured cluster size, if any.
@@ -56,7 +57,8 @@ impl RunConfig {
         if self.tickets.is_none() {
             return usual;
         }
-        // Otherwise half of all frames would compare states that are already equal.
+        // Compare states less often in a ticket sale. With the usual intervals, half of all frames
+        // would compare states that are already equal.
         Timing {
             exchange: usual.exchange * 4,
             relay: usual.relay * 2,
@@ -87,8 +89,9 @@ pub(super) struct World {
     /// Whether all nodes lost their data directories at once, so that a new cluster would have to
     /// be bootstrapped.
     pub(super) is_lost: bool,
-    /// Whether a node restarted with an earlier incarnation, because it had run with a fast clock
-    /// and had no record of that on disk. The later incarnation then stays in contexts.
+    /// Whether a node restarted with a lower incarnation number than before, because it had run
+    /// with a fast clock and had no record of that on disk. The higher incarnation then stays in
+    /// the replicas' causal contexts.
     pub(super) has_gone_back: bool,
     /// Removal times, keyed by node and generation.
     pub(super) removed: BTreeMap<(usize, u64), Time>,
