@@ -1,5 +1,5 @@
-//! Counting a stock: setting its remaining units from an external record, which starts a new
-//! period.
+//! Recounting a stock (an inventory of units): setting its remaining units from an external record.
+//! This starts a new period, in which earlier leases are void.
 
 use std::convert::Infallible;
 
@@ -12,14 +12,14 @@ use crate::replica::{Confirm, Liveness, Replica, TooManyBarriers, UpdateError};
 use crate::time::Time;
 use crate::{Consistency, NodeId};
 
-/// The reason why a count failed.
+/// The reason why a recount of a stock's inventory failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CountError {
-    /// Another count has started since this one.
+    /// Another recount of the same inventory has started since this one.
     #[error("another node has started counting this stock; let it finish, or count again")]
     Overtaken,
-    /// The replica was reset during the count.
+    /// The replica was reset during the inventory recount.
     #[error("this node was repaired during the count; count again")]
     Repaired,
     /// The store rejected the write.
@@ -36,8 +36,8 @@ impl From<Infallible> for CountError {
     }
 }
 
-/// A count in progress. Once it has begun, the stock cannot be spent until [`fill`](Self::fill)
-/// supplies the new units.
+/// A recount of a stock (an inventory of units) in progress. Once it has begun, the stock cannot be
+/// spent until [`fill`](Self::fill) supplies the new units.
 ///
 /// Always finish a count by calling [`fill`](Self::fill), [`reopen`](Self::reopen),
 /// [`remove`](Self::remove) or [`end`](Self::end).
@@ -45,22 +45,22 @@ impl From<Infallible> for CountError {
 pub struct Count {
     budget: Budget,
     period: StockPeriod,
-    /// Whether this is the stock's first period.
+    /// Whether this is the stock's first period, that is, no earlier creation or recount is known.
     is_first: bool,
-    /// The period that this count closed, if the stock was on sale.
+    /// The stock's previous period, if its units were on sale until this recount stopped the sales.
     closed: Option<StockPeriod>,
     confirm: Confirm,
 }
 
 impl Count {
-    /// Returns whether a removed node may still be spending from `budget`. A count cannot complete
-    /// while this is the case.
+    /// Returns whether a removed node may still be spending from `budget`. A recount of the
+    /// inventory cannot complete while this is the case.
     pub fn awaits_removed(replica: &Replica, budget: &Budget) -> bool {
         budget.stock_period(replica).is_some() && replica.may_anybody_return()
     }
 
-    /// Starts a new period. Each node's lease from the previous period becomes void as soon as that
-    /// node learns of the new one.
+    /// Starts recounting the stock's inventory, which begins a new period. Each node's lease from
+    /// the previous period becomes void as soon as that node learns of the new one.
     ///
     /// # Errors
     ///
@@ -133,7 +133,7 @@ impl Count {
         running.collect()
     }
 
-    /// Checks that the count can still be completed.
+    /// Checks that this inventory recount can still be completed.
     ///
     /// # Errors
     ///
@@ -149,7 +149,7 @@ impl Count {
         Ok(())
     }
 
-    /// Completes the count by opening the new period with `units`.
+    /// Completes the inventory recount by putting `units` on sale in the new period.
     ///
     /// # Errors
     ///
@@ -166,9 +166,9 @@ impl Count {
         Ok(self.open(replica, now, wall, units)?)
     }
 
-    /// Abandons the count, and puts the unclaimed units of the previous period back on sale.
-    /// Returns `false` and leaves the stock closed if it was not on sale before, or if another
-    /// count has started.
+    /// Abandons the inventory recount, and puts the unclaimed units of the previous period back on
+    /// sale. Returns `false` and leaves the stock closed to sales if it was not on sale before, or
+    /// if another count has started.
     ///
     /// A majority must have confirmed the start of the count, and a majority read must have
     /// followed. Otherwise this replica may be missing claims from the previous period.
@@ -199,7 +199,7 @@ impl Count {
         Ok(true)
     }
 
-    /// Completes the count by deleting the stock.
+    /// Completes the inventory recount by deleting the stock.
     ///
     /// # Errors
     ///
@@ -212,7 +212,7 @@ impl Count {
         Ok(self.budget.set_listed(replica, now, false)?)
     }
 
-    /// Abandons the count. The stock cannot be spent until it is counted again.
+    /// Abandons the inventory recount. The stock cannot be spent until a later recount completes.
     pub fn end(self, replica: &mut Replica) {
         replica.end_confirm(self.confirm);
     }
@@ -240,7 +240,8 @@ impl Count {
         self.delete_earlier_periods(replica, now, wall)
     }
 
-    /// Deletes the counters of earlier periods, and the holdings of processes that have ended.
+    /// Deletes the counters of the stock's earlier periods, and the records of the units held by
+    /// processes that have ended.
     fn delete_earlier_periods(
         &self,
         replica: &mut Replica,

@@ -1,4 +1,4 @@
-//! Creating a stock without coordination.
+//! Creating a stock (an inventory of units) without coordination.
 //!
 //! Every node that creates a stock writes the same period, and *copies* the initial units into its
 //! counter instead of adding them. Concurrent copies of a counter count once, so any number of
@@ -36,8 +36,8 @@ impl Budget {
     /// Creates this stock with `units`. Returns `false` and writes nothing if the replica already
     /// has the stock in any state, or if this is a rate limit.
     ///
-    /// Do a majority read first. A stock that exists elsewhere and has been counted would otherwise
-    /// need another count.
+    /// Do a majority read first. A stock that exists elsewhere and whose inventory has been
+    /// recounted would otherwise need another recount.
     ///
     /// # Errors
     ///
@@ -53,7 +53,7 @@ impl Budget {
             return Ok(false);
         }
         replica.track_gaps(now)?;
-        // Counts are numbered from 1, so each of them supersedes this period.
+        // Inventory recounts are numbered from 1, so any recount supersedes this period, number 0.
         let period = (gap_count(replica), 0, NOBODY, true);
         let counter = self.counter(Period::Stock(period));
         let mut initial = Causal::<CounterTree>::new(replica.replica_id());

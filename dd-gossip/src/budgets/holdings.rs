@@ -1,8 +1,8 @@
-//! A replicated record of the units of each stock that each process holds.
+//! A replicated record of the units of each stock (inventory) that each process holds.
 //!
 //! Spends are not written, so a record is an upper bound. It never decides whether units are
-//! granted. It tells a node that is short of units whether asking for them can help, tells a count
-//! which permits to wait for, and explains where missing units are.
+//! granted. It tells a node that is short of units whether asking for them can help, tells an
+//! inventory recount which permits to wait for, and explains where missing units are.
 
 use std::sync::LazyLock;
 
@@ -14,16 +14,18 @@ use crate::keyspace::key_names::{HOLDINGS, STOCKS};
 use crate::replica::{Liveness, Replica, UpdateError};
 use crate::time::Time;
 
-/// Maximum number of stocks that [`Budget::stocks`] lists, which bounds the cost of a status.
+/// Maximum number of stocks (inventories) that [`Budget::stocks`] lists, which bounds the cost of a
+/// status.
 const MAX_LISTED_STOCKS: usize = 4096;
 
 /// The replica ID that stands for no process.
 pub(super) const NOBODY: [u8; ReplicaId::LEN] = [0; ReplicaId::LEN];
 
-/// The period, the units that are leased or being claimed, and the units in unfinished permits.
+/// What one process holds of a stock: the stock's period, the units that the process has leased or
+/// is acquiring, and the units in its unfinished permits (reservations).
 pub(super) type Holding = (StockPeriod, u64, u64);
 
-/// The holdings of each stock, by replica.
+/// The units that each replica holds of each stock (inventory).
 type Table = OrMap<Vec<u8>, LwwMap<[u8; ReplicaId::LEN], Holding>>;
 type Stocks = OrSet<Vec<u8>>;
 
@@ -40,12 +42,13 @@ pub struct Holdings {
     pub unreachable: u64,
     /// The nodes that hold the `unreachable` units.
     pub unreachable_nodes: Vec<NodeId>,
-    /// Units that processes held when they ended. Only a count recovers the unsold ones.
+    /// Units that processes held when they ended. Only a recount of the inventory recovers the
+    /// unsold ones.
     pub written_off: u64,
 }
 
 impl Budget {
-    /// Lists the first 4096 stocks in the store.
+    /// Lists the first 4096 stocks (budgets that are inventories) in the store.
     pub fn stocks(replica: &Replica) -> impl Iterator<Item = Self> {
         let keys = Stocks::view(replica.value(STOCKS, &STOCKS_SHAPE)).iter();
         keys.take(MAX_LISTED_STOCKS).map(|key| Self {
@@ -108,7 +111,8 @@ impl Budget {
         })
     }
 
-    /// Adds this stock to the list of [`stocks`](Self::stocks), or removes it.
+    /// Adds this stock to the stored index that [`stocks`](Self::stocks) reads, or removes it from
+    /// that index.
     pub(super) fn set_listed(
         &self,
         replica: &mut Replica,

@@ -26,7 +26,8 @@ const RECALL_SUFFIX: &str = ".recall";
 /// It only matters if an application has that many keys that start with the budget's key and `#`.
 const MAX_EXAMINED_KEYS: usize = 1024;
 
-/// The kind of period that a counter belongs to.
+/// The kind of period that a budget's counter belongs to: a stock's period or a rate limit's
+/// window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CounterKind {
     Stock,

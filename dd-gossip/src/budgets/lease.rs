@@ -13,17 +13,18 @@ use crate::replica::{Confirm, Refresh, Replica, UpdateError};
 use crate::rng::mix;
 use crate::time::Time;
 
-/// How long a claim that came up short waits before rechecking, so that other nodes can return
-/// their units.
+/// How long a claim (an attempt to lease units) that found too few units waits before rechecking,
+/// so that other nodes can return their units.
 const RECHECK_DELAY: Duration = Duration::from_millis(50);
 /// The base of the randomised backoff between claim attempts. The first delay is up to twice this
 /// long, and the bound doubles with each retry.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
-/// Maximum number of retries per claim.
+/// Maximum number of retries per claim, that is, per request to lease units from the budget.
 const MAX_RETRIES: u32 = 5;
 /// A lease that is unused for this long is returned to the budget.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// A claim attempt is withdrawn if a majority has not responded within this time.
+/// An attempt to lease units from the budget is withdrawn if a majority has not responded within
+/// this time.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long after the last spend the replicated record of a stock's lease is brought up to date.
 const RECORD_DELAY: Duration = Duration::from_millis(100);
@@ -37,32 +38,35 @@ pub struct Lease {
     claimed_under: Option<(ReplicaId, Period)>,
     units: u64,
     claim: Option<Claim>,
-    /// The number of finished claims, and the outcome of the last one.
+    /// The number of finished claims (requests to lease units), and the outcome of the last one.
     finished: (u64, Option<ClaimOutcome>),
     shortage: Option<Shortage>,
     rate: SpendRate,
-    /// The `needed` and `wanted` units of a claim for the next poll to start.
+    /// The `needed` and `wanted` units of a claim (a request to lease units) that the next poll
+    /// will start.
     request: Option<(u64, u64)>,
-    /// The value of the recall counter when it was last acted on.
+    /// The number of recalls (requests that all nodes return their leases) when this lease last
+    /// acted on one.
     recalls: i128,
     reserved: Arc<Reserved>,
     /// What the store says that this process holds of a stock, and under which replica ID.
     recorded: Option<(ReplicaId, Holding)>,
 }
 
-/// A claim that ended for lack of units. Orders of at least its size are refused locally.
+/// Records a failure to lease units because too few were left. Orders of at least the failed size
+/// are refused locally.
 #[derive(Clone, Copy, Debug)]
 struct Shortage {
     at: Time,
     period: Period,
     needed: u64,
-    /// The units that were unclaimed or in this lease at that time.
+    /// The units that were in the shared counter or in this lease when the shortage occurred.
     available: i128,
     /// When an order was last refused.
     last_refusal: Time,
 }
 
-/// The outcome of a claim.
+/// The outcome of a claim: a request to move units from the shared budget into the local lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClaimOutcome {
     /// The claim succeeded, and its units were added to the lease.
@@ -99,8 +103,9 @@ enum Stage {
     /// The local counter does not cover the order, and nothing is subtracted. Waiting for a
     /// majority read to show whether the order can fit.
     Survey(Refresh),
-    /// Waiting to start an attempt at this time. A claim returns here, with all its units given
-    /// back, if competing claims left it short. It retries only if enough units are left by then.
+    /// Waiting to start an attempt at this time. If competing claims left too few units, this claim
+    /// gives all its units back and returns to this state. It retries only if enough units are left
+    /// by then.
     Backoff(Time),
 }
 
@@ -190,7 +195,8 @@ impl Lease {
         is_enough
     }
 
-    /// Like [`spend`](Self::spend), but a count of the stock waits for the returned reservation.
+    /// Like [`spend`](Self::spend), but a recount of the stock's inventory waits for the returned
+    /// reservation to end.
     pub fn reserve(&mut self, replica: &Replica, now: Time, units: u64) -> Option<Reservation> {
         let claimed_under = self.claimed_under?;
         self.spend(replica, now, units)
@@ -223,7 +229,8 @@ impl Lease {
             return false;
         }
         let earlier = self.request.take();
-        // The smallest order decides, so that one that is too large does not block it.
+        // The smallest order decides, so that an order that is too large does not block a smaller
+        // one.
         self.request = Some(earlier.map_or((needed, wanted), |earlier| {
             (needed.min(earlier.0), wanted.max(earlier.1))
         }));
@@ -277,18 +284,19 @@ impl Lease {
         self.claim.is_none() && self.units < self.rate.units(now) / 2
     }
 
-    /// Returns the number of finished claims, and the outcome of the last one.
+    /// Returns the number of finished claims (requests to lease units), and the outcome of the last
+    /// one.
     pub fn ended(&self) -> (u64, Option<ClaimOutcome>) {
         self.finished
     }
 
-    /// Returns whether a claim is in progress.
+    /// Returns whether a claim (a request to lease more units) is in progress.
     pub fn is_claiming(&self) -> bool {
         self.claim.is_some()
     }
 
-    /// Returns the size of the order that the claim in progress is for. If the claim ends
-    /// [short](ClaimOutcome::Short), smaller orders may still fit.
+    /// Returns the size of the order that the lease is currently claiming (acquiring) units for. If
+    /// the claim ends [short](ClaimOutcome::Short), smaller orders may still fit.
     pub fn claimed_for(&self) -> Option<u64> {
         self.claim.as_ref().map(|claim| claim.needed)
     }
@@ -330,11 +338,12 @@ impl Lease {
         }
     }
 
-    /// Starts a claim for at least `needed` units, unless one is already in progress.
+    /// Starts a claim, which acquires at least `needed` units for this lease, unless a claim is
+    /// already in progress.
     ///
     /// Returns `false` if no claim can start: either the budget has no valid period, for example
-    /// because it must be [counted](crate::Count), or the lease [refuses](Self::refuses) the
-    /// order.
+    /// because its inventory must be [recounted](crate::Count), or the lease
+    /// [refuses](Self::refuses) the order.
     ///
     /// # Errors
     ///
@@ -428,8 +437,8 @@ impl Lease {
         advanced.and(self.record(replica, now))
     }
 
-    /// Updates the replicated record of what this process holds of a stock. A count waits until
-    /// the record is removed.
+    /// Updates the replicated record of what this process holds of a stock. A recount of the
+    /// stock's inventory waits until the record is removed.
     fn record(&mut self, replica: &mut Replica, now: Time) -> Result<(), UpdateError> {
         let period = match (self.claimed_under, self.recorded) {
             (Some((_, Period::Stock(period))), _) | (None, Some((_, (period, ..)))) => period,
@@ -462,8 +471,8 @@ impl Lease {
                 Stage::Backoff(due) if now >= due => {
                     claim.started_at = now;
                     let remaining = self.budget.remaining(replica, period);
-                    // Overdrawing by one unit takes nothing from other buyers. It makes nodes of
-                    // all versions return their leases.
+                    // Overdrawing by one unit takes nothing from other buyers. The negative balance
+                    // makes nodes of all versions return their leases.
                     let overdraws = claim.needed == 1 && claim.retries == 0;
                     if remaining < shortfall && !overdraws {
                         let Ok(refresh) = replica.begin_refresh() else {
@@ -474,7 +483,7 @@ impl Lease {
                     }
                     let units = remaining.clamp(1, i128::from(claim.wanted)) as u64;
                     // Subtract before reading the total. If two nodes claim the last unit, at least
-                    // one of them then sees the other's claim.
+                    // one of them then sees the other's subtraction.
                     if holds!("claim-is-written-before-summing")
                         && let Err(error) =
                             self.budget.add(replica, now, wall, period, -signed(units))
@@ -581,7 +590,8 @@ impl Lease {
                 let total = self.budget.remaining(replica, period) + i128::from(self.units) + held;
                 claim.retries < MAX_RETRIES && held > 0 && total >= i128::from(claim.needed)
             }
-            // Leases of rate limits are not recorded, so ask for them once.
+            // The store does not record who leases a rate limit's units, so ask the other nodes
+            // once to return any that they hold.
             Supply::Every { .. } => claim.retries == 0,
         }
     }
@@ -594,7 +604,8 @@ impl Lease {
         wall: u64,
         period: Period,
     ) -> Result<(), UpdateError> {
-        // Return our own lease too. Two nodes that each need the other's would both fail otherwise.
+        // Return our own lease too. If we kept it, two nodes that each need the other's leased
+        // units would both fail.
         self.retry_later(replica, now, wall, period)?;
         if let Some(Claim {
             stage: Stage::Backoff(due),
@@ -643,8 +654,8 @@ impl Lease {
         self.return_units(replica, now, wall, claimed_under, units)
     }
 
-    /// Adds `units` back to the counter that they were claimed from. They are dropped if the record
-    /// of their claim may be gone, because the replica was reset or the counter deleted.
+    /// Adds `units` back to the counter that they were claimed from. The units are dropped if the
+    /// record of their claim may be gone, because the replica was reset or the counter deleted.
     fn return_units(
         &self,
         replica: &mut Replica,
@@ -711,8 +722,8 @@ impl Lease {
         Ok(())
     }
 
-    /// Ends the claim, if there is one, and returns its units. The lease is kept: it can be spent
-    /// without a majority, and on smaller orders.
+    /// Ends the claim, if there is one, and gives the units that it was acquiring back to the
+    /// budget. The lease is kept: it can be spent without a majority, and on smaller orders.
     fn abort_claim(
         &mut self,
         replica: &mut Replica,
@@ -762,7 +773,8 @@ impl Lease {
     }
 
     /// Empties a lease that is no longer valid. The units of a stock go back to their period's
-    /// counter, from which a count that fails [reopens](crate::Count::reopen) the stock.
+    /// counter, from which an inventory recount that fails [reopens](crate::Count::reopen) the
+    /// stock.
     fn invalidate(
         &mut self,
         replica: &mut Replica,

@@ -48,7 +48,8 @@ pub const MAX_UNITS: u64 = 1 << 62;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[doc(alias("quota", "rate limit"))]
 pub enum Supply {
-    /// An inventory in which each unit is spent once. It must be [counted](Count) before first use.
+    /// An inventory in which each unit is spent once. Its units must be set, as by a [count](Count)
+    /// of the inventory, before first use.
     Stock,
     /// A rate limit of `limit` units per fixed window, measured by the cluster clock.
     Every {
@@ -74,7 +75,8 @@ pub struct Budget {
     pub supply: Supply,
 }
 
-/// Identifies a period of a stock. The fields are:
+/// Identifies a period of a stock: the span from one count of its inventory to the next. The fields
+/// are:
 ///
 /// 1. The number of gaps known when it began. A gap is a possible loss of confirmed writes.
 /// 2. The sequence number of the count.
@@ -93,7 +95,7 @@ enum Period {
     },
 }
 
-/// Whether a stock can be spent, and if not, why.
+/// Whether a stock (an inventory of units) can be spent, and if not, why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StockState {
@@ -101,15 +103,16 @@ pub enum StockState {
     Missing,
     /// The stock is on sale.
     Open,
-    /// A process that is still running has started a count and not completed it.
+    /// A process that is still running has started a recount of the inventory and not completed it.
     Counting,
-    /// The stock must be counted: a count was interrupted, two counts did not see each other, or
-    /// the cluster may have lost claims.
+    /// The inventory must be recounted: a recount was interrupted, two recounts did not see each
+    /// other, or the cluster may have lost the record of units that nodes leased.
     Uncounted,
 }
 
 impl Budget {
-    /// Returns the number of unclaimed units, as far as this replica knows.
+    /// Returns the number of units that no node has claimed for its lease, as far as this replica
+    /// knows.
     ///
     /// Returns `None` if a stock must be [counted](Count) first, or if the members may have
     /// forgotten how much of a rate limit was spent in the current window.
@@ -133,7 +136,8 @@ impl Budget {
         Some(Duration::from_millis(millis - current % millis.max(1)))
     }
 
-    /// Adds `units` to a stock. Returns `false` and adds nothing if it must be counted first.
+    /// Adds `units` to a stock (an inventory). Returns `false` and adds nothing if the inventory
+    /// must be recounted first.
     ///
     /// # Errors
     ///
@@ -190,12 +194,12 @@ impl Budget {
             return Some(window);
         };
         // Clocks differ, so some nodes may already have been in the next window at the time of the
-        // gap.
+        // gap (the possible loss of confirmed writes).
         let is_void = number <= (at / millis.max(1)).saturating_add(1);
         (!is_void || self.is_reopened(replica, gaps)).then_some(window)
     }
 
-    /// Returns the current window of a rate limit, whether or not it is open.
+    /// Returns the current window of a rate limit, whether or not its units can be spent.
     fn window(&self, replica: &Replica, now: Time) -> Option<Period> {
         let Supply::Every {
             millis, forgives, ..
@@ -233,7 +237,7 @@ impl Budget {
         counter.is_some()
     }
 
-    /// Returns how often the leases of `period` have been recalled.
+    /// Returns how often nodes have been asked to return their leases of `period`.
     fn recalls(&self, replica: &Replica, period: Period) -> i128 {
         PnCounter::view(replica.value(&self.recall_counter(period), &COUNTER_SHAPE)).value()
     }
@@ -276,7 +280,7 @@ impl Budget {
             });
         };
         // Expire the counter two windows after this one ends, when no member's clock is still in
-        // it.
+        // this window.
         let expires_at = millis.saturating_mul(number.saturating_add(3));
         let current = replica.cluster_time(now).unwrap_or(wall);
         let expires_at = wall.saturating_add(expires_at.saturating_sub(current));

@@ -1,4 +1,5 @@
-//! Reopening rate limits that were closed because the cluster may have forgotten some spends.
+//! Reopening rate limits that stopped granting units because the cluster may have forgotten some
+//! spends.
 
 use std::sync::LazyLock;
 
@@ -9,12 +10,14 @@ use crate::keyspace::key_names::REOPENED;
 use crate::replica::{Replica, UpdateError};
 use crate::time::Time;
 
-/// The prefixes of the counters that were reopened, by the number of the gap that closed them.
+/// The prefixes of the counters that were reopened, by the number of the gap (possible loss of
+/// confirmed writes) that stopped them from granting units.
 type Reopened = OrMultiMap<u64, Vec<u8>>;
 
 impl Budget {
-    /// Reopens all rate limits whose keys start with `prefix`, until the next gap. Units whose use
-    /// was forgotten can be granted again.
+    /// Reopens all rate limits whose keys start with `prefix`, so that they grant units again until
+    /// the next gap (possible loss of confirmed writes). Units whose use was forgotten can be
+    /// granted again.
     ///
     /// # Errors
     ///
@@ -34,8 +37,8 @@ impl Budget {
         })
     }
 
-    /// Reopens this rate limit with at most `units` for the current window. Does nothing if it is
-    /// open, or if this is a stock.
+    /// Lets this rate limit grant units again after a possible loss of writes, with at most `units`
+    /// for the current window. Does nothing if it is already granting units, or if this is a stock.
     ///
     /// # Errors
     ///
@@ -60,7 +63,8 @@ impl Budget {
         Self::reopen_all(replica, now, &[&self.key, &b"#"[..]].concat())
     }
 
-    /// Returns whether this rate limit was reopened after gap number `gap`.
+    /// Returns whether this rate limit was allowed to grant units again after gap number `gap`. A
+    /// gap is a possible loss of confirmed writes.
     pub(super) fn is_reopened(&self, replica: &Replica, gap: u64) -> bool {
         static SHAPE: LazyLock<Shape> = LazyLock::new(Shape::of::<Reopened>);
         let Some(prefixes) = Reopened::view(replica.value(REOPENED, &SHAPE)).get(&gap) else {

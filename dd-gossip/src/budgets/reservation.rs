@@ -12,7 +12,7 @@ use crate::budgets::Period;
 #[derive(Debug, Default)]
 pub(super) struct Reserved {
     units: AtomicU64,
-    /// Whether a count may be waiting for the reservations.
+    /// Whether an inventory recount may be waiting for the reservations.
     is_awaited: AtomicBool,
 }
 
@@ -28,8 +28,8 @@ impl Reserved {
     }
 }
 
-/// Units taken with [`Lease::reserve`](crate::Lease::reserve). They count as spent, and a count of
-/// the stock waits until the reservation is finished, refunded or dropped.
+/// Units taken with [`Lease::reserve`](crate::Lease::reserve). They count as spent, and a recount
+/// of the stock's inventory waits until the reservation is finished, refunded or dropped.
 #[derive(Debug)]
 pub struct Reservation {
     pub(super) units: u64,
@@ -57,7 +57,8 @@ impl Reservation {
     }
 
     /// Leaves the units spent for good. Returns `true` if the lease should be
-    /// [polled](crate::Lease::poll) now, because a count may be waiting.
+    /// [polled](crate::Lease::poll) now, because an inventory recount may be waiting for this
+    /// reservation.
     pub fn finish(&mut self) -> bool {
         let units = std::mem::take(&mut self.units);
         self.reserved.units.fetch_sub(units, SeqCst);

@@ -25,8 +25,8 @@ pub struct Status {
     pub fingerprint: u128,
     /// Number of live dots plus tombstones.
     pub events_indexed: usize,
-    /// Number of incarnations with their own context entry, and number of nodes with sealed
-    /// incarnations.
+    /// Number of incarnations with their own context entry, and number of nodes whose ended
+    /// incarnations are sealed (compacted into one entry).
     pub origins: (usize, usize),
     /// Number of tombstones not yet collected.
     pub records: usize,

@@ -28,7 +28,8 @@ enum Timer {
     Push,
     /// The peer may be missing events that we received from other nodes.
     Relay,
-    /// The peer has not reported its context, or may have gained its vote since.
+    /// The peer has not reported its context, or may have gained its vote in quorum reads since its
+    /// last report.
     Query,
     /// Events that the peer reported, and that should be in flight, have not arrived.
     Missing,

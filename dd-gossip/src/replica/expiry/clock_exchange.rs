@@ -22,7 +22,8 @@ impl Peers {
         if role.is_reader() {
             return;
         }
-        // While all clocks agree, peers don't need to hear about the first confirmation.
+        // While all clocks agree, peers don't need to hear about the first time that a majority
+        // confirms our cluster clock.
         let differs = |reading: Reading| !agree(reading.skew, 0);
         let is_news = |process: &Process| process.clock.reading().is_some_and(differs);
         if is_first && !self.processes().any(is_news) {
@@ -63,8 +64,8 @@ impl Replica {
             if !agree(step, 0) {
                 self.peers.queue_for_all(&ControlFrame::Clock);
                 if step < 0 {
-                    // Otherwise the replica's timestamps would stay in the future, and later writes
-                    // from other nodes would lose.
+                    // Without resetting the hybrid clock, the replica's timestamps would stay in
+                    // the future, and later writes from other nodes would lose.
                     self.clock = HybridClock::default();
                 }
             }

@@ -27,12 +27,13 @@ use crate::time::Time;
 const TOLERANCE: u64 = 1_000;
 /// Skews are clamped to this many milliseconds, whatever a peer reports.
 const MAX_SKEW: i128 = 1 << 62;
-/// How long a new process waits for other clocks before it expires keys by its own.
+/// How long a new process waits for other clocks before it expires keys by its own clock.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long after the first comparison the remaining members' clocks are expected to be known.
 const SETTLING_DELAY: Duration = Duration::from_secs(10);
-/// How long after a reading was held back its sender is asked for another. Each reading causes at
-/// most one request, so a peer that ignores requests is not asked over and over.
+/// How long after a suspiciously slow clock reading was held back its sender is asked for another.
+/// Each reading causes at most one request, so a peer that ignores requests is not asked over and
+/// over.
 const RECHECK_DELAY: Duration = Duration::from_millis(1_500);
 
 #[derive(Clone, Debug, Default)]
@@ -51,7 +52,7 @@ pub(crate) struct ClusterClock {
     is_disputed: bool,
     /// When keys begin to expire even without a comparison.
     comparison_deadline: Time,
-    /// When to ask again for the clock readings that were held back.
+    /// When to ask again for the clock readings that were held back because they looked slow.
     recheck_at: Option<Time>,
 }
 
@@ -178,7 +179,8 @@ impl ClusterClock {
         let is_majority = poll.is_reader || 2 * clocks.len() > poll.nodes;
         let (slower, faster) = middle(clocks.clone()).unwrap_or((steady, steady));
 
-        // All nodes take the same anchor from the confirmed clocks, so they break a tie alike.
+        // All nodes take the same anchor from the confirmed clocks, so all choose the same one of
+        // the two middle clocks.
         let confirmed = || poll.readings.iter().filter_map(|reading| reading.confirmed);
         let anchors = confirmed().chain(self.is_confirmed.then_some(steady));
         let anchor = middle(anchors.collect()).map(|(slower, _)| slower);
@@ -231,7 +233,8 @@ impl ClusterClock {
         self.is_known(peers).then_some(time)
     }
 
-    /// Schedules a request for the readings that were held back, unless one is scheduled.
+    /// Schedules a request for new clock readings to check those that were held back as
+    /// suspiciously slow, unless one is scheduled.
     pub(crate) fn schedule_recheck(&mut self, now: Time) {
         self.recheck_at.get_or_insert(now + RECHECK_DELAY);
     }
@@ -240,7 +243,8 @@ impl ClusterClock {
         self.recheck_at
     }
 
-    /// Asks for another reading from each peer whose last one was held back.
+    /// Asks for another clock reading from each peer whose last one was held back as suspiciously
+    /// slow.
     pub(crate) fn handle_timeout(&mut self, now: Time, peers: &mut Peers) {
         if self.recheck_at.take_if(|at| now >= *at).is_some() {
             for process in peers.processes_mut() {

@@ -51,7 +51,7 @@ struct BarrierRequest {
 /// The outcome of a request that all required nodes have answered.
 #[derive(Clone, Debug)]
 pub(crate) struct Clearance {
-    /// The clearance does not cover changes made after this time.
+    /// This permission to delete does not cover changes made after this time.
     pub(crate) since: Time,
     /// The events that absent nodes may have, or `None` if no node is absent.
     pub(crate) may_have: Option<Context>,
@@ -96,8 +96,8 @@ impl DeleteBarrier {
         quorum: &mut Quorum,
     ) -> Option<Clearance> {
         let counts = |request: &BarrierRequest| {
-            // Otherwise we could delete a key that was written while this process was paused, or by
-            // a node that was only briefly connected.
+            // By relying on outdated responses, we could delete a key that was written while this
+            // process was paused, or by a node that was only briefly connected.
             (now <= request.at + RESPONSE_LIFETIME || !holds!("delete-clearance-expires"))
                 && (request.membership_epoch == peers.membership_epoch()
                     || !holds!("delete-clearance-needs-stable-membership"))

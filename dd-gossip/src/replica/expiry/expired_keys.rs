@@ -37,15 +37,15 @@ enum Scope {
     Nothing,
     /// The expiry records of keys without a value.
     Records,
-    /// Those records, and expired values.
+    /// The expiry records of keys without a value, and expired values.
     Values,
 }
 
 /// The progress of the search for data to delete.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ExpiredKeys {
-    /// For each [`Scope`], the scan position in the keys awaiting deletion. Keys up to it were
-    /// already checked, and have to be kept until the membership changes.
+    /// For each [`Scope`], the scan position in the keys awaiting deletion. Keys up to that
+    /// position were already checked, and have to be kept until the membership changes.
     expired_cursors: [Option<(Time, Name)>; 3],
     /// The scan position in the keys with an idle timeout.
     idle_cursor: Option<(Time, Name)>,
@@ -313,7 +313,7 @@ impl Replica {
 }
 
 /// Returns true if `known` has any event of the values under `key`, including the start of a
-/// counter's run.
+/// counter's run (one replica's total of increments).
 fn has_any(key: NodeRef<'_>, known: &Context) -> bool {
     let shapes = key.children().iter();
     let mut values = shapes.filter(|(shape, _)| *shape != DEADLINE);

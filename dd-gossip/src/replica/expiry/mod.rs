@@ -82,7 +82,8 @@ impl Replica {
     pub(crate) fn rewrite_deadlines(&mut self, now: Time) {
         let own = std::mem::take(self.deadlines.local_mut());
         let mut rewritten = LocalDeadlines::default();
-        // Otherwise a key such as a session would keep a deadline computed from the wrong clock.
+        // Without the rewrite, a key such as a session would keep a deadline computed from the
+        // wrong clock.
         for (key, at) in own
             .by_key()
             .iter()

@@ -348,7 +348,8 @@ impl Replica {
         let wanted = self.owned.local_values.get(key);
         let is_taken = record == Some(DELETED_BY_PEER) && stored.as_ref() != wanted;
         if wanted.is_some() && is_taken && holds!("owner-accepts-explicit-delete") {
-            // Remove only the marker, so that our concurrent writes survive.
+            // Remove only the marker that another node left when it deleted the key, so that our
+            // concurrent writes survive.
             let record = [key.clone(), Name::new(DEADLINE)];
             return self.write_owned(now, |tx| _ = tx.at(&record).remove());
         }

@@ -33,7 +33,7 @@ pub(crate) struct Pace {
     grace_period: Duration,
     /// How much longer a member waits for each connected member with a lower name.
     stagger: Duration,
-    /// Maximum number of such members that it waits for.
+    /// Maximum number of connected members with lower names that a member waits for.
     max_turns: u32,
 }
 

@@ -39,7 +39,7 @@ impl Disk {
     }
 
     /// Returns the persisted events that originate from `replica`, or `None` if there are none or
-    /// it is sealed.
+    /// `replica` is sealed (its context entry was compacted after it ended).
     pub(crate) fn events_of(&self, replica: ReplicaId) -> Option<Context> {
         let events = self.written.restrict([replica]);
         (!events.is_empty() && !events.is_sealed(replica)).then_some(events)
@@ -60,8 +60,8 @@ impl Disk {
     pub(crate) fn has_events_up_to(&self, last: ReplicaId, here: &Context) -> bool {
         let digest = |context: &Context| context.digest_up_to(last);
 
-        // Otherwise a power failure could leave us with fewer events than were sealed, which forces
-        // a reset.
+        // Sealing marks all events of these incarnations as seen. If some were not on disk, a power
+        // failure could leave us with fewer events than were sealed, which forces a reset.
         let has_all =
             |disk| digest(disk) == digest(here) || !holds!("seal-reports-only-persisted-events");
         self.kept().is_none_or(has_all)

@@ -348,8 +348,9 @@ impl Transaction<'_> {
         });
     }
 
-    /// Finishes the open edit. Only now can we tell whether it began a new life. `recorded` is a
-    /// key whose expiry record the caller is about to write.
+    /// Finishes the open edit. Only now can we tell whether it began a new life of the key, by
+    /// writing to a key that had no visible value. `recorded` is a key whose expiry record the
+    /// caller is about to write.
     #[inline]
     fn finish_edit(&mut self, recorded: Option<&[u8]>) {
         if let Some(open) = self.bookkeeping.open.take() {
@@ -378,7 +379,8 @@ impl Transaction<'_> {
         let repeats = repeats && state.has_value && holds!("write-repeats-unconfirmed-deadline");
         let begins = state.has_value && !open.is_visible;
         let deadline = open.record.filter(|at| *at < NEVER);
-        // Otherwise a late deadline for the previous value would expire the new one.
+        // Unless we override the expiry record, a late deadline for the previous value would expire
+        // the new one.
         let had_record = holds!("new-value-clears-old-ttl") && open.record.is_some();
         if begins && (had_record || any_member_absent) && recorded != Some(&open.key) {
             self.write_record(&open.key, None, NEVER);

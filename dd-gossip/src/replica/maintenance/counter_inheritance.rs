@@ -22,10 +22,12 @@ use crate::replica::peers::Peers;
 /// Tombstone count at which inheritance pauses, because inheriting temporarily adds a tombstone.
 const TOMBSTONE_THRESHOLD: usize = MAX_TOMBSTONES / 2;
 
-/// Tracks whether this process may inherit counter runs.
+/// Tracks whether this process may take over the counter runs (increment totals) of its node's
+/// previous incarnations.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Inheritance {
-    /// The newest previous incarnation of this node whose counter runs may be inherited.
+    /// The newest previous incarnation of this node whose counter runs (increment totals) may be
+    /// inherited.
     up_to: Option<ReplicaId>,
 }
 
@@ -35,14 +37,15 @@ impl Inheritance {
         self.up_to = None;
     }
 
-    /// Returns this node's newest previous incarnation whose runs may be inherited now.
+    /// Returns this node's newest previous incarnation whose counter runs (increment totals) may be
+    /// inherited now.
     pub(crate) fn inheritable(&self, keys: &KeySpace) -> Option<ReplicaId> {
         let has_room = keys.store().tombstone_count() < TOMBSTONE_THRESHOLD;
         self.up_to.filter(|_| has_room)
     }
 
-    /// Enables inheritance once every member knows that our previous incarnations are sealed, and
-    /// we have all the events it had at that point.
+    /// Enables inheritance once every member knows that our previous incarnations are sealed (can
+    /// add no more events), and we have all the events each member had at that point.
     pub(crate) fn update(&mut self, config: &Config, here: &Context, peers: &mut Peers) {
         let last = last_sealed_incarnation(config.replica, here).filter(|_| self.up_to.is_none());
         let Some(last) = last else { return };
@@ -63,8 +66,8 @@ impl Peers {
     /// Marks each peer's last reported context as settled if we have all of its events.
     pub(crate) fn settle_reported_contexts(&mut self, here: &Context) {
         for process in self.untouched_mut() {
-            // Otherwise we could inherit counts whose removal is still in flight, and they would
-            // survive it.
+            // Without all of the peer's events, we could inherit increments whose removal is still
+            // in flight, and those increments would survive the removal.
             if process.stated.is_subset(here) || !holds!("reported-context-counts-once-received") {
                 process.settled = process.stated.clone();
             }
@@ -72,7 +75,8 @@ impl Peers {
     }
 }
 
-/// Returns this node's newest previous incarnation, if all previous ones are sealed.
+/// Returns this node's newest previous incarnation, if all previous ones are sealed, meaning that
+/// all their events count as seen.
 fn last_sealed_incarnation(own: ReplicaId, context: &Context) -> Option<ReplicaId> {
     let first = ReplicaId::new(own.node(), 0);
     let (last, _) = context.seals().digest_of(first)?;

@@ -75,12 +75,14 @@ pub(crate) struct Scrub {
     /// For each peer, the last context hash that matched ours and its fingerprint at that point.
     peer_fingerprints: BTreeMap<NodeId, (u128, u64)>,
     damaged: bool,
-    /// The latest incarnation of this node that a peer has sealed.
+    /// The latest incarnation of this node that a peer has sealed, that is, declared ended with no
+    /// more events to come.
     sealed: Option<ReplicaId>,
-    /// The peer whose seal conflicted with the events we have seen.
+    /// The peer whose seal (its final record of an ended incarnation's events) conflicted with the
+    /// events we have seen.
     sealed_by: Option<NodeId>,
-    /// After a reset caused by a seal: the only peer to resync from, and when that restriction
-    /// expires.
+    /// After a reset caused by a conflicting seal (a peer's final record of an ended incarnation):
+    /// the only peer to resync from, and when that restriction expires.
     resync_source: Option<(NodeId, Time)>,
     /// Whether we detected that this process was rolled back.
     rolled_back: bool,
@@ -285,8 +287,8 @@ impl Replica {
         }
     }
 
-    /// Compares our seals with those in `node`'s `context`. Returns `true` if we must not accept
-    /// its data, because one of us has to be reset.
+    /// Compares our seals (final records of ended incarnations) with those in `node`'s `context`.
+    /// Returns `true` if we must not accept its data, because one of us has to be reset.
     ///
     /// If both sides of a partition sealed each other's processes, only one side is reset.
     /// Otherwise there might be no replica left to catch up from.

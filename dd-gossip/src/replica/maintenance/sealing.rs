@@ -55,7 +55,8 @@ use crate::wire::frame::{FrameError, MAX_SEALS};
 /// Log filters refer to this name, so it does not follow the module path.
 const LOG_TARGET: &str = "dd_gossip::replica::sealing";
 
-/// The coordinator's state. On other members only the timer runs.
+/// The state of the member that coordinates sealing, which compacts the context entries of dead
+/// incarnations. On other members only the timer runs.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sealing {
     next_check: Time,
@@ -90,7 +91,8 @@ impl Sealing {
         self.next_check
     }
 
-    /// Returns the incarnations to list in a seal request, or `None` if round `number` is over.
+    /// Returns the incarnations whose context entries we propose to seal (compact), or `None` if
+    /// round `number` is over.
     pub(crate) fn requested_incarnations(&self, number: u64) -> Option<Vec<ReplicaId>> {
         let round = self.round.as_ref();
         let round = round.filter(|round| round.number == number)?;
@@ -141,7 +143,8 @@ impl Sealing {
         }
         round.pending.remove(node);
         for ((_, digest), theirs) in round.candidates.iter_mut().zip(digests) {
-            // Sealing despite a mismatch would force this peer to reset.
+            // Sealing (finalizing) an incarnation from which this peer has seen different events
+            // would force this peer to reset.
             if *digest != theirs && holds!("seal-needs-all-views") {
                 *digest = None;
             }
@@ -176,7 +179,8 @@ impl Replica {
             .peers
             .other_members()
             .all(|node| self.config.node < *node);
-        // An absent member may have seen more events. Sealing without it would force it to reset.
+        // An absent member may have seen more events. Sealing (finalizing) dead incarnations
+        // without that member would force it to reset.
         if !is_coordinator || self.peers.any_member_absent() && holds!("absent-member-blocks-seal")
         {
             return;

@@ -37,9 +37,9 @@ const FAST_GC_STEP_INTERVAL: Duration = Duration::from_micros(50);
 const FAST_GC_THRESHOLD: usize = 32 * 1024;
 /// Minimum retention of counter inheritance tombstones. Other tombstones have no minimum.
 ///
-/// A process that restarts from a disk without such a tombstone may remove the inherited runs, and
-/// disks are rarely an hour behind. Collecting one also forces a new snapshot file, so it must be
-/// rare.
+/// A process that restarts from a disk without such a tombstone may remove the inherited runs
+/// (increment totals), and disks are rarely an hour behind. Collecting such a tombstone also forces
+/// a new snapshot file, so it must be rare.
 const INHERITANCE_RETENTION: Duration = Duration::from_secs(60 * 60);
 
 /// Maximum number of tombstones kept while waiting for peers. At about 100 bytes each, this is 64
@@ -249,8 +249,9 @@ impl Replica {
                     && !old.contains(event)
                     && holds!("heir-tombstone-is-retained");
                 let collects = is_settled && !is_new && may_collect(event);
-                // Force a new snapshot file. The current one still has the inheritance tombstone,
-                // through which later commits would cut the heir's run.
+                // Force a new snapshot file. The current file still has the inheritance tombstone,
+                // through which later commits would remove increments from the incarnation that
+                // inherited the counter.
                 needs_snapshot
                     .set(needs_snapshot.get() || collects && starts_heir_run && disk.is_some());
                 collects
@@ -415,7 +416,8 @@ impl PeerProgress {
         let runs = |replica| {
             replica == self.own || self.settled.iter().any(|(running, _)| *running == replica)
         };
-        // A process that nobody waits for may still return with a later total, until it is sealed.
+        // A process that nobody waits for may still return with a later counter total, until its
+        // incarnation is sealed (declared to have no more events).
         if !counted().all(|replica| runs(replica) || here.is_sealed(replica)) {
             return false;
         }

@@ -13,7 +13,8 @@ use crate::time::Time;
 
 /// Number of slower readings that must agree before they are accepted.
 const CONFIRMATIONS: u8 = 3;
-/// Minimum time between the arrival of the first and the last of them.
+/// Minimum time between the arrival of the first and the last of the slower clock readings that
+/// must agree.
 const CONFIRMATION_SPAN: Duration = Duration::from_secs(3);
 
 /// All values are in milliseconds.
@@ -96,7 +97,8 @@ impl PeerClock {
         }
     }
 
-    /// Requests another reading if the last one was held back. Returns whether it was.
+    /// Requests another reading if the last one was held back as suspiciously slow. Returns whether
+    /// a reading was held back.
     pub(crate) fn request_if_suspect(&mut self) -> bool {
         self.wants_reading = self.suspect.is_some();
         self.wants_reading

@@ -56,7 +56,7 @@ impl ContextComparison {
 #[derive(Clone, Debug)]
 pub(crate) struct ContextRequest {
     pub(crate) number: u64,
-    /// The newest refresh at the time of the query.
+    /// The newest refresh (quorum read) at the time of the query.
     pub(crate) covers: u64,
     /// Our context at the time of the query. `hash` is its hash.
     pub(crate) context: Context,

@@ -32,7 +32,8 @@ pub(crate) enum ControlFrame {
         number: u64,
         digests: Vec<Option<u64>>,
     },
-    /// Requests the peer's digests of the seal candidates in this round.
+    /// Requests the peer's digests of the events of the dead incarnations that this round proposes
+    /// to seal (compact).
     SealRequest(u64),
     /// Asks the peer to confirm that it has our events up to `newest`.
     Confirm { number: u64, newest: u64 },

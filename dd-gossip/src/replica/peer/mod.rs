@@ -23,8 +23,9 @@ use crate::time::Time;
 use crate::wire::unsettled::Unsettled;
 use crate::{NodeId, Region};
 
-/// The peer supports the run cuts used by counter inheritance. This and the following constants are
-/// bits of [`Body::Features`](crate::wire::frame::Body::Features).
+/// The peer supports run cuts (the removed parts of a replica's counter total), which counter
+/// inheritance uses. This and the following constants are bits of
+/// [`Body::Features`](crate::wire::frame::Body::Features).
 pub(crate) const CARRIES_CUTS: u64 = 1;
 /// The peer accepts pushes encoded relative to the end of the previous sync
 /// ([`ContextDelta`](crate::wire::context_delta::Moved)).
@@ -38,7 +39,8 @@ pub(crate) const FED: u64 = 8;
 /// ([`Answer::Delta`](crate::wire::frame::Answer::Delta)).
 pub(crate) const REPLIES: u64 = 16;
 /// The peer accepts pushes that end with a [sum-based
-/// hash](crate::keyspace::fingerprint::Hashes::context_by_sum) of the seals.
+/// hash](crate::keyspace::fingerprint::Hashes::context_by_sum) of the seals (the context entries
+/// for ended incarnations).
 pub(crate) const SUMS_SEALS: u64 = 32;
 /// All optional features that this version supports.
 pub(crate) const FEATURES: u64 = CARRIES_CUTS | COUNTS_FROM_LAST | REPLIES | SUMS_SEALS;
@@ -129,9 +131,10 @@ pub(crate) struct Outgoing {
     pub(crate) base: Option<Context>,
     /// Our context at the end of the last sync, which the peer can use as a delta base.
     pub(crate) last_end: Option<Context>,
-    /// Our floor as sent in the last sync.
+    /// Our floor (the newest collected tombstone of each origin) as sent in the last sync.
     pub(crate) floor: VersionVector,
-    /// The unsettled events that we report to the peer. Only grows while a sync is being sent.
+    /// The events that we report to the peer as unsettled, meaning that their causes may still be
+    /// missing. The set only grows while a sync is being sent.
     pub(crate) unsettled: Unsettled,
 }
 

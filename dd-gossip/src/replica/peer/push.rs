@@ -12,7 +12,7 @@ use crate::time::Time;
 pub const MAX_UNACKNOWLEDGED: usize = 64;
 
 /// Number of unsent events at which a push no longer waits for the push interval. Otherwise a long
-/// interval would let them outgrow a push.
+/// interval would let more events accumulate than fit in one push.
 const FULL_BATCH: u64 = 1024;
 
 #[derive(Clone, Debug, Default)]
@@ -55,7 +55,8 @@ impl Process {
     /// that its sender has.
     pub(crate) fn has_pushed(&self, now: Time, within: Duration) -> bool {
         let heard = self.push.heard;
-        // Otherwise nodes that write continuously would keep exchanging their full contexts.
+        // If pushes did not defer anti-entropy, nodes that write continuously would keep exchanging
+        // their full contexts.
         holds!("pushes-defer-anti-entropy") && heard.is_some_and(|heard| now < heard + within)
     }
 

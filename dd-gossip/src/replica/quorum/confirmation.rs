@@ -63,7 +63,8 @@ impl Confirmation {
         local.into_iter().chain(others.keys())
     }
 
-    /// Returns whether the second round has fallen back to a refresh.
+    /// Returns whether the second round has fallen back to a refresh, which queries all members for
+    /// their contexts.
     pub(super) fn uses_refresh(&self) -> bool {
         self.second_round
             .as_ref()
@@ -260,7 +261,8 @@ impl Quorum {
         }
     }
 
-    /// Returns the nodes that hold the writes of `confirmation`, with or without a vote.
+    /// Returns the nodes that hold the writes of `confirmation`, whether or not they have a vote
+    /// (count towards read quorums).
     fn acknowledged_by(
         &self,
         confirmation: &Confirmation,

@@ -14,19 +14,19 @@ use crate::time::Time;
 /// Log filters refer to this name, so it does not follow the module path.
 const LOG_TARGET: &str = "dd_gossip::replica::gaps";
 
-/// The number of gaps and the cluster time of the latest one.
+/// The number of gaps (possible losses of confirmed writes) and the cluster time of the latest one.
 type Gaps = MaxRegister<(u64, u64)>;
 
 impl Replica {
-    /// Returns the number of gaps and the cluster time of the latest one, or `None` if gaps are not
-    /// tracked.
+    /// Returns the number of gaps (possible losses of confirmed writes) and the cluster time of the
+    /// latest one, or `None` if gaps are not tracked.
     pub(crate) fn gaps(&self) -> Option<(u64, u64)> {
         // Cached, because this runs for every budget unit spent.
         static SHAPE: LazyLock<Shape> = LazyLock::new(Shape::of::<Gaps>);
         Gaps::view(self.value(GAPS, &SHAPE)).get()
     }
 
-    /// Starts tracking gaps, unless they are tracked already.
+    /// Starts tracking gaps (possible losses of confirmed writes), unless they are tracked already.
     pub(crate) fn track_gaps(&mut self, now: Time) -> Result<(), UpdateError> {
         if self.gaps().is_some() {
             return Ok(());
@@ -34,9 +34,9 @@ impl Replica {
         self.raise_gaps(now, (0, 0))
     }
 
-    /// Records a gap, because this process gained its vote although too few other nodes had kept
-    /// their state. This must happen in the same step, so that no peer relies on the vote before
-    /// the gap is recorded.
+    /// Records a gap (a possible loss of confirmed writes), because this process gained its vote in
+    /// quorum reads although too few other nodes had kept their state. This must happen in the same
+    /// step, so that no peer relies on the vote before the gap is recorded.
     pub(crate) fn record_gap(&mut self, now: Time) {
         let Some((count, _)) = self.gaps().filter(|_| holds!("memory-gap-closes-period")) else {
             return;

@@ -91,28 +91,31 @@ impl Missing {
     }
 }
 
-/// This process's voting status and pending barriers.
+/// This process's voting status (whether it counts in quorum reads) and its pending quorum reads
+/// and writes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Quorum {
     votes: bool,
     /// We restarted from a disk that has everything we acknowledged, except perhaps one commit.
     is_in_doubt: bool,
     voters: Voters,
-    /// The responses received since each refresh began. A query covers the newest refresh at the
-    /// time it is sent, and its response counts for all refreshes up to that one.
+    /// The responses received since each refresh (quorum read) began. A query covers the newest
+    /// refresh at the time it is sent, and its response counts for all refreshes up to that one.
     refreshes: BTreeMap<Refresh, Responses>,
     confirmations: BTreeMap<Confirm, Confirmation>,
     last: u64,
-    /// Responses that include events or seals we are still missing.
+    /// Responses that include events or seals (context entries for ended incarnations) we are still
+    /// missing.
     incomplete: Vec<(Refresh, NodeId)>,
     /// Minimum number of responses that must arrive or become complete before this process could
-    /// gain its vote. Avoids needless recounts.
+    /// gain its vote in quorum reads. Avoids tallying the responses needlessly.
     pending: usize,
 }
 
 const UNSOLICITED: &str = "response to a request that was not sent";
 
-/// The refresh through which a new process gains its vote.
+/// The refresh (query for the peers' contexts) through which a new process gains its vote, so that
+/// it counts in quorum reads.
 const RECOVERY: Refresh = Refresh(0);
 
 impl Quorum {
@@ -150,7 +153,7 @@ impl Quorum {
         !self.confirmations.is_empty()
     }
 
-    /// Returns `true` if any refresh other than `RECOVERY` is pending.
+    /// Returns `true` if any refresh (quorum read) other than `RECOVERY` is pending.
     pub(crate) fn has_refreshes(&self) -> bool {
         self.refresh_count() > 0
     }
@@ -159,7 +162,8 @@ impl Quorum {
         self.refreshes.len() - usize::from(!self.votes)
     }
 
-    /// Returns `true` if some refresh still lacks a response from `node` as a voter.
+    /// Returns `true` if some refresh (quorum read) still lacks a response from `node` that counts
+    /// towards the quorum.
     pub(crate) fn waits_for(&self, node: &NodeId) -> bool {
         let votes = |responses: &Responses| responses.get(node).is_some_and(|of| of.votes);
         !self.refreshes.values().all(votes)
@@ -207,7 +211,7 @@ impl Quorum {
     }
 
     /// Returns the nodes whose events reported for `refresh` have all arrived, and whether each one
-    /// votes.
+    /// votes (counts towards read quorums).
     fn caught_up_with<'a>(
         &'a self,
         refresh: Refresh,
@@ -217,15 +221,16 @@ impl Quorum {
         let response = move |node: &NodeId| responses.and_then(|all| all.get(node));
         peers.other_members().filter_map(move |node| {
             let of = response(node)?;
-            // Otherwise a read could miss a confirmed write that is still in flight.
+            // Unless we wait for the reported events, a read could miss a confirmed write that is
+            // still in flight.
             let is_here =
                 of.missing == Missing::Nothing || !holds!("quorum-read-waits-for-reported-events");
             is_here.then_some((node, of.votes))
         })
     }
 
-    /// Returns when to query `peer` again, in case a frame was lost or it has since gained its
-    /// vote.
+    /// Returns when to query `peer` again, in case a frame was lost or the peer has since gained
+    /// its vote in quorum reads.
     pub(crate) fn next_query_at(&self, peer: &Peer, config: &Config) -> Option<Time> {
         let timing = config.timing;
         let process = peer.process.as_ref()?;
@@ -240,7 +245,7 @@ impl Quorum {
     }
 
     /// Rechecks incomplete responses after events have arrived. Returns `true` if this process may
-    /// now qualify for its vote.
+    /// now qualify for its vote in quorum reads.
     pub(crate) fn recheck_incomplete(&mut self, here: &Context) -> bool {
         let Self {
             incomplete,
@@ -268,10 +273,10 @@ impl Quorum {
         *pending == 0
     }
 
-    /// Grants this process its vote if it has the events that a majority of the other members had
-    /// after it started, provided that those members vote. Having the events of all members is also
-    /// enough, because a write that none of them has is lost anyway. Returns true if the vote was
-    /// granted although confirmed writes may have been lost.
+    /// Grants this process its vote in quorum reads if it has the events that a majority of the
+    /// other members had after it started, provided that those members vote. Having the events of
+    /// all members is also enough, because a write that none of them has is lost anyway. Returns
+    /// true if the vote was granted although confirmed writes may have been lost.
     ///
     /// A process that only doubts its last commit also counts members without a vote. One power
     /// failure can put all nodes in doubt, and must not be recorded as a loss of confirmed writes.
@@ -285,8 +290,8 @@ impl Quorum {
             .fold((0, 0), |(all, voters), (_, votes)| {
                 (all + 1, voters + usize::from(votes || self.is_in_doubt))
             });
-        // Otherwise a majority read could count a process that lost a confirmed write when it
-        // restarted.
+        // Without this threshold, a majority read could count a process that lost a confirmed write
+        // when it restarted.
         let enough = if holds!("vote-needs-majority-state") {
             others / 2
         } else {
@@ -314,7 +319,7 @@ impl Replica {
         events.is_subset(self.keys.context())
     }
 
-    /// Returns `true` if this process has a vote in quorum reads.
+    /// Returns `true` if this process has a vote: its response counts towards quorum reads.
     pub fn votes(&self) -> bool {
         self.quorum.votes
     }
@@ -339,7 +344,8 @@ impl Replica {
     /// Returns the voting nodes that responded to `refresh` and whose reported events have all
     /// arrived. This node comes first, if it votes.
     pub fn refreshed_by(&self, refresh: Refresh) -> Vec<NodeId> {
-        // A vote restored from disk would otherwise be a majority of the one member that we know.
+        // Before joining, we know only ourselves as a member, so our own vote, restored from disk,
+        // would pass for a majority.
         if !self.startup.has_joined() {
             return Vec::new();
         }
@@ -434,8 +440,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Grants this process its vote if it qualifies, and records a gap if writes may have been
-    /// lost.
+    /// Grants this process its vote in quorum reads if it qualifies, and records a gap if confirmed
+    /// writes may have been lost.
     pub(crate) fn try_gain_vote(&mut self, now: Time) {
         if self.startup.has_joined() && self.quorum.update_vote(&self.peers) {
             self.record_gap(now);

@@ -19,12 +19,14 @@ use crate::replica::Replica;
 use crate::replica::peers::Peers;
 use crate::replica::quorum::{Quorum, Refresh};
 
-/// What we know about the votes of the other members.
+/// What we know about which other members have a vote, meaning that they count in quorum reads.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Voters {
-    /// Members that have reported having a vote, in their current process or an earlier one.
+    /// Members that have reported having a vote in quorum reads, in their current process or an
+    /// earlier one.
     known: BTreeSet<NodeId>,
-    /// The pending request for all members' votes, while a confirmation has too few voters.
+    /// The pending request that asks all members whether they vote (count in quorum reads), while
+    /// too few holders of a write are known to vote.
     poll: Option<Refresh>,
     /// Whether membership is a fixed list, so that all nodes know all members.
     is_fixed: bool,
@@ -45,7 +47,8 @@ impl Voters {
 }
 
 impl Quorum {
-    /// Starts or stops asking the members whether they vote, which acknowledgements don't report.
+    /// Starts or stops asking the members whether they vote (count in quorum reads), which
+    /// acknowledgements don't report.
     pub(crate) fn poll_voters(&mut self, is_needed: bool, peers: &mut Peers) {
         if is_needed && !self.voters.is_polling() {
             self.voters.poll = Some(self.query_all(peers));
@@ -73,7 +76,7 @@ impl Quorum {
         voters >= missing || !holds!("new-nodes-do-not-form-majority")
     }
 
-    /// Records that `node` has reported having a vote.
+    /// Records that `node` has reported having a vote, meaning that it counts in quorum reads.
     pub(crate) fn record_voter(&mut self, node: &NodeId, peers: &Peers) {
         let is_member = peers.get(node).is_some_and(|peer| peer.member);
         if is_member && !self.voters.known.contains(node) {
@@ -81,11 +84,12 @@ impl Quorum {
         }
     }
 
-    /// Forgets the votes of nodes that are no longer members.
+    /// Forgets that nodes had a vote in quorum reads once they are no longer members.
     pub(crate) fn remove_departed_voters(&mut self, peers: &mut Peers) {
         let is_member = |node: &NodeId| peers.get(node).is_some_and(|peer| peer.member);
         self.voters.known.retain(is_member);
-        // Close any open poll, because it never asks a voter twice, even one that rejoins.
+        // End any pending query for the members' voting status, because a query never asks a voter
+        // twice, even one that rejoins.
         self.poll_voters(false, peers);
     }
 }

@@ -87,8 +87,8 @@ impl Replica {
         self.startup.is_caught_up
     }
 
-    /// Records that we have all the events that `node` had. If we have no vote yet, also requests
-    /// the peer's context.
+    /// Records that we have all the events that `node` had. If we have no vote in quorum reads yet,
+    /// also requests the peer's context.
     pub(crate) fn handle_caught_up_with(&mut self, node: &NodeId) {
         // A read replica only has what its source sent, so matching it proves nothing.
         if self.peers.get(node).is_some_and(Peer::is_reader) {

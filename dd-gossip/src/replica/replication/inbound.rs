@@ -64,7 +64,8 @@ impl Replica {
             return;
         };
         self.scrub.remove_peer_fingerprint(node);
-        // Otherwise a read replica could reset because it was ahead of its previous source.
+        // If its timer kept running, a read replica could reset because it was ahead of its
+        // previous source.
         if peer.member && holds!("read-replica-resets-only-for-current-source") {
             self.role.clear_ahead_timer();
         }
@@ -141,7 +142,8 @@ impl Replica {
                 self.abandon_incoming(node);
                 // Don't trust a read replica's claims about which events a member created.
                 let is_reader = self.peers.get(node).is_some_and(Peer::is_reader);
-                // Otherwise new writes would reuse dots that peers already have, and be lost.
+                // If a rollback of this process went undetected, new writes would reuse dots that
+                // peers already have, and be lost.
                 if holds!("rollback-is-reported")
                     && unknown_local::ALL.contains(error)
                     && !is_reader
@@ -272,7 +274,8 @@ impl Replica {
             }
             Body::Kept(context) => {
                 let context = context.restrict([self.config.replica]);
-                // If the peer has sealed this replica, we also learn that from its context.
+                // If the peer has sealed this replica (declared its incarnation ended), we also
+                // learn that from its context.
                 if !context.is_sealed(self.config.replica) {
                     self.validator().check_context(&context)?;
                     self.peers.process_mut(node)?.kept.union(&context);
@@ -439,8 +442,8 @@ impl Replica {
         let process = self.peers.process_mut(node)?;
         process.record_reported(&context);
         process.comparison.digest = None;
-        // The peer reports each seal only once. Check them all again, because we may have seen more
-        // events since.
+        // The peer reports each seal (final record of an ended incarnation) only once. Check all
+        // its seals again, because we may have seen more events since.
         let known = process.known.whole();
         if self.is_sealed_by(node, &known) {
             return Ok(());
@@ -467,8 +470,8 @@ impl Replica {
         let then = now.before(self.config.timing.retry);
         let process = self.peers.process_mut(node)?;
         if missing && !process.catch_up.is_under_way(then) {
-            // Otherwise two replicas that are both catching up from a third would exchange contexts
-            // endlessly.
+            // If every context report were answered, two replicas that are both catching up from a
+            // third would exchange contexts endlessly.
             let answers = asks || ask != WantKind::Nothing;
             let asks_now = asks || process.control.asks();
             let due = ControlFrame::Context { asks: asks_now };

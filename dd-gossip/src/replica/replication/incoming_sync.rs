@@ -174,8 +174,8 @@ impl Replica {
                 self.keys.take_over(&Context::new(), &floor);
             }
             Step::Apply(unit) => {
-                // A tombstone covers every event of a sealed incarnation, even ones it never
-                // created.
+                // A tombstone covers every event of a sealed (ended and compacted) incarnation,
+                // even events that the incarnation never created.
                 let mut removals = unit.tombstones.iter().map(|(_, tombstone)| &tombstone.seen);
                 let sealed = removals.find(|seen| seen.is_sealed(self.config.replica));
                 if sealed.is_some_and(|seen| self.is_sealed_by(node, seen)) {
@@ -285,8 +285,9 @@ impl Replica {
         self.apply_deferred(now, node)?;
         if let Some(comparison) = end.comparison {
             self.validator().check_comparison(&comparison, context)?;
-            // A peer that contradicts one of our seals will be reset, so we must not accept its
-            // data. A read replica adopts its source's state regardless of its own.
+            // A peer that contradicts one of our seals (final records of ended incarnations) will
+            // be reset, so we must not accept its data. A read replica adopts its source's state
+            // regardless of its own.
             if context.contradicts(self.keys.context()) && !self.is_reader() {
                 return self.restart_sync(now, node);
             }

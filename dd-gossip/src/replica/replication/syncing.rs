@@ -34,7 +34,8 @@ impl Syncing {
         self.started = previous.started;
     }
 
-    /// Tells a process that has just connected which of our events are unsettled.
+    /// Tells a process that has just connected which of our events are unsettled, meaning that
+    /// their causes may still be missing.
     pub(crate) fn announce_to(&self, process: &mut Process) {
         process.outgoing.unsettled = self.published.clone();
         process.control.add_if(self.is_on(), ControlFrame::Features);
@@ -45,17 +46,20 @@ impl Syncing {
         self.unsettled.add(events, here);
     }
 
-    /// Adopts the events that are unsettled on the sender, before its data is applied to `here`.
+    /// Adopts the events that are unsettled (may lack their causes) on the sender, before the
+    /// sender's data is applied to `here`.
     pub(crate) fn inherit(&mut self, theirs: &Unsettled, here: &Context) {
         self.unsettled.inherit(theirs, here);
     }
 
-    /// Settles the events in `context`, except those that are unsettled on its sender.
+    /// Marks the events in `context` as settled (no causes missing), except those that are
+    /// unsettled on its sender.
     pub(crate) fn settle(&mut self, context: &Context, theirs: &Unsettled) {
         self.unsettled.settle(context, theirs);
     }
 
-    /// Settles events, given that all of `context`, which `node` just reported, is present.
+    /// Marks events as settled (no causes missing), given that all of `context`, which `node` just
+    /// reported, is present.
     pub(crate) fn settle_reported(&mut self, node: &NodeId, context: &Context, peers: &Peers) {
         if let Some(process) = peers.process(node) {
             let theirs = &process.catch_up.incoming.unsettled;
@@ -85,7 +89,8 @@ impl Syncing {
         self.publish(config, here, peers);
     }
 
-    /// Tells `node` that events have settled, unless an older state is still being sent to it.
+    /// Tells `node` that events have settled (their causes have arrived), unless an older state is
+    /// still being sent to it.
     pub(crate) fn announce_settled(&self, node: &NodeId, peers: &mut Peers) {
         let peer = peers.get_mut(node);
         if let Some(process) = peer.and_then(|peer| peer.process.as_mut())
@@ -98,7 +103,8 @@ impl Syncing {
         }
     }
 
-    /// Records which events of `node` are unsettled. If none are left, a digest may settle ours.
+    /// Records which events of `node` are unsettled (may lack their causes). If none are left, a
+    /// digest may settle our own unsettled events.
     pub(crate) fn handle_peer_report(&self, node: &NodeId, theirs: Unsettled, peers: &mut Peers) {
         if let Ok(process) = peers.process_mut(node) {
             let known = &mut process.catch_up.incoming.unsettled;

@@ -87,8 +87,9 @@ impl Replica {
             true => member.state.is_alive(),
             false => member.state.is_member(),
         };
-        // Keep track of removed nodes that may return. Otherwise their process would be sealed, and
-        // they would lose what they wrote while partitioned. Read replicas wait for no node.
+        // Keep track of removed nodes that may return. Otherwise their process would be sealed
+        // (declared ended), and they would lose what they wrote while partitioned. Read replicas
+        // wait for no node.
         let returns =
             |member: &Member| member.may_return && !is_reader && holds!("removed-node-blocks-seal");
         let others = members.iter().filter(|of| of.node != self.config.node);

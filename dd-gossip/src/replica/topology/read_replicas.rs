@@ -223,7 +223,8 @@ impl Replica {
                 continue;
             };
             let known = process.known.whole();
-            // Otherwise a value that the read replica has seen removed could reappear.
+            // If we synced without having all of the read replica's events, a value that the read
+            // replica has seen removed could reappear.
             if known.is_subset(snapshot.store.context())
                 || !holds!("read-replica-refuses-stale-source")
             {

@@ -157,7 +157,8 @@ impl Regions {
     /// gateway fetches a large backlog, and the other members get it from that gateway.
     pub(crate) fn should_fetch(&self, node: &NodeId, theirs: &Context, here: &Context) -> bool {
         let missing = || theirs.difference(here).len();
-        // Otherwise every gateway would fetch the events of all regions.
+        // If this were not limited to the first gateway, every gateway would fetch the events of
+        // all regions.
         let is_first = self.is_first || !holds!("one-gateway-fetches-backlog");
         self.is_gateway_for(node) && (is_first || missing() <= SMALL_BACKLOG)
     }
@@ -444,7 +445,8 @@ impl Replica {
     /// Returns whether we may request any amount of missing events from `node`. Fetching from a
     /// remote region is left to the gateway, except during our initial catch-up.
     pub(crate) fn may_fetch_from(&self, node: &NodeId) -> bool {
-        // Otherwise every member would fetch the region's backlog over the long-distance link.
+        // Without this restriction, every member would fetch the region's backlog over the
+        // long-distance link.
         !self.peers.in_remote_region(node)
             || !self.is_caught_up()
             || !holds!("only-gateway-queries-remote-region")
@@ -492,8 +494,8 @@ impl Replica {
                 Some((PushOrigins::Own(own), news))
             }
             _ if base == context => Some((PushOrigins::All, 0)),
-            // Count at least one, because the contexts may differ only in seals, which are not
-            // events.
+            // Count at least one, because the contexts may differ only in seals (entries for ended
+            // incarnations), which are not events.
             PushScope::All => Some((PushOrigins::All, context.difference(base).len().max(1))),
             PushScope::Own | PushScope::Region => {
                 let news = context.difference(base);
