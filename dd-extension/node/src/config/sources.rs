@@ -491,7 +491,7 @@ mod tests {
     fn the_help_names_each_variable_and_no_value() {
         let help = error_message(&["--help"], &[], "");
         let command = Cli::command();
-        for arg in command.get_arguments() {
+        for arg in command.get_arguments().filter(|arg| !arg.is_hide_set()) {
             let name = variable(arg).expect("each option has a long name");
             assert!(help.contains(&format!("[env: {name}]")), "{name}: {help}");
         }
