@@ -1,7 +1,7 @@
 //! Budgets in a running service: deploys, large orders, recounts and crashes.
 
 use std::cell::Cell;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use dd_extension::status::ProblemKind;
 use dd_extension::types::PnCounter;
@@ -249,6 +249,9 @@ async fn restore_skips_the_keys_of_budgets() {
     let tickets = node.store.budgets(&TICKETS).unwrap();
     soon(tickets.create("gala", 10)).await.unwrap();
     node.store.update(&NOTE, |it| it.add(1)).unwrap();
+    // With a TTL, only its sign tells this counter from that of a rate limit's window.
+    let next_year = SystemTime::now() + Duration::from_secs(365 * 24 * 3600);
+    assert!(node.store.expire_at(&NOTE, Some(next_year)).unwrap());
     soon(node.store.backup(backup.path())).await.unwrap();
     soon(tickets.spend("gala", 10)).await.unwrap();
     node.store.delete(&NOTE).unwrap();

@@ -60,9 +60,15 @@ pub fn is_budget_key(values: Values<'_>, key: &[u8]) -> bool {
 }
 
 /// Returns whether `key` is one of the counters that budgets maintain. It must end in `#` and a
-/// period, and hold nothing but a `PnCounter`. The counter of a window must also have a TTL.
+/// period, and hold nothing but a `PnCounter`. The counter of a window must also have a TTL, and
+/// must not be positive, which tells it from an application's own counter such as `views#17`.
 pub fn is_budget_counter(values: Values<'_>, key: &[u8]) -> bool {
-    parse(key).is_some_and(|(_, kind)| values.key(key).is_some_and(|of| is_counter(of, kind)))
+    let Some((_, kind)) = parse(key) else {
+        return false;
+    };
+    let counts_down = kind == CounterKind::Window && !key.ends_with(RECALL_SUFFIX.as_bytes());
+    values.key(key).is_some_and(|of| is_counter(of, kind))
+        && (!counts_down || values.view::<PnCounter>(key).value() <= 0)
 }
 
 /// Returns the counters of the rate limit at `key`. Deleting them resets the limit.
