@@ -51,7 +51,7 @@ fn main() -> ExitCode {
             return ExitCode::SUCCESS;
         }
         Some("machines") => {
-            let named = HISTORIES.iter().filter(|history| !history.is_known_failure);
+            let named = HISTORIES.iter().filter(|history| !history.goes_wrong);
             let named = named.map(machines::play);
             let random = seeds.map(|seed| machines::run(seed).map_err(|error| error.to_string()));
             println!("{}", count(named.chain(random), stop));

@@ -8,7 +8,7 @@ fn named_histories_have_the_expected_outcome() {
         let outcome = play(history);
         let failed = outcome.is_err();
         let text = outcome.err().unwrap_or_default();
-        (failed != history.is_known_failure).then(|| format!("{}:\n{text}", history.name))
+        (failed != history.goes_wrong).then(|| format!("{}:\n{text}", history.name))
     });
     let wrong: Vec<String> = wrong.collect();
     assert!(wrong.is_empty(), "{}", wrong.join("\n\n"));

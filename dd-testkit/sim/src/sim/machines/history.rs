@@ -97,7 +97,7 @@ pub struct History {
     /// The steps to run.
     pub steps: &'static [Step],
     /// Whether the store is known to fail this history.
-    pub is_known_failure: bool,
+    pub goes_wrong: bool,
 }
 
 const HOUR: u64 = 3_600;
@@ -127,7 +127,7 @@ pub const HISTORIES: &[History] = &[
             Stop(C),
             Start(C),
         ],
-        is_known_failure: false,
+        goes_wrong: false,
     },
     History {
         name: "a node is partitioned for hours and returns with its writes",
@@ -143,7 +143,7 @@ pub const HISTORIES: &[History] = &[
             Pass(2 * HOUR),
             At(A, Add("set")),
         ],
-        is_known_failure: false,
+        goes_wrong: false,
     },
     History {
         name: "a node restarts with its clock two days ahead, and sessions with a one-day TTL \
@@ -158,7 +158,7 @@ pub const HISTORIES: &[History] = &[
             Start(A),
             Pass(30),
         ],
-        is_known_failure: false,
+        goes_wrong: false,
     },
     History {
         name: "a node starts with its clock behind, and the sessions that it opens expire \
@@ -172,7 +172,7 @@ pub const HISTORIES: &[History] = &[
             Every(1, A, Open(1_800)),
             Pass(60),
         ],
-        is_known_failure: false,
+        goes_wrong: false,
     },
     History {
         name: "a paused node resumes and deletes a cart that other nodes are filling",
@@ -185,7 +185,7 @@ pub const HISTORIES: &[History] = &[
             Resume(A),
             Pass(2),
         ],
-        is_known_failure: false,
+        goes_wrong: false,
     },
     History {
         name: "a node is paused after asking about an idle cart, then uses the stale responses \
@@ -200,20 +200,20 @@ pub const HISTORIES: &[History] = &[
             Resume(A),
             Pass(2),
         ],
-        is_known_failure: false,
+        goes_wrong: false,
     },
     History {
         name: "a suspended machine's clock is changed, and its node acts before it notices the \
                suspension",
         nodes: None,
         steps: &[Sleep(B), Pass(60), Clock(B, 3_000), Pass(5)],
-        is_known_failure: false,
+        goes_wrong: false,
     },
     History {
         name: "a cart is filled on the minority side of a partition, and the majority deletes it",
         nodes: None,
         steps: &[Every(3, C, Add("cart-1")), Pass(30), Cut(C), Pass(60)],
-        is_known_failure: false,
+        goes_wrong: false,
     },
     History {
         name: "an isolated node writes with its clock behind, and the keys expire once it has \
@@ -228,7 +228,7 @@ pub const HISTORIES: &[History] = &[
             At(A, Set("session", Some(200))),
             Pass(10),
         ],
-        is_known_failure: false,
+        goes_wrong: false,
     },
     History {
         name: "an isolated node writes with its clock behind, and the keys expire once its clock \
@@ -245,7 +245,7 @@ pub const HISTORIES: &[History] = &[
             Clock(A, 0),
             Pass(10),
         ],
-        is_known_failure: false,
+        goes_wrong: false,
     },
     History {
         name: "a node restarts in isolation, and an EXPIRE on it resurrects an expired session",
@@ -259,7 +259,7 @@ pub const HISTORIES: &[History] = &[
             Pass(300),
             At(A, Expire("session", 2 * HOUR)),
         ],
-        is_known_failure: false,
+        goes_wrong: false,
     },
     History {
         name: "a partitioned node is removed, the others restart, and it returns in time",
@@ -278,7 +278,7 @@ pub const HISTORIES: &[History] = &[
             Start(B),
             Pass(200),
         ],
-        is_known_failure: false,
+        goes_wrong: false,
     },
     History {
         name: "a partitioned and removed node extends a session, and returns in time",
@@ -292,7 +292,7 @@ pub const HISTORIES: &[History] = &[
             Remove(A, C),
             Pass(60),
         ],
-        is_known_failure: false,
+        goes_wrong: false,
     },
     History {
         name: "a partitioned and removed node adds to a session, and the addition never expires",
@@ -306,7 +306,7 @@ pub const HISTORIES: &[History] = &[
             Remove(A, C),
             Pass(60),
         ],
-        is_known_failure: false,
+        goes_wrong: false,
     },
     History {
         name: "a partitioned and removed node sets a TTL, which expires a later value",
@@ -324,7 +324,7 @@ pub const HISTORIES: &[History] = &[
             At(A, Add("session")),
             Pass(60),
         ],
-        is_known_failure: false,
+        goes_wrong: false,
     },
     History {
         name: "a partitioned node deletes a counter whose runs a restarted node has inherited",
@@ -343,14 +343,14 @@ pub const HISTORIES: &[History] = &[
             At(B, Delete("count-1")),
             Pass(3 * HOUR),
         ],
-        is_known_failure: false,
+        goes_wrong: false,
     },
     History {
         name: "a node starts without its data directory and with its clock behind, and its \
                previous incarnation stays in contexts",
         nodes: None,
         steps: &[Wipe(C), Clock(C, -3_000), Start(C), Pass(10)],
-        is_known_failure: true,
+        goes_wrong: true,
     },
     History {
         name: "the previous incarnation is sealed once the node starts with a correct clock",
@@ -364,18 +364,18 @@ pub const HISTORIES: &[History] = &[
             Stop(C),
             Start(C),
         ],
-        is_known_failure: false,
+        goes_wrong: false,
     },
     History {
         name: "a node joins, fails to start, and replaces a node that is down",
         nodes: Some(3),
         steps: &[Kill(C), Pass(30), FailToStart(D, 35), Pass(10)],
-        is_known_failure: false,
+        goes_wrong: false,
     },
     History {
         name: "a member is restarted as a read replica, and counts as down forever",
         nodes: None,
         steps: &[Stop(C), StartReader(C), Pass(60)],
-        is_known_failure: false,
+        goes_wrong: false,
     },
 ];
