@@ -115,12 +115,17 @@ mod tests {
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
         collect_targets(&source, "dd_extension", &mut targets);
         let expected = [
+            "dd_extension::api::counting",
+            "dd_extension::api::presence",
             "dd_extension::cluster",
             "dd_extension::cluster::certificate",
             "dd_extension::cluster::network",
             "dd_extension::cluster::quic",
+            "dd_extension::disk::backup",
+            "dd_extension::disk::budget_keys",
             "dd_extension::driver",
             "dd_extension::driver::disk_writer",
+            "dd_extension::driver::intake",
             "dd_extension::driver::repair",
             "dd_extension::file_system",
             "dd_extension::folder::history",
