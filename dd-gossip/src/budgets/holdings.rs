@@ -104,7 +104,7 @@ impl Budget {
         replica.write_at::<Table, _, _>(now, Timestamp::ZERO, HOLDINGS, |table| {
             let mut holders = table.entry(&self.key);
             match &holding {
-                Some(holding) => _ = holders.insert(&holder.to_bytes(), holding),
+                Some(holding) => holders.insert(&holder.to_bytes(), holding),
                 None => _ = holders.remove(&holder.to_bytes()),
             }
             Ok(())

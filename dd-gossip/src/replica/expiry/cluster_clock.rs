@@ -1,8 +1,7 @@
 //! The cluster clock, which decides when keys expire. It is the median of the members' wall clocks.
 //!
 //! * The cluster clock is *confirmed* once it has been compared with the clocks of a majority
-//! without a dispute,
-//!   here or on a peer that passed it on. It stays confirmed until it jumps.
+//!   without a dispute, here or on a peer that passed it on. It stays confirmed until it jumps.
 //! * It is *disputed* while the number of clocks is even and the two in the middle differ. The one
 //!   nearer to a confirmed clock is used, so a node that restarts adopts the time of the others.
 //!

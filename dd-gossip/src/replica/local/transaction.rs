@@ -214,7 +214,7 @@ impl Transaction<'_> {
         match deadline {
             _ if !exists => {}
             Some(at) => {
-                let at = self.to_cluster_time(key, at);
+                let at = self.cluster_deadline(key, at);
                 self.write_record(key, state.record, at);
             }
             // Normally we write `NEVER` instead. If the record is only removed, a deadline still in
@@ -255,7 +255,7 @@ impl Transaction<'_> {
             // Always write a new record. One that predates the value could lose to a record that
             // has not arrived yet.
             Some(at) => {
-                let at = self.to_cluster_time(key, at);
+                let at = self.cluster_deadline(key, at);
                 self.write_record(key, None, at);
             }
             None if state.record.is_some() || any_member_absent => {
@@ -292,7 +292,7 @@ impl Transaction<'_> {
     }
 
     /// Converts the deadline `own` of `key` from the local clock to cluster time.
-    fn to_cluster_time(&mut self, key: &[u8], own: u64) -> u64 {
+    fn cluster_deadline(&mut self, key: &[u8], own: u64) -> u64 {
         let expiry = self.bookkeeping.expiry;
         let clock = expiry.map(|expiry| expiry.clock).unwrap_or_default();
         let at = clock.to_cluster_time(own);
