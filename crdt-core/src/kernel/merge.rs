@@ -339,8 +339,10 @@ impl<'a> Merge<'a> {
         let is_covered = |at: usize, one: &Tombstone| {
             let beside = here.iter().filter(|(other, _)| *other != at);
             let mut beside = beside.filter(|(other, tombstone)| {
-                is_subsumed_by(one, tombstone)
-                    && (is_remote_only(*other) || !is_subsumed_by(tombstone, one))
+                // Of two tombstones with the same effect, the one with the greater dot stays.
+                let wins_tie =
+                    (is_remote_only(*other) || is_remote_only(at)) && tombstone.dot > one.dot;
+                is_subsumed_by(one, tombstone) && (wins_tie || !is_subsumed_by(tombstone, one))
             });
             self.removals.iter().any(|above| is_subsumed_by(one, above)) || beside.next().is_some()
         };

@@ -89,6 +89,8 @@ pub(super) struct PendingRemoval<'a> {
     pub(super) value: Option<ValueRef<'a>>,
     /// Whether the removal is known to have seen everything that is live here.
     pub(super) saw_all: bool,
+    /// Whether the removal was received from another replica.
+    pub(super) is_remote: bool,
 }
 
 impl<'a> PendingRemoval<'a> {
@@ -97,6 +99,7 @@ impl<'a> PendingRemoval<'a> {
             tombstone,
             value: None,
             saw_all: false,
+            is_remote: true,
         }
     }
 }
@@ -239,8 +242,7 @@ impl DotStore {
         self.change_all(path, clears, observer, |rewrite, previous| {
             let tables = rewrite.tables;
             let subsumes = |other: Event<'_>| {
-                let other =
-                    event_after_removal(tombstone, tables, path, other).tombstone(tables, path);
+                let other = event_beside(pending, tables, path, other).tombstone(tables, path);
                 other.is_some_and(|other| subsumes(&other))
             };
             let mut event = event;
@@ -249,7 +251,7 @@ impl DotStore {
             }
             let (dot, mut event) = (event.dot(tables), Some(event));
             for other in Events(previous) {
-                let remaining = event_after_removal(tombstone, tables, path, other);
+                let remaining = event_beside(pending, tables, path, other);
                 match other.dot(tables).cmp(&dot) {
                     Ordering::Less => rewrite.replace(Some(&other), Some(&remaining)),
                     Ordering::Equal => {
@@ -496,4 +498,27 @@ pub(super) fn insert_origin(origins: &mut Vec<ReplicaId>, origin: ReplicaId) {
     {
         origins.insert(at, origin);
     }
+}
+
+/// Returns what remains of `event`, which is at the same `path` as the `pending` removal.
+///
+/// Of two tombstones with the same effect, a receiver keeps the one with the greater dot. If the
+/// arriving one always won, two replicas could swap theirs. Each would then push its own event
+/// without the removal, and a third replica would get both events but neither tombstone.
+fn event_beside<'a>(
+    pending: &PendingRemoval<'_>,
+    tables: &Tables,
+    path: &[Name],
+    event: Event<'a>,
+) -> Event<'a> {
+    let arriving = pending.tombstone;
+    let mut remaining = event_after_removal(arriving, tables, path, event);
+    let is_absorbed = event.removal.is_some() && remaining.removal.is_none();
+    if is_absorbed && pending.is_remote && event.dot(tables) > arriving.dot {
+        let is_equivalent = |own: Tombstone| arriving.is_covered_by(&own.seen, &own.cuts);
+        if event.tombstone(tables, path).is_some_and(is_equivalent) {
+            remaining.removal = event.removal;
+        }
+    }
+    remaining
 }

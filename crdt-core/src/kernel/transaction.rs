@@ -525,6 +525,7 @@ impl Transaction<'_> {
             tombstone,
             value,
             saw_all: !tombstone.starts_heir_run(),
+            is_remote: false,
         };
         self.store.apply_removal(path, &pending, self.observer);
     }

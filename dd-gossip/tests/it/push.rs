@@ -621,3 +621,22 @@ fn push_carries_only_the_latest_overwrite() {
     let bytes = craft::data_bytes(&net.frames(since, "a", "b"));
     assert!((600_000..601_000).contains(&bytes), "{bytes}");
 }
+
+/// Nodes a and b delete the same key at once, so each receives a tombstone equivalent to its own.
+/// If they swapped them, neither would push the removal to c as an event of its own.
+#[test]
+fn concurrent_deletes_leave_the_same_tombstone_everywhere() {
+    let mut net = Net::mesh(&["a", "b", "c"]);
+    insert(&mut net, "c", "key", "x");
+    net.run_millis(1_000);
+    net.disconnect("a", "c");
+    net.disconnect("b", "c");
+    assert!(net.delete("a", "key") && net.delete("b", "key"));
+    net.run_millis(100);
+    let kept = ["a", "b"].map(|name| net[name].state().tombstones().collect::<Vec<_>>());
+    assert_eq!(kept[0].len(), 1);
+    assert_eq!(kept[0], kept[1], "the nodes swapped their tombstones");
+    net.connect_all();
+    net.converge();
+    assert!(!has(&net, "c", "key"));
+}
