@@ -42,7 +42,7 @@ fn isolate(network: &MemoryNetwork, name: &str) {
 }
 
 fn set(node: &Node, n: usize, size: usize, ttl: Option<Duration>) -> Result<(), StoreError> {
-    let key = CACHE.key(&n.to_string());
+    let key = CACHE.key(n.to_string());
     node.store
         .update(&key, |text| text.set(&"x".repeat(size)))?;
     let end = ttl.map(|ttl| node.store.now() + ttl);
@@ -68,7 +68,7 @@ async fn deleting_makes_room_within_two_seconds_with_a_member_down() {
     until(|| agree(&[&a, &b, &c])).await;
     isolate(&network, "c");
     for n in (0..keys).step_by(2) {
-        assert_eq!(a.store.delete(&CACHE.key(&n.to_string())), Ok(true));
+        assert_eq!(a.store.delete(&CACHE.key(n.to_string())), Ok(true));
     }
     sleep(Duration::from_secs(2)).await;
     let in_use = b.store.status().unwrap().memory_in_use.unwrap();
