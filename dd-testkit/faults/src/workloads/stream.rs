@@ -2,6 +2,10 @@
 //! each client that follows the stream over one connection.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use dd_store::Store;
+use tokio::time::sleep;
 
 use super::{BURST_SIZE, Workload, duplicates};
 use crate::client::{Client, Interrupted, Step};
@@ -10,6 +14,9 @@ use crate::resp::Value;
 
 /// Item numbers from here on belong to bursts.
 const BURST_ITEMS: u64 = 1_000_000;
+/// Time for a node to release the entries behind a gap that a crash has made permanent. The
+/// settling phase has already used the rest of the 30 seconds that this may take.
+const RELEASE_TIME: Duration = Duration::from_secs(15);
 
 pub(super) struct Stream;
 
@@ -90,6 +97,13 @@ impl Workload for Stream {
     }
 
     async fn check(&self, client: &mut Client, follower: &mut Follower) -> Step {
+        let has_gap = async |store: &Store| {
+            let context = store.by_bytes().context();
+            context.iter().any(|(_, seen)| seen.gaps() > 0)
+        };
+        if client.with_store(has_gap).await? {
+            sleep(RELEASE_TIME).await;
+        }
         let all = client.call("XRANGE stream - +").await?;
         let stored: BTreeMap<u64, &str> = all
             .array()
