@@ -185,8 +185,17 @@ impl Nemesis {
         for spare in world.size..world.machines.len() {
             if let Some(process) = world.process(spare) {
                 world.log(format!("n{spare} leaves"));
+                let start = world.now();
                 process.force_leave().await;
                 self.stop(spare).await;
+                // Peers accept no more writes from a node once it has announced that it leaves.
+                world.losses.borrow_mut().push(Loss {
+                    node: spare,
+                    during: start..=world.now(),
+                    keeps_replicated: true,
+                    keeps_saved: false,
+                    hides_survivors: false,
+                });
                 world.wipe(spare);
             }
         }
