@@ -220,7 +220,9 @@ async fn writer_gets_busy_error_during_a_long_script() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_script_has_limits_on_its_size_and_memory() {
-    let served = Served::alone().await;
+    // On a busy machine, the default time limit would end these scripts first.
+    let config = RedisConfig::default().script_time(Duration::from_secs(50));
+    let served = Served::alone_with(config).await;
     let mut client = served.connect();
     for code in [
         "local t = {} while true do t[#t + 1] = ('x'):rep(10000000 + #t) end",
