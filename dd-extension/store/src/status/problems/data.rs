@@ -1,0 +1,72 @@
+//! Problems with the stored data: damage, type conflicts and stocks that need a recount.
+
+use super::{Diagnosis, ProblemKind};
+use crate::status::stocks::total_units;
+
+impl Diagnosis<'_> {
+    pub(super) fn check_data(&mut self) {
+        let status = self.status;
+        for (node, since) in &status.diverged {
+            let text = format!(
+                "{node} has a different state than this node despite having seen the same events"
+            );
+            let remedy = "The memory of one of the two nodes is corrupted. With three or more \
+                nodes, the corrupted replica is reset automatically. With two, stop the \
+                faulty node and restart it with an empty data directory";
+            let problem = self.report(ProblemKind::Diverged, text, remedy);
+            (problem.node, problem.since) = (Some(node.clone()), Some(*since));
+        }
+        for repair in &status.repairs {
+            let damage = format!("{:?}", repair.damage).to_lowercase();
+            let text = format!("this node detected damage in its replica ({damage}) and reset it");
+            let remedy = match repair.unshared {
+                0 => {
+                    "Nothing was lost. If this happens again, test the machine's memory".to_owned()
+                }
+                lost => {
+                    format!("{lost} of this node's writes may be lost. See the log for details")
+                }
+            };
+            self.report(ProblemKind::Reset, text, remedy).since = Some(repair.at);
+        }
+        for file in status.disk.iter().flat_map(|disk| &disk.set_aside) {
+            let text = format!(
+                "{} may contain writes that are missing from the store",
+                file.display()
+            );
+            let remedy = "This node set the file aside after a reset or damage. Delete it to \
+                discard those writes, or merge them back in";
+            let problem = self.report(ProblemKind::SetAside, text, remedy);
+            problem.node = Some(status.replica.node.clone());
+            problem.command = Some("dd-node merge-aside".to_owned());
+        }
+        for key in &status.conflicts {
+            let text = format!("the key {key:?} has values of several types");
+            let remedy =
+                "Applications disagree about its type: fix one of them, then delete the key";
+            self.report(ProblemKind::TypeConflict, text, remedy);
+        }
+    }
+
+    pub(super) fn check_stocks(&mut self) {
+        let stocks = &self.status.stocks;
+        let subject = |first: &str, count: usize| match count - 1 {
+            0 => format!("the stock {first:?}"),
+            more => format!("the stock {first:?} and {more} more"),
+        };
+        if let Some(first) = stocks.uncounted.first() {
+            let subject = subject(first, stocks.uncounted.len());
+            let text = format!("{subject} cannot be sold until a count completes");
+            let remedy = "Unless a count is running, call `count` in the application";
+            self.report(ProblemKind::StockUncounted, text, remedy);
+        }
+        if let Some((first, _)) = stocks.written_off.first() {
+            let subject = subject(first, stocks.written_off.len());
+            let units = total_units(&stocks.written_off);
+            let text = format!("up to {units} units of {subject} were written off");
+            let remedy = "A process ended while it held them. Call `count` in the application to \
+                put the unsold ones back on sale";
+            self.report(ProblemKind::UnitsWrittenOff, text, remedy);
+        }
+    }
+}

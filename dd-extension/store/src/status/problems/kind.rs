@@ -1,0 +1,152 @@
+//! The kinds of problems and their severities.
+
+use std::fmt;
+
+/// How urgent a problem is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Severity {
+    /// Something is broken, or one more failure would lose data or availability. Act now.
+    Critical,
+    /// Something will fail, or a program or machine is misbehaving. Act soon.
+    Warning,
+    /// A transient condition that needs no action.
+    Note,
+}
+
+/// Formats as in `/status.json`: `critical`, `warning` or `note`.
+impl fmt::Display for Severity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        serde::Serialize::serialize(self, f)
+    }
+}
+
+/// The kind of a problem. Variants are ordered from most to least urgent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum ProblemKind {
+    /// A peer had a different state despite having seen the same events.
+    Diverged,
+    /// This read replica has no source.
+    NoSource,
+    /// At least half of the other members are unreachable.
+    CutOff,
+    /// All members of a region are unreachable.
+    RegionSilent,
+    /// A member is down.
+    MemberDown,
+    /// The cluster has fewer nodes than configured, and one more failure would lose the majority.
+    NodesMissing,
+    /// A member is out of memory.
+    OutOfMemory,
+    /// This node's process is close to its memory ceiling, so the node rejects its own clients.
+    MemoryCeiling,
+    /// A member can't write to its disk.
+    DiskFails,
+    /// This node's certificate has expired.
+    CertificateEnded,
+    /// This node refused a peer, or was refused by one.
+    Refused,
+    /// A member is up, but this node can't reach it.
+    NotConnected,
+    /// Replication from this node to a region is lagging.
+    RegionLate,
+    /// A peer is several seconds behind this node's writes, or this node is behind a peer's.
+    Lagging,
+    /// This node is close to its memory limit.
+    MemoryLow,
+    /// This node started with more data than its memory limit, and uses a higher one for now.
+    MemoryLimitRaised,
+    /// This node is short of memory, and cannot delete its expired values.
+    ExpiredValuesKept,
+    /// This node is low on disk space.
+    DiskLow,
+    /// A clock is wrong.
+    ClockWrong,
+    /// Another program deleted files in this node's data directory.
+    FilesDeleted,
+    /// This node's certificate expires soon.
+    CertificateEndsSoon,
+    /// This node detected damage in its replica and reset it.
+    Reset,
+    /// More members are up than the cluster is configured to have.
+    TooManyNodes,
+    /// A data file of this node was set aside, and may hold writes that the store lacks.
+    SetAside,
+    /// A stock (a budget that is not refilled) cannot be spent until its units are recounted.
+    StockUncounted,
+    /// A crashed process held units of a stock (a budget that is not refilled). They cannot be
+    /// spent until the stock is recounted.
+    UnitsWrittenOff,
+    /// A key has values of several types.
+    TypeConflict,
+    /// This node hasn't finished its initial catch-up.
+    CatchingUp,
+    /// This process recently stalled.
+    #[doc(alias("process stall"))]
+    StoodStill,
+    /// A member has just stopped responding.
+    Suspect,
+    /// A member is missing writes.
+    Behind,
+    /// Members run different versions.
+    MixedVersions,
+}
+
+impl ProblemKind {
+    #[cfg(feature = "metrics")]
+    pub(crate) const ALL: [Self; 32] = [
+        Self::Diverged,
+        Self::NoSource,
+        Self::CutOff,
+        Self::RegionSilent,
+        Self::MemberDown,
+        Self::NodesMissing,
+        Self::OutOfMemory,
+        Self::MemoryCeiling,
+        Self::DiskFails,
+        Self::CertificateEnded,
+        Self::Refused,
+        Self::NotConnected,
+        Self::RegionLate,
+        Self::Lagging,
+        Self::MemoryLow,
+        Self::MemoryLimitRaised,
+        Self::ExpiredValuesKept,
+        Self::DiskLow,
+        Self::ClockWrong,
+        Self::FilesDeleted,
+        Self::CertificateEndsSoon,
+        Self::Reset,
+        Self::TooManyNodes,
+        Self::SetAside,
+        Self::StockUncounted,
+        Self::UnitsWrittenOff,
+        Self::TypeConflict,
+        Self::CatchingUp,
+        Self::StoodStill,
+        Self::Suspect,
+        Self::Behind,
+        Self::MixedVersions,
+    ];
+
+    /// Returns the severity of this kind of problem.
+    pub fn severity(self) -> Severity {
+        if self <= Self::CertificateEnded {
+            Severity::Critical
+        } else if self <= Self::TypeConflict {
+            Severity::Warning
+        } else {
+            Severity::Note
+        }
+    }
+}
+
+/// Formats as in `/status.json`, for example `member_down`.
+impl fmt::Display for ProblemKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        serde::Serialize::serialize(self, f)
+    }
+}

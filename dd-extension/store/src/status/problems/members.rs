@@ -1,0 +1,188 @@
+//! Problems with the membership: members that are down, missing, extra or partitioned.
+
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::SystemTime;
+
+use dd_gossip::{Member, MemberState, NodeId, Region};
+
+use super::{Diagnosis, ProblemKind, format_duration, listed};
+use crate::status::is_late;
+
+const PARTITION_HEALS: &str =
+    "Both sides keep working and merge their data when the partition heals";
+
+impl<'s> Diagnosis<'s> {
+    pub(super) fn check_members(&mut self) {
+        let status = self.status;
+        if status.is_reader && status.source().is_none() {
+            let text = "this read replica has no source".to_owned();
+            let remedy = "It keeps serving its last state. Check that one of its seeds is running \
+                and reachable from this machine";
+            self.report(ProblemKind::NoSource, text, remedy).since = status.alone_since;
+        }
+        let others = status.members.iter();
+        let others: Vec<&Member> = others
+            .filter(|member| member.node != *self.local() && member.state.is_member())
+            // A read replica lists its candidate sources as down until one accepts.
+            .filter(|member| !status.is_reader || member.state == MemberState::Up)
+            .collect();
+        let refused = self.check_refusals();
+        let silent = self.check_partitions(&others);
+        let up = others.iter().filter(|member| member.state.is_alive());
+        let (up, all) = (up.count() + 1, others.len() + 1);
+        let majority = all / 2 + 1;
+        if let Some(nodes) = status.expected_nodes
+            && all < nodes
+            && up == majority
+            && !status.is_reader
+        {
+            let text = format!("the cluster has {all} of its {nodes} nodes");
+            let remedy = format!(
+                "One more failure would lose the majority. Start the missing nodes or, if the \
+                 cluster should have only {all}, restart each node with --nodes {all}"
+            );
+            self.report(ProblemKind::NodesMissing, text, remedy);
+        }
+        let answering = others
+            .iter()
+            .filter(|member| member.state == MemberState::Up);
+        let answering = answering.count() + 1;
+        if let Some(nodes) = status.expected_nodes
+            && answering > nodes
+            && !status.is_reader
+        {
+            let text = format!("{answering} members are up, but --nodes is {nodes}");
+            let remedy = format!(
+                "Restart each node with --nodes {all}, or run `dd-node leave` on the extra ones"
+            );
+            self.report(ProblemKind::TooManyNodes, text, remedy);
+        }
+        for member in others {
+            let node = &member.node;
+            if silent.contains(node) || refused.contains(node) {
+                continue;
+            }
+            let peer = status.replica.peers.iter().find(|peer| peer.node == *node);
+            let kind = match member.state {
+                MemberState::Down => ProblemKind::MemberDown,
+                MemberState::Suspect => ProblemKind::Suspect,
+                _ if peer.is_some_and(|peer| peer.up) => continue,
+                _ => ProblemKind::NotConnected,
+            };
+            let since = status.state_since(node);
+            let problem = match kind {
+                ProblemKind::MemberDown => {
+                    let then = match up.cmp(&majority) {
+                        Ordering::Less => ", but calls that need a majority fail",
+                        Ordering::Equal => ", but one more failure would lose the majority",
+                        Ordering::Greater => "",
+                    };
+                    let remedy = format!(
+                        "Start it, or fix its network: nothing is lost{then}. Remove it only \
+                         if it is gone permanently"
+                    );
+                    let problem = self.report(kind, format!("{node} is down"), remedy);
+                    problem.command = Some(format!("dd-node remove {node}"));
+                    problem
+                }
+                ProblemKind::Suspect => {
+                    let text = format!("{node} has just stopped responding");
+                    self.report(kind, text, "Wait a few seconds")
+                }
+                _ => {
+                    let text = format!("{node} is up, but this node cannot reach it");
+                    let remedy = "Fix the network between the two nodes: UDP must be allowed in both \
+                         directions";
+                    self.report(kind, text, remedy)
+                }
+            };
+            (problem.node, problem.since) = (Some(node.clone()), since);
+        }
+        for region in status.regions.iter().filter(|region| is_late(region)) {
+            let lag = format_duration(region.lag.unwrap_or_default());
+            let text = format!("this node's writes take {lag} to reach {}", region.region);
+            let remedy =
+                "Check the network between the regions, and the load on that region's nodes";
+            self.report(ProblemKind::RegionLate, text, remedy);
+        }
+    }
+
+    /// Reports and returns members that became unreachable together. A network partition is more
+    /// likely than several simultaneous node failures, so removing them would be a mistake.
+    fn check_partitions(&mut self, others: &[&'s Member]) -> BTreeSet<&'s NodeId> {
+        let with = |state| others.iter().filter(move |member| member.state == state);
+        let (up, down) = (
+            with(MemberState::Up).count(),
+            with(MemberState::Down).count(),
+        );
+        let is_silent = |member: &&&Member| member.state != MemberState::Up;
+        let silent: Vec<&NodeId> = others.iter().filter(is_silent).map(|m| &m.node).collect();
+        let local = self.status.member(self.local());
+        let local = local.and_then(|local| local.region.as_ref());
+        if down > 1 && down == others.len() {
+            let text = "no other node responds: this node may be partitioned".to_owned();
+            let remedy =
+                format!("Fix this node's network, and do not remove any node. {PARTITION_HEALS}");
+            self.report(ProblemKind::CutOff, text, remedy).since = self.since(&silent);
+            return silent.into_iter().collect();
+        }
+        let mut regions: BTreeMap<&Region, Vec<&Member>> = BTreeMap::new();
+        for member in others {
+            if let Some(region) = member
+                .region
+                .as_ref()
+                .filter(|region| local.is_some_and(|local| local != *region))
+            {
+                regions.entry(region).or_default().push(member);
+            }
+        }
+        regions.retain(|_, there| {
+            there.len() > 1 && there.iter().all(|member| member.state != MemberState::Up)
+        });
+        let mut found = BTreeSet::new();
+        for (region, there) in regions {
+            let there: Vec<&NodeId> = there.into_iter().map(|member| &member.node).collect();
+            let text = format!("no member of {region} responds: that region may be partitioned");
+            let remedy = format!("Fix the network, and do not remove any node. {PARTITION_HEALS}");
+            self.report(ProblemKind::RegionSilent, text, remedy).since = self.since(&there);
+            found.extend(there);
+        }
+        // A node that has just started doesn't know the regions of members that are down.
+        if found.is_empty() && down > 1 && silent.len() > up {
+            let all = others.len() + 1;
+            let text = format!(
+                "{} of {all} members are not responding: {}",
+                silent.len(),
+                listed(&silent)
+            );
+            // If containers are replaced within seconds, all the old ones are down before any is
+            // removed in favor of its successor.
+            let are_replaced = (self.status.expected_nodes).is_some_and(|nodes| up + 1 >= nodes);
+            let remedy = if are_replaced {
+                format!(
+                    "The expected number of nodes is up. If these members were replaced under \
+                     new names, remove them, and in future make a node leave if its name will \
+                     not be reused. Otherwise fix the network, and do not remove any node. \
+                     {PARTITION_HEALS}"
+                )
+            } else {
+                format!(
+                    "The network may be partitioned: fix it, and do not remove any node. \
+                    {PARTITION_HEALS}"
+                )
+            };
+            self.report(ProblemKind::CutOff, text, remedy).since = self.since(&silent);
+            found.extend(silent);
+        }
+        found
+    }
+
+    /// Returns the earliest time at which one of `nodes` became unreachable.
+    fn since(&self, nodes: &[&NodeId]) -> Option<SystemTime> {
+        let since = nodes
+            .iter()
+            .filter_map(|node| self.status.state_since(node));
+        since.min()
+    }
+}

@@ -1,0 +1,143 @@
+//! Diagnoses problems of a node and its cluster. The status page, `dd-node status`, the metrics and
+//! applications all use this list.
+
+mod clocks;
+mod data;
+mod kind;
+mod members;
+mod refusals;
+mod replication;
+mod resources;
+
+use std::fmt;
+use std::time::{Duration, SystemTime};
+
+use dd_gossip::NodeId;
+
+pub use self::kind::{ProblemKind, Severity};
+use crate::StoreStatus;
+
+/// Maximum number of names listed in one message.
+const MAX_LISTED_NAMES: usize = 5;
+
+/// A problem and its remedy. See [`StoreStatus::problems`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Problem {
+    /// The kind of problem.
+    pub kind: ProblemKind,
+    /// The affected node, if the problem concerns a single node.
+    pub node: Option<NodeId>,
+    /// When the problem began, if known.
+    pub since: Option<SystemTime>,
+    /// A short description, without a trailing period.
+    pub text: String,
+    /// How to fix the problem, in full sentences.
+    pub remedy: String,
+    /// A command that applies the remedy, if there is one.
+    pub command: Option<String>,
+}
+
+impl Problem {
+    /// Returns the problem's severity.
+    pub fn severity(&self) -> Severity {
+        self.kind.severity()
+    }
+}
+
+/// Formats the description, remedy and command on one line.
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}. {}", self.text, self.remedy)?;
+        match &self.command {
+            Some(command) => write!(f, ": {command}"),
+            None => Ok(()),
+        }
+    }
+}
+
+impl StoreStatus {
+    /// Returns all problems, most urgent first, as shown by the status page and `dd-node status`.
+    /// The list is empty if the node is healthy.
+    ///
+    /// ```
+    /// # fn example(store: dd_extension::Store) -> Result<(), dd_extension::StoreError> {
+    /// for problem in store.problems()? {
+    ///     eprintln!("{:?}: {problem}", problem.severity());
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn problems(&self) -> Vec<Problem> {
+        let mut diagnosis = Diagnosis {
+            status: self,
+            now: SystemTime::now(),
+            found: Vec::new(),
+        };
+        diagnosis.check_data();
+        diagnosis.check_stocks();
+        diagnosis.check_members();
+        diagnosis.check_clocks();
+        diagnosis.check_resources();
+        diagnosis.check_memory_ceiling();
+        diagnosis.check_raised_memory_limit();
+        diagnosis.check_lag();
+        diagnosis.check_expired_values();
+        diagnosis.check_progress();
+        // The sort is stable, so problems of the same kind stay ordered by node.
+        diagnosis.found.sort_by_key(|problem| problem.kind);
+        diagnosis.found
+    }
+}
+
+struct Diagnosis<'s> {
+    status: &'s StoreStatus,
+    now: SystemTime,
+    found: Vec<Problem>,
+}
+
+impl<'s> Diagnosis<'s> {
+    fn report(
+        &mut self,
+        kind: ProblemKind,
+        text: String,
+        remedy: impl Into<String>,
+    ) -> &mut Problem {
+        let problem = Problem {
+            kind,
+            node: None,
+            since: None,
+            text,
+            remedy: remedy.into(),
+            command: None,
+        };
+        self.found.push(problem);
+        let last = self.found.len() - 1;
+        &mut self.found[last]
+    }
+
+    fn local(&self) -> &'s NodeId {
+        &self.status.replica.node
+    }
+}
+
+fn listed(names: &[impl fmt::Display]) -> String {
+    let named: Vec<String> = names
+        .iter()
+        .take(MAX_LISTED_NAMES)
+        .map(ToString::to_string)
+        .collect();
+    match names.len().checked_sub(MAX_LISTED_NAMES) {
+        None | Some(0) => named.join(", "),
+        Some(more) => format!("{} and {more} more", named.join(", ")),
+    }
+}
+
+/// Formats a duration, rounded to the largest suitable unit.
+fn format_duration(time: Duration) -> String {
+    let seconds = (time.as_millis() + 500) / 1000;
+    let units = [(86_400, "days"), (3600, "h"), (60, "min")];
+    let unit = units.into_iter().find(|(unit, _)| seconds >= 2 * unit);
+    let (unit, name) = unit.unwrap_or((1, "s"));
+    format!("{} {name}", (seconds + unit / 2) / unit)
+}

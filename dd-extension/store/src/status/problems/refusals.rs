@@ -1,0 +1,78 @@
+//! Problems with connections that were refused or not answered.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, SystemTime};
+
+use dd_gossip::{Member, NOBODY_ANSWERED, NodeId};
+
+use super::{Diagnosis, ProblemKind, listed};
+
+/// How long a refusal is listed after it was reported. A persistent refusal is reported only once,
+/// so it stays listed while the member is disconnected.
+const REFUSAL_RETENTION: Duration = Duration::from_secs(10 * 60);
+
+impl<'s> Diagnosis<'s> {
+    /// Reports refusals, and returns the members that are disconnected because of one.
+    ///
+    /// A failed connection attempt is ignored once the member at that address is connected. An
+    /// unanswered attempt is ignored too, because the member is already reported as down.
+    pub(super) fn check_refusals(&mut self) -> BTreeSet<&'s NodeId> {
+        let status = self.status;
+        let is_connected = |node: &NodeId| {
+            let mut peers = status.replica.peers.iter();
+            peers.any(|peer| peer.node == *node && peer.up)
+        };
+        let has_met = status.replica.peers.iter().any(|peer| peer.up);
+        // For each reason: its latest occurrence and all affected peers.
+        let mut reasons: BTreeMap<&str, (SystemTime, BTreeSet<&str>)> = BTreeMap::new();
+        let mut refused = BTreeSet::new();
+        for ((peer_label, reason), at) in status.refusals.iter().zip(&status.refused_at) {
+            let is_recent = self.now.duration_since(*at).unwrap_or_default() < REFUSAL_RETENTION;
+            let member = status
+                .members
+                .iter()
+                .find(|member| identifies(member, peer_label));
+            let is_resolved = match member {
+                _ if reason.starts_with(NOBODY_ANSWERED) => {
+                    member.is_some() || peer_label.starts_with("seed ") && has_met
+                }
+                // A bare node name means that a connected peer misbehaved, so reconnecting doesn't
+                // clear it.
+                Some(member) if member.node.as_str() != peer_label => is_connected(&member.node),
+                _ => false,
+            };
+            let away =
+                member.filter(|member| !is_connected(&member.node) && member.state.is_member());
+            if is_resolved || !is_recent && away.is_none() {
+                continue;
+            }
+            refused.extend(away.map(|member| &member.node));
+            let (last, all) = reasons.entry(reason).or_insert((*at, BTreeSet::new()));
+            *last = (*last).max(*at);
+            all.insert(peer_label);
+        }
+        for (reason, (last, all)) in reasons {
+            let all: Vec<&str> = all.into_iter().collect();
+            let is_silence = reason.starts_with(NOBODY_ANSWERED);
+            let how = if is_silence {
+                "is unreachable"
+            } else {
+                "was refused"
+            };
+            let text = format!("{} {how}", listed(&all));
+            let problem = self.report(ProblemKind::Refused, text, reason);
+            problem.since = Some(last);
+        }
+        refused
+    }
+}
+
+/// Returns whether `peer_label` in a refusal identifies `member`, by name or by address.
+fn identifies(member: &Member, peer_label: &str) -> bool {
+    let name = member.node.as_str();
+    let is_named = peer_label == name
+        || peer_label
+            .strip_prefix(name)
+            .is_some_and(|rest| rest.starts_with(" at "));
+    is_named || !member.address.is_empty() && peer_label.rsplit(' ').next() == Some(&member.address)
+}

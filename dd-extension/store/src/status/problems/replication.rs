@@ -1,0 +1,80 @@
+//! Problems with the progress of replication: lag, catching up and mixed versions.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::{Diagnosis, ProblemKind, format_duration};
+use crate::Agreement;
+
+/// Replication lag from which a peer is reported. Backpressure keeps it far below this.
+const LAG_THRESHOLD: Duration = Duration::from_secs(3);
+
+impl Diagnosis<'_> {
+    /// Reports replication lag in both directions. The problem's node is the one that is behind.
+    pub(super) fn check_lag(&mut self) {
+        let (status, local) = (self.status, self.local());
+        for peer in &status.replica.peers {
+            let directions = [
+                (&peer.node, local, peer.behind_by),
+                (local, &peer.node, peer.ahead_by),
+            ];
+            for (behind, writer, lag) in directions {
+                if lag < LAG_THRESHOLD {
+                    continue;
+                }
+                let lag = format_duration(lag);
+                let text = format!("{behind} is {lag} behind the writes of {writer}");
+                let remedy = format!(
+                    "Check the load on {behind} and the network between them, or write more \
+                     slowly on {writer}. A crash of {writer} can lose the writes that no other \
+                     member has"
+                );
+                self.report(ProblemKind::Lagging, text, remedy).node = Some(behind.clone());
+            }
+        }
+    }
+
+    /// Reports transient problems.
+    pub(super) fn check_progress(&mut self) {
+        let status = self.status;
+        if !status.replica.caught_up {
+            let text = "this node has not caught up with the others yet".to_owned();
+            self.report(ProblemKind::CatchingUp, text, "Wait: no action is needed");
+        }
+        if status.agreement() == Agreement::Behind {
+            for peer in status.replica.peers.iter().filter(|peer| peer.up) {
+                let member = status.member(&peer.node);
+                let lacks = status.lacking(peer).unwrap_or(0);
+                let is_reported = peer.behind_by >= LAG_THRESHOLD;
+                if lacks > 0
+                    && !is_reported
+                    && member.is_some_and(|member| member.state.is_member())
+                {
+                    let events = if lacks == 1 { "event" } else { "events" };
+                    let text = format!(
+                        "{} is missing {lacks} {events} that this node has",
+                        peer.node
+                    );
+                    let remedy = "Some lag is normal while nodes are writing. If it persists, \
+                        check that node's load and the network to it";
+                    self.report(ProblemKind::Behind, text, remedy).node = Some(peer.node.clone());
+                }
+            }
+        }
+        let members = status
+            .members
+            .iter()
+            .filter(|member| member.state.is_member());
+        let profiles = members.filter_map(|member| status.profiles.get(&member.node));
+        let versions: BTreeSet<&str> = profiles.map(|profile| &*profile.version).collect();
+        if versions.len() > 1 {
+            let versions: Vec<&str> = versions.into_iter().collect();
+            let text = format!("the nodes run versions {}", versions.join(" and "));
+            self.report(
+                ProblemKind::MixedVersions,
+                text,
+                "Continue the upgrade, one node at a time",
+            );
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! Problems with a node's memory, disk and certificate.
+
+use std::time::{Duration, SystemTime};
+
+use dd_gossip::{ExpiredValuesKept, MemberState};
+
+use super::{Diagnosis, ProblemKind, format_duration};
+use crate::CertificateState;
+
+/// How long deleted files are listed. A cleanup job may run again the next day.
+const DELETION_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
+
+impl Diagnosis<'_> {
+    pub(super) fn check_memory_ceiling(&mut self) {
+        let (status, local) = (self.status, self.local());
+        let (true, Some(resident), Some(ceiling), Some(data)) = (
+            status.is_memory_critical,
+            status.memory,
+            status.memory_ceiling,
+            status.memory_in_use,
+        ) else {
+            return;
+        };
+        // The default limit is half of the ceiling, and replicated writes can overshoot it.
+        let (cause, remedy) = if data > ceiling / 5 * 3 {
+            (
+                "its memory limit leaves too little headroom",
+                "Give the node twice as much memory as its limit",
+            )
+        } else if !status.replica.caught_up || status.replica.syncing {
+            (
+                "it is catching up",
+                "Wait until the node has caught up, or give it more memory",
+            )
+        } else {
+            (
+                "the rest is client buffers, snapshots or fragmentation",
+                "Look for clients with large buffers in `CLIENT LIST`, and for a running backup or \
+                 restore. If there are none, restart the node to undo fragmentation",
+            )
+        };
+        let [resident, ceiling, data] = [resident, ceiling, data].map(|bytes| bytes / 1_000_000);
+        let text = format!(
+            "{local} uses {resident} MB of its {ceiling} MB memory ceiling for {data} MB of data: \
+             {cause}"
+        );
+        let remedy = format!(
+            "{remedy}. Until then, {local} rejects writes from its own clients that grow the \
+             store. Other nodes are not affected"
+        );
+        self.report(ProblemKind::MemoryCeiling, text, remedy).node = Some(local.clone());
+    }
+
+    pub(super) fn check_raised_memory_limit(&mut self) {
+        let (status, local) = (self.status, self.local());
+        if let (Some(from), Some(limit)) = (status.memory_limit_raised_from, status.memory_limit) {
+            let (from, limit) = (from / 1_000_000, limit / 1_000_000);
+            let text = format!(
+                "{local} started with more data than its {from} MB memory limit, and allows \
+                 {limit} MB until it stops"
+            );
+            let remedy = "This leaves too little headroom to rule out an out-of-memory kill. \
+                Restart the node with more memory, or after reducing the data";
+            let problem = self.report(ProblemKind::MemoryLimitRaised, text, remedy);
+            problem.node = Some(local.clone());
+        }
+    }
+
+    pub(super) fn check_resources(&mut self) {
+        let (status, local) = (self.status, self.local());
+        for node in &status.out_of_memory {
+            let text = format!("{node} has no memory left");
+            let remedy = format!(
+                "Delete data on any node, or restart {node} with a higher --max-memory. Until \
+                 then, all nodes reject writes that grow the store"
+            );
+            let problem = self.report(ProblemKind::OutOfMemory, text, remedy);
+            problem.node = Some(node.clone());
+            problem.since = status.out_of_memory_since.get(node).copied();
+        }
+        if let (Some(in_use), Some(limit)) = (status.memory_in_use, status.memory_limit)
+            && in_use > limit / 5 * 4
+            && !status.can_evict
+            && !status.out_of_memory.contains(local)
+        {
+            let (in_use, limit) = (in_use / 1_000_000, limit / 1_000_000);
+            let text = format!("{local} uses {in_use} MB of its {limit} MB memory limit");
+            let remedy = "Delete data, or raise the limit. At the limit, all nodes reject writes \
+                that grow the store";
+            self.report(ProblemKind::MemoryLow, text, remedy).node = Some(local.clone());
+        }
+        if let Some(disk) = &status.disk {
+            let low = disk.free.filter(|free| *free < disk.needed());
+            let low = low.map(|free| (free / 1_000_000, disk.needed() / 1_000_000));
+            if let Some(error) = &disk.error {
+                let why = low.map(|(free, needed)| {
+                    format!(": {free} MB are free, and it needs {needed} MB")
+                });
+                let text = format!("{local} can't write to its disk{}", why.unwrap_or_default());
+                let remedy = format!(
+                    "{}. Until then, the node keeps its data in memory only",
+                    capitalize(error)
+                );
+                let problem = self.report(ProblemKind::DiskFails, text, remedy);
+                (problem.node, problem.since) = (Some(local.clone()), disk.written);
+            } else if let Some((free, needed)) = low {
+                let text = format!("{local} has {free} MB left on its disk, and needs {needed} MB");
+                let remedy = "Free some disk space: compaction periodically writes a full copy of the \
+                     data before it deletes the previous file";
+                self.report(ProblemKind::DiskLow, text, remedy).node = Some(local.clone());
+            }
+            let is_recent = |at: &SystemTime| {
+                self.now.duration_since(*at).unwrap_or_default() < DELETION_RETENTION
+            };
+            if let Some(at) = disk.deleted.filter(is_recent) {
+                let text = "another program deleted files in this node's data directory".to_owned();
+                let remedy =
+                    "The files were rewritten. Keep that program out of the data directory";
+                self.report(ProblemKind::FilesDeleted, text, remedy).since = Some(at);
+            }
+        }
+        for (node, profile) in &status.profiles {
+            let is_up = status
+                .member(node)
+                .is_some_and(|member| member.state == MemberState::Up);
+            if node != local && profile.disk_fails && is_up {
+                let text = format!("{node} can't write to its disk");
+                let remedy = format!(
+                    "Run `dd-node status` on {node} to see the cause. Until that is fixed, \
+                     the node keeps its data in memory only"
+                );
+                self.report(ProblemKind::DiskFails, text, remedy).node = Some(node.clone());
+            }
+        }
+        let ends = match status.certificate {
+            Some(CertificateState::Over) => {
+                let how = "has expired, so peers refuse it".to_owned();
+                Some((ProblemKind::CertificateEnded, how))
+            }
+            Some(CertificateState::EndsSoon) => {
+                let left = status
+                    .valid_until
+                    .map(|until| until.duration_since(self.now));
+                let left = format_duration(left.and_then(Result::ok).unwrap_or_default());
+                Some((
+                    ProblemKind::CertificateEndsSoon,
+                    format!("expires in {left}"),
+                ))
+            }
+            _ => None,
+        };
+        if let Some((kind, how)) = ends {
+            let text = format!("the certificate of this node {how}");
+            let problem = self.report(
+                kind,
+                text,
+                "Install the new certificate files, then reload them",
+            );
+            problem.command = Some("dd-node renew".to_owned());
+        }
+    }
+
+    pub(super) fn check_expired_values(&mut self) {
+        let Some(reason) = self.status.expired_values_kept else {
+            return;
+        };
+        let (cause, fix) = match reason {
+            ExpiredValuesKept::Minority => (
+                "it reaches fewer than half of the members",
+                "Bring the other members back, or run `dd-node remove` for those that are gone \
+                 permanently",
+            ),
+            ExpiredValuesKept::ClockDisputed => {
+                ("the members' clocks disagree", "Correct the wrong clock")
+            }
+            _ => (
+                "no majority of the members has agreed with its clock",
+                "Check the clocks. Then bring the other members back, or run `dd-node remove` for \
+                 those that are gone permanently",
+            ),
+        };
+        let local = self.local();
+        let text = format!("{local} is short of memory but keeps expired values, because {cause}");
+        let remedy = format!(
+            "{fix}. If all data is disposable, FLUSHALL frees the memory, and deletes the keys on \
+             all nodes"
+        );
+        let problem = self.report(ProblemKind::ExpiredValuesKept, text, remedy);
+        problem.node = Some(local.clone());
+    }
+}
+
+/// Capitalizes an error message so that it can start a sentence.
+fn capitalize(text: &str) -> String {
+    let mut letters = text.chars();
+    let first = letters.next().map(|first| first.to_uppercase());
+    first.into_iter().flatten().chain(letters).collect()
+}
