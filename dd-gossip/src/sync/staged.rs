@@ -28,6 +28,8 @@ pub(crate) struct Staged {
     bytes: usize,
     /// The events in the parts.
     events: DotSet,
+    /// Those of `events` that came with a value. The others came only as tombstones.
+    values: DotSet,
     atomic_groups: usize,
     /// The first validation error. It is reported at the end, once we have the sender's context.
     /// Only that context shows whether a seal (which counts all of an incarnation's events as seen)
@@ -129,8 +131,10 @@ impl Staged {
         let mut w = Writer::with_room(size);
         w.bytes(message);
         segment.messages.extend_from_slice(w.written());
-        let mut entries = unit.adds.iter().flat_map(|(_, entries)| entries);
-        segment.has_counters |= entries.any(|entry| matches!(entry.value, Value::Run(_)));
+        for entry in unit.adds.iter().flat_map(|(_, entries)| entries) {
+            self.values.insert(entry.dot);
+            segment.has_counters |= matches!(entry.value, Value::Run(_));
+        }
         self.segments.push(segment);
     }
 
@@ -149,7 +153,7 @@ impl Staged {
         let is_dead = |dot| {
             context.contains(dot)
                 && !self.kept.contains(dot)
-                && !self.events.contains(dot)
+                && !self.values.contains(dot)
                 && !continued.contains(dot)
         };
         let units = self.segments.into_iter().flat_map(Segment::into_units);

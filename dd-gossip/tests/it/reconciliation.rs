@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use crdt_core::{Context, LwwRegister, OrSet, VersionVector};
+use crdt_core::{Context, Dot, LwwRegister, OrSet, VersionVector};
 use dd_gossip::{Config, FrameError, Replica, Time, Timing};
 
 use crate::support::craft::{self, ScriptedPeer};
@@ -368,4 +368,32 @@ fn invalid_range_request_is_rejected_and_changes_nothing() {
         let frames = scripted.sync(craft::COMPARISON, &[question, last]);
         assert_eq!(scripted.send(&mut a, &frames[0]).is_ok(), fits);
     }
+}
+
+/// An overwrite is both a value and a tombstone. The tombstone can outlive the value, if the removal
+/// of that value had not seen everything that the overwrite had.
+#[test]
+fn value_is_removed_although_its_event_arrives_as_a_tombstone() {
+    let config = config("b", &["a"]);
+    let nonce = config.nonce;
+    let mut b = Replica::new(config, Time::ZERO);
+    let mut a = ScriptedPeer::connect("a", &mut b, nonce);
+    let [first, overwrite, removal] = [1, 2, 3].map(|seq| Dot::new(replica_id("a"), seq));
+    let path = craft::path(&[b"key", b"or_set<str>", b"x"]);
+    let end = |dots: &[Dot]| craft::end(&VersionVector::new(), &craft::dots(dots));
+
+    let value = craft::unit(&craft::add(&path, overwrite));
+    for frame in a.sync(craft::SYNC, &[value, end(&[first, overwrite])]) {
+        a.send(&mut b, &frame).unwrap();
+    }
+    assert_eq!(b.status().keys, 1);
+
+    let tombstone = craft::removal(&path, overwrite, craft::dots(&[first]));
+    let part = craft::part(&Context::new(), &tombstone);
+    let messages = [part, end(&[first, overwrite, removal])];
+    for frame in a.sync(craft::COMPARISON, &messages) {
+        a.send(&mut b, &frame).unwrap();
+    }
+    assert!(b.context().contains(removal));
+    assert_eq!(b.status().keys, 0);
 }
