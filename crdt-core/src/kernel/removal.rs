@@ -130,6 +130,8 @@ impl DotStore {
         let mut add_tombstone = |tombstone: &Tombstone, origins: &mut _, cuts: &mut Vec<_>| {
             let seen = tombstone.seen.iter();
             seen.for_each(|(origin, _)| insert_origin(origins, origin));
+            let sealed = tombstone.seen.seals().iter();
+            sealed.for_each(|(last, _)| insert_origin(origins, last));
             let is_here = |key: &CutKey| {
                 holds!("cuts-include-related-tombstones") && key.path.starts_with(path)
             };

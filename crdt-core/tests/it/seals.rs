@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crdt_core::codec::{DecodeError, Reader, Writer};
-use crdt_core::{Context, Dot, ReplicaId};
+use crdt_core::kernel::{DotStore, EditError, Transaction, Value};
+use crdt_core::{Context, Dot, Limits, Name, ReplicaId, Timestamp};
 use proptest::prelude::*;
 
 use crate::support::property;
@@ -280,4 +281,31 @@ fn exactly_one_of_two_mutually_sealed_contexts_prevails() {
     more.seal(a, more.digest_up_to(a));
     assert!(more.prevails_over(&same) != same.prevails_over(&more));
     assert_eq!(more.prevails_over(&same), same.contradicts(&more));
+}
+
+#[test]
+fn a_removal_covers_the_tombstones_of_sealed_events_below_it() {
+    let (dead, running) = (replica(1, 1), replica(2, 1));
+    let path =
+        |names: &[&str]| -> Vec<Name> { names.iter().map(|n| Name::new(n.as_bytes())).collect() };
+    let (key, old, new) = (path(&["key"]), path(&["key", "old"]), path(&["key", "new"]));
+    let write = |store: &mut DotStore, id, change: &dyn Fn(&mut Transaction<'_>)| {
+        let update = |tx: &mut Transaction<'_>| {
+            change(tx);
+            Ok::<_, EditError>(())
+        };
+        let done = store.transact(id, Timestamp::ZERO, Limits::default(), update);
+        done.expect("within the limits");
+    };
+    let mut store = DotStore::new();
+    write(&mut store, dead, &|tx| tx.at(&old).add(Value::Unit));
+    store.seal(dead, 7);
+    write(&mut store, running, &|tx| assert!(tx.at(&old).remove()));
+    write(&mut store, running, &|tx| tx.at(&new).add(Value::Unit));
+    write(&mut store, running, &|tx| assert!(tx.at(&key).remove()));
+
+    // A peer that gets this tombstone first must remove the sealed value too.
+    let tombstones: Vec<_> = store.tombstones().map(|(_, it)| it).collect();
+    assert_eq!(tombstones.len(), 1, "{tombstones:?}");
+    assert!(tombstones[0].seen.contains(Dot::new(dead, 1)));
 }
