@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use crdt_core::codec::Writer;
 use crdt_core::kernel::{ChildrenRef, NodeRef, Transaction, Value, ValueRef};
 use crdt_core::{Crdt, LwwRegister, LwwRegisterEdit, Name, holds};
 
@@ -43,19 +44,36 @@ pub(crate) fn write_expiry(tx: &mut Transaction<'_>, key: &[u8], record: u64) {
     register.set(&record);
 }
 
-/// Rewrites the expiry record of `key` with its original timestamp, so that newer records from
-/// other replicas still win.
-pub(crate) fn rewrite_expiry(tx: &mut Transaction<'_>, key: &[u8]) {
-    let path = [Name::new(key), Name::new(DEADLINE)];
-    let entries = tx.node(&path).into_iter().flat_map(NodeRef::entries);
+/// Returns the newest encoded expiry record at `path`.
+fn newest_record<'a>(tx: &'a Transaction<'_>, path: &[Name]) -> Option<&'a [u8]> {
+    let entries = tx.node(path).into_iter().flat_map(NodeRef::entries);
     let records = entries.filter_map(|entry| match entry.value {
         ValueRef::Bytes(record) => Some(record),
         _ => None,
     });
     // Each encoded record starts with its timestamp, so the greatest is the newest.
-    let newest = records.max().map(Arc::from);
-    if let Some(record) = newest {
+    records.max()
+}
+
+/// Rewrites the expiry record of `key` with its original timestamp, so that newer records from
+/// other replicas still win.
+pub(crate) fn rewrite_expiry(tx: &mut Transaction<'_>, key: &[u8]) {
+    let path = [Name::new(key), Name::new(DEADLINE)];
+    if let Some(record) = newest_record(tx, &path).map(Arc::from) {
         tx.at(&path).write(Value::Bytes(record));
+    }
+}
+
+/// Changes the deadline of `key` to `at`, but keeps the timestamp of its expiry record. A record
+/// that another replica wrote after seeing the original then still wins, whatever its clock.
+pub(crate) fn correct_expiry(tx: &mut Transaction<'_>, key: &[u8], at: u64) {
+    let path = [Name::new(key), Name::new(DEADLINE)];
+    let timestamp = newest_record(tx, &path).and_then(|record| record.get(..size_of::<u64>()));
+    if let Some(timestamp) = timestamp {
+        let mut record = Writer::new();
+        record.raw(timestamp);
+        record.varint(at);
+        tx.at(&path).write(Value::Bytes(record.finish().into()));
     }
 }
 

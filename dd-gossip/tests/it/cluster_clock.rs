@@ -294,3 +294,29 @@ fn the_offset_follows_the_feature_bits_where_older_versions_skip_it() {
     // After the header and the binding: the bits, with bit 17 set, and 2000 in zigzag encoding.
     assert_eq!(frames[0][11..], [0xb3, 0x80, 0x08, 0xa0, 0x1f]);
 }
+
+#[test]
+fn correcting_a_deadline_does_not_undo_a_concurrent_extension() {
+    // The replica IDs break ties between equal timestamps, so try both roles.
+    for (wrong, other) in [("a", "b"), ("b", "a")] {
+        let (names, ahead) = (["a", "b"], 40 * SECOND as i64);
+        let mut net = Net::of(&names);
+        set_clock(&mut net, wrong, ahead);
+        set_with_ttl(&mut net, wrong, ahead, "session", 10 * SECOND);
+        // The other node gets the key before the two have compared their clocks.
+        let (config, state) = (restarted(other, 2, &names), net[wrong].state());
+        net.put(Replica::restore(config, state, net.now));
+        set_clock(&mut net, other, 0);
+
+        let (now, wall) = (net.now, wall(&net, 0));
+        let extended = net[other].expire_at(now, wall, b"session", Some(wall + DAY));
+        assert_eq!(extended, Ok(true));
+        set_clock(&mut net, wrong, 0);
+        net.run_millis(SECOND);
+        net.connect_all();
+        net.run_millis(2 * MINUTE);
+        for name in names {
+            assert!(stores(&net, name, "session"), "at {name}, {wrong} corrects");
+        }
+    }
+}

@@ -43,7 +43,7 @@ pub(super) mod pressure;
 
 use crdt_core::{Name, Timestamp, holds};
 
-use crate::keyspace::expiry_record::write_expiry;
+use crate::keyspace::expiry_record::correct_expiry;
 use crate::keyspace::key_names::{DEADLINE, IDLE};
 use crate::keyspace::values::ReadTime;
 use crate::replica::Replica;
@@ -93,10 +93,8 @@ impl Replica {
                 continue; // The deadline has since been changed or removed.
             }
             let at = own.corrected(*at);
-            // Don't advance the record's timestamp to the present, so that later writes from other
-            // nodes still win.
             let written: Result<(), UpdateError> = self.write(now, Timestamp::ZERO, |tx| {
-                write_expiry(tx, key, at);
+                correct_expiry(tx, key, at);
                 Ok(())
             });
             match written {
