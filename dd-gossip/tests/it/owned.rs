@@ -1,10 +1,10 @@
 //! Owned keys on processes that start from a saved state or are reset.
 
 use crdt_core::{LwwRegister, Name, PnCounter};
-use dd_gossip::{Member, MemberState, Replica};
+use dd_gossip::{Config, Member, MemberState, Replica};
 
 use crate::support::net::Net;
-use crate::support::{WALL, incarnation, restarted, write};
+use crate::support::{WALL, config, incarnation, node, restarted, write};
 
 const NAMES: [&str; 2] = ["a", "b"];
 const KEY: &str = "session/a/ann";
@@ -110,4 +110,37 @@ fn owner_releases_a_key_that_another_node_deletes_explicitly() {
             "at {name}"
         );
     }
+}
+
+#[test]
+fn owned_keys_that_arrive_after_the_owner_is_forgotten_are_deleted() {
+    // As in a real cluster, each replica ID contains the hash of its node's name.
+    let names = ["a", "b", "c"];
+    let config = |name| Config {
+        replica: node(name).incarnation(1, 0),
+        ..config(name, &names)
+    };
+    let mut net = Net::with(names.map(config).to_vec());
+    net.connect_all();
+    let now = net.now;
+    net["a"].own(now, b"session/").expect("valid key prefix");
+    net.settle();
+    net.disconnect("a", "b");
+    net.disconnect("b", "c");
+    write::<PnCounter>(&mut net["a"], now, KEY, |hits| hits.add(1));
+    net.run_millis(1_000);
+    drop(net.take("a"));
+
+    let member = |name: &str, state| Member::new(name.parse().unwrap(), String::new(), 1, state);
+    let [b, c] = ["b", "c"].map(|name| member(name, MemberState::Up));
+    let with_a = vec![member("a", MemberState::Left), b.clone(), c.clone()];
+    for members in [with_a, vec![b, c]] {
+        let now = net.now;
+        net["b"].set_members(now, &members);
+        net.run_millis(60_000);
+    }
+    net.connect("b", "c");
+    net.run_millis(60_000);
+    net.assert_equal();
+    assert!(net["b"].keys(KEY.as_bytes(), None, 1).is_empty());
 }

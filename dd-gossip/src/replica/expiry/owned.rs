@@ -246,8 +246,13 @@ impl Replica {
         }
         let turn = self.peers.deletion_delay(&self.config);
         let dead = &mut self.owned.dead;
-        // Forget a removed node once no more keys are found.
-        dead.retain(|_, dead| !keys.is_empty() || !dead.is_removed || !is_due(dead));
+        // Forget a removed node once no more keys are found and no more of its writes can arrive.
+        // They can until its incarnations are sealed, which takes them out of the context.
+        let context = self.keys.context();
+        let is_unsealed = |node: &NodeId| context.iter().any(|(id, _)| id.node() == node.hashed());
+        dead.retain(|node, dead| {
+            !keys.is_empty() || !dead.is_removed || !is_due(dead) || is_unsealed(node)
+        });
         // Check again later, because a dead node's writes may still arrive through other peers.
         let late = if more {
             now
