@@ -465,3 +465,22 @@ fn read_replica_with_a_removal_outside_a_seal_resets_immediately() {
     // The read replica must not claim the source's context while it is missing the removed value.
     assert_ne!(net["r"].context(), net["b"].context());
 }
+
+#[test]
+fn sealed_node_treats_a_read_replica_that_knows_the_seal_as_ahead() {
+    let mut net = with_reader(&["a", "b"]);
+    insert(&mut net, "b", "key", "x");
+    net.run_millis(5_000);
+    net.disconnect("a", "b");
+    let now = net.now;
+    let alone = Member::new(node("a"), String::new(), 0, MemberState::Up);
+    net["a"].set_members(now, &[alone]);
+    net.run(Duration::from_secs(200));
+    assert_eq!(net["r"].status().origins.1, 1, "b is sealed");
+
+    net.disconnect("a", "r");
+    feed(&mut net, "b", "r");
+    net.run_millis(5_000);
+    assert_eq!(net["b"].counts().frames_refused, 0);
+    assert!(!net["b"].is_damaged());
+}

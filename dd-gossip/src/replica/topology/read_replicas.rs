@@ -190,7 +190,11 @@ impl Replica {
         ask: WantKind,
         context: &Context,
     ) -> Result<(), FrameError> {
-        self.validator().check_context(context)?;
+        // The read replica may come from a source that has sealed this replica (declared its
+        // incarnation ended). It is then ahead of us, like any other that has events we lack.
+        if !context.is_sealed(self.config.replica) {
+            self.validator().check_context(context)?;
+        }
         let caught_up = self.is_caught_up();
         let process = self.peers.process_mut(node)?;
         process.record_reported(context);
