@@ -8,7 +8,7 @@
 //! A removed node never removes others. If both sides of a partition removed each other, they would
 //! also seal each other (declare each other's events final), and one side would lose its writes.
 //!
-//! Occasionally the cluster is partitioned for longer than a removed member may return. No replica
+//! Occasionally the cluster is partitioned for longer than a removed member may return. No member
 //! may be reset, and so no write lost, unless a node was removed explicitly. Half of the runs have
 //! no explicit removals.
 
@@ -134,6 +134,11 @@ impl Members {
 
     pub(super) fn is_permanently_gone(&self, at: usize) -> bool {
         self.lives[at].left_permanently
+    }
+
+    /// Returns true if node `at` has left the cluster, but its process is still running.
+    pub(super) fn has_left(&self, at: usize) -> bool {
+        self.lives[at].ends.is_some()
     }
 
     fn has_joined(&self, at: usize) -> bool {

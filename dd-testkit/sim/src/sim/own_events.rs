@@ -92,7 +92,9 @@ impl World {
         let connected = others
             .filter(|other| self.network.link(at, *other).connection != 0)
             .count();
-        if damaged && self.members.is_some() && self.tally.removals == 0 {
+        // A node that has left is no longer asked before its incarnation is sealed.
+        let is_member = self.members.as_ref().is_some_and(|all| !all.has_left(at));
+        if damaged && is_member && self.tally.removals == 0 {
             let what = "loses its own writes, although no node was removed";
             return Err(format!("at {now:?} node {at} {what}"));
         }

@@ -100,3 +100,11 @@ fn replicas_match_the_oracle_under_memory_pressure() {
     let pressures: u64 = tallies.map(|(_, tally)| tally.memory_pressures).sum();
     assert!(pressures > 50, "{pressures}");
 }
+
+/// Seeds that once found a fault. A change to the traffic can make them miss it, so each fault also
+/// has a test of its own.
+#[test]
+fn seeds_that_found_faults_pass() {
+    let seeds = [41_004_366, 41_004_582, 41_014_394, 41_018_815];
+    assert_eq!(run_all(&seeds).len(), seeds.len());
+}

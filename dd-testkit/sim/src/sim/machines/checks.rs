@@ -172,9 +172,8 @@ impl World {
     fn check_cleanup(&self) -> Result<(), String> {
         self.check_equal()?;
         let running: Vec<_> = self.replicas().map(Replica::replica_id).collect();
-        // A node killed just after starting has no data directory yet. This is only common in runs
-        // that simulate a ticket sale.
-        let may_stay = self.has_gone_back && self.setting.tickets.is_some();
+        // An incarnation that is greater than its successor cannot be sealed.
+        let may_stay = self.has_gone_back;
         for replica in self.replicas() {
             let (node, state) = (replica.node(), replica.state());
             if state.tombstone_count() > 0 {
