@@ -247,7 +247,7 @@ impl Nemesis {
                 world.start(victim, 0);
             }
             ProcessFault::Wipe => {
-                self.wipe(victim, false);
+                self.wipe(victim, is_network_faulty);
                 sleep(duration).await;
                 world.start(victim, 0);
             }
