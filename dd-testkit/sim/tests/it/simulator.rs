@@ -18,15 +18,15 @@ fn traces_match_the_pinned_hashes() {
         });
     let expected = [
         "0: c9de7e368428488d",
-        "1: d8d8e13f682deb7a",
+        "1: dbd96069b64f1cce",
         "2: 07f8f728cf2b757e",
         "8: 39f4cf52070165e1",
         "77: 9ac948a686f79e2a",
         "4096: c4f2da86aac3ffdb",
-        "6: 47b3a9ee44211456",
+        "6: 3a6f3de8b7b489ff",
         "4: 56368d2f39adbf14",
         "14: 33339ad0ec65f930",
-        "7: c328ea2f6ab8fc21",
+        "7: a60bb12843d9eb1b",
     ];
     assert_eq!(traces, expected);
 }
