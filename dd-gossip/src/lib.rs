@@ -43,6 +43,7 @@ pub use disk::slices::SlicedFile;
 pub use disk::snapshot::{DiskSnapshot, PersistedState};
 pub use disk::storage::Storage;
 pub use keyspace::changed_keys::Changed;
+pub use keyspace::databases::{Database, KeyForm};
 pub use keyspace::key_names::is_reserved;
 pub use keyspace::key_range::KeyRange;
 pub use keyspace::stale_view::{StaleViews, View};

@@ -2,6 +2,7 @@
 
 use std::sync::OnceLock;
 
+use dd_gossip::Database;
 use rustc_hash::FxHashMap;
 
 use crate::commands::pops::BlockingRequest;
@@ -99,8 +100,8 @@ pub(super) enum Next {
     Block(WaitHandle),
     /// Wait for other nodes to release units of a rate limit.
     Throttle(Throttle),
-    /// Delete all keys.
-    Flush,
+    /// Delete all keys of one database, or of all databases if `None`.
+    Flush(Option<Database>),
     /// Reply once all writes are on disk.
     Save,
     /// Rerun the command on a thread that is allowed to block for a long time.
@@ -136,6 +137,12 @@ impl Command {
             return 0;
         }
         ((last - first) / step + 1) as usize
+    }
+
+    /// Returns `true` if a call with `argc` arguments writes several keys, which must then change
+    /// atomically. `MOVE` names one key, but writes it in two databases.
+    pub(super) fn spans_keys(&self, argc: usize) -> bool {
+        self.count_keys(argc) > 1 || self.name == "move"
     }
 
     /// Returns the number of words in the name: two for a subcommand such as `CLIENT ID`, otherwise
@@ -249,7 +256,7 @@ impl Table {
 /// Unsupported Redis commands, each with a hint for the error message.
 const UNSUPPORTED_HINTS: [(&str, &str); 9] = [
     ("migrate", "every node already has all keys"),
-    ("swapdb", "only database 0 exists"),
+    ("swapdb", "use MOVE to move keys between databases"),
     (
         "cluster",
         "every node has all keys and accepts writes, so use a standalone client",

@@ -83,6 +83,9 @@ pub use dd_redis_types::{
 };
 pub use dd_store::by_bytes::RESERVED_FILES;
 pub use keyspace::cursors::MAX_SCANS;
+#[doc(hidden)]
+pub use keyspace::names;
+pub use keyspace::names::MAX_KEY_NAME;
 pub use keyspace::recent_positions::MAX_POSITION_BYTES;
 pub use keyspace::watched::MAX_WATCHED;
 pub use protocol::reply::MAX_REPLY;

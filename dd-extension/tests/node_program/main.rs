@@ -8,6 +8,8 @@ mod certs;
 #[cfg(unix)]
 mod commands;
 mod data;
+#[cfg(unix)]
+mod databases;
 mod enrolment;
 mod leaving;
 mod lines;

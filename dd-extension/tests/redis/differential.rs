@@ -65,7 +65,13 @@ DBSIZE
 RENAME {key} {key}
 RENAMENX {key} {key}
 COPY {key} {key} ?REPLACE
-MOVE {key} 0
+SELECT {db}
+SELECT {db}
+MOVE {key} {db}
+MOVE {text} {db}
+COPY {key} {key} DB {db} ?REPLACE
+COPY {stream} {stream} DB {db} ?REPLACE
+FLUSHDB
 OBJECT ENCODING none
 SADD {key} {member} ?{member} {member}
 SREM {key} {member} ?{member}
@@ -177,8 +183,9 @@ COPY {stream} {stream} ?REPLACE
 ";
 
 /// The possible values of each placeholder.
-const PLACEHOLDERS: [(&str, &str); 23] = [
+const PLACEHOLDERS: [(&str, &str); 24] = [
     ("{key}", "a a b b c"),
+    ("{db}", "0 0 1 1 15 16"),
     ("{member}", "x y z 1 2"),
     ("{value}", "1 7 -3 10 1.5 text 3.0 1e3"),
     ("{number}", "1 2 1 2 0 -1 3 x 1.0 9223372036854775807"),
@@ -212,7 +219,11 @@ fn one_of<'a>(all: &[&'a str], random: &mut Rng) -> &'a str {
     all[random.below(all.len())]
 }
 
-fn command(templates: &[&str], random: &mut Rng) -> String {
+/// The placeholders that stand for keys.
+const KEYS: [&str; 5] = ["{key}", "{sum}", "{text}", "{stream}", "{counted}"];
+
+/// Returns a random command, in which every key starts with `key_prefix`.
+fn command(templates: &[&str], key_prefix: &str, random: &mut Rng) -> String {
     let mut words = Vec::new();
     for word in one_of(templates, random).split(' ') {
         let word = match word.strip_prefix('?') {
@@ -222,7 +233,9 @@ fn command(templates: &[&str], random: &mut Rng) -> String {
         };
         let kind = PLACEHOLDERS.iter().find(|(kind, _)| *kind == word);
         let choices = kind.map(|(_, choices)| choices.split(' ').collect::<Vec<_>>());
-        words.push(choices.map_or(word, |choices| one_of(&choices, random)));
+        let prefix = if KEYS.contains(&word) { key_prefix } else { "" };
+        let word = choices.map_or(word, |choices| one_of(&choices, random));
+        words.push(format!("{prefix}{word}"));
     }
     words.join(" ")
 }
@@ -283,7 +296,11 @@ fn compare(here: SocketAddr, there: SocketAddr, rounds: u64) -> Vec<String> {
         for client in &mut clients {
             client.ask("FLUSHALL");
         }
-        let commands: Vec<String> = (0..100).map(|_| command(&templates, &mut random)).collect();
+        // Every third round uses keys that are longer than a store key.
+        let key_prefix = "k".repeat(if seed % 3 == 0 { 1024 } else { 0 });
+        let commands: Vec<String> = (0..100)
+            .map(|_| command(&templates, &key_prefix, &mut random))
+            .collect();
         let max_batch = if seed % 2 == 0 { 1 } else { 20 };
         let (mut sent_count, mut differs) = (0, false);
         while sent_count < commands.len() && !differs {

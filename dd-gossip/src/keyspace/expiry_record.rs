@@ -10,6 +10,7 @@ use crdt_core::codec::Writer;
 use crdt_core::kernel::{ChildrenRef, NodeRef, Transaction, Value, ValueRef};
 use crdt_core::{Crdt, LwwRegister, LwwRegisterEdit, Name, holds};
 
+use crate::keyspace::databases::remove_subtree;
 use crate::keyspace::key_names::DEADLINE;
 
 /// The expiry record of a key that does not expire. This record overrides earlier deadlines that we
@@ -93,14 +94,14 @@ pub(crate) fn remove_values(tx: &mut Transaction<'_>, key: &[u8]) -> bool {
         expiry_of(children)
     };
     if retained.is_none() || !holds!("delete-keeps-deadline") {
-        return has_value(children) && tx.at(&[key]).remove();
+        return has_value(children) && remove_subtree(tx, &[key]);
     }
     let shapes = children.iter().map(|(shape, _)| Name::new(shape));
     let values: Vec<Name> = shapes
         .filter(|shape| shape.as_bytes() != DEADLINE)
         .collect();
     for shape in &values {
-        tx.at(&[key.clone(), shape.clone()]).remove();
+        remove_subtree(tx, &[key.clone(), shape.clone()]);
     }
     !values.is_empty()
 }

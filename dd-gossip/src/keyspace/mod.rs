@@ -1,6 +1,7 @@
 //! A replica's key space: the dot store that holds all keys, and the state derived from it.
 
 pub(crate) mod changed_keys;
+pub(crate) mod databases;
 pub(crate) mod dot_set;
 pub(crate) mod event_range;
 pub(crate) mod event_sums;

@@ -1,11 +1,12 @@
 //! Read access to the values of a replica, a stale view or a running transaction.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 
 use crdt_core::kernel::{ChildrenRef, NodeRef};
 use crdt_core::{Crdt, Name, Shape};
 
+use crate::keyspace::databases::{Database, DatabaseCounts, KeyForm};
 use crate::keyspace::expiry_record::{ClockOffset, deadline_of, has_value};
 use crate::keyspace::key_names::{DEADLINE, USER_KEYS_START};
 
@@ -38,6 +39,8 @@ pub(crate) struct ReadTime {
     pub(crate) clock: ClockOffset,
     /// Number of keys that are in the tree but have no visible value.
     pub(crate) hidden: usize,
+    /// The part of `hidden` that is under each database's prefixes.
+    pub(crate) hidden_by_database: DatabaseCounts,
 }
 
 /// The values under a single key, returned by [`Values::key`].
@@ -113,12 +116,23 @@ impl<'a> Values<'a> {
 
     /// Iterates in order over the user keys that have a value, starting at `from`.
     pub fn keys(self, from: Bound<&[u8]>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        self.keys_while(from, |_| true)
+    }
+
+    /// Like [`keys`](Self::keys), but ends at the first key for which `is_wanted` returns false,
+    /// even if that key has expired.
+    pub fn keys_while<F: FnMut(&[u8]) -> bool>(
+        self,
+        from: Bound<&[u8]>,
+        mut is_wanted: F,
+    ) -> impl Iterator<Item = &'a [u8]> + use<'a, F> {
         // Skip the internal keys, which sort first.
         let from = match from {
             Bound::Included(key) | Bound::Excluded(key) if key > USER_KEYS_START => from,
             _ => Bound::Excluded(USER_KEYS_START),
         };
         let keys = self.keys.iter_from(from);
+        let keys = keys.take_while(move |(key, _)| is_wanted(key));
         let visible = keys.filter(move |(_, place)| self.is_visible(place.children()));
         visible.map(|(key, _)| key)
     }
@@ -149,13 +163,50 @@ impl<'a> Values<'a> {
     /// Returns the number of keys that [`keys`](Self::keys) lists.
     pub fn len(self) -> usize {
         let all = self.keys.len().saturating_sub(self.internal_key_count());
-        let (mut hidden, touched) = (self.read_time.hidden, self.touched.into_iter().flatten());
-        for (key, was_hidden) in touched {
+        all.saturating_sub(self.hidden_now(self.read_time.hidden, |_| true))
+    }
+
+    /// Returns the number of keys that [`keys`](Self::keys) lists under the
+    /// [prefixes](Database::prefix) of `database`, in O(log² n).
+    pub fn len_in(self, database: Database) -> usize {
+        let stored = |form| {
+            let prefix = database.prefix(form);
+            let first = self.stored_keys(&prefix).next();
+            first.map_or(0, |_| self.indexes_of(&prefix).len())
+        };
+        let is_inside = |key: &[u8]| Database::split(key).is_some_and(|(own, ..)| own == database);
+        let hidden = self.hidden_now(self.read_time.hidden_by_database.get(database), is_inside);
+        (stored(KeyForm::Short) + stored(KeyForm::Long)).saturating_sub(hidden)
+    }
+
+    /// Corrects `hidden`, the number of hidden keys that satisfy `is_counted`, for the changes made
+    /// by the running transaction.
+    fn hidden_now(self, mut hidden: usize, is_counted: impl Fn(&[u8]) -> bool) -> usize {
+        let touched = self.touched.into_iter().flatten();
+        for (key, was_hidden) in touched.filter(|(key, _)| is_counted(key)) {
             let place = self.keys.get(key);
             let is_hidden = place.is_some_and(|place| !self.is_visible(place.children()));
-            hidden = hidden + usize::from(is_hidden) - usize::from(*was_hidden);
+            hidden = (hidden + usize::from(is_hidden)).saturating_sub(usize::from(*was_hidden));
         }
-        all.saturating_sub(hidden)
+        hidden
+    }
+
+    /// Returns the [indexes](Self::nth) of the user keys that start with `prefix`, in O(log² n).
+    pub fn indexes_of(self, prefix: &[u8]) -> Range<usize> {
+        let internal = self.internal_key_count();
+        let count_before = |is_before: &dyn Fn(&[u8]) -> bool| {
+            let (mut low, mut high) = (internal, self.keys.len());
+            while low < high {
+                let middle = low + (high - low) / 2;
+                match self.keys.nth(middle).is_some_and(|(key, _)| is_before(key)) {
+                    true => low = middle + 1,
+                    false => high = middle,
+                }
+            }
+            low - internal
+        };
+        let start = count_before(&|key| key < prefix);
+        start..count_before(&|key| key < prefix || key.starts_with(prefix))
     }
 
     /// Counts the internal keys, of which there are only a few.

@@ -3,6 +3,7 @@
 
 pub(crate) mod backup;
 pub(crate) mod client;
+pub(crate) mod databases;
 pub(crate) mod protocol;
 pub(crate) mod server;
 pub(crate) mod who;

@@ -29,6 +29,12 @@ pub(crate) enum Request {
         prefix: String,
         after: Option<String>,
     },
+    /// Lists a [page](super::databases::Page) of the names in a Redis database.
+    Names {
+        database: u8,
+        prefix: String,
+        after: Option<String>,
+    },
     RestoreKeys {
         #[serde(rename = "former")]
         source: RestoreSource,
@@ -55,7 +61,7 @@ impl Request {
     pub(super) fn needs_catch_up(&self) -> bool {
         matches!(
             self,
-            Self::Backup | Self::Get(_) | Self::Who(_) | Self::Keys { .. }
+            Self::Backup | Self::Get(_) | Self::Who(_) | Self::Keys { .. } | Self::Names { .. }
         )
     }
 

@@ -17,6 +17,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
 use super::backup;
+use super::databases::{self, Page};
 use super::protocol::{Reply, Request};
 use super::who::Writes;
 use crate::error::{Failure, rewrite_for_cli};
@@ -298,8 +299,7 @@ async fn run(node: &Running, request: Request) -> Result<Value, Failure> {
             catch_up(node).await;
             let (store, skipped) = (node.store.clone(), node.store.skipped_budget_keys());
             let restore = move || match (dry_run, is_exact) {
-                (true, false) => store.keys_to_restore(source, &prefix),
-                (false, false) => store.restore_keys(source, &prefix),
+                (_, false) => databases::restore_keys(&store, source, &prefix, dry_run),
                 (true, true) => {
                     let mut keys = store.keys_to_restore(source, &prefix)?;
                     keys.retain(|key| *key == prefix);
@@ -354,6 +354,14 @@ async fn run(node: &Running, request: Request) -> Result<Value, Failure> {
                 false => node.store.merge_aside().await?,
             };
             json!({ "keys": merged.keys, "incomplete": merged.incomplete })
+        }
+        Request::Names {
+            database,
+            prefix,
+            after,
+        } => {
+            let database = databases::database(database)?;
+            serde_json::to_value(Page::of(&node.store, database, &prefix, after.as_deref()))?
         }
         Request::Keys { prefix, after } => {
             let (prefix, after) = (key_of_text(&prefix), after.as_deref().map(key_of_text));

@@ -10,13 +10,14 @@ use std::time::SystemTime;
 use clap::{Args, Subcommand};
 use crdt_core::printable;
 use dd_lines::words::as_word;
-use dd_store::by_bytes::key_of_text;
+use dd_store::by_bytes::{Database, key_of_text};
 use serde_json::{Value, json};
 
 use super::report::{check, counted, report, text};
 use crate::config::sources::read_file;
 use crate::control::backup;
 use crate::control::client::{EXIT_UNREACHABLE, Unreachable, send_request};
+use crate::control::databases::{self, Page, store_key, store_prefix};
 use crate::control::protocol::{self, Request, SOCKET};
 use crate::control::who::Writes;
 use crate::dates::{in_both_zones, parse_past_time};
@@ -75,12 +76,16 @@ pub(crate) enum AdminCommand {
         /// The key to look up
         key: String,
         #[command(flatten)]
+        db: DatabaseSelector,
+        #[command(flatten)]
         node: NodeSelector,
     },
     /// Shows which nodes wrote a key's current values, and when, if known
     Who {
         /// The key to look up
         key: String,
+        #[command(flatten)]
+        db: DatabaseSelector,
         #[command(flatten)]
         node: NodeSelector,
     },
@@ -90,6 +95,8 @@ pub(crate) enum AdminCommand {
         #[arg(default_value = "", hide_default_value = true, value_parser = prefix)]
         prefix: String,
         #[command(flatten)]
+        db: DatabaseSelector,
+        #[command(flatten)]
         node: NodeSelector,
     },
     /// Restores keys on all nodes from a backup or an earlier time, and lists the changed keys.
@@ -98,6 +105,8 @@ pub(crate) enum AdminCommand {
         /// The key prefix, or "" for all keys
         #[arg(value_parser = prefix)]
         prefix: String,
+        #[command(flatten)]
+        db: DatabaseSelector,
         /// Restore only the key with exactly this name
         #[arg(long)]
         exact: bool,
@@ -148,6 +157,20 @@ pub(crate) struct RestoreSource {
     at: Option<SystemTime>,
 }
 
+/// Selects a Redis database.
+#[derive(Args)]
+pub(crate) struct DatabaseSelector {
+    /// The Redis database, from 0 to 15. Without it, keys are given and listed as they are stored
+    #[arg(long, value_name = "NUMBER")]
+    db: Option<u8>,
+}
+
+impl DatabaseSelector {
+    fn get(&self) -> Result<Option<Database>, Failure> {
+        self.db.map(databases::database).transpose()
+    }
+}
+
 /// Selects the node to contact. Defaults to the node in the configuration file.
 #[derive(Args)]
 pub(crate) struct NodeSelector {
@@ -180,10 +203,11 @@ impl AdminCommand {
             Self::Leave { force: false, node } => (node, Request::Leave),
             Self::Leave { force: true, node } => (node, Request::ForceLeave),
             Self::Renew(node) => (node, Request::Renew),
-            Self::Get { key, node } => (node, Request::Get(key.clone())),
-            Self::Who { key, node } => (node, Request::Who(key.clone())),
+            Self::Get { key, db, node } => (node, Request::Get(store_key(db.get()?, key))),
+            Self::Who { key, db, node } => (node, Request::Who(store_key(db.get()?, key))),
             Self::RestoreKeys {
                 prefix,
+                db,
                 exact,
                 source,
                 dry_run,
@@ -197,7 +221,10 @@ impl AdminCommand {
                         (None, Some(at)) => protocol::RestoreSource::At(at),
                         (None, None) => return Err("specify --from or --at".into()),
                     },
-                    prefix: prefix.clone(),
+                    prefix: match exact {
+                        true => store_key(db.get()?, prefix),
+                        false => store_prefix(db.get()?, prefix),
+                    },
                     is_exact: *exact,
                     dry_run: *dry_run,
                 };
@@ -220,8 +247,8 @@ impl AdminCommand {
                 let dry_run = *dry_run;
                 (node, Request::MergeAside { dry_run })
             }
-            Self::Keys { prefix, node } => {
-                return ignore_broken_pipe(keys(&node.socket()?, prefix, node.json));
+            Self::Keys { prefix, db, node } => {
+                return ignore_broken_pipe(keys(&node.socket()?, db.get()?, prefix, node.json));
             }
         };
         let socket = node.socket()?;
@@ -439,18 +466,19 @@ fn back_up(node: &NodeSelector, folder: &Path) -> Result<ExitCode, Failure> {
 }
 
 /// Prints all keys, a page at a time.
-fn keys(socket: &Path, prefix: &str, json: bool) -> Result<ExitCode, Failure> {
+fn keys(
+    socket: &Path,
+    database: Option<Database>,
+    prefix: &str,
+    json: bool,
+) -> Result<ExitCode, Failure> {
     let (mut out, mut after, mut is_first) = (stdout().lock(), None, true);
     if json {
         write!(out, "[")?;
     }
     loop {
-        let request = Request::Keys {
-            prefix: prefix.to_owned(),
-            after: after.take(),
-        };
-        let page: Vec<String> = serde_json::from_value(send_request(socket, &request)?)?;
-        for key in &page {
+        let page = request_page(socket, database, prefix.to_owned(), after.take())?;
+        for key in &page.names {
             if json {
                 let comma = if is_first { "" } else { "," };
                 let key = Value::from(key.as_str()).to_string();
@@ -460,7 +488,7 @@ fn keys(socket: &Path, prefix: &str, json: bool) -> Result<ExitCode, Failure> {
             }
             is_first = false;
         }
-        after = page.into_iter().next_back();
+        after = page.after;
         if after.is_none() {
             break;
         }
@@ -469,6 +497,27 @@ fn keys(socket: &Path, prefix: &str, json: bool) -> Result<ExitCode, Failure> {
         writeln!(out, "]")?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Requests a page of the names in `database`, or of the store keys if it is `None`.
+fn request_page(
+    socket: &Path,
+    database: Option<Database>,
+    prefix: String,
+    after: Option<String>,
+) -> Result<Page, Failure> {
+    if let Some(database) = database.map(Database::index) {
+        let request = Request::Names {
+            database,
+            prefix,
+            after,
+        };
+        return Ok(serde_json::from_value(send_request(socket, &request)?)?);
+    }
+    let reply = send_request(socket, &Request::Keys { prefix, after })?;
+    let names: Vec<String> = serde_json::from_value(reply)?;
+    let after = names.last().cloned();
+    Ok(Page { names, after })
 }
 
 /// Formats a table with one row per member or read replica. The last column holds a member's

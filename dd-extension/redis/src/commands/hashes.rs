@@ -7,7 +7,7 @@ use super::scan::{self, Scan};
 use super::sets::{random, random_count};
 use super::strings::{increment_float, sum};
 use crate::extended::Extended;
-use crate::keyspace::{Reader, Writer, key_of};
+use crate::keyspace::{Reader, Writer};
 use crate::number::ONE;
 use crate::protocol::arguments::{Arguments, is, to_float, to_integer};
 use crate::protocol::error_reply::ErrorReply;
@@ -37,7 +37,7 @@ fn put(w: &mut Writer<'_, '_>, args: Arguments<'_>, command: &str) -> Result<usi
         return Err(ErrorReply::wrong_arity(command));
     }
     let before = fields(w.read(), args[0])?.len();
-    let mut hash = w.tx.edit::<RedisHash>(&key_of(args[0]));
+    let mut hash = w.edit_known::<RedisHash>(args[0]);
     pairs.for_each(|pair| hash.entry(pair[0]).set_parts(&[pair[1]]));
     Ok(hash.view().len() - before)
 }

@@ -1,13 +1,14 @@
 //! Commands that apply to keys of any type: deletion, expiry, listing and copying.
 
-use std::ops::Bound;
+use dd_gossip::Database;
 
 use super::scan::Scan;
 use super::value::Value;
 use crate::keyspace::cursors::number;
+use crate::keyspace::names::parse_database;
 use crate::keyspace::{Reader, Writer};
 use crate::number::integer;
-use crate::protocol::arguments::{Arguments, TimeOrigin, Unit, deadline, is, to_integer, value_of};
+use crate::protocol::arguments::{Arguments, TimeOrigin, Unit, deadline, is, value_of};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::glob;
 use crate::protocol::reply::Reply;
@@ -16,6 +17,9 @@ use crate::types::stream::RedisStream;
 use crate::types::{Hash, Items, Kind, RedisSet, RedisSortedSet, Text, text};
 
 type CommandResult = Result<(), ErrorReply>;
+
+const SAME_OBJECT: ErrorReply =
+    ErrorReply::from_static("ERR source and destination objects are the same");
 
 pub(crate) fn del(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     let deleted = args
@@ -130,13 +134,13 @@ pub(crate) fn pexpiretime(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply)
 }
 
 pub(crate) fn keys(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
-    let (pattern, prefix) = (args[0], glob::prefix(args[0]));
-    let from = r
-        .names(Bound::Included(prefix))
-        .take_while(|name| name.starts_with(prefix));
+    let pattern = args[0];
+    let names = r
+        .keys(glob::prefix(pattern), None)
+        .filter_map(|key| r.listed_name(key));
     let names: Vec<&[u8]> = r
         .memory
-        .collect(from.filter(|name| glob::matches(pattern, name) && r.is_listed(name)))?;
+        .collect(names.filter(|name| glob::matches(pattern, name)))?;
     reply.array(names.len());
     names.into_iter().for_each(|name| reply.bulk(name));
     Ok(())
@@ -144,16 +148,17 @@ pub(crate) fn keys(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Com
 
 pub(crate) fn scan(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     let mut args = args.to_vec();
-    if r.names(Bound::Unbounded).next().is_none() {
+    if r.keys(b"", None).next().is_none() {
         // There are no keys, so accept any well-formed cursor.
         number(args[0])?;
         args[0] = b"0";
     }
     let cursors = r.cursors;
     let scan = Scan::of_keys(cursors, &args)?;
-    let names = r.names(scan.from());
-    let mut page = scan.page(cursors, names, |name| *name, reply);
-    page.retain(|name| r.is_listed(name));
+    let keys = r.keys(b"", scan.after.as_deref());
+    let keys = scan.unfiltered_page(cursors, keys, |key| *key, reply);
+    let names = keys.into_iter().filter_map(|key| r.listed_name(key));
+    let mut page: Vec<&[u8]> = names.filter(|name| scan.matches(name)).collect();
     if let Some(kind) = scan.kind {
         page.retain(|name| r.kind(name).is_some_and(|own| is(kind, &own)));
     }
@@ -170,10 +175,9 @@ pub(crate) fn dbsize(r: Reader<'_>, _: Arguments<'_>, reply: &mut Reply) -> Comm
 pub(crate) fn randomkey(r: Reader<'_>, _: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     /// Maximum number of random picks. Expired keys are skipped, and there may be many of them.
     const ATTEMPTS: usize = 100;
-    let random = || r.name_at(below(r.len()));
-    let found =
-        (0..ATTEMPTS).find_map(|_| random().filter(|name| r.exists(name) && r.is_listed(name)));
-    let first = || r.names(Bound::Unbounded).find(|name| r.is_listed(name));
+    let random = || r.listed_name(r.pick_key(below)?);
+    let found = (0..ATTEMPTS).find_map(|_| random().filter(|name| r.exists(name)));
+    let first = || r.keys(b"", None).find_map(|key| r.listed_name(key));
     reply.bulk_or_null(found.or_else(first));
     Ok(())
 }
@@ -183,7 +187,7 @@ pub(crate) fn rename(
     args: Arguments<'_>,
     reply: &mut Reply,
 ) -> CommandResult {
-    transfer(w, args[0], args[1], true)?;
+    transfer(w, args[0], (w.database, args[1]), true)?;
     reply.ok();
     Ok(())
 }
@@ -195,7 +199,7 @@ pub(crate) fn renamenx(
 ) -> CommandResult {
     let is_free = !w.read().exists(args[1]);
     if is_free || !w.read().exists(args[0]) {
-        transfer(w, args[0], args[1], true)?;
+        transfer(w, args[0], (w.database, args[1]), true)?;
     }
     reply.flag(is_free);
     Ok(())
@@ -208,34 +212,38 @@ pub(crate) fn copy(
 ) -> CommandResult {
     let (from, to) = (args[0], args[1]);
     let mut replaces = false;
+    let mut database = w.database;
     let mut rest = args[2..].iter();
     while let Some(option) = rest.next() {
         if is(option, "REPLACE") {
             replaces = true;
-        } else if !is(option, "DB") {
+        } else if is(option, "DB") {
+            database = parse_database(value_of(&mut rest)?)?;
+        } else {
             return Err(ErrorReply::SYNTAX);
-        } else if to_integer(value_of(&mut rest)?)? != 0 {
-            return Err(ErrorReply::new("ERR DB index is out of range"));
         }
     }
-    if from == to {
-        return Err(ErrorReply::new(
-            "ERR source and destination objects are the same",
-        ));
+    if from == to && database == w.database {
+        return Err(SAME_OBJECT);
     }
-    let copies = w.read().exists(from) && (replaces || !w.read().exists(to));
+    let copies = w.read().exists(from) && (replaces || !w.read().of(database).exists(to));
     if copies {
-        transfer(w, from, to, false)?;
+        transfer(w, from, (database, to), false)?;
     }
     reply.flag(copies);
     Ok(())
 }
 
-/// Copies the value and deadline of `from` to `to`, replacing any existing value. Deletes `from` if
-/// `moves` is set.
-fn transfer(w: &mut Writer<'_, '_>, from: &[u8], to: &[u8], moves: bool) -> CommandResult {
+/// Copies the value and deadline of `from` to `to` in `database`, replacing any existing value.
+/// Deletes `from` if `moves` is set.
+fn transfer(
+    w: &mut Writer<'_, '_>,
+    from: &[u8],
+    (database, to): (Database, &[u8]),
+    moves: bool,
+) -> CommandResult {
     let deadline = w.read().deadline(from);
-    if from == to && w.read().exists(from) {
+    if from == to && database == w.database && w.read().exists(from) {
         return Ok(());
     }
     let size = Value::size_at(w.read(), from);
@@ -248,17 +256,19 @@ fn transfer(w: &mut Writer<'_, '_>, from: &[u8], to: &[u8], moves: bool) -> Comm
     if moves {
         w.delete(from);
     }
-    w.delete(to);
-    w.check_fits(size)?;
-    let Some(list) = list else {
-        return value.put(w, to, deadline);
-    };
-    // The elements keep their positions, so that concurrent copies merge into one list.
-    let list = <Items as crdt_core::Crdt>::view(Some(list.as_ref()));
-    w.edit::<Items>(to)?.copy_from(&list);
-    w.mark_ready(to);
-    w.expire_at(to, deadline);
-    Ok(())
+    w.within(database, |w| {
+        w.delete(to);
+        w.check_fits(size)?;
+        let Some(list) = list else {
+            return value.put(w, to, deadline);
+        };
+        // The elements keep their positions, so that concurrent copies merge into one list.
+        let list = <Items as crdt_core::Crdt>::view(Some(list.as_ref()));
+        w.edit::<Items>(to)?.copy_from(&list);
+        w.mark_ready(to);
+        w.expire_at(to, deadline);
+        Ok(())
+    })
 }
 
 /// Calls `write` with the key's type name, or replies with null if the key does not exist.
@@ -348,17 +358,21 @@ pub(crate) fn freq(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Com
     idletime(r, args, reply)
 }
 
-/// `MOVE`: never moves a key, because there is only one database.
-pub(crate) fn move_to(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
-    if to_integer(args[1])? == 0 {
-        return Err(ErrorReply::new(
-            "ERR source and destination objects are the same",
-        ));
+/// `MOVE`: moves a key to another database, unless it exists there.
+pub(crate) fn move_to(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
+    let (name, database) = (args[0], parse_database(args[1])?);
+    if database == w.database {
+        return Err(SAME_OBJECT);
     }
-    if r.exists(args[0]) {
-        return Err(ErrorReply::new("ERR DB index is out of range"));
+    let moves = w.read().exists(name) && !w.read().of(database).exists(name);
+    if moves {
+        transfer(w, name, (database, name), true)?;
     }
-    reply.flag(false);
+    reply.flag(moves);
     Ok(())
 }
 
@@ -371,19 +385,32 @@ pub(crate) fn check_flush(args: Arguments<'_>) -> CommandResult {
     }
 }
 
-/// Deletes all keys in a single step, for use inside a transaction.
-pub(crate) fn flush(
+/// `FLUSHDB` in a single step, for use inside a transaction.
+pub(crate) fn flushdb(
     w: &mut Writer<'_, '_>,
     args: Arguments<'_>,
     reply: &mut Reply,
 ) -> CommandResult {
     check_flush(args)?;
-    let names: Vec<Vec<u8>> = w
-        .read()
-        .stored_names(Bound::Unbounded)
-        .map(<[u8]>::to_vec)
-        .collect();
-    w.flush(&names);
+    flush(w, w.database);
     reply.ok();
     Ok(())
+}
+
+/// `FLUSHALL` in a single step, for use inside a transaction.
+pub(crate) fn flushall(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
+    check_flush(args)?;
+    Database::all().for_each(|database| flush(w, database));
+    reply.ok();
+    Ok(())
+}
+
+fn flush(w: &mut Writer<'_, '_>, database: Database) {
+    let keys = w.read().of(database).stored_keys(None);
+    let keys: Vec<Vec<u8>> = keys.map(<[u8]>::to_vec).collect();
+    w.flush(&keys);
 }

@@ -20,7 +20,7 @@ type CommandResult = Result<(), ErrorReply>;
 /// Maximum number of streams for which a connection remembers its read position.
 pub const MAX_PLACES: usize = 1000;
 
-/// A connection's exact read position in each stream.
+/// A connection's exact read position in each stream, by store key.
 ///
 /// A client resumes from the ID of the last entry it received. An entry with a lower ID may have
 /// arrived from another node since then, and the stored position lets us deliver that entry too.
@@ -103,8 +103,9 @@ impl StreamRead {
                     Start::Exact(stream.end_position(&r.horizon())?, None)
                 }
                 Start::After(id) if self.member.is_none() => {
-                    let own = positions.after(name, id);
-                    Start::Exact(own.unwrap_or_else(|| recent.after(name, id)), Some(id))
+                    let key = r.key(name);
+                    let own = positions.after(&key, id);
+                    Start::Exact(own.unwrap_or_else(|| recent.after(&key, id)), Some(id))
                 }
                 _ => continue,
             };
@@ -156,8 +157,9 @@ impl StreamRead {
         for (name, stream, mut position, from, entries) in found {
             position.advance(&stream, &entries, &horizon)?;
             let last = entries.last().map_or(Id::default(), |entry| entry.id);
-            self.recent.record(name, from, last, &position);
-            self.positions.record(name, last, position);
+            let key = r.key(name);
+            self.recent.record(&key, from, last, &position);
+            self.positions.record(&key, last, position);
         }
         Ok(true)
     }

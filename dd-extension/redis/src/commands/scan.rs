@@ -24,7 +24,7 @@ pub(super) fn end(cursor: &[u8], reply: &mut Reply) -> Result<(), ErrorReply> {
 
 /// The position and options of one scan call.
 pub(super) struct Scan<'a> {
-    after: Option<Vec<u8>>,
+    pub(super) after: Option<Vec<u8>>,
     pattern: Option<&'a [u8]>,
     count: usize,
     pub(super) kind: Option<&'a [u8]>,
@@ -82,16 +82,33 @@ impl<'a> Scan<'a> {
     pub(super) fn page<T>(
         &self,
         cursors: &Cursors,
-        mut all: impl Iterator<Item = T>,
+        all: impl Iterator<Item = T>,
         name_of: impl Fn(&T) -> &[u8],
         reply: &mut Reply,
     ) -> Vec<T> {
-        let mut page: Vec<T> = all.by_ref().take(self.count).collect();
+        let mut page = self.unfiltered_page(cursors, all, &name_of, reply);
+        page.retain(|item| self.matches(name_of(item)));
+        page
+    }
+
+    /// Returns whether `name` satisfies the `MATCH` option.
+    pub(super) fn matches(&self, name: &[u8]) -> bool {
+        self.pattern
+            .is_none_or(|pattern| glob::matches(pattern, name))
+    }
+
+    /// Like [`page`](Self::page), but ignores `MATCH`. The next call resumes after the
+    /// `position_of` the last item.
+    pub(super) fn unfiltered_page<T>(
+        &self,
+        cursors: &Cursors,
+        mut all: impl Iterator<Item = T>,
+        position_of: impl Fn(&T) -> &[u8],
+        reply: &mut Reply,
+    ) -> Vec<T> {
+        let page: Vec<T> = all.by_ref().take(self.count).collect();
         let last = page.last().filter(|_| all.next().is_some());
-        let cursor = last.map_or(0, |last| cursors.after(name_of(last)));
-        if let Some(pattern) = self.pattern {
-            page.retain(|item| glob::matches(pattern, name_of(item)));
-        }
+        let cursor = last.map_or(0, |last| cursors.after(position_of(last)));
         reply.array(2);
         reply.bulk_str(&cursor.to_string());
         page

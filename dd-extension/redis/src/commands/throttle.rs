@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use dd_gossip::Database;
 use dd_store::SpendError;
 use dd_store::by_bytes::{Budget, ByteStore, MAX_UNITS, Supply};
 
-use crate::keyspace::key_of;
+use crate::keyspace::names::limit_key_of;
 use crate::protocol::arguments::{Arguments, is, to_integer};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
@@ -18,6 +19,7 @@ const MAX_LOOKAHEAD: usize = 64 * 1024;
 
 /// A client's request for units of a rate limit.
 pub(crate) struct Throttle {
+    database: Database,
     budget: Budget,
     limit: u64,
     units: u64,
@@ -30,7 +32,7 @@ impl Throttle {
     /// seconds. We approximate it with a fixed window that has the same capacity and lasts as long
     /// as the bucket takes to fill. A window shorter than `MIN_WINDOW_MS` is scaled up at the same
     /// rate.
-    pub(crate) fn parse(args: Arguments<'_>) -> Result<Self, ErrorReply> {
+    pub(crate) fn parse(database: Database, args: Arguments<'_>) -> Result<Self, ErrorReply> {
         let at_least = |min: i64, arg: &[u8]| match to_integer(arg)? {
             number if number >= min => Ok(u128::from(number.unsigned_abs())),
             _ => Err(ErrorReply::NOT_POSITIVE),
@@ -47,8 +49,9 @@ impl Throttle {
         let window = limit.saturating_mul(millis).div_ceil(count);
         let limit = limit as u64;
         Ok(Self {
+            database,
             budget: Budget {
-                key: key_of(args[0]).into_owned(),
+                key: limit_key_of(database, args[0]).into_owned(),
                 supply: Supply::Every {
                     millis: u64::try_from(window).unwrap_or(u64::MAX),
                     limit,
@@ -86,9 +89,16 @@ impl Throttle {
         let mut calls = BTreeMap::from([(self.budget.clone(), vec![self.units])]);
         let mut ahead = requests.lookahead(MAX_LOOKAHEAD);
         while let Ok(Some(argv)) = ahead.next(true) {
+            // The calls after these commands may be for another database.
+            if argv
+                .first()
+                .is_some_and(|name| is(name, "SELECT") || is(name, "RESET"))
+            {
+                break;
+            }
             if argv.len() >= 5
                 && is(argv[0], "CL.THROTTLE")
-                && let Ok(call) = Self::parse(&argv[1..])
+                && let Ok(call) = Self::parse(self.database, &argv[1..])
                 && (1..=call.limit).contains(&call.units)
             {
                 calls.entry(call.budget).or_default().push(call.units);
@@ -144,7 +154,7 @@ mod tests {
 
     fn window(args: &str) -> Result<(u64, u64), ErrorReply> {
         let args: Vec<&[u8]> = args.split(' ').map(str::as_bytes).collect();
-        match Throttle::parse(&args)?.budget.supply {
+        match Throttle::parse(Database::ZERO, &args)?.budget.supply {
             Supply::Every { millis, limit, .. } => Ok((limit, millis)),
             Supply::Stock => panic!("expected a windowed supply"),
         }

@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use crdt_core::kernel::NodeRef;
 
 use crate::command::{CommandResult, Next};
-use crate::keyspace::{Reader, key_of};
+use crate::keyspace::Reader;
 use crate::protocol::arguments::{Arguments, is, to_count, to_integer, to_millis};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
@@ -117,14 +117,12 @@ pub(crate) fn memory_usage(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply
         },
         _ => return Err(ErrorReply::SYNTAX),
     };
-    let key = key_of(args[0]);
-    let Some(values) = r.values.key(&key).filter(|_| r.exists(args[0])) else {
+    let Some(values) = r.stored(args[0]).filter(|_| r.exists(args[0])) else {
         reply.null();
         return Ok(());
     };
-    let nodes = values.shapes().filter_map(|shape| values.place(shape));
-    let bytes: usize = nodes.map(|node| size(node, samples)).sum();
-    reply.count(key.len() + bytes);
+    let bytes: usize = values.trees().map(|(_, node)| size(node, samples)).sum();
+    reply.count(args[0].len() + bytes);
     Ok(())
 }
 

@@ -24,7 +24,7 @@ pub(crate) fn get(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> Se
     let max_memory = max_memory.unwrap_or(0).to_string();
     let parameters = [
         ("appendonly", "no"),
-        ("databases", "1"),
+        ("databases", "16"),
         ("maxmemory", &*max_memory),
         ("maxmemory-policy", super::info::eviction_policy(s)),
         (NOTIFY, &*notify),

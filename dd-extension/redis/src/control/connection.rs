@@ -1,10 +1,13 @@
 //! Connection commands: authentication, protocol negotiation and transaction state.
 
+use dd_gossip::Database;
+
 use crate::VERSION;
 use crate::command::{CommandResult, Next};
+use crate::keyspace::names::parse_database;
 use crate::keyspace::watched::Watched;
 use crate::number::integer;
-use crate::protocol::arguments::{Arguments, is, to_integer, value_of};
+use crate::protocol::arguments::{Arguments, is, value_of};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::{Protocol, Reply};
 use crate::state::session::{Queue, ReplyMode, Session};
@@ -149,12 +152,8 @@ pub(super) fn client_name(name: &[u8], of: &str) -> Result<String, ErrorReply> {
     })
 }
 
-pub(crate) fn select(_: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> SessionResult {
-    if to_integer(args[0])? != 0 {
-        return Err(ErrorReply::new(
-            "ERR DB index is out of range: there is one database, 0",
-        ));
-    }
+pub(crate) fn select(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> SessionResult {
+    s.database = parse_database(args[0])?;
     ok(reply)
 }
 
@@ -167,6 +166,7 @@ pub(crate) fn reset(s: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> Ses
     s.is_authenticated = s.shared.passwords.is_empty();
     (s.queue, s.subscriber, s.reply_mode) = (None, None, ReplyMode::On);
     s.watched = Watched::default();
+    s.database = Database::ZERO;
     s.client.info().name.clear();
     reply.protocol = Protocol::Resp2;
     reply.simple_string("RESET");

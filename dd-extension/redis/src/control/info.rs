@@ -165,12 +165,16 @@ fn replication(s: &Session) -> Result<Section, ErrorReply> {
 }
 
 fn keyspace(s: &Session) -> Result<Section, ErrorReply> {
-    let keys = s.reader(&s.shared.view()).len();
-    if keys == 0 {
-        return Ok(Section::default());
+    let expiring = s.shared.store.by_bytes().expiring_keys_by_database();
+    let view = s.shared.view();
+    let mut section = Section::default();
+    for (database, expires) in dd_gossip::Database::all().zip(expiring) {
+        if let keys @ 1.. = s.reader(&view).of(database).len() {
+            let counts = format!("keys={keys},expires={expires}");
+            section = section.with(&format!("db{database}"), counts);
+        }
     }
-    let expires = s.shared.store.by_bytes().ending_keys();
-    Ok(Section::default().with("db0", format!("keys={keys},expires={expires}")))
+    Ok(section)
 }
 
 pub(crate) fn info(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> SessionResult {

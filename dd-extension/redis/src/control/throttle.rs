@@ -12,7 +12,7 @@ pub(crate) fn throttle(
     args: Arguments<'_>,
     reply: &mut Reply,
 ) -> Result<Next, ErrorReply> {
-    let throttle = Throttle::parse(args)?;
+    let throttle = Throttle::parse(s.database, args)?;
     s.shared.check_ready()?;
     let waits = throttle.spend(&s.shared.store.by_bytes(), reply);
     Ok(waits.map_or(Next::Continue, Next::Throttle))

@@ -13,6 +13,7 @@ use crate::command::{Command, Next, Run};
 use crate::commands::keys::check_flush;
 use crate::dispatch::run::run_on;
 use crate::dispatch::table::COMMANDS;
+use crate::keyspace::names::parse_database;
 use crate::keyspace::{Keys, Writer};
 use crate::protocol::arguments::Arguments;
 use crate::protocol::error_reply::ErrorReply;
@@ -110,7 +111,8 @@ impl Session {
             Run::Exec => return self.execute(reply),
             Run::Flush(_) => {
                 check_flush(args)?;
-                return Ok(Next::Flush);
+                let only = (command.name == "flushdb").then_some(self.database);
+                return Ok(Next::Flush(only));
             }
             Run::Plain(run) => {
                 run(args, reply)?;
@@ -139,7 +141,7 @@ impl Session {
     ) -> Result<(), ErrorReply> {
         let mut run = |keys: Keys<'_, '_, '_>| run_on(command, &self.shared, keys, args, reply);
         if command.writes() {
-            let is_atomic = command.count_keys(argc) > 1;
+            let is_atomic = command.spans_keys(argc);
             self.write_if_allowed(is_atomic, run)
         } else {
             run(Keys::Read(self.reader(&self.shared.view())))
@@ -170,7 +172,7 @@ impl Session {
         write: impl FnOnce(&mut Writer<'_, '_>) -> Result<R, ErrorReply>,
     ) -> Result<R, ErrorReply> {
         let shared = &self.shared;
-        shared.write(&self.cursors, is_atomic, write)
+        shared.write(self.database, &self.cursors, is_atomic, write)
     }
 
     /// Calls `run` in a write transaction. On a read replica, calls it with read-only access
@@ -188,10 +190,10 @@ impl Session {
         }
     }
 
-    /// Deletes the keys `names` as one batch of a `FLUSHALL`.
-    pub(crate) fn flush(&self, names: &[&[u8]]) -> Result<(), ErrorReply> {
+    /// Deletes the store keys `keys` as one batch of a `FLUSHDB` or `FLUSHALL`.
+    pub(crate) fn flush(&self, keys: &[Vec<u8>]) -> Result<(), ErrorReply> {
         self.write(false, |w| {
-            w.flush(names);
+            w.flush(keys);
             Ok(())
         })
     }
@@ -234,6 +236,12 @@ impl Session {
             for (command, argv) in &commands {
                 let (args, start) = (&argv[command.name_len()..], reply.bytes().len());
                 if let Run::Session(run) = command.run {
+                    // The session's own `SELECT` runs too late for the commands that follow it.
+                    if command.name == "select"
+                        && let Ok(database) = parse_database(args[0])
+                    {
+                        keys.select(database);
+                    }
                     deferred.push((start, run, args));
                     continue;
                 }
@@ -273,7 +281,11 @@ impl Session {
                 Ok(Next::Quit) => next = Next::Quit,
                 Ok(Next::Continue) => {}
                 Ok(
-                    Next::Flush | Next::Save | Next::Block(_) | Next::Throttle(_) | Next::RunLong,
+                    Next::Flush(_)
+                    | Next::Save
+                    | Next::Block(_)
+                    | Next::Throttle(_)
+                    | Next::RunLong,
                 ) => {
                     reply.error(&ErrorReply::NOT_IN_MULTI);
                 }

@@ -178,7 +178,7 @@ impl Pipeline<'_> {
 /// if there are other nodes, only single-key writes are batched.
 fn can_batch(command: &Command, argc: usize, has_memory: bool, is_alone: bool) -> bool {
     let can_batch = match command.run {
-        Run::Write(_) => is_alone || command.count_keys(argc) == 1,
+        Run::Write(_) => is_alone || command.count_keys(argc) == 1 && !command.spans_keys(argc),
         Run::Script(_) => is_alone && !command.is_read_only,
         _ => false,
     };

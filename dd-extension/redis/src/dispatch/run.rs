@@ -8,6 +8,7 @@ use dd_gossip::UpdateError;
 use crate::command::{Command, CommandResult, Run};
 use crate::dispatch::table::COMMANDS;
 use crate::keyspace::Keys;
+use crate::keyspace::names::{MAX_KEY_NAME, check_name, parse_database};
 use crate::memory::size_of_all;
 use crate::protocol::arguments::{Arguments, to_integer};
 use crate::protocol::error_reply::ErrorReply;
@@ -30,6 +31,12 @@ pub(crate) fn run_on(
     args: Arguments<'_>,
     reply: &mut Reply,
 ) -> CommandResult {
+    if command.writes() && args.iter().any(|arg| arg.len() > MAX_KEY_NAME) {
+        command
+            .keys_in_args(args)
+            .into_iter()
+            .try_for_each(check_name)?;
+    }
     if let Keys::Write(w) = &keys
         && (command.grows || matches!(command.run, Run::Publish(_)))
     {
@@ -104,6 +111,7 @@ fn eval(
     if let (Some(false), Some(error)) = (script.allows_oom, &oom_error) {
         return Err(error.clone());
     }
+    let database = keys.read().database;
     let mut calls = Calls {
         shared,
         keys,
@@ -122,6 +130,8 @@ fn eval(
         }
     };
     let result = shared.scripts.run(&script, names, &mut call, reply);
+    // A `SELECT` in the script does not affect its caller.
+    calls.keys.select(database);
     abort.map_or(result, Err)
 }
 
@@ -156,7 +166,8 @@ impl Calls<'_, '_, '_> {
             reply.bulk_str(&time.subsec_micros().to_string());
             return Ok(());
         }
-        if command.name == "select" && args[0] == b"0" {
+        if command.name == "select" {
+            self.keys.select(parse_database(args[0])?);
             reply.ok();
             return Ok(());
         }

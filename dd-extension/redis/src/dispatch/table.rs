@@ -100,7 +100,7 @@ commands! {
     "copy" -3 (1, 2, 1) Write keys::copy, grows;
     "dump" 2 (1, 1, 1) Read dump::dump;
     "restore" -4 (1, 1, 1) Write dump::restore, grows;
-    "move" 3 (1, 1, 1) Read keys::move_to;
+    "move" 3 (1, 1, 1) Write keys::move_to;
     "object" -2 (0, 0, 0) Subcommands introspection::missing_subcommand;
     "object|encoding" 3 (2, 2, 1) Read keys::encoding;
     "object|refcount" 3 (2, 2, 1) Read keys::refcount;
@@ -301,8 +301,8 @@ commands! {
     "time" 1 (0, 0, 0) Plain admin::time;
     "wait" 3 (0, 0, 0) Session admin::wait, locks;
     "info" -1 (0, 0, 0) Session info::info, locks;
-    "flushdb" -1 (0, 0, 0) Flush keys::flush;
-    "flushall" -1 (0, 0, 0) Flush keys::flush;
+    "flushdb" -1 (0, 0, 0) Flush keys::flushdb;
+    "flushall" -1 (0, 0, 0) Flush keys::flushall;
     "command" -1 (0, 0, 0) Subcommands introspection::commands;
     "command|count" 2 (0, 0, 0) Table introspection::command_count;
     "command|list" -2 (0, 0, 0) Table introspection::command_list;

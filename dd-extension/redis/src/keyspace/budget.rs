@@ -9,7 +9,7 @@ use std::cell::Cell;
 use crdt_core::kernel::{NodeRef, ValueRef};
 use dd_gossip::Transaction;
 
-use crate::keyspace::{Reader, Writer, key_of};
+use crate::keyspace::{Reader, Writer};
 use crate::memory::{ELEMENT_OVERHEAD, Memory, Meter, SMALL};
 use crate::protocol::error_reply::ErrorReply;
 
@@ -106,11 +106,10 @@ impl Reader<'_> {
     /// Returns the size of the elements at `name`, like [`size_of_all`](crate::memory::size_of_all)
     /// but without copying them. Takes linear time.
     pub(crate) fn value_size(self, name: &[u8]) -> usize {
-        let Some(values) = self.values.key(&key_of(name)) else {
+        let Some(values) = self.stored(name) else {
             return 0;
         };
-        let trees = values.shapes().filter_map(|shape| values.place(shape));
-        trees.map(tree_size).sum()
+        values.trees().map(|(_, tree)| tree_size(tree)).sum()
     }
 }
 

@@ -3,6 +3,8 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use dd_gossip::Database;
+
 /// A keyspace event: its class letter and its name.
 pub(crate) type Event = (u8, &'static str);
 
@@ -13,13 +15,13 @@ pub(crate) struct Effects {
     pub(crate) has_notifier: bool,
     /// Whether any client is blocked.
     pub(crate) has_blocked_clients: bool,
-    /// Keyspace events, as `(key, event)`.
-    pub(crate) events: Vec<(Vec<u8>, Event)>,
-    /// Keys whose changes are covered by `events`, or should not produce a notification.
+    /// Keyspace events, as `(database, name, event)`.
+    pub(crate) events: Vec<(Database, Vec<u8>, Event)>,
+    /// Store keys whose changes are covered by `events`, or should not produce a notification.
     pub(crate) written: Names,
     /// Published messages, as `(channel, message)`.
     pub(crate) messages: Vec<(Vec<u8>, Vec<u8>)>,
-    /// Keys that received elements, which may unblock clients.
+    /// Store keys that received elements, which may unblock clients.
     pub(crate) ready_keys: Names,
     /// Whether a client sent a `SET` that looks like taking a lock.
     pub(crate) may_be_lock: bool,
@@ -55,7 +57,7 @@ impl Effects {
     }
 }
 
-/// A set of key names that preserves insertion order.
+/// A set of store keys that preserves insertion order.
 #[derive(Debug, Default)]
 pub(crate) struct Names {
     all: BTreeSet<Vec<u8>>,

@@ -1,61 +1,39 @@
 //! The Redis view of the store's key space.
 //!
 //! Commands access keys through a [`Reader`] or a [`Writer`], which enforce that each key has one
-//! type. A *name* is a key as the client sends it, and can be any byte string. It is escaped to
-//! form a valid store key.
+//! type. A *name* is a key as the client sends it, and can be any byte string. They translate
+//! it to a [store key](names) in the selected database.
 
 pub(crate) mod budget;
 pub(crate) mod cursors;
 pub(crate) mod effects;
 pub(crate) mod gaps;
+mod listing;
+pub mod names;
 pub(crate) mod ranks;
 pub(crate) mod recent_positions;
+pub(crate) mod stored;
 pub(crate) mod watched;
 
 use std::borrow::Cow;
-use std::ops::Bound;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crdt_core::kernel::NodeRef;
 use crdt_core::{Context, Crdt};
-use dd_gossip::{KeyValues, Transaction, Values, is_budget_counter, rate_limit_counters};
+use dd_gossip::{Database, Transaction, Values, rate_limit_counters};
 
 use crate::keyspace::budget::WriteBudget;
 use crate::keyspace::cursors::Cursors;
 use crate::keyspace::effects::Effects;
 use crate::keyspace::gaps::StalledOrigins;
+use crate::keyspace::names::{key_of, limit_key_of};
 use crate::keyspace::ranks::Indexes;
+use crate::keyspace::stored::Stored;
 use crate::memory::Memory;
 use crate::protocol::error_reply::ErrorReply;
 use crate::types::bits::{Bits, RedisBits, RedisBitsEdit};
 use crate::types::stream::Horizon;
 use crate::types::{Kind, RedisString, Text, TextView, bytes_of, name_of};
-
-/// Prefix for names that are not valid store keys, and for names that start with this byte.
-const ESCAPE: u8 = 1;
-/// Prefix of the server's internal keys.
-pub(crate) const INTERNAL_PREFIX: &str = "\u{1}\u{2}";
-
-/// Maps `name` to its store key, preserving order. Escaping is needed because store keys can't be
-/// empty, and those that start with a zero byte are reserved.
-pub(crate) fn key_of(name: &[u8]) -> Cow<'_, [u8]> {
-    match name.first() {
-        Some(first) if *first > ESCAPE => Cow::Borrowed(name),
-        _ => Cow::Owned([&[ESCAPE], name].concat()),
-    }
-}
-
-/// Maps a store key back to its name. Returns `None` for keys that clients can't address, such as
-/// the server's internal keys.
-pub(crate) fn name_of_key(key: &[u8]) -> Option<&[u8]> {
-    match key {
-        [ESCAPE, name @ ..] => name
-            .first()
-            .is_none_or(|next| *next <= ESCAPE)
-            .then_some(name),
-        name => Some(name),
-    }
-}
 
 /// Hit and miss counters for key lookups by read commands.
 #[derive(Debug, Default)]
@@ -68,6 +46,8 @@ pub(crate) struct Lookups {
 #[derive(Clone, Copy)]
 pub(crate) struct Reader<'a> {
     pub(crate) values: Values<'a>,
+    /// The database in which names are looked up.
+    pub(crate) database: Database,
     /// The causal context that belongs to `values`.
     pub(crate) context: &'a Context,
     pub(crate) stalled: &'a StalledOrigins,
@@ -93,8 +73,23 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn find(self, name: &[u8]) -> Option<KeyValues<'a>> {
-        let found = self.values.key(&key_of(name));
+    /// Returns a reader for `database`.
+    pub(crate) fn of(self, database: Database) -> Self {
+        Self { database, ..self }
+    }
+
+    /// Returns the store key of `name`. Unlike the name, it is unique across databases.
+    pub(crate) fn key(self, name: &[u8]) -> Cow<'_, [u8]> {
+        key_of(self.database, name)
+    }
+
+    /// Looks up `name` without counting a hit or a miss.
+    pub(crate) fn stored(self, name: &[u8]) -> Option<Stored<'a>> {
+        Stored::at(self.values, &self.key(name))
+    }
+
+    fn find(self, name: &[u8]) -> Option<Stored<'a>> {
+        let found = self.stored(name);
         if let Some(lookups) = self.lookups {
             let count = match found {
                 Some(_) => &lookups.hits,
@@ -167,60 +162,24 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn exists(self, name: &[u8]) -> bool {
-        self.values.shapes(&key_of(name)).next().is_some()
+        self.stored(name)
+            .is_some_and(|values| values.shapes().next().is_some())
     }
 
     /// Returns the type of the value at `name`. If concurrent writes created values of several
     /// types, returns the first.
     pub(crate) fn kind(self, name: &[u8]) -> Option<String> {
-        self.values.shapes(&key_of(name)).next().map(name_of)
+        self.stored(name)?.shapes().next().map(name_of)
     }
 
     pub(crate) fn deadline(self, name: &[u8]) -> Option<u64> {
-        self.values.deadline(&key_of(name))
-    }
-
-    /// Iterates over the names in ascending order, starting at `from`.
-    pub(crate) fn names(self, from: Bound<&[u8]>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
-        let from = from.map(key_of);
-        let from = from.as_ref().map(AsRef::as_ref);
-        let names = self.values.keys(from).filter_map(name_of_key);
-        names.filter(move |name| self.exists(name))
-    }
-
-    /// Like [`names`](Self::names), but includes expired keys whose values are still stored.
-    pub(crate) fn stored_names(
-        self,
-        from: Bound<&[u8]>,
-    ) -> impl Iterator<Item = &'a [u8]> + use<'a> {
-        let values = self.values.including_expired();
-        Self { values, ..self }.names(from)
-    }
-
-    /// Returns whether commands that list keys should show `name`. Those commands omit the counters
-    /// behind rate limits and stocks (budgets with a fixed supply of units).
-    pub(crate) fn is_listed(self, name: &[u8]) -> bool {
-        !is_budget_counter(self.values, &key_of(name))
-    }
-
-    /// Returns the number of names, including expired ones that have not been deleted yet.
-    pub(crate) fn len(self) -> usize {
-        let own = self
-            .values
-            .keys(Bound::Included(INTERNAL_PREFIX.as_bytes()));
-        let own = own.take_while(|key| key.starts_with(INTERNAL_PREFIX.as_bytes()));
-        self.values.len() - own.count()
-    }
-
-    /// Returns the name of the store key at index `n`, if that key exists and has a name.
-    pub(crate) fn name_at(self, n: usize) -> Option<&'a [u8]> {
-        self.values.nth(n).and_then(name_of_key)
+        self.stored(name)?.deadline()
     }
 }
 
 /// Finds the value of type `T` among the `values` of one key. Fails with `WRONGTYPE` if the key
 /// only holds other types.
-fn node_of<T: Kind>(values: KeyValues<'_>) -> Result<Option<NodeRef<'_>>, ErrorReply> {
+fn node_of<T: Kind>(values: Stored<'_>) -> Result<Option<NodeRef<'_>>, ErrorReply> {
     match values.value(T::own_shape()) {
         Some(node) => Ok(Some(node)),
         None if values.shapes().next().is_some() => Err(ErrorReply::WRONG_TYPE),
@@ -239,6 +198,8 @@ pub(crate) enum Ttl {
 /// Exclusive access to all keys for the duration of a write command.
 pub(crate) struct Writer<'t, 'a> {
     pub(crate) tx: &'t mut Transaction<'a>,
+    /// The database in which names are looked up.
+    pub(crate) database: Database,
     pub(crate) stalled: &'t StalledOrigins,
     pub(crate) indexes: &'t Indexes,
     pub(crate) budget: &'t WriteBudget<'t>,
@@ -265,6 +226,14 @@ impl<'t, 'a> Keys<'_, 't, 'a> {
         }
     }
 
+    /// Makes the following commands use `database`.
+    pub(crate) fn select(&mut self, database: Database) {
+        match self {
+            Self::Write(writer) => writer.database = database,
+            Self::Read(reader) => reader.database = database,
+        }
+    }
+
     /// Reborrows `self` for a shorter lifetime.
     pub(crate) fn borrow(&mut self) -> Keys<'_, 't, 'a> {
         match self {
@@ -279,6 +248,7 @@ impl Writer<'_, '_> {
     pub(crate) fn read(&self) -> Reader<'_> {
         Reader {
             values: self.tx.values(),
+            database: self.database,
             context: self.tx.context(),
             stalled: self.stalled,
             indexes: self.indexes,
@@ -298,10 +268,12 @@ impl Writer<'_, '_> {
         let (indexes, cursors) = (self.indexes, self.cursors);
         let (stalled, budget) = (self.stalled, self.budget);
         let (wall, is_alone) = (self.wall, self.is_alone);
+        let database = self.database;
         let (before, effects) = (self.effects.savepoint(), &mut *self.effects);
         let result = self.tx.attempt(|tx| {
             part(&mut Writer {
                 tx,
+                database,
                 stalled,
                 indexes,
                 budget,
@@ -317,10 +289,18 @@ impl Writer<'_, '_> {
         result
     }
 
+    /// Runs `part` in `database`, and then returns to the selected database.
+    pub(crate) fn within<R>(&mut self, database: Database, part: impl FnOnce(&mut Self) -> R) -> R {
+        let selected = std::mem::replace(&mut self.database, database);
+        let result = part(self);
+        self.database = selected;
+        result
+    }
+
     /// Records that `name` received elements, so that clients blocked on it are served.
     pub(crate) fn mark_ready(&mut self, name: &[u8]) {
         if self.effects.has_blocked_clients {
-            self.effects.ready_keys.insert(name);
+            self.effects.ready_keys.insert(&key_of(self.database, name));
         }
     }
 
@@ -331,8 +311,8 @@ impl Writer<'_, '_> {
     }
 
     /// Like [`edit`](Self::edit), for callers that have already checked the value's type.
-    pub(crate) fn edit_known<T: Kind>(&mut self, name: &[u8]) -> T::Edit<'_> {
-        self.tx.edit::<T>(&key_of(name))
+    pub(crate) fn edit_known<T: Crdt>(&mut self, name: &[u8]) -> T::Edit<'_> {
+        stored::edit::<T>(self.tx, &key_of(self.database, name), name)
     }
 
     /// Reads a string that the caller is about to [edit](Self::edit_known) as a single value.
@@ -366,7 +346,7 @@ impl Writer<'_, '_> {
     /// Edits individual bits of a string.
     pub(crate) fn edit_bits(&mut self, name: &[u8]) -> Result<RedisBitsEdit<'_>, ErrorReply> {
         self.read().bits(name)?;
-        Ok(self.tx.edit::<RedisBits>(&key_of(name)))
+        Ok(self.edit_known::<RedisBits>(name))
     }
 
     /// Sets `name` to the string `value`, replacing any existing value of any type.
@@ -376,21 +356,22 @@ impl Writer<'_, '_> {
 
     /// Like [`set`](Self::set), but the value is the concatenation of `parts`.
     pub(crate) fn set_parts(&mut self, name: &[u8], parts: &[&[u8]], ttl: Ttl) {
-        let key = key_of(name);
-        self.tx.edit::<RedisString>(&key).set_parts(parts);
+        let key = key_of(self.database, name);
+        stored::edit::<RedisString>(self.tx, &key, name).set_parts(parts);
         // Usually the key holds no other value, and the lookup can be skipped.
-        let both = (!self.tx.is_only_value()).then(|| self.tx.values().key(&key));
+        let both = (!self.tx.is_only_value() || Database::is_long_key(&key))
+            .then(|| Stored::at(self.tx.values(), &key));
         let both = both.flatten();
         let own = Text::own_shape().name().as_bytes();
         let is_other = both.is_some_and(|both| both.shapes().any(|shape| shape != own));
         let ttl = match ttl {
             Ttl::Keep if !is_other => None,
-            Ttl::Keep => Some(both.and_then(KeyValues::deadline)),
+            Ttl::Keep => Some(both.and_then(Stored::deadline)),
             Ttl::At(deadline) => Some(deadline),
         };
         if is_other {
             self.tx.delete(&key);
-            self.tx.edit::<RedisString>(&key).set_parts(parts);
+            stored::edit::<RedisString>(self.tx, &key, name).set_parts(parts);
         }
         match ttl {
             Some(None) if !self.is_alone => self.tx.begin_endless_life(&key),
@@ -400,23 +381,23 @@ impl Writer<'_, '_> {
     }
 
     pub(crate) fn delete(&mut self, name: &[u8]) -> bool {
-        self.tx.delete(&key_of(name))
+        self.tx.delete(&key_of(self.database, name))
     }
 
     /// Resets the `CL.THROTTLE` limit of `name`. Returns `true` if it had been used.
     pub(crate) fn reset_limit(&mut self, name: &[u8]) -> bool {
-        let counters = rate_limit_counters(self.tx.values(), &key_of(name));
+        let counters = rate_limit_counters(self.tx.values(), &limit_key_of(self.database, name));
         for counter in &counters {
             self.tx.delete(counter);
         }
         !counters.is_empty()
     }
 
-    /// Deletes `names` without sending keyspace notifications.
-    pub(crate) fn flush(&mut self, names: &[impl AsRef<[u8]>]) {
-        for name in names.iter().map(AsRef::as_ref) {
-            if self.delete(name) && self.effects.has_notifier {
-                self.effects.written.insert(name);
+    /// Deletes the store keys `keys` without sending keyspace notifications.
+    pub(crate) fn flush(&mut self, keys: &[Vec<u8>]) {
+        for key in keys {
+            if self.tx.delete(key) && self.effects.has_notifier {
+                self.effects.written.insert(key);
             }
         }
     }
@@ -424,38 +405,6 @@ impl Writer<'_, '_> {
     /// Sets the expiry of `name` to `deadline`, in milliseconds since the Unix epoch, or clears it
     /// if `deadline` is `None`. Returns whether the key exists.
     pub(crate) fn expire_at(&mut self, name: &[u8], deadline: Option<u64>) -> bool {
-        self.tx.expire_at(&key_of(name), deadline)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn escaping_round_trips_and_preserves_order() {
-        let names: [&[u8]; 9] = [
-            b"",
-            b"\0",
-            b"\0a",
-            b"\0\xff",
-            b"\x01",
-            b"\x01\x02",
-            b"\x02",
-            b"a",
-            b"\xff",
-        ];
-        for (at, name) in names.into_iter().enumerate() {
-            let key = key_of(name);
-            assert!(dd_gossip::check_key(&key).is_ok());
-            assert_eq!(name_of_key(&key), Some(name));
-            let before: Vec<_> = names[..at].iter().map(|name| key_of(name)).collect();
-            assert!(before.iter().all(|other| *other < key));
-        }
-        assert_eq!(key_of(b"plain"), b"plain".as_slice());
-        assert_eq!(
-            name_of_key(format!("{INTERNAL_PREFIX}messages").as_bytes()),
-            None
-        );
+        self.tx.expire_at(&key_of(self.database, name), deadline)
     }
 }

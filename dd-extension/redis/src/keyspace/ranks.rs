@@ -216,7 +216,7 @@ struct IndexCache {
 }
 
 impl Indexes {
-    /// Returns the members of the sorted set `name`, whose current value is `node`, in score
+    /// Returns the members of the sorted set with the store key `name`, whose current value is `node`, in score
     /// order.
     pub(crate) fn ranks(
         &self,

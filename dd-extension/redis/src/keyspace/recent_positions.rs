@@ -26,7 +26,7 @@ const RECORD_BYTES: usize = 64;
 /// limit, a reader that never returns would make the others repeat entries forever.
 const SLOW_READER_GRACE: Duration = Duration::from_secs(10);
 
-/// A stream's name, and the ID from which a reader continues.
+/// A stream's store key, and the ID from which a reader continues.
 type Key = (Arc<[u8]>, Id);
 
 /// The positions of all connections of a node.

@@ -5,7 +5,8 @@ use crdt_core::Crdt;
 use crdt_core::kernel::Node;
 use dd_gossip::Values;
 
-use crate::keyspace::{Reader, key_of};
+use crate::keyspace::Reader;
+use crate::keyspace::stored::Stored;
 use crate::memory::{Meter, size_of_all};
 use crate::protocol::error_reply::ErrorReply;
 use crate::types::bits::RedisBits;
@@ -20,24 +21,25 @@ pub const MAX_WATCHED: usize = 10_000;
 /// exist.
 type State = Option<(Vec<(Vec<u8>, Node)>, Option<u64>)>;
 
-/// The keys that one client is watching.
+/// The store keys that one client is watching. They may be in several databases.
 #[derive(Default)]
 pub(crate) struct Watched(Vec<(Vec<u8>, State)>, Meter);
 
 /// Takes a snapshot of everything stored under `key`.
 pub(crate) fn state(values: Values<'_>, key: &[u8]) -> State {
-    let values = values.key(key)?;
-    let node = |shape: &[u8]| Some((shape.to_vec(), values.place(shape)?.to_node()));
-    let nodes = values.shapes().filter_map(node);
+    let values = Stored::at(values, key)?;
+    let nodes = values
+        .trees()
+        .map(|(shape, tree)| (shape.to_vec(), tree.to_node()));
     Some((nodes.collect(), values.deadline()))
 }
 
-/// Returns `true` if the key `name` looks the same to a Redis client as the snapshot `before`.
+/// Returns `true` if the store key `key` looks the same to a Redis client as the snapshot `before`.
 ///
 /// Some writes only change metadata. For example, `SADD` re-adds an existing member so that it wins
 /// over a concurrent removal on another node.
-fn is_same(r: Reader<'_>, name: &[u8], before: &State) -> bool {
-    let now = state(r.values, &key_of(name));
+fn is_same(r: Reader<'_>, key: &[u8], before: &State) -> bool {
+    let now = state(r.values, key);
     if now == *before {
         return true;
     }
@@ -81,15 +83,16 @@ impl Watched {
             )));
         }
         self.1.add(r.memory, size_of_all(names))?;
-        let state = |name| state(r.values, &key_of(name));
-        let states = names.iter().map(|name| (name.to_vec(), state(name)));
-        self.0.extend(states);
+        for key in names.iter().map(|name| r.key(name)) {
+            let state = state(r.values, &key);
+            self.0.push((key.into_owned(), state));
+        }
         Ok(())
     }
 
     /// Returns `true` if any watched key has changed.
     pub(crate) fn has_changed(&self, r: Reader<'_>) -> bool {
         let mut all = self.0.iter();
-        all.any(|(name, before)| !is_same(r, name, before))
+        all.any(|(key, before)| !is_same(r, key, before))
     }
 }

@@ -10,13 +10,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crdt_core::Name;
-use dd_gossip::{Changed, View};
+use dd_gossip::{Changed, Database, View};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::keyspace::effects::{Event, Names};
+use crate::keyspace::names::{is_client_key, key_of, name_of_key, parse_database};
+use crate::keyspace::stored::Stored;
 use crate::keyspace::watched::state;
-use crate::keyspace::{Reader, Writer, key_of, name_of_key};
+use crate::keyspace::{Reader, Writer};
 use crate::protocol::arguments::{Arguments, is};
 use crate::protocol::error_reply::ErrorReply;
 use crate::pubsub::channels::Channels;
@@ -106,8 +108,8 @@ impl EventKinds {
 #[derive(Default)]
 pub(crate) struct Events {
     is_on: AtomicBool,
-    /// Keys whose events were published but whose changes the store has not yet reported, each with
-    /// the number of those changes and the time of the latest.
+    /// Store keys whose events were published but whose changes the store has not yet reported,
+    /// each with the number of those changes and the time of the latest.
     published: Mutex<HashMap<Vec<u8>, (u64, Instant)>>,
 }
 
@@ -125,9 +127,8 @@ impl State {
         Self {
             kind: r.kind(name),
             deadline: r.deadline(name),
-            len: r.values.key(&key_of(name)).map_or(0, |values| {
-                let nodes = values.shapes().filter_map(|shape| values.place(shape));
-                nodes.map(|node| node.children().len()).sum()
+            len: r.stored(name).map_or(0, |values| {
+                values.trees().map(|(_, node)| node.children().len()).sum()
             }),
         }
     }
@@ -154,6 +155,8 @@ fn name_of_event(command: &'static str, index: usize, args: Arguments<'_>) -> Op
         ("rpushx", _) => "rpush",
         ("rename" | "renamenx", 0) => "rename_from",
         ("rename" | "renamenx", _) => "rename_to",
+        ("move", 0) => "move_from",
+        ("move", _) => "move_to",
         ("copy", 1) => "copy_to",
         ("smove", 0) => "srem",
         ("smove", _) => "sadd",
@@ -178,6 +181,33 @@ fn name_of_event(command: &'static str, index: usize, args: Arguments<'_>) -> Op
     })
 }
 
+/// Pairs each of the `names` that `command` uses with its database. `MOVE` and `COPY` can write to
+/// another database than the `selected` one.
+fn locate<'k>(
+    selected: Database,
+    command: &str,
+    args: Arguments<'_>,
+    names: Vec<&'k [u8]>,
+) -> Vec<(Database, &'k [u8])> {
+    // If the number is invalid, the command fails and has no events.
+    let database = |arg: Option<&&[u8]>| {
+        let database = arg.and_then(|arg| parse_database(arg).ok());
+        database.unwrap_or(selected)
+    };
+    match (command, &names[..]) {
+        ("move", &[name]) => vec![(selected, name), (database(args.get(1)), name)],
+        ("copy", &[from, to]) => {
+            let mut options = args[2..].windows(2);
+            let option = options.rfind(|option| is(option[0], "DB"));
+            vec![
+                (selected, from),
+                (database(option.and_then(<[_]>::last)), to),
+            ]
+        }
+        _ => names.into_iter().map(|name| (selected, name)).collect(),
+    }
+}
+
 /// Runs a write command, and records its events if notifications are active.
 pub(crate) fn with_notifications<'k>(
     w: &mut Writer<'_, '_>,
@@ -189,24 +219,25 @@ pub(crate) fn with_notifications<'k>(
     if !w.effects.has_notifier {
         return run(w);
     }
-    let names: Vec<&[u8]> = keys();
+    let names = locate(w.database, command, args, keys());
     let before: Vec<State> = names
         .iter()
-        .map(|name| State::read(w.read(), name))
+        .map(|(database, name)| State::read(w.read().of(*database), name))
         .collect();
     let events = w.tx.events();
     run(w)?;
     if w.tx.events() == events {
         return Ok(());
     }
-    for (index, (name, before)) in names.into_iter().zip(before).enumerate() {
-        let after = State::read(w.read(), name);
+    let is_move = matches!(command, "rename" | "renamenx" | "move");
+    for (index, ((database, name), before)) in names.into_iter().zip(before).enumerate() {
+        let after = State::read(w.read().of(database), name);
         let event = name_of_event(command, index, args);
         if event.is_some() || before != after {
-            w.effects.written.insert(name);
+            w.effects.written.insert(&key_of(database, name));
         }
         let events = &mut w.effects.events;
-        let mut record = |letter, event| events.push((name.to_vec(), (letter, event)));
+        let mut record = |letter, event| events.push((database, name.to_vec(), (letter, event)));
         let existed = before.kind.is_some();
         if !existed && after.kind.is_some() {
             record(b'n', "new");
@@ -218,12 +249,12 @@ pub(crate) fn with_notifications<'k>(
             && let Some(event) = event
         {
             let kind = after.kind.as_deref().or(before.kind.as_deref());
-            let is_generic = event.starts_with("rename") || matches!(event, "copy_to" | "restore");
+            let is_generic = is_move || matches!(event, "copy_to" | "restore");
             record(if is_generic { b'g' } else { letter_of(kind) }, event);
         }
         let sets_expiry = command.contains("ex") || command == "set";
         if after.kind.is_none() {
-            if existed && !command.starts_with("rename") {
+            if existed && !is_move {
                 record(b'g', "del");
             }
         } else if after.deadline.is_some() {
@@ -237,8 +268,8 @@ pub(crate) fn with_notifications<'k>(
     Ok(())
 }
 
-/// A transaction's `(key, event)` pairs, and the keys that it wrote.
-type CommittedEvents = (Vec<(Vec<u8>, Event)>, Names);
+/// A transaction's events, and the store keys that it wrote.
+type CommittedEvents = (Vec<(Database, Vec<u8>, Event)>, Names);
 
 impl Events {
     /// Returns `true` if a notifier is running.
@@ -257,21 +288,21 @@ impl Events {
         if published.len() >= MAX_PENDING_KEYS {
             published.clear();
         }
-        for name in written.iter() {
-            let published = published.entry(name.to_vec()).or_insert((0, now));
+        for key in written.iter() {
+            let published = published.entry(key.to_vec()).or_insert((0, now));
             *published = (published.0 + 1, now);
         }
         drop(published);
-        for (name, event) in &events {
-            publish_event(channels, enabled, name, *event);
+        for (database, name, event) in &events {
+            publish_event(channels, enabled, *database, name, *event);
         }
     }
 
-    /// Subtracts `changes` from the published changes recorded for `name`. Returns `true` if some
+    /// Subtracts `changes` from the published changes recorded for `key`. Returns `true` if some
     /// of the changes have not been published, or if the record is stale.
-    fn has_unpublished(&self, name: &[u8], changes: u64) -> bool {
+    fn has_unpublished(&self, key: &[u8], changes: u64) -> bool {
         let mut all = self.published.lock();
-        let Some((published, at)) = all.get_mut(name) else {
+        let Some((published, at)) = all.get_mut(key) else {
             return true;
         };
         let is_stale = at.elapsed() > MAX_REPORT_DELAY;
@@ -279,22 +310,28 @@ impl Events {
         let has_unpublished = is_stale || changes > *published;
         *published = left;
         if left == 0 || is_stale {
-            all.remove(name);
+            all.remove(key);
         }
         has_unpublished
     }
 }
 
-fn publish_event(channels: &Channels, enabled: EventKinds, name: &[u8], (letter, event): Event) {
+fn publish_event(
+    channels: &Channels,
+    enabled: EventKinds,
+    database: Database,
+    name: &[u8],
+    (letter, event): Event,
+) {
     if !enabled.has(letter) {
         return;
     }
     if enabled.has(b'K') {
-        let channel = [b"__keyspace@0__:", name].concat();
+        let channel = [format!("__keyspace@{database}__:").as_bytes(), name].concat();
         channels.deliver(&channel, event.as_bytes());
     }
     if enabled.has(b'E') {
-        let channel = format!("__keyevent@0__:{event}");
+        let channel = format!("__keyevent@{database}__:{event}");
         channels.deliver(channel.as_bytes(), name);
     }
 }
@@ -343,11 +380,15 @@ impl Notifier {
                 continue;
             };
             for (key, changes) in keys {
-                if let Some(name) = name_of_key(&key)
-                    && self.events.has_unpublished(name, changes)
+                // Only the previous snapshot has the name of a long key that was deleted.
+                if is_client_key(&key)
+                    && self.events.has_unpublished(&key, changes)
                     && let Some(event) = self.event(&key, &now)
+                    && let Some((database, name)) = [&now, &self.previous]
+                        .into_iter()
+                        .find_map(|view| name_of_key(view.values(0), &key))
                 {
-                    publish_event(&self.channels, self.enabled, name, event);
+                    publish_event(&self.channels, self.enabled, database, name, event);
                 }
             }
             self.previous = now;
@@ -358,7 +399,11 @@ impl Notifier {
     /// `now`.
     fn event(&mut self, key: &Name, now: &View) -> Option<Event> {
         let (wall, key_bytes) = (wall(), key.as_bytes());
-        if let Some(kind) = now.values(wall).shapes(key_bytes).next().map(name_of) {
+        let stored = Stored::at(now.values(wall), key_bytes);
+        if let Some(kind) = stored
+            .and_then(|stored| stored.shapes().next())
+            .map(name_of)
+        {
             self.expired.remove(key);
             // The store may report a change that happened before the notifier started.
             let state = |view: &View| state(view.values(wall), key_bytes);
@@ -369,7 +414,7 @@ impl Notifier {
             return entry.map(|(_, letter, event)| (*letter, *event));
         }
         // Read at time 0 to include keys that have expired but are not yet deleted.
-        let previous = self.previous.values(0).key(key_bytes)?;
+        let previous = Stored::at(self.previous.values(0), key_bytes)?;
         previous.shapes().next()?;
         match previous.deadline().filter(|at| *at <= wall) {
             None => Some((b'g', "del")),

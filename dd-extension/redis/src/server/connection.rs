@@ -3,11 +3,11 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use dd_gossip::Database;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -277,7 +277,7 @@ async fn finish(
             Ok(()) => reply.ok(),
             Err(error) => reply.error(&ErrorReply::new(format!("ERR {error}"))),
         },
-        Next::Flush => match delete_all(session).await {
+        Next::Flush(only) => match flush(session, only).await {
             Ok(()) => reply.ok(),
             Err(error) => reply.error(&error),
         },
@@ -396,28 +396,40 @@ async fn confirmed(session: &Session, nodes: usize, millis: u64) -> usize {
     }
 }
 
-/// Deletes all keys in batches, yielding between batches so that other clients can make progress.
-async fn delete_all(session: &Session) -> Result<(), ErrorReply> {
+/// Deletes the keys of the database `only`, or of all databases if it is `None`.
+async fn flush(session: &Session, only: Option<Database>) -> Result<(), ErrorReply> {
     session.shared.check_ready()?;
+    for database in Database::all() {
+        if only.is_none_or(|only| only == database) {
+            delete_all(session, database).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Deletes the keys of `database` in batches, yielding between batches so that other clients can
+/// make progress.
+async fn delete_all(session: &Session, database: Database) -> Result<(), ErrorReply> {
     let store = session.shared.store.by_bytes();
     let mut last: Option<Vec<u8>> = None;
     loop {
         // Drop the view before deleting, or copy-on-write would clone every tree node that we
         // touch.
-        let names: Vec<Vec<u8>> = {
+        let keys: Vec<Vec<u8>> = {
             let view = store.view();
-            let from = last.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-            let names = session.reader(&view).stored_names(from);
-            names.take(FLUSH_BATCH_SIZE).map(<[u8]>::to_vec).collect()
+            let keys = session
+                .reader(&view)
+                .of(database)
+                .stored_keys(last.as_deref());
+            keys.take(FLUSH_BATCH_SIZE).map(<[u8]>::to_vec).collect()
         };
-        let batch: Vec<&[u8]> = names.iter().map(Vec::as_slice).collect();
-        if batch.is_empty() {
+        if keys.is_empty() {
             return Ok(());
         }
         let permit = store.write_permit().await;
-        session.flush(&batch)?;
+        session.flush(&keys)?;
         drop(permit);
-        last = names.into_iter().next_back();
+        last = keys.into_iter().next_back();
         wait_for_room(session).await;
         tokio::task::yield_now().await;
     }

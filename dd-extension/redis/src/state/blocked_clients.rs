@@ -4,10 +4,12 @@
 use std::sync::Arc;
 
 use crdt_core::Seqs;
+use dd_gossip::Database;
 
 use crate::commands::pops::{BlockingOp, BlockingRequest, NON_BLOCKING, Source};
 use crate::commands::reading::StreamRead;
 use crate::keyspace::cursors::Cursors;
+use crate::keyspace::names::key_of;
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::state::session::Session;
@@ -65,7 +67,7 @@ impl Shared {
     /// Tries to complete the blocked request of `client` from the key `name`. Returns `None` if the
     /// client has to keep waiting.
     fn try_serve(&self, client: &Client, name: &[u8]) -> Option<Reply> {
-        let request = &client.request;
+        let (database, request) = (client.database, &client.request);
         let mut reply = Reply::within(&self.memory, client.protocol);
         if request.source() == Source::Stream {
             // Entries may be held back by a gap in the causal context. The gap can close without
@@ -76,16 +78,16 @@ impl Shared {
                 .iter()
                 .any(|(_, seen)| seen.prefix() < Seqs::max(seen))
             {
-                self.wait_queue.retry_later(name);
+                self.wait_queue.retry_later(&key_of(database, name));
             }
         }
         // Blocking commands never scan, so any client's cursors will do.
         let cursors = self.scans.of_client(0);
         let taken = match &request.op {
             BlockingOp::Entries(reading) => {
-                self.read_streams(&cursors, reading, &request.names, &mut reply)
+                self.read_streams(database, &cursors, reading, &request.names, &mut reply)
             }
-            op => self.write(&cursors, request.is_atomic(), |w| {
+            op => self.write(database, &cursors, request.is_atomic(), |w| {
                 let exists = op.finds(w.read(), name) == Ok(true);
                 let is_served = exists && op.run(w, name, &mut reply)?;
                 reply.take_refusal()?;
@@ -111,15 +113,16 @@ impl Shared {
     /// available.
     fn take(
         &self,
+        database: Database,
         cursors: &Cursors,
         request: &BlockingRequest,
         reply: &mut Reply,
     ) -> Result<bool, ErrorReply> {
         match &request.op {
             BlockingOp::Entries(reading) => {
-                self.read_streams(cursors, reading, &request.names, reply)
+                self.read_streams(database, cursors, reading, &request.names, reply)
             }
-            _ => self.write(cursors, request.is_atomic(), |w| {
+            _ => self.write(database, cursors, request.is_atomic(), |w| {
                 let found = request.take(w, reply);
                 reply.take_refusal()?;
                 found
@@ -131,17 +134,18 @@ impl Shared {
     /// also works on a read replica.
     fn read_streams(
         &self,
+        database: Database,
         cursors: &Cursors,
         reading: &StreamRead,
         names: &[Vec<u8>],
         reply: &mut Reply,
     ) -> Result<bool, ErrorReply> {
         if reading.is_read_only() {
-            let found = reading.read(self.reader(&self.view(), cursors), names, reply);
+            let found = reading.read(self.reader(&self.view(), database, cursors), names, reply);
             reply.take_refusal()?;
             found
         } else {
-            self.write(cursors, false, |w| {
+            self.write(database, cursors, false, |w| {
                 let found = reading.take(w, names, reply);
                 reply.take_refusal()?;
                 found
@@ -169,7 +173,7 @@ impl Session {
             )?;
         }
         let take_now = |request: &BlockingRequest, reply: &mut Reply| {
-            shared.take(&self.cursors, request, reply)
+            shared.take(self.database, &self.cursors, request, reply)
         };
         if request.timeout == NON_BLOCKING {
             if !take_now(&request, reply)? {
@@ -179,6 +183,13 @@ impl Session {
         }
         let take = |client: &Client, name: &[u8]| shared.try_serve(client, name);
         let wait_queue = &shared.wait_queue;
-        wait_queue.serve_or_enqueue(self.client.id, request, reply, take_now, take)
+        wait_queue.serve_or_enqueue(
+            self.client.id,
+            self.database,
+            request,
+            reply,
+            take_now,
+            take,
+        )
     }
 }

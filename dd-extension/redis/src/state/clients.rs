@@ -75,6 +75,7 @@ pub(crate) struct ClientInfo {
     /// The number of queued commands, if the client is inside `MULTI`.
     pub(crate) queued: Option<usize>,
     pub(crate) protocol: u8,
+    pub(crate) database: u8,
 }
 
 impl Default for Clients {
@@ -206,6 +207,7 @@ impl Client {
                 patterns: 0,
                 queued: None,
                 protocol: 2,
+                database: 0,
             }),
             buffers: Arc::default(),
             password: Mutex::default(),
@@ -279,13 +281,14 @@ impl std::fmt::Display for Client {
         };
         write!(
             f,
-            "id={} addr={} laddr={} name={} age={} idle={} flags={flags} db=0 sub={} psub={} multi={} omem={} tot-mem={} cmd={} user=default redir=-1 resp={} lib-name={} lib-ver={}",
+            "id={} addr={} laddr={} name={} age={} idle={} flags={flags} db={} sub={} psub={} multi={} omem={} tot-mem={} cmd={} user=default redir=-1 resp={} lib-name={} lib-ver={}",
             self.id,
             address(self.addresses.map(|both| both.0)),
             address(self.addresses.map(|both| both.1)),
             info.name,
             self.age().as_secs(),
             info.last.elapsed().as_secs(),
+            info.database,
             info.channels,
             info.patterns,
             info.queued.map_or(-1, |queued| queued as i64),

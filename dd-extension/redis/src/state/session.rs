@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dd_gossip::View;
+use dd_gossip::{Database, View};
 use tokio::time::Instant;
 
 use crate::commands::reading::StreamPositions;
@@ -26,6 +26,8 @@ pub(crate) struct Session {
     pub(crate) client: Arc<Client>,
     /// Whether the client has authenticated, or does not need to.
     pub(crate) is_authenticated: bool,
+    /// The database chosen with `SELECT`.
+    pub(crate) database: Database,
     pub(crate) queue: Option<Queue>,
     pub(crate) watched: Watched,
     pub(crate) subscriber: Option<Subscriber>,
@@ -66,6 +68,7 @@ impl Session {
             cursors: shared.scans.of_client(client.id),
             shared,
             client,
+            database: Database::ZERO,
             queue: None,
             watched: Watched::default(),
             subscriber: None,
@@ -96,6 +99,7 @@ impl Session {
             "" => "NULL",
             name => name,
         };
+        info.database = self.database.index();
         info.last = Instant::now();
     }
 
@@ -112,7 +116,7 @@ impl Session {
     }
 
     pub(crate) fn reader<'a>(&'a self, view: &'a View) -> Reader<'a> {
-        self.shared.reader(view, &self.cursors)
+        self.shared.reader(view, self.database, &self.cursors)
     }
 
     /// Returns `true` if the connection is in subscriber mode, meaning that it uses RESP2 and has

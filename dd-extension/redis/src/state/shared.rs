@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use dd_gossip::View;
+use dd_gossip::{Database, View};
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
@@ -134,11 +134,17 @@ impl Shared {
         self.store.by_bytes().view()
     }
 
-    /// Returns a reader for the keys in `view`.
-    pub(crate) fn reader<'a>(&'a self, view: &'a View, cursors: &'a Cursors) -> Reader<'a> {
+    /// Returns a reader for the keys of `database` in `view`.
+    pub(crate) fn reader<'a>(
+        &'a self,
+        view: &'a View,
+        database: Database,
+        cursors: &'a Cursors,
+    ) -> Reader<'a> {
         let wall = wall();
         Reader {
             values: view.values(wall),
+            database,
             context: view.context(),
             stalled: &self.stalled,
             indexes: &self.indexes,
@@ -149,12 +155,13 @@ impl Shared {
         }
     }
 
-    /// Runs `write` in a transaction, and notifies local clients if it succeeds.
+    /// Runs `write` in a transaction on `database`, and notifies local clients if it succeeds.
     ///
     /// If `is_atomic` is set, other nodes see the writes atomically, unless the transaction
     /// touches too many keys.
     pub(crate) fn write<R>(
         &self,
+        database: Database,
         cursors: &Cursors,
         is_atomic: bool,
         write: impl FnOnce(&mut Writer<'_, '_>) -> Result<R, ErrorReply>,
@@ -178,6 +185,7 @@ impl Shared {
             write(&mut Writer {
                 budget: &budget,
                 tx: writing.transaction,
+                database,
                 stalled: &self.stalled,
                 indexes: &self.indexes,
                 cursors,

@@ -10,7 +10,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use dd_gossip::Changed;
+use dd_gossip::{Changed, Database};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::{Notify, oneshot};
@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::commands::pops::{BlockingRequest, Source};
 use crate::keyspace::effects::Names;
-use crate::keyspace::{key_of, name_of_key};
+use crate::keyspace::names::key_of;
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::{Protocol, Reply};
 use crate::protocol::requests::Requests;
@@ -35,7 +35,7 @@ pub(crate) struct WaitQueue {
     queue: Mutex<Queue>,
     /// The number of clients in `queue`.
     clients: AtomicUsize,
-    /// Keys that may have data for a blocked client. No other lock is taken while this one is held.
+    /// Store keys that may have data for a blocked client. No other lock is taken while this one is held.
     ready: Mutex<Names>,
     /// Streams to check again shortly, because their readers may be waiting for a gap in the causal
     /// context to close.
@@ -49,7 +49,8 @@ pub(crate) struct WaitQueue {
 struct Queue {
     /// The blocked clients by ticket number, which increases in arrival order.
     clients: BTreeMap<u64, Client>,
-    by_name: HashMap<Vec<u8>, BTreeSet<(Source, u64)>>,
+    /// The tickets of the clients that are blocked on each store key.
+    by_key: HashMap<Vec<u8>, BTreeSet<(Source, u64)>>,
     last_ticket: u64,
     /// The total number of keys in all requests.
     names: usize,
@@ -58,7 +59,10 @@ struct Queue {
 /// A blocked client.
 pub(crate) struct Client {
     id: u64,
+    pub(crate) database: Database,
     pub(crate) request: BlockingRequest,
+    /// The store key of each name in `request`, with the name's index.
+    keys: BTreeMap<Vec<u8>, usize>,
     pub(crate) protocol: Protocol,
     reply: oneshot::Sender<Reply>,
 }
@@ -92,13 +96,13 @@ impl WaitQueue {
     pub(crate) fn mark_ready(&self, ready_keys: &Names) {
         if !ready_keys.is_empty() {
             let mut ready = self.ready.lock();
-            ready_keys.iter().for_each(|name| ready.insert(name));
+            ready_keys.iter().for_each(|key| ready.insert(key));
         }
     }
 
-    /// Schedules another check of the stream `name`, even if the key does not change.
-    pub(crate) fn retry_later(&self, name: &[u8]) {
-        self.retry.lock().insert(name);
+    /// Schedules another check of the stream at the store key `key`, even if it does not change.
+    pub(crate) fn retry_later(&self, key: &[u8]) {
+        self.retry.lock().insert(key);
         self.has_retry.notify_one();
     }
 
@@ -117,11 +121,8 @@ impl WaitQueue {
         let changed = self.changes.take();
         let mut ready = self.ready.lock();
         match changed {
-            Changed::All => queue.by_name.keys().for_each(|name| ready.insert(name)),
-            Changed::Keys(keys) => {
-                let names = keys.keys().filter_map(|key| name_of_key(key));
-                names.for_each(|name| ready.insert(name));
-            }
+            Changed::All => queue.by_key.keys().for_each(|key| ready.insert(key)),
+            Changed::Keys(keys) => keys.keys().for_each(|key| ready.insert(key)),
         }
     }
 
@@ -130,8 +131,8 @@ impl WaitQueue {
         self.changes.wait().await
     }
 
-    /// Serves the clients that are blocked on ready keys. `take` runs a client's request on a key,
-    /// and returns the reply if there was data.
+    /// Serves the clients that are blocked on ready keys. `take` runs a client's request on one of
+    /// its names, and returns the reply if there was data.
     pub(crate) fn serve(&self, take: impl Fn(&Client, &[u8]) -> Option<Reply>) {
         self.serve_queue(&mut self.queue.lock(), &take);
     }
@@ -147,35 +148,36 @@ impl WaitQueue {
     fn serve_queue(&self, queue: &mut Queue, take: &impl Fn(&Client, &[u8]) -> Option<Reply>) {
         self.mark_changed_ready(queue);
         // Serving a move can make its destination ready, so loop until no ready keys are left.
-        while let Some(name) = { self.ready.lock().pop_first() } {
+        while let Some(key) = { self.ready.lock().pop_first() } {
             for source in [Source::List, Source::SortedSet] {
                 loop {
-                    let first = queue.blocked_on(&name, source).next();
-                    if !first.is_some_and(|first| self.serve_one(queue, first, &name, take)) {
+                    let first = queue.blocked_on(&key, source).next();
+                    if !first.is_some_and(|first| self.serve_one(queue, first, &key, take)) {
                         break;
                     }
                 }
             }
             // Try every stream reader, since each may want different entries and reading does not
             // remove them.
-            let readers: Vec<u64> = queue.blocked_on(&name, Source::Stream).collect();
+            let readers: Vec<u64> = queue.blocked_on(&key, Source::Stream).collect();
             for ticket in readers {
-                self.serve_one(queue, ticket, &name, take);
+                self.serve_one(queue, ticket, &key, take);
             }
         }
     }
 
-    /// Tries to serve the client with `ticket` from the key `name`. Returns `false` if there is no
-    /// data for that client.
+    /// Tries to serve the client with `ticket` from the store key `key`. Returns `false` if there
+    /// is no data for that client.
     fn serve_one(
         &self,
         queue: &mut Queue,
         ticket: u64,
-        name: &[u8],
+        key: &[u8],
         take: &impl Fn(&Client, &[u8]) -> Option<Reply>,
     ) -> bool {
         let client = queue.clients.get(&ticket);
-        let reply = client.and_then(|client| take(client, name));
+        let reply =
+            client.and_then(|client| take(client, &client.request.names[*client.keys.get(key)?]));
         let Some((reply, client)) =
             reply.and_then(|reply| Some((reply, self.dequeue(queue, ticket)?)))
         else {
@@ -219,14 +221,14 @@ impl WaitQueue {
         let client = queue.clients.remove(&ticket)?;
         self.clients.fetch_sub(1, Ordering::Relaxed);
         queue.names -= client.request.names.len();
-        for name in &client.request.names {
-            let Some(clients) = queue.by_name.get_mut(name) else {
+        for key in client.keys.keys() {
+            let Some(clients) = queue.by_key.get_mut(key) else {
                 continue;
             };
             clients.remove(&(client.request.source(), ticket));
             if clients.is_empty() {
-                queue.by_name.remove(name);
-                self.changes.remove(&key_of(name));
+                queue.by_key.remove(key);
+                self.changes.remove(key);
             }
         }
         Some(client)
@@ -240,6 +242,7 @@ impl WaitQueue {
     pub(crate) fn serve_or_enqueue(
         self: &Arc<Self>,
         id: u64,
+        database: Database,
         request: BlockingRequest,
         reply: &mut Reply,
         take_now: impl FnOnce(&BlockingRequest, &mut Reply) -> Result<bool, ErrorReply>,
@@ -258,22 +261,29 @@ impl WaitQueue {
         queue.last_ticket += 1;
         let ticket = queue.last_ticket;
         queue.names += request.names.len();
-        for name in &request.names {
-            let clients = queue.by_name.entry(name.clone()).or_default();
+        let keys = request
+            .names
+            .iter()
+            .map(|name| key_of(database, name).into_owned());
+        let keys: Vec<Vec<u8>> = keys.collect();
+        for key in &keys {
+            let clients = queue.by_key.entry(key.clone()).or_default();
             if clients.is_empty() {
-                self.changes.add(&key_of(name));
+                self.changes.add(key);
             }
             clients.insert((request.source(), ticket));
         }
         let mut ready = self.ready.lock();
-        request.names.iter().for_each(|name| ready.insert(name));
+        keys.iter().for_each(|key| ready.insert(key));
         drop(ready);
         let (sender, receiver) = oneshot::channel();
         let timeout = request.timeout;
         let until = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
         let client = Client {
             id,
+            database,
             request,
+            keys: keys.into_iter().zip(0..).collect(),
             protocol: reply.protocol,
             reply: sender,
         };
@@ -292,9 +302,9 @@ impl WaitQueue {
 }
 
 impl Queue {
-    /// Returns the clients blocked on the key `name` with type `source`, in arrival order.
-    fn blocked_on(&self, name: &[u8], source: Source) -> impl Iterator<Item = u64> {
-        let clients = self.by_name.get(name).into_iter();
+    /// Returns the clients blocked on `key` with type `source`, in arrival order.
+    fn blocked_on(&self, key: &[u8], source: Source) -> impl Iterator<Item = u64> {
+        let clients = self.by_key.get(key).into_iter();
         let of_source = clients.flat_map(move |all| all.range((source, 0)..=(source, u64::MAX)));
         of_source.map(|(_, ticket)| *ticket)
     }

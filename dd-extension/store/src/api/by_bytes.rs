@@ -30,7 +30,9 @@ use crdt_core::{Context, Name, Shape};
 use dd_gossip::{Changed, Member, MemberState, Replica, Transaction, UpdateError, View};
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, TryLockError};
 
-pub use dd_gossip::{Budget, MAX_UNITS, Supply, is_budget_counter, is_budget_key};
+pub use dd_gossip::{
+    Budget, Database, KeyForm, MAX_UNITS, Supply, is_budget_counter, is_budget_key,
+};
 
 use crate::StoreError;
 use crate::api::Store;
@@ -428,6 +430,16 @@ impl ByteStore {
     /// Returns the number of keys that have an expiry time.
     pub fn ending_keys(&self) -> usize {
         self.0.inner.replica.read().expiring_key_count()
+    }
+
+    /// Returns the number of keys that have an expiry time in each database. Keys without a
+    /// database's prefix count towards database 0.
+    pub fn expiring_keys_by_database(&self) -> Vec<usize> {
+        let replica = self.0.inner.replica.read();
+        let counts = Database::all().map(|database| replica.expiring_key_count_in(database));
+        let mut counts: Vec<usize> = counts.collect();
+        counts[0] += replica.expiring_key_count() - counts.iter().sum::<usize>();
+        counts
     }
 
     /// Publishes `number` in the status and metrics until the caller drops it.

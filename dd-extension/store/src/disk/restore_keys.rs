@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use crdt_core::Name;
-use dd_gossip::{NodeId, Restored, Time, UpdateError, is_reserved};
+use dd_gossip::{NodeId, Restored, Time, UpdateError, Values, is_reserved};
 
 use crate::api::Store;
 use crate::data_dir::history::Past;
@@ -103,7 +103,7 @@ impl Store {
         source: impl Into<RestoreSource>,
         prefix: &str,
     ) -> Result<Vec<String>, RestoreKeysError> {
-        self.restore_prefix(&source.into(), prefix, true)
+        self.restore_prefix(source.into(), prefix, false)
     }
 
     /// Like [`restore_keys`](Self::restore_keys), but for a single key. Returns whether it changed.
@@ -143,7 +143,35 @@ impl Store {
         source: impl Into<RestoreSource>,
         prefix: &str,
     ) -> Result<Vec<String>, RestoreKeysError> {
-        self.restore_prefix(&source.into(), prefix, false)
+        self.restore_prefix(source.into(), prefix, true)
+    }
+
+    /// Like [`restore_keys`](Self::restore_keys), or [`keys_to_restore`](Self::keys_to_restore) in
+    /// a `dry_run`, for the keys that `is_selected` accepts given the earlier values. Each such key
+    /// must start with one of `prefixes`.
+    #[doc(hidden)]
+    pub fn restore_selected(
+        &self,
+        source: impl Into<RestoreSource>,
+        prefixes: &[Vec<u8>],
+        dry_run: bool,
+        is_selected: impl Fn(Values<'_>, &[u8]) -> bool,
+    ) -> Result<Vec<String>, RestoreKeysError> {
+        self.check_caught_up()?;
+        let mut slices = source.into().open(self)?;
+        let (changes, removes, mut done) = (!dry_run, false, Vec::new());
+        let task = RestoreMode { changes, removes };
+        for range in slices.ranges() {
+            if !prefixes.iter().any(|prefix| range.overlaps_prefix(prefix)) {
+                continue;
+            }
+            let restored = slices.load(&range)?;
+            let values = self.inner.replica.read().former_values(&restored, wall());
+            let keys = values.keys_while(Bound::Included(range.start()), |key| range.contains(key));
+            let keys = keys.filter(|key| is_selected(values, key));
+            done.extend(self.restore_in_batches(&restored, keys, task)?);
+        }
+        Ok(done)
     }
 
     /// Undoes the writes that `node` made after `since`, on all nodes.
@@ -206,26 +234,14 @@ impl Store {
 
     fn restore_prefix(
         &self,
-        source: &RestoreSource,
+        source: RestoreSource,
         prefix: &str,
-        changes: bool,
+        dry_run: bool,
     ) -> Result<Vec<String>, RestoreKeysError> {
-        self.check_caught_up()?;
-        let mut slices = source.open(self)?;
-        let prefix = &*key_of_text(prefix);
-        let (removes, mut done) = (false, Vec::new());
-        let task = RestoreMode { changes, removes };
-        for range in slices.ranges() {
-            if !range.overlaps_prefix(prefix) {
-                continue;
-            }
-            let restored = slices.load(&range)?;
-            let values = self.inner.replica.read().former_values(&restored, wall());
-            let keys = values.keys(Bound::Included(prefix.max(range.start())));
-            let keys = keys.take_while(|key| key.starts_with(prefix) && range.contains(key));
-            done.extend(self.restore_in_batches(&restored, keys, task)?);
-        }
-        Ok(done)
+        let prefixes = [key_of_text(prefix).into_owned()];
+        self.restore_selected(source, &prefixes, dry_run, |_, key| {
+            key.starts_with(&prefixes[0])
+        })
     }
 
     fn revert_node(

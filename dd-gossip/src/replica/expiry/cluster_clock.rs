@@ -92,7 +92,7 @@ impl ClusterClock {
         ReadTime {
             wall: self.offset.to_cluster_time(wall).max(1),
             clock: self.offset,
-            hidden: 0,
+            ..ReadTime::default()
         }
     }
 

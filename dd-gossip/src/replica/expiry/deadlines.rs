@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crdt_core::Name;
 
+use crate::keyspace::databases::{Database, DatabaseCounts};
 use crate::keyspace::expiry_record::{NEVER, expiry_of, has_value};
 use crate::keyspace::key_names::DEADLINES;
 use crate::keyspace::key_space::KeySpace;
@@ -35,6 +36,10 @@ pub(crate) struct Deadlines {
     waiting: ByTime,
     /// Number of keys that have an expiry record but no visible value.
     hidden: usize,
+    /// The part of `hidden` that is under each database's prefixes.
+    hidden_by_database: DatabaseCounts,
+    /// Number of keys in `by_deadline` under each database's prefixes.
+    expiring_by_database: DatabaseCounts,
     /// Whether any key in the store has ever had a deadline.
     is_used: bool,
     local: LocalDeadlines,
@@ -78,6 +83,12 @@ impl Deadlines {
     /// Returns the number of visible keys that have a deadline.
     pub(crate) fn expiring_count(&self) -> usize {
         self.by_deadline.len()
+    }
+
+    /// Like [`expiring_count`](Self::expiring_count), for the keys under the prefixes of
+    /// `database`.
+    pub(crate) fn expiring_count_in(&self, database: Database) -> usize {
+        self.expiring_by_database.get(database)
     }
 
     /// Returns the keys with data to delete, ordered by the time of their last change.
@@ -146,8 +157,11 @@ impl Deadlines {
             self.heap_bytes -= index_bytes::<ExpiryRecord>(key);
             if !is_visible {
                 self.hidden -= 1;
+                self.hidden_by_database.add(key, -1);
                 self.hidden_bytes -= index_bytes::<ExpiryRecord>(key);
             }
+            self.expiring_by_database
+                .add(key, -i32::from(since.is_none()));
             match since {
                 None => self.by_deadline.remove(&(at, key.clone())),
                 Some(since) => self.waiting.remove(&(since, key.clone())),
@@ -160,9 +174,11 @@ impl Deadlines {
         self.heap_bytes += index_bytes::<ExpiryRecord>(key);
         if !is_visible {
             self.hidden += 1;
+            self.hidden_by_database.add(key, 1);
             self.hidden_bytes += index_bytes::<ExpiryRecord>(key);
         }
         let ends = is_visible && at < NEVER;
+        self.expiring_by_database.add(key, i32::from(ends));
         let since = (!ends).then_some(now);
         match since {
             None => self.by_deadline.insert((at, key.clone())),
@@ -187,6 +203,7 @@ impl Deadlines {
         let read_time = clock.read_time(wall);
         ReadTime {
             hidden,
+            hidden_by_database: self.hidden_by_database,
             ..read_time
         }
     }
@@ -247,6 +264,7 @@ impl Deadlines {
             knows_time: clock.knows_time(now, peers),
             clock: clock.offset(),
             hidden: self.hidden,
+            hidden_by_database: self.hidden_by_database,
             is_used: self.is_used,
             any_member_absent: self.is_used && peers.any_member_absent(),
         }

@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 
 use crdt_core::{Name, PnCounter, Shape, holds};
 
+use crate::keyspace::databases::Database;
 use crate::replica::Replica;
 use crate::time::Time;
 
@@ -33,9 +34,10 @@ pub(crate) struct Evictable {
 }
 
 impl Evictable {
-    /// Returns whether `key` is under one of the prefixes. Keys that start with the byte 0 or 1
-    /// belong to the store and its servers.
+    /// Returns whether `key` is under one of the prefixes, which apply within every database.
+    /// Other keys that start with the byte 0 or 1 belong to the store and its servers.
     pub(super) fn covers(&self, key: &[u8]) -> bool {
+        let key = Database::split(key).map_or(key, |(.., name)| name);
         let mut prefixes = self.prefixes.iter();
         prefixes.any(|prefix| key.starts_with(prefix)) && key.first() > Some(&1)
     }

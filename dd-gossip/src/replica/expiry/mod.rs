@@ -43,6 +43,7 @@ pub(super) mod pressure;
 
 use crdt_core::{Name, Timestamp, holds};
 
+use crate::keyspace::databases::Database;
 use crate::keyspace::expiry_record::correct_expiry;
 use crate::keyspace::key_names::{DEADLINE, IDLE};
 use crate::keyspace::values::ReadTime;
@@ -58,6 +59,12 @@ impl Replica {
     /// Returns the number of visible keys that have a deadline.
     pub fn expiring_key_count(&self) -> usize {
         self.deadlines.expiring_count()
+    }
+
+    /// Returns the number of visible keys with a deadline under the [prefixes](Database::prefix) of
+    /// `database`.
+    pub fn expiring_key_count_in(&self, database: Database) -> usize {
+        self.deadlines.expiring_count_in(database)
     }
 
     /// Returns the keys whose expired values or obsolete expiry records await deletion. The expired

@@ -11,8 +11,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crdt_core::kernel::{self, NodeRef, Savepoint};
-use crdt_core::{Crdt, Name, Shape, Timestamp, holds};
+use crdt_core::{Crdt, Name, OrMap, Shape, Timestamp, holds};
 
+use crate::keyspace::databases::{DatabaseCounts, remove_subtree};
 use crate::keyspace::expiry_record::{
     ClockOffset, DELETED_BY_PEER, NEVER, expiry_of, has_value, remove_values, rewrite_expiry,
     write_expiry,
@@ -47,6 +48,8 @@ pub(crate) struct ExpiryContext {
     pub(crate) clock: ClockOffset,
     /// Number of keys with no visible value.
     pub(crate) hidden: usize,
+    /// The part of `hidden` that is under each database's prefixes.
+    pub(crate) hidden_by_database: DatabaseCounts,
     /// Whether any key in the store has ever had a deadline.
     pub(crate) is_used: bool,
     /// Whether a member is absent.
@@ -107,11 +110,23 @@ impl Transaction<'_> {
     /// Returns an editor for the value of type `T` at `key`. An expired value starts out empty. If
     /// `key` is invalid, the whole transaction fails when its closure returns.
     pub fn edit<T: Crdt>(&mut self, key: &[u8]) -> T::Edit<'_> {
+        self.begin_edit(key);
+        T::edit(self.inner.at_path(self.bookkeeping.paths.of::<T>(key)))
+    }
+
+    /// Like [`edit`](Self::edit), for the value of `entry` in the `OrMap<Vec<u8>, T>` at `key`.
+    pub fn edit_entry<T: Crdt>(&mut self, key: &[u8], entry: &[u8]) -> T::Edit<'_> {
+        self.begin_edit(key);
+        let shape = Shape::of::<OrMap<Vec<u8>, T>>().into_name();
+        T::edit(self.inner.at(&[Name::new(key), shape, Name::new(entry)]))
+    }
+
+    #[inline]
+    fn begin_edit(&mut self, key: &[u8]) {
         self.finish_edit(None);
         if self.check(key) && self.bookkeeping.expiry.is_some_and(|expiry| expiry.is_used) {
             self.open(key);
         }
-        T::edit(self.inner.at_path(self.bookkeeping.paths.of::<T>(key)))
     }
 
     /// Returns the value of type `T` at `key`, including this transaction's writes. An expired
@@ -149,6 +164,7 @@ impl Transaction<'_> {
             wall: expiry.wall.max(1),
             clock: expiry.clock,
             hidden: expiry.hidden,
+            hidden_by_database: expiry.hidden_by_database,
         });
         let values = Values::new(self.inner.node(&[]), read_time.unwrap_or_default());
         values.with_touched(&self.bookkeeping.touched)
@@ -338,7 +354,8 @@ impl Transaction<'_> {
             self.touch(key);
         }
         let (key, before) = (Name::new(key), self.inner.savepoint());
-        let is_cleared = !state.is_visible() && self.inner.at(std::slice::from_ref(&key)).remove();
+        let is_cleared =
+            !state.is_visible() && remove_subtree(&mut self.inner, std::slice::from_ref(&key));
         self.bookkeeping.open = Some(OpenEdit {
             key,
             is_visible: state.is_visible(),

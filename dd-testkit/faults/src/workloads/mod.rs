@@ -4,6 +4,7 @@ mod atomic;
 mod causal;
 mod collections;
 mod counters;
+mod databases;
 mod hyper_log_log;
 mod memory;
 mod memory_ceiling;
@@ -79,6 +80,7 @@ pub(crate) const WORKLOADS: &[(&str, Start)] = &[
     ("presence", |setup| {
         start(presence::Presence::default(), setup)
     }),
+    ("databases", |setup| start(databases::Databases, setup)),
 ];
 
 /// A use of the store, with the checks of what the manual promises for it. One client per node
