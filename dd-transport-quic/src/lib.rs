@@ -67,8 +67,8 @@ pub use dd_identity::{
     Authority, AuthorityError, BindError, CertificateFolder, CertificateFolderError,
     DEFAULT_TOKEN_VALIDITY, ENROLLED_VALIDITY, EnrolError, Enrolment, EnrolmentOptions, Identity,
     IdentityError, IdentityFolder, IssuedCertificate, JoinToken, MAX_ENROLMENT_CONNECTIONS,
-    MAX_ENROLMENTS_PER_SECOND, MAX_TOKEN_VALIDITY, MAX_USED_TOKENS, RenewError, TokenError,
-    TokenNames, TokenOptions,
+    MAX_ENROLMENTS_PER_SECOND, MAX_TOKEN_VALIDITY, MAX_USED_TOKENS, RenewError, SharedSecret,
+    TokenError, TokenNames, TokenOptions,
 };
 pub use endpoint::QuicTransport;
 pub use endpoint::credentials::Renewal;

@@ -111,6 +111,15 @@ pub enum IdentityError {
     /// The development secret is empty.
     #[error("the development secret is empty; use the same non-empty secret on all nodes")]
     EmptySecret,
+    /// A [`SharedSecret`](crate::SharedSecret) is too short.
+    #[error(
+        "a shared secret must have at least 32 characters; generate one with \
+         `openssl rand -hex 32`"
+    )]
+    ShortSecret,
+    /// A [`SharedSecret`](crate::SharedSecret) was given no secret, or more than two.
+    #[error("found {0} shared secrets; provide one, or two during a rotation")]
+    SecretCount(usize),
     /// A key or certificate could not be generated.
     #[error(transparent)]
     Authority(#[from] AuthorityError),

@@ -1,7 +1,8 @@
 //! Certificates for cluster nodes.
 //!
-//! An [`Authority`] issues the certificates. A node loads its [`Identity`] from PEM files, or
-//! obtains it from an [`Enrolment`] service with a [`JoinToken`].
+//! An [`Authority`] issues the certificates. A node loads its [`Identity`] from PEM files,
+//! obtains it from an [`Enrolment`] service with a [`JoinToken`], or derives it from a
+//! [`SharedSecret`].
 //!
 //! Each certificate identifies its node and cluster with the DNS name `<node>.<cluster>.dd`.
 //! `dd-transport-quic` uses them to authenticate peers, and re-exports everything from this crate
@@ -27,5 +28,6 @@ pub use identity::join_token::{
     DEFAULT_TOKEN_VALIDITY, JoinToken, MAX_TOKEN_VALIDITY, TokenError, TokenNames, TokenOptions,
 };
 pub use identity::peer_name::PeerName;
+pub use identity::shared_secret::SharedSecret;
 pub use identity::tls;
 pub use identity::trust::Trust;

@@ -40,7 +40,7 @@ use crate::endpoint::registry::Registry;
 use crate::endpoint::shared::Shared;
 use crate::{BindError, Identity, IdentityError, QuicConfig, Renewal};
 use dd_identity::network::CloseCode;
-use dd_identity::network::{Address, MAX_ADDRESSES, MAX_SEED_ADDRESSES};
+use dd_identity::network::{Address, MAX_SEED_ADDRESSES};
 use dd_identity::{PeerName, network};
 
 /// How long to let closed connections drain before releasing the address: a few round trips.
@@ -190,11 +190,12 @@ impl QuicTransport {
     /// cannot be resolved.
     ///
     /// If this node listens on all interfaces, peers can reach it at the returned address. Sends no
-    /// packets other than a DNS query.
+    /// packets other than a DNS query. If both IPv4 and IPv6 lead to `address`, returns the IPv4
+    /// address, which peers that listen on `0.0.0.0` can reach too.
     pub async fn source_towards(&self, address: &str) -> Option<IpAddr> {
         let address = Address::parse(address, self.loopback_only).ok()?;
-        let targets = address.resolve(self.local, MAX_ADDRESSES).await.ok()?;
-        targets.into_iter().find_map(seed::source_towards)
+        let targets = address.resolve(self.local, MAX_SEED_ADDRESSES).await.ok()?;
+        seed::preferred_source(targets)
     }
 }
 

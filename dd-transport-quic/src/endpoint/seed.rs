@@ -98,6 +98,12 @@ pub(crate) fn is_own(local: SocketAddr, target: SocketAddr) -> bool {
     local.ip().is_unspecified() && source_towards(target) == Some(target.ip())
 }
 
+/// Returns the source IP address for the first of `targets` that has a route, trying IPv4 first.
+pub(crate) fn preferred_source(mut targets: Vec<SocketAddr>) -> Option<std::net::IpAddr> {
+    targets.sort_by_key(SocketAddr::is_ipv6);
+    targets.into_iter().find_map(source_towards)
+}
+
 /// Returns the source IP address that the OS would use to reach `target`.
 pub(crate) fn source_towards(target: SocketAddr) -> Option<std::net::IpAddr> {
     let any: SocketAddr = if target.is_ipv4() {
@@ -113,6 +119,14 @@ pub(crate) fn source_towards(target: SocketAddr) -> Option<std::net::IpAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn ipv4_is_preferred_as_the_source_address() {
+        let [v6, v4]: [SocketAddr; 2] =
+            ["[::1]:7400", "127.0.0.1:7400"].map(|text| text.parse().unwrap());
+        assert_eq!(preferred_source(vec![v6, v4]), Some(v4.ip()));
+        assert_eq!(preferred_source(vec![v6]), Some(v6.ip()));
+    }
 
     #[test]
     fn recognises_the_local_address_in_all_its_forms() {

@@ -21,7 +21,7 @@ use crate::{AuthorityError, IssuedCertificate};
 /// Lifetime of an authority certificate: ten years.
 const AUTHORITY_VALIDITY: Duration = Duration::from_secs(3652 * DAY);
 /// Default lifetime of a node certificate: one year.
-const NODE_VALIDITY: Duration = Duration::from_secs(365 * DAY);
+pub(crate) const NODE_VALIDITY: Duration = Duration::from_secs(365 * DAY);
 /// Lifetime of an enrolment service's certificate, whose key never leaves the process.
 const SERVICE_VALIDITY: Duration = NODE_VALIDITY;
 /// How far certificates are backdated, to tolerate nodes with slow clocks.
@@ -295,12 +295,7 @@ impl Authority {
             node: node.clone(),
             cluster: self.cluster.clone(),
         };
-        let mut params = leaf_params(name.dns(), format!("dd node {node}"))?;
-        params.extended_key_usages = vec![
-            ExtendedKeyUsagePurpose::ServerAuth,
-            ExtendedKeyUsagePurpose::ClientAuth,
-        ];
-        self.sign(params, key, validity, now)
+        self.sign(node_params(&name)?, key, validity, now)
     }
 
     /// Checks that the authority is valid at `now`.
@@ -419,6 +414,16 @@ fn authority_cluster(read: &webpki::EndEntityCert<'_>) -> Result<ClusterId, Auth
     }
 }
 
+/// Returns the parameters of the certificate of the node `name`, without its dates.
+pub(crate) fn node_params(name: &PeerName) -> Result<CertificateParams, AuthorityError> {
+    let mut params = leaf_params(name.dns(), format!("dd node {}", name.node))?;
+    params.extended_key_usages = vec![
+        ExtendedKeyUsagePurpose::ServerAuth,
+        ExtendedKeyUsagePurpose::ClientAuth,
+    ];
+    Ok(params)
+}
+
 /// Returns the parameters common to all leaf certificates.
 fn leaf_params(name: String, subject: String) -> Result<CertificateParams, AuthorityError> {
     let mut params = CertificateParams::new(vec![name])?;
@@ -429,7 +434,7 @@ fn leaf_params(name: String, subject: String) -> Result<CertificateParams, Autho
     Ok(params)
 }
 
-fn set_validity(params: &mut CertificateParams, now: SystemTime, end: u64) {
+pub(crate) fn set_validity(params: &mut CertificateParams, now: SystemTime, end: u64) {
     let begin = seconds(now).saturating_sub(BACKDATE.as_secs());
     params.not_before = date_time_ymd(1970, 1, 1) + Duration::from_secs(begin);
     params.not_after = date_time_ymd(1970, 1, 1) + Duration::from_secs(end);

@@ -20,17 +20,22 @@ pub(crate) fn dev_authority(cluster: &ClusterId, secret: &str) -> Result<Authori
     if secret.is_empty() {
         return Err(IdentityError::EmptySecret);
     }
-    let mut pkcs8 = [0; 48];
-    pkcs8[..16].copy_from_slice(&PKCS8_ED25519);
+    let mut seed = [0; 32];
     let derived = hkdf::Salt::new(hkdf::HKDF_SHA256, SALT).extract(secret.as_bytes());
     derived
         .expand(&[cluster.as_str().as_bytes()], hkdf::HKDF_SHA256)
-        .and_then(|seed| seed.fill(&mut pkcs8[16..]))
+        .and_then(|expanded| expanded.fill(&mut seed))
         .map_err(|_| IdentityError::Key("failed to derive a key from the secret".to_owned()))?;
-    let pkcs8 = PrivatePkcs8KeyDer::from(&pkcs8[..]);
-    let key = KeyPair::from_pkcs8_der_and_sign_algo(&pkcs8, &PKCS_ED25519)
-        .map_err(AuthorityError::Generate)?;
-    Ok(Authority::from_fixed_key(cluster, key)?)
+    Ok(Authority::from_fixed_key(cluster, ed25519_key(&seed)?)?)
+}
+
+/// Returns the Ed25519 key pair with the private key `seed`.
+pub(crate) fn ed25519_key(seed: &[u8; 32]) -> Result<KeyPair, AuthorityError> {
+    let pkcs8 = PrivatePkcs8KeyDer::from([&PKCS8_ED25519[..], &seed[..]].concat());
+    Ok(KeyPair::from_pkcs8_der_and_sign_algo(
+        &pkcs8,
+        &PKCS_ED25519,
+    )?)
 }
 
 #[cfg(test)]

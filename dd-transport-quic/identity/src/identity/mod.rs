@@ -9,6 +9,7 @@ pub(crate) mod new_file;
 pub(crate) mod peer_name;
 pub(crate) mod pem;
 pub(crate) mod period;
+pub(crate) mod shared_secret;
 pub mod tls;
 pub(crate) mod trust;
 
@@ -150,7 +151,8 @@ impl Identity {
     /// * Anyone who can connect to a node can brute-force a weak secret offline, because the node's
     ///   certificate is signed with a key derived from it.
     ///
-    /// In production, use certificates from an [`Authority`](crate::Authority).
+    /// In production, use a [`SharedSecret`](crate::SharedSecret), or certificates from an
+    /// [`Authority`](crate::Authority).
     ///
     /// # Errors
     ///

@@ -92,7 +92,7 @@ fn alert(code: TransportErrorCode) -> Option<u8> {
 fn refused_by_peer(alert: u8) -> String {
     match alert {
         48 => "our certificate is not signed by an authority that the peer trusts; configure both \
-             nodes with the same authority (or the same development secret and cluster)"
+             nodes with the same authority (or the same secret and cluster name)"
             .to_owned(),
         45 => "our certificate, or the authority that issued it, has expired or isn't valid yet \
              according to the peer's clock; issue a new one from a valid authority, or correct \
@@ -106,8 +106,7 @@ fn refused_by_peer(alert: u8) -> String {
                from the cluster's CA"
             .to_owned(),
         51 => "our certificate's signature was rejected: the peer trusts another authority of the \
-             same name; configure both nodes with the same authority (or the same development \
-             secret)"
+             same name; configure both nodes with the same authority (or the same secret)"
             .to_owned(),
         116 => "this node presented no certificate".to_owned(),
         120 => "the peer uses a different protocol or protocol version".to_owned(),
@@ -119,8 +118,7 @@ fn refused_by_peer(alert: u8) -> String {
 fn refused_locally(alert: u8) -> String {
     match alert {
         48 => "the peer's certificate is not signed by an authority that this node trusts; \
-             configure both nodes with the same authority (or the same development secret and \
-             cluster)"
+             configure both nodes with the same authority (or the same secret and cluster name)"
             .to_owned(),
         45 => {
             "the peer's certificate, or the authority that issued it, has expired or isn't valid \
@@ -135,7 +133,7 @@ fn refused_locally(alert: u8) -> String {
                from the cluster's CA"
             .to_owned(),
         51 => "the peer's certificate is signed by another authority of the same name; configure \
-             both nodes with the same authority (or the same development secret)"
+             both nodes with the same authority (or the same secret)"
             .to_owned(),
         116 => "the peer presented no certificate; is it a node of this cluster?".to_owned(),
         120 => "the peer uses a different protocol or protocol version".to_owned(),
