@@ -17,6 +17,7 @@ use dd_store::{
 use tokio::sync::watch;
 
 use crate::config::options::{Acknowledge, Args};
+use crate::config::secret_file::SecretFile;
 use crate::console::input::{self, Input};
 use crate::console::interpreter::Interpreter;
 #[cfg(unix)]
@@ -53,9 +54,11 @@ pub(crate) async fn run_node(args: Args) -> Result<(), Failure> {
     let file = file.transpose()?;
     // Check everything that can fail before other nodes learn of this one, and before a single-use
     // token is consumed.
-    let identity = match args.identity.enrols() {
-        true => None,
-        false => Some(args.identity.identity().await?),
+    let secret_file = args.identity.secret_file()?;
+    let identity = match &secret_file {
+        Some(secret_file) => Some(secret_file.identity()?),
+        None if args.identity.enrols() => None,
+        None => Some(args.identity.identity().await?),
     };
     let config = cluster_config(&args)?;
     config.validate()?;
@@ -97,7 +100,7 @@ pub(crate) async fn run_node(args: Args) -> Result<(), Failure> {
         never = ports.reject_connections() => match never {},
     };
     let leave_on_stop = args.leave_on_stop;
-    let running = match start(args, &cluster, ports, enrolment).await {
+    let running = match start(args, &cluster, ports, enrolment, secret_file).await {
         Ok(running) => Arc::new(running),
         Err(error) => {
             // Leave, or the other nodes would wait for a member that never ran. A returning member
@@ -124,6 +127,7 @@ pub(crate) async fn run_node(args: Args) -> Result<(), Failure> {
         served = serve(&mut interpreter, file, input, ignores_eof, &mut stop) => served,
         () = running.exit_requested() => Ok(()),
         never = running.renew_on_sighup(&hangups) => match never {},
+        never = running.renew_periodically() => match never {},
     };
     drop(interpreter);
     running.stop_redis();
@@ -142,6 +146,7 @@ async fn start(
     cluster: &Cluster,
     ports: Ports,
     enrolment: Option<EnrolmentServer>,
+    secret_file: Option<SecretFile>,
 ) -> Result<Running, Failure> {
     let mut config = match args.wan || args.region.is_some() {
         true => StoreConfig::wan(),
@@ -164,6 +169,9 @@ async fn start(
     let address = address.map_or_else(String::new, |address| address.to_string());
     let (node, id) = (cluster.node(), cluster.id());
     print_line(format!("ok {node} of {id} listens at {address}")).await;
+    if let Some(secret_file) = &secret_file {
+        secret_file.report(&store);
+    }
     let servers = ports.serve(&store).await?;
     let publisher = store.clone();
     // The task exits when the store stops.
@@ -174,7 +182,14 @@ async fn start(
     }
     let enrolment = enrolment.map(|server| server.service);
     let cluster = cluster.clone();
-    Ok(Running::new(args, cluster, store, servers, enrolment))
+    Ok(Running::new(
+        args,
+        cluster,
+        store,
+        servers,
+        enrolment,
+        secret_file,
+    ))
 }
 
 /// Opens the control socket for admin commands, if `--control` or `--data` provides a path.

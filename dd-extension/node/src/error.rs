@@ -19,7 +19,7 @@ const REPLACEMENTS: &[(&str, &str)] = &[
     ),
     (
         ", use certificates issued by an Authority",
-        ", or use certificates from `dd-node certs`",
+        ", or use --secret-file or certificates from `dd-node certs`",
     ),
     (", `Authority::renewed`", ""),
     (", `CertificateFolder::replace`", ""),

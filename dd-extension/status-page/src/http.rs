@@ -24,7 +24,7 @@ use super::changes::{Feed, MAX_FEEDS};
 use super::query::parameter;
 use super::routes::{self, Paths, Reply, RequestError};
 use dd_store::Store;
-use dd_store::by_bytes::{Secrets, is_reserved, listen};
+use dd_store::by_bytes::{Listeners, Secrets, is_reserved, listen};
 
 /// Maximum request size in bytes, including headers. Many times larger than a browser's request.
 pub const MAX_REQUEST: usize = 16 * 1024;
@@ -77,6 +77,12 @@ impl StatusPage {
     ///
     /// Fails if the listener's local address cannot be determined.
     pub fn serve_on(store: Store, listener: TcpListener) -> io::Result<Self> {
+        Self::serve_on_all(store, listener.into())
+    }
+
+    /// Like [`serve_on`](Self::serve_on), for all addresses of `listener`.
+    #[doc(hidden)]
+    pub fn serve_on_all(store: Store, listener: Listeners) -> io::Result<Self> {
         let page = Self::serve_paths(store, listener, Paths::All, None)?;
         if !is_loopback(page.local.ip()) {
             log!(
@@ -106,6 +112,12 @@ impl StatusPage {
     ///
     /// Fails if the listener's local address cannot be determined.
     pub fn serve_metrics_on(store: Store, listener: TcpListener) -> io::Result<Self> {
+        Self::serve_metrics_on_all(store, listener.into())
+    }
+
+    /// Like [`serve_metrics_on`](Self::serve_metrics_on), for all addresses of `listener`.
+    #[doc(hidden)]
+    pub fn serve_metrics_on_all(store: Store, listener: Listeners) -> io::Result<Self> {
         Self::serve_paths(store, listener, Paths::Metrics, None)
     }
 
@@ -139,6 +151,16 @@ impl StatusPage {
         listener: TcpListener,
         tokens: impl IntoIterator<Item = impl Into<String>>,
     ) -> io::Result<Self> {
+        Self::serve_changes_on_all(store, listener.into(), tokens)
+    }
+
+    /// Like [`serve_changes_on`](Self::serve_changes_on), for all addresses of `listener`.
+    #[doc(hidden)]
+    pub fn serve_changes_on_all(
+        store: Store,
+        listener: Listeners,
+        tokens: impl IntoIterator<Item = impl Into<String>>,
+    ) -> io::Result<Self> {
         let tokens = Arc::new(Secrets::new(validate_tokens(tokens)?));
         Self::serve_paths(store, listener, Paths::Changes, Some(tokens))
     }
@@ -165,7 +187,7 @@ impl StatusPage {
 
     fn serve_paths(
         store: Store,
-        listener: TcpListener,
+        listener: Listeners,
         paths: Paths,
         tokens: Option<Arc<Secrets>>,
     ) -> io::Result<Self> {
@@ -219,7 +241,7 @@ struct Permits {
     became_feed: Option<oneshot::Sender<()>>,
 }
 
-async fn accept(listener: TcpListener, server: Arc<Server>) {
+async fn accept(listener: Listeners, server: Arc<Server>) {
     let requests = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let open = Arc::new(Semaphore::new(MAX_OPEN_CONNECTIONS));
     // Dropping this set aborts its tasks, so connections close together with the listener.

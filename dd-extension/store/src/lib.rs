@@ -120,7 +120,7 @@ pub use dd_transport_quic::{
     Authority, AuthorityError, BindError, CertificateFolder, CertificateFolderError,
     DEFAULT_TOKEN_VALIDITY, ENROLLED_VALIDITY, EnrolError, Enrolment, EnrolmentOptions, Identity,
     IdentityError, IdentityFolder, IssuedCertificate, JoinToken, MAX_TOKEN_VALIDITY, QuicConfig,
-    TokenError, TokenNames, TokenOptions,
+    SharedSecret, TokenError, TokenNames, TokenOptions,
 };
 
 /// The replicated data types and their supporting items.

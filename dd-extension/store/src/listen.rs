@@ -1,7 +1,9 @@
 //! Dual-stack TCP listeners, and a file descriptor reserve that clients cannot use up.
 
+use std::future::poll_fn;
 use std::io::{self, ErrorKind};
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::task::{Context, Poll};
 
 use socket2::SockRef;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -56,6 +58,78 @@ pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
         ErrorKind::AddrInUse => io::Error::new(ErrorKind::AddrInUse, ADDRESS_IN_USE),
         _ => error,
     })
+}
+
+/// The listeners of one server: a single one, or one for each loopback address.
+#[derive(Debug)]
+pub struct Listeners {
+    first: TcpListener,
+    second: Option<TcpListener>,
+}
+
+impl Listeners {
+    /// Listens on `port` of both 127.0.0.1 and ::1, since clients resolve `localhost` to either.
+    /// Port 0 picks a free port.
+    ///
+    /// # Errors
+    ///
+    /// Fails if 127.0.0.1 exists and cannot be bound, or if neither address exists.
+    pub fn localhost(port: u16) -> io::Result<Self> {
+        let first = match listen((Ipv4Addr::LOCALHOST, port).into()) {
+            Err(error) if error.kind() == ErrorKind::AddrNotAvailable => {
+                return listen((Ipv6Addr::LOCALHOST, port).into()).map(Self::from);
+            }
+            first => first?,
+        };
+        let address = SocketAddr::from((Ipv6Addr::LOCALHOST, first.local_addr()?.port()));
+        let second = match listen(address) {
+            Ok(second) => Some(second),
+            Err(error) if error.kind() == ErrorKind::AddrInUse => {
+                log!(warn, %address, %error, "listening on 127.0.0.1 only; clients of localhost may reach another program");
+                None
+            }
+            Err(error) => {
+                log!(debug, %address, %error, "IPv6 is unavailable; listening on 127.0.0.1 only");
+                None
+            }
+        };
+        Ok(Self { first, second })
+    }
+
+    /// Returns the address of the first listener.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the operating system does not report the address.
+    pub fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.first.local_addr()
+    }
+
+    /// Accepts a connection from any of the listeners. Cancel-safe.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`TcpListener::accept`].
+    pub async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
+        poll_fn(|cx| self.poll_accept(cx)).await
+    }
+
+    /// Polls for a connection from any of the listeners.
+    pub fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<io::Result<(TcpStream, SocketAddr)>> {
+        match (self.first.poll_accept(cx), &self.second) {
+            (Poll::Pending, Some(second)) => second.poll_accept(cx),
+            (polled, _) => polled,
+        }
+    }
+}
+
+impl From<TcpListener> for Listeners {
+    fn from(first: TcpListener) -> Self {
+        Self {
+            first,
+            second: None,
+        }
+    }
 }
 
 /// Makes a socket on `[::]` accept IPv4, overriding the system default (`net.ipv6.bindv6only` on

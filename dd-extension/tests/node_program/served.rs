@@ -137,8 +137,8 @@ fn renew_reloads_the_redis_tls_certificate() {
     assert!(node.ask("renew").starts_with("ok valid for "));
     std::fs::write(&files[0], "").unwrap();
     let answer = node.ask("renew");
-    let why = "error failed to reload the Redis TLS certificate (--redis-cert): ";
-    assert!(answer.starts_with(why), "{answer}");
+    let why = format!("error failed to reload the Redis TLS certificate: {certificate}");
+    assert!(answer.starts_with(&why), "{answer}");
 }
 
 /// Sends a Redis command and returns the reply, or an empty string if the client is disconnected.

@@ -1,14 +1,53 @@
 //! Parses the addresses that the node listens on.
 
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
+use std::{fmt, io};
+
+use dd_store::by_bytes::{Listeners, listen};
+
+/// The address of one of the node's TCP servers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TcpAddress {
+    One(SocketAddr),
+    /// This port of both loopback addresses.
+    Localhost(u16),
+}
+
+impl TcpAddress {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        if let Some((host, port)) = text.rsplit_once(':')
+            && host.eq_ignore_ascii_case("localhost")
+            && let Ok(port) = port.parse()
+        {
+            return Ok(Self::Localhost(port));
+        }
+        parse_listen_address(text).map(Self::One)
+    }
+
+    pub(crate) fn listen(self) -> io::Result<Listeners> {
+        match self {
+            Self::One(address) => listen(address).map(Listeners::from),
+            Self::Localhost(port) => Listeners::localhost(port),
+        }
+    }
+}
+
+impl fmt::Display for TcpAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::One(address) => write!(f, "{address}"),
+            Self::Localhost(port) => write!(f, "localhost:{port}"),
+        }
+    }
+}
 
 /// Parses a local socket address, resolving the host name if there is one.
 pub(crate) fn parse_listen_address(text: &str) -> Result<SocketAddr, String> {
     const EXPECTED_FORMAT: &str = "\
         expected a host and port, such as 127.0.0.1:7400, localhost:7400 or [::1]:7400; use \
-        0.0.0.0:7400 to listen on all interfaces";
+        [::]:7400 to listen on all interfaces";
     if let Ok(address) = text.parse() {
-        return Ok(address);
+        return Ok(with_ipv4_fallback(address, has_ipv6));
     }
     let port = text
         .rsplit_once(':')
@@ -29,9 +68,31 @@ pub(crate) fn parse_listen_address(text: &str) -> Result<SocketAddr, String> {
     first.ok_or_else(|| format!("{host} does not resolve to any address; {EXPECTED_FORMAT}"))
 }
 
+/// Replaces `[::]` with `0.0.0.0` on a system without IPv6, so that `[::]` works on every host.
+fn with_ipv4_fallback(address: SocketAddr, has_ipv6: fn() -> bool) -> SocketAddr {
+    if address.ip() == Ipv6Addr::UNSPECIFIED && !has_ipv6() {
+        return (Ipv4Addr::UNSPECIFIED, address.port()).into();
+    }
+    address
+}
+
+fn has_ipv6() -> bool {
+    UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_ipv6_wildcard_falls_back_to_ipv4() {
+        let used = |text: &str, has_ipv6: fn() -> bool| {
+            with_ipv4_fallback(text.parse().unwrap(), has_ipv6).to_string()
+        };
+        assert_eq!(used("[::]:7400", || true), "[::]:7400");
+        assert_eq!(used("[::]:7400", || false), "0.0.0.0:7400");
+        assert_eq!(used("[::1]:7400", || false), "[::1]:7400");
+    }
 
     #[test]
     fn host_names_are_resolved() {

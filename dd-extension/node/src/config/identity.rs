@@ -1,5 +1,5 @@
 //! Obtains the node's identity from certificate files, an enrolment token, the certificate
-//! authority or a development secret.
+//! authority, a shared secret or a development secret.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -8,10 +8,16 @@ use dd_store::{
     Authority, EnrolError, Identity, IdentityError, IdentityFolder, JoinToken, NodeId, TokenNames,
 };
 
+use super::secret_file::SecretFile;
 use crate::error::Failure;
 
 #[derive(clap::Args)]
 pub(crate) struct IdentityArgs {
+    /// File with a secret of at least 32 characters that all nodes share, instead of certificate
+    /// files. Generate it with `openssl rand -hex 32`. During a rotation, a second line has another
+    /// secret. Reloaded on SIGHUP and `dd-node renew`
+    #[arg(long, value_name = "FILE", requires = "node", conflicts_with_all = ["ca", "cert", "key", "enrol", "identity", "authority", "dev"])]
+    secret_file: Option<PathBuf>,
     /// Certificate of the cluster's certificate authority (PEM)
     #[arg(long, requires_all = ["cert", "key"], conflicts_with_all = ["dev", "enrol"])]
     ca: Option<PathBuf>,
@@ -43,10 +49,10 @@ pub(crate) struct IdentityArgs {
     /// machine
     #[arg(long, value_name = "SECRET", requires = "node")]
     dev: Option<String>,
-    /// With --dev, --enrol or --authority: this node's name
+    /// With --secret-file, --dev, --enrol or --authority: this node's name
     #[arg(long)]
     node: Option<String>,
-    /// With --dev: the cluster name
+    /// With --secret-file or --dev: the cluster name, which is the same on all nodes
     #[arg(long, default_value = "dev")]
     cluster: String,
 }
@@ -57,6 +63,15 @@ impl IdentityArgs {
         self.enrol.is_some()
     }
 
+    /// Loads the shared secret, if `--secret-file` was given.
+    pub(crate) fn secret_file(&self) -> Result<Option<SecretFile>, Failure> {
+        let (Some(path), Some(node)) = (&self.secret_file, &self.node) else {
+            return Ok(None);
+        };
+        SecretFile::load(path, self.cluster.parse()?, node.parse()?).map(Some)
+    }
+
+    /// Obtains the identity from any source other than [`secret_file`](Self::secret_file).
     pub(crate) async fn identity(&self) -> Result<Identity, Failure> {
         if let (Some(ca), Some(cert), Some(key)) = (&self.ca, &self.cert, &self.key) {
             return Identity::from_files(ca, cert, key).map_err(with_advice);
@@ -161,6 +176,7 @@ fn with_advice(error: IdentityError) -> Failure {
 
 const NO_TOKEN: &str = "--enrol requires --token or --token-file";
 const NO_IDENTITY: &str = "\
-    no node identity specified: pass --ca, --cert and --key (created by `dd-node certs`), or \
-    --enrol with --token to request a certificate, or --authority with --node on the machine that \
-    has the authority, or --dev SECRET --node NAME for nodes on a single machine";
+    no node identity specified: pass --secret-file FILE --node NAME, or --ca, --cert and --key \
+    (created by `dd-node certs`), or --enrol with --token to request a certificate, or --authority \
+    with --node on the machine that has the authority, or --dev SECRET --node NAME for nodes on a \
+    single machine";

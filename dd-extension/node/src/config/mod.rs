@@ -1,8 +1,9 @@
 //! The node's options, and the files that they refer to.
 
-mod address;
+pub(crate) mod address;
 pub(crate) mod identity;
 pub(crate) mod options;
 pub(crate) mod redis;
+pub(crate) mod secret_file;
 pub(crate) mod secrets;
 pub(crate) mod sources;

@@ -8,7 +8,7 @@ use bytesize::ByteSize;
 use clap::builder::ArgPredicate;
 use dd_store::Region;
 
-use super::address::parse_listen_address;
+use super::address::{TcpAddress, parse_listen_address};
 use super::identity::IdentityArgs;
 use super::redis::RedisArgs;
 use crate::process::memory::parse_limit;
@@ -104,16 +104,16 @@ pub(crate) struct Args {
     pub(crate) file: Option<PathBuf>,
     /// TCP address for the status page and the --metrics endpoints. The page shows all keys and
     /// values, so use it for local access only; port 0 picks a free port
-    #[arg(long, value_name = "ADDRESS", value_parser = parse_listen_address)]
-    pub(crate) status: Option<SocketAddr>,
+    #[arg(long, value_name = "ADDRESS", value_parser = TcpAddress::parse)]
+    pub(crate) status: Option<TcpAddress>,
     /// TCP address for Prometheus metrics (/metrics) and health probes (/healthz, /readyz). These
     /// show no keys or values, so they can be exposed to other machines; port 0 picks a free port
-    #[arg(long, value_name = "ADDRESS", value_parser = parse_listen_address)]
-    pub(crate) metrics: Option<SocketAddr>,
+    #[arg(long, value_name = "ADDRESS", value_parser = TcpAddress::parse)]
+    pub(crate) metrics: Option<TcpAddress>,
     /// TCP address for the change feed, which streams changes to web pages and other programs at
     /// /changes?prefix=cart/&token=…; port 0 picks a free port
-    #[arg(long, value_name = "ADDRESS", requires = "changes_token", value_parser = parse_listen_address)]
-    pub(crate) changes: Option<SocketAddr>,
+    #[arg(long, value_name = "ADDRESS", requires = "changes_token", value_parser = TcpAddress::parse)]
+    pub(crate) changes: Option<TcpAddress>,
     /// File containing the access token for --changes (at least 16 bytes). If a second line has
     /// another token, both are valid. Reloaded on SIGHUP and `dd-node renew`
     #[arg(long, value_name = "FILE", requires = "changes")]

@@ -1,12 +1,11 @@
 //! Command-line options of the Redis-compatible server.
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use dd_redis::{RedisConfig, TlsError};
 
-use super::address::parse_listen_address;
-use super::secrets;
+use super::address::TcpAddress;
+use super::secrets::{self, Findings, Passwords};
 use crate::error::Failure;
 
 /// Settings of the Redis-compatible server.
@@ -14,8 +13,8 @@ use crate::error::Failure;
 pub(crate) struct RedisArgs {
     /// TCP address for Redis clients, such as 127.0.0.1:6379; port 0 picks a free port. Without a
     /// password, anyone who can connect can read and write all data
-    #[arg(long, value_name = "ADDRESS", value_parser = parse_listen_address)]
-    pub(crate) redis: Option<SocketAddr>,
+    #[arg(long, value_name = "ADDRESS", value_parser = TcpAddress::parse)]
+    pub(crate) redis: Option<TcpAddress>,
     /// File containing the password that Redis clients must provide. If a second line has another
     /// password, both are valid. Reloaded on SIGHUP and `dd-node renew`
     #[arg(long, value_name = "FILE", requires = "redis")]
@@ -39,31 +38,42 @@ pub(crate) struct RedisArgs {
 
 impl RedisArgs {
     /// Builds the server configuration, reading the password and TLS files.
-    pub(crate) fn config(&self) -> Result<RedisConfig, Failure> {
+    pub(crate) fn config(&self) -> Result<(RedisConfig, Option<Findings>), Failure> {
         let mut config = RedisConfig::default();
-        if let Some(passwords) = self.passwords()? {
+        let (passwords, findings) = self.passwords()?.unzip();
+        if let Some(passwords) = passwords {
             config = config.passwords(passwords);
         }
         if let (Some(certificate), Some(key)) = (&self.redis_cert, &self.redis_key) {
             let tls = config.tls_files(certificate, key);
-            config = tls.map_err(|error| match error {
-                TlsError::File { .. } => error.to_string(),
-                _ => format!("{}: {error}", certificate.display()),
-            })?;
+            config = tls.map_err(|error| self.explain(&error))?;
         }
         if let Some(letters) = &self.redis_notifications {
             let notified = config.notifications(letters);
             config = notified.map_err(|error| format!("--redis-notifications: {error}"))?;
         }
-        Ok(if self.redis_local_locks {
-            config.local_locks()
-        } else {
-            config
-        })
+        if self.redis_local_locks {
+            config = config.local_locks();
+        }
+        Ok((config, findings))
+    }
+
+    /// Describes `error`, starting with the file that is at fault.
+    pub(crate) fn explain(&self, error: &TlsError) -> String {
+        let (Some(certificate), Some(key)) = (&self.redis_cert, &self.redis_key) else {
+            return error.to_string();
+        };
+        let (certificate, key) = (certificate.display(), key.display());
+        match error {
+            TlsError::File { .. } => error.to_string(),
+            TlsError::Certificate(_) => format!("{certificate}: {error}"),
+            TlsError::Key(_) | TlsError::EncryptedKey => format!("{key}: {error}"),
+            _ => format!("{certificate} and {key}: {error}"),
+        }
     }
 
     /// Reads the password file. Returns `None` if none is configured.
-    pub(crate) fn passwords(&self) -> Result<Option<Vec<Vec<u8>>>, Failure> {
+    pub(crate) fn passwords(&self) -> Result<Option<Passwords>, Failure> {
         let file = self.redis_password_file.as_deref();
         file.map(secrets::passwords).transpose()
     }

@@ -5,9 +5,10 @@
 //! with its length as a big-endian `u32`. An empty chunk ends the stream, and a final [`Reply`]
 //! reports whether the file is complete.
 
-use std::fs::File;
+use std::fs::{File, Permissions};
 use std::io::{self, BufRead, BufWriter, IsTerminal, Read, Write, stdout};
 use std::os::fd::AsFd;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use tokio::time::timeout;
 use super::client::request_with_stream;
 use super::protocol::{Reply, Request};
 use crate::error::Failure;
+use crate::process::output::print_error;
 
 /// The destination argument that selects standard output instead of a directory.
 pub(crate) const STDOUT: &str = "-";
@@ -87,6 +89,11 @@ pub(crate) fn write(socket: &Path, to: &Path) -> Result<(), Failure> {
     if is_stdout {
         // Bypass the line buffering of `Stdout`.
         let mut out = File::from(stdout().as_fd().try_clone_to_owned()?);
+        if let Err(error) = hide_from_others(&out) {
+            print_error(format_args!(
+                "warning: failed to make the backup unreadable for other users: {error}"
+            ));
+        }
         return receive(&mut node, &mut out);
     }
     let members = reply["members"].as_str().unwrap_or_default();
@@ -94,6 +101,18 @@ pub(crate) fn write(socket: &Path, to: &Path) -> Result<(), Failure> {
     receive(&mut node, &mut out)?;
     let folder = out.into_inner().map_err(io::IntoInnerError::into_error)?;
     Ok(folder.finish(members)?)
+}
+
+/// Removes the permissions of other users if `out` is a regular file. The shell creates the target
+/// of a redirection with its umask, which usually lets everyone read it.
+fn hide_from_others(out: &File) -> io::Result<()> {
+    const OTHERS: u32 = 0o007;
+    let metadata = out.metadata()?;
+    let mode = metadata.permissions().mode();
+    if metadata.is_file() && mode & OTHERS != 0 {
+        out.set_permissions(Permissions::from_mode(mode & !OTHERS))?;
+    }
+    Ok(())
 }
 
 fn receive(node: &mut impl BufRead, out: &mut impl Write) -> Result<(), Failure> {

@@ -5,26 +5,27 @@
 
 use std::convert::Infallible;
 use std::future::poll_fn;
-use std::net::SocketAddr;
 use std::task::Poll;
 
 use dd_redis::{RedisConfig, RedisServer};
 use dd_status_page::StatusPage;
 use dd_store::Store;
-use dd_store::by_bytes::listen;
-use tokio::net::TcpListener;
+use dd_store::by_bytes::Listeners;
 
+use crate::config::address::TcpAddress;
 use crate::config::options::Args;
-use crate::config::secrets;
+use crate::config::secrets::{self, Findings};
 use crate::error::Failure;
 use crate::process::output::print_line;
 
 /// Listeners that are bound but not serving yet.
 pub(crate) struct Ports {
-    status: Option<TcpListener>,
-    metrics: Option<TcpListener>,
-    changes: Option<(TcpListener, Vec<String>)>,
-    redis: Option<(TcpListener, RedisConfig)>,
+    status: Option<Listeners>,
+    metrics: Option<Listeners>,
+    changes: Option<(Listeners, Vec<String>)>,
+    redis: Option<(Listeners, RedisConfig)>,
+    /// The suspicious lines of the token file and the password file.
+    findings: [Option<Findings>; 2],
 }
 
 /// The running servers. Dropping them shuts them down.
@@ -37,10 +38,12 @@ pub(crate) struct Servers {
 impl Ports {
     pub(crate) fn open(args: &Args) -> Result<Self, Failure> {
         let tokens = args.changes_token.as_deref().map(secrets::tokens);
-        let (tokens, redis) = (tokens.transpose()?, args.redis.config()?);
-        let open = |what: &str, address: Option<SocketAddr>| {
+        let (tokens, token_findings) = tokens.transpose()?.unzip();
+        let (redis, password_findings) = args.redis.config()?;
+        let open = |what: &str, address: Option<TcpAddress>| {
             let opened = address.map(|address| {
-                listen(address)
+                address
+                    .listen()
                     .map_err(|error| format!("failed to start {what} at {address}: {error}"))
             });
             opened.transpose()
@@ -50,6 +53,7 @@ impl Ports {
             metrics: open("the metrics endpoint", args.metrics)?,
             changes: open("the change feed", args.changes)?.zip(tokens),
             redis: open("the Redis server", args.redis.redis)?.zip(Some(redis)),
+            findings: [token_findings, password_findings],
         })
     }
 
@@ -71,28 +75,31 @@ impl Ports {
 
     /// Starts the servers for `store` and prints their addresses.
     pub(crate) async fn serve(self, store: &Store) -> Result<Servers, Failure> {
+        for findings in self.findings.iter().flatten() {
+            findings.report(store);
+        }
         let status = self
             .status
-            .map(|at| StatusPage::serve_on(store.clone(), at));
+            .map(|at| StatusPage::serve_on_all(store.clone(), at));
         let status = status.transpose()?;
         if let Some(page) = &status {
             print_line(format!("page http://{}/", page.local_addr())).await;
         }
         let metrics = self.metrics;
-        let metrics = metrics.map(|at| StatusPage::serve_metrics_on(store.clone(), at));
+        let metrics = metrics.map(|at| StatusPage::serve_metrics_on_all(store.clone(), at));
         let metrics = metrics.transpose()?;
         if let Some(page) = &metrics {
             print_line(format!("metrics http://{}/metrics", page.local_addr())).await;
         }
         let changes = self
             .changes
-            .map(|(at, tokens)| StatusPage::serve_changes_on(store.clone(), at, tokens));
+            .map(|(at, tokens)| StatusPage::serve_changes_on_all(store.clone(), at, tokens));
         let changes = changes.transpose()?;
         if let Some(page) = &changes {
             print_line(format!("changes http://{}/changes", page.local_addr())).await;
         }
         let redis = self.redis;
-        let redis = redis.map(|(at, config)| RedisServer::serve_on(store.clone(), at, config));
+        let redis = redis.map(|(at, config)| RedisServer::serve_on_all(store.clone(), at, config));
         let redis = redis.transpose()?;
         if let Some(server) = &redis {
             print_line(format!("redis {}", server.local_addr())).await;

@@ -16,6 +16,7 @@ use super::ports::Servers;
 use crate::config::identity::IdentityArgs;
 use crate::config::options::Args;
 use crate::config::redis::RedisArgs;
+use crate::config::secret_file::SecretFile;
 use crate::config::secrets;
 use crate::error::Failure;
 
@@ -29,6 +30,7 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct Running {
     identity: IdentityArgs,
+    secret_file: Option<SecretFile>,
     redis: RedisArgs,
     changes_token: Option<PathBuf>,
     data: Option<PathBuf>,
@@ -47,9 +49,11 @@ impl Running {
         store: Store,
         servers: Servers,
         enrolment: Option<Enrolment>,
+        secret_file: Option<SecretFile>,
     ) -> Self {
         Self {
             identity: args.identity,
+            secret_file,
             redis: args.redis,
             changes_token: args.changes_token,
             data: args.data,
@@ -153,28 +157,48 @@ impl Running {
         }
     }
 
+    /// Keeps a certificate that is derived from `--secret-file` from expiring.
+    pub(crate) async fn renew_periodically(&self) -> Infallible {
+        match &self.secret_file {
+            Some(secret_file) => secret_file.renew_periodically(&self.cluster).await,
+            None => std::future::pending().await,
+        }
+    }
+
     fn reload_files(&self) -> Result<(), Failure> {
         let servers = self.servers.lock();
         let passwords = || {
-            if let (Some(redis), Some(passwords)) = (&servers.redis, self.redis.passwords()?) {
+            if let (Some(redis), Some((passwords, findings))) =
+                (&servers.redis, self.redis.passwords()?)
+            {
                 redis.set_passwords(passwords);
+                findings.report(&self.store);
             }
             Ok::<_, Failure>(())
         };
         let tokens = || {
             if let (Some(changes), Some(file)) = (&servers.changes, &self.changes_token) {
-                changes.set_tokens(secrets::tokens(file)?)?;
+                let (tokens, findings) = secrets::tokens(file)?;
+                changes.set_tokens(tokens)?;
+                findings.report(&self.store);
             }
             Ok::<_, Failure>(())
         };
         let renewed = servers.redis.as_ref().map_or(Ok(()), RedisServer::renew);
         let renewed = renewed.map_err(|error| {
-            format!("failed to reload the Redis TLS certificate (--redis-cert): {error}").into()
+            let why = self.redis.explain(&error);
+            format!("failed to reload the Redis TLS certificate: {why}").into()
         });
         passwords().and(tokens()).and(renewed)
     }
 
     async fn renew_identity(&self) -> Result<Duration, Failure> {
+        if let Some(secret_file) = &self.secret_file {
+            let valid_until = secret_file.reload(&self.cluster)?;
+            secret_file.report(&self.store);
+            let left = valid_until.duration_since(SystemTime::now());
+            return Ok(left.unwrap_or_default());
+        }
         let identity = self.identity.renewed().await?;
         let left = identity.valid_until().duration_since(SystemTime::now());
         self.cluster.renew(identity)?;

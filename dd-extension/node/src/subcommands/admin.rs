@@ -44,7 +44,7 @@ pub(crate) enum AdminCommand {
     },
     /// Backs up the running node to an empty directory, from which a node can start. Use `-` to
     /// write a single file for `restore` and `verify` to standard output: dd-node backup - | ssh
-    /// host 'cat > monday.dd'
+    /// host 'umask 077; cat > monday.dd'
     Backup {
         /// An empty directory, or `-` for standard output
         #[arg(value_name = "DIR")]

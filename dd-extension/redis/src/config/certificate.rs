@@ -24,6 +24,12 @@ pub enum TlsError {
     /// The key PEM is malformed or contains no private key.
     #[error("failed to parse the private key as PEM: {0}")]
     Key(PemError),
+    /// The key is protected by a passphrase.
+    #[error(
+        "the private key is encrypted with a passphrase; decrypt it with `openssl pkey -in FILE \
+         -out DECRYPTED`, and make sure that only the node can read the new file"
+    )]
+    EncryptedKey,
     /// The key does not match the certificate, or its type is not supported.
     #[error("the certificate cannot be used with this private key: {0}")]
     Pair(#[from] rustls::Error),
@@ -109,7 +115,10 @@ impl Certificate {
     fn from_pem(certificate: &[u8], key: &[u8]) -> Result<Self, TlsError> {
         let chain = CertificateDer::pem_slice_iter(certificate).collect::<Result<Vec<_>, _>>();
         let chain = chain.map_err(TlsError::Certificate)?;
-        let key = PrivateKeyDer::from_pem_slice(key).map_err(TlsError::Key)?;
+        let key = PrivateKeyDer::from_pem_slice(key).map_err(|error| match is_encrypted(key) {
+            true => TlsError::EncryptedKey,
+            false => TlsError::Key(error),
+        })?;
         let tls = ServerConfig::builder_with_provider(Arc::new(provider()))
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
@@ -123,6 +132,12 @@ impl Certificate {
         let expires_at = self.chain.iter().filter_map(expiry_of);
         expires_at.min().unwrap_or_default()
     }
+}
+
+/// Returns true if the PEM text `key` has an encrypted key, in PKCS#8 or in the older format.
+fn is_encrypted(key: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(key);
+    text.contains("BEGIN ENCRYPTED PRIVATE KEY") || text.contains(",ENCRYPTED")
 }
 
 fn provider() -> CryptoProvider {

@@ -26,7 +26,7 @@ use crate::state::log_throttle::LogThrottle;
 use crate::state::session::Session;
 use crate::state::shared::Shared;
 use dd_store::Store;
-use dd_store::by_bytes::{Contribution, is_reserved};
+use dd_store::by_bytes::{Contribution, Listeners, is_reserved};
 
 /// Delay after a failed `accept`, such as when the system is out of resources.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -73,6 +73,16 @@ impl RedisServer {
     ///
     /// Fails if the listener's local address can't be determined.
     pub fn serve_on(store: Store, listener: TcpListener, config: RedisConfig) -> io::Result<Self> {
+        Self::serve_on_all(store, listener.into(), config)
+    }
+
+    /// Like [`serve_on`](Self::serve_on), for all addresses of `listener`.
+    #[doc(hidden)]
+    pub fn serve_on_all(
+        store: Store,
+        listener: Listeners,
+        config: RedisConfig,
+    ) -> io::Result<Self> {
         let local = listener.local_addr()?;
         if !local.ip().is_loopback() && config.passwords.is_empty() {
             log!(
@@ -155,7 +165,7 @@ impl Drop for ClientCountGuard {
     }
 }
 
-async fn accept(listener: TcpListener, shared: Arc<Shared>, config: RedisConfig) {
+async fn accept(listener: Listeners, shared: Arc<Shared>, config: RedisConfig) {
     let stopped = shared.store.by_bytes().stopped();
     let serving = Arc::clone(&shared).serve_changed();
     tokio::pin!(stopped, serving);

@@ -20,6 +20,7 @@
 use std::collections::BTreeSet;
 use std::future::{Future, poll_fn};
 use std::ops::Bound;
+use std::path::Path;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Weak};
 use std::task::Poll;
@@ -39,7 +40,7 @@ use crate::api::Store;
 use crate::error::SpendError;
 pub use crate::key::text::{key_of_text, key_text};
 #[cfg(feature = "listen")]
-pub use crate::listen::{RESERVED_FILES, is_reserved, listen};
+pub use crate::listen::{Listeners, RESERVED_FILES, is_reserved, listen};
 #[cfg(feature = "listen")]
 pub use crate::secrets::{AcceptedSecret, Secrets};
 pub use crate::state::diagnostics::{Contribution, Number};
@@ -451,6 +452,16 @@ impl ByteStore {
             .contributed
             .lock()
             .insert(what, number);
+    }
+
+    /// Reports `warning` as a problem with the password, token or secret file at `path`, in place
+    /// of an earlier one. `None` clears the problem. The text must not quote the file.
+    pub fn set_secret_file_warning(&self, path: &Path, warning: Option<String>) {
+        let mut warnings = self.0.inner.diagnostics.secret_file_warnings.lock();
+        match warning {
+            Some(warning) => warnings.insert(path.to_owned(), warning),
+            None => warnings.remove(path),
+        };
     }
 
     /// Publishes the expiry time of the Redis server's certificate in the metrics.

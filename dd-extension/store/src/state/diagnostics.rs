@@ -1,6 +1,7 @@
 //! What the driver and the handles record for the status report.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::path::PathBuf;
 use std::sync::Weak;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
@@ -25,6 +26,8 @@ pub(crate) struct Diagnostics {
     /// Peers that had a different state after the same events, and when that was first detected.
     pub(crate) diverged: Mutex<BTreeMap<NodeId, SystemTime>>,
     pub(crate) repairs: Mutex<VecDeque<Repair>>,
+    /// What is wrong with each of the password, token and secret files of the node.
+    pub(crate) secret_file_warnings: Mutex<BTreeMap<PathBuf, String>>,
     /// The end time and duration of the most recent process stall.
     pub(crate) last_stall: Mutex<Option<(SystemTime, Duration)>>,
     /// Statistics contributed by servers, available for as long as the server keeps them alive.

@@ -174,6 +174,8 @@ pub struct StoreStatus {
     /// Peers that had a different state despite having seen the same events, each with the time of
     /// first detection. Entries remain until the process exits or this replica is repaired.
     pub diverged: BTreeMap<NodeId, SystemTime>,
+    /// Descriptions of lines in password, token or secret files that do not look like secrets.
+    pub secret_file_warnings: Vec<String>,
     /// The most recent repairs of this replica.
     pub repairs: Vec<Repair>,
     /// Expiry time of this node's QUIC certificate. See
@@ -321,6 +323,9 @@ impl StoreStatus {
             round_trips: store.diagnostics.round_trips.lock().clone(),
             records_awaited,
             diverged: store.diagnostics.diverged.lock().clone(),
+            secret_file_warnings: (store.diagnostics.secret_file_warnings.lock().values())
+                .cloned()
+                .collect(),
             repairs: store.diagnostics.repairs.lock().iter().copied().collect(),
             valid_until,
             certificate,

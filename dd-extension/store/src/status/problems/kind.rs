@@ -69,6 +69,8 @@ pub enum ProblemKind {
     FilesDeleted,
     /// This node's certificate expires soon.
     CertificateEndsSoon,
+    /// A password, token or secret file has a line that does not look like a secret.
+    SecretFile,
     /// This node detected damage in its replica and reset it.
     Reset,
     /// More members are up than the cluster is configured to have.
@@ -97,7 +99,7 @@ pub enum ProblemKind {
 
 impl ProblemKind {
     #[cfg(feature = "metrics")]
-    pub(crate) const ALL: [Self; 32] = [
+    pub(crate) const ALL: [Self; 33] = [
         Self::Diverged,
         Self::NoSource,
         Self::CutOff,
@@ -119,6 +121,7 @@ impl ProblemKind {
         Self::ClockWrong,
         Self::FilesDeleted,
         Self::CertificateEndsSoon,
+        Self::SecretFile,
         Self::Reset,
         Self::TooManyNodes,
         Self::SetAside,

@@ -8,6 +8,7 @@ mod members;
 mod refusals;
 mod replication;
 mod resources;
+mod secret_files;
 
 use std::fmt;
 use std::time::{Duration, SystemTime};
@@ -81,6 +82,7 @@ impl StoreStatus {
         diagnosis.check_resources();
         diagnosis.check_memory_ceiling();
         diagnosis.check_raised_memory_limit();
+        diagnosis.check_secret_files();
         diagnosis.check_lag();
         diagnosis.check_expired_values();
         diagnosis.check_progress();
