@@ -1,4 +1,5 @@
 # An image of `dd-node`: docs/installing.md says how to run it.
+# Building it requires BuildKit (`docker buildx`), for the cache mounts and Dockerfile.dockerignore.
 FROM rust:1.95-alpine AS build
 WORKDIR /source
 COPY . .
@@ -13,7 +14,8 @@ COPY --from=build /dd-node /usr/local/bin/dd-node
 # A number, so that Kubernetes sees that it is not root.
 USER 7400
 # The status page shows all keys and values, so it stays within the container. Metrics and probes are for others too.
-ENV DD_NODE_LISTEN=0.0.0.0:7400 DD_NODE_DATA=/data DD_NODE_STATUS=127.0.0.1:8080 DD_NODE_METRICS=0.0.0.0:7480
+# [::] covers both IPv4 and IPv6, and works on a host that has only one of them.
+ENV DD_NODE_LISTEN=[::]:7400 DD_NODE_DATA=/data DD_NODE_STATUS=localhost:8080 DD_NODE_METRICS=[::]:7480
 VOLUME /data
 EXPOSE 7400/udp 7480/tcp
 # Nothing answers while the node waits for the others of a cluster that begins. A proxy (`http_proxy`) does not lead to it.

@@ -92,7 +92,7 @@ pub mod certificates {
         Authority, AuthorityError, CertificateFolder, CertificateFolderError, CertificateState,
         DEFAULT_TOKEN_VALIDITY, ENROLLED_VALIDITY, EnrolError, Enrolment, EnrolmentOptions,
         IdentityError, IdentityFolder, IssuedCertificate, JoinToken, MAX_TOKEN_VALIDITY,
-        RenewError, TokenError, TokenNames, TokenOptions,
+        RenewError, SharedSecret, TokenError, TokenNames, TokenOptions,
     };
 }
 
@@ -169,7 +169,7 @@ pub mod types {
 /// | Getting started | [Tutorial](guide::tutorial), [Choosing a type](guide::types) |
 /// | Writing an application | [Payloads](guide::payloads), [Consistency](guide::consistency), [Budgets](guide::budgets), [Presence](guide::presence), [Testing a service](guide::testing_a_service), [Browsers](guide::browsers) |
 /// | Other languages | [Redis clients](guide::redis), [Redis commands](guide::redis_commands), [Change feed](guide::changes) |
-/// | Deploying | [Installing](guide::installing), [Certificates](guide::certificates), [Persistence](guide::disk), [Regions](guide::regions), [Read replicas](guide::readers) |
+/// | Deploying | [Deploying](guide::deploying), [Installing](guide::installing), [Certificates](guide::certificates), [Persistence](guide::disk), [Regions](guide::regions), [Read replicas](guide::readers), [Sharding](guide::sharding) |
 /// | Running | [Operating a cluster](guide::operations), [Monitoring](guide::metrics), [Memory](guide::memory), [Backups](guide::backups), [Troubleshooting](guide::wrong) |
 /// | Reference | [Limits](guide::limits), [Upgrading](guide::upgrading) |
 #[cfg(all(doc, not(doctest)))]

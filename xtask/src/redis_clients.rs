@@ -79,7 +79,10 @@ impl Language {
                 return Ok(false);
             }
         }
-        let status = command(&folder, run).args(addresses).status();
+        let status = command(&folder, run)
+            .args(addresses)
+            .env("REDIS_GUIDE", root().join("docs/redis.md"))
+            .status();
         let status = status.with_context(|| format!("starting {}", run.join(" ")))?;
         ensure!(
             status.success(),

@@ -1,4 +1,5 @@
-# Sends all Redis clients to exactly one pod, as queues and locks require.
+# Like dd-redis.yaml, for clients that already connect to `redis`. Prefer that file: a Service with
+# this name sets REDIS_PORT=tcp://... in application pods. If you apply both, select the same pod.
 # To change the pod, follow "Switching the Redis pod" in docs/installing.md.
 apiVersion: v1
 kind: Service

@@ -4,12 +4,16 @@
     reason = "helpers of tests fail the test that called them"
 )]
 
+mod addresses;
+#[cfg(target_os = "linux")]
+mod backup_script;
 mod certs;
 #[cfg(unix)]
 mod commands;
 mod data;
 #[cfg(unix)]
 mod databases;
+mod deployment;
 mod enrolment;
 mod leaving;
 mod lines;
@@ -26,7 +30,11 @@ mod program;
 #[cfg(unix)]
 mod regions;
 #[cfg(unix)]
+mod secrets;
+#[cfg(unix)]
 mod served;
+#[cfg(unix)]
+mod sharding;
 mod starts;
 
 use std::io::{Read, Write};

@@ -8,7 +8,16 @@ use std::process::{Command, Stdio};
 use crate::get;
 use crate::program::{Program, command};
 
-fn read(file: &str) -> String {
+/// Returns the first code block of the page `file` that starts with `start`, which includes the
+/// language.
+pub(crate) fn code_block(file: &str, start: &str) -> String {
+    let page = read(file);
+    let mut blocks = page.split("```").skip(1).step_by(2);
+    let block = blocks.find(|block| block.starts_with(start)).unwrap();
+    block.split_once('\n').unwrap().1.to_owned()
+}
+
+pub(crate) fn read(file: &str) -> String {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
     std::fs::read_to_string(root.join(file)).unwrap()
 }
@@ -51,6 +60,22 @@ fn the_service_uses_only_valid_options() {
     let arguments: Vec<&str> = start.unwrap().split(' ').skip(1).collect();
     assert!(!arguments.is_empty());
     takes_all(&mut command(&arguments));
+}
+
+#[test]
+fn the_service_waits_for_the_clock_and_has_files_for_all_clients() {
+    use dd_extension::redis::{MAX_CLIENTS, RESERVED_FILES};
+    use dd_extension::status_page::MAX_FEEDS;
+
+    let unit = read("dd-extension/packaging/systemd/dd-node.service");
+    let value = |key: &str| {
+        unit.lines()
+            .find_map(|line| line.strip_prefix(key))
+            .unwrap()
+    };
+    assert!(value("After=").contains("time-sync.target"));
+    let files: usize = value("LimitNOFILE=").parse().unwrap();
+    assert!(files >= MAX_CLIENTS + MAX_FEEDS + RESERVED_FILES, "{files}");
 }
 
 #[cfg(unix)]
@@ -121,7 +146,7 @@ fn the_image_and_the_manifests_use_only_valid_options() {
 }
 
 /// Returns the `DD_NODE_*` variables that `image` sets.
-fn variables(image: &str) -> BTreeMap<&str, &str> {
+pub(crate) fn variables(image: &str) -> BTreeMap<&str, &str> {
     let pairs = image
         .split_whitespace()
         .filter_map(|word| word.split_once('='));
@@ -135,7 +160,7 @@ fn probes_use_endpoints_that_a_node_serves() {
     let image = read("dd-extension/packaging/Dockerfile");
     let nodes = read("dd-extension/packaging/kubernetes/nodes.yaml");
     let (_, port) = variables(&image)["DD_NODE_METRICS"]
-        .split_once(':')
+        .rsplit_once(':')
         .unwrap();
     assert!(nodes.contains(&format!("{{name: metrics, containerPort: {port}}}")));
     // Without `-Y off`, wget would send the request to a configured proxy.

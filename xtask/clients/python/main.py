@@ -1,6 +1,9 @@
 """redis-py, and Flask-Session, Flask-Limiter and django-redis on it: one node is written, another one read."""
 
+import os
+import socket
 import sys
+from pathlib import Path
 
 import django.conf
 import redis
@@ -146,12 +149,27 @@ def keep_session(write, read):
     assert here.get("/").text == "ann"
 
 
+def start_with_a_node_down(address: str) -> None:
+    """Runs the guide's MultiDBClient example while its preferred node is unreachable."""
+    guide = Path(os.environ["REDIS_GUIDE"]).read_text(encoding="utf-8")
+    blocks = (block.split("```")[0] for block in guide.split("```python\n")[1:])
+    example = next(block for block in blocks if "MultiDBClient" in block)
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        down = f"127.0.0.1:{closed.getsockname()[1]}"
+        example = example.replace("10.0.0.1:6379", down).replace("10.0.0.2:6379", address)
+        assert "10.0.0." not in example
+        exec(example + "assert client.set('failover', 1)", {})
+
+
 for version in (2, 3):
     nodes = [connect(address, version) for address in ADDRESSES]
     use(nodes[0], nodes[1])
     lock(nodes[0])
     keep_session(nodes[1], nodes[2])
     limit(nodes[0], nodes[1])
+
+start_with_a_node_down(ADDRESSES[1])
 
 django.conf.settings.configure(
     CACHES={

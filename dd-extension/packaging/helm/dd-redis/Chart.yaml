@@ -1,0 +1,7 @@
+# This chart has been checked with `helm lint` and `helm template`, but has not been installed.
+apiVersion: v2
+name: dd-redis
+description: A cluster of Redis-compatible dd-node servers
+type: application
+version: 0.1.0
+appVersion: "0.1.0"

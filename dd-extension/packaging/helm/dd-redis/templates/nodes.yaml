@@ -1,0 +1,101 @@
+# The image sets the cluster port, the metrics port and the data directory.
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ .Values.name }}
+  labels: {{- include "dd-redis.selector" . | nindent 4 }}
+spec:
+  serviceName: {{ .Values.name }}-nodes
+  replicas: {{ include "dd-redis.replicas" . }}
+  # A new cluster only starts once a majority of its nodes is running.
+  podManagementPolicy: Parallel
+  updateStrategy: {type: RollingUpdate}
+  selector:
+    matchLabels: {{- include "dd-redis.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "dd-redis.selector" . | nindent 8 }}
+      annotations: {{- toYaml .Values.podAnnotations | nindent 8 }}
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      # A node hands its writes over for up to 10 s, and then flushes them to disk.
+      terminationGracePeriodSeconds: 120
+      imagePullSecrets: {{- toYaml .Values.imagePullSecrets | nindent 8 }}
+      nodeSelector: {{- toYaml .Values.nodeSelector | nindent 8 }}
+      tolerations: {{- toYaml .Values.tolerations | nindent 8 }}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {{- include "dd-redis.selector" . | nindent 14 }}
+      securityContext:
+        runAsNonRoot: true
+        # The group of the image's user, which then owns the volumes.
+        fsGroup: 7400
+        # Otherwise every restart would make the data files readable by the group.
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      containers:
+        - name: dd-node
+          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          args:
+            - --cluster={{ .Values.cluster }}
+            - --node=$(POD_NAME)
+            - --nodes={{ int .Values.nodes }}
+            - --seed={{ .Values.name }}-nodes:7400
+            - --secret-file=/secrets/cluster-secret
+            - --redis=[::]:6379
+            - --redis-password-file=/secrets/redis-password
+            {{- range .Values.extraArgs }}
+            - {{ quote . }}
+            {{- end }}
+          env:
+            - name: POD_NAME
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+          ports:
+            - {name: nodes, containerPort: 7400, protocol: UDP}
+            - {name: metrics, containerPort: 7480}
+            - {name: redis, containerPort: 6379}
+          # A node only responds once it has joined the cluster, for which it may wait indefinitely.
+          startupProbe:
+            httpGet: {path: /healthz, port: metrics}
+            periodSeconds: 2
+            failureThreshold: 1000000
+          livenessProbe:
+            httpGet: {path: /healthz, port: metrics}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /readyz, port: metrics}
+            periodSeconds: 5
+            timeoutSeconds: 5
+          resources:
+            requests: {cpu: {{ quote .Values.cpu }}, memory: {{ quote .Values.memory }}}
+            limits: {memory: {{ quote .Values.memory }}}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /data}
+            - {name: secrets, mountPath: /secrets, readOnly: true}
+      volumes:
+        - name: secrets
+          secret:
+            secretName: {{ .Values.secretName }}
+            defaultMode: 0440
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storageClass }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests: {storage: {{ quote .Values.storage }}}

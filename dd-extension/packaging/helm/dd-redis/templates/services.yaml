@@ -1,0 +1,44 @@
+{{- if ge (int .Values.redisPod) (int (include "dd-redis.replicas" .)) }}
+{{- fail "redisPod must be less than the number of pods" }}
+{{- end -}}
+# Sends all clients to exactly one pod, as queues and locks require.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Values.name }}
+  labels: {{- include "dd-redis.selector" . | nindent 4 }}
+spec:
+  selector: {{- include "dd-redis.selector" . | nindent 4 }}
+    statefulset.kubernetes.io/pod-name: {{ .Values.name }}-{{ int .Values.redisPod }}
+  ports:
+    - {name: redis, port: 6379}
+---
+# Sends each client to any ready pod. For caches, sessions and counters, never for queues or locks.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Values.name }}-any
+  labels: {{- include "dd-redis.selector" . | nindent 4 }}
+spec:
+  selector: {{- include "dd-redis.selector" . | nindent 4 }}
+  # Keeps the connections of a client on one pod, so that it reads its own writes.
+  sessionAffinity: ClientIP
+  sessionAffinityConfig:
+    clientIP: {timeoutSeconds: 86400}
+  ports:
+    - {name: redis, port: 6379}
+---
+# Resolves to all pods. The nodes use it as their seed.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Values.name }}-nodes
+  labels: {{- include "dd-redis.selector" . | nindent 4 }}
+spec:
+  clusterIP: None
+  # Nodes look for each other before any of them is ready.
+  publishNotReadyAddresses: true
+  selector: {{- include "dd-redis.selector" . | nindent 4 }}
+  ports:
+    - {name: nodes, port: 7400, protocol: UDP}
+    - {name: metrics, port: 7480}

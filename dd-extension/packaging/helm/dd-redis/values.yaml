@@ -1,0 +1,43 @@
+# docs/deploying.md explains how to install this chart.
+
+# The name of the StatefulSet, and the prefix of the Services. It must start with `dd-redis`. A
+# Service named `redis` would set REDIS_PORT=tcp://... in application pods.
+name: dd-redis
+
+# The cluster name. It is stored in the data directories, so it cannot change later.
+cluster: shop
+
+# An existing Secret with the keys `cluster-secret` and `redis-password`, mounted at /secrets. The
+# chart does not generate it: `helm template` would render a different secret each time, and pods
+# with different secrets reject each other.
+secretName: dd-redis
+
+image:
+  repository: dd-node
+  # Defaults to the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# The size of the cluster.
+nodes: 3
+# The number of pods, or 0 for the same as `nodes`. It only differs while you add nodes.
+replicas: 0
+
+# The number of the pod behind the `dd-redis` Service. Queues and locks need a single node, so stop
+# their clients before you change it: see "Switching to another node" in docs/redis.md.
+redisPod: 0
+
+# Memory per node. Every node holds all data, which may fill half of this.
+memory: 1Gi
+cpu: 100m
+# Disk space per node: three times the data.
+storage: 10Gi
+# Empty for the default storage class.
+storageClass: ""
+
+# Further dd-node options, such as --evict=cache: or --history=7d.
+extraArgs: []
+podAnnotations: {}
+nodeSelector: {}
+tolerations: []
