@@ -24,10 +24,17 @@ const BAD_OFFSET: ErrorReply =
 /// Parses a bit offset, and checks that a field of `width` bits at that offset fits within the
 /// maximum string size.
 fn offset(arg: &[u8], width: u32) -> Result<u32, ErrorReply> {
-    let position = integer(arg).and_then(|position| u32::try_from(position).ok());
-    let is_in_bounds =
-        |position: &u32| u64::from(*position) + u64::from(width) <= MAX_STRING as u64 * 8;
-    position.filter(is_in_bounds).ok_or(BAD_OFFSET)
+    /// Number of bits in the largest string.
+    const MAX_BITS: u32 = MAX_STRING as u32 * 8;
+    let position = integer(arg).filter(|position| *position >= 0);
+    let position = u32::try_from(position.ok_or(BAD_OFFSET)?).ok();
+    let position = position.filter(|position| *position <= MAX_BITS - width);
+    position.ok_or_else(|| {
+        let last = MAX_BITS - 1;
+        ErrorReply::new(format!(
+            "{BAD_OFFSET}: the last bit is {last}, because a string has at most {MAX_STRING} bytes"
+        ))
+    })
 }
 
 fn change(w: &mut Writer<'_, '_>, name: &[u8], change: &Change) -> CommandResult {
@@ -92,15 +99,34 @@ fn range(args: Arguments<'_>, len: usize) -> Result<Option<Range<usize>>, ErrorR
     Ok(range.map(|range| range.start * unit..range.end * unit))
 }
 
-/// Yields `(index, byte, mask)` for each byte that overlaps the bit range `range`. The mask selects
-/// the bits that are inside the range.
-fn bytes_of(bytes: &[u8], range: Range<usize>) -> impl Iterator<Item = (usize, u8, u8)> {
-    let touched = range.start / 8..range.end.div_ceil(8);
-    touched.map(move |at| {
-        let first = range.start.saturating_sub(at * 8).min(8);
-        let trailing = (at * 8 + 8).saturating_sub(range.end).min(8);
-        let mask = (0xffu32 >> first) as u8 & (0xffu32 << trailing) as u8;
-        (at, bytes.get(at).copied().unwrap_or(0), mask)
+/// Reads the bit range `range` in chunks, and yields each with the index of its first byte. Bits
+/// outside the range are replaced by those of `padding`.
+///
+/// The chunks start small, so that a search that ends early reads little.
+fn chunks<'b>(
+    bits: &'b Bits<'_>,
+    range: Range<usize>,
+    padding: u8,
+) -> impl Iterator<Item = (usize, Cow<'b, [u8]>)> {
+    const FIRST_CHUNK_BYTES: usize = 16;
+    const MAX_CHUNK_BYTES: usize = 64 * 1024;
+    let (mut next, mut size) = (range.start / 8, FIRST_CHUNK_BYTES);
+    std::iter::from_fn(move || {
+        let (start, end) = (next, range.end.div_ceil(8).min(next + size));
+        if start >= end {
+            return None;
+        }
+        (next, size) = (end, MAX_CHUNK_BYTES.min(2 * size));
+        let mut chunk = bits.slice(start..end);
+        let leading = !(0xff_u8 >> range.start.saturating_sub(start * 8));
+        let trailing = !(0xff_u8 << (end * 8).saturating_sub(range.end));
+        for (at, outside) in [(0, leading), (end - start - 1, trailing)] {
+            if outside != 0 {
+                let byte = &mut chunk.to_mut()[at];
+                *byte = *byte & !outside | padding & outside;
+            }
+        }
+        Some((start, chunk))
     })
 }
 
@@ -108,18 +134,21 @@ pub(crate) fn bitcount(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) ->
     if args.len() == 2 {
         return Err(ErrorReply::SYNTAX);
     }
-    let Some(bytes) = r.string(args[0])? else {
+    let Some(bits) = r.bits(args[0])? else {
         reply.count(0);
         return Ok(());
     };
-    let range = range(&args[1..], bytes.len())?.unwrap_or_default();
+    let len = bits.len();
+    let range = range(&args[1..], len)?.unwrap_or_default();
     let limits = args
         .get(1..3)
         .map(|limits| (integer(limits[0]), integer(limits[1])));
     let is_backwards = limits.is_some_and(|(start, end)| start < Some(0) && end < start);
     let range = if is_backwards { 0..0 } else { range };
-    let ones = bytes_of(&bytes, range).map(|(_, byte, mask)| (byte & mask).count_ones() as usize);
-    reply.count(ones.sum());
+    let known = bits.known_ones().filter(|_| range == (0..len * 8));
+    let ones = |chunk: &[u8]| chunk.iter().map(|byte| byte.count_ones()).sum::<u32>();
+    let counts = chunks(&bits, range, 0).map(|(_, chunk)| ones(&chunk) as usize);
+    reply.count(known.unwrap_or_else(|| counts.sum()));
     Ok(())
 }
 
@@ -129,21 +158,22 @@ pub(crate) fn bitpos(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> C
         1 => true,
         _ => return Err(ErrorReply::new("ERR The bit argument must be 1 or 0.")),
     };
-    let Some(bytes) = r.string(args[0])? else {
+    let Some(bits) = r.bits(args[0])? else {
         reply.integer(if wants_one { -1 } else { 0 });
         return Ok(());
     };
-    let range = range(&args[2..], bytes.len())?;
+    let len = bits.len();
+    let range = range(&args[2..], len)?;
     let is_within = range.is_some();
-    let mut all = bytes_of(&bytes, range.unwrap_or_default());
-    let found = all.find_map(|(at, byte, mask)| {
-        let wanted = if wants_one { byte } else { !byte } & mask;
-        (wanted != 0).then(|| at * 8 + wanted.leading_zeros() as usize)
+    let skipped = if wants_one { 0 } else { 0xff };
+    let found = chunks(&bits, range.unwrap_or_default(), skipped).find_map(|(start, chunk)| {
+        let at = chunk.iter().position(|byte| *byte != skipped)?;
+        Some((start + at) * 8 + (chunk[at] ^ skipped).leading_zeros() as usize)
     });
     match found {
         Some(at) => reply.count(at),
         // Without an explicit end index, the string is treated as padded with zeros.
-        None if !wants_one && is_within && args.len() < 4 => reply.count(bytes.len() * 8),
+        None if !wants_one && is_within && args.len() < 4 => reply.count(len * 8),
         None => reply.integer(-1),
     }
     Ok(())
@@ -266,7 +296,7 @@ fn parse_ops(args: Arguments<'_>, is_read_only: bool) -> Result<Vec<FieldOp>, Er
         })? as u32;
         let first = match position {
             [b'#', number @ ..] => {
-                let position = integer(number).and_then(|number| number.checked_mul(width.into()));
+                let position = integer(number).map(|number| number.saturating_mul(width.into()));
                 offset(position.ok_or(BAD_OFFSET)?.to_string().as_bytes(), width)?
             }
             position => offset(position, width)?,

@@ -300,9 +300,10 @@ pub(crate) fn encoding(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) ->
     let is_short = |bytes: &[u8]| bytes.len() <= MAX_LISTPACK_VALUE;
     with_type(r, name, reply, |kind, reply| {
         reply.bulk_str(match kind {
-            Text::NAME => match r.string(name) {
-                Ok(Some(text)) if integer(&text).is_some() => "int",
-                Ok(Some(text)) if text.len() <= MAX_EMBSTR_LEN => "embstr",
+            Text::NAME => match r.bits(name) {
+                Ok(Some(text)) if text.len() <= MAX_EMBSTR_LEN => {
+                    integer(&text.into_bytes()).map_or("embstr", |_| "int")
+                }
                 // This includes HyperLogLogs, which can't be read as strings.
                 _ => "raw",
             },

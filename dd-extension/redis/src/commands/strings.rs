@@ -240,7 +240,7 @@ pub(crate) fn msetnx(
 }
 
 pub(crate) fn strlen(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
-    reply.count(r.string(args[0])?.map_or(0, |value| value.len()));
+    reply.count(r.bits(args[0])?.map_or(0, |value| value.len()));
     Ok(())
 }
 
@@ -268,14 +268,20 @@ pub(crate) fn append(
 
 pub(crate) fn getrange(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     let (start, end) = (to_integer(args[1])?, to_integer(args[2])?);
-    let value = r.string(args[0])?.unwrap_or_default();
+    let Some(value) = r.bits(args[0])? else {
+        reply.bulk(b"");
+        return Ok(());
+    };
+    let len = value.len();
     // An end index before the start of the string is clamped to 0, unless both indexes are negative
     // and in reverse order.
     let is_backwards = start < 0 && end < 0 && start > end;
-    let is_before = end < 0 && end.saturating_add(value.len() as i64) < 0;
+    let is_before = end < 0 && end.saturating_add(len as i64) < 0;
     let end = if is_before { 0 } else { end };
-    let range = index_range(start, end, value.len()).filter(|_| !is_backwards);
-    reply.bulk(range.and_then(|range| value.get(range)).unwrap_or_default());
+    let range = index_range(start, end, len).filter(|_| !is_backwards);
+    let range = range.unwrap_or_default();
+    r.memory.reserve(range.len())?;
+    reply.bulk(&value.slice(range));
     Ok(())
 }
 

@@ -5,6 +5,7 @@
 //! and are applied on top of it when reading.
 
 use std::borrow::Cow;
+use std::ops::Range;
 
 use crdt_core::{MaxRegister, OrMap, OrSet, PnCounter, record};
 
@@ -124,8 +125,7 @@ impl<'a> Bits<'a> {
 
     /// Returns the string with the overlay applied. It is copied only if the overlay is not empty.
     pub fn into_bytes(self) -> Cow<'a, [u8]> {
-        let (len, fields) = (self.len(), self.fields(0, u32::MAX));
-        let own = self.own;
+        let (len, own) = (self.len(), self.own);
         if len == self.below.len()
             && own.ones().is_empty()
             && own.zeros().is_empty()
@@ -133,23 +133,46 @@ impl<'a> Bits<'a> {
         {
             return self.below;
         }
-        let numbers = fields.map(|field| (field, self.number(field)));
-        let numbers: Vec<(Field, u64)> = numbers.collect();
-        let mut bytes = self.below.into_owned();
-        bytes.resize(len, 0);
+        self.slice(0..len).into_owned().into()
+    }
+
+    /// Returns the bytes in `range`, with zeros past the end. Only the part of the overlay that
+    /// lies in the range is read.
+    pub fn slice(&self, range: Range<usize>) -> Cow<'_, [u8]> {
+        let bit_at = |byte: usize| u32::try_from(byte.saturating_mul(8)).unwrap_or(u32::MAX);
+        let (first, end) = (bit_at(range.start), bit_at(range.end));
+        let mut bytes = match self.below.get(range.clone()) {
+            Some(below) => Cow::Borrowed(below),
+            None => {
+                let below = self.below.get(range.start..).unwrap_or_default();
+                let mut bytes = vec![0; range.len()];
+                let len = below.len().min(bytes.len());
+                bytes[..len].copy_from_slice(&below[..len]);
+                Cow::Owned(bytes)
+            }
+        };
         let mut put = |at: u32, is_one: bool| {
-            if let Some(byte) = bytes.get_mut(at as usize / 8) {
+            if (first..end).contains(&at) {
+                let byte = &mut bytes.to_mut()[at as usize / 8 - range.start];
                 let bit = 0x80 >> (at % 8);
                 *byte = if is_one { *byte | bit } else { *byte & !bit };
             }
         };
-        self.own.zeros().iter().for_each(|at| put(at, false));
-        self.own.ones().iter().for_each(|at| put(at, true));
-        for (field, number) in numbers {
+        let (zeros, ones) = (self.own.zeros(), self.own.ones());
+        zeros.range(first..end).for_each(|at| put(at, false));
+        ones.range(first..end).for_each(|at| put(at, true));
+        for field in self.fields(first, end) {
+            let number = self.number(field);
             let bits = (field.first..field.end()).rev().enumerate();
             bits.for_each(|(place, at)| put(at, number >> place & 1 == 1));
         }
-        bytes.into()
+        bytes
+    }
+
+    /// Returns the number of bits that are 1, if that is known without reading them.
+    pub fn known_ones(&self) -> Option<usize> {
+        let has_only_bits = self.below.is_empty() && self.own.added().is_empty();
+        has_only_bits.then(|| self.own.ones().len())
     }
 }
 
