@@ -8,7 +8,7 @@ use crate::protocol::arguments::{Arguments, is, to_integer, value_of};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::types::Blob;
-use crate::types::stream::{Found, Id, RedisStream};
+use crate::types::stream::{Entries, Found, Id, RedisStream, Tails};
 
 type CommandResult = Result<(), ErrorReply>;
 
@@ -18,9 +18,11 @@ const NOT_GREATER: ErrorReply = ErrorReply::from_static(
     "ERR The ID specified in XADD is equal or smaller than the target stream top item",
 );
 
-/// Approximate trimming (`~`) removes entries in multiples of this number. It matches the number of
-/// entries per block in Redis.
+/// Maximum number of entries per block, as in Redis. Approximate trimming (`~`) removes whole
+/// blocks.
 pub(super) const BLOCK: usize = 100;
+/// Maximum size of a block of several entries in bytes, as in Redis.
+const BLOCK_BYTES: usize = 4096;
 
 /// Parses one of the two components of an ID.
 fn number(arg: &[u8]) -> Result<u64, ErrorReply> {
@@ -158,8 +160,8 @@ impl Options {
         };
         let is_all = count == entries.len() && count <= max;
         let count = count.min(max);
-        let left = if self.is_approximate && !is_all {
-            count % BLOCK
+        let left = if self.is_approximate && !is_all && count > 0 {
+            count % block_len(all.clone())?
         } else {
             0
         };
@@ -169,6 +171,17 @@ impl Options {
             .take(count - left)
             .collect())
     }
+}
+
+/// Estimates how many of `entries` fit into a block. Only the oldest and the newest are measured,
+/// because every `XADD` to a capped stream needs the answer.
+fn block_len(mut entries: Entries<'_>) -> Result<usize, ErrorReply> {
+    let mut largest = 1;
+    for entry in [entries.next(), entries.next_back()].into_iter().flatten() {
+        let size: usize = entry.fields()?.iter().map(|field| field.len()).sum();
+        largest = size.max(largest);
+    }
+    Ok((BLOCK_BYTES / largest).clamp(1, BLOCK))
 }
 
 /// Finds the entries below `min_id` that a group has not received yet, even though they are not
@@ -298,21 +311,22 @@ pub(crate) fn xadd(
         reply.null();
         return Ok(());
     }
-    let (last, _) = stream.map_or(Ok(Default::default()), |stream| stream.end())?;
+    let tails = stream.map_or_else(|| Ok(Tails::default()), |stream| stream.tails())?;
+    let last = tails.last_id();
     if last == Id::MAX {
         return Err(ErrorReply::new(
             "ERR The stream has exhausted the last possible ID, unable to add more items",
         ));
     }
     let (wall, is_alone) = (w.wall, w.is_alone);
-    let mut stream = w.edit::<RedisStream>(name)?;
+    let mut stream = w.edit_known::<RedisStream>(name);
     let node = (!is_alone).then(|| stream.entries().incarnation_log());
     let id = next_id(last, &requested, wall, node).filter(|id| *id > last);
     let id = id.ok_or(NOT_GREATER)?;
-    let log = node.map_or_else(|| stream.claim_log(), Ok)?;
     let fields = fields.iter().map(|field| Blob(field.to_vec()));
-    stream.add_to(log, id, fields.collect())?;
-    if trim(w, name, &options)? == 0 {
+    stream.append(&tails, node, id, fields.collect())?;
+    let has_trimmed = options.strategy.is_some() && trim(w, name, &options)? > 0;
+    if !has_trimmed && tails.has_finished_log(w.tx.context()) {
         retire_logs(w, name)?;
     }
     w.mark_ready(name);

@@ -4,7 +4,9 @@
 //! log. During a sync, new entries of a log can overtake older ones, so readers only advance over
 //! the gapless prefix of the causal context: see [`LogsView::deliverable`] and [`Position`].
 
+mod append;
 mod authors;
+mod pending;
 mod position;
 mod retirement;
 
@@ -19,6 +21,7 @@ use crdt_core::{
 };
 use serde::{Deserialize, Serialize};
 
+pub use self::append::Tails;
 pub use self::position::{Horizon, Position};
 use crate::Blob;
 
@@ -218,6 +221,9 @@ impl<'a> LogsView<'a> {
 
 /// Counts the entries in `log` with an ID less than `id`.
 fn below(log: ChildrenRef<'_>, id: u128) -> usize {
+    if id == 0 {
+        return 0;
+    }
     let id = id.to_be_bytes();
     // Fast path: most reads are at the end of the log.
     if log.last().is_none_or(|(last, _)| last < &id[..]) {
