@@ -285,7 +285,9 @@ impl Running {
         let disk = cluster.folder().filter(|_| log.is_some());
         let disk = disk.map(|folder| {
             let history_start = Arc::clone(folder.history_start());
-            Arc::new(Disk::new(folder.path(), history_start))
+            let mut disk = Disk::new(folder.path(), history_start);
+            disk.confirms_from_disk = config.durability == Durability::Acknowledged;
+            Arc::new(disk)
         });
         replica.accept_values(DEFAULT_ACCEPTED_LIMITS);
         if cluster.is_listed() {

@@ -428,6 +428,13 @@ impl ByteStore {
         holders.saturating_sub(1)
     }
 
+    /// Returns whether other nodes confirm a write only once it is on their disk, as they do with
+    /// [`Durability::Acknowledged`](crate::Durability::Acknowledged).
+    pub fn confirms_from_disk(&self) -> bool {
+        let disk = self.0.inner.disk.as_ref();
+        disk.is_some_and(|disk| disk.confirms_from_disk)
+    }
+
     /// Returns the number of keys that have an expiry time.
     pub fn ending_keys(&self) -> usize {
         self.0.inner.replica.read().expiring_key_count()

@@ -25,6 +25,7 @@ use crate::driver::pacing::{MAX_EVENTS_PER_TICK, PULSE_INTERVAL, Pacer};
 use crate::driver::repair::Repairs;
 use crate::error::StopError;
 use crate::key::text::key_text;
+use crate::state::conflicts::has_type_conflict;
 use crate::state::{DriverCommand, Inner, MAX_CONFLICTS, MAX_REFUSALS};
 use crate::wall_clock::{is_paused, wall};
 
@@ -490,10 +491,13 @@ impl Driver {
         let replica = self.store.replica.read();
         // Make room by dropping conflicts that have been resolved.
         if known.len() + found.len() > MAX_CONFLICTS {
-            known.retain(|key| replica.has_several_shapes(key));
+            known.retain(|key| has_type_conflict(&replica, key));
         }
-        let conflicts = found.into_iter().map(|key| (replica.shapes(&key), key));
-        let conflicts: Vec<_> = conflicts.filter(|(shapes, _)| shapes.len() > 1).collect();
+        let conflicts: Vec<_> = found
+            .into_iter()
+            .filter(|key| has_type_conflict(&replica, key))
+            .map(|key| (replica.shapes(&key), key))
+            .collect();
         drop(replica);
         for (shapes, key) in conflicts {
             let is_new = known.len() < MAX_CONFLICTS && known.insert(key.clone());

@@ -65,6 +65,8 @@ impl DiskStatus {
 pub(crate) struct Disk {
     /// The data directory.
     pub(crate) folder: PathBuf,
+    /// Whether nodes confirm a write only once it is on their disk.
+    pub(crate) confirms_from_disk: bool,
     requests: Mutex<Requests>,
     wakeup: Condvar,
     /// Replaces `wakeup` when the writer runs as a task.
@@ -127,6 +129,7 @@ impl Disk {
     pub(crate) fn new(folder: &Path, history_start: Arc<HistoryStart>) -> Self {
         Self {
             folder: folder.to_owned(),
+            confirms_from_disk: false,
             history_start,
             requests: Mutex::default(),
             wakeup: Condvar::new(),

@@ -2,6 +2,7 @@
 
 pub(crate) mod backpressure;
 pub(crate) mod barriers;
+pub(crate) mod conflicts;
 pub(crate) mod diagnostics;
 pub(crate) mod disk;
 pub(crate) mod leases;

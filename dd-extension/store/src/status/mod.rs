@@ -24,6 +24,7 @@ use crate::api::Store;
 use crate::cluster::certificate::CertificateState;
 use crate::error::StoreError;
 use crate::key::text::key_text;
+use crate::state::conflicts::has_type_conflict;
 use crate::state::diagnostics::{BarrierCounts, Repair};
 use crate::state::disk::DiskStatus;
 use crate::state::member_log::MemberEvent;
@@ -252,7 +253,7 @@ impl StoreStatus {
         conflicts.extend(replica.untold_with_several_shapes().cloned());
         let still = conflicts
             .iter()
-            .filter(|key| replica.has_several_shapes(key));
+            .filter(|key| has_type_conflict(&replica, key));
         let conflicts = still
             .take(MAX_CONFLICTS)
             .map(|key| key_text(key).into_owned())
