@@ -48,6 +48,10 @@ pub(super) struct Command {
     pub(super) locks: bool,
     /// The command runs a read-only script.
     pub(super) is_read_only: bool,
+    /// The command may delete the whole values at its keys.
+    pub(super) deletes: bool,
+    /// The command copies the whole value at its first key, and may delete the values at its keys.
+    pub(super) copies: bool,
 }
 
 /// A command's handler. The variant determines what the handler can access.
@@ -96,6 +100,17 @@ pub(super) enum Next {
         nodes: usize,
         millis: u64,
     },
+    /// Wait until all writes are on disk or `millis` have passed, then reply with whether this node
+    /// has persisted them, and the number of other nodes that have.
+    WaitForDisks {
+        /// Whether this node has already persisted them.
+        is_persisted: bool,
+        /// Whether to wait for this node's disk.
+        local: bool,
+        /// The number of other nodes to wait for, or `None` if they don't report on their disks.
+        nodes: Option<usize>,
+        millis: u64,
+    },
     /// Block until an element or a stream entry is available.
     Block(WaitHandle),
     /// Wait for other nodes to release units of a rate limit.
@@ -126,6 +141,11 @@ impl Command {
             Run::Script(_) => !self.is_read_only,
             _ => false,
         }
+    }
+
+    /// Returns `true` if the command runs a script or function, which may have any number of keys.
+    pub(super) fn runs_code(&self) -> bool {
+        matches!(self.run, Run::Script(_)) || self.name.starts_with("fcall")
     }
 
     /// Returns the number of keys at fixed positions in a call with `argc` arguments.
@@ -166,6 +186,11 @@ impl Command {
             let count = integer(argv.get(*position)?).and_then(|count| usize::try_from(count).ok());
             let rest = &argv[position + 1..];
             keys.extend(rest.get(..count.filter(|count| *count > 0)?)?);
+        }
+        if self.runs_code() {
+            // As in Redis, an invalid number of keys counts as none.
+            let count = integer(argv.get(2)?).and_then(|count| usize::try_from(count).ok());
+            keys.extend(argv[3..].get(..count.unwrap_or(0)).unwrap_or_default());
         }
         if self.name == "sort" {
             let store = argv.iter().rposition(|arg| is(arg, "STORE"));
@@ -275,6 +300,21 @@ const UNSUPPORTED_HINTS: [(&str, &str); 9] = [
     ("shutdown", "stop the process"),
 ];
 
+/// The commands for TTLs on hash fields, which are not supported.
+const FIELD_TTL_COMMANDS: [&str; 11] = [
+    "hexpire",
+    "hexpireat",
+    "hexpiretime",
+    "hgetex",
+    "hpersist",
+    "hpexpire",
+    "hpexpireat",
+    "hpexpiretime",
+    "hpttl",
+    "hsetex",
+    "httl",
+];
+
 fn unknown_command(argv: &[&[u8]]) -> ErrorReply {
     /// Maximum number of bytes of each argument to quote in the error.
     const MAX_QUOTED_LEN: usize = 128;
@@ -285,7 +325,9 @@ fn unknown_command(argv: &[&[u8]]) -> ErrorReply {
     let arguments = argv[1..].iter().take(4).map(|arg| quote(arg) + " ");
     let arguments: String = arguments.collect();
     let name = quote(argv[0]);
-    let mut hints = UNSUPPORTED_HINTS.iter();
+    let hint = "hash fields have no TTL, so use EXPIRE on separate keys";
+    let field_ttls = FIELD_TTL_COMMANDS.map(|name| (name, hint));
+    let mut hints = UNSUPPORTED_HINTS.iter().chain(&field_ttls);
     if let Some((_, hint)) = hints.find(|(name, _)| is(argv[0], name)) {
         return ErrorReply::new(format!("ERR unknown command {name} here: {hint}"));
     }

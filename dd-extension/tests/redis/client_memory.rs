@@ -222,7 +222,7 @@ async fn large_commands_fail_without_effect_and_small_ones_succeed() {
         "APPEND string x",
         "SETRANGE to 10000000 x",
         "BITOP NOT to sparse",
-        "BITCOUNT sparse",
+        "GETRANGE sparse 0 -1",
         "INCR sparse",
         "EVAL \"redis.call('DEL', 'set') return redis.pcall('GET', 'string') and 1\" 0",
     ] {

@@ -111,6 +111,11 @@ impl Served {
         self.redis.local_addr()
     }
 
+    /// Returns the address at which other nodes can join this one.
+    pub(crate) fn cluster_address(&self) -> String {
+        self.cluster.local_addr().unwrap().to_string()
+    }
+
     pub(crate) fn connect(&self) -> Client {
         Client::connect(self.address())
     }

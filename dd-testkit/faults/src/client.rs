@@ -132,7 +132,7 @@ impl Client {
     }
 
     /// Sends `commands` and records them as one write of `kind` to `item`. Some writes are then
-    /// confirmed with `WAIT` or `SAVE`, which obliges them to survive more kinds of crashes.
+    /// confirmed with `WAIT`, `SAVE` or `WAITAOF`, and must then survive more kinds of crashes.
     pub(crate) async fn write(
         &mut self,
         kind: &'static str,
@@ -172,7 +172,9 @@ impl Client {
             let confirmed = self.call(&format!("WAIT {peers} 200")).await?.item();
             update(&|write| write.is_replicated = confirmed >= peers as u64);
         } else if self.rng.chance(2) {
-            match self.call("SAVE").await {
+            let command = ["SAVE", "WAITAOF 1 0 0"][index % 2];
+            match self.call(command).await {
+                Ok(Value::Array(disks)) => update(&|write| write.is_saved = disks[0].item() == 1),
                 Ok(_) => update(&|write| write.is_saved = true),
                 // The nemesis makes disks fail.
                 Err(Interrupted::Refused(_)) => {}

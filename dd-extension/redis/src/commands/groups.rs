@@ -1,7 +1,5 @@
 //! Consumer group commands: `XGROUP`, `XACK`, `XPENDING`, `XCLAIM` and `XAUTOCLAIM`.
 
-use std::collections::BTreeMap;
-
 use super::streams::{id, range, reply_entry};
 use crate::keyspace::{Reader, Writer};
 use crate::protocol::arguments::{Arguments, is, to_count, to_integer, value_of};
@@ -245,7 +243,11 @@ pub(crate) fn set_id(
 ) -> CommandResult {
     options(args, "SETID")?;
     existing_group(w.read(), args[0], args[1])?;
-    let begin = begin(w.read(), args)?;
+    let begin = match args[2] {
+        b"-" => Id::default(),
+        b"+" => Id::MAX,
+        _ => begin(w.read(), args)?,
+    };
     start_at(w, args, begin)?;
     w.mark_ready(args[0]);
     reply.ok();
@@ -286,14 +288,11 @@ pub(crate) fn remove_consumer(
     reply: &mut Reply,
 ) -> CommandResult {
     let group = existing_group(w.read(), args[0], args[1])?;
-    let mut owned = Vec::new();
-    for (id, pending) in group.pending().iter() {
-        if pending?.consumer.0 == args[2] {
-            owned.push(id);
-        }
-    }
+    let index = w.read().pending_index([args[0], args[1]], &group)?;
+    let owned: Vec<Id> = index.ids(args[2], Id::default()..=Id::MAX).collect();
     edit(w, args[0], args[1], |mut group| {
-        owned.iter().for_each(|id| _ = group.pending().remove(id));
+        let mut pending = group.pending();
+        owned.iter().for_each(|id| _ = pending.remove(&id.0));
         group.consumers().remove(args[2]);
     })?;
     reply.count(owned.len());
@@ -335,7 +334,7 @@ fn stream_and_group<'a>(
 
 pub(crate) fn xpending(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     if args.len() == 2 {
-        return reply_pending_summary(&stream_and_group(r, args)?.1, reply);
+        return reply_pending_summary(r, args, reply);
     }
     let (mut min_idle, mut rest) = (0, &args[2..]);
     if let [option, idle, tail @ ..] = rest
@@ -351,15 +350,26 @@ pub(crate) fn xpending(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) ->
     let count = usize::try_from(to_integer(count)?).unwrap_or(0);
     let (first, last) = range(first, last)?.into_inner();
     let (_, group) = stream_and_group(r, args)?;
+    let index;
+    let entries: &mut dyn Iterator<Item = Result<(Id, Pending), ErrorReply>> = match consumer {
+        Some(consumer) => {
+            index = r.pending_index([args[0], args[1]], &group)?;
+            &mut index.entries(&group, consumer, first..=last)
+        }
+        None => &mut group
+            .pending()
+            .range(first.0..=last.0)
+            .map(|(id, pending)| Ok((Id(id), pending?))),
+    };
     let mut found = Vec::new();
-    for (id, pending) in group.pending().range(first.0..=last.0) {
+    for entry in entries {
         if found.len() >= count {
             break;
         }
-        let pending = pending?;
+        let (id, pending) = entry?;
         let idle = r.wall.saturating_sub(pending.at) as i64;
-        if idle >= min_idle && consumer.is_none_or(|consumer| pending.consumer.0 == consumer) {
-            found.push((Id(id), pending, idle));
+        if idle >= min_idle {
+            found.push((id, pending, idle));
         }
     }
     reply.array(found.len());
@@ -373,18 +383,8 @@ pub(crate) fn xpending(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) ->
     Ok(())
 }
 
-/// Counts the pending entries of each consumer.
-pub(super) fn pending_counts(
-    group: &StreamGroupView<'_>,
-) -> Result<BTreeMap<Vec<u8>, usize>, ErrorReply> {
-    let mut pending_counts = BTreeMap::new();
-    for (_, pending) in group.pending().iter() {
-        *pending_counts.entry(pending?.consumer.0).or_default() += 1;
-    }
-    Ok(pending_counts)
-}
-
-fn reply_pending_summary(group: &StreamGroupView<'_>, reply: &mut Reply) -> CommandResult {
+fn reply_pending_summary(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
+    let (_, group) = stream_and_group(r, args)?;
     let pending = group.pending();
     let first = pending.first_key_value().map(|(id, _)| Id(id).to_string());
     let last = pending.last_key_value().map(|(id, _)| Id(id).to_string());
@@ -396,11 +396,11 @@ fn reply_pending_summary(group: &StreamGroupView<'_>, reply: &mut Reply) -> Comm
         reply.null_array();
         return Ok(());
     }
-    let pending_counts = pending_counts(group)?;
-    reply.array(pending_counts.len());
-    for (consumer, count) in pending_counts {
+    let index = r.pending_index([args[0], args[1]], &group)?;
+    reply.array(index.counts().count());
+    for (consumer, count) in index.counts() {
         reply.array(2);
-        reply.bulk(&consumer);
+        reply.bulk(consumer);
         reply.bulk_str(&count.to_string());
     }
     Ok(())

@@ -250,7 +250,7 @@ impl StreamRead {
         let mut group = groups.entry(&member.group);
         group.advance(&before, &after)?;
         if member.acknowledges {
-            for id in delivered {
+            for id in &delivered {
                 group.pending().insert(
                     &id.0,
                     &Pending {
@@ -260,6 +260,12 @@ impl StreamRead {
                     },
                 );
             }
+        }
+        if member.acknowledges
+            && let Some((_, group)) = group_of(w.read(), name, &member.group)
+        {
+            w.read()
+                .follow_backlog([name, &member.group], &group, delivered.len());
         }
         member.touch(w, name, true)
     }
@@ -278,15 +284,9 @@ impl StreamRead {
         };
         let mut own = Vec::new();
         if let Some(next) = from.0.checked_add(1) {
-            for pending in group.pending().range(next..) {
-                let (id, pending) = (Id(pending.0), pending.1?);
-                if pending.consumer == member.name() {
-                    own.push((id, pending));
-                }
-                if own.len() >= self.count {
-                    break;
-                }
-            }
+            let index = w.read().pending_index([name, &member.group], &group)?;
+            let entries = index.entries(&group, &member.name().0, Id(next)..=Id::MAX);
+            own = entries.take(self.count).collect::<Result<_, _>>()?;
         }
         reply_stream_header(name, own.len(), reply);
         let mut delivered = Vec::new();

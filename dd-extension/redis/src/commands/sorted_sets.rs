@@ -33,7 +33,7 @@ fn score_of(r: Reader<'_>, name: &[u8], member: &[u8]) -> Result<Option<f64>, Er
 
 pub(super) fn ranks(r: Reader<'_>, name: &[u8]) -> Result<Ranks, ErrorReply> {
     let node = r.node::<RedisSortedSet>(name)?;
-    r.indexes.ranks(r.memory, &r.key(name), node)
+    r.index(name, node)
 }
 
 /// Adds `by` to a score and returns the result. If the counter can't represent `by`, the score is

@@ -1,14 +1,12 @@
 //! The `XINFO` command, which describes a stream, its groups and their consumers.
 
-use std::collections::BTreeMap;
-
-use super::groups::{group_of, no_group, pending_counts};
+use super::groups::{group_of, no_group};
 use super::streams::{BLOCK, reply_entry};
 use crate::keyspace::Reader;
 use crate::protocol::arguments::{Arguments, is, to_integer};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
-use crate::types::stream::{Id, Pending, RedisStream, RedisStreamView, StreamGroupView};
+use crate::types::stream::{Id, RedisStream, RedisStreamView, StreamGroupView};
 
 type CommandResult = Result<(), ErrorReply>;
 
@@ -65,7 +63,7 @@ pub(crate) fn stream(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> C
             .take(max)
             .try_for_each(|found| reply_entry(&found, reply))?;
         reply.bulk_str("groups");
-        return reply_full_groups(&stream, max, reply);
+        return reply_full_groups(r, args[0], &stream, max, reply);
     }
     reply.bulk_str("groups");
     reply.count(live_groups(stream.groups().iter()).count());
@@ -126,7 +124,13 @@ pub(crate) fn groups(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> C
 }
 
 /// Writes all groups of `stream`, listing up to `max` pending entries per group and per consumer.
-fn reply_full_groups(stream: &RedisStreamView<'_>, max: usize, reply: &mut Reply) -> CommandResult {
+fn reply_full_groups(
+    r: Reader<'_>,
+    key: &[u8],
+    stream: &RedisStreamView<'_>,
+    max: usize,
+    reply: &mut Reply,
+) -> CommandResult {
     reply.array(live_groups(stream.groups().iter()).count());
     for (name, group) in live_groups(stream.groups().iter()) {
         reply.map(7);
@@ -146,16 +150,11 @@ fn reply_full_groups(stream: &RedisStreamView<'_>, max: usize, reply: &mut Reply
             reply.integer(pending.at as i64);
             reply.integer(pending.times as i64);
         }
-        let mut by_consumer: BTreeMap<Vec<u8>, Vec<(Id, Pending)>> = BTreeMap::new();
-        for (id, pending) in pending.iter() {
-            let pending = pending?;
-            let own = by_consumer.entry(pending.consumer.0.clone()).or_default();
-            own.push((Id(id), pending));
-        }
+        let index = r.pending_index([key, &name], &group)?;
         reply.bulk_str("consumers");
         reply.array(group.consumers().len());
         for (name, seen) in group.consumers().iter() {
-            let (seen, own) = (seen?, by_consumer.remove(&name).unwrap_or_default());
+            let (seen, count) = (seen?, index.count(&name));
             reply.map(5);
             reply.bulk_str("name");
             reply.bulk(&name);
@@ -164,10 +163,12 @@ fn reply_full_groups(stream: &RedisStreamView<'_>, max: usize, reply: &mut Reply
             reply.bulk_str("active-time");
             reply.integer(if seen.got == 0 { -1 } else { seen.got as i64 });
             reply.bulk_str("pel-count");
-            reply.count(own.len());
+            reply.count(count);
             reply.bulk_str("pending");
-            reply.array(own.len().min(max));
-            for (id, pending) in own.iter().take(max) {
+            reply.array(count.min(max));
+            let own = index.entries(&group, &name, Id::default()..=Id::MAX);
+            for entry in own.take(max) {
+                let (id, pending) = entry?;
                 reply.array(3);
                 reply.bulk_str(&id.to_string());
                 reply.integer(pending.at as i64);
@@ -184,7 +185,7 @@ pub(crate) fn consumers(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -
     let group = group_of(r, args[0], args[1])
         .ok_or_else(|| no_group(args[0], args[1]))?
         .1;
-    let pending_counts = pending_counts(&group)?;
+    let index = r.pending_index([args[0], args[1]], &group)?;
     reply.array(group.consumers().len());
     for (name, seen) in group.consumers().iter() {
         let seen = seen?;
@@ -193,7 +194,7 @@ pub(crate) fn consumers(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -
         reply.bulk_str("name");
         reply.bulk(&name);
         reply.bulk_str("pending");
-        reply.count(pending_counts.get(&name).copied().unwrap_or(0));
+        reply.count(index.count(&name));
         reply.bulk_str("idle");
         reply.integer(since(seen.asked));
         reply.bulk_str("inactive");

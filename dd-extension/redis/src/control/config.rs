@@ -81,7 +81,7 @@ pub(crate) fn rewrite(_: Arguments<'_>, _: &mut Reply) -> CommandResult {
 }
 
 pub(crate) fn resetstat(s: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> SessionResult {
-    s.shared.clients.counts.reset();
+    s.shared.clients.reset_stats();
     reply.ok();
     Ok(Next::Continue)
 }

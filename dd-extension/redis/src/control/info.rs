@@ -1,5 +1,6 @@
 //! The `INFO` command, which reports server status and statistics for monitoring.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -33,15 +34,21 @@ impl Section {
 
 type Compute = fn(&Session) -> Result<Section, ErrorReply>;
 
+/// The only section that is not part of the default reply.
+const COMMAND_STATS: &str = "Commandstats";
+
 /// The sections in output order. Only the requested ones are computed.
-const SECTIONS: [(&str, Compute); 9] = [
+const SECTIONS: [(&str, Compute); 12] = [
     ("Server", server),
     ("Clients", clients),
     ("Memory", memory),
     ("Persistence", persistence),
     ("Stats", stats),
     ("Replication", replication),
+    ("CPU", cpu),
     ("Modules", |_| Ok(Section::default())),
+    (COMMAND_STATS, command_stats),
+    ("Errorstats", error_stats),
     ("Cluster", |_| {
         Ok(Section::default().with("cluster_enabled", 0))
     }),
@@ -91,6 +98,7 @@ fn memory(s: &Session) -> Result<Section, ErrorReply> {
         ("used_memory_rss", store.memory()),
         // The peak must not be lower than the current usage, which was measured first.
         ("used_memory_peak", store.memory_peak().max(in_use)),
+        ("used_memory_indexes", Some(s.shared.indexes.bytes() as u64)),
         ("maxmemory", Some(limit)),
         ("maxmemory_rss", Some(store.memory_ceiling().unwrap_or(0))),
     ] {
@@ -132,10 +140,17 @@ fn persistence(s: &Session) -> Result<Section, ErrorReply> {
 fn stats(s: &Session) -> Result<Section, ErrorReply> {
     let (shared, counts) = (&s.shared, &s.shared.clients.counts);
     let count = |count: &AtomicU64| count.load(Ordering::Relaxed);
+    let totals = shared.clients.totals();
+    let [input, output] = shared.clients.traffic.lock().sample(&totals);
     Ok(Section::default()
         .with("total_connections_received", count(&counts.connections))
         .with("total_commands_processed", count(&counts.commands))
         .with("instantaneous_ops_per_sec", shared.clients.rate())
+        .with("total_net_input_bytes", totals.input_bytes)
+        .with("total_net_output_bytes", totals.output_bytes)
+        .with("instantaneous_input_kbps", format!("{input:.2}"))
+        .with("instantaneous_output_kbps", format!("{output:.2}"))
+        .with("total_error_replies", totals.error_replies)
         .with("rejected_connections", count(&counts.refused))
         .with("keyspace_hits", count(&counts.lookups.hits))
         .with("keyspace_misses", count(&counts.lookups.misses))
@@ -143,6 +158,51 @@ fn stats(s: &Session) -> Result<Section, ErrorReply> {
         .with("evicted_keys", shared.store.by_bytes().evicted_keys())
         .with("pubsub_channels", shared.channels.channels().len())
         .with("pubsub_patterns", shared.channels.patterns().len()))
+}
+
+/// Reports the CPU time of the whole process. The section is empty on systems other than Linux.
+fn cpu(_: &Session) -> Result<Section, ErrorReply> {
+    let stat = std::fs::read_to_string("/proc/self/stat").ok();
+    let Some([user, system]) = stat.as_deref().and_then(cpu_seconds) else {
+        return Ok(Section::default());
+    };
+    Ok(Section::default()
+        .with("used_cpu_sys", format!("{system:.6}"))
+        .with("used_cpu_user", format!("{user:.6}")))
+}
+
+/// Extracts the user and system time from the content of `/proc/self/stat`.
+fn cpu_seconds(stat: &str) -> Option<[f64; 2]> {
+    /// The unit of process times in `/proc`, which does not depend on the kernel's tick rate.
+    const TICKS_PER_SECOND: f64 = 100.0;
+    // The program name is in parentheses and may contain spaces. Eleven other fields follow it.
+    let mut times = stat.rsplit_once(')')?.1.split_whitespace().skip(11);
+    let mut next = || Some(times.next()?.parse::<f64>().ok()? / TICKS_PER_SECOND);
+    Some([next()?, next()?])
+}
+
+fn command_stats(s: &Session) -> Result<Section, ErrorReply> {
+    let commands: BTreeMap<_, _> = s.shared.clients.totals().commands.into_iter().collect();
+    let mut section = Section::default();
+    for (name, stats) in commands {
+        let (calls, usec) = (stats.calls, stats.time.as_micros());
+        let per_call = stats.time.as_secs_f64() * 1e6 / calls.max(1) as f64;
+        let (rejected, failed) = (stats.rejected, stats.failed);
+        let value = format!(
+            "calls={calls},usec={usec},usec_per_call={per_call:.2},rejected_calls={rejected},\
+             failed_calls={failed}"
+        );
+        section = section.with(&format!("cmdstat_{name}"), value);
+    }
+    Ok(section)
+}
+
+fn error_stats(s: &Session) -> Result<Section, ErrorReply> {
+    let mut section = Section::default();
+    for (code, count) in s.shared.clients.totals().errors {
+        section = section.with(&format!("errorstat_{code}"), format!("count={count}"));
+    }
+    Ok(section)
 }
 
 fn replication(s: &Session) -> Result<Section, ErrorReply> {
@@ -178,11 +238,11 @@ fn keyspace(s: &Session) -> Result<Section, ErrorReply> {
 }
 
 pub(crate) fn info(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> SessionResult {
-    let everything = ["all", "everything", "default"];
-    let is_requested = |name: &str| {
-        let all = |arg: &[u8]| everything.iter().any(|all| is(arg, all));
-        args.is_empty() || args.iter().any(|arg| is(arg, name) || all(arg))
-    };
+    let has = |name: &str| args.iter().any(|arg| is(arg, name));
+    let wants_all = has("all") || has("everything");
+    let wants_default = args.is_empty() || has("default");
+    let is_requested =
+        |name: &str| wants_all || has(name) || wants_default && name != COMMAND_STATS;
     let requested = SECTIONS.iter().filter(|(name, _)| is_requested(name));
     let texts = requested.map(|(name, section)| Ok(format!("# {name}\r\n{}", section(s)?.0)));
     let texts = texts.collect::<Result<Vec<String>, ErrorReply>>()?;
@@ -195,6 +255,13 @@ type SessionResult = Result<Next, ErrorReply>;
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn cpu_times_are_found_after_any_program_name() {
+        let stat = "7 (a) b) S 1 7 7 0 -1 4194304 90 0 0 0 250 75 3 4 20 0";
+        assert_eq!(cpu_seconds(stat), Some([2.5, 0.75]));
+        assert_eq!(cpu_seconds("7 (a) S 1"), None);
+    }
 
     #[test]
     fn byte_counts_are_human_readable() {

@@ -113,7 +113,7 @@ pub(crate) fn command_getkeys(
     let keys = command.keys_of(args);
     let keys =
         keys.ok_or_else(|| ErrorReply::new("ERR Invalid arguments specified for command"))?;
-    if keys.is_empty() {
+    if keys.is_empty() && !command.runs_code() {
         return Err(ErrorReply::new("ERR The command has no key arguments"));
     }
     reply.array(keys.len());

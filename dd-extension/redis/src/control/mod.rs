@@ -11,3 +11,4 @@ pub(crate) mod introspection;
 pub(crate) mod pubsub;
 pub(crate) mod scripts;
 pub(crate) mod throttle;
+pub(crate) mod wait_aof;

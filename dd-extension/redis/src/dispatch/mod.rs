@@ -1,13 +1,16 @@
 //! Command dispatch: looks up each command in the [table](crate::dispatch::table), and either runs
 //! it or queues it for `EXEC`.
 
+mod large_values;
 mod pipeline;
 mod run;
 mod table;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use dd_gossip::UpdateError;
+use tokio::time::Instant;
 
 use crate::command::{Command, Next, Run};
 use crate::commands::keys::check_flush;
@@ -72,9 +75,22 @@ impl Session {
         })
     }
 
+    /// Adds the last command, which `took` that long and gave the encoded `reply`, to the
+    /// statistics. A queued command is counted when `EXEC` runs it.
+    pub(crate) fn count_call(&self, took: Duration, reply: &[u8]) {
+        let call = self.client.stats.count_reply(reply, took);
+        let is_queued = self.queue.is_some() && reply == b"+QUEUED\r\n";
+        if !self.command.is_empty() && !is_queued {
+            self.client.stats.add_command(self.command, call);
+        }
+    }
+
     fn try_run(&mut self, argv: &[&[u8]], reply: &mut Reply) -> Result<Next, ErrorReply> {
         (self.command, self.has_written) = ("", false);
         let command = self.find(argv).inspect_err(|_| {
+            if let Ok(command) = COMMANDS.resolve(argv) {
+                self.client.stats.count_rejected(command.name);
+            }
             if let Some(queue) = &mut self.queue {
                 queue.is_refused = true;
             }
@@ -227,12 +243,15 @@ impl Session {
         }
         self.shared.check_ready()?;
         let (mut deferred, shared) = (Vec::new(), Arc::clone(&self.shared));
+        // The name, duration and reply position of each command, for the statistics.
+        let mut calls = Vec::new();
         let result = self.write_if_allowed(true, |mut keys| {
             if watched.has_changed(keys.read()) {
                 reply.null_array();
                 return Ok(());
             }
             reply.array(commands.len());
+            let mut last = Instant::now();
             for (command, argv) in &commands {
                 let (args, start) = (&argv[command.name_len()..], reply.bytes().len());
                 if let Run::Session(run) = command.run {
@@ -242,7 +261,7 @@ impl Session {
                     {
                         keys.select(database);
                     }
-                    deferred.push((start, run, args));
+                    deferred.push((start, command.name, run, args));
                     continue;
                 }
                 let result = run_on(command, &shared, keys.borrow(), args, reply);
@@ -253,6 +272,9 @@ impl Session {
                     reply.truncate(start);
                     reply.error(&error);
                 }
+                let now = Instant::now();
+                calls.push((command.name, now - last, start..reply.bytes().len()));
+                last = now;
             }
             Ok(reply.take_refusal()?)
         });
@@ -264,6 +286,14 @@ impl Session {
             return Err(ErrorReply::SCRIPT_TIMEOUT);
         }
         result?;
+        let client = Arc::clone(&self.client);
+        let count = |name, took, reply: &[u8]| {
+            let call = client.stats.count_reply(reply, took);
+            client.stats.add_command(name, call);
+        };
+        for (name, took, position) in calls {
+            count(name, took, &reply.bytes()[position]);
+        }
         if deferred.is_empty() {
             return Ok(Next::Continue);
         }
@@ -271,13 +301,22 @@ impl Session {
         let first = deferred[0].0;
         let mut written = 0;
         let mut next = Next::Continue;
-        for (offset, run, args) in deferred {
+        for (offset, name, run, args) in deferred {
             reply.append_raw(&rest[written..offset - first]);
             written = offset - first;
-            let start = reply.bytes().len();
+            let (start, begin) = (reply.bytes().len(), Instant::now());
             match run(self, args, reply) {
                 // Inside a transaction, `WAIT` does not block.
                 Ok(Next::Wait { .. }) => reply.count(self.shared.store.by_bytes().confirmed_now()),
+                Ok(Next::WaitForDisks {
+                    is_persisted,
+                    nodes,
+                    ..
+                }) => {
+                    reply.array(2);
+                    reply.flag(is_persisted);
+                    reply.count(nodes.map_or(0, |_| shared.store.by_bytes().confirmed_now()));
+                }
                 Ok(Next::Quit) => next = Next::Quit,
                 Ok(Next::Continue) => {}
                 Ok(
@@ -294,6 +333,7 @@ impl Session {
                     reply.error(&error);
                 }
             }
+            count(name, begin.elapsed(), &reply.bytes()[start..]);
         }
         reply.append_raw(&rest[written..]);
         Ok(next)

@@ -12,6 +12,7 @@ use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::protocol::requests::Requests;
 use crate::state::session::{ReplyMode, Session};
+use crate::state::stats::CommandStats;
 
 impl Session {
     /// Runs a batch of pipelined commands, and returns how many it ran.
@@ -141,6 +142,8 @@ impl Pipeline<'_> {
         mut run: impl FnMut(&'static Command, Arguments<'_>, &mut Reply) -> Result<(), ErrorReply>,
     ) {
         let mut last = Instant::now();
+        // Consecutive calls of one command are added to the client's statistics together.
+        let (stats, mut calls) = (&self.session.client.stats, CommandStats::default());
         while last < self.until
             && self.reply.bytes().len() < FLUSH_SIZE
             && self.requests.has_next(true) == Ok(true)
@@ -162,11 +165,18 @@ impl Pipeline<'_> {
             let now = Instant::now();
             let (log, client) = (&self.session.shared.slow_log, &self.session.client);
             log.record(now - last, &argv, client);
+            if let Some(previous) = self.last.filter(|last| !std::ptr::eq(*last, command)) {
+                stats.add_command(previous.name, std::mem::take(&mut calls));
+            }
+            calls.add(stats.count_reply(&self.reply.bytes()[start..], now - last));
             last = now;
             self.executed += 1;
             self.last = Some(command);
             drop(argv);
             self.requests.consume();
+        }
+        if let Some(command) = self.last {
+            stats.add_command(command.name, calls);
         }
     }
 }

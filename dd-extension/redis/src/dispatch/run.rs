@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use dd_gossip::UpdateError;
 
 use crate::command::{Command, CommandResult, Run};
+use crate::dispatch::large_values::has_large_values;
 use crate::dispatch::table::COMMANDS;
 use crate::keyspace::Keys;
 use crate::keyspace::names::{MAX_KEY_NAME, check_name, parse_database};
@@ -14,7 +15,7 @@ use crate::protocol::arguments::{Arguments, to_integer};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::pubsub::notifications::with_notifications;
-use crate::scripts::ScriptName;
+use crate::scripts::{ScriptName, is_long_script_thread};
 use crate::state::shared::Shared;
 
 const NOT_IN_SCRIPT: ErrorReply =
@@ -63,6 +64,12 @@ fn run_handler(
         (Run::Table(run) | Run::Subcommands(run), _) => run(&COMMANDS, args, reply),
         (Run::Read(run), keys) => run(keys.read(), args, reply),
         (Run::Write(run) | Run::Flush(run), Keys::Write(w)) => {
+            if (command.deletes || command.copies)
+                && !is_long_script_thread()
+                && has_large_values(command, w.read(), args)
+            {
+                return Err(ErrorReply::NEEDS_OWN_THREAD);
+            }
             let keys = || command.keys_in_args(args);
             with_notifications(w, command.name, args, keys, |w| run(w, args, reply))
         }
@@ -70,11 +77,11 @@ fn run_handler(
         (Run::Blocking(request), Keys::Write(w)) => request(args)?.take_now(w, reply),
         (Run::Blocking(request), Keys::Read(r)) => request(args)?.read_now(*r, reply),
         (Run::Script(by), keys) if command.is_read_only => {
-            eval(shared, Keys::Read(keys.read()), by, args, reply)
+            eval(shared, Keys::Read(keys.read()), by, true, args, reply)
         }
         // Run the script even with read-only access, since most scripts only read, even if called
         // with `EVAL`.
-        (Run::Script(by), keys) => eval(shared, keys.borrow(), by, args, reply),
+        (Run::Script(by), keys) => eval(shared, keys.borrow(), by, false, args, reply),
         (Run::Write(_) | Run::Flush(_) | Run::Publish(_), Keys::Read(_)) => {
             Err(UpdateError::ReadOnly.into())
         }
@@ -82,11 +89,12 @@ fn run_handler(
     }
 }
 
-/// Implements `EVAL` and its variants.
+/// Implements `EVAL` and its variants. `is_read_only` is set for the `_RO` variants.
 fn eval(
     shared: &Shared,
     mut keys: Keys<'_, '_, '_>,
     by: ScriptName,
+    is_read_only: bool,
     args: Arguments<'_>,
     reply: &mut Reply,
 ) -> CommandResult {
@@ -115,7 +123,7 @@ fn eval(
     let mut calls = Calls {
         shared,
         keys,
-        is_read_only: script.is_read_only,
+        is_read_only: is_read_only || script.is_read_only,
         oom_error,
         time: None,
     };
@@ -175,7 +183,7 @@ impl Calls<'_, '_, '_> {
             return Err(NOT_IN_SCRIPT);
         }
         if command.writes() {
-            if self.is_read_only || matches!(self.keys, Keys::Read(_)) {
+            if self.is_read_only {
                 return Err(ErrorReply::new(
                     "ERR Write commands are not allowed from read-only scripts.",
                 ));

@@ -7,7 +7,7 @@ use crate::commands::{
 };
 use crate::control::introspection::{self, help};
 use crate::control::{
-    acl, admin, clients, config, connection, functions, info, pubsub, scripts, throttle,
+    acl, admin, clients, config, connection, functions, info, pubsub, scripts, throttle, wait_aof,
 };
 use crate::scripts::ScriptName;
 
@@ -25,6 +25,8 @@ const DEFAULTS: Command = Command {
     when_ready: false,
     locks: false,
     is_read_only: false,
+    deletes: false,
+    copies: false,
 };
 
 /// Defines the table. Each line gives a command's name, arity, key positions, handler and flags.
@@ -75,8 +77,8 @@ commands! {
     "pfcount" -2 (1, -1, 1) Read bits::pfcount;
     "pfmerge" -2 (1, -1, 1) Write bits::pfmerge, grows;
 
-    "del" -2 (1, -1, 1) Write keys::del;
-    "unlink" -2 (1, -1, 1) Write keys::del;
+    "del" -2 (1, -1, 1) Write keys::del, deletes;
+    "unlink" -2 (1, -1, 1) Write keys::del, deletes;
     "exists" -2 (1, -1, 1) Read keys::exists;
     "touch" -2 (1, -1, 1) Read keys::exists;
     "type" 2 (1, 1, 1) Read keys::kind;
@@ -95,12 +97,12 @@ commands! {
     "randomkey" 1 (0, 0, 0) Read keys::randomkey;
     "sort" -2 (1, 1, 1) Write sort::sort, grows;
     "sort_ro" -2 (1, 1, 1) Read sort::sort_ro;
-    "rename" 3 (1, 2, 1) Write keys::rename;
-    "renamenx" 3 (1, 2, 1) Write keys::renamenx;
-    "copy" -3 (1, 2, 1) Write keys::copy, grows;
+    "rename" 3 (1, 2, 1) Write keys::rename, copies;
+    "renamenx" 3 (1, 2, 1) Write keys::renamenx, copies;
+    "copy" -3 (1, 2, 1) Write keys::copy, grows, copies;
     "dump" 2 (1, 1, 1) Read dump::dump;
     "restore" -4 (1, 1, 1) Write dump::restore, grows;
-    "move" 3 (1, 1, 1) Write keys::move_to;
+    "move" 3 (1, 1, 1) Write keys::move_to, copies;
     "object" -2 (0, 0, 0) Subcommands introspection::missing_subcommand;
     "object|encoding" 3 (2, 2, 1) Read keys::encoding;
     "object|refcount" 3 (2, 2, 1) Read keys::refcount;
@@ -300,6 +302,7 @@ commands! {
     "echo" 2 (0, 0, 0) Plain connection::echo;
     "time" 1 (0, 0, 0) Plain admin::time;
     "wait" 3 (0, 0, 0) Session admin::wait, locks;
+    "waitaof" 4 (0, 0, 0) Session wait_aof::waitaof, locks;
     "info" -1 (0, 0, 0) Session info::info, locks;
     "flushdb" -1 (0, 0, 0) Flush keys::flushdb;
     "flushall" -1 (0, 0, 0) Flush keys::flushall;

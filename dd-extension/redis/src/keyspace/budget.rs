@@ -111,6 +111,21 @@ impl Reader<'_> {
         };
         values.trees().map(|(_, tree)| tree_size(tree)).sum()
     }
+
+    /// Counts the elements at `name`, stopping at about `max`. A small value counts as none.
+    pub(crate) fn count_elements(self, name: &[u8], max: usize) -> usize {
+        let Some(values) = self.stored(name) else {
+            return 0;
+        };
+        let trees = values.trees().map(|(_, tree)| tree);
+        // A record, such as a stream, has a few fields and keeps its elements below them.
+        const MAX_FIELDS: usize = 16;
+        let count = |tree: NodeRef<'_>| match tree.children().len() {
+            len if len > MAX_FIELDS => len,
+            _ => tree.count_up_to(max),
+        };
+        trees.filter(|tree| !tree.is_small()).map(count).sum()
+    }
 }
 
 fn tree_size(node: NodeRef<'_>) -> usize {

@@ -8,14 +8,17 @@ pub(crate) mod budget;
 pub(crate) mod cursors;
 pub(crate) mod effects;
 pub(crate) mod gaps;
+pub(crate) mod indexes;
 mod listing;
 pub mod names;
+pub(crate) mod pending;
 pub(crate) mod ranks;
 pub(crate) mod recent_positions;
 pub(crate) mod stored;
 pub(crate) mod watched;
 
 use std::borrow::Cow;
+use std::hash::Hash;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crdt_core::kernel::NodeRef;
@@ -26,8 +29,8 @@ use crate::keyspace::budget::WriteBudget;
 use crate::keyspace::cursors::Cursors;
 use crate::keyspace::effects::Effects;
 use crate::keyspace::gaps::StalledOrigins;
+use crate::keyspace::indexes::{INLINE_ELEMENTS, Index, Indexes};
 use crate::keyspace::names::{key_of, limit_key_of};
-use crate::keyspace::ranks::Indexes;
 use crate::keyspace::stored::Stored;
 use crate::memory::Memory;
 use crate::protocol::error_reply::ErrorReply;
@@ -59,6 +62,8 @@ pub(crate) struct Reader<'a> {
     pub(crate) wall: u64,
     /// Counters to update on each lookup. Only set for read-only commands.
     pub(crate) lookups: Option<&'a Lookups>,
+    /// Whether the command can be rerun on its own thread if it turns out to be slow.
+    pub(crate) may_defer: bool,
 }
 
 impl<'a> Reader<'a> {
@@ -161,6 +166,28 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Returns the index of the children of `node`. `name` identifies the value in the cache.
+    pub(crate) fn index<I: Index>(
+        self,
+        name: impl Hash,
+        node: Option<NodeRef<'_>>,
+    ) -> Result<I, ErrorReply> {
+        let max_work = self.may_defer.then_some(INLINE_ELEMENTS);
+        let index = self.index_within(name, node, max_work)?;
+        index.ok_or(ErrorReply::NEEDS_OWN_THREAD)
+    }
+
+    /// Like [`index`](Self::index), but returns `None` instead of doing more than `max_work`.
+    fn index_within<I: Index>(
+        self,
+        name: impl Hash,
+        node: Option<NodeRef<'_>>,
+        max_work: Option<usize>,
+    ) -> Result<Option<I>, ErrorReply> {
+        self.indexes
+            .get(self.memory, (self.database.index(), name), node, max_work)
+    }
+
     pub(crate) fn exists(self, name: &[u8]) -> bool {
         self.stored(name)
             .is_some_and(|values| values.shapes().next().is_some())
@@ -256,6 +283,7 @@ impl Writer<'_, '_> {
             cursors: self.cursors,
             wall: self.wall,
             lookups: None,
+            may_defer: false,
         }
     }
 

@@ -1,24 +1,12 @@
-//! Secondary indexes that order sorted sets by score.
-//!
-//! The store orders members by name. When a command needs score order, the index is updated lazily
-//! from the difference to the version last indexed, which covers both local and remote writes.
+//! An [index](super::indexes) that orders a sorted set by score. The store orders members by name.
 
-use std::collections::HashMap;
 use std::ops::{Bound, Range};
-use std::sync::Arc;
 
-use crdt_core::kernel::{Node, NodeRef};
 use crdt_core::{CowMap, Crdt, Group, Measure, Name};
-use parking_lot::Mutex;
 
-use crate::memory::{Memory, SMALL};
+use crate::keyspace::indexes::{Element, Index};
 use crate::protocol::error_reply::ErrorReply;
-use crate::types::{RedisSortedSet, ScoreView, score};
-
-/// Maximum number of cached indexes. Beyond it, the least recently used one is evicted.
-const MAX_INDEXES: usize = 1024;
-/// Sets with no more than this many members are sorted on every request instead of being cached.
-const CACHE_THRESHOLD: usize = 64;
+use crate::types::{RedisScore, score};
 
 /// A member and its score, ordered by score and then by member.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,6 +22,15 @@ impl Ranked {
             score: ordered(score),
             member: Name::new(member),
         }
+    }
+
+    fn of((member, node): Element<'_>) -> Result<Self, ErrorReply> {
+        Ok(Self::new(score(&RedisScore::view(Some(node)))?, member))
+    }
+
+    /// Estimates the bytes that the member takes in the index, whose nodes are partly empty.
+    fn footprint(&self) -> usize {
+        self.member.footprint() + size_of::<Self>()
     }
 
     pub(crate) fn score(&self) -> f64 {
@@ -78,7 +75,10 @@ impl Measure<Ranked, ()> for Count {
 
 /// The members of a sorted set in score order. Cloning is O(1), and rank lookups are O(log n).
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Ranks(CowMap<Ranked, (), Count>);
+pub(crate) struct Ranks {
+    members: CowMap<Ranked, (), Count>,
+    bytes: usize,
+}
 
 /// A bound of a score range or lexicographic range.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -93,7 +93,7 @@ pub(crate) enum Limit<T> {
 
 impl Ranks {
     pub(crate) fn len(&self) -> usize {
-        self.0.len()
+        self.members.len()
     }
 
     /// Returns the rank of `member`, which has the given `score`. The lowest member has rank 0.
@@ -102,7 +102,7 @@ impl Ranks {
     }
 
     fn below(&self, ranked: &Ranked) -> usize {
-        self.0.sum_below(ranked).0
+        self.members.sum_below(ranked).0
     }
 
     /// Returns the ranks of the members whose scores lie between `min` and `max`.
@@ -130,7 +130,11 @@ impl Ranks {
     /// Returns the ranks of the members between `min` and `max`, assuming that all scores are
     /// equal.
     pub(crate) fn by_member(&self, min: Limit<&[u8]>, max: Limit<&[u8]>) -> Range<usize> {
-        let score = self.0.iter().next().map_or(0, |(first, ())| first.score);
+        let score = self
+            .members
+            .iter()
+            .next()
+            .map_or(0, |(first, ())| first.score);
         let at = |member: &[u8], is_after: bool| {
             // Appending a zero byte gives the next name in lexicographic order.
             let next: &[u8] = if is_after { &[0] } else { &[] };
@@ -154,119 +158,49 @@ impl Ranks {
 
     /// Returns the members whose ranks are in `range`, in order.
     pub(crate) fn at(&self, range: Range<usize>) -> Vec<Ranked> {
-        let first = self.0.first_where(|sum| sum.0 > range.start);
+        let first = self.members.first_where(|sum| sum.0 > range.start);
         let Some((first, (), _)) = first.filter(|_| !range.is_empty()) else {
             return Vec::new();
         };
-        let all = self.0.iter_from(Bound::Included(first));
+        let all = self.members.iter_from(Bound::Included(first));
         all.take(range.len())
             .map(|(ranked, ())| ranked.clone())
             .collect()
     }
 }
 
-/// An index, and the version of the sorted set that it reflects.
-#[derive(Default)]
-struct Index {
-    of: Option<Node>,
-    ranks: Ranks,
-}
-
-impl Index {
-    fn update(&mut self, memory: &Memory, node: Option<NodeRef<'_>>) -> Result<(), ErrorReply> {
-        let previous = self.of.take();
-        let now = node.map(NodeRef::to_node);
-        // After an error, the index is left empty and is rebuilt on the next call.
-        let mut ranks = std::mem::take(&mut self.ranks);
-        let ranked = |member: &[u8], view: &ScoreView<'_>| {
-            Ok::<_, ErrorReply>(Ranked::new(score(view)?, member))
-        };
-        let [new, old] =
-            [&now, &previous].map(|node| RedisSortedSet::view(node.as_ref().map(Node::as_ref)));
-        let mut unchecked_bytes = 0;
-        for (member, new, old) in new.differences(&old) {
-            if old.is_none() {
-                unchecked_bytes += size_of::<Ranked>() + member.len();
-            }
-            // Small commands such as `ZPOPMIN` need the index too, so it takes no reservation.
-            if unchecked_bytes > SMALL {
-                unchecked_bytes = 0;
-                memory.check_not_critical()?;
-            }
-            if let Some(view) = old {
-                ranks.0.remove(&ranked(&member, &view)?);
-            }
-            if let Some(view) = new {
-                ranks.0.insert(ranked(&member, &view)?, ());
-            }
-        }
-        (self.of, self.ranks) = (now, ranks);
+impl Index for Ranks {
+    fn insert(&mut self, element: Element<'_>) -> Result<(), ErrorReply> {
+        let ranked = Ranked::of(element)?;
+        self.bytes += ranked.footprint();
+        self.members.insert(ranked, ());
         Ok(())
     }
-}
 
-/// A cache of indexes for the sorted sets that were recently queried in score order.
-#[derive(Default)]
-pub(crate) struct Indexes(Mutex<IndexCache>);
-
-#[derive(Default)]
-struct IndexCache {
-    uses: u64,
-    by_name: HashMap<Vec<u8>, (u64, Arc<Mutex<Index>>)>,
-}
-
-impl Indexes {
-    /// Returns the members of the sorted set with the store key `name`, whose current value is `node`, in score
-    /// order.
-    pub(crate) fn ranks(
-        &self,
-        memory: &Memory,
-        name: &[u8],
-        node: Option<NodeRef<'_>>,
-    ) -> Result<Ranks, ErrorReply> {
-        let members = RedisSortedSet::view(node).len();
-        if members <= CACHE_THRESHOLD {
-            if members == 0 {
-                self.0.lock().by_name.remove(name);
-            }
-            let mut index = Index::default();
-            index.update(memory, node)?;
-            return Ok(index.ranks);
+    fn remove(&mut self, element: Element<'_>) -> Result<(), ErrorReply> {
+        let ranked = Ranked::of(element)?;
+        if self.members.remove(&ranked).is_some() {
+            self.bytes -= ranked.footprint();
         }
-        let index = self.0.lock().index(name);
-        let mut index = index.lock();
-        index.update(memory, node)?;
-        Ok(index.ranks.clone())
+        Ok(())
     }
 
-    /// Evicts the indexes that have not been used since the previous sweep.
-    pub(crate) fn sweep(&self) {
-        let mut cache = self.0.lock();
-        cache
-            .by_name
-            .retain(|_, (used, _)| std::mem::take(used) > 0);
+    fn heap_bytes(&self) -> usize {
+        self.bytes
     }
-}
 
-impl IndexCache {
-    fn index(&mut self, name: &[u8]) -> Arc<Mutex<Index>> {
-        self.uses += 1;
-        let uses = self.uses;
-        if let Some((used, index)) = self.by_name.get_mut(name) {
-            *used = uses;
-            return Arc::clone(index);
-        }
-        if self.by_name.len() >= MAX_INDEXES {
-            let oldest = self.by_name.iter().min_by_key(|(_, (used, _))| *used);
-            let oldest = oldest.map(|(name, _)| name.clone());
-            oldest
-                .iter()
-                .for_each(|name| drop(self.by_name.remove(name)));
-        }
-        let index = Arc::<Mutex<Index>>::default();
-        self.by_name
-            .insert(name.to_vec(), (uses, Arc::clone(&index)));
-        index
+    /// Sorts the members once, which is several times faster than inserting each.
+    fn build<'a>(
+        elements: impl Iterator<Item = Result<Element<'a>, ErrorReply>>,
+    ) -> Result<Self, ErrorReply> {
+        let entries = elements.map(|element| Ok((Ranked::of(element?)?, ())));
+        let mut entries = entries.collect::<Result<Vec<_>, ErrorReply>>()?;
+        // The members arrive in name order, which a stable sort keeps among equal scores.
+        entries.sort_by_key(|(ranked, ())| ranked.score);
+        Ok(Self {
+            bytes: entries.iter().map(|(ranked, ())| ranked.footprint()).sum(),
+            members: CowMap::from_sorted(entries),
+        })
     }
 }
 
@@ -277,7 +211,9 @@ mod tests {
     fn ranks(scores: &[(f64, &str)]) -> Ranks {
         let mut ranks = Ranks::default();
         for (score, member) in scores {
-            ranks.0.insert(Ranked::new(*score, member.as_bytes()), ());
+            ranks
+                .members
+                .insert(Ranked::new(*score, member.as_bytes()), ());
         }
         ranks
     }

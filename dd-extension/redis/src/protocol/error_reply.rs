@@ -50,6 +50,10 @@ impl ErrorReply {
     )
     .aborting_transaction();
 
+    /// A command is too slow for a runtime thread. It is rolled back and rerun like a slow script,
+    /// so clients never see this error.
+    pub(crate) const NEEDS_OWN_THREAD: Self = Self::SCRIPT_TIMEOUT;
+
     pub(crate) const WRONG_TYPE: Self =
         Self::from_static("WRONGTYPE Operation against a key holding the wrong kind of value");
     pub(crate) const SYNTAX: Self = Self::from_static("ERR syntax error");

@@ -21,6 +21,7 @@ use crate::protocol::requests::Requests;
 use crate::pubsub::channels::{Message, Subscriber, shard_name};
 use crate::scripts::run_long;
 use crate::server::backpressure::{must_wait, wait_for_room};
+use crate::server::counted::Counted;
 use crate::state::session::{Queue, Session};
 use crate::state::shared::Shared;
 use dd_store::{BarrierError, MAX_DEADLINE};
@@ -38,7 +39,9 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     session: Session,
     address: SocketAddr,
 ) -> io::Result<()> {
-    let buffers = Arc::clone(&session.client.buffers);
+    let client = Arc::clone(&session.client);
+    let (buffers, stats) = (&client.buffers, &client.stats);
+    let stream = Counted { stream, stats };
     tokio::select! {
         biased;
         () = buffers.evicted() => Err(io::Error::other("the client's buffers grew too large")),
@@ -106,18 +109,23 @@ async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
                 (session, reply, next) = run_on_blocking_thread(session, reply, argv).await?;
             }
             let now = Instant::now();
-            shared.slow_log.record(now - last, &argv, &client);
+            let took = now - last;
+            shared.slow_log.record(took, &argv, &client);
             drop(argv);
             (commands, last) = (commands + 1, now);
             match next {
                 Next::Continue => {}
-                Next::Quit => return write(&mut stream, &mut reply, buffers).await,
+                Next::Quit => {
+                    session.count_call(took, &[]);
+                    return write(&mut stream, &mut reply, buffers).await;
+                }
                 next => {
                     write(&mut stream, &mut reply, buffers).await?;
                     finish(next, &mut stream, &mut session, &mut requests, &mut reply).await?;
                     (start, last) = (0, Instant::now());
                 }
             }
+            session.count_call(took, reply.bytes().get(start..).unwrap_or_default());
             if !session.wants_reply() {
                 reply.truncate(start);
             }
@@ -225,6 +233,7 @@ async fn run(session: &mut Session, argv: &[&[u8]], reply: &mut Reply) -> Next {
         Err(_) => match timeout(shared.scripts.busy_timeout(), store.write_permit()).await {
             Ok(permit) => Some(permit),
             Err(_) => {
+                session.command = "";
                 reply.error(&ErrorReply::BUSY);
                 return Next::Continue;
             }
@@ -239,8 +248,8 @@ async fn run(session: &mut Session, argv: &[&[u8]], reply: &mut Reply) -> Next {
     next
 }
 
-/// Reruns a command whose script was too slow, from the start and on its own thread. If the command
-/// may write, all other writers wait for it.
+/// Reruns a command that is too slow for a runtime thread, from the start and on its own thread. If
+/// the command may write, all other writers wait for it.
 async fn run_on_blocking_thread(
     mut session: Session,
     mut reply: Reply,
@@ -273,6 +282,34 @@ async fn finish(
     match next {
         Next::Continue | Next::Quit | Next::RunLong => {}
         Next::Wait { nodes, millis } => reply.count(confirmed(session, nodes, millis).await),
+        Next::WaitForDisks {
+            is_persisted,
+            local,
+            nodes,
+            millis,
+        } => {
+            let session = &*session;
+            let own = async {
+                match local {
+                    true => persisted(session, millis).await,
+                    false => Ok(is_persisted),
+                }
+            };
+            let others = async {
+                match nodes {
+                    Some(nodes) => confirmed(session, nodes, millis).await,
+                    None => 0,
+                }
+            };
+            match tokio::join!(own, others) {
+                (Ok(own), others) => {
+                    reply.array(2);
+                    reply.flag(own);
+                    reply.count(others);
+                }
+                (Err(error), _) => reply.error(&error),
+            }
+        }
         Next::Save => match session.shared.store.persisted().await {
             Ok(()) => reply.ok(),
             Err(error) => reply.error(&ErrorReply::new(format!("ERR {error}"))),
@@ -380,19 +417,31 @@ fn write_message(message: &Message, reply: &mut Reply) {
 /// `millis` have passed. Returns the number of nodes that confirmed.
 async fn confirmed(session: &Session, nodes: usize, millis: u64) -> usize {
     let store = &session.shared.store;
-    // A timeout of 0 means the longest supported timeout.
-    let within = match millis {
-        0 => MAX_DEADLINE,
-        millis => Duration::from_millis(millis),
-    };
     let permit = store.by_bytes().write_permit().await;
     let others = store.by_bytes().other_nodes();
     drop(permit);
     let needed = nodes.min(others) + 1;
-    match store.confirmed_by(needed, within).await {
+    match store.confirmed_by(needed, wait_timeout(millis)).await {
         Ok(()) => needed - 1,
         Err(BarrierError::TimedOut { answered, .. }) => answered.len().saturating_sub(1),
         Err(_) => 0,
+    }
+}
+
+/// Waits until all writes are on this node's disk. Returns `false` if `millis` pass first.
+async fn persisted(session: &Session, millis: u64) -> Result<bool, ErrorReply> {
+    match timeout(wait_timeout(millis), session.shared.store.persisted()).await {
+        Ok(Ok(())) => Ok(true),
+        Ok(Err(error)) => Err(ErrorReply::new(format!("ERR {error}"))),
+        Err(_) => Ok(false),
+    }
+}
+
+/// Converts the timeout of `WAIT` or `WAITAOF`, in which 0 means the longest supported timeout.
+fn wait_timeout(millis: u64) -> Duration {
+    match millis {
+        0 => MAX_DEADLINE,
+        millis => Duration::from_millis(millis),
     }
 }
 

@@ -3,6 +3,7 @@
 mod backpressure;
 mod client_limit;
 mod connection;
+mod counted;
 pub(crate) mod in_memory;
 
 use std::io;

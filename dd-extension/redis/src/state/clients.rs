@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crate::keyspace::Lookups;
 use crate::memory::buffers::Buffers;
+use crate::state::stats::{ClientStats, Totals, TrafficRates};
 use dd_store::by_bytes::AcceptedSecret;
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
@@ -23,6 +24,9 @@ pub(crate) struct Clients {
     pause: Mutex<Option<Pause>>,
     resumed: Notify,
     pub(crate) counts: Counts,
+    /// The statistics of the clients that have disconnected. Lock this before `by_id`.
+    departed: Mutex<Totals>,
+    pub(crate) traffic: Mutex<TrafficRates>,
 }
 
 /// A pause requested with `CLIENT PAUSE`.
@@ -56,6 +60,7 @@ pub(crate) struct Client {
     since: Instant,
     info: Mutex<ClientInfo>,
     pub(crate) buffers: Arc<Buffers>,
+    pub(crate) stats: ClientStats,
     /// The password that the client authenticated with, if any.
     password: Mutex<Option<AcceptedSecret>>,
     is_killed: AtomicBool,
@@ -87,6 +92,8 @@ impl Default for Clients {
             pause: Mutex::default(),
             resumed: Notify::new(),
             counts: Counts::default(),
+            departed: Mutex::default(),
+            traffic: Mutex::default(),
         }
     }
 }
@@ -101,7 +108,28 @@ impl Clients {
     }
 
     pub(crate) fn disconnect(&self, id: u64) {
-        self.by_id.lock().remove(&id);
+        let mut departed = self.departed.lock();
+        if let Some(client) = self.by_id.lock().remove(&id) {
+            client.stats.add_to(&mut departed);
+        }
+    }
+
+    /// Adds up the statistics of all current and former clients.
+    pub(crate) fn totals(&self) -> Totals {
+        let departed = self.departed.lock();
+        let (mut totals, clients) = (departed.clone(), self.all());
+        drop(departed);
+        for client in clients {
+            client.stats.add_to(&mut totals);
+        }
+        totals
+    }
+
+    pub(crate) fn reset_stats(&self) {
+        self.counts.reset();
+        let mut departed = self.departed.lock();
+        *departed = Totals::default();
+        self.all().iter().for_each(|client| client.stats.reset());
     }
 
     /// Returns all clients, oldest first.
@@ -174,7 +202,7 @@ impl Clients {
 }
 
 impl Counts {
-    pub(crate) fn reset(&self) {
+    fn reset(&self) {
         let totals = [
             &self.connections,
             &self.refused,
@@ -210,6 +238,7 @@ impl Client {
                 database: 0,
             }),
             buffers: Arc::default(),
+            stats: ClientStats::default(),
             password: Mutex::default(),
             is_killed: AtomicBool::new(false),
             killed: Notify::new(),

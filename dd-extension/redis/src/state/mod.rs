@@ -13,4 +13,5 @@ pub(crate) mod shared;
 mod shedding;
 pub(crate) mod slow_log;
 mod stalls;
+pub(crate) mod stats;
 pub(crate) mod wait_queue;

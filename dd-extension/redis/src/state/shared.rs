@@ -14,7 +14,7 @@ use crate::keyspace::budget::WriteBudget;
 use crate::keyspace::cursors::{Cursors, Scans};
 use crate::keyspace::effects::Effects;
 use crate::keyspace::gaps::StalledOrigins;
-use crate::keyspace::ranks::Indexes;
+use crate::keyspace::indexes::Indexes;
 use crate::keyspace::recent_positions::RecentPositions;
 use crate::keyspace::{Reader, Writer};
 use crate::memory::Memory;
@@ -152,6 +152,7 @@ impl Shared {
             cursors,
             wall,
             lookups: Some(&self.clients.counts.lookups),
+            may_defer: !is_long_script_thread(),
         }
     }
 

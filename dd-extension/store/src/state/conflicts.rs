@@ -3,9 +3,14 @@
 use dd_gossip::Replica;
 
 /// Sets of shapes that together form one value. Nodes without a Redis server store them too.
-const COMPANIONS: [&[&str]; 1] = [
+const COMPANIONS: [&[&str]; 2] = [
     // A Redis string, and the bits that were written to it individually.
     &["counted_register", "record<redis_bits>"],
+    // The same under a long key, which wraps each value in a map from the key's whole name.
+    &[
+        "or_map<bytes,counted_register>",
+        "or_map<bytes,record<redis_bits>>",
+    ],
 ];
 
 /// Returns `true` if `key` has values of several types.

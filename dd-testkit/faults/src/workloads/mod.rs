@@ -6,6 +6,7 @@ mod collections;
 mod counters;
 mod databases;
 mod hyper_log_log;
+mod indexes;
 mod memory;
 mod memory_ceiling;
 mod overload;
@@ -63,6 +64,7 @@ pub(crate) const WORKLOADS: &[(&str, Start)] = &[
     ("sessions", |setup| start(sessions::Sessions, setup)),
     ("queue", |setup| start(queue::Queue, setup)),
     ("stream", |setup| start(stream::Stream, setup)),
+    ("indexes", |setup| start(indexes::Indexes, setup)),
     ("pub/sub", |setup| start(pub_sub::PubSub, setup)),
     ("overload", |setup| start(overload::Overload, setup)),
     ("hyperloglog", |setup| {

@@ -1,0 +1,229 @@
+//! The work of a command follows its arguments and its reply, not the size of the stored value.
+
+use std::alloc::System;
+use std::process::Command;
+
+use dd_extension::MaxMemory;
+use stats_alloc::{INSTRUMENTED_SYSTEM, Region, Stats, StatsAlloc};
+
+use crate::client::Client;
+use crate::pair::Pair;
+use crate::served::Served;
+
+#[global_allocator]
+static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
+
+/// Runs the test `name` again in a process of its own, because allocations are counted for the
+/// whole process. Returns `true` in that process.
+fn is_isolated(name: &str) -> bool {
+    const MARKER: &str = "DD_ISOLATED_TEST";
+    if std::env::var_os(MARKER).is_some() {
+        return true;
+    }
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    command.args(["--exact", &format!("growth::{name}")]);
+    let output = command.env(MARKER, "1").output().unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(text.contains("1 passed"), "{text}");
+    false
+}
+
+/// Returns the least that `cost` measures in twenty runs of `command`, which excludes the node's
+/// background work.
+fn least(client: &mut Client, command: &str, cost: impl Fn(Stats) -> usize) -> usize {
+    let runs = (0..20).map(|_| {
+        let region = Region::new(ALLOCATOR);
+        let reply = client.ask(command);
+        assert!(!reply.starts_with('-'), "{command}: {reply}");
+        cost(region.change())
+    });
+    runs.min().unwrap()
+}
+
+fn allocations(client: &mut Client, command: &str) -> usize {
+    least(client, command, |stats| stats.allocations)
+}
+
+/// Adds `count` entries to the stream `s`, and delivers them to the consumer `slow` of group `g`.
+fn add_backlog(client: &mut Client, count: usize) {
+    client.ask("XGROUP CREATE s g 0 MKSTREAM");
+    client.send("XADD s * f v\r\n".repeat(count).as_bytes());
+    (0..count).for_each(|_| drop(client.reply()));
+    client.ask("XREADGROUP GROUP g slow STREAMS s >");
+}
+
+/// Runs `command` once, with `count` pairs of a number and a name as further arguments.
+fn add_pairs(client: &mut Client, command: &str, count: usize) {
+    let pairs = (0..count).flat_map(|n| [(n * 7919 % count).to_string(), format!("m{n}")]);
+    let words: Vec<String> = command.split(' ').map(str::to_owned).chain(pairs).collect();
+    let words: Vec<&[u8]> = words.iter().map(String::as_bytes).collect();
+    assert_eq!(client.ask_bytes(&words), format!(":{count}"));
+}
+
+fn index_bytes(client: &mut Client) -> u64 {
+    let info = client.ask("INFO memory");
+    let (_, rest) = info.split_once("used_memory_indexes:").unwrap();
+    rest.split('\\').next().unwrap().parse().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn group_commands_do_not_decode_the_whole_backlog() {
+    const BACKLOG: usize = 1500;
+    if !is_isolated("group_commands_do_not_decode_the_whole_backlog") {
+        return;
+    }
+    let served = Served::alone().await;
+    let mut client = served.connect();
+    add_backlog(&mut client, BACKLOG);
+    assert!(index_bytes(&mut client) > 0, "deliveries build the index");
+    for command in [
+        "XPENDING s g",
+        "XPENDING s g - + 10 idle",
+        "XREADGROUP GROUP g idle COUNT 10 STREAMS s 0",
+        "XINFO CONSUMERS s g",
+        "XINFO STREAM s FULL COUNT 1",
+        "XGROUP DELCONSUMER s g idle",
+    ] {
+        let count = allocations(&mut client, command);
+        assert!(count < BACKLOG / 2, "{command}: {count}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn xadd_needs_few_allocations() {
+    if !is_isolated("xadd_needs_few_allocations") {
+        return;
+    }
+    let served = Served::alone().await;
+    let mut client = served.connect();
+    let count = allocations(&mut client, "XADD s * f v");
+    assert!(count <= 30, "{count}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bitmap_reads_do_not_build_the_whole_string() {
+    if !is_isolated("bitmap_reads_do_not_build_the_whole_string") {
+        return;
+    }
+    let served = Served::alone().await;
+    let mut client = served.connect();
+    client.ask("SETBIT b 9 1");
+    client.ask("SETBIT b 8000000 1");
+    for (command, reply) in [
+        ("STRLEN b", ":1000001"),
+        ("GETRANGE b 1 1", "\"@\""),
+        ("GETRANGE b -2 -1", r#""\x00\x80""#),
+        ("BITPOS b 1", ":9"),
+        ("BITPOS b 1 999990", ":8000000"),
+        ("BITCOUNT b", ":2"),
+        ("BITCOUNT b 0 9", ":1"),
+        ("OBJECT ENCODING b", "\"raw\""),
+    ] {
+        assert_eq!(client.ask(command), reply, "{command}");
+        let bytes = least(&mut client, command, |stats| stats.bytes_allocated);
+        assert!(bytes < 100_000, "{command}: {bytes}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ranges_of_a_layered_bitmap_match_those_of_a_plain_copy() {
+    let served = Served::alone().await;
+    let mut client = served.connect();
+    client.ask(&format!("SET layered {}", "w".repeat(40)));
+    client.ask("BITFIELD layered INCRBY u13 123 77 SET u9 250 0 INCRBY i64 380 -1 SET u1 900 1");
+    client.ask("BITOP OR plain layered layered");
+    for (start, end) in [(0, -1), (3, 130), (17, 17), (39, 48), (127, 901), (-70, -2)] {
+        for command in [
+            "GETRANGE {key} {range}",
+            "BITCOUNT {key} {range}",
+            "BITCOUNT {key} {range} BIT",
+            "BITPOS {key} 0 {range} BIT",
+            "BITPOS {key} 1 {range}",
+        ] {
+            let command = command.replace("{range}", &format!("{start} {end}"));
+            let commands = ["layered", "plain"].map(|key| command.replace("{key}", key));
+            let [layered, plain] = commands.map(|command| client.ask(&command));
+            assert_eq!(layered, plain, "{command}");
+        }
+    }
+    assert_eq!(client.ask("BITCOUNT plain 381 600 BIT"), ":63");
+    assert_eq!(client.ask("BITPOS plain 1 444 -1 BIT"), ":900");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_pending_index_follows_remote_writes_and_rollbacks() {
+    let mut pair = Pair::start().await;
+    add_backlog(&mut pair.a, 100);
+    let counts = |client: &mut Client| {
+        let summary = client.ask("XPENDING s g");
+        summary[summary.find("*[*[").unwrap()..].to_owned()
+    };
+    assert_eq!(counts(&mut pair.a), r#"*[*["slow", "100"]]]"#);
+    pair.partition();
+    pair.b.ask("XAUTOCLAIM s g fast 0 0 COUNT 3");
+    pair.heal();
+    assert_eq!(
+        counts(&mut pair.a),
+        r#"*[*["fast", "3"], *["slow", "97"]]]"#
+    );
+    let own = pair.a.ask("XREADGROUP GROUP g fast STREAMS s 0");
+    assert_eq!(own.matches(r#"["f", "v"]"#).count(), 3);
+    // Copying a large value rolls the transaction back and runs it again.
+    add_pairs(&mut pair.a, "HSET hash", 2000);
+    let commands =
+        "MULTI\r\nXGROUP DELCONSUMER s g slow\r\nXPENDING s g\r\nCOPY hash to\r\nEXEC\r\n";
+    pair.a.send(commands.as_bytes());
+    let replies: Vec<String> = (0..5).map(|_| pair.a.reply()).collect();
+    assert!(replies[4].starts_with("*[:97, *[:3, "), "{}", replies[4]);
+    assert_eq!(counts(&mut pair.a), r#"*[*["fast", "3"]]]"#);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn indexes_use_only_the_memory_that_the_data_leaves_free() {
+    const LIMIT: u64 = 200_000;
+    let served = Served::alone_within(MaxMemory::new(LIMIT).with_ceiling(1 << 40)).await;
+    let mut client = served.connect();
+    for set in 0..30 {
+        add_pairs(&mut client, &format!("ZADD z{set}"), 100);
+    }
+    for set in 0..30 {
+        assert_eq!(client.ask(&format!("ZRANK z{set} m1")), ":19");
+    }
+    let free = LIMIT - served.store.by_bytes().memory_in_use().unwrap();
+    let bytes = index_bytes(&mut client);
+    assert!(bytes > LIMIT / 5, "{bytes}");
+    assert!(bytes <= free.max(LIMIT / 4) + 1000, "{bytes} of {free}");
+}
+
+/// The node's only runtime thread also serves the reader, which gets no reply during a command
+/// unless that command moves to another thread. Holding the only blocking thread makes such a
+/// command last for as long as the test needs.
+#[test]
+fn commands_on_large_values_leave_the_runtime_thread_to_readers() {
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    let runtime = runtime.worker_threads(1).max_blocking_threads(1);
+    let runtime = runtime.enable_all().build().unwrap();
+    let served = runtime.block_on(Served::alone());
+    let (mut client, mut reader) = (served.connect(), served.connect());
+    add_pairs(&mut client, "HSET hash", 2000);
+    add_pairs(&mut client, "ZADD zset", 20_000);
+    for (command, reply, read, before) in [
+        ("COPY hash copy", ":1", "EXISTS copy", ":0"),
+        ("RENAME copy moved", "+OK", "HLEN copy", ":2000"),
+        ("ZRANK zset m1", ":7919", "ZCARD zset", ":20000"),
+        ("UNLINK zset", ":1", "ZCARD zset", ":20000"),
+    ] {
+        let (release, released) = std::sync::mpsc::channel::<()>();
+        runtime.spawn_blocking(move || released.recv());
+        client.send(format!("{command}\r\n").as_bytes());
+        // A command that waits for its own thread counts as a running script.
+        let is_waiting = (0..5000).any(|_| reader.ask("SCRIPT KILL") == "+OK");
+        assert!(is_waiting, "{command}");
+        assert_eq!(reader.ask(read), before, "{command}");
+        drop(release);
+        assert_eq!(client.reply(), reply, "{command}");
+    }
+    client.send(b"MULTI\r\nINCR n\r\nRENAME moved hash\r\nHLEN hash\r\nEXEC\r\n");
+    let replies: Vec<String> = (0..5).map(|_| client.reply()).collect();
+    assert_eq!(replies[4], "*[:1, +OK, :2000]");
+}
