@@ -10,6 +10,7 @@
 //! | Read, write and subscribe | [`Store`] |
 //! | Start and stop a node | [`Cluster`], [`DistributedData`] and [`StoreConfig`] |
 //! | Know what a read can see | [Consistency](guide::consistency) |
+//! | Read a flag or count on every request | [Hot keys](guide::hot_keys) |
 //! | Limit sales, quotas or request rates | [Budgets](guide::budgets) |
 //! | Test with partitions and simulated time | [Testing a service](guide::testing_a_service) |
 //! | Run in production | [Operating a cluster](guide::operations), and the rest of the [`guide`] |
@@ -73,6 +74,8 @@ pub use dd_store::{
     StoreConfig, StoreError, Subscription, SubscriptionAll, Timing, Token, TooManyBarriers,
     Transaction, TryUpdateError, UpdateAt, UpdateError, by_bytes,
 };
+#[doc(inline)]
+pub use dd_store::{Cached, CounterHandle};
 #[cfg(feature = "quic")]
 #[doc(inline)]
 pub use dd_store::{ClusterConfig, Identity};
@@ -167,7 +170,7 @@ pub mod types {
 /// | Topic | Pages |
 /// | --- | --- |
 /// | Getting started | [Tutorial](guide::tutorial), [Choosing a type](guide::types) |
-/// | Writing an application | [Payloads](guide::payloads), [Consistency](guide::consistency), [Budgets](guide::budgets), [Presence](guide::presence), [Testing a service](guide::testing_a_service), [Browsers](guide::browsers) |
+/// | Writing an application | [Payloads](guide::payloads), [Consistency](guide::consistency), [Hot keys](guide::hot_keys), [Budgets](guide::budgets), [Presence](guide::presence), [Testing a service](guide::testing_a_service), [Browsers](guide::browsers) |
 /// | Other languages | [Redis clients](guide::redis), [Redis commands](guide::redis_commands), [Change feed](guide::changes) |
 /// | Deploying | [Deploying](guide::deploying), [Installing](guide::installing), [Certificates](guide::certificates), [Persistence](guide::disk), [Regions](guide::regions), [Read replicas](guide::readers), [Sharding](guide::sharding) |
 /// | Running | [Operating a cluster](guide::operations), [Monitoring](guide::metrics), [Memory](guide::memory), [Backups](guide::backups), [Troubleshooting](guide::wrong) |
@@ -209,6 +212,8 @@ mod pages {
     struct Budgets;
     #[doc = include_str!("../docs/presence.md")]
     struct Presence;
+    #[doc = include_str!("../docs/hot-keys.md")]
+    struct HotKeys;
     #[doc = include_str!("../docs/types.md")]
     struct Types;
     #[doc = include_str!("../docs/testing-a-service.md")]

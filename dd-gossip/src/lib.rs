@@ -46,6 +46,7 @@ pub use keyspace::changed_keys::Changed;
 pub use keyspace::databases::{Database, KeyForm};
 pub use keyspace::key_names::is_reserved;
 pub use keyspace::key_range::KeyRange;
+pub use keyspace::key_versions::{KeyVersion, KeyVersions};
 pub use keyspace::stale_view::{StaleViews, View};
 pub use keyspace::values::{KeyValues, Values};
 pub use membership::{

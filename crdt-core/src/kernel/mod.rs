@@ -57,6 +57,7 @@ pub use transaction::{Committed, MAX_CUT_NAMES, MAX_CUTS, Savepoint, Transaction
 pub use tree::children::{ChildrenRef, Iter as ChildrenIter};
 pub use tree::differences::Differences;
 pub use tree::node::{EntryIter, Node, NodeRef};
+pub use tree::node_buffer::NodeBuffer;
 pub use tree::walk::LazyPath;
 pub use unit_builder::UnitBuilder;
 pub use value::{Entry, EntryRef, MAX_TOTAL, Run, Value, ValueRef};

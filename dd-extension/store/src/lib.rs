@@ -65,6 +65,8 @@ pub use log::joined;
 pub use status::show;
 
 pub use api::budgets::{Budgets, OpenBudgets};
+pub use api::cached::Cached;
+pub use api::counter_handle::CounterHandle;
 pub use api::counting::{CountBudgetError, TryCountError};
 pub use api::permit::{Permit, ReserveError};
 pub use api::presence::{Presence, PresenceChange, PresenceChanges, PresenceGuard};

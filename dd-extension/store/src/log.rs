@@ -132,6 +132,7 @@ mod tests {
             "dd_extension::folder::stamp",
             "dd_extension::lifecycle",
             "dd_extension::listen",
+            "dd_extension::state::replica_lock",
             "dd_extension::store::hands",
             "dd_extension::store::member_log",
             "dd_extension::store::memory",

@@ -17,6 +17,7 @@ mod disk;
 mod error;
 mod executors;
 mod expiry;
+mod handles;
 mod history;
 mod history_limits;
 mod hostile;

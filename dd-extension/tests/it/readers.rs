@@ -50,6 +50,8 @@ async fn read_replica_has_all_data_and_rejects_writes() {
 
     let refused = r.store.update(&HITS, |hits| hits.add(1));
     assert_eq!(refused, Err(StoreError::Update(UpdateError::ReadOnly)));
+    let counter = r.store.counter(&HITS).unwrap();
+    assert_eq!([counter.add(1), counter.add(1)], [refused.clone(), refused]);
     let refused = r.store.refreshed(Consistency::majority()).await;
     assert_eq!(refused, Err(BarrierError::Reader));
     a.store.update(&HITS, |hits| hits.add(1)).unwrap();

@@ -3,7 +3,7 @@
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use dd_extension::types::{LwwRegister, OrSet};
+use dd_extension::types::{LwwRegister, OrSet, PnCounter};
 use dd_extension::{
     AddressError, Damage, Key, Keys, NodeId, OwnedKeys, SendError, StoreConfig, Transport,
     TransportEvent, TransportStats,
@@ -133,6 +133,30 @@ async fn replica_that_differs_from_all_peers_is_reset() {
     assert_eq!(change.after().len(), 2);
     c.store.update(&FRUIT, |fruit| fruit.insert("fig")).unwrap();
     until(|| agree(&[a, b, c])).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn handles_keep_working_across_a_reset() {
+    const HITS: Key<PnCounter> = Key::new("hits");
+    let network = MemoryNetwork::new();
+    let nodes = scene(&network, &["a", "b", "c"]).await;
+    let (a, b, c) = (&nodes[0], &nodes[1], &nodes[2]);
+    let counter = c.store.counter(&HITS).unwrap();
+    let mut cached = c
+        .store
+        .cached(&TITLE, |title| title.get().unwrap())
+        .unwrap();
+    (0..3).for_each(|_| counter.add(1).unwrap());
+    a.store.update(&TITLE, |title| title.set("right")).unwrap();
+    until(|| cached.get().unwrap().as_deref() == Some("wrong")).await;
+
+    let before = c.store.replica_id();
+    until(|| c.store.replica_id() != before).await;
+    (0..3).for_each(|_| counter.add(1).unwrap());
+    a.store.update(&TITLE, |title| title.set("other")).unwrap();
+    until(|| agree(&[a, b, c])).await;
+    assert_eq!(cached.get().unwrap().as_deref(), Some("other"));
+    assert_eq!(a.store.read(&HITS, |hits| hits.value()), Ok(6));
 }
 
 #[tokio::test(start_paused = true)]

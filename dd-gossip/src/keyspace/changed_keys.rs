@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use crdt_core::Name;
 
+use crate::keyspace::key_versions::KeyVersions;
+
 /// Maximum number of buffered entries. Beyond it, entries for the same key are merged. If more than
 /// half remain, we report that all keys have changed.
 const MAX_CHANGED: usize = 65_536;
@@ -27,11 +29,13 @@ pub(crate) struct Changes {
     /// Keys and change counts in arrival order. A key may appear more than once.
     keys: Vec<(Name, u64)>,
     all: bool,
+    pub(super) versions: KeyVersions,
 }
 
 impl Changes {
     /// Records one change to `key`.
     pub(crate) fn record(&mut self, key: Name) {
+        self.versions.bump(&key);
         if self.all {
             return;
         }

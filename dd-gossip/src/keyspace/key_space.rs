@@ -16,6 +16,7 @@ use crdt_core::{Context, Dot, Limits, Name, Path, ReplicaId, Shape, Timestamp, V
 use crate::keyspace::changed_keys::{Changed, Changes};
 use crate::keyspace::fingerprint::Hashes;
 use crate::keyspace::key_names::{DEADLINE, keys_of};
+use crate::keyspace::key_versions::KeyVersions;
 use crate::keyspace::observer::{FingerprintObserver, KeyObserver};
 use crate::keyspace::paths::Paths;
 use crate::keyspace::snapshot::Snapshot;
@@ -104,6 +105,16 @@ impl KeySpace {
     /// those snapshots keep working.
     pub(crate) fn adopt_stale_views(&mut self, stale_views: &StaleViews) {
         self.stale_views = stale_views.clone();
+    }
+
+    pub(crate) fn versions(&self) -> &KeyVersions {
+        &self.changes.versions
+    }
+
+    /// Adopts the key `versions` of the replica that this one replaces, and changes all of them.
+    pub(crate) fn adopt_versions(&mut self, versions: &KeyVersions) {
+        self.changes.versions = versions.clone();
+        versions.bump_all();
     }
 
     /// Publishes the current state as the stale view, a snapshot that readers can use without the

@@ -10,6 +10,7 @@ pub(crate) mod fingerprint;
 pub(crate) mod key_names;
 pub(crate) mod key_range;
 pub(crate) mod key_space;
+pub(crate) mod key_versions;
 pub(crate) mod live_events;
 pub(crate) mod observer;
 pub(crate) mod paths;

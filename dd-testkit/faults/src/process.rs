@@ -31,6 +31,8 @@ pub(crate) struct Process {
     pub(crate) was_disturbed: Cell<bool>,
     /// Set once the process takes no more commands, because it is about to leave the cluster.
     pub(crate) is_draining: Cell<bool>,
+    /// The application's last action before a graceful stop, unless it takes no more commands.
+    pub(crate) before_stop: Cell<Option<Box<dyn FnOnce()>>>,
     data: DistributedData,
     /// Set once the node has joined the cluster and started its store.
     started: OnceCell<Started>,
@@ -48,6 +50,7 @@ impl Process {
             host,
             was_disturbed: Cell::new(false),
             is_draining: Cell::new(false),
+            before_stop: Cell::new(None),
             data: DistributedData::new(),
             started: OnceCell::new(),
         }
@@ -116,6 +119,13 @@ impl Process {
     /// Shuts down gracefully. Returns `true` if the peers and the disk received everything.
     pub(crate) async fn stop(&self) -> bool {
         self.was_disturbed.set(true);
-        self.run(self.data.stop()).await.is_ok()
+        let is_serving = self.store().is_some_and(Store::is_ready) && !self.is_draining.get();
+        let stop = async {
+            if let Some(action) = self.before_stop.take().filter(|_| is_serving) {
+                action();
+            }
+            self.data.stop().await
+        };
+        self.run(stop).await.is_ok()
     }
 }

@@ -50,7 +50,9 @@ fn promises_hold_under_faults() {
         // These checks would pass trivially if the operations never succeeded.
         for name in [
             "writes",
+            "cached reads",
             "causal reads",
+            "handle writes",
             "majority reads",
             "majority writes",
             "messages received",

@@ -17,6 +17,7 @@ pub(super) mod event;
 pub(super) mod hint;
 pub(super) mod names;
 pub(super) mod node;
+pub(super) mod node_buffer;
 pub(super) mod packed;
 pub(super) mod rewrite;
 pub(super) mod subtree;

@@ -9,6 +9,8 @@ mod all_keys;
 mod backpressure;
 pub(crate) mod budgets;
 pub mod by_bytes;
+pub(crate) mod cached;
+pub(crate) mod counter_handle;
 pub(crate) mod counting;
 pub(crate) mod expiry;
 pub(crate) mod permit;

@@ -9,6 +9,7 @@ thread_local! {
 }
 
 /// Fails inside a store closure, where a store call would deadlock on a lock that the caller holds.
+#[inline]
 pub(crate) fn check_outside() -> Result<(), StoreError> {
     if INSIDE.get() {
         Err(StoreError::InsideClosure)

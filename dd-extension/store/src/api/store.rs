@@ -1,11 +1,12 @@
 //! The `Store` handle, through which applications read and write.
 
+use std::cell::Cell;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
-use crdt_core::kernel::Node;
+use crdt_core::kernel::{Node, NodeBuffer};
 use crdt_core::{Crdt, LwwRegister, Name, Payload, ReplicaId, Shape};
 use dd_gossip::{MAX_FAMILY, NodeId};
 use tokio::sync::watch;
@@ -42,7 +43,8 @@ impl Store {
     /// Other nodes also see the update atomically, except that a node that is catching up may see
     /// its elements one at a time. To avoid that, or to update several keys, use
     /// [`update_together`](Self::update_together). This never waits for other nodes, so a bulk
-    /// writer should call [`wait_for_room`](Self::wait_for_room) first.
+    /// writer should call [`wait_for_room`](Self::wait_for_room) first. For a counter that is
+    /// incremented very often, a [counter handle](Self::counter) is much faster.
     ///
     /// # Errors
     ///
@@ -65,6 +67,8 @@ impl Store {
     /// Only the parts that the closure accesses are decoded, and no lock is held while it runs.
     /// The closure may call the store, and those calls can see a newer state than its argument.
     ///
+    /// For a key that is read very often, a [cached handle](Self::cached) is much faster.
+    ///
     /// # Errors
     ///
     /// Returns a [`StoreError`] if `key` is invalid, the store has stopped, or this is called from
@@ -74,7 +78,15 @@ impl Store {
         key: &Key<T>,
         read: impl FnOnce(T::View<'_>) -> R,
     ) -> Result<R, StoreError> {
-        Ok(read(self.get(key)?.view()))
+        self.check_key(key.as_bytes())?;
+        let mut buffer = NodeBuffer::new();
+        let node = with_shape::<T, _>(|shape| {
+            let buffer = &mut buffer;
+            self.inner.look_up(key.as_bytes(), shape, move |stored| {
+                stored.visible().map(move |node| buffer.copy(node))
+            })
+        });
+        Ok(read(T::view(node)))
     }
 
     /// Deletes the values of all types that this replica has seen at `key`. Returns true if there
@@ -176,7 +188,7 @@ impl Store {
     /// Fails like [`get`](Self::get), and with [`StoreError::Payload`] if the value was written as
     /// another type.
     pub fn value<V: Payload>(&self, key: &Key<LwwRegister<V>>) -> Result<Option<V>, StoreError> {
-        Ok(self.get(key)?.view().get()?)
+        Ok(self.read(key, |register| register.get())??)
     }
 
     /// Returns an owned snapshot of the value at `key`, in O(1).
@@ -394,6 +406,7 @@ impl Store {
 }
 
 impl Store {
+    #[inline]
     pub(crate) fn check(&self) -> Result<(), StoreError> {
         reentrancy::check_outside()?;
         self.inner.record_use();
@@ -415,6 +428,7 @@ impl Store {
     }
 
     /// Like [`check`](Self::check), but also validates `key`.
+    #[inline]
     pub(crate) fn check_key(&self, key: &[u8]) -> Result<(), StoreError> {
         self.check()?;
         Ok(dd_gossip::check_key(key)?)
@@ -441,6 +455,21 @@ impl Store {
         }
         Ok(page)
     }
+}
+
+/// Passes the shape (type name) of `T` to `then`. Unlike [`Shape::of`], this does not allocate.
+#[inline]
+fn with_shape<T: Crdt, R>(then: impl FnOnce(&[u8]) -> R) -> R {
+    thread_local! {
+        static BUFFER: Cell<String> = const { Cell::new(String::new()) };
+    }
+    // The thread-local is gone if a destructor calls this while the thread exits.
+    let mut shape = BUFFER.try_with(Cell::take).unwrap_or_default();
+    shape.clear();
+    T::shape(&mut shape);
+    let result = then(shape.as_bytes());
+    BUFFER.try_with(|buffer| buffer.set(shape)).unwrap_or(());
+    result
 }
 
 #[cfg(test)]
@@ -487,6 +516,30 @@ mod tests {
     }
 
     #[test]
+    fn cached_handle_does_not_keep_a_value_from_a_stale_view() {
+        let store = store();
+        store.update(&SET, |set| set.insert(&1)).unwrap();
+        let mut len = store.cached(&SET, |set| set.len()).unwrap();
+        let mut replica = store.inner.replica.write();
+        let shown = replica.show();
+        assert_eq!(replica.delete(Time::ZERO, b"set"), Ok(true));
+        assert_eq!(len.get(), Ok(&1));
+        drop((shown, replica));
+        assert_eq!(len.get(), Ok(&0));
+    }
+
+    #[test]
+    fn cached_handle_sees_a_reset_of_the_replica() {
+        let store = store();
+        store.update(&SET, |set| set.insert(&1)).unwrap();
+        let mut len = store.cached(&SET, |set| set.len()).unwrap();
+        let mut replica = store.inner.replica.write();
+        *replica = replica.reset(ReplicaId::new(1, 2), 2, Time::ZERO);
+        drop(replica);
+        assert_eq!(len.get(), Ok(&0));
+    }
+
+    #[test]
     fn readers_do_not_wait_for_the_delete_of_a_large_value() {
         let store = store();
         let fill = |set: &mut crdt_core::OrSetEdit<'_, u64>| {
@@ -503,7 +556,7 @@ mod tests {
                 // Every read must see either the whole set or nothing.
                 let mut seen = LARGE as usize;
                 while !gone.load(Ordering::Acquire) {
-                    let locked = store.inner.replica.try_read().is_none();
+                    let locked = store.inner.replica.without_folding().try_read().is_none();
                     let now = store.read(&SET, |set| set.len()).unwrap();
                     assert!(now == seen || now == 0);
                     seen = now;
@@ -512,7 +565,10 @@ mod tests {
                     let shapes = store.shapes("set").unwrap();
                     let expires_at = store.deadline(&SET).unwrap();
                     let token = store.token().unwrap();
-                    if locked && now > 0 && store.inner.replica.try_read().is_none() {
+                    if locked
+                        && now > 0
+                        && store.inner.replica.without_folding().try_read().is_none()
+                    {
                         assert_eq!(shapes, [Shape::of::<OrSet<u64>>()]);
                         assert_eq!(expires_at, Some(deadline));
                         assert_eq!(token, token_before);

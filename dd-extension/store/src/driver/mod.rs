@@ -442,7 +442,8 @@ impl Driver {
             // Hold the lock while moving conflicts, so that a status finds each one either in this
             // set or in the replica.
             let mut conflicts = self.store.diagnostics.conflicts.lock();
-            let mut replica = self.store.replica.write();
+            // With folding, a busy counter handle would supply a new change on every iteration.
+            let mut replica = self.store.replica.without_folding().write();
             // A later subscriber will see these changes in its initial values.
             if self.store.subscribers.is_empty() {
                 replica.forget_changes();
@@ -578,6 +579,7 @@ impl Driver {
         loop {
             let permit = write_permits.read().await;
             let now = self.store.now();
+            self.store.replica.wake_driver_on_increment();
             self.store.replica.write().push_now(now);
             if self.transmit(now) {
                 drop(permit);

@@ -9,16 +9,18 @@ pub(crate) mod leases;
 pub(crate) mod member_log;
 pub(crate) mod memory;
 pub(crate) mod presence;
+pub(crate) mod reads;
+pub(crate) mod replica_lock;
+pub(crate) mod stripes;
 pub(crate) mod subscribers;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
-use crdt_core::kernel::{Node, NodeRef};
-use crdt_core::{Name, ReplicaId, Shape};
-use dd_gossip::{FedReader, Member, NodeId, Replica, StaleViews, Time, View};
-use parking_lot::{Mutex, RwLock};
+use crdt_core::ReplicaId;
+use dd_gossip::{FedReader, KeyVersions, Member, NodeId, Replica, StaleViews, Time};
+use parking_lot::Mutex;
 use tokio::runtime::{EnterGuard, Handle};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -33,8 +35,8 @@ use crate::state::member_log::MemberLog;
 use crate::state::memory::Memory;
 use crate::state::memory::limit::MaxMemory;
 use crate::state::presence::PresenceState;
+use crate::state::replica_lock::{FOLD_INTERVAL, ReplicaLock};
 use crate::state::subscribers::Subscribers;
-use crate::wall_clock::wall;
 
 /// Maximum number of keys with type conflicts to track. Further conflicts are not logged either.
 pub(crate) const MAX_CONFLICTS: usize = 1024;
@@ -63,9 +65,11 @@ pub(crate) enum DriverCommand {
 #[derive(Debug)]
 pub(crate) struct Inner {
     pub(crate) node: NodeId,
-    pub(crate) replica: RwLock<Replica>,
+    pub(crate) replica: ReplicaLock,
     /// The view that reads use while a long operation holds the replica lock.
     pub(crate) stale_views: StaleViews,
+    /// Lets cached handles detect changes without the replica lock.
+    pub(crate) key_versions: KeyVersions,
     /// A copy of the replica's ID, so that it can be read inside closures, which hold the replica
     /// lock.
     pub(crate) replica_id: Mutex<ReplicaId>,
@@ -93,8 +97,10 @@ pub(crate) struct Inner {
     started: Instant,
 }
 
-/// How far the store is between starting and stopping.
+/// How far the store is between starting and stopping. Every call reads these flags, so they don't
+/// share a cache line with anything that calls write.
 #[derive(Debug)]
+#[repr(align(128))]
 pub(crate) struct LifecycleFlags {
     /// Whether the replica has caught up. Receivers are also notified when the store stops.
     pub(crate) ready: watch::Sender<bool>,
@@ -148,7 +154,8 @@ impl Inner {
             node: replica.node().clone(),
             replica_id: Mutex::new(replica.replica_id()),
             stale_views: replica.stale_views().clone(),
-            replica: RwLock::new(replica),
+            key_versions: replica.key_versions().clone(),
+            replica: ReplicaLock::new(replica, started),
             write_permits: Arc::default(),
             lifecycle: LifecycleFlags {
                 ready: watch::Sender::new(ready),
@@ -201,7 +208,10 @@ impl Inner {
     pub(crate) fn sleep(&self) -> Time {
         // The read lock keeps writes out until the wakeup time is stored.
         let replica = self.replica.read();
-        let due = replica.poll_timeout();
+        let mut due = replica.poll_timeout();
+        if self.replica.schedule_fold() {
+            due = due.min(self.now() + FOLD_INTERVAL);
+        }
         self.driver
             .sleeps_until
             .store(nanos(due), Ordering::Relaxed);
@@ -246,14 +256,17 @@ impl Inner {
         Some(number.now())
     }
 
+    #[inline]
     pub(crate) fn is_stopped(&self) -> bool {
         self.lifecycle.stopped.load(Ordering::Acquire)
     }
 
+    #[inline]
     pub(crate) fn is_used(&self) -> bool {
         self.lifecycle.used.load(Ordering::Relaxed)
     }
 
+    #[inline]
     pub(crate) fn record_use(&self) {
         // Load first, so that threads don't contend on a cache line that every call writes.
         if !self.is_used() {
@@ -268,46 +281,6 @@ impl Inner {
     pub(crate) fn instant(&self, time: Time) -> Instant {
         let max_sleep = Duration::from_secs(60 * 60);
         self.started + time.since_start().min(self.started.elapsed() + max_sleep)
-    }
-
-    /// Returns an O(1) snapshot of the value of `shape` at `key`.
-    pub(crate) fn value(&self, key: &[u8], shape: &Shape) -> Option<Node> {
-        let from_replica = |replica: &Replica| {
-            let is_expired = replica.is_expired(key, wall());
-            let value = replica.value(key, shape).filter(|_| !is_expired);
-            value.map(NodeRef::to_node)
-        };
-        let from_view = |view: &View| view.value(key, shape, wall()).map(NodeRef::to_node);
-        self.read_or_stale(from_replica, from_view)
-    }
-
-    /// Reads from the replica, or from its stale view while a long operation holds the lock.
-    pub(crate) fn read_or_stale<R>(
-        &self,
-        from_replica: impl FnOnce(&Replica) -> R,
-        from_view: impl FnOnce(&View) -> R,
-    ) -> R {
-        let mut lock_timeout = INITIAL_LOCK_TIMEOUT;
-        loop {
-            if let Some(replica) = self.replica.try_read() {
-                return from_replica(&replica);
-            }
-            if let Some(view) = self.stale_views.view() {
-                return from_view(&view);
-            }
-            if let Some(replica) = self.replica.try_read_for(lock_timeout) {
-                return from_replica(&replica);
-            }
-            // Each timeout loses our place in the lock's queue, so wait longer next time.
-            lock_timeout = (lock_timeout * 2).min(MAX_LOCK_TIMEOUT);
-        }
-    }
-
-    pub(crate) fn keys(&self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Vec<Name> {
-        self.read_or_stale(
-            |replica| replica.keys(prefix, after, limit),
-            |view| view.keys(prefix, after, limit),
-        )
     }
 }
 

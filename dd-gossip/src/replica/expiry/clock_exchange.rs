@@ -108,6 +108,10 @@ impl Replica {
                 "the local clock is ahead of the cluster clock (behind, if negative) and should be corrected; keys expire by the cluster clock"
             );
         }
+        if moved != 0 {
+            // Every deadline now falls at a different time on the local clock.
+            self.keys.versions().bump_all();
+        }
         if clock.is_disputed() && !before.is_disputed() {
             tracing::warn!(target: LOG_TARGET,
                 %node,

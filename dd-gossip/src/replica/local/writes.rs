@@ -8,6 +8,7 @@ use crdt_core::{Crdt, Name, Shape, Timestamp};
 use crate::disk::reader::Restored;
 use crate::keyspace::databases::remove_subtree;
 use crate::keyspace::expiry_record::remove_values;
+use crate::keyspace::key_versions::KeyVersions;
 use crate::keyspace::stale_view::{StaleViews, View};
 use crate::keyspace::values::Values;
 use crate::replica::Replica;
@@ -200,6 +201,11 @@ impl Replica {
     /// Returns the handle through which readers get the previous state during a slow operation.
     pub fn stale_views(&self) -> &StaleViews {
         self.keys.stale_views()
+    }
+
+    /// Returns the handle through which other threads detect changes to keys.
+    pub fn key_versions(&self) -> &KeyVersions {
+        self.keys.versions()
     }
 }
 

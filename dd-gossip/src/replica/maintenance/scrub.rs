@@ -253,6 +253,7 @@ impl Replica {
         // The process is still running, so it keeps its owned keys.
         next.inherit_owned_keys(now, &self.owned);
         next.keys.adopt_stale_views(self.keys.stale_views());
+        next.keys.adopt_versions(self.keys.versions());
         if self.keys.observer().tracks_replaced() {
             next.note_replaced();
         }

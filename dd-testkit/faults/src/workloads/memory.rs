@@ -4,8 +4,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use dd_store::types::CountedRegister;
+use dd_store::{Key, Store};
 use tokio::time::sleep;
 
+use super::handles::{Watched, interruption};
 use super::{SESSION_TTL_SECS, Workload};
 use crate::client::{Client, Interrupted, Step};
 use crate::history::items;
@@ -179,15 +182,33 @@ pub(super) struct Eviction;
 
 impl Eviction {
     const VALUE_SIZE: usize = 2_000;
+    /// Number of keys that each client reads through cached handles until they are evicted.
+    const WATCHED_KEYS: usize = 4;
 }
 
 impl Workload for Eviction {
-    type Session = ();
+    type Session = Vec<Watched<CountedRegister<Vec<u8>>>>;
 
-    async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
+    async fn step(&self, client: &mut Client, watched: &mut Self::Session) -> Step {
         let (key, value) = (client.rng.next_u64(), "x".repeat(Self::VALUE_SIZE));
         let command = format!("SET c:{key} {value} EX {}", 2 * LONG_TTL_SECS);
         client.call(&command).await?;
+        let watch = async |store: &Store| {
+            if watched.len() < Self::WATCHED_KEYS {
+                let key = Key::<CountedRegister<Vec<u8>>>::of(format!("c:{key}"));
+                watched.push(Watched::new(store, key, |value| {
+                    (!value.is_empty()).into()
+                })?);
+            }
+            for index in (0..watched.len()).rev() {
+                if watched[index].get(client, store)? == 0 {
+                    watched.remove(index);
+                    client.world().count("watched keys evicted", 1);
+                }
+            }
+            Ok(())
+        };
+        client.with_store(watch).await?.map_err(interruption)?;
         let item = client.new_item();
         let (kind, command) = match client.rng.below(30) {
             0 => ("lock", format!("SET lock:{item} 1 EX {LONG_TTL_SECS}")),
@@ -197,7 +218,7 @@ impl Workload for Eviction {
         client.write(kind, item, &command).await.map(drop)
     }
 
-    async fn check(&self, client: &mut Client, (): &mut ()) -> Step {
+    async fn check(&self, client: &mut Client, _: &mut Self::Session) -> Step {
         for (kind, prefix) in [("lock", "lock:"), ("persistent", "c:persistent:")] {
             let present = numbers(client, prefix).await?;
             let written = items(client.history.durable(kind));
@@ -209,7 +230,7 @@ impl Workload for Eviction {
         Ok(())
     }
 
-    async fn burst(&self, client: &mut Client, session: &mut ()) -> Step {
+    async fn burst(&self, client: &mut Client, session: &mut Self::Session) -> Step {
         self.step(client, session).await
     }
 }

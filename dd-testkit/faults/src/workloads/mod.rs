@@ -5,6 +5,7 @@ mod causal;
 mod collections;
 mod counters;
 mod databases;
+mod handles;
 mod hyper_log_log;
 mod indexes;
 mod memory;
@@ -83,6 +84,7 @@ pub(crate) const WORKLOADS: &[(&str, Start)] = &[
         start(presence::Presence::default(), setup)
     }),
     ("databases", |setup| start(databases::Databases, setup)),
+    ("handles", |setup| start(handles::Handles::default(), setup)),
 ];
 
 /// A use of the store, with the checks of what the manual promises for it. One client per node

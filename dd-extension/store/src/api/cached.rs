@@ -1,0 +1,162 @@
+//! A handle that keeps the decoded value of one key, for reads without a lock.
+
+use std::fmt;
+use std::sync::Arc;
+
+use crdt_core::kernel::{Node, NodeRef};
+use crdt_core::{Crdt, Name, Shape};
+use dd_gossip::KeyVersion;
+
+use crate::api::Store;
+use crate::error::StoreError;
+use crate::key::Key;
+use crate::state::reads::has_passed;
+
+type Decode<V> = dyn Fn(Option<NodeRef<'_>>) -> V + Send + Sync;
+
+/// The decoded value of one key, which is never out of date. Created by [`Store::cached`].
+///
+/// While the key is unchanged, [`get`](Self::get) takes no lock and writes no shared memory, so it
+/// scales across cores. Give each thread or task its own clone, and keep it.
+///
+/// # Guarantees
+///
+/// `get` returns what [`Store::read`] would return with the same closure at some moment during the
+/// call. It therefore reflects everything that the local replica has applied: local writes,
+/// increments of a [`CounterHandle`](crate::CounterHandle), writes from other nodes, deletes,
+/// evictions and [repairs](crate::Repair). A key reads as empty from its deadline on, even if the
+/// store's task has not run since, and follows corrections of the cluster clock.
+///
+/// Like `read`, it does not wait for other nodes, and returns the previous state while a large
+/// merge or delete is in progress.
+///
+/// # Costs
+///
+/// The first `get` after a change costs a `read` and a call of the closure. For a key with a
+/// deadline, every `get` reads the system clock. Until its next `get`, the handle keeps a
+/// [snapshot](crate::Snapshot) of the old value in memory.
+#[derive(Clone)]
+#[doc(alias("hot key", "feature flag"))]
+pub struct Cached<V> {
+    source: Source,
+    decode: Arc<Decode<V>>,
+    reading: Reading,
+    value: V,
+}
+
+/// Where a cached value comes from.
+#[derive(Clone)]
+struct Source {
+    store: Store,
+    key: Name,
+    shape: Shape,
+    version: KeyVersion,
+}
+
+/// The result of one read, and the conditions under which it is still current.
+#[derive(Clone)]
+struct Reading {
+    node: Option<Node>,
+    /// The key's version before the read, or `None` if the read used a stale view.
+    version: Option<u64>,
+    deadline: Option<u64>,
+    /// Whether `deadline` had passed. A step of the clock can change this in either direction.
+    is_expired: bool,
+}
+
+impl Store {
+    /// Returns a handle that keeps the result of `decode` for the value at `key`. A missing key
+    /// reads as the empty value. See [`Cached`] for the guarantees.
+    ///
+    /// `decode` runs now, and again in the first [`get`](Cached::get) after the value has changed.
+    /// No lock is held while it runs.
+    ///
+    /// ```
+    /// # use dd_extension::{Key, Store, StoreError, types::OrSet};
+    /// const FEATURES: Key<OrSet<String>> = Key::new("features");
+    ///
+    /// # fn example(store: Store) -> Result<(), StoreError> {
+    /// let mut is_beta = store.cached(&FEATURES, |features| features.contains("beta"))?;
+    /// store.update(&FEATURES, |features| features.insert("beta"))?;
+    /// assert!(*is_beta.get()?);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`StoreError`] if `key` is invalid, the store has stopped, or this is called from
+    /// inside a store closure.
+    pub fn cached<T: Crdt, V>(
+        &self,
+        key: &Key<T>,
+        decode: impl Fn(T::View<'_>) -> V + Send + Sync + 'static,
+    ) -> Result<Cached<V>, StoreError> {
+        self.check_key(key.as_bytes())?;
+        let source = Source {
+            store: self.clone(),
+            key: Name::new(key.as_bytes()),
+            shape: Shape::of::<T>(),
+            version: self.inner.key_versions.of(key.as_bytes()),
+        };
+        let decode: Arc<Decode<V>> = Arc::new(move |node| decode(T::view(node)));
+        let reading = source.read();
+        Ok(Cached {
+            value: decode(reading.node.as_ref().map(Node::as_ref)),
+            source,
+            decode,
+            reading,
+        })
+    }
+}
+
+impl<V> Cached<V> {
+    /// Returns the current value.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`StoreError`] if the store has stopped or this is called from inside a store
+    /// closure.
+    #[inline]
+    pub fn get(&mut self) -> Result<&V, StoreError> {
+        self.source.store.check()?;
+        let is_current = self.reading.version == Some(self.source.version.load())
+            && self.reading.is_expired == has_passed(self.reading.deadline);
+        if !is_current {
+            self.refresh();
+        }
+        Ok(&self.value)
+    }
+
+    #[cold]
+    fn refresh(&mut self) {
+        let reading = self.source.read();
+        // Keys share versions, so the change may have been to another key.
+        if reading.node != self.reading.node {
+            self.value = (self.decode)(reading.node.as_ref().map(Node::as_ref));
+        }
+        // Set last, so that the handle tries again if `decode` panics.
+        self.reading = reading;
+    }
+}
+
+impl Source {
+    fn read(&self) -> Reading {
+        let (store, version) = (&self.store.inner, self.version.load());
+        store.look_up(&self.key, self.shape.name(), |stored| {
+            let is_expired = has_passed(stored.deadline);
+            Reading {
+                node: stored.node.filter(|_| !is_expired).map(NodeRef::to_node),
+                version: (!stored.is_stale).then_some(version),
+                deadline: stored.deadline,
+                is_expired,
+            }
+        })
+    }
+}
+
+impl<V> fmt::Debug for Cached<V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Cached({})", String::from_utf8_lossy(&self.source.key))
+    }
+}
