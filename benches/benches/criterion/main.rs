@@ -4,6 +4,8 @@
 //! contain `store`. `cargo test` runs each one once.
 
 #[cfg(feature = "libraries")]
+mod hot_keys;
+#[cfg(feature = "libraries")]
 mod libraries;
 mod quic;
 mod replication;
@@ -16,6 +18,8 @@ fn main() {
     let mut criterion = Criterion::default().configure_from_args();
     types::bench(&mut criterion);
     store::bench(&mut criterion);
+    #[cfg(feature = "libraries")]
+    hot_keys::bench(&mut criterion);
     replication::bench(&mut criterion);
     quic::bench(&mut criterion);
     #[cfg(feature = "libraries")]

@@ -12,7 +12,7 @@ const KEYS: usize = 10_000;
 const COUNTERS: Keys<PnCounter> = Keys::with_prefix("counter/");
 const SESSIONS: Keys<LwwRegister<String>> = Keys::with_prefix("session/");
 
-async fn start(data: &DistributedData) -> Result<Store, Box<dyn std::error::Error>> {
+pub(crate) async fn start(data: &DistributedData) -> Result<Store, Box<dyn std::error::Error>> {
     let identity = Identity::dev(&"bench".parse()?, &"a".parse()?, "secret")?;
     let config = ClusterConfig::new("127.0.0.1:0".parse()?).identity(identity);
     let cluster = Cluster::bootstrap(config).await?;

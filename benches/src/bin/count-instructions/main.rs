@@ -5,6 +5,7 @@
 //! (`ours` or `crdts`), and the number of keys for store benchmarks. It runs that benchmark and
 //! prints the number of operations performed.
 
+mod api;
 #[cfg(feature = "libraries")]
 mod jobs;
 mod replication;
@@ -30,9 +31,24 @@ type Operation = (&'static str, fn(u64) -> usize);
 const TYPES: [(&str, Job, Job); 0] = [];
 
 /// The store benchmarks, which have no counterpart in other libraries.
-const STORE: [Operation; 29] = [
+const STORE: &[Operation] = &[
+    ("store API: read a counter", api::read),
+    ("store API: read through a cached handle", api::read_cached),
+    ("store API: add to a counter", api::update),
+    (
+        "store API: add through a counter handle",
+        api::add_through_handle,
+    ),
     ("store: add to a new counter", store::add_new),
     ("store: add to a counter", store::add_existing),
+    (
+        "store: add to a counter, TTLs in use",
+        store::add_beside_ttl,
+    ),
+    (
+        "store: overwrite a register with a TTL",
+        store::overwrite_with_ttl,
+    ),
     ("store: read a counter", store::value),
     ("store: delete a counter", store::delete),
     ("store: overwrite a register", store::overwrite),

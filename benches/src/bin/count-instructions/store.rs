@@ -11,6 +11,8 @@ use crate::counted;
 /// Number of operations that are counted together.
 pub(crate) const BATCH: u64 = 1_000;
 const SET: &[u8] = b"set";
+/// A TTL that outlasts every benchmark.
+const TTL_MILLIS: u64 = 86_400_000;
 
 /// The fixed time at which local operations run.
 const NOW: Time = Time::ZERO;
@@ -88,6 +90,29 @@ pub(crate) fn add_new(size: u64) -> usize {
 
 pub(crate) fn add_existing(size: u64) -> usize {
     count_each(counters(size), some(size), add)
+}
+
+/// Like [`add_existing`], after another key has been given a deadline.
+pub(crate) fn add_beside_ttl(size: u64) -> usize {
+    let mut replica = counters(size);
+    set_with_ttl(&mut replica, size);
+    count_each(replica, some(size), add)
+}
+
+/// Writes a register and its deadline together, as a session store does.
+fn set_with_ttl(replica: &mut Replica, n: u64) {
+    let written = replica.update_keys::<_, UpdateError>(NOW, n, |tx| {
+        tx.edit::<LwwRegister<u64>>(&key(n)).set(&n);
+        tx.begin_life(&key(n), Some(n + TTL_MILLIS));
+        Ok(())
+    });
+    written.expect("the value is within the limits");
+}
+
+pub(crate) fn overwrite_with_ttl(size: u64) -> usize {
+    let mut replica = replica(0);
+    (0..size).for_each(|n| set_with_ttl(&mut replica, n));
+    count_each(replica, some(size), set_with_ttl)
 }
 
 pub(crate) fn value(size: u64) -> usize {

@@ -7,12 +7,15 @@ use clap::Subcommand;
 
 use xtask::cargo::cargo;
 
+use crate::measure::RedisBench;
+
 /// Benchmark against other libraries, side by side in one run
 #[derive(Debug, Subcommand)]
 pub(crate) enum Bench {
     /// Compare the data types with `crdts` and `lattices`: time, heap usage and encoded size
     Types,
     Instructions(instructions::Instructions),
+    Redis(RedisBench),
     /// Measure the initial sync of an empty node: time per key and longest step
     FirstSync {
         /// Numbers of counters to sync
@@ -29,6 +32,7 @@ impl Bench {
                 run("run", &["--release", "--bin", "compare-memory"])
             }
             Bench::Instructions(instructions) => instructions.run(),
+            Bench::Redis(redis) => redis.run(),
             Bench::FirstSync { counters } => {
                 let counters: Vec<String> = counters.iter().map(u64::to_string).collect();
                 let counters = counters.iter().map(String::as_str);

@@ -22,6 +22,7 @@ mod pekko;
 mod redis;
 mod redis_client;
 mod redis_server;
+mod redis_setup;
 mod redis_waits;
 mod report;
 mod sale;
@@ -114,6 +115,22 @@ impl Experiment {
             Which::Scale(scale) => ("scale", scale.run(output)),
         };
         report?.finish(name)
+    }
+}
+
+/// Compare `dd-node` with Redis: CPU time per call, throughput and memory. The same as `experiment
+/// redis-server`
+#[derive(Debug, Args)]
+pub(crate) struct RedisBench {
+    #[command(flatten)]
+    output: Output,
+    #[command(flatten)]
+    comparison: redis_server::RedisServer,
+}
+
+impl RedisBench {
+    pub(crate) fn run(&self) -> Result<()> {
+        self.comparison.run(&self.output)?.finish("redis-server")
     }
 }
 

@@ -8,6 +8,7 @@ use std::process::Command;
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::Args;
 use dd_testkit::redis::{Client, Redis, request};
+use xtask::cargo::{Profile, build};
 use xtask::cluster::{Cluster, Settings};
 
 /// Maximum number of argument pairs per command.
@@ -106,7 +107,7 @@ pub(super) fn calls_per_second(arguments: &[&str]) -> Result<f64> {
 #[derive(Debug, Args)]
 pub(super) struct Programs {
     /// Measure this dd-node binary instead of building one
-    #[arg(long, value_name = "PATH")]
+    #[arg(long, visible_alias = "node", value_name = "PATH")]
     program: Option<PathBuf>,
     /// Also measure this older dd-node binary, for comparison
     #[arg(long, value_name = "PATH")]
@@ -114,6 +115,15 @@ pub(super) struct Programs {
 }
 
 impl Programs {
+    /// Returns the binary to measure, which is built if necessary, and then any older one.
+    pub(super) fn paths(&self) -> Result<Vec<PathBuf>> {
+        let program = match self.program.clone() {
+            Some(program) => program,
+            None => build("dd-node", Profile::current())?,
+        };
+        Ok([program].into_iter().chain(self.before.clone()).collect())
+    }
+
     /// Starts a cluster of `nodes` nodes that accept Redis clients. Returns it with the first
     /// node's Redis address.
     pub(super) fn serve(&self, nodes: usize) -> Result<(Cluster, String)> {

@@ -1,0 +1,56 @@
+//! Reads and increments of one hot counter: through the store, through handles, and in a `DashMap`.
+
+use std::hint::black_box;
+
+use criterion::Criterion;
+use dashmap::DashMap;
+use dd_extension::types::PnCounter;
+use dd_extension::{DistributedData, Keys};
+use tokio::runtime::Runtime;
+
+use crate::store::start;
+
+/// Number of counters in the store and in the map.
+const KEYS: usize = 10_000;
+const COUNTERS: Keys<PnCounter> = Keys::with_prefix("counter/");
+const RUNNING: &str = "the store is running";
+
+pub(crate) fn bench(c: &mut Criterion) {
+    let runtime = Runtime::new().expect("failed to create a runtime");
+    let data = DistributedData::new();
+    let store = runtime
+        .block_on(start(&data))
+        .expect("failed to start the store");
+    let map = DashMap::<String, i64>::new();
+    for key in (0..KEYS).map(|n| COUNTERS.key(n)) {
+        store.update(&key, |counter| counter.add(1)).expect(RUNNING);
+        map.insert(key.to_string(), 1);
+    }
+    let key = COUNTERS.key(KEYS / 2);
+
+    let mut group = c.benchmark_group("hot key");
+    group.bench_function("read/DashMap", |b| {
+        b.iter(|| map.get(black_box(key.as_str())).map(|count| *count));
+    });
+    group.bench_function("read/store", |b| {
+        b.iter(|| store.read(black_box(&key), |c| c.value()).expect(RUNNING));
+    });
+    group.bench_function("read/handle", |b| {
+        let mut cached = store.cached(&key, |c| c.value()).expect(RUNNING);
+        b.iter(|| *black_box(&mut cached).get().expect(RUNNING));
+    });
+    group.bench_function("increment/DashMap", |b| {
+        b.iter(|| map.get_mut(black_box(key.as_str())).map(|mut c| *c += 1));
+    });
+    group.bench_function("increment/store", |b| {
+        b.iter(|| store.update(black_box(&key), |c| c.add(1)).expect(RUNNING));
+    });
+    group.bench_function("increment/handle", |b| {
+        let counter = store.counter(&key).expect(RUNNING);
+        b.iter(|| black_box(&counter).add(1).expect(RUNNING));
+    });
+    group.finish();
+    runtime
+        .block_on(data.stop())
+        .expect("failed to stop the store");
+}
