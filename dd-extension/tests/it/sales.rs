@@ -7,6 +7,7 @@ use dd_extension::status::ProblemKind;
 use dd_extension::types::PnCounter;
 use dd_extension::{Budgets, CountBudgetError, Key, ReserveError, SpendError, TryCountError};
 use dd_testkit::MemoryNetwork;
+use futures::FutureExt;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -199,6 +200,24 @@ async fn failed_count_reopens_the_stock_with_the_units_that_it_had() {
     assert_eq!(late, Err(CountBudgetError::Permits { nodes }));
     permit.commit();
     assert_eq!(sell(&tickets[1], 200).await, 150);
+}
+
+#[tokio::test(start_paused = true)]
+async fn count_that_is_cancelled_at_any_point_reopens_the_stock() {
+    for polls in 1..8 {
+        let network = MemoryNetwork::new();
+        let (_nodes, tickets) = three(&network).await;
+        soon(tickets[0].create("gala", 20)).await.unwrap();
+
+        let mut count = Box::pin(tickets[0].count("gala", std::future::pending));
+        for _ in 0..polls {
+            assert!(count.as_mut().now_or_never().is_none());
+            sleep(Duration::from_millis(50)).await;
+        }
+        drop(count);
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(sell(&tickets[1], 30).await, 20, "after {polls} polls");
+    }
 }
 
 #[tokio::test(start_paused = true)]

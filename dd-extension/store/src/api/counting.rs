@@ -20,6 +20,7 @@ use crate::api::Store;
 use crate::api::budgets::OpenBudgets;
 use crate::api::quorum::BarrierError;
 use crate::error::{PersistError, StoreError, listed};
+use crate::host;
 use crate::wall_clock::wall;
 
 /// Interval at which a recount of a stock checks whether this node's permits (reservations for
@@ -158,8 +159,7 @@ impl OpenBudgets {
     }
 
     /// Like [`count`](Self::count), but `left` can fail. If it does, spending resumes with the
-    /// units that the stock had before. The same happens if `left` panics, or the call is cancelled
-    /// while `left` runs.
+    /// units that the stock had before. The same happens if `left` panics, or the call is cancelled.
     ///
     /// # Errors
     ///
@@ -253,19 +253,21 @@ impl Store {
 
 /// A recount of a stock's remaining units that is in progress. Dropping the guard abandons the
 /// recount.
-struct CountGuard<'s> {
-    store: &'s Store,
+struct CountGuard {
+    store: Store,
     count: Option<Count>,
     /// Whether this node has seen every claim (subtraction of units for a lease) made before the
     /// recount stopped spending. Only then does it know how many units are left, and may resume
     /// spending if the recount fails.
     has_all_claims: bool,
+    /// Whether a guard that is dropped without those claims fetches them in a background task.
+    reopens_in_background: bool,
 }
 
-impl<'s> CountGuard<'s> {
+impl CountGuard {
     /// Closes the stock to spending, and waits until no node can spend from it or holds a permit
     /// for a sale in progress.
-    async fn close(handle: &'s Store, budget: Budget) -> Result<Self, CountBudgetError> {
+    async fn close(handle: &Store, budget: Budget) -> Result<Self, CountBudgetError> {
         // Check first that all members respond, so that an absent one does not interrupt spending.
         handle.refreshed(Consistency::All).await?;
         let begin = |replica: &mut Replica| match Count::awaits_removed(replica, &budget) {
@@ -273,9 +275,10 @@ impl<'s> CountGuard<'s> {
             false => Ok(Count::begin(replica, handle.inner.now(), wall(), budget)?),
         };
         let mut guard = Self {
-            store: handle,
+            store: handle.clone(),
             count: Some(handle.with_replica(begin).await?),
             has_all_claims: false,
+            reopens_in_background: true,
         };
         match guard.drain().await {
             Ok(()) => Ok(guard),
@@ -287,7 +290,7 @@ impl<'s> CountGuard<'s> {
     }
 
     async fn drain(&mut self) -> Result<(), CountBudgetError> {
-        let (handle, Some(count)) = (self.store, &self.count) else {
+        let (handle, Some(count)) = (&self.store, &self.count) else {
             return Ok(());
         };
         if !handle.wait_until(|replica| count.is_known(replica)).await? {
@@ -312,7 +315,7 @@ impl<'s> CountGuard<'s> {
         mut self,
         complete: impl FnOnce(Count, &mut Replica) -> Result<(), CountError>,
     ) -> Result<(), CountBudgetError> {
-        let handle = self.store;
+        let handle = self.store.clone();
         let complete = |replica: &mut Replica| {
             let count = self.count.take();
             count.map_or(Ok(()), |count| complete(count, replica))
@@ -325,11 +328,16 @@ impl<'s> CountGuard<'s> {
     /// Gives up the recount, and lets spending from the stock resume if possible. The caller
     /// reports the error that ended the recount.
     async fn abandon(mut self) {
-        let handle = self.store;
+        let handle = self.store.clone();
         let reopened = async move {
             if !self.has_all_claims {
-                handle.confirmed(Consistency::majority()).await?;
-                handle.refreshed(Consistency::majority()).await?;
+                let fetched = async {
+                    handle.confirmed(Consistency::majority()).await?;
+                    handle.refreshed(Consistency::majority()).await
+                };
+                fetched
+                    .await
+                    .inspect_err(|_| self.reopens_in_background = false)?;
                 self.has_all_claims = true;
             }
             let permit = handle.inner.write_permits.read().await;
@@ -343,12 +351,23 @@ impl<'s> CountGuard<'s> {
     }
 }
 
-impl Drop for CountGuard<'_> {
+impl Drop for CountGuard {
     fn drop(&mut self) {
         let Some(count) = self.count.take() else {
             return;
         };
         let store = &self.store.inner;
+        if !self.has_all_claims && self.reopens_in_background {
+            // The call was cancelled. Reopening the stock takes a round trip to other members.
+            let rest = Self {
+                store: self.store.clone(),
+                count: Some(count),
+                has_all_claims: false,
+                reopens_in_background: false,
+            };
+            store.in_runtime(|| tokio::spawn(host::inherit(rest.abandon())));
+            return;
+        }
         let mut replica = store.replica.write();
         if !self.has_all_claims {
             return count.end(&mut replica);
