@@ -37,13 +37,15 @@ pub(crate) fn store_prefix(database: Option<Database>, prefix: &str) -> String {
 }
 
 /// Restores the store keys that start with `prefix`, and the long keys whose names do. A prefix
-/// that begins with that of a database selects names in that database. Returns the changed keys.
+/// that begins with that of a database selects names in that database. Passes the changed keys to
+/// `on_batch`.
 pub(super) fn restore_keys(
     store: &Store,
     source: impl Into<RestoreSource>,
     prefix: &str,
     dry_run: bool,
-) -> Result<Vec<String>, RestoreKeysError> {
+    on_batch: impl FnMut(Vec<String>),
+) -> Result<(), RestoreKeysError> {
     let prefix = &*key_of_text(prefix);
     let (database, start) = match Database::split(prefix) {
         Some((database, KeyForm::Short, start)) => (database, start),
@@ -51,11 +53,17 @@ pub(super) fn restore_keys(
     };
     let mut prefixes = key_prefixes(database, start);
     prefixes.push(prefix.to_vec());
-    store.restore_selected(source, &prefixes, dry_run, |values, key| {
-        key.starts_with(prefix)
-            || name_of_key(values, key)
-                .is_some_and(|(own, name)| own == database && name.starts_with(start))
-    })
+    store.restore_selected(
+        source,
+        &prefixes,
+        dry_run,
+        |values, key| {
+            key.starts_with(prefix)
+                || name_of_key(values, key)
+                    .is_some_and(|(own, name)| own == database && name.starts_with(start))
+        },
+        on_batch,
+    )
 }
 
 /// One page of a key listing, with all keys in their text form.

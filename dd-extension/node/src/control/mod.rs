@@ -5,5 +5,6 @@ pub(crate) mod backup;
 pub(crate) mod client;
 pub(crate) mod databases;
 pub(crate) mod protocol;
+mod restore;
 pub(crate) mod server;
 pub(crate) mod who;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use dd_store::by_bytes::{key_of_text, key_text};
 use dd_store::{Member, MemberState, NodeId, RestoreKeysError};
 use parking_lot::Mutex;
+use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
@@ -18,7 +19,8 @@ use tokio::time::{sleep, timeout};
 
 use super::backup;
 use super::databases::{self, Page};
-use super::protocol::{Reply, Request};
+use super::protocol::Request;
+use super::restore::{RestoredKeys, restore_keys};
 use super::who::Writes;
 use crate::error::{Failure, rewrite_for_cli};
 use crate::node::running::Running;
@@ -177,7 +179,7 @@ async fn handle_connection(
     let request = serde_json::from_str(&line);
     let is_leave = matches!(request, Ok(Request::Leave | Request::ForceLeave));
     let is_backup = matches!(request, Ok(Request::Backup));
-    let reply: Reply = match (request, node.get()) {
+    let reply: Result<Answer, String> = match (request, node.get()) {
         (Ok(_), None) => Err(wait_reason.borrow().clone()),
         (Ok(request), Some(node)) => {
             let done = run(node, request).await;
@@ -202,7 +204,10 @@ async fn handle_connection(
     }
 }
 
-async fn write_reply(write: &mut (impl AsyncWrite + Unpin), reply: &Reply) {
+async fn write_reply(
+    write: &mut (impl AsyncWrite + Unpin),
+    reply: &Result<impl Serialize, String>,
+) {
     let reply = reply.as_ref().map_err(|error| rewrite_for_cli(error));
     if let Ok(mut bytes) = serde_json::to_vec(&reply) {
         bytes.push(b'\n');
@@ -241,11 +246,19 @@ const CATCHING_UP_MESSAGE: &str = "\
     this node is catching up and does not have all data yet: try again later, or run the command \
     on another node";
 
-async fn run(node: &Running, request: Request) -> Result<Value, Failure> {
+/// The result of a successful request.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Answer {
+    Json(Value),
+    Restored(RestoredKeys),
+}
+
+async fn run(node: &Running, request: Request) -> Result<Answer, Failure> {
     if request.needs_catch_up() && !node.store.is_ready() {
         return Err(CATCHING_UP_MESSAGE.into());
     }
-    Ok(match request {
+    Ok(Answer::Json(match request {
         Request::Members => {
             let members = node.cluster.members();
             let members = members.iter().map(|member| {
@@ -297,25 +310,10 @@ async fn run(node: &Running, request: Request) -> Result<Value, Failure> {
             dry_run,
         } => {
             catch_up(node).await;
-            let (store, skipped) = (node.store.clone(), node.store.skipped_budget_keys());
-            let restore = move || match (dry_run, is_exact) {
-                (_, false) => databases::restore_keys(&store, source, &prefix, dry_run),
-                (true, true) => {
-                    let mut keys = store.keys_to_restore(source, &prefix)?;
-                    keys.retain(|key| *key == prefix);
-                    Ok(keys)
-                }
-                (false, true) => {
-                    let is_changed = store.restore_key(source, &prefix)?;
-                    Ok(is_changed.then_some(prefix).into_iter().collect())
-                }
-            };
+            let store = node.store.clone();
+            let restore = move || restore_keys(&store, source.into(), prefix, is_exact, dry_run);
             let restored = tokio::task::spawn_blocking(restore).await?;
-            let keys = restored.map_err(with_history_bounds)?;
-            match node.store.skipped_budget_keys() - skipped {
-                0 => keys.into(),
-                skipped => json!({ "keys": keys, "skipped_budget_keys": skipped }),
-            }
+            return Ok(Answer::Restored(restored.map_err(with_history_bounds)?));
         }
         Request::Revert {
             node: name,
@@ -369,7 +367,7 @@ async fn run(node: &Running, request: Request) -> Result<Value, Failure> {
             let page = view.keys(&prefix, after.as_deref(), KEYS_PER_PAGE);
             page.iter().map(|key| key_text(key)).collect()
         }
-    })
+    }))
 }
 
 #[cfg(test)]

@@ -127,8 +127,10 @@ impl Store {
         let key = Some(&*key).filter(|key| values.key(key).is_some());
         let (changes, removes) = (true, false);
         let task = RestoreMode { changes, removes };
-        let changed = self.restore_in_batches(&restored, key.into_iter(), task)?;
-        Ok(!changed.is_empty())
+        let mut is_changed = false;
+        let mut on_batch = |keys: Vec<String>| is_changed = !keys.is_empty();
+        self.restore_in_batches(&restored, key.into_iter(), task, &mut on_batch)?;
+        Ok(is_changed)
     }
 
     /// Lists the keys that [`restore_keys`](Self::restore_keys) would change, without changing
@@ -148,7 +150,8 @@ impl Store {
 
     /// Like [`restore_keys`](Self::restore_keys), or [`keys_to_restore`](Self::keys_to_restore) in
     /// a `dry_run`, for the keys that `is_selected` accepts given the earlier values. Each such key
-    /// must start with one of `prefixes`.
+    /// must start with one of `prefixes`. Passes the changed keys to `on_batch` as they are
+    /// restored, while no lock is held.
     #[doc(hidden)]
     pub fn restore_selected(
         &self,
@@ -156,10 +159,11 @@ impl Store {
         prefixes: &[Vec<u8>],
         dry_run: bool,
         is_selected: impl Fn(Values<'_>, &[u8]) -> bool,
-    ) -> Result<Vec<String>, RestoreKeysError> {
+        mut on_batch: impl FnMut(Vec<String>),
+    ) -> Result<(), RestoreKeysError> {
         self.check_caught_up()?;
         let mut slices = source.into().open(self)?;
-        let (changes, removes, mut done) = (!dry_run, false, Vec::new());
+        let (changes, removes) = (!dry_run, false);
         let task = RestoreMode { changes, removes };
         for range in slices.ranges() {
             if !prefixes.iter().any(|prefix| range.overlaps_prefix(prefix)) {
@@ -169,9 +173,9 @@ impl Store {
             let values = self.inner.replica.read().former_values(&restored, wall());
             let keys = values.keys_while(Bound::Included(range.start()), |key| range.contains(key));
             let keys = keys.filter(|key| is_selected(values, key));
-            done.extend(self.restore_in_batches(&restored, keys, task)?);
+            self.restore_in_batches(&restored, keys, task, &mut on_batch)?;
         }
-        Ok(done)
+        Ok(())
     }
 
     /// Undoes the writes that `node` made after `since`, on all nodes.
@@ -239,9 +243,12 @@ impl Store {
         dry_run: bool,
     ) -> Result<Vec<String>, RestoreKeysError> {
         let prefixes = [key_of_text(prefix).into_owned()];
-        self.restore_selected(source, &prefixes, dry_run, |_, key| {
-            key.starts_with(&prefixes[0])
-        })
+        let is_selected = |_: Values<'_>, key: &[u8]| key.starts_with(&prefixes[0]);
+        let mut changed = Vec::new();
+        self.restore_selected(source, &prefixes, dry_run, is_selected, |keys| {
+            changed.extend(keys)
+        })?;
+        Ok(changed)
     }
 
     fn revert_node(
@@ -283,7 +290,7 @@ impl Store {
                 .peekable();
             if keys.peek().is_some() {
                 let restored = slices.load(&range)?;
-                reverted.extend(self.restore_in_batches(&restored, keys, task)?);
+                self.restore_in_batches(&restored, keys, task, &mut |it| reverted.extend(it))?;
             }
         }
         Ok(Reverted {
@@ -292,23 +299,23 @@ impl Store {
         })
     }
 
-    /// Restores `keys` in batches, or only compares them in a dry run. Returns the keys that
-    /// differed.
+    /// Restores `keys` in batches, or only compares them in a dry run. Passes the keys that
+    /// differed to `on_batch`.
     fn restore_in_batches<'k>(
         &self,
         restored: &Restored,
-        keys: impl Iterator<Item = &'k [u8]>,
+        mut keys: impl Iterator<Item = &'k [u8]>,
         task: RestoreMode,
-    ) -> Result<Vec<String>, StoreError> {
-        let (mut keys, mut done) = (keys, Vec::new());
+        on_batch: &mut dyn FnMut(Vec<String>),
+    ) -> Result<(), StoreError> {
         loop {
             let some: Vec<&[u8]> = keys.by_ref().take(BATCH_SIZE).collect();
             if some.is_empty() {
-                return Ok(done);
+                return Ok(());
             }
             self.check()?;
             let some = self.without_budget_keys(restored, some);
-            done.extend(match task.changes {
+            on_batch(match task.changes {
                 true => self.restore_batch(restored, &some, task.removes)?,
                 false => self.differing_keys(restored, &some, task.removes),
             });

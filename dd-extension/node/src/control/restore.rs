@@ -1,0 +1,87 @@
+//! Runs `restore-keys`, which may change every key of a full store.
+
+use dd_store::{RestoreKeysError, RestoreSource, Store};
+use serde::ser::{Serialize, SerializeMap, Serializer};
+use tokio::runtime::Handle;
+
+use super::databases;
+
+/// A list of keys in one buffer. A `Vec<String>` of all keys would take a third of the memory limit,
+/// and its JSON value as much again.
+#[derive(Debug, Default)]
+struct KeyList {
+    text: String,
+    lengths: Vec<u32>,
+}
+
+impl KeyList {
+    fn extend(&mut self, keys: Vec<String>) {
+        for key in keys {
+            self.text.push_str(&key);
+            self.lengths.push(key.len() as u32);
+        }
+    }
+}
+
+impl Serialize for KeyList {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut rest = self.text.as_str();
+        serializer.collect_seq(self.lengths.iter().map(|length| {
+            let key;
+            (key, rest) = rest.split_at(*length as usize);
+            key
+        }))
+    }
+}
+
+/// The reply to a restore: a list of keys, or an object if keys of budgets were skipped.
+#[derive(Debug)]
+pub(super) struct RestoredKeys {
+    keys: KeyList,
+    skipped_budget_keys: u64,
+}
+
+impl Serialize for RestoredKeys {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if self.skipped_budget_keys == 0 {
+            return self.keys.serialize(serializer);
+        }
+        let mut map = serializer.serialize_map(Some(2))?;
+        map.serialize_entry("keys", &self.keys)?;
+        map.serialize_entry("skipped_budget_keys", &self.skipped_budget_keys)?;
+        map.end()
+    }
+}
+
+/// Restores the keys that start with `prefix`, or only that key if `is_exact`. Blocks, so it must
+/// run on one of the runtime's blocking threads.
+pub(super) fn restore_keys(
+    store: &Store,
+    source: RestoreSource,
+    prefix: String,
+    is_exact: bool,
+    dry_run: bool,
+) -> Result<RestoredKeys, RestoreKeysError> {
+    let skipped_before = store.skipped_budget_keys();
+    let mut keys = KeyList::default();
+    if is_exact {
+        let differs = match dry_run {
+            true => store.keys_to_restore(source, &prefix)?.contains(&prefix),
+            false => store.restore_key(source, &prefix)?,
+        };
+        keys.extend(differs.then_some(prefix).into_iter().collect());
+    } else {
+        databases::restore_keys(store, source, &prefix, dry_run, |changed| {
+            keys.extend(changed);
+            if !dry_run {
+                // Everything that the peers have not acknowledged takes extra memory here.
+                Handle::current().block_on(store.by_bytes().pace_writes());
+            }
+        })?;
+    }
+    let skipped_budget_keys = store.skipped_budget_keys() - skipped_before;
+    Ok(RestoredKeys {
+        keys,
+        skipped_budget_keys,
+    })
+}
