@@ -104,7 +104,9 @@ impl Client {
         if process.is_draining.get() {
             return Err(Interrupted::Disconnected);
         }
-        let limit = TIMEOUT + TIME_PER_COMMAND * commands.lines().count() as u32;
+        // A rate limit may wait for a claim that is under way, and then for its own.
+        let waits = 1 + u32::from(commands.starts_with("CL.THROTTLE"));
+        let limit = TIMEOUT * waits + TIME_PER_COMMAND * commands.lines().count() as u32;
         let outcome = timeout(limit, connection.pipeline(commands)).await;
         let Ok(Ok(replies)) = outcome else {
             let is_excused = process.was_disturbed.get();

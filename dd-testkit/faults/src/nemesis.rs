@@ -282,10 +282,11 @@ impl Nemesis {
                 }
             }
             ProcessFault::LeaveAndRejoin => {
-                if let Some(process) = world.process(victim)
-                    && !process.try_leave().await
-                {
-                    world.log(format!("n{victim} is not allowed to leave"));
+                if let Some(process) = world.process(victim) {
+                    match process.try_leave().await {
+                        true => world.machines[victim].has_left.set(true),
+                        false => world.log(format!("n{victim} is not allowed to leave")),
+                    }
                 }
                 self.stop(victim).await;
                 sleep(duration).await;

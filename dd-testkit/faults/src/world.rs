@@ -73,6 +73,9 @@ pub(crate) struct Machine {
     /// Whether the record of that incarnation was wiped. Its seal then also covers the next
     /// process, which resets itself to get a higher one.
     has_forgotten_incarnation: Cell<bool>,
+    /// Whether the node has left the cluster. The others then seal incarnations without asking it,
+    /// so it may have to reset itself when it rejoins with its data.
+    pub(crate) has_left: Cell<bool>,
     process: RefCell<Option<Rc<Process>>>,
 }
 
@@ -111,6 +114,7 @@ impl World {
             directory: directory.path().join(format!("n{index}")),
             has_future_incarnation: Cell::new(false),
             has_forgotten_incarnation: Cell::new(false),
+            has_left: Cell::new(false),
             process: RefCell::default(),
         };
         let machines: Vec<_> = (0..size + SPARE_NODES).map(machine).collect();
@@ -238,7 +242,9 @@ impl World {
                 continue;
             };
             let is_expected = |repair: &Repair| {
-                let may_be_sealed = self.machines[node].has_forgotten_incarnation.get();
+                let machine = &self.machines[node];
+                let may_be_sealed =
+                    machine.has_forgotten_incarnation.get() || machine.has_left.get();
                 may_be_sealed && repair.damage == Damage::Sealed && repair.unshared == 0
             };
             if !status.repairs.iter().all(is_expected) || !status.diverged.is_empty() {

@@ -26,6 +26,8 @@ const BATCH_INTERVAL: Duration = Duration::from_millis(20);
 const OVERLOAD_TIME: Duration = Duration::from_secs(6);
 /// The lag at which nodes report a problem. The initial window alone takes over a second to send.
 const MAX_LAG: Duration = Duration::from_secs(3);
+/// Time in which the slow link must carry the backlog of a writer that ignored backpressure.
+const MAX_DRAIN_TIME: Duration = Duration::from_secs(10);
 /// Time in which a node must notice that a peer makes no progress.
 const STALL_DETECTION_TIME: Duration = Duration::from_secs(1);
 
@@ -126,8 +128,20 @@ async fn lag_is_reported(client: &Client) -> Step {
     };
     let written = client.with_store(write).await?;
     client.expect(written.is_ok(), "a write failed", written);
+    let written = context(world, 0)?;
     for is_lagging in [true, false] {
-        sleep(Duration::from_secs(5)).await;
+        if is_lagging {
+            sleep(Duration::from_secs(5)).await;
+        } else {
+            let end = world.now() + MAX_DRAIN_TIME;
+            for peer in 1..world.size {
+                while world.now() < end && !written.is_subset(&context(world, peer)?) {
+                    sleep(BATCH_INTERVAL).await;
+                }
+            }
+            world.log("the peers have caught up");
+            sleep(MAX_LAG).await;
+        }
         for node in [0, 1] {
             let process = world.process(node).ok_or(Interrupted::Disconnected)?;
             let store = store(world, node)?;
