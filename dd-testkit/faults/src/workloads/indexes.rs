@@ -62,7 +62,7 @@ impl Workload for Indexes {
             _ => format!("ZREM ranking m{member}"),
         };
         client.call(&(commands + "\nEXEC")).await?;
-        match client.rng.chance(15) {
+        match client.rng.chance(4) {
             true => compare(client).await,
             false => Ok(()),
         }
