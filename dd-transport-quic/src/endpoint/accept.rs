@@ -11,7 +11,7 @@ use crate::endpoint::handshake::{self, HandshakeError};
 use crate::endpoint::shared::Shared;
 use dd_identity::network::CloseCode;
 use dd_identity::network::canonical;
-use dd_identity::network::connection_error;
+use dd_identity::network::{connection_error, is_away};
 
 /// Runs the accept loop until the endpoint is closed.
 pub(crate) async fn run(shared: Arc<Shared>) {
@@ -49,6 +49,8 @@ async fn handshake(shared: &Arc<Shared>, incoming: Incoming) {
     let connection = match tokio::time::timeout_at(limit, incoming).await {
         Ok(Ok(connection)) => connection,
         Ok(Err(ConnectionError::LocallyClosed)) => return,
+        // The dialler stopped or no longer needs the connection, which is normal during restarts.
+        Ok(Err(error)) if is_away(&error) => return debug!(%address, %error, "handshake abandoned"),
         Ok(Err(error)) => {
             let reason = connection_error(&error);
             return shared.with(|registry| registry.refuse(address.to_string(), reason));
@@ -65,10 +67,12 @@ async fn handshake(shared: &Arc<Shared>, incoming: Incoming) {
     };
     let Err(error) = result else { return };
     let whom = match handshake::certificate_name(shared, &connection) {
-        Ok(name) => format!("{} at {address}", name.node),
-        Err(_) => address.to_string(),
+        Ok(name) if name.node != shared.name.node => format!("{} at {address}", name.node),
+        _ => address.to_string(),
     };
-    if let Some(reason) = error.close_and_report(shared, &connection) {
+    let is_refusal = !error.is_peer_away();
+    let reason = error.close_and_report(shared, &connection);
+    if let Some(reason) = reason.filter(|_| is_refusal) {
         shared.with(|registry| registry.refuse(whom, reason));
     }
 }

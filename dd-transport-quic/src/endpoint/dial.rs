@@ -221,6 +221,10 @@ pub(crate) async fn dial(
             "the greeting timed out; is the peer overloaded?".to_owned(),
         ),
     };
-    let reason = error.close_and_report(shared, &connection);
-    Err(reason.map_or(DialError::NotNeeded, DialError::Refused))
+    let is_away = error.is_peer_away();
+    Err(match error.close_and_report(shared, &connection) {
+        None => DialError::NotNeeded,
+        Some(reason) if is_away => DialError::Away(reason),
+        Some(reason) => DialError::Refused(reason),
+    })
 }

@@ -12,7 +12,7 @@ const RESTART_GRACE_PERIOD: Duration = Duration::from_secs(30);
 /// The reason why a dial attempt failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum DialError {
-    /// The nodes are already connected, or one of them is shutting down.
+    /// The nodes are already connected, one of them is shutting down, or we dialled ourselves.
     NotNeeded,
     /// The peer is unreachable.
     Away(String),

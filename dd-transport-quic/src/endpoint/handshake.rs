@@ -20,7 +20,7 @@ use crate::endpoint::tasks;
 use dd_identity::PeerName;
 use dd_identity::network::CloseCode;
 use dd_identity::network::connection_error;
-use dd_identity::network::remote;
+use dd_identity::network::{is_away, remote};
 
 /// The reason why a connection was not established.
 #[derive(Debug)]
@@ -33,11 +33,18 @@ pub(crate) enum HandshakeError {
     Duplicate,
     /// Another process is running under the peer's name.
     DuplicateName(String),
+    /// This process dialled an address that leads back to itself.
+    OwnProcess,
     /// This transport is shutting down.
     Closed,
 }
 
 impl HandshakeError {
+    /// Returns `true` if the peer stopped or gave up on the connection, and rejected nothing.
+    pub(crate) fn is_peer_away(&self) -> bool {
+        matches!(self, Self::Lost(error) if is_away(error))
+    }
+
     /// Closes `connection` with this error's code and reason, and returns the error.
     ///
     /// Call this before dropping the streams. Dropping ends them, and a peer that sees that first
@@ -50,6 +57,7 @@ impl HandshakeError {
                 CloseCode::Duplicate.close(connection, "the nodes are already connected");
             }
             Self::DuplicateName(reason) => CloseCode::Namesake.close(connection, reason),
+            Self::OwnProcess => CloseCode::Duplicate.close(connection, "the node dialled itself"),
             Self::Closed => CloseCode::Bye.close(connection, "shutting down"),
         }
         self
@@ -67,6 +75,7 @@ impl HandshakeError {
             Self::Lost(ConnectionError::ApplicationClosed(close))
                 // quinn sends code 0 when the peer drops the connection.
                 if CloseCode::Duplicate.is(close.error_code)
+                    || CloseCode::Replaced.is(close.error_code)
                     || CloseCode::Bye.is(close.error_code)
                     || close.error_code.into_inner() == 0 =>
             {
@@ -82,7 +91,7 @@ impl HandshakeError {
             Self::Refused(_, reason) => Some(reason),
             // Duplicate connections and shutdown are not errors, and a duplicate name was already
             // reported when it was detected.
-            Self::Duplicate | Self::DuplicateName(_) | Self::Closed => None,
+            Self::Duplicate | Self::DuplicateName(_) | Self::OwnProcess | Self::Closed => None,
         }
     }
 }
@@ -119,7 +128,8 @@ pub(crate) async fn run_server(
 ) -> Result<(), HandshakeError> {
     let name = certificate_name(shared, connection)?;
     let mut recv = connection.accept_uni().await?;
-    let hello = read_hello(shared, &name, &mut recv).await?;
+    let hello = read_hello(shared, &name, &mut recv).await;
+    let hello = hello.map_err(|error| error.close_connection(connection))?;
     shared
         .with(|registry| registry.check_capacity(&name.node))
         .map_err(busy)?;
@@ -136,8 +146,7 @@ pub(crate) fn peer_chain(connection: &Connection) -> Option<Vec<CertificateDer<'
     Some(*chain)
 }
 
-/// Returns the name in the peer's certificate, after checking that it is another node of our
-/// cluster.
+/// Returns the name in the peer's certificate, after checking that it is a node of our cluster.
 pub(crate) fn certificate_name(
     shared: &Shared,
     connection: &Connection,
@@ -161,13 +170,6 @@ pub(crate) fn certificate_name(
             "node {} belongs to cluster {} and node {} to cluster {}; correct the address, or issue \
              certificates for the same cluster",
             name.node, name.cluster, shared.name.node, shared.name.cluster
-        ));
-    }
-    if name.node == shared.name.node {
-        return refused(format!(
-            "two processes are running as node {}; give each a certificate with a unique name, \
-             and make sure that no node dials itself",
-            name.node
         ));
     }
     Ok(name)
@@ -234,6 +236,18 @@ async fn read_hello(
             "the certificate is for node {} of cluster {}, but the peer claims to be node {} of \
              cluster {}; give the peer its own certificate",
             name.node, name.cluster, hello.node, hello.cluster
+        );
+        return Err(HandshakeError::Refused(CloseCode::Refused, reason));
+    }
+    // A relay or NAT can lead a seed address back to this process. Only the process ID tells that
+    // apart from a second process with our name.
+    if hello.node == shared.name.node {
+        if hello.process == shared.process {
+            return Err(HandshakeError::OwnProcess);
+        }
+        let reason = format!(
+            "two processes are running as node {}; give each a certificate with a unique name",
+            name.node
         );
         return Err(HandshakeError::Refused(CloseCode::Refused, reason));
     }

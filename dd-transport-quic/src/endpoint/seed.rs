@@ -95,7 +95,10 @@ pub(crate) fn is_own(local: SocketAddr, target: SocketAddr) -> bool {
     if local.ip() == target.ip() {
         return true;
     }
-    local.ip().is_unspecified() && source_towards(target) == Some(target.ip())
+    // A wildcard socket receives on all loopback addresses, such as the 127.0.1.1 that Debian
+    // assigns to the host name, although the OS sends to them from 127.0.0.1.
+    let is_loopback = target.ip().is_loopback() && (local.is_ipv6() || target.is_ipv4());
+    local.ip().is_unspecified() && (is_loopback || source_towards(target) == Some(target.ip()))
 }
 
 /// Returns the source IP address for the first of `targets` that has a route, trying IPv4 first.
@@ -134,6 +137,7 @@ mod tests {
         let local: SocketAddr = "127.0.0.1:7400".parse().unwrap();
         assert!(is_own(local, local));
         assert!(is_own(any, local));
+        assert!(is_own(any, "127.0.1.1:7400".parse().unwrap()));
         assert!(!is_own(any, "127.0.0.1:7401".parse().unwrap()));
         assert!(!is_own(local, "127.0.0.2:7400".parse().unwrap()));
         assert!(!is_own(any, "192.0.2.1:7400".parse().unwrap()));

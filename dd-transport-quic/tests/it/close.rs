@@ -124,8 +124,11 @@ async fn an_aborted_dial_does_not_delay_a_close() {
         patient.listen = a.address();
         // Start a connection that is closed by its first packet.
         drop(rogue.endpoint.connect(a.address(), "a.shop.dd").unwrap());
+        // That is not a refusal, so the first one reported is for this later connection.
+        let greeting = crate::rogue::hello("c", "shop", 1, (0, 0));
+        let _link = rogue.greet(a.address(), "a.shop.dd", &greeting).await;
         let (_, reason) = a.refused().await;
-        assert!(reason.contains("closed during the handshake"), "{reason}");
+        assert!(reason.contains("claims to be node c"), "{reason}");
         if clean {
             a.closed().await;
         }

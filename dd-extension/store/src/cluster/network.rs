@@ -14,8 +14,8 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use dd_gossip::{
-    FedReader, Member, MemberState, Membership, NodeId, Replica, SendError, StaticMembers, Time,
-    Transport, TransportEvent, membership_frame, membership_message,
+    FedReader, Member, MemberState, Membership, NOBODY_ANSWERED, NodeId, Replica, SendError,
+    StaticMembers, Time, Transport, TransportEvent, membership_frame, membership_message,
 };
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
@@ -551,7 +551,13 @@ pub(crate) async fn idle(slot: Slot) {
             // Drop store frames: no store is running here, and none has been announced to peers.
             match network.poll_event(cx) {
                 Poll::Ready(NetworkEvent::Transport(TransportEvent::Refused { whom, reason })) => {
-                    log!(warn, whom, reason, "refused");
+                    // Seeds are often down during a rolling restart. If none responds, the code
+                    // that waits to join reports that.
+                    if reason.starts_with(NOBODY_ANSWERED) {
+                        log!(info, whom, reason, "peer is unreachable");
+                    } else {
+                        log!(warn, whom, reason, "a connection with a peer was refused");
+                    }
                 }
                 // Without a store there are no writes to hand over.
                 Poll::Ready(NetworkEvent::Leave) => network.leave(),

@@ -347,11 +347,13 @@ impl Driver {
                 }
             }
             TransportEvent::Refused { whom, reason } => {
-                // The member log already reports an unreachable member once.
-                if reason.starts_with(NOBODY_ANSWERED) && !self.peers.is_empty() {
-                    log!(info, node = %self.store.node, whom, reason, "peer is unreachable");
-                } else {
+                if !reason.starts_with(NOBODY_ANSWERED) {
                     log!(warn, node = %self.store.node, whom, reason, "a connection with a peer was refused");
+                } else if self.peers.is_empty() {
+                    log!(warn, node = %self.store.node, whom, reason, "peer is unreachable");
+                } else {
+                    // The member log already reports an unreachable member once.
+                    log!(info, node = %self.store.node, whom, reason, "peer is unreachable");
                 }
                 self.record_refusal(whom, reason);
             }

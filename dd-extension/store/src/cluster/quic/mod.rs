@@ -5,7 +5,6 @@ pub(crate) mod config;
 mod simulated;
 mod validate;
 
-use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -138,7 +137,7 @@ impl Cluster {
         // Update the status channel early, but only log if the wait drags on.
         let (mut wait, mut last_logged) = (SINGLE_NODE_PROBE_TIMEOUT, Instant::now());
         while !is_joined(&mut joined, wait).await {
-            if nodes == 1 && is_own_seed(cluster.local_addr(), &seeds).await {
+            if nodes == 1 && cluster.is_among(&seeds).await {
                 // Ignore the result: the `begun` check below covers this case too.
                 let _ = cluster.shared().found().await;
                 continue;
@@ -434,17 +433,35 @@ impl Cluster {
             if reasons.iter().any(|(known, _)| *known == whom) {
                 continue;
             }
-            let own = match self.local_addr() {
-                Some(local) => timeout(LOOKUP_TIMEOUT, QuicTransport::is_own(local, seed)).await,
-                None => Ok(false),
-            };
-            if own == Ok(true) {
+            if self.is_own_address(seed).await {
                 reasons.push((whom, OWN_ADDRESS.to_owned()));
             } else if !newcomers {
                 reasons.push((whom, "no answer".to_owned()));
             }
         }
         reasons
+    }
+
+    /// Returns true if one of `seeds` points to this node.
+    async fn is_among(&self, seeds: &[String]) -> bool {
+        for seed in seeds {
+            if self.is_own_address(seed).await {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Returns true if `seed` is the address that this node advertises or listens on.
+    async fn is_own_address(&self, seed: &str) -> bool {
+        let is_advertised = |member: &Member| member.node == *self.node() && member.address == seed;
+        if self.members().iter().any(is_advertised) {
+            return true;
+        }
+        let Some(local) = self.local_addr() else {
+            return false;
+        };
+        timeout(LOOKUP_TIMEOUT, QuicTransport::is_own(local, seed)).await == Ok(true)
     }
 }
 
@@ -556,15 +573,4 @@ async fn is_joined(joined: &mut watch::Receiver<bool>, limit: Duration) -> bool 
         timeout(limit, joined.wait_for(|joined| *joined)).await,
         Ok(Ok(_))
     )
-}
-
-/// Returns true if one of `seeds` points to this node.
-async fn is_own_seed(local: Option<SocketAddr>, seeds: &[String]) -> bool {
-    let Some(local) = local else { return false };
-    for seed in seeds {
-        if timeout(LOOKUP_TIMEOUT, QuicTransport::is_own(local, seed)).await == Ok(true) {
-            return true;
-        }
-    }
-    false
 }
