@@ -4,6 +4,7 @@ mod backpressure;
 mod client_limit;
 mod connection;
 mod counted;
+mod exposure;
 pub(crate) mod in_memory;
 
 use std::io;
@@ -23,6 +24,7 @@ use crate::config::RedisConfig;
 use crate::config::certificate::{TlsConfig, TlsError};
 use crate::server::client_limit::{MAX_CLIENTS_ERROR, MAX_REFUSED, refuse};
 use crate::server::connection::serve;
+use crate::server::exposure::Exposure;
 use crate::state::log_throttle::LogThrottle;
 use crate::state::session::Session;
 use crate::state::shared::Shared;
@@ -51,6 +53,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct RedisServer {
     local: SocketAddr,
     task: AbortHandle,
+    exposure: Exposure,
     tls: Option<TlsConfig>,
     shared: Weak<Shared>,
 }
@@ -99,10 +102,13 @@ impl RedisServer {
                 .contribute(Contribution::RedisCertificateEnds, &tls.expires_at);
         }
         let shared = Arc::new(Shared::new(store, &config));
+        let exposure = Exposure::default();
+        exposure.update(&shared, local);
         let (weak, accept) = (Arc::downgrade(&shared), accept(listener, shared, config));
         Ok(Self {
             local,
             task: tokio::spawn(accept).abort_handle(),
+            exposure,
             tls,
             shared: weak,
         })
@@ -138,6 +144,7 @@ impl RedisServer {
         let had_no_password = shared.passwords.is_empty();
         let passwords = passwords.into_iter().map(Into::into).collect();
         shared.passwords.replace(passwords);
+        self.exposure.update(&shared, self.local);
         if shared.passwords.is_empty() {
             return;
         }

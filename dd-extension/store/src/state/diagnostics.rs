@@ -69,6 +69,9 @@ pub enum Contribution {
     RedisClients,
     /// Expiry time of the Redis server's certificate in Unix seconds, or 0 if there is none.
     RedisCertificateEnds,
+    /// The port on which other machines can use the Redis server without a password, or 0 if they
+    /// cannot.
+    UnprotectedRedisPort,
 }
 
 /// A number that can be read while it is being updated.

@@ -25,7 +25,7 @@ use crate::cluster::certificate::CertificateState;
 use crate::error::StoreError;
 use crate::key::text::key_text;
 use crate::state::conflicts::has_type_conflict;
-use crate::state::diagnostics::{BarrierCounts, Repair};
+use crate::state::diagnostics::{BarrierCounts, Contribution, Repair};
 use crate::state::disk::DiskStatus;
 use crate::state::member_log::MemberEvent;
 use crate::state::memory::resident::{is_near_ceiling, resident};
@@ -185,6 +185,8 @@ pub struct StoreStatus {
     /// How close the certificate is to expiry, by the same thresholds as the log warnings. `None`
     /// if there is no certificate.
     pub certificate: Option<CertificateState>,
+    /// The port of this node's Redis server, if it listens beyond loopback without a password.
+    pub unprotected_redis_port: Option<u16>,
 }
 
 /// Whether the nodes have converged, from one node's point of view.
@@ -330,6 +332,10 @@ impl StoreStatus {
             repairs: store.diagnostics.repairs.lock().iter().copied().collect(),
             valid_until,
             certificate,
+            unprotected_redis_port: store
+                .contributed(Contribution::UnprotectedRedisPort)
+                .and_then(|port| u16::try_from(port).ok())
+                .filter(|port| *port != 0),
             disk,
         }
     }

@@ -55,6 +55,8 @@ pub enum ProblemKind {
     RegionLate,
     /// A peer is several seconds behind this node's writes, or this node is behind a peer's.
     Lagging,
+    /// This node's Redis server is open to the network and has no password.
+    RedisUnprotected,
     /// This node is close to its memory limit.
     MemoryLow,
     /// This node started with more data than its memory limit, and uses a higher one for now.
@@ -114,6 +116,7 @@ impl ProblemKind {
         Self::NotConnected,
         Self::RegionLate,
         Self::Lagging,
+        Self::RedisUnprotected,
         Self::MemoryLow,
         Self::MemoryLimitRaised,
         Self::ExpiredValuesKept,

@@ -1,6 +1,7 @@
 //! Diagnoses problems of a node and its cluster. The status page, `dd-node status`, the metrics and
 //! applications all use this list.
 
+mod access;
 mod clocks;
 mod data;
 mod kind;
@@ -78,6 +79,7 @@ impl StoreStatus {
         diagnosis.check_data();
         diagnosis.check_stocks();
         diagnosis.check_members();
+        diagnosis.check_redis_access();
         diagnosis.check_clocks();
         diagnosis.check_resources();
         diagnosis.check_memory_ceiling();
