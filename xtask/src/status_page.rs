@@ -1,6 +1,8 @@
 //! `cargo xtask status-page`: checks a node's status output and status page in five situations, and
 //! saves them as text and screenshots.
 
+mod presence;
+
 use std::fs::File;
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
@@ -8,6 +10,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
+use dd_testkit::process::signal;
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -28,11 +31,14 @@ const MARKUP: &str = "<img/src=x/onerror=document.title='taken'>";
 /// headline, unless it is a note.
 const PROBLEMS: &str =
     "[byId('word').innerText, ...[...byId('why').children].map((line) => line.innerText)]";
+/// A script that returns the page's write rate after the event count has dropped.
+const RATE_AFTER_SEALING: &str = "rate.of({ replica: 'r', events: 9 }); \
+    new Promise((done) => setTimeout(() => done(rate.of({ replica: 'r', events: 1 })), 10))";
 
 /// Check that the status page in Chromium and `dd-node status` report the same problems
 ///
 /// Starts three nodes and inspects them while one is partitioned, after the partition heals, and
-/// while that node has a full disk, is down, and is out of memory.
+/// while that node has a full disk, is down, is out of memory, and hangs.
 #[derive(Debug, Args)]
 pub(crate) struct StatusPage {
     /// Output directory for screenshots and text reports
@@ -41,6 +47,9 @@ pub(crate) struct StatusPage {
     /// Browser executable, if it is not installed under a standard name
     #[arg(long, value_name = "PROGRAM")]
     browser: Option<PathBuf>,
+    /// Use this `dd-node` executable instead of building one
+    #[arg(long, value_name = "PROGRAM")]
+    node: Option<PathBuf>,
 }
 
 impl StatusPage {
@@ -48,7 +57,10 @@ impl StatusPage {
         let mut browser = Browser::open(&browser::find(self.browser.as_deref())?)?;
         std::fs::create_dir_all(&self.out)
             .with_context(|| format!("making {}", self.out.display()))?;
-        let program = build("dd-node", Profile::current())?;
+        let program = match &self.node {
+            Some(program) => program.clone(),
+            None => build("dd-node", Profile::current())?,
+        };
         // Declared before the cluster, so that it outlives the nodes.
         let disk = SmallDisk::mount()?;
         let cluster = Cluster::prepare(Settings {
@@ -66,6 +78,7 @@ impl StatusPage {
         };
         checker.situations(disk.as_ref())?;
         checker.cluster.stop()?;
+        presence::check(&mut checker.browser, &checker.person)?;
         println!(
             "All pages and nodes reported the expected status. Screenshots and reports are in {}.",
             self.out.display()
@@ -125,7 +138,26 @@ impl PageChecker<'_> {
         self.cluster.node(0)?.ask(&large)?;
         self.cluster.settings.options = ["--max-memory", "1MB"].map(str::to_owned).into();
         self.cluster.spawn(2)?;
-        self.at("memory", 2, "c has no memory left")
+        self.at("memory", 2, "c has no memory left")?;
+        self.hung(2)
+    }
+
+    /// Checks that an open page notices when node `at` hangs, and when it recovers.
+    fn hung(&mut self, at: usize) -> Result<()> {
+        let node = self.cluster.node(at)?;
+        let (page, process) = (format!("http://{}/", node.page()?), node.process.child.id());
+        let tab = self.browser.tab(&self.person, &page)?;
+        let is_live = "byId('who').innerText !== '' && byId('word').innerText !== 'No response'";
+        self.browser.wait(&tab, is_live, &json!(true))?;
+        let rate = self.browser.run(&tab, RATE_AFTER_SEALING)?;
+        ensure!(rate == json!(0), "the page shows {rate} writes per second");
+        signal(process, "STOP")?;
+        let noticed = self.browser.wait(&tab, is_live, &json!(false));
+        signal(process, "CONT")?;
+        noticed?;
+        self.browser.wait(&tab, is_live, &json!(true))?;
+        println!("  \u{2713} {}, hung: No response", NODES[at]);
+        Ok(())
     }
 
     /// Waits until the page of node `at` has the headline `headline` and lists the same problems as

@@ -5,9 +5,11 @@
 //! since. If the client has missed deletes whose tombstones are already collected, it receives a
 //! `reset` event followed by the full state.
 
+mod encoder;
+mod event_id;
+
 use std::collections::BTreeSet;
 use std::convert::Infallible;
-use std::fmt::Write as _;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context as TaskContext, Poll};
@@ -19,18 +21,19 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::time::{sleep, timeout};
 
-use super::routes::{RequestError, values};
+pub(super) use self::encoder::Encoder;
+use self::event_id::EventId;
+use super::routes::RequestError;
 use dd_gossip::{Changed, is_reserved};
+use dd_store::Store;
 use dd_store::by_bytes::{AcceptedSecret, KeyChanges};
-use dd_store::show::Limit;
-use dd_store::{Store, Token};
 
 /// Maximum number of concurrent change feed clients.
 pub const MAX_FEEDS: usize = 16 * 1024;
 /// Maximum number of chunks queued for a slow client. Once the queue is full, further changes are
 /// delayed and coalesced into one event per key.
 const MAX_QUEUED_CHUNKS: usize = 4;
-/// Events are buffered until they exceed this many bytes. A large value can overshoot it.
+/// Events are buffered until they exceed this many bytes. A larger event is sent on its own.
 const CHUNK_SIZE: usize = 64 * 1024;
 /// Size in bytes up to which a chunk needs no memory reservation.
 const MAX_UNRESERVED_CHUNK: usize = 4 * CHUNK_SIZE;
@@ -48,11 +51,6 @@ const RESUME_TIMEOUT: Duration = Duration::from_secs(3);
 const RESUME_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of keys to list at a time when sending the full state.
 const KEYS_PER_PAGE: usize = 1000;
-/// Values in events are truncated to this size.
-const VALUE_LIMIT: Limit = Limit {
-    items: 100_000,
-    text: 1024 * 1024,
-};
 
 /// The response body that streams events to one client. Dropping it stops the feed.
 pub(super) struct Feed {
@@ -81,20 +79,15 @@ impl Feed {
     /// connection must be closed to free its memory.
     pub(super) fn start(
         store: &Store,
+        encoder: &Encoder,
         prefix: String,
         last: Option<&str>,
         accepted: Option<AcceptedSecret>,
         permit: OwnedSemaphorePermit,
         evict: Arc<Notify>,
     ) -> Result<Self, RequestError> {
-        let client_context = match last.filter(|last| !last.is_empty()) {
-            Some(id) => Some(
-                id.parse::<Token>()
-                    .map_err(|_| RequestError::EventId)?
-                    .into(),
-            ),
-            None => None,
-        };
+        let last = last.filter(|last| !last.is_empty()).map(str::parse);
+        let last: Option<EventId> = last.transpose().map_err(|_| RequestError::EventId)?;
         let (sender, chunks) = channel(MAX_QUEUED_CHUNKS);
         let writer = FeedWriter {
             changes: store.by_bytes().changes(prefix.as_bytes()),
@@ -103,9 +96,11 @@ impl Feed {
             prefix: prefix.as_str().into(),
             sender,
             evict,
-            text: String::new(),
+            encoder: encoder.clone(),
+            has_event_id: last.is_some(),
+            text: Vec::new(),
         };
-        tokio::spawn(writer.run(client_context));
+        tokio::spawn(writer.run(last));
         Ok(Self {
             chunks,
             _permit: permit,
@@ -120,25 +115,27 @@ struct FeedWriter {
     changes: KeyChanges,
     sender: Sender<Bytes>,
     evict: Arc<Notify>,
+    encoder: Encoder,
+    /// Whether the client holds an event ID from which it would resume.
+    has_event_id: bool,
     /// Formatted events that have not been sent yet.
-    text: String,
+    text: Vec<u8>,
 }
 
 /// The feed has ended because the client disconnected or was evicted, or the store was stopped.
 struct FeedClosed;
 
 impl FeedWriter {
-    async fn run(mut self, mut client_context: Option<Context>) {
+    async fn run(mut self, last: Option<EventId>) {
         let store = self.store.by_bytes();
         // The client may have seen writes that this node lacks. They are either still replicating,
         // or lost for good, for example after a restore. If they don't arrive, reset the client.
-        if let Some(last) = &client_context
-            && timeout(RESUME_TIMEOUT, self.wait_for_context(last))
+        let mut client_context = match &last {
+            Some(last) => timeout(RESUME_TIMEOUT, self.wait_for_context(last))
                 .await
-                .is_err()
-        {
-            client_context = None;
-        }
+                .ok(),
+            None => None,
+        };
         let mut expired = match &client_context {
             Some(_) => store.ended_keys(&self.prefix),
             None => Vec::new(),
@@ -175,9 +172,12 @@ impl FeedWriter {
         }
     }
 
-    /// Waits until this node has seen every event in `last`.
-    async fn wait_for_context(&self, last: &Context) {
-        while !last.is_subset(&self.store.by_bytes().context()) {
+    /// Waits until this node has seen every event that `last` covers, and returns those events.
+    async fn wait_for_context(&self, last: &EventId) -> Context {
+        loop {
+            if let Some(context) = last.resolve(&self.store.by_bytes().context()) {
+                return context;
+            }
             sleep(RESUME_POLL_INTERVAL).await;
         }
     }
@@ -192,7 +192,12 @@ impl FeedWriter {
     }
 
     async fn send_full_state(&mut self) -> Result<(), FeedClosed> {
-        self.text.push_str("event: reset\ndata: {}\n\n");
+        // Clear the client's event ID. If it is disconnected before it has the full state, resuming
+        // from that ID would leave it with only some of the keys.
+        if self.has_event_id {
+            self.text.extend_from_slice(b"id:\n\n");
+        }
+        self.text.extend_from_slice(b"event: reset\ndata: {}\n\n");
         let mut after = None::<Name>;
         loop {
             let page = self.store.by_bytes().view();
@@ -208,30 +213,42 @@ impl FeedWriter {
     }
 
     async fn send_key(&mut self, key: &[u8]) -> Result<(), FeedClosed> {
-        let store = self.store.by_bytes();
-        if store.is_stopped() {
+        if self.store.by_bytes().is_stopped() {
             return Err(FeedClosed);
         }
-        let value = values(&store.view(), key, VALUE_LIMIT);
-        // Compact JSON contains no raw line breaks, so it fits on a single `data` line.
-        let _ = write!(self.text, "data: {value}\n\n");
+        let event = self.encoder.key_event(&self.store, key).await;
+        if event.len() > CHUNK_SIZE {
+            // All feeds share the memory of this event, so don't copy it into the buffer.
+            self.flush().await?;
+            return self.send(event).await;
+        }
+        self.text.extend_from_slice(&event);
         if self.text.len() > CHUNK_SIZE {
-            self.send().await?;
+            self.flush().await?;
         }
         Ok(())
     }
 
-    /// Sends an event ID without data. The client dispatches no event for it, but resumes from it
-    /// after reconnecting.
+    /// Sends the buffered events, followed by the ID from which the client can resume.
     async fn send_event_id(&mut self, client_context: &Context) -> Result<(), FeedClosed> {
-        let _ = write!(self.text, "id: {}\n\n", Token::from(client_context.clone()));
-        self.send().await
+        let event = self.encoder.id_event(client_context).await;
+        self.text.extend_from_slice(&event);
+        self.has_event_id = true;
+        self.flush().await
     }
 
-    /// Queues the buffered events. Evicts the client if the node is short of memory, and the events
-    /// are large or the client is not reading.
-    async fn send(&mut self) -> Result<(), FeedClosed> {
+    /// Queues the buffered events, if there are any.
+    async fn flush(&mut self) -> Result<(), FeedClosed> {
+        if self.text.is_empty() {
+            return Ok(());
+        }
         let chunk = std::mem::take(&mut self.text);
+        self.send(chunk.into()).await
+    }
+
+    /// Queues `chunk`. Evicts the client if the node is short of memory, and the chunk is large or
+    /// the client is not reading.
+    async fn send(&self, chunk: Bytes) -> Result<(), FeedClosed> {
         let (store, len) = (self.store.by_bytes(), chunk.len());
         let mut needs_reservation = len > MAX_UNRESERVED_CHUNK;
         loop {
@@ -244,7 +261,7 @@ impl FeedWriter {
                 return Err(FeedClosed);
             }
             if let Ok(slot) = timeout(STALL_CHECK_INTERVAL, self.sender.reserve()).await {
-                slot.map_err(|_| FeedClosed)?.send(chunk.into());
+                slot.map_err(|_| FeedClosed)?.send(chunk);
                 return Ok(());
             }
             needs_reservation = true;

@@ -20,7 +20,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
-use super::changes::{Feed, MAX_FEEDS};
+use super::changes::{Encoder, Feed, MAX_FEEDS};
 use super::query::parameter;
 use super::routes::{self, Paths, Reply, RequestError};
 use dd_store::Store;
@@ -42,6 +42,8 @@ pub const MIN_TOKEN: usize = 16;
 /// Delay before retrying a failed `accept`, which usually means that system resources are
 /// exhausted.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// How long an `EventSource` that could not be served waits before it reconnects.
+const FEED_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// The content security policy. It blocks all cross-origin traffic, and forbids framing the page.
 const SECURITY_POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; \
@@ -199,6 +201,7 @@ impl StatusPage {
             paths,
             tokens: tokens.clone(),
             feeds: Arc::new(Semaphore::new(MAX_FEEDS)),
+            encoder: Encoder::default(),
             warned: AtomicBool::new(false),
         };
         let task = tokio::spawn(accept(listener, Arc::new(server))).abort_handle();
@@ -228,6 +231,7 @@ struct Server {
     /// If set, `/changes` requests must present one of these tokens.
     tokens: Option<Arc<Secrets>>,
     feeds: Arc<Semaphore>,
+    encoder: Encoder,
     /// Whether the file descriptor shortage has been logged.
     warned: AtomicBool,
 }
@@ -388,6 +392,7 @@ impl Server {
             let prefix = query_parameter("prefix")?.unwrap_or_default();
             Feed::start(
                 &self.store,
+                &self.encoder,
                 prefix,
                 last.as_deref(),
                 accepted,
@@ -395,7 +400,18 @@ impl Server {
                 Arc::clone(evict),
             )
         };
-        start().map_err(Reply::from)
+        start().map_err(|error| {
+            if !error.is_temporary() || !is_event_source(request) {
+                return error.into();
+            }
+            // An `EventSource` never reconnects after an error status, but does after a stream
+            // ends.
+            let retry = FEED_RETRY_DELAY.as_millis();
+            Reply::ok(
+                "text/event-stream",
+                format!(": {error}\nretry: {retry}\n\n"),
+            )
+        })
     }
 
     fn stream(&self, feed: Feed) -> Response<Either<Full<Bytes>, Feed>> {
@@ -438,6 +454,12 @@ impl Server {
         };
         routes::reply(&self.store, self.paths, uri.path(), query, accept)
     }
+}
+
+/// Returns whether `request` has the `Accept` header of an `EventSource`.
+fn is_event_source(request: &Request<Incoming>) -> bool {
+    let accept = request.headers().get(header::ACCEPT);
+    accept.is_some_and(|accept| accept.as_bytes().starts_with(b"text/event-stream"))
 }
 
 /// Returns the bearer token from the `Authorization` header. A browser's `EventSource` cannot set

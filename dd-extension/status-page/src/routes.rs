@@ -101,6 +101,11 @@ pub(super) enum RequestError {
 }
 
 impl RequestError {
+    /// Returns true if the same request may succeed later.
+    pub(super) fn is_temporary(&self) -> bool {
+        self.status() == StatusCode::SERVICE_UNAVAILABLE
+    }
+
     fn status(&self) -> StatusCode {
         match self {
             Self::Query(_) | Self::Missing(_) | Self::MaxAge | Self::EventId => {
@@ -185,8 +190,12 @@ fn value(store: &Store, query: &str) -> Result<Reply, RequestError> {
 }
 
 /// Returns a JSON description of all values at `key` and its expiry time.
-pub(super) fn values(view: &View, key: &[u8], limit: Limit) -> Value {
-    let found = view.values(wall()).key(key);
+fn values(view: &View, key: &[u8], limit: Limit) -> Value {
+    describe_key(key, view.values(wall()).key(key), limit)
+}
+
+/// Like [`values`], for a key that has been looked up already.
+pub(super) fn describe_key(key: &[u8], found: Option<KeyValues<'_>>, limit: Limit) -> Value {
     let values = found.into_iter().flat_map(|found| {
         let shapes = found.shapes().filter_map(Shape::parse);
         shapes.filter_map(move |shape| Some(describe(&shape, found.value(&shape)?, limit)))
@@ -199,10 +208,11 @@ pub(super) fn values(view: &View, key: &[u8], limit: Limit) -> Value {
 fn describe(shape: &Shape, tree: NodeRef<'_>, limit: Limit) -> Value {
     let shown = show(shape, tree, limit, false);
     // Only these shapes have a separate human-readable form.
-    let has_plain_form = ["bytes", "counted_register", "redis_score"]
+    let has_plain_form = ["bytes", "counted_register", "redis_"]
         .iter()
         .any(|part| shape.as_str().contains(part));
-    let plain = has_plain_form.then(|| show(shape, tree, limit, true).value);
+    let plain = has_plain_form.then(|| show(shape, tree, limit, true));
+    let plain = plain.filter(|plain| plain.value != shown.value);
     let Size {
         entries,
         bytes,
@@ -210,7 +220,8 @@ fn describe(shape: &Shape, tree: NodeRef<'_>, limit: Limit) -> Value {
     } = measure(tree, MAX_MEASURED_POSITIONS);
     json!({
         "shape": shape.as_str(),
-        "plain": plain.filter(|plain| *plain != shown.value),
+        "plain_whole": plain.as_ref().map(|plain| plain.is_whole),
+        "plain": plain.map(|plain| plain.value),
         "value": shown.value,
         "whole": shown.is_whole,
         "entries": entries,

@@ -35,8 +35,8 @@ impl Client {
         assert_eq!(first, "HTTP/1.1 200 OK");
         Self {
             lines,
+            id: id.to_owned(),
             keys: former.map_or_else(BTreeMap::new, |former| former.keys),
-            id: String::new(),
             resets: 0,
         }
     }
@@ -50,7 +50,10 @@ impl Client {
             if let Some(id) = line.strip_prefix("id: ") {
                 self.id = id.to_owned();
                 return;
+            } else if line == "id:" {
+                self.id.clear();
             } else if line == "event: reset" {
+                assert_eq!(self.id, "", "a partial state must not be resumable");
                 is_reset = true;
             } else if let Some(data) = line.strip_prefix("data: ") {
                 if std::mem::take(&mut is_reset) {

@@ -13,6 +13,9 @@
 //! types are unknown, so a payload is rendered as a string if it decodes as one, and as `{"bytes":
 //! "…"}` otherwise.
 
+#[cfg(feature = "redis-types")]
+mod redis;
+
 use std::collections::BTreeSet;
 
 use crdt_core::kernel::{Node, NodeRef, ValueRef};
@@ -149,10 +152,10 @@ impl Renderer {
     fn value(&mut self, shape: &str, node: NodeRef<'_>) -> Value {
         let place = Some(node);
         #[cfg(feature = "redis-types")]
-        if let (true, "counted_register" | "redis_score") = (self.for_people, shape)
-            && let Some(text) = dd_redis_types::shown(shape, node)
+        if self.for_people
+            && let Some(value) = self.redis_value(shape, node)
         {
-            return self.plain(&text);
+            return value;
         }
         match (name_of(shape), &arguments(shape)[..]) {
             ("g_counter", []) => number(GCounter::view(place).value()),
@@ -362,7 +365,10 @@ impl Renderer {
         let shown = bytes.get(..self.limit.text / 2).unwrap_or(bytes);
         let cut = shown.len() < bytes.len();
         self.is_whole &= !cut;
-        let mut hex: String = shown.iter().map(|byte| format!("{byte:02x}")).collect();
+        let digits = shown.iter().flat_map(|byte| [byte >> 4, byte & 0xf]);
+        let mut hex: String = digits
+            .map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)]))
+            .collect();
         hex.push_str(if cut { "\u{2026}" } else { "" });
         json!({ "bytes": hex })
     }

@@ -1,0 +1,192 @@
+//! Encodes each event once for all the feeds of a server.
+//!
+//! Every feed reads the store at its own pace, so the feeds share a short-lived cache instead of a
+//! queue. A cached event is only used while the key still has the values that it was encoded from.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crdt_core::kernel::Node;
+use crdt_core::{Context, Name};
+use dd_gossip::KeyValues;
+use dd_store::Store;
+use dd_store::by_bytes::wall;
+use dd_store::show::Limit;
+use hyper::body::Bytes;
+use tokio::sync::Mutex;
+use tokio::time::sleep;
+
+use super::event_id;
+use crate::routes::describe_key;
+
+/// Values in events are truncated to this size.
+const VALUE_LIMIT: Limit = Limit {
+    items: 100_000,
+    text: 1024 * 1024,
+};
+/// Size in bytes above which the cache is emptied before the next event is added.
+const MAX_CACHED_BYTES: usize = 8 * 1024 * 1024;
+/// Approximate memory in bytes that a cache entry needs in addition to its event.
+const ENTRY_OVERHEAD: usize = 512;
+/// Maximum time for which an event is cached. An entry keeps overwritten values in memory, and
+/// feeds that are keeping up need it within milliseconds.
+const RETENTION: Duration = Duration::from_secs(1);
+
+/// A handle to the shared cache. The lock is held while encoding, so that other feeds wait for the
+/// result instead of repeating the work.
+#[derive(Clone, Default)]
+pub(crate) struct Encoder(Arc<Mutex<Cache>>);
+
+#[derive(Default)]
+struct Cache {
+    events: BTreeMap<Name, CachedEvent>,
+    bytes: usize,
+    is_expiry_scheduled: bool,
+    /// The most recently encoded event ID, and its context.
+    id: Option<(Context, Bytes)>,
+}
+
+struct CachedEvent {
+    source: KeyState,
+    text: Bytes,
+}
+
+/// Everything that a key's event depends on. It shares its trees with the store, so comparing two
+/// states skips the parts that have not changed.
+#[derive(Default, PartialEq)]
+struct KeyState {
+    values: Vec<(Name, Node)>,
+    deadline: Option<u64>,
+}
+
+impl KeyState {
+    fn of(found: KeyValues<'_>) -> Self {
+        let value = |shape| Some((Name::new(shape), found.place(shape)?.to_node()));
+        Self {
+            values: found.shapes().filter_map(value).collect(),
+            deadline: found.deadline(),
+        }
+    }
+}
+
+impl Encoder {
+    /// Returns the event with the current values of `key`.
+    pub(super) async fn key_event(&self, store: &Store, key: &[u8]) -> Bytes {
+        let mut cache = self.0.lock().await;
+        let view = store.by_bytes().view();
+        let found = view.values(wall()).key(key);
+        let source = found.map(KeyState::of).unwrap_or_default();
+        if let Some(cached) = cache.events.get(key)
+            && cached.source == source
+        {
+            return cached.text.clone();
+        }
+        // Compact JSON contains no raw line breaks, so it fits on a single `data` line.
+        let value = describe_key(key, found, VALUE_LIMIT);
+        let text = Bytes::from(format!("data: {value}\n\n"));
+        if cache.bytes > MAX_CACHED_BYTES {
+            cache.clear();
+        }
+        cache.bytes += text.len() + ENTRY_OVERHEAD;
+        let event = CachedEvent {
+            source,
+            text: text.clone(),
+        };
+        cache.events.insert(Name::new(key), event);
+        if !std::mem::replace(&mut cache.is_expiry_scheduled, true) {
+            tokio::spawn(self.clone().expire());
+        }
+        text
+    }
+
+    /// Returns an event that has the ID for `context` and no data. The client dispatches nothing
+    /// for it, but resumes from it after reconnecting.
+    pub(super) async fn id_event(&self, context: &Context) -> Bytes {
+        let mut cache = self.0.lock().await;
+        if let Some((cached, text)) = &cache.id
+            && cached == context
+        {
+            return text.clone();
+        }
+        let text = Bytes::from(format!("id: {}\n\n", event_id::format(context)));
+        cache.id = Some((context.clone(), text.clone()));
+        text
+    }
+
+    async fn expire(self) {
+        sleep(RETENTION).await;
+        let mut cache = self.0.lock().await;
+        cache.clear();
+        cache.is_expiry_scheduled = false;
+    }
+}
+
+impl Cache {
+    fn clear(&mut self) {
+        self.events.clear();
+        self.bytes = 0;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::SystemTime;
+
+    use dd_extension::types::{LwwRegister, PnCounter};
+    use dd_extension::{Cluster, ClusterConfig, DistributedData, Identity, Key, StoreConfig};
+
+    use super::*;
+
+    async fn start(dd: &DistributedData) -> Store {
+        let identity = Identity::dev(&"shop".parse().unwrap(), &"a".parse().unwrap(), "secret");
+        let config = ClusterConfig::new("127.0.0.1:0".parse().unwrap()).identity(identity.unwrap());
+        let cluster = Cluster::bootstrap(config).await.unwrap();
+        dd.start(&cluster, StoreConfig::default()).await.unwrap()
+    }
+
+    fn set(store: &Store, key: &str, text: &str) {
+        let key = Key::<LwwRegister<String>>::of(key);
+        store.update(&key, |r| r.set(&text.to_owned())).unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_event_is_encoded_once_until_its_key_changes() {
+        let dd = DistributedData::new();
+        let (store, encoder) = (start(&dd).await, Encoder::default());
+        let hits = Key::<PnCounter>::of("k");
+        let deadline = SystemTime::now() + Duration::from_secs(3600);
+        let changes: [&dyn Fn(); 7] = [
+            &|| set(&store, "k", &"x".repeat(100_000)),
+            &|| set(&store, "k", &"y".repeat(100_000)),
+            &|| _ = store.update(&hits, |hits| hits.add(1)).unwrap(),
+            &|| _ = store.update(&hits, |hits| hits.add(1)).unwrap(),
+            &|| assert!(store.expire_at(&hits, Some(deadline)).unwrap()),
+            &|| assert!(store.expire_at(&hits, None).unwrap()),
+            &|| assert!(store.delete(&hits).unwrap()),
+        ];
+        let mut previous = Bytes::new();
+        for change in changes {
+            change();
+            let first = encoder.key_event(&store, b"k").await;
+            assert!(first != previous, "the event is outdated");
+            set(&store, "other", "unrelated");
+            let second = encoder.clone().key_event(&store, b"k").await;
+            assert_eq!(first.as_ptr(), second.as_ptr());
+            previous = first;
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_cache_is_bounded_in_size_and_time() {
+        let dd = DistributedData::new();
+        let (store, encoder) = (start(&dd).await, Encoder::default());
+        let max_entries = MAX_CACHED_BYTES / ENTRY_OVERHEAD;
+        for n in 0..=max_entries {
+            encoder.key_event(&store, n.to_string().as_bytes()).await;
+        }
+        assert!((1..max_entries).contains(&encoder.0.lock().await.events.len()));
+        sleep(2 * RETENTION).await;
+        assert!(encoder.0.lock().await.events.is_empty());
+    }
+}
