@@ -122,9 +122,15 @@ pub(crate) async fn run_node(args: Args) -> Result<(), Failure> {
     }
     let mut interpreter = Interpreter::new(Arc::clone(&running));
     let (file, hangups) = (file.into_iter().flatten(), stop.hangups());
+    let mut failed_lines = FailedLines::default();
     let served = tokio::select! {
         biased;
-        served = serve(&mut interpreter, file, input, ignores_eof, &mut stop) => served,
+        served = async {
+            if run_file(&mut interpreter, file, &mut failed_lines, &mut stop).await? {
+                serve(&mut interpreter, input, ignores_eof, &mut stop).await?;
+            }
+            Ok::<_, Failure>(())
+        } => served,
         () = running.exit_requested() => Ok(()),
         never = running.renew_on_sighup(&hangups) => match never {},
         never = running.renew_periodically() => match never {},
@@ -137,7 +143,7 @@ pub(crate) async fn run_node(args: Args) -> Result<(), Failure> {
         cluster.leave().await;
     }
     DD.stop().await?;
-    served
+    served.and(failed_lines.into_result())
 }
 
 /// Starts the store and its servers once the node has joined `cluster`.
@@ -204,8 +210,7 @@ fn open_control(
     let folder = args.data.as_deref();
     let open = |folder: &Path| ControlServer::open(&folder.join(SOCKET), wait_reason.clone());
     let control = folder.map(open);
-    // Failing to open the default socket is not fatal: the file system may not support sockets, or
-    // the path may be too long.
+    // Failing to open the default socket is not fatal: the file system may not support sockets.
     Ok(control.and_then(|control| {
         let control = control.inspect_err(|error| {
             tracing::warn!(
@@ -291,20 +296,56 @@ fn cluster_config(args: &Args) -> Result<ClusterConfig, Failure> {
     Ok(config)
 }
 
-/// Runs the commands from `file` and then from `input`, until a command, a signal or the end of
-/// input stops the node. With `ignores_eof`, the end of input does not stop it.
-async fn serve(
+/// The lines of `--file` that got an error response.
+#[derive(Default)]
+struct FailedLines {
+    count: usize,
+    /// The number of the first one, starting at 1.
+    first: Option<usize>,
+}
+
+impl FailedLines {
+    fn into_result(self) -> Result<(), Failure> {
+        match (self.first, self.count) {
+            (None, _) => Ok(()),
+            (Some(first), 1) => Err(format!("line {first} of --file failed").into()),
+            (Some(first), count) => {
+                Err(format!("{count} lines of --file failed, starting with line {first}").into())
+            }
+        }
+    }
+}
+
+/// Runs the commands from `file`, and records the ones that fail in `failed`. Returns false if the
+/// node should stop.
+async fn run_file(
     interpreter: &mut Interpreter,
     file: impl Iterator<Item = Result<String, LineError>>,
+    failed: &mut FailedLines,
+    stop: &mut Shutdown,
+) -> Result<bool, Failure> {
+    for (number, line) in (1..).zip(file) {
+        let failures = interpreter.failures();
+        let keep_running = run_line(interpreter, line, stop).await?;
+        if interpreter.failures() > failures {
+            failed.count += 1;
+            failed.first.get_or_insert(number);
+        }
+        if !keep_running {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Runs the commands from `input`, until a command, a signal or the end of input stops the node.
+/// With `ignores_eof`, the end of input does not stop it.
+async fn serve(
+    interpreter: &mut Interpreter,
     mut input: Input,
     ignores_eof: bool,
     stop: &mut Shutdown,
 ) -> Result<(), Failure> {
-    for line in file {
-        if !run_line(interpreter, line, stop).await? {
-            return Ok(());
-        }
-    }
     loop {
         let line = tokio::select! {
             biased;
@@ -346,7 +387,7 @@ async fn run_line(
         Ok(line) => line,
         Err(error @ LineError::Io { .. }) => return Err(error.into()),
         Err(error) => {
-            print_line(format!("error {error}")).await;
+            interpreter.reject(error.to_string()).await;
             return Ok(true);
         }
     };

@@ -40,20 +40,46 @@ pub(crate) fn in_both_zones(time: SystemTime) -> String {
 }
 
 fn parse_at(text: &str, now: SystemTime) -> Result<SystemTime, String> {
-    if let Ok(ago) = humantime::parse_duration(text) {
+    let text = text.trim();
+    let text = text.strip_prefix("since ").unwrap_or(text);
+    if let Ok(ago) = humantime::parse_duration(text.strip_suffix(" ago").unwrap_or(text)) {
         let time = now.checked_sub(ago).filter(|time| *time > UNIX_EPOCH);
         return time.ok_or_else(|| EXPECTED_FORMAT.to_owned());
     }
-    let date = DateTime::strptime(DATE_FORMAT, text).and_then(|date| date.to_zoned(TimeZone::UTC));
-    let time = match (date, text.split_once(['T', ' '])) {
-        (Ok(date), _) => date.into(),
-        (_, Some((date, time))) => parse_on_date(date, time)?.into(),
-        (_, None) => return most_recent(text, now),
+    let (text, zone) = split_utc_suffix(text);
+    let time = match (parse_other_formats(text, now), text.split_once(['T', ' '])) {
+        (Some(time), _) => time.into(),
+        (_, Some((date, time))) => parse_on_date(date, &format!("{time}{zone}"))?.into(),
+        (_, None) => return most_recent(&format!("{text}{zone}"), now),
     };
     match time <= now {
         true => Ok(time),
         false => Err("that time is in the future; times are UTC unless they have an offset, as in 14:03+02:00".to_owned()),
     }
+}
+
+/// Removes a trailing `UTC` or `GMT` from `text`, along with a restatement of the time such as
+/// `, 5m ago`. Also returns the offset that this implies: `Z`, or none.
+fn split_utc_suffix(text: &str) -> (&str, &str) {
+    match text.split_once(" GMT").or(text.split_once(" UTC")) {
+        Some((time, rest)) if rest.is_empty() || rest.starts_with(", ") => (time, "Z"),
+        _ => (text, ""),
+    }
+}
+
+/// Parses a UTC date with the name of a month, or the Unix milliseconds of JSON output. A date
+/// without a year, as on the status page of an older node, is in the year of `now`.
+fn parse_other_formats(text: &str, now: SystemTime) -> Option<Timestamp> {
+    /// Number of digits of a time in Unix milliseconds, from 2001 until 2286.
+    const MILLIS_DIGITS: usize = 13;
+    if let (MILLIS_DIGITS, Ok(millis)) = (text.len(), text.parse::<u64>()) {
+        return Timestamp::from_millisecond(millis.try_into().ok()?).ok();
+    }
+    let year = Timestamp::try_from(now).ok()?.strftime("%Y");
+    let date = DateTime::strptime("%a, %d %b %Y %H:%M:%S", text)
+        .or_else(|_| DateTime::strptime("%b %d, %Y, %H:%M", text))
+        .or_else(|_| DateTime::strptime("%Y %b %d, %H:%M", format!("{year} {text}")));
+    TimeZone::UTC.to_timestamp(date.ok()?).ok()
 }
 
 /// Parses `time` on `date`. Assumes UTC unless `time` has an offset.
@@ -138,6 +164,35 @@ mod tests {
         );
         is(day.trim_matches('"'), "2026-12-21T15:05:00Z");
         assert!(parse_at("02:03:30", now).is_err());
+    }
+
+    #[test]
+    fn parses_the_times_that_commands_and_the_status_page_print() {
+        let at = |text| humantime::parse_rfc3339(text).unwrap();
+        let (now, time) = (at("2026-12-22T14:03:00Z"), at("2026-12-22T13:01:00Z"));
+        for text in [
+            "2026-12-22 13:01 UTC",
+            "2026-12-22 13:01:00 UTC",
+            "since 2026-12-22 13:01 UTC, 1h 2m ago",
+            "2026-12-22T13:01:00.000000Z",
+            "13:01 UTC",
+            "1h 2m ago",
+            "62 min ago",
+            "Dec 22, 13:01 UTC",
+            "Dec 22, 2026, 13:01 UTC",
+            "1797944460000",
+            &in_both_zones(time),
+        ] {
+            assert_eq!(parse_at(text, now), Ok(time), "{text}");
+        }
+        for wrong in [
+            "2026-12-22 13:01 UTC+2",
+            "2026-12-22 13:01+02:00 UTC",
+            "Dec 23, 13:01 UTC",
+            "ago",
+        ] {
+            assert!(parse_at(wrong, now).is_err(), "{wrong}");
+        }
     }
 
     #[test]

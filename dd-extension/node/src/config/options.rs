@@ -99,7 +99,8 @@ pub(crate) struct Args {
     /// token from the authority; port 0 picks a free port
     #[arg(long, value_name = "ADDRESS", requires = "authority", value_parser = parse_listen_address)]
     pub(crate) enrolment: Option<SocketAddr>,
-    /// File of commands to run before reading standard input
+    /// File of commands to run before reading standard input. If one fails, the rest still run,
+    /// and the node exits with 1 when it stops
     #[arg(long)]
     pub(crate) file: Option<PathBuf>,
     /// TCP address for the status page and the --metrics endpoints. The page shows all keys and

@@ -50,11 +50,8 @@ impl fmt::Display for Response {
 pub(crate) struct Interpreter {
     running: Arc<Running>,
     watched: BTreeMap<String, Vec<JoinHandle<()>>>,
-}
-
-/// Prints the response to a failed command.
-async fn print_failure(error: &Failure) {
-    print_line(format!("error {}", rewrite_for_cli(&error.to_string()))).await;
+    /// Number of lines that got an error response.
+    failures: u64,
 }
 
 /// Formats the warning that `key` now holds type `new` in addition to `others`.
@@ -69,7 +66,23 @@ impl Interpreter {
         Self {
             running,
             watched: BTreeMap::new(),
+            failures: 0,
         }
+    }
+
+    /// Returns the number of lines that got an error response.
+    pub(crate) fn failures(&self) -> u64 {
+        self.failures
+    }
+
+    /// Prints the response to a line that is invalid or failed.
+    pub(crate) async fn reject(&mut self, message: String) {
+        self.failures += 1;
+        print_line(format!("error {message}")).await;
+    }
+
+    async fn print_failure(&mut self, error: &Failure) {
+        self.reject(rewrite_for_cli(&error.to_string())).await;
     }
 
     /// Runs `line` and prints the response. Returns false if the node should stop.
@@ -86,23 +99,23 @@ impl Interpreter {
             Ok(Some(Command::Leave)) => return self.leave(false).await,
             Ok(Some(Command::Renew)) => match self.running.renew().await {
                 Ok(left) => print_line(format!("ok valid for {} s", left.as_secs())).await,
-                Err(error) => print_failure(&error).await,
+                Err(error) => self.print_failure(&error).await,
             },
             Ok(Some(command)) => match self.run(command).await {
                 Ok(response) => print_line(format!("ok {response}")).await,
-                Err(error) => print_failure(&error).await,
+                Err(error) => self.print_failure(&error).await,
             },
-            Err(error) => print_line(format!("error {error}")).await,
+            Err(error) => self.reject(error.to_string()).await,
         }
         true
     }
 
     /// Runs the `leave` command. Returns true if it was refused and the node keeps running.
-    async fn leave(&self, force: bool) -> bool {
+    async fn leave(&mut self, force: bool) -> bool {
         let left = self.running.leave(force).await;
         match &left {
             Ok(()) => print_line("ok left".to_owned()).await,
-            Err(error) => print_failure(error).await,
+            Err(error) => self.print_failure(error).await,
         }
         left.is_err()
     }

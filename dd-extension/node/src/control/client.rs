@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::protocol::{Reply, Request};
+use super::socket_path::with_short_path;
 use crate::error::Failure;
 
 /// Exit status of an admin command when the node is not running.
@@ -52,7 +53,8 @@ pub(super) fn request_with_stream(
     request: &Request,
 ) -> Result<(Value, BufReader<UnixStream>), Failure> {
     let unreachable = |error| Unreachable::at(socket, error);
-    let mut stream = UnixStream::connect(socket).map_err(unreachable)?;
+    let mut stream =
+        with_short_path(socket, |path| UnixStream::connect(path)).map_err(unreachable)?;
     if matches!(request, Request::Status | Request::Members) {
         stream
             .set_read_timeout(Some(STATUS_TIMEOUT))

@@ -7,4 +7,5 @@ pub(crate) mod databases;
 pub(crate) mod protocol;
 mod restore;
 pub(crate) mod server;
+mod socket_path;
 pub(crate) mod who;

@@ -21,6 +21,7 @@ use super::backup;
 use super::databases::{self, Page};
 use super::protocol::Request;
 use super::restore::{RestoredKeys, restore_keys};
+use super::socket_path::with_short_path;
 use super::who::Writes;
 use crate::error::{Failure, rewrite_for_cli};
 use crate::node::running::Running;
@@ -144,14 +145,14 @@ fn listen(path: &Path) -> io::Result<(UnixListener, FileId)> {
         if !existing.file_type().is_socket() {
             return Err(io::Error::other("the path exists and is not a socket"));
         }
-        if std::os::unix::net::UnixStream::connect(path).is_ok() {
+        if with_short_path(path, |path| std::os::unix::net::UnixStream::connect(path)).is_ok() {
             return Err(io::Error::other(
                 "another node is already listening on this socket",
             ));
         }
         std::fs::remove_file(path)?;
     }
-    let listener = UnixListener::bind(path)?;
+    let listener = with_short_path(path, |path| UnixListener::bind(path))?;
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o600))?;
     Ok((listener, FileId::at(path)?))
 }
@@ -226,7 +227,7 @@ async fn catch_up(node: &Running) {
 fn with_history_bounds(error: RestoreKeysError) -> Failure {
     match error {
         RestoreKeysError::BeforeHistory { begins } => {
-            let begins = humantime::format_rfc3339_seconds(begins);
+            let begins = humantime::format_rfc3339_millis(begins);
             format!("that time is too early: this node's history begins at {begins}").into()
         }
         RestoreKeysError::NotCovered { earlier, later } => {

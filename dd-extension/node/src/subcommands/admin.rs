@@ -1,6 +1,5 @@
 //! Admin subcommands, which talk to a running local node over its control socket.
 
-use std::borrow::Cow;
 use std::fmt::Write as _;
 use std::io::{self, IsTerminal, Write, stdin, stdout};
 use std::path::{Path, PathBuf};
@@ -9,10 +8,10 @@ use std::time::SystemTime;
 
 use clap::{Args, Subcommand};
 use crdt_core::printable;
-use dd_lines::words::as_word;
-use dd_store::by_bytes::{Database, key_of_text};
+use dd_store::by_bytes::Database;
 use serde_json::{Value, json};
 
+use super::key_words::{key_as_word, other_readings, parse_key, shell_quote};
 use super::report::{check, counted, report, text};
 use crate::config::sources::read_file;
 use crate::control::backup;
@@ -92,7 +91,7 @@ pub(crate) enum AdminCommand {
     /// Lists all keys, or the keys that start with a prefix
     Keys {
         /// The key prefix
-        #[arg(default_value = "", hide_default_value = true, value_parser = prefix)]
+        #[arg(default_value = "", hide_default_value = true)]
         prefix: String,
         #[command(flatten)]
         db: DatabaseSelector,
@@ -103,7 +102,6 @@ pub(crate) enum AdminCommand {
     /// Other keys, including keys that did not exist then, are left unchanged
     RestoreKeys {
         /// The key prefix, or "" for all keys
-        #[arg(value_parser = prefix)]
         prefix: String,
         #[command(flatten)]
         db: DatabaseSelector,
@@ -169,6 +167,10 @@ impl DatabaseSelector {
     fn get(&self) -> Result<Option<Database>, Failure> {
         self.db.map(databases::database).transpose()
     }
+
+    fn store_key(&self, name: &str) -> Result<String, Failure> {
+        Ok(store_key(self.get()?, name))
+    }
 }
 
 /// Selects the node to contact. Defaults to the node in the configuration file.
@@ -203,8 +205,8 @@ impl AdminCommand {
             Self::Leave { force: false, node } => (node, Request::Leave),
             Self::Leave { force: true, node } => (node, Request::ForceLeave),
             Self::Renew(node) => (node, Request::Renew),
-            Self::Get { key, db, node } => (node, Request::Get(store_key(db.get()?, key))),
-            Self::Who { key, db, node } => (node, Request::Who(store_key(db.get()?, key))),
+            Self::Get { key, db, node } => (node, Request::Get(db.store_key(&parse_key(key))?)),
+            Self::Who { key, db, node } => (node, Request::Who(db.store_key(&parse_key(key))?)),
             Self::RestoreKeys {
                 prefix,
                 db,
@@ -222,8 +224,8 @@ impl AdminCommand {
                         (None, None) => return Err("specify --from or --at".into()),
                     },
                     prefix: match exact {
-                        true => store_key(db.get()?, prefix),
-                        false => store_prefix(db.get()?, prefix),
+                        true => db.store_key(&parse_key(prefix))?,
+                        false => store_prefix(db.get()?, &parse_prefix(prefix)),
                     },
                     is_exact: *exact,
                     dry_run: *dry_run,
@@ -248,7 +250,8 @@ impl AdminCommand {
                 (node, Request::MergeAside { dry_run })
             }
             Self::Keys { prefix, db, node } => {
-                return ignore_broken_pipe(keys(&node.socket()?, db.get()?, prefix, node.json));
+                let prefix = parse_prefix(prefix);
+                return ignore_broken_pipe(keys(&node.socket()?, db.get()?, &prefix, node.json));
             }
         };
         let socket = node.socket()?;
@@ -263,6 +266,12 @@ impl AdminCommand {
         let mut reply = match (send_request(&socket, &request), self) {
             // Monitoring tools read standard output, so report the error there.
             (Err(error), Self::Status { check: true, .. }) => return report_check_failure(&error),
+            (reply, Self::Get { key, db, .. }) => {
+                or_other_reading(reply?, &socket, db, key, Request::Get)?
+            }
+            (reply, Self::Who { key, db, .. }) => {
+                or_other_reading(reply?, &socket, db, key, Request::Who)?
+            }
             (reply, _) => reply?,
         };
         if let Some(skipped) = reply["skipped_budget_keys"].as_u64() {
@@ -286,14 +295,17 @@ impl AdminCommand {
             }
             Request::Get(key) => {
                 if reply["values"].as_array().is_some_and(Vec::is_empty) {
-                    eprintln!("key {} not found", as_word(key));
+                    eprintln!("key {} not found", key_as_word(key));
                 }
                 values(&reply)
             }
             Request::Who(key) => {
                 let lines = serde_json::from_value::<Writes>(reply)?.lines();
                 if lines.is_empty() {
-                    eprintln!("key {} not found; it may have been deleted", as_word(key));
+                    eprintln!(
+                        "key {} not found; it may have been deleted",
+                        key_as_word(key)
+                    );
                 }
                 lines
             }
@@ -406,8 +418,29 @@ impl NodeSelector {
 }
 
 /// Parses a key prefix. A trailing `*` is ignored, as in the line-based command language.
-fn prefix(text: &str) -> Result<String, std::convert::Infallible> {
-    Ok(text.strip_suffix('*').unwrap_or(text).to_owned())
+fn parse_prefix(text: &str) -> String {
+    parse_key(text.strip_suffix('*').unwrap_or(text))
+}
+
+/// Returns `reply` to a `get` or `who` request, unless it found nothing and another reading of the
+/// key `argument` does.
+fn or_other_reading(
+    reply: Value,
+    socket: &Path,
+    db: &DatabaseSelector,
+    argument: &str,
+    request: fn(String) -> Request,
+) -> Result<Value, Failure> {
+    let is_found = |reply: &Value| !reply["values"][0].is_null() || !reply["writes"][0].is_null();
+    if !is_found(&reply) {
+        for key in other_readings(argument) {
+            let other = send_request(socket, &request(db.store_key(&key)?))?;
+            if is_found(&other) {
+                return Ok(other);
+            }
+        }
+    }
+    Ok(reply)
 }
 
 /// Warns if `backup` is from a different cluster, which may be a mistake.
@@ -567,27 +600,7 @@ fn format_changed_keys(reply: &Value, dry_run: bool) -> String {
     };
     eprintln!("{label}: {}", keys.len());
     let keys = keys.iter().filter_map(Value::as_str);
-    keys.map(|key| key_as_word(key).into_owned() + "\n")
-        .collect()
-}
-
-/// Formats `key` as a command-line argument. Binary keys are quoted, because a shell would strip
-/// their backslash escapes.
-fn key_as_word(key: &str) -> Cow<'_, str> {
-    match *key_of_text(key) == *key.as_bytes() {
-        true => as_word(key),
-        false if key.contains('\'') => Value::from(key).to_string().into(),
-        false => format!("'{key}'").into(),
-    }
-}
-
-/// Quotes `word` for a shell, if necessary.
-fn shell_quote(word: &str) -> Cow<'_, str> {
-    let is_plain = |c: char| c.is_alphanumeric() || "/._-+:,@%".contains(c);
-    match !word.is_empty() && word.chars().all(is_plain) {
-        true => word.into(),
-        false => format!("'{}'", word.replace('\'', r"'\''")).into(),
-    }
+    keys.map(|key| key_as_word(key) + "\n").collect()
 }
 
 /// Formats each field of a JSON object as a `name: value` line.

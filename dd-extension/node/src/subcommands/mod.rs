@@ -5,6 +5,8 @@ mod admin;
 mod certs;
 mod data;
 #[cfg(unix)]
+mod key_words;
+#[cfg(unix)]
 mod report;
 
 use std::process::ExitCode;

@@ -47,7 +47,10 @@ pub(crate) fn report(json: &Value) -> Result<String, Failure> {
     }
     let (resident, ceiling) = (megabytes("memory_bytes"), megabytes("memory_ceiling_bytes"));
     if let (Some(resident), Some(ceiling)) = (resident, ceiling) {
-        writeln!(out, "process  {resident} of {ceiling} MB resident")?;
+        writeln!(
+            out,
+            "process  {resident} of {ceiling} MB resident, including the data and buffers"
+        )?;
     }
     let conflicts = list(&json["conflicts"]).len();
     if conflicts > 0 {
@@ -72,7 +75,7 @@ pub(crate) fn report(json: &Value) -> Result<String, Failure> {
         "node",
         "state",
         "version",
-        "memory",
+        "resident",
         "clients",
         "started (UTC)",
         "history since",
@@ -228,13 +231,24 @@ fn row(member: &Value) -> [String; 8] {
             &Value::Null
         }),
         date(member["started_ms"].as_u64().filter(|_| is_running)),
-        date(member["history_since_ms"].as_u64()),
+        history_start(member["history_since_ms"].as_u64()),
         member["region"].as_str().unwrap_or_default().to_owned(),
     ]
 }
 
 /// Formats a Unix timestamp in the format that `--at` and `--since` accept.
 fn date(millis: Option<u64>) -> String {
+    date_as(millis, "yyyy-mm-dd hh:mm")
+}
+
+/// Like [`date`], but rounds up to a second, so that the history covers the time shown.
+fn history_start(millis: Option<u64>) -> String {
+    let millis = millis.and_then(|millis| millis.checked_next_multiple_of(1000));
+    date_as(millis, "yyyy-mm-dd hh:mm:ss")
+}
+
+/// Formats a Unix timestamp with as many characters as `pattern` has.
+fn date_as(millis: Option<u64>, pattern: &str) -> String {
     let at = millis.and_then(|ms| SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(ms)));
     // RFC 3339 can't represent dates after the year 9999.
     let at = at.filter(|_| millis < Some(253_370_764_800_000));
@@ -242,7 +256,10 @@ fn date(millis: Option<u64>) -> String {
         || "-".to_owned(),
         |at| {
             let date = humantime::format_rfc3339_seconds(at).to_string();
-            date.chars().take(16).collect::<String>().replace('T', " ")
+            date.chars()
+                .take(pattern.len())
+                .collect::<String>()
+                .replace('T', " ")
         },
     )
 }
@@ -326,9 +343,9 @@ mod tests {
             |members: &[Value]| report(&json!({ "node": "a", "keys": 7, "members": members }));
         let text = report_of(&[member("a", "up", None), member("b2", "up", None)]).unwrap();
         let table = "\n\
-            node  state  version  memory  clients  started (UTC)     history since\n\
-            a     up     0.1.0    41 MB   3        2025-12-22 03:38  -\n\
-            b2    up     0.1.0    41 MB   3        2025-12-22 03:38  -\n";
+            node  state  version  resident  clients  started (UTC)     history since\n\
+            a     up     0.1.0    41 MB     3        2025-12-22 03:38  -\n\
+            b2    up     0.1.0    41 MB     3        2025-12-22 03:38  -\n";
         assert!(
             text.starts_with("node     a\nmembers  2 of 2 up\n"),
             "{text}"
@@ -355,7 +372,7 @@ mod tests {
         });
         let text = report(&status).unwrap();
         let lines = "\nmemory   612 of 800 MB in use by stored data\n\
-                     process  700 of 1600 MB resident\n";
+                     process  700 of 1600 MB resident, including the data and buffers\n";
         assert!(text.contains(lines), "{text}");
     }
 

@@ -38,7 +38,7 @@ pub use dd_gossip::{
 use crate::StoreError;
 use crate::api::Store;
 use crate::error::SpendError;
-pub use crate::key::text::{key_of_text, key_text};
+pub use crate::key::text::{key_argument, key_of_argument, key_of_text, key_text};
 #[cfg(feature = "listen")]
 pub use crate::listen::{Listeners, RESERVED_FILES, is_reserved, listen};
 #[cfg(feature = "listen")]

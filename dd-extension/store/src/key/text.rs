@@ -10,26 +10,66 @@ use std::fmt::Write as _;
 /// Untypeable bytes and backslashes are then written in the form `\xff`.
 pub fn key_text(key: &[u8]) -> Cow<'_, str> {
     match std::str::from_utf8(key) {
-        Ok(text) if !needs_escapes(key) => text.into(),
-        _ => escaped(key).into(),
+        Ok(text) if !needs_escapes(key, has_zero) => text.into(),
+        _ => escaped(key, |_, letter| letter.is_control()).into(),
     }
 }
 
 /// Reverses [`key_text`]. A string that is not the escaped form of a key is taken literally.
 pub fn key_of_text(text: &str) -> Cow<'_, [u8]> {
     match unescaped(text) {
-        Some(key) if needs_escapes(&key) => key.into(),
+        Some(key) if needs_escapes(&key, has_zero) => key.into(),
         _ => text.as_bytes().into(),
     }
 }
 
-/// Returns true if `key` must be escaped. This includes keys that could be mistaken for an escaped
-/// key, such as the four characters `\xff`.
-fn needs_escapes(key: &[u8]) -> bool {
+/// Like [`key_text`], but for a person to copy into a command line. Also escapes invisible
+/// characters, and a leading `-`, which would start an option.
+pub fn key_argument(key: &[u8]) -> Cow<'_, str> {
+    match std::str::from_utf8(key) {
+        Ok(text) if !needs_escapes(key, is_hard_to_copy) => text.into(),
+        _ => escaped(key, is_escaped_in_argument).into(),
+    }
+}
+
+/// Reverses [`key_argument`], and also accepts the result of [`key_text`] for a binary key.
+pub fn key_of_argument(text: &str) -> Cow<'_, [u8]> {
+    match unescaped(text) {
+        Some(key) if needs_escapes(&key, is_hard_to_copy) => key.into(),
+        _ => text.as_bytes().into(),
+    }
+}
+
+fn has_zero(text: &str) -> bool {
+    text.contains('\0')
+}
+
+fn is_hard_to_copy(text: &str) -> bool {
+    let mut letters = text.char_indices();
+    letters.any(|(at, letter)| is_escaped_in_argument(at, letter))
+}
+
+/// Returns true if `letter`, at the offset `at` of a key, is invisible or would start an option.
+fn is_escaped_in_argument(at: usize, letter: char) -> bool {
+    // Unicode's default-ignorable code points, and the blank Braille pattern.
+    let is_blank = matches!(
+        u32::from(letter),
+        0xad | 0x34f | 0x61c | 0x115f..=0x1160 | 0x17b4..=0x17b5 | 0x180b..=0x180f
+            | 0x200b..=0x200f | 0x202a..=0x202e | 0x2060..=0x206f | 0x2800 | 0x3164
+            | 0xfe00..=0xfe0f | 0xfeff | 0xffa0 | 0xfff0..=0xfffb | 0x1bca0..=0x1bca3
+            | 0x1d173..=0x1d17a | 0xe0000..=0xe0fff
+    );
+    let is_odd_space = letter.is_whitespace() && letter != ' ';
+    is_blank || is_odd_space || letter.is_control() || (at, letter) == (0, '-')
+}
+
+/// Returns true if `key` is not UTF-8 or satisfies `is_unusable`. This includes keys that could be
+/// mistaken for an escaped key, such as the four characters `\xff`.
+fn needs_escapes(key: &[u8], is_unusable: fn(&str) -> bool) -> bool {
     let mut key = Cow::Borrowed(key);
     loop {
         match std::str::from_utf8(&key) {
-            Ok(text) if !text.contains('\0') => match unescaped(text) {
+            Ok(text) if !is_unusable(text) => match unescaped(text) {
                 Some(shorter) => key = shorter.into(),
                 None => return false,
             },
@@ -38,7 +78,9 @@ fn needs_escapes(key: &[u8]) -> bool {
     }
 }
 
-fn escaped(key: &[u8]) -> String {
+/// Escapes invalid bytes, backslashes and the characters that `is_escaped` selects, given their
+/// offset in the result.
+fn escaped(key: &[u8], is_escaped: fn(usize, char) -> bool) -> String {
     let mut text = String::new();
     let escape = |text: &mut String, bytes: &[u8]| {
         for byte in bytes {
@@ -48,7 +90,7 @@ fn escaped(key: &[u8]) -> String {
     };
     for part in key.utf8_chunks() {
         for letter in part.valid().chars() {
-            match letter == '\\' || letter.is_control() {
+            match letter == '\\' || is_escaped(text.len(), letter) {
                 true => escape(&mut text, letter.encode_utf8(&mut [0; 4]).as_bytes()),
                 false => text.push(letter),
             }
@@ -76,6 +118,21 @@ fn unescaped(text: &str) -> Option<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn key_argument_round_trips() {
+        for (key, text) in [
+            ("caf\u{e9} a-b".as_bytes(), "caf\u{e9} a-b"),
+            ("a\u{200b}\u{a0}\n".as_bytes(), r"a\xe2\x80\x8b\xc2\xa0\x0a"),
+            (b"-a-", r"\x2da-"),
+            (b"a\xff-\x00", r"a\xff-\x00"),
+            (br"a\x0a", r"a\x5cx0a"),
+            (br"a\x41", r"a\x41"),
+        ] {
+            assert_eq!(key_argument(key), text);
+            assert_eq!(&*key_of_argument(text), key, "{text}");
+        }
+    }
 
     #[test]
     fn key_text_round_trips() {
