@@ -14,7 +14,7 @@ use crate::fast;
 use crate::program::{Program, command, dev, run, terminal};
 
 /// Runs an admin command against the node whose data directory is `folder`.
-fn ask(folder: &Path, words: &[&str]) -> Output {
+pub(crate) fn ask(folder: &Path, words: &[&str]) -> Output {
     let folder = folder.to_str().unwrap();
     command(&[words, &["--data", folder]].concat())
         .output()
@@ -26,13 +26,13 @@ fn stdout(output: &Output) -> &str {
 }
 
 /// Runs an admin command, asserts that it succeeds, and returns its output.
-fn text(folder: &Path, words: &[&str]) -> String {
+pub(crate) fn text(folder: &Path, words: &[&str]) -> String {
     let output = ask(folder, words);
     assert!(output.status.success(), "{words:?}: {output:?}");
     stdout(&output).to_owned()
 }
 
-fn as_json(folder: &Path, words: &[&str]) -> Value {
+pub(crate) fn as_json(folder: &Path, words: &[&str]) -> Value {
     let printed = text(folder, &[words, &["--json"]].concat());
     serde_json::from_str(&printed).unwrap()
 }
@@ -73,7 +73,7 @@ fn admin_commands_find_a_node_by_its_data_directory() {
     assert_eq!(text(&data, &["get", "nothing"]), "");
     // The listing spans several pages, and includes a key that needs quoting.
     assert_eq!(text(&data, &["keys"]).lines().count(), 2501);
-    assert_eq!(text(&data, &["keys", "my"]), "\"my motd\"\n");
+    assert_eq!(text(&data, &["keys", "my"]), "'my motd'\n");
     assert_eq!(as_json(&data, &["keys", "my"]), json!(["my motd"]));
     assert_eq!(as_json(&data, &["keys"]).as_array().unwrap().len(), 2501);
     assert_eq!(as_json(&data, &["keys", "none"]), json!([]));
@@ -657,7 +657,7 @@ fn binary_keys_can_be_passed_as_arguments() {
     // A key that a client accidentally built by converting bytes to their string representation.
     assert_eq!(command(&[b"SET", b"id/b'\\xff'", b"two"]), "+OK\r\n");
     let name = r"id/\xff\x00 \x0a1";
-    let listed = format!("\"id/b'\\\\x5cxff'\"\n'{name}'\n");
+    let listed = format!("'id/b'\\''\\x5cxff'\\'''\n'{name}'\n");
     assert_eq!(text(&data, &["keys", "id/"]), listed);
     assert_eq!(as_json(&data, &["keys", r"id/\xff"]), json!([name]));
     for (name, value) in [

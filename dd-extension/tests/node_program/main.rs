@@ -5,6 +5,8 @@
 )]
 
 mod addresses;
+#[cfg(unix)]
+mod admin_input;
 #[cfg(target_os = "linux")]
 mod backup_script;
 mod certs;
@@ -15,6 +17,8 @@ mod data;
 mod databases;
 mod deployment;
 mod enrolment;
+#[cfg(unix)]
+mod feed;
 mod leaving;
 mod lines;
 #[cfg(target_os = "linux")]
@@ -23,10 +27,13 @@ mod memory;
 mod merge_aside;
 #[cfg(unix)]
 mod outages;
+mod own_address;
 mod packages;
 #[cfg(unix)]
 mod process;
 mod program;
+#[cfg(unix)]
+mod redis_status;
 #[cfg(unix)]
 mod regions;
 #[cfg(unix)]
@@ -391,6 +398,13 @@ fn the_status_page_is_served_at_the_given_address() {
         !success && stderr.contains("the status page at"),
         "{stderr}"
     );
+}
+
+/// Reads the line that announces the status page, and returns the page's address.
+fn page_address(node: &mut Program) -> String {
+    let line = node.line();
+    let address = line.strip_prefix("page http://").expect(&line);
+    address.trim_end_matches('/').to_owned()
 }
 
 /// Requests `path` from the status page, and returns the raw response including headers.

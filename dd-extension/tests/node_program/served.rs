@@ -92,22 +92,27 @@ fn feed_clients_leave_file_descriptors_for_the_disk_and_probes() {
     let changes = node.line();
     let changes = changes.strip_prefix("changes http://").unwrap();
     let changes = changes.strip_suffix("/changes").unwrap();
-    let follow = || {
+    let follow_with = |headers: &str| {
         let mut stream = TcpStream::connect(changes).unwrap();
         let limit = Some(Duration::from_secs(20));
         stream.set_read_timeout(limit).unwrap();
-        let request = b"GET /changes?token=0123456789abcdef HTTP/1.1\r\n\r\n";
-        stream.write_all(request).unwrap();
+        let request = format!("GET /changes?token=0123456789abcdef HTTP/1.1\r\n{headers}\r\n");
+        stream.write_all(request.as_bytes()).unwrap();
         let (mut stream, mut line) = (BufReader::new(stream), String::new());
         stream.read_line(&mut line).expect("no response");
         (line, stream)
     };
     let (told, refused): (Vec<_>, Vec<_>) = (0..300)
-        .map(|_| follow())
+        .map(|_| follow_with(""))
         .partition(|(line, _)| line == "HTTP/1.1 200 OK\r\n");
     assert!((50..100).contains(&told.len()), "{}", told.len());
     let busy = "HTTP/1.1 503 Service Unavailable\r\n";
     assert!(refused.iter().all(|(line, _)| line == busy), "{refused:?}");
+    // An `EventSource` would give up after a 503, so it is told to retry instead.
+    let (line, rest) = follow_with("Accept: text/event-stream\r\n");
+    assert_eq!(line, "HTTP/1.1 200 OK\r\n");
+    let rest = std::io::read_to_string(rest).unwrap();
+    assert!(rest.ends_with("\nretry: 5000\n\n"), "{rest}");
     assert_eq!(node.ask("add hits 1"), "ok 1");
     assert_eq!(node.ask("persist"), "ok persisted");
     assert!(get(metrics, "/healthz").starts_with("HTTP/1.1 200 "));

@@ -101,7 +101,7 @@ pub enum ProblemKind {
 
 impl ProblemKind {
     #[cfg(feature = "metrics")]
-    pub(crate) const ALL: [Self; 33] = [
+    pub(crate) const ALL: [Self; 34] = [
         Self::Diverged,
         Self::NoSource,
         Self::CutOff,
