@@ -22,7 +22,8 @@ fn streams_and_hyperloglogs_are_shown_as_clients_read_them() {
     send("XADD orders 2-0 item pear");
     send("XGROUP CREATE orders packers 0");
     send("XREADGROUP GROUP packers ann COUNT 1 STREAMS orders >");
-    send("PFADD visitors ann bob");
+    let visitors: Vec<String> = (0..1000).map(|n| n.to_string()).collect();
+    send(&format!("PFADD visitors {}", visitors.join(" ")));
     let json = |path| -> Value {
         serde_json::from_str(get(&page, path).split_once("\r\n\r\n").unwrap().1).unwrap()
     };
@@ -43,7 +44,6 @@ fn streams_and_hyperloglogs_are_shown_as_clients_read_them() {
         printed.contains("{fields={item=pear}, id=2-0}"),
         "{printed}"
     );
-    assert!(text(folder.path(), &["get", "visitors"]).ends_with(" {count=2}\n"));
 
     // A preview keeps the newest entries.
     (3..20).for_each(|n| send(&format!("XADD orders {n}-0 item plum")));
@@ -51,6 +51,13 @@ fn streams_and_hyperloglogs_are_shown_as_clients_read_them() {
     let entries = preview["plain"]["entries"].as_array().unwrap();
     assert_eq!(entries.last().unwrap()["id"], "19-0");
     assert!(entries.len() < 19 && preview["plain_whole"] == false);
+
+    let count = client
+        .ask("PFCOUNT visitors")
+        .unwrap()
+        .replace(':', "count=");
+    let printed = text(folder.path(), &["get", "visitors"]);
+    assert!(printed.ends_with(&format!(" {{{count}}}\n")), "{printed}");
 }
 
 #[test]
