@@ -7,7 +7,9 @@ use smallvec::SmallVec;
 
 use crate::encoding::name::Path;
 use crate::kernel::delta::atomic_group::AtomicGroup;
-use crate::kernel::delta::unit::{Unit, entry_weight, group_weight, path_weight, tombstone_weight};
+use crate::kernel::delta::unit::{
+    Unit, entry_weight, group_weight, last_path, path_weight, tombstone_weight,
+};
 use crate::kernel::store::DotStore;
 use crate::kernel::tombstone::Tombstone;
 use crate::kernel::tree::event::Events;
@@ -64,6 +66,12 @@ impl<'a> UnitBuilder<'a> {
     /// Returns the approximate encoded size of the delta so far, in bytes.
     pub fn weight(&self) -> usize {
         self.weight
+    }
+
+    /// Returns whether the delta is smaller than `target` bytes plus its [allowance for long
+    /// names](Unit::long_name_allowance).
+    pub fn has_room(&self, target: usize) -> bool {
+        self.weight.saturating_sub(self.unit.long_name_allowance()) < target
     }
 
     /// Adds the events at `path` that the peer is missing, plus the tombstones above `path`.
@@ -157,12 +165,12 @@ impl<'a> UnitBuilder<'a> {
     }
 
     fn tombstone(&mut self, path: &Path, tombstone: Tombstone) {
-        self.weight += tombstone_weight(path, &tombstone);
+        self.weight += tombstone_weight(path, last_path(&self.unit.tombstones), &tombstone);
         self.unit.tombstones.push((path.clone(), tombstone));
     }
 
     fn add(&mut self, path: Path, entries: Vec<Entry>) {
-        self.weight += path_weight(&path);
+        self.weight += path_weight(&path, last_path(&self.unit.adds));
         self.weight += entries.iter().map(entry_weight).sum::<usize>();
         self.unit.adds.push((path, entries));
     }

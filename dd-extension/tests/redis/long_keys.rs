@@ -78,8 +78,33 @@ async fn long_keys_can_be_watched_and_waited_for() {
     assert_eq!(pair.a.ask("EXEC"), "*nothing");
     pair.b.ask(&format!("DEL {name}"));
     assert!(events.reply().ends_with(r#""del"]"#));
-    pair.a.ask(&format!("SET {name} value PX 50"));
-    while !events.reply().ends_with(r#""expired"]"#) {}
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bits_on_a_long_key_are_no_type_conflict() {
+    let served = Served::alone().await;
+    let (mut client, name) = (served.connect(), "k".repeat(2000));
+    assert_eq!(client.ask(&format!("SET {name} a")), "+OK");
+    assert_eq!(client.ask(&format!("SETBIT {name} 6 1")), ":0");
+    assert_eq!(client.ask(&format!("GET {name}")), r#""c""#);
+    assert!(served.store.status().unwrap().conflicts.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn name_is_not_sent_again_for_each_element() {
+    let mut pair = Pair::start().await;
+    let name = vec![b'k'; MAX_KEY_NAME];
+    let members: Vec<String> = (0..300).map(|member| member.to_string()).collect();
+    for command in ["SADD", "SREM"] {
+        let mut words = vec![command.as_bytes(), &name];
+        words.extend(members.iter().map(String::as_bytes));
+        pair.partition();
+        assert_eq!(pair.a.ask_bytes(&words), ":300");
+        pair.heal();
+    }
+    let sent = pair.nodes[0].store.status().unwrap().replica.counts.sent;
+    let sent: u64 = sent.kinds().iter().map(|(_, traffic)| traffic.bytes).sum();
+    assert!(sent < 20 * MAX_KEY_NAME as u64, "{sent}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -327,7 +327,7 @@ impl MissingEvents {
         weight: usize,
     ) -> Option<Unit> {
         let mut builder = UnitBuilder::new(&snapshot.store, peer);
-        while builder.weight() < weight
+        while builder.has_room(weight)
             && let Some(NewEvents { before, paths }) = &mut self.news
         {
             let mut all = usize::MAX;
@@ -368,7 +368,7 @@ impl MissingEvents {
         let mut builder = UnitBuilder::new(&snapshot.store, peer);
         self.first.drain(..).for_each(|group| builder.group(&group));
         let mut budget = MAX_VISITED;
-        while builder.weight() < weight {
+        while builder.has_room(weight) {
             let next = self.paths.next(&snapshot.store, peer, &mut budget);
             self.is_searching = budget == 0;
             let Some((dot, path)) = next else {
@@ -422,7 +422,7 @@ impl MissingEvents {
             part.unit.atomic_groups.push(group);
         }
         let mut budget = MAX_VISITED;
-        while done < weight {
+        while done < weight.saturating_add(part.unit.long_name_allowance()) {
             let next = self.paths.next(&snapshot.store, peer, &mut budget);
             self.is_searching = budget == 0;
             let Some((_, path)) = next else {
@@ -506,8 +506,8 @@ fn add_live(
     let entries = entries.flat_map(|place| place.entries());
     let mut bytes = 0;
     for entry in entries.filter(|entry| matches(entry.dot)) {
+        bytes += 32 + names - unit.shared_name_bytes(path);
         unit.adds.push((path.clone(), vec![entry.to_entry()]));
-        bytes += 32 + names;
         if let ValueRef::Bytes(value) = entry.value {
             bytes += value.len();
         }
@@ -540,6 +540,37 @@ mod tests {
     use super::*;
     use crate::keyspace::fingerprint::Hashes;
     use crate::keyspace::key_space::KeySpace;
+
+    #[test]
+    fn elements_below_a_long_name_share_a_message() {
+        const ELEMENTS: usize = 50;
+        const WEIGHT: usize = 256;
+        let cluster = "shop".parse().unwrap();
+        let mut keys = KeySpace::restore(DotStore::new(), Hashes::new(&cluster));
+        let long = Name::new(&[7; 64 * 1024]);
+        let add = |tx: &mut Transaction<'_>| {
+            for element in 0..ELEMENTS {
+                let element = Name::new(&element.to_be_bytes());
+                tx.at(&["key".into(), "map".into(), long.clone(), element])
+                    .add(Value::Unit);
+            }
+            Ok::<_, EditError>(())
+        };
+        keys.transact(
+            ReplicaId::new(1, 1),
+            Timestamp::ZERO,
+            Limits::default(),
+            add,
+        )
+        .unwrap();
+        let (snapshot, peer) = (keys.snapshot(), Context::new());
+        let walk = || MissingEvents::atomic(VecDeque::new());
+        let unit = walk().pieces(&snapshot, &peer, WEIGHT).unwrap();
+        assert_eq!(unit.adds.len(), ELEMENTS);
+        let mut part = ComparisonPart::default();
+        walk().add_missing(&snapshot, &peer, WEIGHT, &mut part);
+        assert_eq!(part.unit.adds.len(), ELEMENTS);
+    }
 
     /// Builds a snapshot in which every second event is dead, and a peer context that has all live
     /// events except the last.

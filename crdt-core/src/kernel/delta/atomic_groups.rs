@@ -5,6 +5,7 @@ use core::ops::Bound;
 use crate::collections::cow_map::CowMap;
 use crate::encoding::name::Name;
 use crate::kernel::delta::atomic_group::AtomicGroup;
+use crate::kernel::delta::unit::LONG_NAME;
 use crate::{Context, Dot, ReplicaId};
 
 /// Estimated heap bytes of a group without its paths.
@@ -82,9 +83,24 @@ impl AtomicGroups {
 }
 
 /// Estimates the heap size of `group`. Paths of one group are much alike, so this extrapolates from
-/// the first, which keeps it cheap for large transactions.
+/// the first. Long names are rare or shared, so each of their allocations is counted instead.
 fn heap_bytes(group: &AtomicGroup) -> usize {
-    let names = group.paths.first().map_or(&[][..], |path| path);
-    let path_bytes: usize = names.iter().map(Name::footprint).sum();
-    GROUP_OVERHEAD + group.paths.len() * (PATH_OVERHEAD + path_bytes)
+    let is_long = |name: &&Name| name.len() > LONG_NAME;
+    let names = group.paths.first().map_or(&[][..], |path| path).iter();
+    let path_bytes: usize = names
+        .filter(|name| !is_long(name))
+        .map(Name::footprint)
+        .sum();
+    let (mut long_bytes, mut previous) = (0, None);
+    for name in group
+        .paths
+        .iter()
+        .flat_map(|path| path.iter())
+        .filter(is_long)
+    {
+        if previous.replace(name.as_ptr()) != Some(name.as_ptr()) {
+            long_bytes += name.footprint();
+        }
+    }
+    GROUP_OVERHEAD + group.paths.len() * (PATH_OVERHEAD + path_bytes) + long_bytes
 }

@@ -11,6 +11,10 @@ use crate::kernel::delta::atomic_group::AtomicGroup;
 use crate::kernel::tombstone::Tombstone;
 use crate::kernel::value::Entry;
 
+/// Length in bytes above which size estimates count a name only once if consecutive paths share it.
+/// Otherwise each element below a long name would fill a delta of its own, which repeats the name.
+pub(in crate::kernel) const LONG_NAME: usize = 1024;
+
 /// A delta made of one or more complete pieces, which the receiver applies atomically.
 ///
 /// A *piece* holds all live dots and tombstones at one path that the receiver's context is missing,
@@ -107,14 +111,36 @@ impl Unit {
 
     /// Returns the approximate encoded size, in bytes.
     pub fn weight(&self) -> usize {
-        let tombstones = self.tombstones.iter();
-        let tombstones = tombstones.map(|(path, tombstone)| tombstone_weight(path, tombstone));
-        let adds = self.adds.iter();
-        let adds = adds.map(|(path, entries)| {
-            path_weight(path) + entries.iter().map(entry_weight).sum::<usize>()
-        });
-        let atomic_groups = self.atomic_groups.iter().map(group_weight);
-        tombstones.sum::<usize>() + atomic_groups.sum::<usize>() + adds.sum::<usize>()
+        let mut weight: usize = self.atomic_groups.iter().map(group_weight).sum();
+        let mut previous = &[][..];
+        for (path, tombstone) in &self.tombstones {
+            weight += tombstone_weight(path, previous, tombstone);
+            previous = path;
+        }
+        previous = &[];
+        for (path, entries) in &self.adds {
+            weight += path_weight(path, previous) + entries.iter().map(entry_weight).sum::<usize>();
+            previous = path;
+        }
+        weight
+    }
+
+    /// Returns the bytes by which this delta may exceed a target size: twice the long names above
+    /// its first entry and its first tombstone. Every delta repeats such a name, so the elements
+    /// that share it get as much room as the name takes.
+    pub fn long_name_allowance(&self) -> usize {
+        let add = self.adds.first().map(|(path, _)| path);
+        let tombstone = self.tombstones.first().map(|(path, _)| path);
+        let paths = add.into_iter().chain(tombstone);
+        paths
+            .map(|path| 2 * long_bytes(path.iter().rev().skip(1)))
+            .sum()
+    }
+
+    /// Returns the bytes of the long names that `path` shares with the last entry's path. An entry
+    /// at `path` does not have to repeat them.
+    pub fn shared_name_bytes(&self, path: &[Name]) -> usize {
+        shared_long_bytes(path, last_path(&self.adds))
     }
 
     /// Splits the unit into parts of about `weight` bytes. A tombstone, atomic group or entry that
@@ -133,18 +159,21 @@ impl Unit {
             weight,
         };
         for (path, tombstone) in self.tombstones {
-            let part = parts.part_for(tombstone_weight(&path, &tombstone));
+            let part = parts
+                .part_for(|part| tombstone_weight(&path, last_path(&part.tombstones), &tombstone));
             part.tombstones.push((path, tombstone));
         }
         for group in self.atomic_groups {
             parts
-                .part_for(group_weight(&group))
+                .part_for(|_| group_weight(&group))
                 .atomic_groups
                 .push(group);
         }
         for (path, entries) in self.adds {
             for entry in entries {
-                let part = parts.part_for(path_weight(&path) + entry_weight(&entry));
+                let part = parts.part_for(|part| {
+                    path_weight(&path, last_path(&part.adds)) + entry_weight(&entry)
+                });
                 match part.adds.last_mut() {
                     Some((last, entries)) if *last == path => entries.push(entry),
                     _ => part.adds.push((path.clone(), alloc::vec![entry])),
@@ -188,28 +217,62 @@ struct Parts {
 }
 
 impl Parts {
-    /// Returns the part to add an item of size `bytes` to, starting a new one if necessary.
-    fn part_for(&mut self, bytes: usize) -> &mut Unit {
+    /// Returns the part to add an item to, starting a new one if necessary. `size_in` returns the
+    /// number of bytes that the item adds to a part.
+    fn part_for(&mut self, size_in: impl Fn(&Unit) -> usize) -> &mut Unit {
+        let mut bytes = size_in(&self.last);
         if bytes > self.left && !self.last.is_empty() {
             self.done.push_back(core::mem::take(&mut self.last));
             self.left = self.weight;
+            bytes = size_in(&self.last);
         }
         self.left = self.left.saturating_sub(bytes);
         &mut self.last
     }
 }
 
-pub(in crate::kernel) fn path_weight(path: &[Name]) -> usize {
-    path.iter().map(|name| name.len() + 2).sum()
+/// Returns the path of the last of `items`, or the empty path if there is none.
+pub(in crate::kernel) fn last_path<T>(items: &[(Path, T)]) -> &[Name] {
+    items.last().map_or(&[], |(path, _)| path)
 }
 
-pub(in crate::kernel) fn tombstone_weight(path: &[Name], tombstone: &Tombstone) -> usize {
-    let cuts = tombstone.cuts.keys().map(|cut| path_weight(&cut.path) + 40);
-    path_weight(path) + 24 * (1 + tombstone.seen.origins()) + cuts.sum::<usize>()
+/// Estimates the encoded size of `path` when it follows the path `previous`.
+pub(in crate::kernel) fn path_weight(path: &[Name], previous: &[Name]) -> usize {
+    let weight: usize = path.iter().map(|name| name.len() + 2).sum();
+    weight - shared_long_bytes(path, previous)
+}
+
+/// Returns the total length of the long names in the common prefix of two paths.
+fn shared_long_bytes(path: &[Name], other: &[Name]) -> usize {
+    if long_bytes(path.iter()) == 0 {
+        return 0;
+    }
+    let shared = path.iter().zip(other).take_while(|(a, b)| a == b);
+    long_bytes(shared.map(|(name, _)| name))
+}
+
+fn long_bytes<'a>(names: impl Iterator<Item = &'a Name>) -> usize {
+    let lengths = names.map(|name| name.len());
+    lengths.filter(|len| *len > LONG_NAME).sum()
+}
+
+pub(in crate::kernel) fn tombstone_weight(
+    path: &[Name],
+    previous: &[Name],
+    tombstone: &Tombstone,
+) -> usize {
+    let cuts = tombstone
+        .cuts
+        .keys()
+        .map(|cut| path_weight(&cut.path, path) + 40);
+    path_weight(path, previous) + 24 * (1 + tombstone.seen.origins()) + cuts.sum::<usize>()
 }
 
 pub(in crate::kernel) fn group_weight(group: &AtomicGroup) -> usize {
-    let paths = group.paths.iter().map(|path| 8 + path_weight(path));
+    let mut previous = &[][..];
+    let paths = group.paths.iter();
+    let paths =
+        paths.map(|path| 8 + path_weight(path, core::mem::replace(&mut previous, &path[..])));
     8 + paths.sum::<usize>()
 }
 
@@ -266,6 +329,24 @@ mod tests {
         };
         unit.normalize();
         unit
+    }
+
+    #[test]
+    fn a_long_name_is_weighed_once_per_part() {
+        let long = Name::new(&[7; 60_000]);
+        let mut whole = Unit::default();
+        for seq in 1..=100_u64 {
+            let path = Path::from(["key".into(), long.clone(), Name::new(&seq.to_be_bytes())]);
+            whole.adds.push((path, [entry(seq, 1000)].into()));
+        }
+        assert!(whole.weight() < 170_000);
+        let parts = whole.cut(100_000);
+        assert_eq!(parts.len(), 3);
+        for part in parts {
+            let mut w = crate::encoding::codec::Writer::new();
+            part.encode(&mut w);
+            assert!(w.finish().len() <= part.weight() && part.weight() <= 100_000);
+        }
     }
 
     #[test]
