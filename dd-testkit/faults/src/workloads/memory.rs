@@ -184,12 +184,18 @@ impl Eviction {
     const VALUE_SIZE: usize = 2_000;
     /// Number of keys that each client reads through cached handles until they are evicted.
     const WATCHED_KEYS: usize = 4;
-}
 
-impl Workload for Eviction {
-    type Session = Vec<Watched<CountedRegister<Vec<u8>>>>;
+    /// Returns whether the client's node has restarted alone. It evicts nothing until it reaches a
+    /// member, which may have extended the TTLs in the meantime.
+    async fn has_restarted_alone(client: &Client) -> Step<bool> {
+        let has_no_frames = async |store: &Store| {
+            let status = store.status();
+            status.is_ok_and(|status| status.replica.counts.frames_received == 0)
+        };
+        client.with_store(has_no_frames).await
+    }
 
-    async fn step(&self, client: &mut Client, watched: &mut Self::Session) -> Step {
+    async fn write(client: &mut Client, watched: &mut <Self as Workload>::Session) -> Step {
         let (key, value) = (client.rng.next_u64(), "x".repeat(Self::VALUE_SIZE));
         let command = format!("SET c:{key} {value} EX {}", 2 * LONG_TTL_SECS);
         client.call(&command).await?;
@@ -216,6 +222,19 @@ impl Workload for Eviction {
             _ => return Ok(()),
         };
         client.write(kind, item, &command).await.map(drop)
+    }
+}
+
+impl Workload for Eviction {
+    type Session = Vec<Watched<CountedRegister<Vec<u8>>>>;
+
+    async fn step(&self, client: &mut Client, watched: &mut Self::Session) -> Step {
+        let may_be_full = Self::has_restarted_alone(client).await?;
+        let outcome = Self::write(client, watched).await;
+        match may_be_full {
+            true => unless_full(outcome).map(drop),
+            false => outcome,
+        }
     }
 
     async fn check(&self, client: &mut Client, _: &mut Self::Session) -> Step {
