@@ -207,16 +207,22 @@ async fn count_that_is_cancelled_at_any_point_reopens_the_stock() {
     for polls in 1..8 {
         let network = MemoryNetwork::new();
         let (_nodes, tickets) = three(&network).await;
-        soon(tickets[0].create("gala", 20)).await.unwrap();
+        soon(tickets[0].create("gala", 200)).await.unwrap();
+        assert_eq!(sell(&tickets[2], 20).await, 20);
+        assert!(tickets[2].leased("gala").unwrap() > 0);
 
         let mut count = Box::pin(tickets[0].count("gala", std::future::pending));
         for _ in 0..polls {
-            assert!(count.as_mut().now_or_never().is_none());
             sleep(Duration::from_millis(50)).await;
+            assert!(count.as_mut().now_or_never().is_none());
         }
+        // The node with the lease is briefly out of reach.
+        network.cut(&id("a"), &id("c"));
         drop(count);
-        sleep(Duration::from_secs(1)).await;
-        assert_eq!(sell(&tickets[1], 30).await, 20, "after {polls} polls");
+        sleep(Duration::from_millis(300)).await;
+        network.heal(&id("a"), &id("c"));
+        sleep(Duration::from_secs(5)).await;
+        assert_eq!(sell(&tickets[1], 200).await, 180, "after {polls} polls");
     }
 }
 

@@ -260,8 +260,9 @@ struct CountGuard {
     /// recount stopped spending. Only then does it know how many units are left, and may resume
     /// spending if the recount fails.
     has_all_claims: bool,
-    /// Whether a guard that is dropped without those claims fetches them in a background task.
-    reopens_in_background: bool,
+    /// Whether the members may still be returning their leases. A guard that is dropped then waits
+    /// for them in a background task.
+    is_draining: bool,
 }
 
 impl CountGuard {
@@ -278,9 +279,11 @@ impl CountGuard {
             store: handle.clone(),
             count: Some(handle.with_replica(begin).await?),
             has_all_claims: false,
-            reopens_in_background: true,
+            is_draining: true,
         };
-        match guard.drain().await {
+        let drained = guard.drain().await;
+        guard.is_draining = false;
+        match drained {
             Ok(()) => Ok(guard),
             Err(error) => {
                 guard.abandon().await;
@@ -331,13 +334,8 @@ impl CountGuard {
         let handle = self.store.clone();
         let reopened = async move {
             if !self.has_all_claims {
-                let fetched = async {
-                    handle.confirmed(Consistency::majority()).await?;
-                    handle.refreshed(Consistency::majority()).await
-                };
-                fetched
-                    .await
-                    .inspect_err(|_| self.reopens_in_background = false)?;
+                handle.confirmed(Consistency::majority()).await?;
+                handle.refreshed(Consistency::majority()).await?;
                 self.has_all_claims = true;
             }
             let permit = handle.inner.write_permits.read().await;
@@ -357,15 +355,21 @@ impl Drop for CountGuard {
             return;
         };
         let store = &self.store.inner;
-        if !self.has_all_claims && self.reopens_in_background {
-            // The call was cancelled. Reopening the stock takes a round trip to other members.
-            let rest = Self {
+        if self.is_draining {
+            // The call was cancelled. Reopening now would write off the leases of other members.
+            let mut rest = Self {
                 store: self.store.clone(),
                 count: Some(count),
-                has_all_claims: false,
-                reopens_in_background: false,
+                has_all_claims: self.has_all_claims,
+                is_draining: false,
             };
-            store.in_runtime(|| tokio::spawn(host::inherit(rest.abandon())));
+            let reopen = async move {
+                if let Err(error) = rest.drain().await {
+                    log!(warn, %error, "a cancelled count writes off units; count the stock again");
+                }
+                rest.abandon().await;
+            };
+            store.in_runtime(|| tokio::spawn(host::inherit(reopen)));
             return;
         }
         let mut replica = store.replica.write();
