@@ -387,3 +387,30 @@ async fn all_futures_can_be_spawned() {
     let mut changes = cluster.member_changes();
     drop(spawns(changes.next()));
 }
+
+#[tokio::test]
+async fn an_update_that_waits_for_the_lock_during_a_stop_fails() {
+    let node = Node::alone().await;
+    let (store, mut stop) = (node.store.clone(), pin!(node.dd.stop()));
+    let waiting = store.clone();
+    let (is_locked, locked) = std::sync::mpsc::channel();
+    let (unlock, unlocked) = std::sync::mpsc::channel::<()>();
+    let slow = std::thread::spawn(move || {
+        store.update(&HITS, |hits| {
+            is_locked.send(()).unwrap();
+            unlocked.recv().unwrap_err();
+            hits.add(1);
+        })
+    });
+    locked.recv().unwrap();
+    let waiting = std::thread::spawn(move || waiting.update(&HITS, |hits| hits.add(1)));
+    // If the thread starts later than this, its update fails all the same.
+    std::thread::sleep(Duration::from_millis(50));
+    let mut context = Context::from_waker(Waker::noop());
+    assert!(stop.as_mut().poll(&mut context).is_pending());
+    drop(unlock);
+
+    assert_eq!(slow.join().unwrap(), Ok(()));
+    assert_eq!(waiting.join().unwrap(), Err(StoreError::Stopped));
+    stop.await.unwrap();
+}

@@ -74,7 +74,7 @@ impl Store {
                 return Ok(deleted);
             }
             let (now, wall) = (self.inner.now(), wall());
-            let mut replica = self.inner.replica.write();
+            let mut replica = self.inner.lock_for_update()?;
             // Publish a stale view so that reads don't wait while large values are deleted.
             let shown = replica.show();
             deleted += replica.delete_keys(now, wall, &page)?;

@@ -217,7 +217,7 @@ impl OpenBudgets {
     pub fn put(&self, name: &str, units: u64) -> Result<bool, StoreError> {
         self.store.check()?;
         let (store, budget) = (&self.store.inner, self.budget(name));
-        let mut replica = store.replica.write();
+        let mut replica = store.lock_for_update()?;
         let is_in = budget.put(&mut replica, store.now(), wall(), units)?;
         store.wake_after(&replica);
         Ok(is_in)

@@ -84,7 +84,7 @@ impl Store {
     pub fn expire_at<T>(&self, key: &Key<T>, at: Option<SystemTime>) -> Result<bool, StoreError> {
         self.check()?;
         let (now, deadline) = (self.inner.now(), at.map(millis));
-        let mut replica = self.inner.replica.write();
+        let mut replica = self.inner.lock_for_update()?;
         let exists = replica.expire_at(now, wall(), key.as_bytes(), deadline)?;
         drop(replica);
         self.inner.driver.wake();

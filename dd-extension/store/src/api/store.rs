@@ -101,7 +101,7 @@ impl Store {
     pub fn delete<T>(&self, key: &Key<T>) -> Result<bool, StoreError> {
         self.check()?;
         let (now, key) = (self.inner.now(), key.as_bytes());
-        let mut replica = self.inner.replica.write();
+        let mut replica = self.inner.lock_for_update()?;
         let removed = if replica.is_owned_by_another(key) {
             replica.delete_keys(now, wall(), &[Name::new(key)])? > 0
         } else {
@@ -219,7 +219,7 @@ impl Store {
         let (now, wall) = (self.inner.now(), wall());
         self.inner.check_memory(now)?;
         reentrancy::run(|| {
-            let mut replica = self.inner.replica.write();
+            let mut replica = self.inner.lock_for_update()?;
             let result =
                 replica.update::<T, R, TryUpdateError<E>>(now, wall, key.as_bytes(), |edit| {
                     update(edit).map_err(TryUpdateError::Closure)

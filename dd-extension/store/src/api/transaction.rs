@@ -144,7 +144,7 @@ impl Store {
         self.check()?;
         let (now, wall) = (self.inner.now(), wall());
         reentrancy::run(|| {
-            let mut replica = self.inner.replica.write();
+            let mut replica = self.inner.lock_for_update()?;
             let result = replica.transaction::<R, TryUpdateError<E>>(now, wall, |tx| {
                 let mut transaction = Transaction {
                     changes: tx.reborrow(),

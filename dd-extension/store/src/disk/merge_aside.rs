@@ -169,7 +169,7 @@ impl Store {
     fn merge_batch(&self, salvage: &Salvage, keys: &[Name]) -> Result<Vec<Name>, StoreError> {
         let now = self.inner.now();
         self.inner.check_memory(now)?;
-        let mut replica = self.inner.replica.write();
+        let mut replica = self.inner.lock_for_update()?;
         let changed = replica.update_keys::<_, UpdateError>(now, wall(), |tx| {
             let changed = keys.iter().filter(|key| tx.salvage(salvage, key));
             Ok(changed.cloned().collect())

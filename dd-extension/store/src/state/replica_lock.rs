@@ -17,6 +17,7 @@ use dd_gossip::{Replica, Time, UpdateError};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::time::Instant;
 
+use crate::error::StoreError;
 use crate::state::stripes::Stripes;
 use crate::state::{INITIAL_LOCK_TIMEOUT, Inner, MAX_LOCK_TIMEOUT};
 use crate::wall_clock::wall;
@@ -158,6 +159,19 @@ impl ReplicaLock {
 }
 
 impl Inner {
+    /// Locks the replica for a write by the application, unless the store has stopped.
+    ///
+    /// The driver takes this lock before its last push and disk commit. Checking under the lock
+    /// therefore ensures that they include every write that succeeds.
+    #[inline]
+    pub(crate) fn lock_for_update(&self) -> Result<RwLockWriteGuard<'_, Replica>, StoreError> {
+        let replica = self.replica.write();
+        match self.is_stopped() {
+            true => Err(StoreError::Stopped),
+            false => Ok(replica),
+        }
+    }
+
     /// Opens this thread's stripe of `stripes`, and adds `n` to it for the counter at `key`.
     ///
     /// Returns false if the caller must make an ordinary update instead: the store has stopped, the
