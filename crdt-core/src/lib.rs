@@ -295,6 +295,8 @@ pub use causality::seqs::{MAX_RANGES, MAX_SEQ, Seqs};
 pub use collections::cow_map::{CowMap, Group, Iter as CowMapIter, Measure};
 #[doc(hidden)]
 pub use encoding::name::{Name, Path};
+#[doc(hidden)]
+pub use types::CachedFieldName;
 
 /// Fixed limits on values. [`Limits`] has the configurable ones.
 pub mod limits {

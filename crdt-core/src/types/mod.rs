@@ -4,6 +4,7 @@
 mod copy;
 mod counted_register;
 mod counter;
+mod field_name;
 mod flag;
 mod iter;
 mod lattice;
@@ -25,6 +26,7 @@ use crate::kernel::{Cursor, NodeRef};
 
 pub use counted_register::{CountedRegister, CountedRegisterEdit, CountedRegisterView};
 pub use counter::{GCounter, GCounterEdit, GCounterView, PnCounter, PnCounterEdit, PnCounterView};
+pub use field_name::CachedFieldName;
 pub use flag::{DwFlag, DwFlagEdit, DwFlagView, EwFlag, EwFlagEdit, EwFlagView};
 pub use lattice::{Joined, JoinedEdit, JoinedView, Lattice};
 pub use list::{List, ListEdit, ListIter, ListView};

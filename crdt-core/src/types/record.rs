@@ -5,6 +5,7 @@ use alloc::string::String;
 use crate::encoding::name::Name;
 use crate::kernel::{Cursor, NodeRef};
 use crate::types::Crdt;
+use crate::types::field_name::{CachedFieldName, field_name};
 use crate::types::lattice::is_word;
 
 /// Defines a struct-like CRDT whose fields are updated and merged independently.
@@ -98,7 +99,9 @@ macro_rules! record {
             $(
                 $(#[$about_field])*
                 $vis fn $field(&self) -> <$crdt as $crate::Crdt>::View<'a> {
-                    self.0.field::<$crdt>(stringify!($field))
+                    static __FIELD_NAME: $crate::CachedFieldName =
+                        $crate::CachedFieldName::new::<$crdt>(stringify!($field));
+                    self.0.cached_field::<$crdt>(&__FIELD_NAME)
                 }
             )*
         }
@@ -113,7 +116,9 @@ macro_rules! record {
             $(
                 $(#[$about_field])*
                 $vis fn $field(&mut self) -> <$crdt as $crate::Crdt>::Edit<'_> {
-                    self.0.field::<$crdt>(stringify!($field))
+                    static __FIELD_NAME: $crate::CachedFieldName =
+                        $crate::CachedFieldName::new::<$crdt>(stringify!($field));
+                    self.0.cached_field::<$crdt>(&__FIELD_NAME)
                 }
             )*
         }
@@ -206,6 +211,13 @@ impl<'a> RecordView<'a> {
         let field = |node: NodeRef<'a>| node.children().get(field_name::<T>(name).as_bytes());
         T::view(self.0.and_then(field))
     }
+
+    /// Like [`field`](Self::field), with a cache that was created for the type `T`.
+    #[doc(hidden)]
+    pub fn cached_field<T: Crdt>(&self, name: &CachedFieldName) -> T::View<'a> {
+        let field = |node: NodeRef<'a>| name.with(|name| node.children().get(name));
+        T::view(self.0.and_then(field))
+    }
 }
 
 impl<'a> RecordEdit<'a> {
@@ -223,13 +235,10 @@ impl<'a> RecordEdit<'a> {
     pub fn field<T: Crdt>(&mut self, name: &str) -> T::Edit<'_> {
         T::edit(self.0.child(field_name::<T>(name)))
     }
-}
 
-/// Returns the path component for a field. It includes the field's shape, so that data of a
-/// different type is stored separately and never misread.
-fn field_name<T: Crdt>(name: &str) -> Name {
-    let mut text = String::from(name);
-    text.push(':');
-    T::shape(&mut text);
-    Name::new(text.as_bytes())
+    /// Like [`field`](Self::field), with a cache that was created for the type `T`.
+    #[doc(hidden)]
+    pub fn cached_field<T: Crdt>(&mut self, name: &CachedFieldName) -> T::Edit<'_> {
+        T::edit(self.0.child(name.with(Name::new)))
+    }
 }

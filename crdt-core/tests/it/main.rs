@@ -9,6 +9,7 @@ mod cow_map;
 mod edit;
 mod element;
 mod exhaustive;
+mod field_names;
 mod former_names;
 mod golden;
 mod hostile;
