@@ -23,7 +23,7 @@ pub struct Cursor<'a> {
 impl Cursor<'_> {
     /// Returns the live node at the cursor, including this transaction's changes.
     pub fn node(&self) -> Option<NodeRef<'_>> {
-        self.tx.store.root.get(&self.path)
+        self.tx.store.get(&self.path)
     }
 
     /// Returns the transaction's timestamp.
@@ -231,7 +231,7 @@ impl Cursor<'_> {
         let first = self.tx.next_dot();
         let (local, mut is_heir) = (first.replica, false);
         let (mut start, mut total, mut cuts) = (first.seq, n, Vec::new());
-        let node = self.tx.store.root.get(&self.path);
+        let node = self.tx.store.get(&self.path);
         for entry in node.into_iter().flat_map(NodeRef::entries) {
             let (replica, ValueRef::Run(run)) = (entry.dot.replica, entry.value) else {
                 continue;

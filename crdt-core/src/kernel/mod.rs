@@ -56,6 +56,7 @@ pub use tombstone::{Cut, CutKey, Cuts, Tombstone};
 pub use transaction::{Committed, MAX_CUT_NAMES, MAX_CUTS, Savepoint, Transaction};
 pub use tree::children::{ChildrenRef, Iter as ChildrenIter};
 pub use tree::differences::Differences;
+pub use tree::finger::Finger;
 pub use tree::node::{EntryIter, Node, NodeRef};
 pub use tree::node_buffer::NodeBuffer;
 pub use tree::walk::LazyPath;

@@ -15,6 +15,17 @@ pub trait ChangeObserver {
         old: Option<EntryRef<'_>>,
         new: Option<EntryRef<'_>>,
     ) -> u128;
+
+    /// Called instead of [`follow`](Self::follow) if the key `path[0]` is known to have no child
+    /// besides the shape `path[1]`. This can save the observer a lookup of the key.
+    fn follow_only_shape(
+        &mut self,
+        path: &[Name],
+        old: Option<EntryRef<'_>>,
+        new: Option<EntryRef<'_>>,
+    ) -> u128 {
+        self.follow(path, old, new)
+    }
 }
 
 /// Ignores all changes.

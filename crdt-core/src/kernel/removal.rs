@@ -113,7 +113,10 @@ impl DotStore {
             if !here.events.is_empty() {
                 above.extend(here.tombstones(&path[..depth]));
             }
-            node = here.children().get_any(name);
+            node = match depth {
+                0 => self.key_any(name),
+                _ => here.children().get_any(name),
+            };
         }
         PathLookup { node, above }
     }
@@ -318,7 +321,7 @@ impl DotStore {
 
     /// Removes the increments that `cut` covers from the counter run `key`, if that run exists.
     pub(super) fn cut(&mut self, key: &CutKey, cut: Cut, observer: &mut dyn ChangeObserver) {
-        let node = self.root.get(&key.path);
+        let node = self.get(&key.path);
         let Some((dot, run)) = node.and_then(|node| node.run(key.replica)) else {
             return;
         };

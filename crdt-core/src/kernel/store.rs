@@ -24,6 +24,7 @@ use crate::kernel::tombstone::Tombstone;
 use crate::kernel::tree::block::Block;
 use crate::kernel::tree::edit::Scratch;
 use crate::kernel::tree::event::{Event, EventHeader, EventHeaders, Events, Removal};
+use crate::kernel::tree::finger::Finger;
 use crate::kernel::tree::hint::Hint;
 use crate::kernel::tree::node::{EntryIter, Node, NodeRef};
 use crate::kernel::tree::rewrite::Rewrite;
@@ -56,6 +57,7 @@ pub struct DotStore {
     pub(super) floor: VersionVector,
     pub(super) sum: u128,
     pub(super) scratch: Scratch,
+    pub(super) finger: Finger,
     /// The undo log's buffers, reused between transactions.
     pub(super) undo: Undo,
     /// An index of the paths of recent events. `None` for a standalone value, which is not polled
@@ -138,6 +140,35 @@ impl DotStore {
     /// Returns the root of the tree.
     pub fn root(&self) -> &Node {
         &self.root
+    }
+
+    /// Returns the position of the child of the root that was last changed or
+    /// [looked up](Self::key).
+    #[inline]
+    pub fn finger(&self) -> &Finger {
+        &self.finger
+    }
+
+    /// Returns the live child `key` of the root. Use this around a write: consecutive lookups and
+    /// changes of one key share a single search.
+    #[inline]
+    pub fn key(&self, key: &[u8]) -> Option<NodeRef<'_>> {
+        self.root.children().get_with(key, &self.finger)
+    }
+
+    /// Like [`key`](Self::key), for a whole `path`.
+    pub fn get(&self, path: &[Name]) -> Option<NodeRef<'_>> {
+        match path.split_first() {
+            Some((key, rest)) => self.key(key)?.get(rest),
+            None => Some(self.root.as_ref()),
+        }
+    }
+
+    /// Like [`key`](Self::key), but also returns a child that holds only tombstones.
+    pub(super) fn key_any(&self, key: &[u8]) -> Option<NodeRef<'_>> {
+        let (block, route) = self.finger.locate(&self.root.subtree.below, key)?;
+        let cell = block.cell(route.found.ok()?);
+        Some(NodeRef::from_cell(&self.root.tables, cell))
     }
 
     /// Returns the garbage collection floor: for each origin, the newest event whose tombstone or
@@ -323,7 +354,9 @@ impl DotStore {
         mut change: impl FnMut(&mut Rewrite<'_>, &[u8]) -> Range<usize>,
     ) {
         let with = (&self.context, observer, &mut self.scratch);
-        let more = self.root.change(path, clears, with, &mut change);
+        let more = self
+            .root
+            .change(path, clears, &self.finger, with, &mut change);
         self.sum = self.sum.wrapping_add(more);
     }
 

@@ -331,7 +331,13 @@ impl Transaction<'_> {
     /// Returns the live node at `path`, including this transaction's changes.
     #[inline]
     pub fn node(&self, path: &[Name]) -> Option<NodeRef<'_>> {
-        self.store.root.get(path)
+        self.store.get(path)
+    }
+
+    /// Returns the store, including this transaction's changes.
+    #[inline]
+    pub fn store(&self) -> &DotStore {
+        self.store
     }
 
     /// Returns the causal context. It may lack the newest events of this transaction.

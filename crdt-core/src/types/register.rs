@@ -213,6 +213,23 @@ pub(super) fn stamped_writes(
     })
 }
 
+/// Returns the greatest of the [`stamped_writes`]. A plain loop is much faster than `max` for the
+/// usual single write.
+#[inline]
+fn newest_write(node: Option<NodeRef<'_>>) -> Option<(Timestamp, Dot, &[u8])> {
+    let mut newest = None;
+    for entry in node?.entries() {
+        // Entries are in dot order, so the later one wins a tie.
+        if let ValueRef::Bytes(bytes) = entry.value
+            && let Some((stamp, payload)) = stamped(bytes)
+            && newest.is_none_or(|(latest, _, _)| stamp >= latest)
+        {
+            newest = Some((stamp, entry.dot, payload));
+        }
+    }
+    newest
+}
+
 /// Returns the timestamped writes at `node` in ascending order, so the winner is last.
 pub(super) fn lww_writes(node: Option<NodeRef<'_>>) -> Vec<(Timestamp, Dot, &[u8])> {
     let mut writes: Vec<_> = stamped_writes(node).collect();
@@ -223,13 +240,13 @@ pub(super) fn lww_writes(node: Option<NodeRef<'_>>) -> Vec<(Timestamp, Dot, &[u8
 /// Returns `true` if only one of two registers exists, or if their winning writes have different
 /// payloads.
 pub(super) fn lww_values_differ<'a>(one: Option<NodeRef<'a>>, other: Option<NodeRef<'a>>) -> bool {
-    let payload = |node| stamped_writes(node).max().map(|(_, _, payload)| payload);
+    let payload = |node| newest_write(node).map(|(_, _, payload)| payload);
     one.is_some() != other.is_some() || payload(one) != payload(other)
 }
 
 /// Decodes the value of the winning write.
 pub(super) fn lww_get<V: Payload>(node: Option<NodeRef<'_>>) -> Result<Option<V>, PayloadError> {
-    match stamped_writes(node).max() {
+    match newest_write(node) {
         Some((_, _, payload)) => payload::decode(payload).map(Some),
         None if payloads(node).next().is_some() => Err(PayloadError::Header),
         None => Ok(None),
@@ -264,7 +281,7 @@ pub(super) fn lww_set<V: Payload + WrittenFrom<Q>, Q: ?Sized>(cursor: &mut Curso
 /// Returns the encoded timestamp for a new write: `clock`, advanced if necessary to be later than
 /// all the writes it replaces.
 fn timestamp_after(replaced: Option<NodeRef<'_>>, clock: Timestamp) -> [u8; TIMESTAMP_LEN] {
-    let latest = stamped_writes(replaced).map(|(stamp, ..)| stamp).max();
+    let latest = newest_write(replaced).map(|(stamp, ..)| stamp);
     let stamp = latest.map_or(clock, |latest| clock.max(latest.next()));
     stamp.to_bits().to_be_bytes()
 }
@@ -282,9 +299,7 @@ impl<'a, V: Payload> LwwRegisterView<'a, V> {
     /// Returns the postcard encoding of the winning value, if any. Use this to read a large value
     /// without copying it.
     pub fn encoded(&self) -> Option<&'a [u8]> {
-        stamped_writes(self.node)
-            .max()
-            .map(|(_, _, payload)| payload)
+        newest_write(self.node).map(|(_, _, payload)| payload)
     }
 
     /// Returns `true` if the register holds no value.
@@ -294,7 +309,7 @@ impl<'a, V: Payload> LwwRegisterView<'a, V> {
 
     /// Returns the timestamp of the winning write.
     pub fn timestamp(&self) -> Option<Timestamp> {
-        stamped_writes(self.node).max().map(|(stamp, _, _)| stamp)
+        newest_write(self.node).map(|(stamp, _, _)| stamp)
     }
 
     /// Returns the number of concurrent writes that lost to the current value.

@@ -10,6 +10,7 @@ mod edit;
 mod element;
 mod exhaustive;
 mod field_names;
+mod finger;
 mod former_names;
 mod golden;
 mod hostile;

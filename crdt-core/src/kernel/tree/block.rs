@@ -11,7 +11,7 @@ use crate::kernel::tree::event::any_live;
 use crate::kernel::tree::hint::Hint;
 use crate::kernel::tree::names::{self, Names, growth_step};
 use crate::kernel::tree::packed::{
-    Found, MAX_PACKED, Packed, PackedChildren, find, repack, summarize_children, write_unit,
+    self, Found, MAX_PACKED, Packed, PackedChildren, find, repack, summarize_children, write_unit,
 };
 use crate::kernel::tree::subtree::Subtree;
 use crate::kernel::tree::summary::Summary;
@@ -25,6 +25,8 @@ const CAPACITY: usize = 64;
 const MAX_BYTES: usize = 8 * 1024;
 /// Minimum length in bytes of a name worth interning. Shorter names would save little.
 const MIN_INTERNED_LEN: usize = 4;
+/// Number of a subtree's children whose names may be interned. A key with a TTL has two.
+const SAMPLED_CHILDREN: usize = 2;
 /// Heap bytes of an empty block: its own allocation, and its entry in the parent node.
 const BLOCK_OVERHEAD: usize = size_of::<Block>() + 96;
 /// The size estimate adds one byte of spare capacity for this many bytes in use. Random insertions
@@ -69,7 +71,7 @@ impl Cell<'_> {
     #[inline]
     pub(in crate::kernel) fn is_live(&self) -> bool {
         match self {
-            Self::Packed(subtree) => Packed::new(subtree).is_live,
+            Self::Packed(subtree) => packed::is_live(subtree),
             Self::OutOfLine(subtree) => subtree.is_live(),
         }
     }
@@ -226,7 +228,10 @@ impl Block {
         path: &[Name],
         edit: &mut Edit<'_>,
     ) -> i32 {
-        let found = self.search(name);
+        let found = match edit.route.take() {
+            Some(route) => route.found,
+            None => self.search(name),
+        };
         let (Ok(at) | Err(at)) = found;
         let previous = match found {
             Ok(at) => self.cell(at),
@@ -247,6 +252,10 @@ impl Block {
             ..Found::default()
         });
         edit.rewrite.is_only &= is_only;
+        if let Some(shape) = edit.rewrite.shape_in(path) {
+            let mut shapes = PackedChildren::new(edit_tables, Packed::new(subtree).below);
+            edit.rewrite.is_only_shape = is_only || shapes.all(|(other, _)| other == &**shape);
+        }
         let replaced = edit.run(&subtree[events.clone()], || {
             let mut summary = Summary::default();
             summarize_children(&mut summary, edit_tables, &subtree[below.clone()]);
@@ -261,12 +270,16 @@ impl Block {
             let replaced = start + replaced.start..start + replaced.end;
             self.packed[replaced].copy_from_slice(new_events);
             if let Ok(at) = found {
-                self.ends[at].hint =
-                    if edit.rewrite.is_alone && is_only && events.len() == new_events.len() {
-                        Hint::from_events(new_events)
-                    } else {
-                        Hint::from_packed(&self.packed[self.range(at)])
-                    };
+                let hint = Hint::from_events(new_events);
+                let is_whole = edit.rewrite.is_alone && is_only && events.len() == new_events.len();
+                self.ends[at].hint = if is_whole {
+                    hint
+                } else if !is_only && hint.has_tombstones() {
+                    // The other branches have events too, so a scan would give the same result.
+                    Hint::ANY
+                } else {
+                    Hint::from_packed(&self.packed[self.range(at)])
+                };
             }
             return 0;
         }
@@ -498,16 +511,17 @@ impl Block {
     }
 
     /// Looks for a name worth interning, such as the shape (type name) of a value. Samples three
-    /// subtrees, and returns a name that is the first child of at least two and is not interned
-    /// yet.
+    /// subtrees for their first child name that is not interned yet, and returns it if at least two
+    /// agree.
     pub(in crate::kernel) fn frequent_name(&self, tables: &Tables) -> Option<Name> {
         let first = |at: usize| {
             let Cell::Packed(subtree) = self.cell(at) else {
                 return None;
             };
             let below = Packed::new(subtree).below;
-            let (name, _) = PackedChildren::new(tables, below).next()?;
-            (name.len() >= MIN_INTERNED_LEN && tables.name_index(name).is_none()).then_some(name)
+            let children = PackedChildren::new(tables, below).take(SAMPLED_CHILDREN);
+            let mut names = children.map(|(name, _)| name);
+            names.find(|name| name.len() >= MIN_INTERNED_LEN && tables.name_index(name).is_none())
         };
         let [a, b, c] = [0, self.len() / 2, self.len() - 1].map(first);
         let name = if a == b || a == c {

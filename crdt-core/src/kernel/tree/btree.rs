@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use crate::encoding::name::Name;
 use crate::kernel::tree::block::{Block, Cell};
 use crate::kernel::tree::edit::Edit;
-use crate::kernel::tree::names::{Names, growth_step};
+use crate::kernel::tree::names::{Names, compare, growth_step};
 use crate::kernel::tree::packed::MAX_PACKED;
 use crate::kernel::tree::subtree::Subtree;
 use crate::kernel::tree::summary::Summary;
@@ -78,6 +78,12 @@ impl Inner {
             Ok(at) => at + 1,
             Err(at) => at,
         }
+    }
+
+    /// Returns whether the range of the child at `at`, which must exist, includes `name`.
+    pub(in crate::kernel) fn is_child_index(&self, at: usize, name: &[u8]) -> bool {
+        let is_before = |separator| compare(name, self.separators.get(separator)).is_lt();
+        (at == 0 || !is_before(at - 1)) && (at == self.separators.len() || is_before(at))
     }
 
     /// Removes the child at `at`. A neighbour takes over its range of names.
@@ -200,6 +206,13 @@ impl BTree {
         (block.len() <= max).then_some(Some(block))
     }
 
+    /// Returns `true` if there is known to be no subtree besides `name`, not even one that holds
+    /// only tombstones.
+    pub(in crate::kernel) fn has_only(&self, name: &[u8]) -> bool {
+        let only = self.only_block(1);
+        only.is_some_and(|block| block.is_none_or(|block| block.name(0) == name))
+    }
+
     /// Returns `true` if there are no subtrees at all, not even ones that hold only tombstones.
     pub(in crate::kernel) fn is_empty(&self) -> bool {
         match self.root.as_deref() {
@@ -299,7 +312,10 @@ impl BTree {
                 live_change
             }
             Branch::Inner(inner) => {
-                let at = inner.child_index(name);
+                let at = match &mut edit.route {
+                    Some(route) => route.next_step(),
+                    None => inner.child_index(name),
+                };
                 let child = &mut inner.trees[at];
                 let other_bytes = self.heap_bytes - child.heap_bytes;
                 let live_change = child.change(name, path, edit);

@@ -8,8 +8,9 @@ use core::ops::Bound;
 use crate::kernel::tree::block::{Block, Cell};
 use crate::kernel::tree::btree::{BTree, Branch};
 use crate::kernel::tree::differences::Differences;
+use crate::kernel::tree::finger::Finger;
 use crate::kernel::tree::node::NodeRef;
-use crate::kernel::tree::packed::{Packed, PackedChildren};
+use crate::kernel::tree::packed::{PackedChildren, is_live};
 use crate::kernel::tree::subtree::Subtree;
 use crate::kernel::tree::tables::Tables;
 
@@ -40,7 +41,7 @@ impl<'a> ChildrenRef<'a> {
 
     fn packed(self, below: &'a [u8]) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
         let all = PackedChildren::new(self.tables, below);
-        all.filter(|(_, subtree)| Packed::new(subtree).is_live)
+        all.filter(|(_, subtree)| is_live(subtree))
     }
 
     /// Returns the number of live children, in O(1).
@@ -84,6 +85,46 @@ impl<'a> ChildrenRef<'a> {
         };
         cell.is_live()
             .then(|| NodeRef::from_cell(self.tables, cell))
+    }
+
+    /// Like [`get`](Self::get), but takes O(1) if `name` is the last name that was looked up with
+    /// `finger`.
+    pub fn get_with(self, name: &[u8], finger: &Finger) -> Option<NodeRef<'a>> {
+        let ChildStorage::OutOfLine(subtree) = self.below else {
+            return self.get(name);
+        };
+        let (block, route) = finger.locate(&subtree.below, name)?;
+        let cell = block.cell(route.found.ok()?);
+        cell.is_live()
+            .then(|| NodeRef::from_cell(self.tables, cell))
+    }
+
+    /// Returns the live child `name`, and whether there is any other live child.
+    #[inline]
+    pub fn get_and_has_others(self, name: &[u8]) -> (Option<NodeRef<'a>>, bool) {
+        match self.below {
+            ChildStorage::Packed(below) => {
+                let (mut found, mut has_others) = (None, false);
+                for (other, child) in PackedChildren::new(self.tables, below) {
+                    if other != name {
+                        has_others |= is_live(child);
+                    } else if is_live(child) {
+                        found = Some(child);
+                    }
+                }
+                (
+                    found.map(|child| NodeRef::from_packed(self.tables, child)),
+                    has_others,
+                )
+            }
+            ChildStorage::OutOfLine(subtree) => {
+                let found = match subtree.below.only_block(1) {
+                    Some(Some(block)) if block.name(0) != name => None,
+                    _ => self.get(name),
+                };
+                (found, self.len() > usize::from(found.is_some()))
+            }
+        }
     }
 
     /// Returns `true` if there is a live child called `name`. Takes O(log n).

@@ -5,6 +5,7 @@ use core::ops::Range;
 
 use crate::encoding::codec::Writer;
 use crate::encoding::name::Name;
+use crate::kernel::tree::finger::Route;
 use crate::kernel::tree::rewrite::Rewrite;
 use crate::kernel::tree::summary::Summary;
 use crate::kernel::tree::tables::Tables;
@@ -33,6 +34,8 @@ impl Clone for Scratch {
 pub(in crate::kernel) struct Edit<'e> {
     pub(in crate::kernel) rewrite: Rewrite<'e>,
     change: &'e mut Change<'e>,
+    /// The rest of the way to the path's first name, until its block has been reached.
+    pub(in crate::kernel) route: Option<Route>,
     /// Whether to drop all descendants of the path.
     pub(in crate::kernel) clears: bool,
     /// The byte range of the old events that the new ones replace. `None` until the change has run.
@@ -56,6 +59,7 @@ impl<'e> Edit<'e> {
         Self {
             rewrite,
             change,
+            route: None,
             clears,
             replaced: None,
             resizes: true,

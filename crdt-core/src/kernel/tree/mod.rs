@@ -14,6 +14,7 @@ pub(super) mod children;
 pub(super) mod differences;
 pub(super) mod edit;
 pub(super) mod event;
+pub(super) mod finger;
 pub(super) mod hint;
 pub(super) mod names;
 pub(super) mod node;

@@ -11,6 +11,7 @@ use crate::kernel::tree::block::Cell;
 use crate::kernel::tree::children::{ChildStorage, ChildrenRef};
 use crate::kernel::tree::edit::{Change, Edit, Scratch};
 use crate::kernel::tree::event::{Events, any_live, only_unit, pack};
+use crate::kernel::tree::finger::Finger;
 use crate::kernel::tree::packed::Packed;
 use crate::kernel::tree::rewrite::Rewrite;
 use crate::kernel::tree::subtree::Subtree;
@@ -72,11 +73,16 @@ impl Node {
         &mut self,
         path: &[Name],
         clears: bool,
+        finger: &Finger,
         (context, observer, scratch): (&Context, &mut dyn ChangeObserver, &mut Scratch),
         change: &mut Change<'_>,
     ) -> u128 {
         let rewrite = Rewrite::new(&self.tables, path, (context, observer, scratch));
         let mut edit = Edit::new(rewrite, change, clears);
+        let located = path
+            .first()
+            .and_then(|key| finger.locate(&self.subtree.below, key));
+        edit.route = located.map(|(_, route)| route);
         self.subtree.change(path, &mut edit);
         let (name_to_intern, sum) = (edit.name_to_intern.take(), edit.rewrite.sum);
         if let Some(name_to_intern) = name_to_intern {

@@ -46,6 +46,12 @@ impl<'a> Packed<'a> {
     }
 }
 
+/// Returns whether anything in the packed `subtree` is live, without decoding its whole header.
+#[inline]
+pub(in crate::kernel) fn is_live(subtree: &[u8]) -> bool {
+    subtree.first().is_some_and(|head| head & 1 == 1)
+}
+
 /// An iterator over the children of a packed subtree, as `(name, packed child)`.
 #[derive(Clone, Debug)]
 pub(in crate::kernel) struct PackedChildren<'a> {
@@ -224,7 +230,7 @@ pub(in crate::kernel) fn close(start: usize, events: usize, tables: &Tables, w: 
 
 fn any_child_live(tables: &Tables, below: &[u8]) -> bool {
     let mut children = PackedChildren::new(tables, below);
-    children.any(|(_, child)| Packed::new(child).is_live)
+    children.any(|(_, child)| is_live(child))
 }
 
 /// Writes a packed subtree that consists of a single live event with no payload.

@@ -25,6 +25,8 @@ pub(in crate::kernel) struct Rewrite<'r> {
     pub(in crate::kernel) is_alone: bool,
     /// Whether the path is the only branch under its first name, which is its key.
     pub(in crate::kernel) is_only: bool,
+    /// Whether the path's second name, which is its shape, is known to have no siblings.
+    pub(in crate::kernel) is_only_shape: bool,
     observer: &'r mut dyn ChangeObserver,
     /// The amount to add to the store's checksum, as reported by the observer.
     pub(in crate::kernel) sum: u128,
@@ -51,6 +53,7 @@ impl<'r> Rewrite<'r> {
             path,
             is_alone: true,
             is_only: true,
+            is_only_shape: false,
             observer,
             sum: 0,
             scratch,
@@ -59,6 +62,12 @@ impl<'r> Rewrite<'r> {
             heirs: 0,
             has_runs: false,
         }
+    }
+
+    /// Returns the path's second name, which is its shape, if the suffix `rest` starts with it.
+    #[inline]
+    pub(in crate::kernel) fn shape_in<'p>(&self, rest: &'p [Name]) -> Option<&'p Name> {
+        rest.first().filter(|_| rest.len() + 1 == self.path.len())
     }
 
     /// Returns the packed events written so far.
@@ -77,7 +86,12 @@ impl<'r> Rewrite<'r> {
         let old_entry = previous.and_then(|event| event.entry(self.tables));
         let new_entry = new.and_then(|event| event.entry(self.tables));
         if old_entry != new_entry {
-            let more = self.observer.follow(self.path, old_entry, new_entry);
+            let more = if self.is_only_shape {
+                self.observer
+                    .follow_only_shape(self.path, old_entry, new_entry)
+            } else {
+                self.observer.follow(self.path, old_entry, new_entry)
+            };
             self.sum = self.sum.wrapping_add(more);
         }
         self.dots += i32::from(new_entry.is_some()) - i32::from(old_entry.is_some());

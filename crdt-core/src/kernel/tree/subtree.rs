@@ -73,6 +73,9 @@ impl Subtree {
 
     /// Applies `edit` to the events at `path`, which is relative to this subtree.
     pub(in crate::kernel) fn change(&mut self, path: &[Name], edit: &mut Edit<'_>) {
+        if let Some(shape) = edit.rewrite.shape_in(path) {
+            edit.rewrite.is_only_shape = self.below.has_only(shape);
+        }
         let is_alone = &mut edit.rewrite.is_alone;
         if let Some((name, path)) = path.split_first() {
             *is_alone &= self.events.is_empty();
