@@ -6,8 +6,8 @@
 
 use std::sync::Arc;
 
-use crdt_core::codec::Writer;
-use crdt_core::kernel::{ChildrenRef, NodeRef, Transaction, Value, ValueRef};
+use crdt_core::codec::{Reader, Writer};
+use crdt_core::kernel::{ChildrenRef, EntryRef, NodeRef, Transaction, Value, ValueRef};
 use crdt_core::{Crdt, LwwRegister, LwwRegisterEdit, Name, holds};
 
 use crate::keyspace::databases::remove_subtree;
@@ -22,20 +22,94 @@ pub(crate) const NEVER: u64 = i64::MAX as u64;
 /// would write the key again.
 pub(crate) const DELETED_BY_PEER: u64 = 0;
 
+/// What a key holds.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct KeyContents<'a> {
+    /// The register that holds the key's expiry records.
+    records: Option<NodeRef<'a>>,
+    /// Whether the key has a value, and not just an expiry record.
+    pub(crate) has_value: bool,
+}
+
+impl<'a> KeyContents<'a> {
+    /// Examines a key's `children` in a single pass.
+    #[inline]
+    pub(crate) fn of(children: ChildrenRef<'a>) -> Self {
+        let (records, has_value) = children.get_and_has_others(DEADLINE);
+        Self { records, has_value }
+    }
+
+    /// Returns whether the key has a value and no expiry record.
+    #[inline]
+    pub(crate) fn is_only_values(self) -> bool {
+        self.has_value && self.records.is_none()
+    }
+
+    /// Returns the newest expiry record.
+    #[inline]
+    pub(crate) fn expiry(self) -> Option<u64> {
+        let register = LwwRegister::<u64>::view(Some(self.records?));
+        self.only_expiry().or_else(|| register.get().ok()?)
+    }
+
+    /// Returns the expiry record if there is exactly one, in its shortest encoding. This usual case
+    /// needs no comparison of timestamps and no deserializer.
+    pub(crate) fn only_expiry(self) -> Option<u64> {
+        let mut entries = self.records?.entries();
+        let mut reader = Reader::new(encoded_record(entries.next()?)?);
+        let record = reader.varint().ok()?;
+        (reader.remaining() == 0 && entries.next().is_none()).then_some(record)
+    }
+
+    /// Returns the deadline, or `None` if the key does not expire.
+    #[inline]
+    pub(crate) fn deadline(self) -> Option<u64> {
+        self.expiry().filter(|at| *at < NEVER)
+    }
+
+    /// Iterates over the deadlines in all expiry records, including the records that lost to a
+    /// concurrent write.
+    pub(crate) fn all_deadlines(self) -> impl Iterator<Item = u64> + use<'a> {
+        let entries = self.records.into_iter().flat_map(NodeRef::entries);
+        entries.filter_map(deadline_in)
+    }
+}
+
+/// Returns the deadline in one `entry` of a key's expiry register. The result is meaningless if the
+/// entry is malformed.
+pub(crate) fn deadline_in(entry: EntryRef<'_>) -> Option<u64> {
+    let varint = encoded_record(entry)?.iter().rev();
+    let at = varint.fold(0, |at, byte| (at << 7) | u64::from(byte & 0x7f));
+    (at < NEVER).then_some(at)
+}
+
+/// Returns the varint that follows the timestamp in an `entry` of a key's expiry register.
+fn encoded_record(entry: EntryRef<'_>) -> Option<&[u8]> {
+    match entry.value {
+        ValueRef::Bytes(bytes) => bytes.get(size_of::<u64>()..),
+        _ => None,
+    }
+}
+
+/// Returns whether a key's `children` include several besides its expiry record.
+pub(crate) fn has_several_values(children: ChildrenRef<'_>) -> bool {
+    let count = children.len();
+    count > 2 || count == 2 && !children.contains(DEADLINE)
+}
+
 /// Returns the newest expiry record among a key's `children`.
 pub(crate) fn expiry_of(children: ChildrenRef<'_>) -> Option<u64> {
-    let node = children.get(DEADLINE)?;
-    LwwRegister::<u64>::view(Some(node)).get().ok()?
+    KeyContents::of(children).expiry()
 }
 
 /// Returns the deadline among a key's `children`, or `None` if the key does not expire.
 pub(crate) fn deadline_of(children: ChildrenRef<'_>) -> Option<u64> {
-    expiry_of(children).filter(|at| *at < NEVER)
+    KeyContents::of(children).deadline()
 }
 
 /// Returns whether a key's `children` include a value, and not just an expiry record.
 pub(crate) fn has_value(children: ChildrenRef<'_>) -> bool {
-    children.iter().any(|(shape, _)| shape != DEADLINE)
+    KeyContents::of(children).has_value
 }
 
 /// Sets the expiry record of `key` to `record`.

@@ -14,10 +14,11 @@ use crdt_core::kernel::{
 use crdt_core::{Context, Dot, Limits, Name, Path, ReplicaId, Shape, Timestamp, VersionVector};
 
 use crate::keyspace::changed_keys::{Changed, Changes};
+use crate::keyspace::expiry_record::has_several_values;
 use crate::keyspace::fingerprint::Hashes;
 use crate::keyspace::key_names::{DEADLINE, keys_of};
 use crate::keyspace::key_versions::KeyVersions;
-use crate::keyspace::observer::{FingerprintObserver, KeyObserver};
+use crate::keyspace::observer::{FingerprintObserver, KeyObserver, ReplacedDeadlines};
 use crate::keyspace::paths::Paths;
 use crate::keyspace::snapshot::Snapshot;
 use crate::keyspace::stale_view::{LONG_STEP_EVENTS, StaleViewGuard, StaleViews, is_large};
@@ -41,7 +42,7 @@ pub(crate) struct KeySpace {
     conflicts: BTreeSet<Name>,
     /// Changed keys with one of these prefixes are also added to `watched_changes`.
     watched_prefixes: Vec<Name>,
-    watched_changes: BTreeSet<Name>,
+    watched_changes: ReplacedDeadlines,
     stale_views: StaleViews,
     /// The time that stale views (the snapshots that readers see during a long write) use to hide
     /// expired keys. Once any key has had a deadline, changes to keys with an expiry record are
@@ -64,7 +65,7 @@ impl KeySpace {
             changes: Changes::default(),
             conflicts: BTreeSet::new(),
             watched_prefixes: Vec::new(),
-            watched_changes: BTreeSet::new(),
+            watched_changes: ReplacedDeadlines::new(),
             stale_views: StaleViews::default(),
             read_time: ReadTime::default(),
             paths: Paths::default(),
@@ -126,7 +127,7 @@ impl KeySpace {
 
     /// Like `publish_stale_view`, but only if the value at `path` is large.
     pub(crate) fn publish_stale_view_if_large(&self, path: &[Name]) -> Option<StaleViewGuard> {
-        let large = is_large(self.store().root().get(path));
+        let large = is_large(self.store.get(path));
         large.then(|| self.publish_stale_view())
     }
 
@@ -212,7 +213,7 @@ impl KeySpace {
     }
 
     /// Returns the watched keys that changed since the last call.
-    pub(crate) fn take_watched(&mut self) -> BTreeSet<Name> {
+    pub(crate) fn take_watched(&mut self) -> ReplacedDeadlines {
         std::mem::take(&mut self.watched_changes)
     }
 
@@ -225,9 +226,18 @@ impl KeySpace {
         update: impl FnOnce(&mut Transaction<'_>) -> Result<R, E>,
     ) -> Result<R, E> {
         let (store, observer) = (&mut self.store, &mut self.observer);
+        let mut events = 0;
+        let update = |tx: &mut Transaction<'_>| update(tx).inspect(|_| events = tx.events());
         let done = store.transact_in_place(replica, clock, limits, update, observer);
         if done.is_err() {
             self.observer.roll_back(self.store.context());
+        } else if events == 0 {
+            // All changes were undone. Nothing takes the watched keys after such a transaction, so
+            // its deadlines would pile up.
+            self.observer
+                .expiry_changes
+                .values_mut()
+                .for_each(Vec::clear);
         }
         self.record_changes();
         done
@@ -373,7 +383,7 @@ impl KeySpace {
 
     pub(crate) fn has_several_shapes(&self, key: &[u8]) -> bool {
         let node = self.store().root().children().get(key);
-        node.is_some_and(|node| node.children().len() > 1) && self.shapes(key).len() > 1
+        node.is_some_and(has_several_shapes)
     }
 
     /// Returns the keys that have an entry for `shape`. Scans all keys.
@@ -392,25 +402,36 @@ impl KeySpace {
     fn record_changes(&mut self) {
         self.context_hash = None;
         if !self.observer.expiry_changes.is_empty() {
-            // `append` would rebuild the whole set for each part of a reconciliation.
             let changes = std::mem::take(&mut self.observer.expiry_changes);
-            self.watched_changes.extend(changes);
+            if self.watched_changes.is_empty() {
+                self.watched_changes = changes;
+            } else {
+                for (key, replaced) in changes {
+                    self.watched_changes
+                        .entry(key)
+                        .or_default()
+                        .extend(replaced);
+                }
+            }
         }
         self.observer.dedup_keys();
-        let keys = self.store.root().children();
-        while let Some((key, is_new)) = self.observer.keys.pop() {
+        while let Some((key, change)) = self.observer.keys.pop() {
             let has_prefix =
                 |prefix: &Name| key.first() == prefix.first() && key.starts_with(prefix);
             let has_expiry = || {
-                let node = keys.get(&key);
+                let node = self.store.key(&key);
                 node.is_some_and(|node| node.children().contains(DEADLINE))
             };
-            if self.watched_prefixes.iter().any(has_prefix)
-                || self.read_time.wall > 0 && has_expiry()
+            if !change.is_expiry_changed
+                && (self.watched_prefixes.iter().any(has_prefix)
+                    || change.may_have_expiry && self.read_time.wall > 0 && has_expiry())
             {
-                self.watched_changes.insert(key.clone());
+                self.watched_changes.entry(key.clone()).or_default();
             }
-            if is_new && self.conflicts.len() < MAX_CONFLICTS && self.has_several_shapes(&key) {
+            if change.may_conflict
+                && self.conflicts.len() < MAX_CONFLICTS
+                && self.store.key(&key).is_some_and(has_several_shapes)
+            {
                 self.conflicts.insert(key.clone());
             }
             self.changes.record(key);
@@ -435,6 +456,19 @@ impl KeySpace {
         let seen = self.store.context().difference(&one);
         self.store.end_replay(seen, self.store.floor().clone());
     }
+}
+
+/// Returns whether the node of a `key` has values of several shapes.
+fn has_several_shapes(key: NodeRef<'_>) -> bool {
+    // Count first, because parsing a shape is slow.
+    if !has_several_values(key.children()) {
+        return false;
+    }
+    let names = key.children().into_iter().map(|(name, _)| name);
+    let mut shapes = names
+        .filter(|name| *name != DEADLINE)
+        .filter_map(Shape::parse);
+    shapes.nth(1).is_some()
 }
 
 #[cfg(test)]

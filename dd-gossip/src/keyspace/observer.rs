@@ -1,11 +1,12 @@
 //! Observes every change to a key space, to maintain its fingerprint and the list of changed keys.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use crdt_core::codec::Writer;
 use crdt_core::kernel::{ChangeObserver, EntryRef};
 use crdt_core::{Context, Dot, Name, ReplicaId};
 
+use crate::keyspace::expiry_record::deadline_in;
 use crate::keyspace::fingerprint::{Hashes, write_path};
 use crate::keyspace::key_names::DEADLINE;
 
@@ -16,6 +17,29 @@ const RETAINED_CAPACITY: usize = 64;
 /// recorded.
 const MAX_REPLACED: usize = 65_536;
 
+/// Changed keys, each with the deadlines in the expiry records that it lost. The deadline index
+/// needs those to find the key's outdated entry.
+pub(crate) type ReplacedDeadlines = BTreeMap<Name, Vec<u64>>;
+
+/// What one or more changes revealed about a key. This saves looking the key up again.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct KeyChange {
+    /// Whether the key may have gained a value next to one of another shape (type).
+    pub(crate) may_conflict: bool,
+    /// Whether the key may have an expiry record.
+    pub(crate) may_have_expiry: bool,
+    /// Whether the key is in [`KeyObserver::expiry_changes`].
+    pub(crate) is_expiry_changed: bool,
+}
+
+impl KeyChange {
+    fn merge(&mut self, other: Self) {
+        self.may_conflict |= other.may_conflict;
+        self.may_have_expiry |= other.may_have_expiry;
+        self.is_expiry_changed |= other.is_expiry_changed;
+    }
+}
+
 /// The change observer of a dot store.
 #[derive(Clone, Debug)]
 pub(crate) struct KeyObserver {
@@ -23,11 +47,10 @@ pub(crate) struct KeyObserver {
     /// Scratch buffer for hash input.
     scratch: Writer,
     /// The keys of the changes that have not been taken yet. Changes to one key are usually
-    /// consecutive. The flag is set if an entry was added without replacing another, in which case
-    /// the key may have gained a value of another shape (type).
-    pub(crate) keys: Vec<(Name, bool)>,
+    /// consecutive.
+    pub(crate) keys: Vec<(Name, KeyChange)>,
     /// The changed keys whose expiry record changed.
-    pub(crate) expiry_changes: BTreeSet<Name>,
+    pub(crate) expiry_changes: ReplacedDeadlines,
     /// Writes that were removed, or overwritten by another replica. Maps the key and the writer to
     /// the writer's last affected sequence number. `None` if tracking is disabled.
     replaced: Option<BTreeMap<(Name, ReplicaId), u64>>,
@@ -39,7 +62,7 @@ impl KeyObserver {
             hashes,
             scratch: Writer::new(),
             keys: Vec::new(),
-            expiry_changes: BTreeSet::new(),
+            expiry_changes: BTreeMap::new(),
             replaced: None,
         }
     }
@@ -71,9 +94,11 @@ impl KeyObserver {
     pub(crate) fn dedup_keys(&mut self) {
         if self.keys.len() > 1 {
             self.keys.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
-            self.keys.dedup_by(|(key, is_new), (before, was_new)| {
+            self.keys.dedup_by(|(key, change), (before, merged)| {
                 let is_same = key == before;
-                *was_new |= is_same && *is_new;
+                if is_same {
+                    merged.merge(*change);
+                }
                 is_same
             });
             self.keys.shrink_to(RETAINED_CAPACITY);
@@ -125,6 +150,29 @@ impl ChangeObserver for KeyObserver {
         removed: Option<EntryRef<'_>>,
         new: Option<EntryRef<'_>>,
     ) -> u128 {
+        self.record(path, removed, new, false)
+    }
+
+    fn follow_only_shape(
+        &mut self,
+        path: &[Name],
+        removed: Option<EntryRef<'_>>,
+        new: Option<EntryRef<'_>>,
+    ) -> u128 {
+        self.record(path, removed, new, true)
+    }
+}
+
+impl KeyObserver {
+    /// Records that `new` replaced `removed` at `path`, and returns the change of the fingerprint.
+    #[inline(always)]
+    fn record(
+        &mut self,
+        path: &[Name],
+        removed: Option<EntryRef<'_>>,
+        new: Option<EntryRef<'_>>,
+        is_only_shape: bool,
+    ) -> u128 {
         write_path(path, &mut self.scratch);
         let mut contribution = |entry| self.hashes.entry_after_path(entry, &mut self.scratch);
         let sum = new.map_or(0, &mut contribution);
@@ -140,16 +188,19 @@ impl ChangeObserver for KeyObserver {
             }
         }
         if let Some(key) = path.first() {
-            let is_new = removed.is_none() && new.is_some();
+            let is_expiry = path.get(1).is_some_and(|shape| **shape == *DEADLINE);
+            let change = KeyChange {
+                may_conflict: removed.is_none() && !is_only_shape && !is_expiry,
+                may_have_expiry: !is_only_shape,
+                is_expiry_changed: is_expiry,
+            };
             match self.keys.last_mut() {
-                Some((last, was_new)) if last == key => *was_new |= is_new,
-                _ => self.keys.push((key.clone(), is_new)),
+                Some((last, merged)) if last == key => merged.merge(change),
+                _ => self.keys.push((key.clone(), change)),
             }
-            if path
-                .get(1)
-                .is_some_and(|shape| shape.as_bytes() == DEADLINE)
-            {
-                self.expiry_changes.insert(key.clone());
+            if is_expiry {
+                let replaced = self.expiry_changes.entry(key.clone()).or_default();
+                replaced.extend(removed.and_then(deadline_in));
             }
         }
         sum

@@ -11,6 +11,12 @@ use crdt_core::{Crdt, Name, Path, Shape};
 pub(crate) struct Paths(Option<(TypeId, Path)>);
 
 impl Paths {
+    /// Returns whether the most recent path was for `key`.
+    #[inline]
+    pub(crate) fn is_last_key(&self, key: &[u8]) -> bool {
+        self.0.as_ref().is_some_and(|(_, path)| *path[0] == *key)
+    }
+
     /// Returns the path of the value of type `T` under `key`.
     pub(crate) fn of<T: Crdt>(&mut self, key: &[u8]) -> Path {
         let (of, key) = (TypeId::of::<T>(), Name::new(key));

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
 
-use crdt_core::kernel::{ChildrenRef, NodeRef};
+use crdt_core::kernel::{ChildrenRef, Finger, NodeRef};
 use crdt_core::{Crdt, Name, Shape};
 
 use crate::keyspace::databases::{Database, DatabaseCounts, KeyForm};
-use crate::keyspace::expiry_record::{ClockOffset, deadline_of, has_value};
+use crate::keyspace::expiry_record::{ClockOffset, KeyContents};
 use crate::keyspace::key_names::{DEADLINE, USER_KEYS_START};
 
 /// Characters that end a key prefix, as in `cart/ann` and `session:8f3a`.
@@ -28,6 +28,8 @@ pub struct Values<'a> {
     /// The keys with a deadline that the transaction has changed, and whether each was hidden
     /// before the transaction.
     touched: Option<&'a BTreeMap<Name, bool>>,
+    /// Lets a transaction's read of a key share its search with the write that follows.
+    finger: Option<&'a Finger>,
 }
 
 /// The time at which values are read, with the state needed to hide expired keys.
@@ -57,13 +59,21 @@ impl<'a> Values<'a> {
             keys: root.map_or(ChildrenRef::none(), NodeRef::children),
             read_time,
             touched: None,
+            finger: None,
         }
     }
 
     #[inline]
-    pub(crate) fn with_touched(self, touched: &'a BTreeMap<Name, bool>) -> Self {
-        let touched = Some(touched);
-        Self { touched, ..self }
+    pub(crate) fn in_transaction(
+        self,
+        touched: &'a BTreeMap<Name, bool>,
+        finger: &'a Finger,
+    ) -> Self {
+        Self {
+            touched: Some(touched),
+            finger: Some(finger),
+            ..self
+        }
     }
 
     /// Returns a view that also lists and reads expired values that are still stored. Use it to
@@ -76,22 +86,33 @@ impl<'a> Values<'a> {
 
     /// Returns whether a key with these `children` has a visible value.
     fn is_visible(self, children: ChildrenRef<'_>) -> bool {
-        let is_expired = || deadline_of(children).is_some_and(|at| at <= self.read_time.wall);
-        self.read_time.wall == 0 || has_value(children) && !is_expired()
+        if self.read_time.wall == 0 {
+            return true;
+        }
+        let contents = KeyContents::of(children);
+        contents.has_value
+            && contents
+                .deadline()
+                .is_none_or(|at| at > self.read_time.wall)
     }
 
     /// Looks up `key`. Use this to read several of its properties with a single lookup.
     #[inline]
     pub fn key(self, key: &[u8]) -> Option<KeyValues<'a>> {
-        let children = self.keys.get(key)?.children();
+        let node = match self.finger {
+            Some(finger) => self.keys.get_with(key, finger),
+            None => self.keys.get(key),
+        };
+        let children = node?.children();
         if self.read_time.wall == 0 {
             let deadline = None;
             return Some(KeyValues { children, deadline });
         }
-        let deadline = deadline_of(children);
+        let contents = KeyContents::of(children);
+        let deadline = contents.deadline();
         let is_expired = deadline.is_some_and(|at| at <= self.read_time.wall);
         let deadline = deadline.map(|at| self.read_time.clock.to_local_time(at));
-        (!is_expired && has_value(children)).then_some(KeyValues { children, deadline })
+        (!is_expired && contents.has_value).then_some(KeyValues { children, deadline })
     }
 
     /// Returns the tree of `shape` under `key`.

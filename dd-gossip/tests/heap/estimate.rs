@@ -50,13 +50,13 @@ fn key(number: u64, is_random: bool) -> String {
     }
 }
 
-struct Alone {
-    replica: Replica,
+pub(crate) struct Alone {
+    pub(crate) replica: Replica,
     now: Time,
 }
 
 impl Alone {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let config = Config {
             peers: Vec::new(),
             ..config("a")
@@ -69,7 +69,7 @@ impl Alone {
         }
     }
 
-    fn write(&mut self, write: impl FnOnce(&mut Transaction<'_>)) {
+    pub(crate) fn write(&mut self, write: impl FnOnce(&mut Transaction<'_>)) {
         let written = self.replica.transaction(self.now, WALL, |tx| {
             write(tx);
             Ok::<_, UpdateError>(())
@@ -79,13 +79,18 @@ impl Alone {
     }
 
     /// Lets garbage collection finish.
-    fn settle(&mut self) {
-        let end = self.now + Duration::from_secs(10);
+    pub(crate) fn settle(&mut self) {
+        self.run(Duration::from_secs(10));
+    }
+
+    pub(crate) fn run(&mut self, span: Duration) {
+        let end = self.now + span;
         while self.replica.poll_timeout() <= end {
             self.now = self.now.max(self.replica.poll_timeout());
             self.replica.handle_timeout(self.now);
             while self.replica.poll_event().is_some() {}
         }
+        self.now = end;
     }
 }
 

@@ -3,6 +3,7 @@
 //! This is a separate binary whose tests take turns, because the counting allocator is
 //! process-wide.
 
+mod costs;
 mod estimate;
 mod peak;
 

@@ -58,7 +58,7 @@ fn eviction_keeps_most_of_the_cache_while_garbage_collection_is_held_up() {
     enable(&mut net, "a", "c:");
     press(&mut net, "a");
     net.pause_link("c", "a");
-    for n in 0..800 {
+    for n in 0..2_200 {
         set(&mut net, "a", &format!("c:{n:04}"), 1, Some(DAY));
         assert!(net["a"].data_bytes() < LIMIT);
     }

@@ -11,7 +11,7 @@ pub(crate) const SECOND: u64 = 1_000;
 pub(crate) const DAY: u64 = 86_400 * SECOND;
 pub(crate) const THREE: [&str; 3] = ["a", "b", "c"];
 
-fn wall(net: &Net) -> u64 {
+pub(crate) fn wall(net: &Net) -> u64 {
     START + net.now.since_start().as_millis() as u64
 }
 

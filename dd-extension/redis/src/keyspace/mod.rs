@@ -387,7 +387,8 @@ impl Writer<'_, '_> {
         let key = key_of(self.database, name);
         stored::edit::<RedisString>(self.tx, &key, name).set_parts(parts);
         // Usually the key holds no other value, and the lookup can be skipped.
-        let both = (!self.tx.is_only_value() || Database::is_long_key(&key))
+        let has_several = !self.tx.is_only_value() && self.tx.has_several_values(&key);
+        let both = (has_several || Database::is_long_key(&key))
             .then(|| Stored::at(self.tx.values(), &key));
         let both = both.flatten();
         let own = Text::own_shape().name().as_bytes();

@@ -61,7 +61,7 @@ impl Store {
     /// timeout](Self::expire_idle), which is set once per prefix and covers all writes.
     ///
     /// The most recently set deadline wins, as in an [`LwwRegister`](crate::types::LwwRegister). A
-    /// deadline costs one event and about 50 bytes per key.
+    /// deadline costs one event and about 60 bytes per key.
     ///
     /// ```no_run
     /// use std::time::Duration;

@@ -1,14 +1,20 @@
 //! The index of key deadlines (TTL), which is derived from the expiry records in the store.
+//!
+//! A visible key with a deadline has a single entry, ordered by that deadline. There is no second
+//! entry to find it by name. Instead we rely on this rule: the deadline under which a key is
+//! indexed is either still in one of its expiry records, or the key space reports it as
+//! [replaced](crate::keyspace::observer::ReplacedDeadlines).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use crdt_core::Name;
 
 use crate::keyspace::databases::{Database, DatabaseCounts};
-use crate::keyspace::expiry_record::{NEVER, expiry_of, has_value};
+use crate::keyspace::expiry_record::{KeyContents, NEVER};
 use crate::keyspace::key_names::DEADLINES;
 use crate::keyspace::key_space::KeySpace;
 use crate::keyspace::values::ReadTime;
+use crate::replica::expiry::chunked_map::ChunkedMap;
 use crate::replica::expiry::cluster_clock::ClusterClock;
 use crate::replica::expiry::eviction::Evictable;
 use crate::replica::expiry::local_deadlines::LocalDeadlines;
@@ -16,26 +22,39 @@ use crate::replica::local::transaction::ExpiryContext;
 use crate::replica::peers::Peers;
 use crate::time::Time;
 
-/// Keys ordered by a point in time.
-pub(crate) type ByTime = BTreeSet<(Time, Name)>;
+/// Keys ordered by a deadline or another point in time.
+pub(super) type KeysByTime = ChunkedMap<(u64, Name)>;
+/// The time of each key's last change, in [nanoseconds](to_nanos).
+type ChangeTimes = ChunkedMap<Name, u64>;
 
-/// Estimates the heap size of an index of `key` that consists of a B-tree map with values of type
-/// `V` and a [`ByTime`]. B-tree nodes are a little more than half full, and both share a long name.
-pub(crate) fn index_bytes<V>(key: &Name) -> usize {
-    let entries = size_of::<(Name, V)>() + size_of::<(u64, Name)>();
-    entries * 7 / 4 + key.footprint() - size_of::<Name>()
+/// Estimates the heap size of `key` in the index while it is visible and has a deadline.
+fn expiring_bytes(key: &Name) -> usize {
+    KeysByTime::ENTRY_BYTES + key.footprint() - size_of::<Name>()
+}
+
+/// Estimates the heap size of `key` in the index while it awaits deletion. Its two entries share a
+/// long name.
+fn waiting_bytes(key: &Name) -> usize {
+    expiring_bytes(key) + ChangeTimes::ENTRY_BYTES
+}
+
+/// Converts `time` to nanoseconds, which take half the space and suffice for 584 years of uptime.
+fn to_nanos(time: Time) -> u64 {
+    u64::try_from(time.since_start().as_nanos()).unwrap_or(u64::MAX)
 }
 
 /// Indexes every key that has an expiry record. A key is either in `by_deadline` or in `waiting`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Deadlines {
-    records: BTreeMap<Name, ExpiryRecord>,
     /// Visible keys, ordered by their deadline.
-    by_deadline: BTreeSet<(u64, Name)>,
-    /// Keys with data to delete, ordered by the time of their last change.
-    waiting: ByTime,
-    /// Number of keys that have an expiry record but no visible value.
-    hidden: usize,
+    by_deadline: KeysByTime,
+    /// Keys with data to delete, ordered by the time of their last change. Each is also in either
+    /// `hidden` or `persistent`.
+    waiting: KeysByTime,
+    /// Keys that have an expiry record but no visible value.
+    hidden: ChangeTimes,
+    /// Visible keys whose expiry record is [`NEVER`].
+    persistent: ChangeTimes,
     /// The part of `hidden` that is under each database's prefixes.
     hidden_by_database: DatabaseCounts,
     /// Number of keys in `by_deadline` under each database's prefixes.
@@ -47,16 +66,6 @@ pub(crate) struct Deadlines {
     /// The part of `heap_bytes` that belongs to keys without a visible value.
     hidden_bytes: usize,
     pub(super) evictable: Evictable,
-}
-
-/// A key's expiry record, as last read from the store.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct ExpiryRecord {
-    at: u64,
-    /// Whether the key has a visible value.
-    is_visible: bool,
-    /// When the key last changed, if it has data awaiting deletion.
-    since: Option<Time>,
 }
 
 impl Deadlines {
@@ -72,7 +81,12 @@ impl Deadlines {
 
     /// Returns the number of keys that have an expiry record but no visible value.
     pub(crate) fn hidden_count(&self) -> usize {
-        self.hidden
+        self.hidden.len()
+    }
+
+    /// Returns whether `key` has an expiry record but no visible value.
+    pub(crate) fn is_hidden(&self, key: &Name) -> bool {
+        self.hidden.contains(key)
     }
 
     /// Estimates the heap size of the index entries of keys without a visible value.
@@ -91,25 +105,21 @@ impl Deadlines {
         self.expiring_by_database.get(database)
     }
 
-    /// Returns the keys with data to delete, ordered by the time of their last change.
-    pub(crate) fn waiting(&self) -> &ByTime {
-        &self.waiting
+    /// Iterates over the keys with data to delete and the time of their last change, ordered by
+    /// that time. Starts after `cursor`, if there is one.
+    pub(crate) fn waiting_after<'a>(
+        &'a self,
+        cursor: Option<&(Time, Name)>,
+    ) -> impl Iterator<Item = (Time, &'a Name)> + use<'a> {
+        let cursor = cursor.map(|(since, key)| (to_nanos(*since), key.clone()));
+        let waiting = self.waiting.keys_after(cursor.as_ref());
+        waiting.map(|(since, key)| (Time::from_start(Duration::from_nanos(*since)), key))
     }
 
     /// Returns all keys that have an expiry record.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Name> {
-        self.records.keys()
-    }
-
-    /// Returns the cluster time in the expiry record of `key`, even if the key is hidden.
-    pub(crate) fn expires_at(&self, key: &[u8]) -> Option<u64> {
-        self.records.get(key).map(|record| record.at)
-    }
-
-    /// Returns the deadline of `key` in cluster time, if it has one and is visible.
-    pub(crate) fn visible_deadline(&self, key: &[u8]) -> Option<u64> {
-        let record = self.records.get(key)?;
-        (record.is_visible && record.at < NEVER).then_some(record.at)
+        let entries = self.by_deadline.keys().chain(self.waiting.keys());
+        entries.map(|(_, key)| key)
     }
 
     /// Returns the deadlines that this process wrote while a clock may have been wrong.
@@ -121,77 +131,52 @@ impl Deadlines {
         &mut self.local
     }
 
-    /// Returns the next key whose deadline has passed. The caller must [reindex](Self::reindex) it.
+    /// Returns the next deadline that has passed, with its key. The caller must
+    /// [reindex](Self::reindex) the key.
     pub(crate) fn next_passed(
         &mut self,
         now: Time,
         clock: &ClusterClock,
         peers: &Peers,
-    ) -> Option<Name> {
+    ) -> Option<(u64, Name)> {
         let wall = clock.offset().to_cluster_time(clock.wall(now)?);
         if !clock.is_known(peers)
-            && let Some(key) = self.local.take_passed(wall)
+            && let Some(passed) = self.local.take_passed(wall)
         {
-            return Some(key);
+            return Some(passed);
         }
         let (at, key) = self.by_deadline.first()?;
-        (*at <= wall && clock.knows_time(now, peers)).then(|| key.clone())
+        (*at <= wall && clock.knows_time(now, peers)).then(|| (*at, key.clone()))
     }
 
-    /// Updates the indexes for `key`. `record` holds its expiry record and whether it has a visible
-    /// value, or is `None` if the key has no record.
-    fn set_record(&mut self, now: Time, key: &Name, record: Option<(u64, bool)>) {
-        let previous = self.records.get(key).copied();
-        let is_same = |previous: ExpiryRecord| record == Some((previous.at, previous.is_visible));
-        // If the key awaits deletion, any change restarts the wait, because the other members must
-        // receive that change first.
-        if previous.is_some_and(|previous| previous.since.is_none() && is_same(previous)) {
-            return;
-        }
-        if let Some(ExpiryRecord {
-            at,
-            is_visible,
-            since,
-        }) = self.records.remove(key)
-        {
-            self.heap_bytes -= index_bytes::<ExpiryRecord>(key);
-            if !is_visible {
-                self.hidden -= 1;
-                self.hidden_by_database.add(key, -1);
-                self.hidden_bytes -= index_bytes::<ExpiryRecord>(key);
-            }
-            self.expiring_by_database
-                .add(key, -i32::from(since.is_none()));
-            match since {
-                None => self.by_deadline.remove(&(at, key.clone())),
-                Some(since) => self.waiting.remove(&(since, key.clone())),
-            };
-        }
-        let Some((at, is_visible)) = record else {
-            return;
-        };
-        self.is_used = true;
-        self.heap_bytes += index_bytes::<ExpiryRecord>(key);
-        if !is_visible {
-            self.hidden += 1;
+    /// Marks `key` as awaiting deletion of its value or its expiry record, starting `now`.
+    fn start_waiting(&mut self, now: Time, key: &Name, is_visible: bool) {
+        let since = to_nanos(now);
+        self.waiting.insert((since, key.clone()), ());
+        self.heap_bytes += waiting_bytes(key);
+        if is_visible {
+            self.persistent.insert(key.clone(), since);
+        } else {
+            self.hidden.insert(key.clone(), since);
             self.hidden_by_database.add(key, 1);
-            self.hidden_bytes += index_bytes::<ExpiryRecord>(key);
+            self.hidden_bytes += waiting_bytes(key);
         }
-        let ends = is_visible && at < NEVER;
-        self.expiring_by_database.add(key, i32::from(ends));
-        let since = (!ends).then_some(now);
-        match since {
-            None => self.by_deadline.insert((at, key.clone())),
-            Some(since) => self.waiting.insert((since, key.clone())),
+    }
+
+    /// Removes `key` from the keys that await deletion. Returns true if it was there and visible.
+    fn stop_waiting(&mut self, key: &Name) -> bool {
+        let (since, was_visible) = if let Some(since) = self.hidden.remove(key) {
+            self.hidden_by_database.add(key, -1);
+            self.hidden_bytes -= waiting_bytes(key);
+            (since, false)
+        } else if let Some(since) = self.persistent.remove(key) {
+            (since, true)
+        } else {
+            return false;
         };
-        self.records.insert(
-            key.clone(),
-            ExpiryRecord {
-                at,
-                is_visible,
-                since,
-            },
-        );
+        self.waiting.remove(&(since, key.clone()));
+        self.heap_bytes -= waiting_bytes(key);
+        was_visible
     }
 
     /// Returns the moment at which values are read, given the local wall clock `wall`.
@@ -199,7 +184,7 @@ impl Deadlines {
         if !self.is_used {
             return ReadTime::default();
         }
-        let hidden = self.hidden;
+        let hidden = self.hidden.len();
         let read_time = clock.read_time(wall);
         ReadTime {
             hidden,
@@ -263,19 +248,21 @@ impl Deadlines {
             trusts_clock: clock.allows_deletion(peers),
             knows_time: clock.knows_time(now, peers),
             clock: clock.offset(),
-            hidden: self.hidden,
+            hidden: self.hidden.len(),
             hidden_by_database: self.hidden_by_database,
             is_used: self.is_used,
             any_member_absent: self.is_used && peers.any_member_absent(),
         }
     }
 
-    /// Updates the index from the expiry record of `key` in the store. Returns true if this hides a
+    /// Updates the index from the expiry record of `key` in the store. `replaced` holds the
+    /// deadlines that the key has lost since it was last indexed. Returns true if this hides a
     /// value that was visible.
     pub(crate) fn reindex(
         &mut self,
         now: Time,
         key: &Name,
+        replaced: &[u64],
         clock: &ClusterClock,
         keys: &KeySpace,
         peers: &Peers,
@@ -284,27 +271,51 @@ impl Deadlines {
             self.is_used = true;
             return false;
         }
-        let place = keys.store().root().children().get(key);
-        let record = place.and_then(|place| {
-            let at = expiry_of(place.children())?;
-            let is_visible =
-                has_value(place.children()) && !self.has_passed(now, key, at, clock, peers);
-            Some((at, is_visible))
+        let place = keys.store().key(key);
+        let contents = place.map_or_else(KeyContents::default, |place| {
+            KeyContents::of(place.children())
         });
-        let previous = self.records.get(key).copied();
-        let was_visible = previous.is_some_and(|record| record.is_visible);
-        let has_value = || place.is_some_and(|place| has_value(place.children()));
-        let has_expired =
-            was_visible && record.is_some_and(|(_, is_visible)| !is_visible) && has_value();
-
-        let stored = record.map(|(at, _)| at);
+        let only = contents.only_expiry();
+        let stored = only.or_else(|| contents.expiry());
+        let is_visible = contents.has_value
+            && stored.is_some_and(|at| !self.has_passed(now, key, at, clock, peers));
+        let value_deadline = stored.filter(|at| *at < NEVER && contents.has_value);
+        let visible_deadline = value_deadline.filter(|_| is_visible);
+        self.is_used |= stored.is_some();
         self.local.compare(key, stored);
-        if self.evictable.covers(key) {
-            let deadline = stored.filter(|at| *at < NEVER && has_value());
-            self.evictable
-                .update(key, previous.map(|record| record.at), deadline);
+
+        // If the key awaits deletion, any change restarts the wait, because the other members must
+        // receive that change first.
+        let mut was_visible = self.stop_waiting(key);
+        let is_evictable = self.evictable.covers(key);
+        let mut remove_if_outdated = |at: u64| {
+            if Some(at) != visible_deadline && self.by_deadline.remove(&(at, key.clone())).is_some()
+            {
+                self.expiring_by_database.add(key, -1);
+                self.heap_bytes -= expiring_bytes(key);
+                was_visible = true;
+            }
+            if is_evictable && Some(at) != value_deadline {
+                self.evictable.remove(key, at);
+            }
+        };
+        match only {
+            Some(NEVER..) => {}
+            Some(at) => remove_if_outdated(at),
+            None => contents.all_deadlines().for_each(&mut remove_if_outdated),
         }
-        self.set_record(now, key, record);
-        has_expired
+        replaced.iter().copied().for_each(remove_if_outdated);
+        if let Some(at) = visible_deadline {
+            if self.by_deadline.insert((at, key.clone()), ()) {
+                self.expiring_by_database.add(key, 1);
+                self.heap_bytes += expiring_bytes(key);
+            }
+        } else if stored.is_some() {
+            self.start_waiting(now, key, is_visible);
+        }
+        if let Some(at) = value_deadline.filter(|_| is_evictable) {
+            self.evictable.insert(key, at);
+        }
+        was_visible && stored.is_some() && contents.has_value && !is_visible
     }
 }

@@ -7,12 +7,11 @@
 //! Each eviction must lower the amount that is compared with the target. Otherwise a replica whose
 //! garbage collection is held up would evict all keys at once.
 
-use std::collections::BTreeSet;
-
 use crdt_core::{Name, PnCounter, Shape, holds};
 
 use crate::keyspace::databases::Database;
 use crate::replica::Replica;
+use crate::replica::expiry::deadlines::KeysByTime;
 use crate::time::Time;
 
 /// Share of the limit above which keys are evicted.
@@ -30,7 +29,7 @@ pub(crate) struct Evictable {
     limit: u64,
     /// The keys under `prefixes` that have a value and a deadline, ordered by the deadline. Expired
     /// values are included, because a replica in a minority has no other way to delete them.
-    by_deadline: BTreeSet<(u64, Name)>,
+    by_deadline: KeysByTime,
 }
 
 impl Evictable {
@@ -42,19 +41,24 @@ impl Evictable {
         prefixes.any(|prefix| key.starts_with(prefix)) && key.first() > Some(&1)
     }
 
-    /// Moves `key` from its `previous` deadline to `deadline`, or out of the index.
-    pub(super) fn update(&mut self, key: &Name, previous: Option<u64>, deadline: Option<u64>) {
-        if let Some(at) = previous {
-            self.by_deadline.remove(&(at, key.clone()));
-        }
-        if let Some(at) = deadline {
-            self.by_deadline.insert((at, key.clone()));
-        }
+    pub(super) fn insert(&mut self, key: &Name, deadline: u64) {
+        self.by_deadline.insert((deadline, key.clone()), ());
     }
 
-    /// Estimates the heap size of the index. B-tree nodes are a little more than half full.
+    pub(super) fn remove(&mut self, key: &Name, deadline: u64) {
+        self.by_deadline.remove(&(deadline, key.clone()));
+    }
+
+    /// Removes and returns the key with the nearest deadline.
+    fn pop_nearest(&mut self) -> Option<Name> {
+        let (deadline, key) = self.by_deadline.first()?.clone();
+        self.remove(&key, deadline);
+        Some(key)
+    }
+
+    /// Estimates the heap size of the index.
     pub(super) fn heap_bytes(&self) -> usize {
-        self.by_deadline.len() * size_of::<(u64, Name)>() * 7 / 4
+        self.by_deadline.len() * KeysByTime::ENTRY_BYTES
     }
 
     fn percent(&self, percent: u64) -> u64 {
@@ -75,7 +79,7 @@ impl Replica {
         self.deadlines.evictable = Evictable {
             prefixes,
             limit,
-            by_deadline: BTreeSet::new(),
+            by_deadline: KeysByTime::default(),
         };
         self.reindex_all_expiry(now);
     }
@@ -113,7 +117,7 @@ impl Replica {
                 return;
             }
             // An exempt key stays out of the index until it changes, so it is examined only once.
-            if let Some((_, key)) = self.deadlines.evictable.by_deadline.pop_first()
+            if let Some(key) = self.deadlines.evictable.pop_nearest()
                 && !self.is_exempt_from_eviction(&key)
             {
                 self.evict_key(now, &key);
@@ -126,7 +130,7 @@ impl Replica {
     }
 
     fn evict_key(&mut self, now: Time, key: &Name) {
-        let was_visible = self.deadlines.visible_deadline(key).is_some();
+        let was_visible = !self.deadlines.is_hidden(key);
         // Keep the deadline while there is room for it, so that a concurrent write to the key
         // expires too.
         let room = self.deadlines.evictable.percent(DEADLINES_PERCENT);

@@ -18,7 +18,7 @@ use crdt_core::{Context, Dot, Name, holds};
 use crate::keyspace::expiry_record::{NEVER, expiry_of, has_value};
 use crate::keyspace::key_names::DEADLINE;
 use crate::replica::Replica;
-use crate::replica::expiry::deadlines::{ByTime, Deadlines};
+use crate::replica::expiry::deadlines::Deadlines;
 use crate::replica::expiry::delete_barrier::Clearance;
 use crate::replica::expiry::idle_timeouts::IdleTimeouts;
 use crate::replica::peers::Peers;
@@ -90,28 +90,29 @@ impl ExpiredKeys {
         scope: Scope,
         deadlines: &'a Deadlines,
         peers: &Peers,
-    ) -> Range<'a, (Time, Name)> {
-        let cursor = self.expired_cursors[scope as usize].as_ref();
-        self.after(cursor, deadlines.waiting(), peers)
+    ) -> impl Iterator<Item = (Time, &'a Name)> + use<'a> {
+        let cursor = &self.expired_cursors[scope as usize];
+        deadlines.waiting_after(self.if_valid(cursor, peers))
     }
 
     /// Returns the keys with an idle timeout, except those known to be undeletable for now.
     fn unchecked_idle<'a>(&self, idle: &'a IdleTimeouts, peers: &Peers) -> Range<'a, (Time, Name)> {
-        self.after(self.idle_cursor.as_ref(), idle.by_end(), peers)
-    }
-
-    /// Returns the `keys` after `cursor`, or all of them if the membership has changed.
-    fn after<'a>(
-        &self,
-        cursor: Option<&(Time, Name)>,
-        keys: &'a ByTime,
-        peers: &Peers,
-    ) -> Range<'a, (Time, Name)> {
-        let cursor = cursor.filter(|_| self.epoch == peers.membership_epoch());
-        keys.range((
+        let cursor = self.if_valid(&self.idle_cursor, peers);
+        idle.by_end().range((
             cursor.map_or(Bound::Unbounded, Bound::Excluded),
             Bound::Unbounded,
         ))
+    }
+
+    /// Returns `cursor`, unless the membership has changed since it was set.
+    fn if_valid<'a>(
+        &self,
+        cursor: &'a Option<(Time, Name)>,
+        peers: &Peers,
+    ) -> Option<&'a (Time, Name)> {
+        cursor
+            .as_ref()
+            .filter(|_| self.epoch == peers.membership_epoch())
     }
 }
 
@@ -122,7 +123,7 @@ impl Replica {
         let waiting = keys
             .unchecked_expired(self.deletion_scope(), &self.deadlines, peers)
             .next()
-            .map(|(since, _)| *since + self.grace_period());
+            .map(|(since, _)| since + self.grace_period());
         let idle = keys
             .unchecked_idle(&self.idle, peers)
             .next()
@@ -178,7 +179,7 @@ impl Replica {
     /// Clears a batch of keys unchanged since `before`. Returns true if there may be more.
     fn clear_expired_before(&mut self, now: Time, before: Time) -> bool {
         let batch = self.expiry_pace().batch;
-        let waiting = self.deadlines.waiting().iter();
+        let waiting = self.deadlines.waiting_after(None);
         let due = waiting.take_while(|(since, _)| *since <= before);
         let due: Vec<Name> = due.take(batch).map(|(_, key)| key.clone()).collect();
         for key in &due {
@@ -189,7 +190,7 @@ impl Replica {
 
     /// Removes the expired value or obsolete deadline at `key`, unless another node owns the key.
     fn clear(&mut self, now: Time, key: &Name) {
-        let place = self.keys.store().root().children().get(key);
+        let place = self.keys.store().key(key);
         let record = place.and_then(|place| expiry_of(place.children()));
         let is_visible = place.is_some_and(|place| has_value(place.children()));
         let has_passed = |at| {
@@ -221,13 +222,14 @@ impl Replica {
             .expired_keys
             .unchecked_expired(scope, &self.deadlines, &self.peers);
         let due = waiting.take_while(|(since, _)| *since <= before);
-        let due: Vec<(Time, Name)> = due.take(batch).cloned().collect();
+        let due = due.take(batch).map(|(since, key)| (since, key.clone()));
+        let due: Vec<(Time, Name)> = due.collect();
         for (_, key) in &due {
             if self.is_in_scope(key, scope) {
                 self.clear(now, key);
                 continue;
             }
-            let place = self.keys.store().root().children().get(key);
+            let place = self.keys.store().key(key);
             let may_delete = place.is_some_and(|place| {
                 let record = expiry_of(place.children());
                 let is_certain = |at| {
@@ -268,7 +270,7 @@ impl Replica {
 
     /// Returns whether `key`, which awaits deletion, may be cleared while a member is absent.
     fn is_in_scope(&self, key: &Name, scope: Scope) -> bool {
-        let place = self.keys.store().root().children().get(key);
+        let place = self.keys.store().key(key);
         let Some(place) = place.filter(|_| scope != Scope::Nothing) else {
             return false;
         };
@@ -292,7 +294,7 @@ impl Replica {
         let idle = self.expired_keys.unchecked_idle(&self.idle, &self.peers);
         let due: Vec<(Time, Name)> = idle.take_while(is_due).take(IDLE_BATCH).cloned().collect();
         for (_, key) in &due {
-            let place = self.keys.store().root().children().get(key);
+            let place = self.keys.store().key(key);
             let is_known = clearance.may_have.as_ref().zip(place);
             let is_known = is_known.is_some_and(|(known, place)| has_any(place, known));
             // An absent node that has the key may still be writing to it.

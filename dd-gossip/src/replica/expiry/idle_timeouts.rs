@@ -1,6 +1,6 @@
 //! Idle timeouts: the timeout of each key prefix, and when each key under one last changed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crdt_core::{Crdt, LwwMap, LwwMapEdit, Name, Shape};
@@ -9,7 +9,6 @@ use crate::keyspace::expiry_record::has_value;
 use crate::keyspace::key_names::IDLE;
 use crate::keyspace::key_space::KeySpace;
 use crate::replica::Replica;
-use crate::replica::expiry::deadlines::{ByTime, index_bytes};
 use crate::replica::local::update_error::{MAX_FAMILY, MIN_IDLE, UpdateError, check_prefix};
 use crate::time::Time;
 
@@ -19,6 +18,16 @@ pub const MAX_IDLE_FAMILIES: usize = 256;
 pub const MAX_IDLE: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
 type StoredTimeouts = LwwMap<Vec<u8>, u64>;
+
+/// Keys ordered by a point in time.
+type ByTime = BTreeSet<(Time, Name)>;
+
+/// Estimates the heap size of the timer of `key`. B-tree nodes are a little more than half full,
+/// and both entries share a long name.
+fn timer_bytes(key: &Name) -> usize {
+    let entries = size_of::<(Name, (Time, Time))>() + size_of::<(u64, Name)>();
+    entries * 7 / 4 + key.footprint() - size_of::<Name>()
+}
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct IdleTimeouts {
@@ -48,7 +57,7 @@ impl IdleTimeouts {
     /// Restarts the idle timer of `key`, or stops it if the key no longer has a value.
     pub(crate) fn handle_change(&mut self, now: Time, key: &Name, keys: &KeySpace) {
         if self.timeout_of(key).is_some() {
-            let place = keys.store().root().children().get(key);
+            let place = keys.store().key(key);
             let exists = place.is_some_and(|place| has_value(place.children()));
             self.set_changed(key, exists.then_some(now));
         }
@@ -56,13 +65,13 @@ impl IdleTimeouts {
 
     fn set_changed(&mut self, key: &Name, changed: Option<Time>) {
         if let Some((_, end)) = self.changed.remove(key) {
-            self.heap_bytes -= index_bytes::<(Time, Time)>(key);
+            self.heap_bytes -= timer_bytes(key);
             self.by_end.remove(&(end, key.clone()));
         }
         if let Some((at, timeout)) = changed.zip(self.timeout_of(key)) {
             let end = at + timeout;
             self.changed.insert(key.clone(), (at, end));
-            self.heap_bytes += index_bytes::<(Time, Time)>(key);
+            self.heap_bytes += timer_bytes(key);
             self.by_end.insert((end, key.clone()));
         }
     }

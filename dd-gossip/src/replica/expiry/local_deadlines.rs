@@ -32,10 +32,10 @@ impl LocalDeadlines {
         self.by_time.first().map(|(at, _)| *at)
     }
 
-    /// Pops the earliest deadline if it has passed at `wall`, and returns its key.
-    pub(crate) fn take_passed(&mut self, wall: u64) -> Option<Name> {
+    /// Pops the earliest deadline if it has passed at `wall`, and returns it with its key.
+    pub(crate) fn take_passed(&mut self, wall: u64) -> Option<(u64, Name)> {
         self.next().filter(|at| *at <= wall)?;
-        self.by_time.pop_first().map(|(_, key)| key)
+        self.by_time.pop_first()
     }
 
     pub(crate) fn set(&mut self, key: Name, at: u64) {

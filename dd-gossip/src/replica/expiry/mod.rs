@@ -30,6 +30,7 @@
 //! A replica that is short of memory [deletes sooner](pressure), and can [evict](eviction) keys
 //! before their deadline.
 
+mod chunked_map;
 pub(super) mod clock_exchange;
 pub(super) mod cluster_clock;
 pub(super) mod deadlines;
@@ -44,7 +45,7 @@ pub(super) mod pressure;
 use crdt_core::{Name, Timestamp, holds};
 
 use crate::keyspace::databases::Database;
-use crate::keyspace::expiry_record::correct_expiry;
+use crate::keyspace::expiry_record::{NEVER, correct_expiry, expiry_of};
 use crate::keyspace::key_names::{DEADLINE, IDLE};
 use crate::keyspace::values::ReadTime;
 use crate::replica::Replica;
@@ -70,7 +71,7 @@ impl Replica {
     /// Returns the keys whose expired values or obsolete expiry records await deletion. The expired
     /// ones are hidden, although no event records their expiry.
     pub fn ended_keys(&self) -> impl Iterator<Item = &Name> {
-        self.deadlines.waiting().iter().map(|(_, key)| key)
+        self.deadlines.waiting_after(None).map(|(_, key)| key)
     }
 
     /// Returns the moment at which values are read, using the wall clock as it was last set.
@@ -96,7 +97,7 @@ impl Replica {
             .iter()
             .filter(|_| holds!("clock-step-rewrites-deadlines"))
         {
-            if self.deadlines.expires_at(key) != Some(*at) {
+            if self.stored_expiry(key) != Some(*at) {
                 continue; // The deadline has since been changed or removed.
             }
             let at = own.corrected(*at);
@@ -138,14 +139,23 @@ impl Replica {
     /// Returns the deadline of `key` on the local clock, in milliseconds since the Unix epoch, or
     /// `None` if the key has no deadline or no visible value.
     pub fn deadline(&self, key: &[u8]) -> Option<u64> {
-        let at = self.deadlines.visible_deadline(key)?;
-        Some(self.cluster_clock.offset().to_local_time(at))
+        let at = self.stored_expiry(key).filter(|at| *at < NEVER)?;
+        let is_visible = !self.deadlines.is_hidden(&Name::new(key));
+        is_visible.then(|| self.cluster_clock.offset().to_local_time(at))
+    }
+
+    /// Returns the cluster time in the expiry record of `key`, even if the key is hidden.
+    fn stored_expiry(&self, key: &[u8]) -> Option<u64> {
+        if !self.deadlines.is_used() {
+            return None;
+        }
+        expiry_of(self.keys.store().root().children().get(key)?.children())
     }
 
     /// Returns whether the deadline of `key` has passed at the local time `wall`, in which case the
     /// key must be hidden.
     pub fn is_expired(&self, key: &[u8], wall: u64) -> bool {
-        let expires_at = self.deadlines.expires_at(key);
+        let expires_at = self.stored_expiry(key);
         expires_at.is_some_and(|at| at <= self.cluster_clock.offset().to_cluster_time(wall))
     }
 
@@ -159,16 +169,17 @@ impl Replica {
         }
     }
 
-    /// Handles a change to a watched `key`. Returns `true` if it is the key that stores the idle
-    /// timeouts, in which case the change does not concern owned keys.
-    pub(crate) fn update_expiry(&mut self, now: Time, key: &Name) -> bool {
+    /// Handles a change to a watched `key`, which has lost the `replaced` deadlines. Returns `true`
+    /// if it is the key that stores the idle timeouts, in which case the change does not concern
+    /// owned keys.
+    pub(crate) fn update_expiry(&mut self, now: Time, key: &Name, replaced: &[u64]) -> bool {
         if key.as_bytes() == IDLE {
             self.expired_keys.rescan_idle();
             self.idle.load(now, &self.keys);
             self.update_watched_prefixes();
             return true;
         }
-        self.reindex_expiry(now, key);
+        self.reindex_changed_expiry(now, key, replaced);
         self.idle.handle_change(now, key, &self.keys);
         false
     }
@@ -214,22 +225,29 @@ impl Replica {
     /// [`deadlines::Deadlines::poll_timeout`] returns a time that is already due.
     pub(crate) fn hide_expired(&mut self, now: Time) {
         for _ in 0..self.expiry_pace().batch {
-            let Some(key) = self
+            let Some((at, key)) = self
                 .deadlines
                 .next_passed(now, &self.cluster_clock, &self.peers)
             else {
                 break;
             };
-            self.reindex_expiry(now, &key);
+            self.reindex_changed_expiry(now, &key, &[at]);
             self.keys.record_change(key);
         }
     }
 
-    /// Updates the deadline index after `key` changed or its deadline passed.
+    /// Updates the deadline index for `key`, whose expiry record has not changed since it was
+    /// indexed.
     pub(crate) fn reindex_expiry(&mut self, now: Time, key: &Name) {
-        let has_expired =
-            self.deadlines
-                .reindex(now, key, &self.cluster_clock, &self.keys, &self.peers);
+        self.reindex_changed_expiry(now, key, &[]);
+    }
+
+    /// Updates the deadline index for `key`, which may be indexed under the `replaced` deadlines.
+    fn reindex_changed_expiry(&mut self, now: Time, key: &Name, replaced: &[u64]) {
+        let (clock, keys, peers) = (&self.cluster_clock, &self.keys, &self.peers);
+        let has_expired = self
+            .deadlines
+            .reindex(now, key, replaced, clock, keys, peers);
         self.counts.keys_expired += u64::from(has_expired);
         self.keys.set_read_time(self.latest_moment());
     }

@@ -275,12 +275,13 @@ impl Replica {
         if !self.keys.has_watched() {
             return;
         }
-        for key in self.keys.take_watched() {
+        for (key, replaced) in self.keys.take_watched() {
             if key.as_bytes() == OWNED_PREFIXES {
                 self.load_owned_prefixes();
                 continue;
             }
-            if self.update_expiry(now, &key) || !self.owned.is_local(&key, &self.config) {
+            if self.update_expiry(now, &key, &replaced) || !self.owned.is_local(&key, &self.config)
+            {
                 continue;
             }
             match self.keys.store().root().get(std::slice::from_ref(&key)) {
@@ -293,19 +294,22 @@ impl Replica {
     /// Restores our owned keys to their intended state after applying remote events.
     pub(crate) fn handle_remote_changes(&mut self, now: Time) {
         let mut marked = self.keys.take_watched();
-        if marked.iter().any(|key| key.as_bytes() == OWNED_PREFIXES) {
+        if marked.contains_key(OWNED_PREFIXES) {
             self.load_owned_prefixes();
             self.owned
                 .schedule_orphan_check(now, &self.config, &self.peers);
+            let mut mark = |key| _ = marked.entry(key).or_default();
             for prefix in self.owned.prefixes.clone() {
                 let begin = keys_of(&prefix, &self.config.node);
-                marked.extend(self.keys.keys(&begin, None, usize::MAX));
+                let keys = self.keys.keys(&begin, None, usize::MAX);
+                keys.into_iter().for_each(&mut mark);
             }
             // Keys under a prefix that we only just learned of may have been deleted earlier.
-            marked.extend(self.owned.local_values.keys().cloned());
+            self.owned.local_values.keys().cloned().for_each(mark);
         }
-        for key in marked {
-            if !self.update_expiry(now, &key) && self.owned.is_local(&key, &self.config) {
+        for (key, replaced) in marked {
+            if !self.update_expiry(now, &key, &replaced) && self.owned.is_local(&key, &self.config)
+            {
                 self.repair_owned_key(now, &key);
             }
         }

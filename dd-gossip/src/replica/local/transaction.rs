@@ -15,8 +15,8 @@ use crdt_core::{Crdt, Name, OrMap, Shape, Timestamp, holds};
 
 use crate::keyspace::databases::{DatabaseCounts, remove_subtree};
 use crate::keyspace::expiry_record::{
-    ClockOffset, DELETED_BY_PEER, NEVER, expiry_of, has_value, remove_values, rewrite_expiry,
-    write_expiry,
+    ClockOffset, DELETED_BY_PEER, KeyContents, NEVER, has_several_values, remove_values,
+    rewrite_expiry, write_expiry,
 };
 use crate::keyspace::key_names::{DEADLINE, DEADLINES};
 use crate::keyspace::paths::Paths;
@@ -63,6 +63,8 @@ struct Bookkeeping {
     expiry: Option<ExpiryContext>,
     /// The edit whose outcome is not yet known.
     open: Option<OpenEdit>,
+    /// Whether the last key in `paths` is known to be [plain](is_plain).
+    is_last_key_plain: bool,
     /// The modified keys that have an expiry record, and whether each was hidden beforehand.
     touched: BTreeMap<Name, bool>,
     /// Deadlines that this process wrote based on its local clock. `new_deadlines` holds the ones
@@ -106,11 +108,21 @@ impl KeyState {
     }
 }
 
+/// Returns whether a write to the key at `place` can ignore expiry. That holds if the key has no
+/// expiry record, unless the write begins a life that a deadline we have missed could end.
+#[inline]
+pub(super) fn is_plain(place: Option<NodeRef<'_>>, may_have_missed: impl FnOnce() -> bool) -> bool {
+    match place {
+        Some(place) => KeyContents::of(place.children()).is_only_values(),
+        None => !may_have_missed(),
+    }
+}
+
 impl Transaction<'_> {
     /// Returns an editor for the value of type `T` at `key`. An expired value starts out empty. If
     /// `key` is invalid, the whole transaction fails when its closure returns.
     pub fn edit<T: Crdt>(&mut self, key: &[u8]) -> T::Edit<'_> {
-        self.begin_edit(key);
+        self.bookkeeping.is_last_key_plain = self.begin_edit(key);
         T::edit(self.inner.at_path(self.bookkeeping.paths.of::<T>(key)))
     }
 
@@ -121,12 +133,11 @@ impl Transaction<'_> {
         T::edit(self.inner.at(&[Name::new(key), shape, Name::new(entry)]))
     }
 
+    /// Starts an edit of one value of `key`. Returns `true` if the key is [plain](is_plain).
     #[inline]
-    fn begin_edit(&mut self, key: &[u8]) {
+    fn begin_edit(&mut self, key: &[u8]) -> bool {
         self.finish_edit(None);
-        if self.check(key) && self.bookkeeping.expiry.is_some_and(|expiry| expiry.is_used) {
-            self.open(key);
-        }
+        self.check(key) && self.prepare_edit(key)
     }
 
     /// Returns the value of type `T` at `key`, including this transaction's writes. An expired
@@ -166,8 +177,9 @@ impl Transaction<'_> {
             hidden: expiry.hidden,
             hidden_by_database: expiry.hidden_by_database,
         });
-        let values = Values::new(self.inner.node(&[]), read_time.unwrap_or_default());
-        values.with_touched(&self.bookkeeping.touched)
+        let store = self.inner.store();
+        let values = Values::new(Some(store.root().as_ref()), read_time.unwrap_or_default());
+        values.in_transaction(&self.bookkeeping.touched, store.finger())
     }
 
     /// Deletes all observed values at `key`, of every type, even if they have expired. Returns
@@ -260,12 +272,20 @@ impl Transaction<'_> {
             return;
         }
         self.finish_edit(Some(key));
-        let state = self.state(key);
-        let exists = self.check(key) && state.is_visible();
         let any_member_absent = self
             .bookkeeping
             .expiry
             .is_some_and(ExpiryContext::may_have_missed_deadline);
+        let is_plain = self.bookkeeping.is_last_key_plain;
+        if deadline.is_none()
+            && !any_member_absent
+            && is_plain
+            && self.bookkeeping.paths.is_last_key(key)
+        {
+            return;
+        }
+        let state = self.state(key);
+        let exists = self.check(key) && state.is_visible();
         match deadline {
             _ if !exists => {}
             // Always write a new record. One that predates the value could lose to a record that
@@ -321,11 +341,16 @@ impl Transaction<'_> {
 
     /// Returns the current value and expiry status of `key`.
     fn state(&self, key: &[u8]) -> KeyState {
-        let Some(place) = self.inner.node(&[Name::new(key)]) else {
+        self.state_of(key, self.inner.store().key(key))
+    }
+
+    /// Returns the value and expiry status of `key`, whose node is `place`.
+    fn state_of(&self, key: &[u8], place: Option<NodeRef<'_>>) -> KeyState {
+        let Some(place) = place else {
             return KeyState::default();
         };
-        let places = place.children();
-        let (has_value, record) = (has_value(places), expiry_of(places));
+        let contents = KeyContents::of(place.children());
+        let (has_value, record) = (contents.has_value, contents.expiry());
         let expiry = self.bookkeeping.expiry.filter(|expiry| expiry.is_used);
         let is_hidden = expiry.is_some_and(|expiry| record.is_some_and(|at| at <= expiry.wall));
         let is_own = || self.bookkeeping.local_deadlines.get(key).copied() == record;
@@ -340,18 +365,54 @@ impl Transaction<'_> {
 
     /// Records whether a key with an expiry record is hidden, before the transaction changes that.
     fn touch(&mut self, key: &[u8]) {
-        if !self.bookkeeping.touched.contains_key(key) {
-            let state = self.state(key);
-            let is_hidden = state.record.is_some() && !state.is_visible();
-            self.bookkeeping.touched.insert(Name::new(key), is_hidden);
+        self.bookkeeping.is_last_key_plain = false;
+        if !self.bookkeeping.touched.contains_key(&Name::new(key)) {
+            self.touch_in_state(key, self.state(key));
         }
+    }
+
+    /// Like [`touch`](Self::touch), for a key whose current `state` is known.
+    fn touch_in_state(&mut self, key: &[u8], state: KeyState) {
+        let is_hidden = state.record.is_some() && !state.is_visible();
+        self.bookkeeping
+            .touched
+            .entry(Name::new(key))
+            .or_insert(is_hidden);
+    }
+
+    /// Prepares for an edit of one value of `key`, and [opens](Self::open) it only if it can affect
+    /// the expiry record. Returns `true` if the key was found to be [plain](is_plain).
+    #[inline]
+    fn prepare_edit(&mut self, key: &[u8]) -> bool {
+        let Some(expiry) = self
+            .bookkeeping
+            .expiry
+            .as_ref()
+            .filter(|expiry| expiry.is_used)
+        else {
+            return false;
+        };
+        let place = self.inner.store().key(key);
+        if is_plain(place, || expiry.may_have_missed_deadline()) {
+            return true;
+        }
+        let state = self.state_of(key, place);
+        let has_deadline = state.record.is_some_and(|at| at < NEVER);
+        if state.is_visible() && has_deadline && expiry.is_clock_known {
+            // The key keeps its deadline, even if the edit removes its last value.
+            self.touch_in_state(key, state);
+        } else {
+            self.open(key);
+        }
+        false
     }
 
     /// Starts an edit of `key`, first clearing any expired contents.
     fn open(&mut self, key: &[u8]) {
+        self.bookkeeping.is_last_key_plain = false;
         let state = self.state(key);
         if state.record.is_some() {
-            self.touch(key);
+            self.touch_in_state(key, state);
         }
         let (key, before) = (Name::new(key), self.inner.savepoint());
         let is_cleared =
@@ -437,6 +498,7 @@ impl Transaction<'_> {
         });
         if done.is_err() {
             bookkeeping.open = None;
+            bookkeeping.is_last_key_plain = false;
             bookkeeping.expiry = expiry;
             bookkeeping.new_deadlines.truncate(deadlines);
         }
@@ -474,6 +536,12 @@ impl Transaction<'_> {
     #[inline]
     pub fn is_only_value(&self) -> bool {
         self.inner.is_only_branch()
+    }
+
+    /// Returns `true` if `key` holds values of several shapes, even if they have expired.
+    pub fn has_several_values(&self, key: &[u8]) -> bool {
+        let place = self.inner.store().key(key);
+        place.is_some_and(|place| has_several_values(place.children()))
     }
 
     /// Reborrows the transaction for a shorter lifetime.
@@ -599,6 +667,7 @@ impl Replica {
         let mut bookkeeping = Bookkeeping {
             expiry,
             open: None,
+            is_last_key_plain: false,
             touched: BTreeMap::new(),
             local_deadlines: Arc::clone(self.deadlines.local().by_key()),
             new_deadlines: Vec::new(),

@@ -12,6 +12,7 @@ use crate::keyspace::key_versions::KeyVersions;
 use crate::keyspace::stale_view::{StaleViews, View};
 use crate::keyspace::values::Values;
 use crate::replica::Replica;
+use crate::replica::local::transaction::is_plain;
 use crate::replica::local::update_error::{UpdateError, check_key};
 use crate::time::Time;
 
@@ -37,6 +38,15 @@ impl Replica {
             return self.update_at::<T, R, E>(now, clock, key, update);
         }
         check_key(key)?;
+        let place = self.keys.store().key(key);
+        if is_plain(place, || self.peers.any_member_absent())
+            && !self.deadlines.local().need_rewrite()
+        {
+            let value = self.write_at::<T, R, E>(now, clock, key, update)?;
+            self.make_room_for_transactions(now);
+            self.evict(now);
+            return Ok(value);
+        }
         let expiry = self
             .deadlines
             .expiry_context(now, wall, &self.cluster_clock, &self.peers);
