@@ -10,6 +10,7 @@ use crate::commands::throttle::Throttle;
 use crate::keyspace::{Reader, Writer};
 use crate::number::integer;
 use crate::protocol::arguments::{Arguments, is};
+use crate::protocol::deferral::Deferral;
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::scripts::ScriptName;
@@ -119,8 +120,8 @@ pub(super) enum Next {
     Flush(Option<Database>),
     /// Reply once all writes are on disk.
     Save,
-    /// Rerun the command on a thread that is allowed to block for a long time.
-    RunLong,
+    /// Run the command again, because it was rolled back.
+    Rerun(Deferral),
 }
 
 impl Command {

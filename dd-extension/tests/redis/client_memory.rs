@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 use dd_extension::redis::serve_in_memory;
 use dd_extension::{Cluster, DistributedData, MaxMemory, NodeId, Store, StoreConfig};
 use dd_gossip::Storage;
+use dd_store::by_bytes::Reclaimable;
 use dd_store::host::{Host, inherit, run_on};
 use dd_testkit::{FaultyDisk, MemoryNetwork};
 use tokio::io::{DuplexStream, copy_bidirectional, duplex};
@@ -17,6 +18,7 @@ use tokio::sync::mpsc::{Sender, channel};
 use tokio::time::sleep;
 
 use crate::client::{Client, request};
+use crate::growth::{add_pairs, index_bytes};
 use crate::served::Served;
 
 const KB: usize = 1000;
@@ -494,4 +496,33 @@ async fn a_large_sorted_set_can_be_drained_until_memory_is_critical() {
     assert_starts(&client.ask("ZPOPMIN zset"), NO_ROOM);
     node.leave_room(KB).await;
     assert_starts(&client.ask("ZPOPMIN zset"), "*[");
+}
+
+/// A cache that accounts for all of the resident memory.
+impl Reclaimable for FakeMemory {
+    fn reclaim(&self) -> bool {
+        self.0.swap(0, Relaxed) > 0
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn caches_are_cleared_before_anything_is_refused() {
+    let node = Node::alone(100 * MB).await;
+    node.store.by_bytes().register_cache(&node.host);
+    let mut client = node.connect();
+    add_pairs(&mut client, "ZADD z", 100);
+    let script = b"return #('x'):rep(5000000)";
+    let large = vec![b'x'; MB];
+    let cases: [(u64, &[&[u8]], &str); 3] = [
+        (95, &[b"SET", b"a", b"b"], "+OK"),
+        (80, &[b"SET", b"a", &large], "+OK"),
+        (80, &[b"EVAL", script, b"0"], ":5000000"),
+    ];
+    for (percent, command, reply) in cases {
+        client.ask("ZRANGE z 0 0");
+        assert!(index_bytes(&mut client) > 0);
+        node.set_resident(CEILING / 100 * percent).await;
+        assert_eq!(client.ask_bytes(command), reply);
+        assert_eq!(index_bytes(&mut client), 0);
+    }
 }

@@ -87,6 +87,26 @@ async fn waitaof_needs_a_data_directory() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn config_and_info_report_an_aof_if_waitaof_can_use_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let on_disk = with_disk("a", directory.path(), None, Durability::Acknowledged).await;
+    for (served, is_on, setting) in [(on_disk, true, "yes"), (Served::alone().await, false, "no")] {
+        let mut client = served.connect();
+        assert_eq!(client.ask("WAITAOF 1 0 0") == "*[:1, :0]", is_on);
+        let config = client.ask("CONFIG GET appendonly");
+        assert_eq!(config, format!(r#"*["appendonly", "{setting}"]"#));
+        let info = client.ask("INFO persistence");
+        for field in [
+            "aof_enabled:1",
+            "aof_last_write_status:ok",
+            "aof_current_size:",
+        ] {
+            assert_eq!(info.contains(field), is_on, "{field}: {info}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn waitaof_counts_only_the_disks_that_are_known_to_have_the_writes() {
     let interval = std::time::Duration::from_secs(3600);
     for (durability, reply) in [

@@ -7,6 +7,7 @@ use dd_extension::MaxMemory;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, Stats, StatsAlloc};
 
 use crate::client::Client;
+use crate::indexes::wait_until;
 use crate::pair::Pair;
 use crate::served::Served;
 
@@ -45,7 +46,7 @@ fn allocations(client: &mut Client, command: &str) -> usize {
 }
 
 /// Adds `count` entries to the stream `s`, and delivers them to the consumer `slow` of group `g`.
-fn add_backlog(client: &mut Client, count: usize) {
+pub(crate) fn add_backlog(client: &mut Client, count: usize) {
     client.ask("XGROUP CREATE s g 0 MKSTREAM");
     client.send("XADD s * f v\r\n".repeat(count).as_bytes());
     (0..count).for_each(|_| drop(client.reply()));
@@ -53,14 +54,14 @@ fn add_backlog(client: &mut Client, count: usize) {
 }
 
 /// Runs `command` once, with `count` pairs of a number and a name as further arguments.
-fn add_pairs(client: &mut Client, command: &str, count: usize) {
+pub(crate) fn add_pairs(client: &mut Client, command: &str, count: usize) {
     let pairs = (0..count).flat_map(|n| [(n * 7919 % count).to_string(), format!("m{n}")]);
     let words: Vec<String> = command.split(' ').map(str::to_owned).chain(pairs).collect();
     let words: Vec<&[u8]> = words.iter().map(String::as_bytes).collect();
     assert_eq!(client.ask_bytes(&words), format!(":{count}"));
 }
 
-fn index_bytes(client: &mut Client) -> u64 {
+pub(crate) fn index_bytes(client: &mut Client) -> u64 {
     let info = client.ask("INFO memory");
     let (_, rest) = info.split_once("used_memory_indexes:").unwrap();
     rest.split('\\').next().unwrap().parse().unwrap()
@@ -216,9 +217,11 @@ fn commands_on_large_values_leave_the_runtime_thread_to_readers() {
         let (release, released) = std::sync::mpsc::channel::<()>();
         runtime.spawn_blocking(move || released.recv());
         client.send(format!("{command}\r\n").as_bytes());
-        // A command that waits for its own thread counts as a running script.
-        let is_waiting = (0..5000).any(|_| reader.ask("SCRIPT KILL") == "+OK");
-        assert!(is_waiting, "{command}");
+        // A deferred read leaves an empty index, and a deferred write holds the exclusive permit.
+        wait_until(command, || match command.starts_with("ZRANK") {
+            true => index_bytes(&mut reader) > 0,
+            false => served.store.by_bytes().try_write_permit().is_err(),
+        });
         assert_eq!(reader.ask(read), before, "{command}");
         drop(release);
         assert_eq!(client.reply(), reply, "{command}");

@@ -19,6 +19,7 @@ mod databases;
 mod differential;
 mod dump_restore;
 mod growth;
+mod indexes;
 mod interrupted_sync;
 mod long_keys;
 mod memory;

@@ -23,7 +23,7 @@ pub(crate) fn get(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> Se
     let max_memory = s.shared.store.by_bytes().memory_limit();
     let max_memory = max_memory.unwrap_or(0).to_string();
     let parameters = [
-        ("appendonly", "no"),
+        ("appendonly", if s.shared.has_disk { "yes" } else { "no" }),
         ("databases", "16"),
         ("maxmemory", &*max_memory),
         ("maxmemory-policy", super::info::eviction_policy(s)),

@@ -121,12 +121,15 @@ pub(super) fn eviction_policy(s: &Session) -> &'static str {
 fn persistence(s: &Session) -> Result<Section, ErrorReply> {
     let mut persistence = Section::default()
         .with("loading", u8::from(s.shared.check_ready().is_err()))
-        .with("aof_enabled", 0);
+        .with("aof_enabled", u8::from(s.shared.has_disk));
     if let Some(disk) = s.shared.store.by_bytes().disk()? {
         let status = if disk.error.is_none() { "ok" } else { "err" };
         persistence = persistence
             .with("rdb_changes_since_last_save", disk.behind)
-            .with("rdb_last_bgsave_status", status);
+            .with("rdb_last_bgsave_status", status)
+            .with("aof_last_write_status", status)
+            .with("aof_last_bgrewrite_status", status)
+            .with("aof_current_size", disk.bytes);
         let written = disk
             .written
             .and_then(|at| at.duration_since(std::time::UNIX_EPOCH).ok());

@@ -14,14 +14,13 @@ use tokio::time::Instant;
 
 use crate::command::{Command, Next, Run};
 use crate::commands::keys::check_flush;
-use crate::dispatch::run::run_on;
+use crate::dispatch::run::{deferral_of, run_on};
 use crate::dispatch::table::COMMANDS;
 use crate::keyspace::names::parse_database;
 use crate::keyspace::{Keys, Writer};
 use crate::protocol::arguments::Arguments;
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
-use crate::scripts::is_long_script_thread;
 use crate::state::session::Session;
 
 /// Buffered replies are flushed once they reach this many bytes, even if more commands are pending.
@@ -57,6 +56,13 @@ impl Session {
             })
     }
 
+    /// Returns `true` if `argv` or one of the commands queued since `MULTI` is a script.
+    pub(crate) fn has_scripts(&self, argv: &[&[u8]]) -> bool {
+        let is_script = |name: &[u8]| COMMANDS.find(name).is_some_and(Command::runs_code);
+        let mut queued = self.queue.iter().flat_map(|queue| &queue.commands);
+        is_script(argv[0]) || queued.any(|argv| is_script(&argv[0]))
+    }
+
     /// Returns `true` if the command or the resulting [`Next`] action takes the replica lock.
     pub(crate) fn takes_lock(&self, argv: &[&[u8]]) -> bool {
         self.writes(argv) || COMMANDS.resolve(argv).is_ok_and(|command| command.locks)
@@ -67,8 +73,8 @@ impl Session {
         let start = reply.bytes().len();
         self.try_run(argv, reply).unwrap_or_else(|error| {
             reply.truncate(start);
-            if error == ErrorReply::SCRIPT_TIMEOUT && !is_long_script_thread() {
-                return Next::RunLong;
+            if let Some(deferral) = deferral_of(&error) {
+                return Next::Rerun(deferral);
             }
             reply.error(&error);
             Next::Continue
@@ -278,12 +284,10 @@ impl Session {
             }
             Ok(reply.take_refusal()?)
         });
-        if matches!(&result, Err(error) if *error == ErrorReply::SCRIPT_TIMEOUT)
-            && !is_long_script_thread()
-        {
-            // Restore the queue, so that `EXEC` can be retried on a thread that may run longer.
+        if let Some(deferral) = result.as_ref().err().and_then(deferral_of) {
+            // Restore the queue, so that `EXEC` can be retried.
             (self.queue, self.watched) = (Some(queue), watched);
-            return Err(ErrorReply::SCRIPT_TIMEOUT);
+            return Err(ErrorReply::deferred(deferral));
         }
         result?;
         let client = Arc::clone(&self.client);
@@ -324,7 +328,7 @@ impl Session {
                     | Next::Save
                     | Next::Block(_)
                     | Next::Throttle(_)
-                    | Next::RunLong,
+                    | Next::Rerun(_),
                 ) => {
                     reply.error(&ErrorReply::NOT_IN_MULTI);
                 }

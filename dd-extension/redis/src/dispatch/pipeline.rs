@@ -4,7 +4,7 @@ use tokio::time::Instant;
 
 use crate::command::{Command, Run};
 use crate::dispatch::FLUSH_SIZE;
-use crate::dispatch::run::run_on;
+use crate::dispatch::run::{deferral_of, run_on};
 use crate::dispatch::table::COMMANDS;
 use crate::keyspace::{Keys, Writer};
 use crate::protocol::arguments::{Arguments, is};
@@ -155,9 +155,8 @@ impl Pipeline<'_> {
             let start = self.reply.bytes().len();
             if let Err(error) = run(command, &argv[command.name_len()..], self.reply) {
                 self.reply.truncate(start);
-                if error == ErrorReply::SCRIPT_TIMEOUT {
-                    // Leave the command in the buffer, to be retried on a thread that may run
-                    // longer.
+                if deferral_of(&error).is_some() {
+                    // Leave the command in the buffer, to be retried outside the batch.
                     break;
                 }
                 self.reply.error(&error);

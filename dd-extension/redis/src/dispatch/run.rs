@@ -10,16 +10,25 @@ use crate::dispatch::large_values::has_large_values;
 use crate::dispatch::table::COMMANDS;
 use crate::keyspace::Keys;
 use crate::keyspace::names::{MAX_KEY_NAME, check_name, parse_database};
-use crate::memory::size_of_all;
+use crate::memory::{NoRoom, size_of_all};
 use crate::protocol::arguments::{Arguments, to_integer};
+use crate::protocol::deferral::Deferral;
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::pubsub::notifications::with_notifications;
-use crate::scripts::{ScriptName, is_long_script_thread};
+use crate::scripts::{ScriptName, is_last_attempt, is_long_script_thread};
 use crate::state::shared::Shared;
 
 const NOT_IN_SCRIPT: ErrorReply =
     ErrorReply::from_static("ERR This Redis command is not allowed from script");
+
+/// Returns how to rerun a command that failed with `error`, or `None` if the client gets the error.
+pub(super) fn deferral_of(error: &ErrorReply) -> Option<Deferral> {
+    if *error == ErrorReply::SCRIPT_TIMEOUT && !is_long_script_thread() {
+        return Some(Deferral::OwnThread);
+    }
+    error.deferral.clone()
+}
 
 /// Runs `command` without blocking. Session commands and `EXEC` are rejected.
 ///
@@ -68,7 +77,7 @@ fn run_handler(
                 && !is_long_script_thread()
                 && has_large_values(command, w.read(), args)
             {
-                return Err(ErrorReply::NEEDS_OWN_THREAD);
+                return Err(ErrorReply::deferred(Deferral::OwnThread));
             }
             let keys = || command.keys_in_args(args);
             with_notifications(w, command.name, args, keys, |w| run(w, args, reply))
@@ -140,6 +149,14 @@ fn eval(
     let result = shared.scripts.run(&script, names, &mut call, reply);
     // A `SELECT` in the script does not affect its caller.
     calls.keys.select(database);
+    // Cached indexes lower the script's memory limit, so try again without them.
+    if matches!(&result, Err(error) if *error == ErrorReply::from(NoRoom))
+        && abort.is_none()
+        && !is_last_attempt()
+        && shared.store.by_bytes().reclaim_caches()
+    {
+        return Err(ErrorReply::deferred(Deferral::OwnThread));
+    }
     abort.map_or(result, Err)
 }
 

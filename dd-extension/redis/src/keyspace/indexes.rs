@@ -2,6 +2,9 @@
 //!
 //! An index remembers the version of the value that it reflects. Each use first applies the
 //! difference to the current version, so local writes, remote writes and rollbacks need no hooks.
+//!
+//! That version stays alive after the value is deleted or replaced, so it counts towards the size
+//! of the cache.
 
 use std::any::{Any, TypeId};
 use std::collections::BTreeMap;
@@ -10,10 +13,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crdt_core::kernel::{ChildrenRef, Node, NodeRef};
+use dd_store::by_bytes::Reclaimable;
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
 use crate::memory::{Memory, SMALL};
+use crate::protocol::deferral::Preparation;
 use crate::protocol::error_reply::ErrorReply;
 
 /// Maximum size of all cached indexes in bytes, on a node without a memory limit.
@@ -32,6 +37,8 @@ const CACHE_THRESHOLD: usize = 64;
 pub(crate) const INLINE_ELEMENTS: usize = 16_384;
 /// How many times more it costs to apply one change than to index one element of a new value.
 const CHANGE_COST: usize = 4;
+/// Number of changes that can be applied to an index in a few milliseconds.
+pub(crate) const INLINE_CHANGES: usize = INLINE_ELEMENTS / CHANGE_COST;
 /// How long a caller with limited work waits for another thread that is updating the same index.
 const INLINE_WAIT: Duration = Duration::from_millis(1);
 
@@ -76,10 +83,31 @@ impl Indexes {
         node: Option<NodeRef<'_>>,
         max_work: Option<usize>,
     ) -> Result<Option<I>, ErrorReply> {
-        // Values whose keys collide share a slot, which only makes their differences larger.
-        let mut hasher = DefaultHasher::new();
-        (TypeId::of::<I>(), name).hash(&mut hasher);
-        let key = hasher.finish();
+        self.get_at(memory, key_of::<I>(name), node, max_work)
+    }
+
+    /// Returns the work that caches the index of a snapshot of `node`, however long it takes.
+    pub(crate) fn preparation<I: Index>(
+        self: &Arc<Self>,
+        memory: &Memory,
+        name: impl Hash,
+        node: Option<NodeRef<'_>>,
+    ) -> Preparation {
+        let (indexes, memory) = (Arc::clone(self), memory.clone());
+        let (key, node) = (key_of::<I>(name), node.map(NodeRef::to_node));
+        Preparation::new(move || {
+            let node = node.as_ref().map(Node::as_ref);
+            indexes.get_at::<I>(&memory, key, node, None).is_ok()
+        })
+    }
+
+    fn get_at<I: Index>(
+        &self,
+        memory: &Memory,
+        key: u64,
+        node: Option<NodeRef<'_>>,
+        max_work: Option<usize>,
+    ) -> Result<Option<I>, ErrorReply> {
         let elements = node.map_or(ChildrenRef::none(), NodeRef::children);
         let Some(node) = node.filter(|_| elements.len() > CACHE_THRESHOLD) else {
             let _unused = self.0.lock().remove(key);
@@ -95,16 +123,22 @@ impl Indexes {
         };
         let is_current = versioned.update(memory, node, max_work.unwrap_or(usize::MAX));
         let index = versioned.index.clone();
-        let bytes = SLOT_BYTES + index.heap_bytes();
-        let evicted = self.0.lock().resize(key, bytes, max_bytes(memory));
+        let (bytes, max_bytes) = (versioned.bytes(), max_bytes(memory));
+        let evicted = self.0.lock().resize(key, bytes, max_bytes);
         // Free the evicted indexes without holding a lock.
         drop((versioned, evicted));
         Ok(is_current?.then_some(index))
     }
 
-    /// Returns the estimated size of the cached indexes, in bytes.
+    /// Returns the estimated size of the cached indexes and their snapshots, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.0.lock().bytes
+    }
+
+    /// Evicts indexes to make room for the data that was added since the cache was last used.
+    pub(crate) fn trim(&self, memory: &Memory) {
+        let max_bytes = max_bytes(memory);
+        let _evicted = self.0.lock().trim(max_bytes);
     }
 
     /// Evicts the indexes that have not been used since the previous sweep.
@@ -115,6 +149,21 @@ impl Indexes {
         let evicted = cache.evict_while(|_, used| used <= swept);
         drop((cache, evicted));
     }
+}
+
+impl Reclaimable for Indexes {
+    fn reclaim(&self) -> bool {
+        let evicted = self.0.lock().evict_while(|_, _| true);
+        !evicted.is_empty()
+    }
+}
+
+/// Returns the cache key of the index `name`. Values whose keys collide share a slot, which only
+/// makes their differences larger.
+fn key_of<I: Index>(name: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    (TypeId::of::<I>(), name).hash(&mut hasher);
+    hasher.finish()
 }
 
 /// Returns the size up to which indexes are cached.
@@ -153,6 +202,13 @@ struct Versioned<I> {
 }
 
 impl<I: Index> Versioned<I> {
+    /// Estimates the most memory that this keeps alive. The store may stop sharing any part of the
+    /// snapshot without notice, so all of it counts.
+    fn bytes(&self) -> usize {
+        let snapshot = self.of.as_ref().map_or(0, |of| of.as_ref().heap_bytes());
+        SLOT_BYTES + self.index.heap_bytes() + snapshot
+    }
+
     /// Brings the index up to date with `node`. Returns `false`, and changes nothing, if that would
     /// exceed `max_work`. After an error, the index is empty and the next call rebuilds it.
     fn update(
@@ -228,13 +284,18 @@ impl Cache {
         Arc::clone(&slot.index).downcast().unwrap_or_default()
     }
 
-    /// Records the size of the index at `key`, and evicts indexes until all fit into `max_bytes`.
-    /// The most recent one stays, because a command that repeats would rebuild it each time.
+    /// Records the size of the index at `key`, and [trims](Self::trim) the cache.
     fn resize(&mut self, key: u64, bytes: usize, max_bytes: usize) -> Vec<Slot> {
         if let Some(slot) = self.slots.get_mut(&key) {
             self.bytes = self.bytes - slot.bytes + bytes;
             slot.bytes = bytes;
         }
+        self.trim(max_bytes)
+    }
+
+    /// Evicts indexes until all fit into `max_bytes`. The most recent one stays, because a command
+    /// that repeats would rebuild it each time.
+    fn trim(&mut self, max_bytes: usize) -> Vec<Slot> {
         self.evict_while(|cache, _| cache.bytes > max_bytes && cache.slots.len() > 1)
     }
 

@@ -19,6 +19,7 @@ pub(crate) mod watched;
 
 use std::borrow::Cow;
 use std::hash::Hash;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crdt_core::kernel::NodeRef;
@@ -33,6 +34,7 @@ use crate::keyspace::indexes::{INLINE_ELEMENTS, Index, Indexes};
 use crate::keyspace::names::{key_of, limit_key_of};
 use crate::keyspace::stored::Stored;
 use crate::memory::Memory;
+use crate::protocol::deferral::Deferral;
 use crate::protocol::error_reply::ErrorReply;
 use crate::types::bits::{Bits, RedisBits, RedisBitsEdit};
 use crate::types::stream::Horizon;
@@ -54,7 +56,7 @@ pub(crate) struct Reader<'a> {
     /// The causal context that belongs to `values`.
     pub(crate) context: &'a Context,
     pub(crate) stalled: &'a StalledOrigins,
-    pub(crate) indexes: &'a Indexes,
+    pub(crate) indexes: &'a Arc<Indexes>,
     pub(crate) memory: &'a Memory,
     /// The scan cursors of the client that is reading.
     pub(crate) cursors: &'a Cursors,
@@ -62,7 +64,7 @@ pub(crate) struct Reader<'a> {
     pub(crate) wall: u64,
     /// Counters to update on each lookup. Only set for read-only commands.
     pub(crate) lookups: Option<&'a Lookups>,
-    /// Whether the command can be rerun on its own thread if it turns out to be slow.
+    /// Whether to defer the command instead of building a large index.
     pub(crate) may_defer: bool,
 }
 
@@ -173,8 +175,11 @@ impl<'a> Reader<'a> {
         node: Option<NodeRef<'_>>,
     ) -> Result<I, ErrorReply> {
         let max_work = self.may_defer.then_some(INLINE_ELEMENTS);
-        let index = self.index_within(name, node, max_work)?;
-        index.ok_or(ErrorReply::NEEDS_OWN_THREAD)
+        self.index_within(&name, node, max_work)?.ok_or_else(|| {
+            let name = (self.database.index(), &name);
+            let preparation = self.indexes.preparation::<I>(self.memory, name, node);
+            ErrorReply::deferred(Deferral::Prepare(preparation))
+        })
     }
 
     /// Like [`index`](Self::index), but returns `None` instead of doing more than `max_work`.
@@ -228,13 +233,15 @@ pub(crate) struct Writer<'t, 'a> {
     /// The database in which names are looked up.
     pub(crate) database: Database,
     pub(crate) stalled: &'t StalledOrigins,
-    pub(crate) indexes: &'t Indexes,
+    pub(crate) indexes: &'t Arc<Indexes>,
     pub(crate) budget: &'t WriteBudget<'t>,
     pub(crate) cursors: &'t Cursors,
     /// Wall-clock time in milliseconds since the Unix epoch.
     pub(crate) wall: u64,
     /// Whether this is the only node in the cluster.
     pub(crate) is_alone: bool,
+    /// Whether to defer the command instead of building a large index.
+    pub(crate) may_defer: bool,
     pub(crate) effects: &'t mut Effects,
 }
 
@@ -283,7 +290,7 @@ impl Writer<'_, '_> {
             cursors: self.cursors,
             wall: self.wall,
             lookups: None,
-            may_defer: false,
+            may_defer: self.may_defer,
         }
     }
 
@@ -296,7 +303,7 @@ impl Writer<'_, '_> {
         let (indexes, cursors) = (self.indexes, self.cursors);
         let (stalled, budget) = (self.stalled, self.budget);
         let (wall, is_alone) = (self.wall, self.is_alone);
-        let database = self.database;
+        let (database, may_defer) = (self.database, self.may_defer);
         let (before, effects) = (self.effects.savepoint(), &mut *self.effects);
         let result = self.tx.attempt(|tx| {
             part(&mut Writer {
@@ -308,6 +315,7 @@ impl Writer<'_, '_> {
                 cursors,
                 wall,
                 is_alone,
+                may_defer,
                 effects,
             })
         });

@@ -9,6 +9,7 @@ use dd_gossip::UpdateError;
 use dd_store::StoreError;
 
 use crate::memory::NoRoom;
+use crate::protocol::deferral::Deferral;
 
 /// The error reply of a failed command. A failed command has written nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,12 +17,15 @@ pub(crate) struct ErrorReply {
     text: Cow<'static, str>,
     /// Whether the error also aborts the enclosing transaction.
     aborts_transaction: bool,
+    /// Set if the command is to run again, in which case the client does not see the error.
+    pub(crate) deferral: Option<Deferral>,
 }
 
 impl ErrorReply {
     pub(crate) fn new(text: impl Into<Cow<'static, str>>) -> Self {
         Self {
             text: text.into(),
+            deferral: None,
             aborts_transaction: false,
         }
     }
@@ -29,6 +33,7 @@ impl ErrorReply {
     pub(crate) const fn from_static(text: &'static str) -> Self {
         Self {
             text: Cow::Borrowed(text),
+            deferral: None,
             aborts_transaction: false,
         }
     }
@@ -50,9 +55,14 @@ impl ErrorReply {
     )
     .aborting_transaction();
 
-    /// A command is too slow for a runtime thread. It is rolled back and rerun like a slow script,
-    /// so clients never see this error.
-    pub(crate) const NEEDS_OWN_THREAD: Self = Self::SCRIPT_TIMEOUT;
+    /// Returns an error that rolls back the transaction, so that the command can run again.
+    pub(crate) fn deferred(deferral: Deferral) -> Self {
+        Self {
+            text: Cow::Borrowed("ERR the command was deferred"),
+            aborts_transaction: true,
+            deferral: Some(deferral),
+        }
+    }
 
     pub(crate) const WRONG_TYPE: Self =
         Self::from_static("WRONGTYPE Operation against a key holding the wrong kind of value");

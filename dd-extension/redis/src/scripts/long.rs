@@ -1,4 +1,7 @@
-//! Runs long scripts on a blocking thread. All other writers wait until the script finishes.
+//! Runs slow commands and scripts on a blocking thread.
+//!
+//! Only while such a thread executes Lua code does it count as a running script, which is what
+//! `SCRIPT KILL` and the `BUSY` error refer to.
 
 use std::cell::Cell;
 use std::io;
@@ -7,42 +10,75 @@ use std::sync::Arc;
 use super::Scripts;
 use super::watchdog::Limits;
 
+/// Describes a command that runs on its own thread.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LongRun {
+    /// Whether the command holds the exclusive permit, so that all other writers wait for it.
+    pub(crate) is_exclusive: bool,
+    /// Whether the command is a script, or a transaction that contains one.
+    pub(crate) has_scripts: bool,
+    /// Whether the command must not be deferred again.
+    pub(crate) is_last_attempt: bool,
+}
+
 thread_local! {
-    /// The limits of the long script on this thread, if there is one.
-    static LIMITS: Cell<Option<Limits>> = const { Cell::new(None) };
+    /// The command that this thread is dedicated to, and the limits of its scripts.
+    static CURRENT: Cell<Option<(LongRun, Limits)>> = const { Cell::new(None) };
 }
 
-pub(super) fn limits() -> Option<Limits> {
-    LIMITS.get()
-}
-
-/// Returns `true` if the current thread is dedicated to a long script.
+/// Returns `true` if the current thread is dedicated to a slow command or script.
 pub(crate) fn is_long_script_thread() -> bool {
-    LIMITS.get().is_some()
+    CURRENT.get().is_some()
 }
 
-/// A guard that counts a long script as running from the moment it starts waiting for a thread. A
-/// script that is killed while waiting stops at its first step.
-struct Running {
-    scripts: Arc<Scripts>,
-    limits: Limits,
+/// Returns `true` if the command on the current thread must not be deferred again.
+pub(crate) fn is_last_attempt() -> bool {
+    CURRENT.get().is_some_and(|(run, _)| run.is_last_attempt)
 }
 
-impl Drop for Running {
-    fn drop(&mut self) {
-        LIMITS.set(None);
-        self.scripts.end_long();
+/// A guard that counts a long script as running.
+pub(super) struct Running<'a> {
+    scripts: &'a Scripts,
+    is_exclusive: bool,
+    pub(super) limits: Limits,
+}
+
+impl<'a> Running<'a> {
+    /// Registers a script that starts now. Returns `None` on a runtime thread.
+    pub(super) fn begin(scripts: &'a Scripts) -> Option<Self> {
+        let (LongRun { is_exclusive, .. }, limits) = CURRENT.get()?;
+        scripts.begin_long(is_exclusive);
+        Some(Self {
+            scripts,
+            is_exclusive,
+            limits,
+        })
     }
 }
 
-/// Kills running scripts if the awaiting future is dropped, which means that the server has
-/// stopped.
-struct KillOnDrop(Option<Arc<Scripts>>);
-
-impl Drop for KillOnDrop {
+impl Drop for Running<'_> {
     fn drop(&mut self) {
-        if let Some(scripts) = &self.0 {
-            scripts.kill();
+        self.scripts.end_long(self.is_exclusive);
+    }
+}
+
+/// A guard that ends the thread's dedication to a command, even after a panic.
+struct Dedicated;
+
+impl Drop for Dedicated {
+    fn drop(&mut self) {
+        CURRENT.set(None);
+    }
+}
+
+/// Kills all submitted scripts if the awaiting future is dropped, which means that the server has
+/// stopped. A script that has not started yet stops at its first step.
+struct KillOnDrop<'a>(Option<&'a Scripts>);
+
+impl Drop for KillOnDrop<'_> {
+    fn drop(&mut self) {
+        if let Some(scripts) = self.0 {
+            scripts.kill_submitted();
         }
     }
 }
@@ -50,18 +86,16 @@ impl Drop for KillOnDrop {
 /// Calls `run` on a blocking thread, where scripts get the full time limit.
 pub(crate) async fn run_long<R: Send + 'static>(
     scripts: &Arc<Scripts>,
+    long_run: LongRun,
     run: impl FnOnce() -> R + Send + 'static,
 ) -> io::Result<R> {
-    let running = Running {
-        scripts: Arc::clone(scripts),
-        limits: scripts.begin_long(),
-    };
-    let mut guard = KillOnDrop(Some(Arc::clone(scripts)));
+    // Read the kill count before any script becomes visible to `kill`, so that no kill is missed.
+    let limits = scripts.limits(scripts.time);
+    let mut guard = KillOnDrop(long_run.has_scripts.then_some(&**scripts));
     let result = tokio::task::spawn_blocking(move || {
-        LIMITS.set(Some(running.limits));
-        let result = run();
-        drop(running);
-        result
+        CURRENT.set(Some((long_run, limits)));
+        let _dedicated = Dedicated;
+        run()
     });
     let result = result.await;
     guard.0 = None;

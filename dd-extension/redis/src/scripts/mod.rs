@@ -37,7 +37,7 @@ use crate::protocol::reply::Reply;
 pub use self::allowance::MAX_SCRIPT_MEMORY;
 pub(super) use self::cache::Script;
 pub use self::cache::{MAX_SCRIPT, MAX_SCRIPTS, MAX_SCRIPTS_BYTES};
-pub(super) use self::long::{is_long_script_thread, run_long};
+pub(super) use self::long::{LongRun, is_last_attempt, is_long_script_thread, run_long};
 
 /// Default time limit for a script. A script that exceeds it is aborted and rolled back.
 pub const MAX_SCRIPT_TIME: Duration = Duration::from_secs(5);
@@ -55,6 +55,8 @@ pub(super) struct Scripts {
     kills: Arc<AtomicU64>,
     /// Number of long scripts in progress.
     running: AtomicUsize,
+    /// Number of those scripts that keep other clients from writing.
+    exclusive: AtomicUsize,
     time: Duration,
     memory: Memory,
 }
@@ -65,6 +67,7 @@ impl Scripts {
             cache: Cache::within(memory.data_and_limit().map(|(_, limit)| limit)),
             kills: Arc::default(),
             running: AtomicUsize::new(0),
+            exclusive: AtomicUsize::new(0),
             time,
             memory,
         }
@@ -81,26 +84,36 @@ impl Scripts {
         Limits { time, kills }
     }
 
-    /// Registers a long script and returns its limits.
-    fn begin_long(&self) -> Limits {
-        let limits = self.limits(self.time);
-        // Read the kill count before the script becomes visible to `kill`, so that no kill is
-        // missed.
+    /// Registers a long script. `is_exclusive` is set if all other writers wait for it.
+    fn begin_long(&self, is_exclusive: bool) {
         self.running.fetch_add(1, Ordering::Release);
-        limits
+        self.exclusive
+            .fetch_add(usize::from(is_exclusive), Ordering::Release);
     }
 
-    fn end_long(&self) {
+    fn end_long(&self, is_exclusive: bool) {
+        self.exclusive
+            .fetch_sub(usize::from(is_exclusive), Ordering::Relaxed);
         self.running.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    /// Returns `true` if writers are waiting for a script, as opposed to any other slow command.
+    pub(super) fn blocks_writers(&self) -> bool {
+        self.exclusive.load(Ordering::Acquire) > 0
     }
 
     /// Aborts all long scripts. Returns `true` if there were any.
     pub(super) fn kill(&self) -> bool {
         let is_any = self.running.load(Ordering::Acquire) > 0;
         if is_any {
-            self.kills.fetch_add(1, Ordering::Relaxed);
+            self.kill_submitted();
         }
         is_any
+    }
+
+    /// Aborts the scripts that are running or waiting for a thread.
+    fn kill_submitted(&self) {
+        self.kills.fetch_add(1, Ordering::Relaxed);
     }
 }
 
@@ -155,7 +168,11 @@ impl Scripts {
         call: &mut Call<'_>,
         reply: &mut Reply,
     ) -> Result<(), ErrorReply> {
-        let limits = long::limits().unwrap_or_else(|| self.limits(INLINE_TIME_LIMIT));
+        let running = long::Running::begin(self);
+        let limits = match &running {
+            Some(running) => running.limits,
+            None => self.limits(INLINE_TIME_LIMIT),
+        };
         let mut calls = Calls::new(call, &self.memory);
         vm::with(|vm| vm.run(script, names, (limits, &self.kills), &mut calls, reply))
     }
@@ -169,11 +186,12 @@ mod tests {
     fn kill_applies_once_a_long_script_is_registered() {
         let scripts = Scripts::new(MAX_SCRIPT_TIME, Memory::default());
         assert!(!scripts.kill());
-        let limits = scripts.begin_long();
+        let limits = scripts.limits(MAX_SCRIPT_TIME);
+        scripts.begin_long(false);
         assert_eq!(scripts.limits(INLINE_TIME_LIMIT).kills, limits.kills);
         assert!(scripts.kill());
         assert_ne!(scripts.limits(INLINE_TIME_LIMIT).kills, limits.kills);
-        scripts.end_long();
+        scripts.end_long(false);
         assert!(!scripts.kill());
     }
 }

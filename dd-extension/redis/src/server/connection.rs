@@ -19,9 +19,9 @@ use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::{MAX_REPLY, Protocol, Reply};
 use crate::protocol::requests::Requests;
 use crate::pubsub::channels::{Message, Subscriber, shard_name};
-use crate::scripts::run_long;
 use crate::server::backpressure::{must_wait, wait_for_room};
 use crate::server::counted::Counted;
+use crate::server::running::{rerun, run};
 use crate::state::session::{Queue, Session};
 use crate::state::shared::Shared;
 use dd_store::{BarrierError, MAX_DEADLINE};
@@ -104,9 +104,8 @@ async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
                 (start, last) = (0, Instant::now());
             }
             let mut next = run(&mut session, &argv, &mut reply).await;
-            if matches!(next, Next::RunLong) {
-                let argv = argv.iter().map(|arg| arg.to_vec()).collect();
-                (session, reply, next) = run_on_blocking_thread(session, reply, argv).await?;
+            if matches!(next, Next::Rerun(_)) {
+                (session, reply, next) = rerun(session, reply, &argv, next).await?;
             }
             let now = Instant::now();
             let took = now - last;
@@ -220,57 +219,6 @@ fn check_no_http(command: &[u8], shared: &Shared, client: SocketAddr) -> io::Res
     Err(io::Error::other("the client sent an HTTP request"))
 }
 
-/// Runs a command while holding a write permit, which keeps long scripts from starting.
-///
-/// If a long script is already running and the command needs the replica lock, this waits
-/// asynchronously for the script instead of blocking a runtime thread on the lock.
-async fn run(session: &mut Session, argv: &[&[u8]], reply: &mut Reply) -> Next {
-    let shared = Arc::clone(&session.shared);
-    let store = shared.store.by_bytes();
-    let permit = match store.try_write_permit() {
-        Ok(permit) => Some(permit),
-        Err(_) if !session.takes_lock(argv) => None,
-        Err(_) => match timeout(shared.scripts.busy_timeout(), store.write_permit()).await {
-            Ok(permit) => Some(permit),
-            Err(_) => {
-                session.command = "";
-                reply.error(&ErrorReply::BUSY);
-                return Next::Continue;
-            }
-        },
-    };
-    let next = session.run(argv, reply);
-    // Without a permit the command cannot have written. The script that holds the lock will serve
-    // the blocked clients when it finishes.
-    if permit.is_some() {
-        shared.serve_blocked();
-    }
-    next
-}
-
-/// Reruns a command that is too slow for a runtime thread, from the start and on its own thread. If
-/// the command may write, all other writers wait for it.
-async fn run_on_blocking_thread(
-    mut session: Session,
-    mut reply: Reply,
-    argv: Vec<Vec<u8>>,
-) -> io::Result<(Session, Reply, Next)> {
-    let shared = Arc::clone(&session.shared);
-    let permit = match session.writes(&slices(&argv)) {
-        true => Some(shared.store.by_bytes().exclusive_permit().await),
-        false => None,
-    };
-    run_long(&shared.scripts, move || {
-        let next = session.run(&slices(&argv), &mut reply);
-        if permit.is_some() {
-            session.shared.serve_blocked();
-        }
-        drop(permit);
-        (session, reply, next)
-    })
-    .await
-}
-
 /// Performs the asynchronous part of a command, and writes its reply.
 async fn finish(
     next: Next,
@@ -280,7 +228,7 @@ async fn finish(
     reply: &mut Reply,
 ) -> io::Result<()> {
     match next {
-        Next::Continue | Next::Quit | Next::RunLong => {}
+        Next::Continue | Next::Quit | Next::Rerun(_) => {}
         Next::Wait { nodes, millis } => reply.count(confirmed(session, nodes, millis).await),
         Next::WaitForDisks {
             is_persisted,
@@ -343,10 +291,6 @@ async fn finish(
         },
     }
     Ok(())
-}
-
-fn slices(argv: &[Vec<u8>]) -> Vec<&[u8]> {
-    argv.iter().map(Vec::as_slice).collect()
 }
 
 /// Sends all buffered replies.

@@ -6,6 +6,7 @@ mod connection;
 mod counted;
 mod exposure;
 pub(crate) mod in_memory;
+mod running;
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,6 +1,8 @@
 //! Serves clients that are blocked in `BLPOP`, `XREAD` and similar commands when new elements
 //! arrive.
 
+use std::convert::Infallible;
+use std::io;
 use std::sync::Arc;
 
 use crdt_core::Seqs;
@@ -9,9 +11,12 @@ use dd_gossip::Database;
 use crate::commands::pops::{BlockingOp, BlockingRequest, NON_BLOCKING, Source};
 use crate::commands::reading::StreamRead;
 use crate::keyspace::cursors::Cursors;
+use crate::keyspace::effects::Names;
 use crate::keyspace::names::key_of;
+use crate::protocol::deferral::Deferral;
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
+use crate::scripts::{LongRun, run_long};
 use crate::state::session::Session;
 use crate::state::shared::Shared;
 use crate::state::wait_queue::{Client, WaitHandle};
@@ -35,8 +40,49 @@ impl Shared {
             never = self.watch_for_outages() => match never {},
             never = self.stalled.watch(&self.store) => match never {},
             never = self.shed_clients() => match never {},
+            never = self.serve_deferred_keys() => match never {},
             () = self.serve_until_stopped() => {}
         }
+    }
+
+    /// Serves the blocked clients that need a large index, one key at a time.
+    async fn serve_deferred_keys(self: &Arc<Self>) -> Infallible {
+        loop {
+            let (key, deferral) = self.deferred_keys.next().await;
+            if let Err(error) = self.serve_deferred(key, deferral).await {
+                log!(warn, %error, "failed to serve the Redis clients that are blocked on a key");
+            }
+        }
+    }
+
+    /// Builds the index of the store key `key` without the replica lock, and serves its clients.
+    async fn serve_deferred(self: &Arc<Self>, key: Vec<u8>, deferral: Deferral) -> io::Result<()> {
+        // If the index cannot be built, serving the clients gives them the error.
+        if let Deferral::Prepare(preparation) = deferral {
+            preparation.run().await?;
+        }
+        // The index may be outdated or evicted by now. On its own thread, serving still finishes.
+        let permit = self.store.by_bytes().exclusive_permit().await;
+        let shared = Arc::clone(self);
+        let long_run = LongRun {
+            is_exclusive: true,
+            has_scripts: false,
+            is_last_attempt: true,
+        };
+        run_long(&self.scripts, long_run, move || {
+            // Writes during the build have queued the key again.
+            shared.deferred_keys.remove(&key);
+            let mut ready = Names::default();
+            ready.insert(&key);
+            shared.check_stall();
+            shared.wait_queue.mark_ready(&ready);
+            shared.wait_queue.serve(|client, name| {
+                let may_defer = *key_of(client.database, name) != *key;
+                shared.serve_or_defer(client, name, may_defer)
+            });
+            drop(permit);
+        })
+        .await
     }
 
     async fn serve_until_stopped(&self) {
@@ -67,6 +113,11 @@ impl Shared {
     /// Tries to complete the blocked request of `client` from the key `name`. Returns `None` if the
     /// client has to keep waiting.
     fn try_serve(&self, client: &Client, name: &[u8]) -> Option<Reply> {
+        self.serve_or_defer(client, name, true)
+    }
+
+    /// Like [`try_serve`](Self::try_serve), but builds a large index unless `may_defer` is set.
+    fn serve_or_defer(&self, client: &Client, name: &[u8], may_defer: bool) -> Option<Reply> {
         let (database, request) = (client.database, &client.request);
         let mut reply = Reply::within(&self.memory, client.protocol);
         if request.source() == Source::Stream {
@@ -88,6 +139,7 @@ impl Shared {
                 self.read_streams(database, &cursors, reading, &request.names, &mut reply)
             }
             op => self.write(database, &cursors, request.is_atomic(), |w| {
+                w.may_defer = may_defer;
                 let exists = op.finds(w.read(), name) == Ok(true);
                 let is_served = exists && op.run(w, name, &mut reply)?;
                 reply.take_refusal()?;
@@ -97,6 +149,13 @@ impl Shared {
         match taken {
             Ok(true) => Some(reply),
             Ok(false) => None,
+            Err(error) if may_defer && error.deferral.is_some() => {
+                let key = key_of(database, name);
+                if !self.deferred_keys.add(&key, error.deferral?) {
+                    self.wait_queue.retry_later(&key);
+                }
+                None
+            }
             // Keep waiting: the value of the wrong type may still be replaced by a stream.
             Err(error) if error == ErrorReply::WRONG_TYPE && request.source() == Source::Stream => {
                 None

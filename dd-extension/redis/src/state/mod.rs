@@ -6,6 +6,7 @@
 mod blocked_clients;
 pub(crate) mod buffer_limit;
 pub(crate) mod clients;
+mod deferred_keys;
 mod heartbeat;
 pub(crate) mod log_throttle;
 pub(crate) mod session;

@@ -14,10 +14,11 @@ use crate::keyspace::budget::WriteBudget;
 use crate::keyspace::cursors::{Cursors, Scans};
 use crate::keyspace::effects::Effects;
 use crate::keyspace::gaps::StalledOrigins;
-use crate::keyspace::indexes::Indexes;
+use crate::keyspace::indexes::{INLINE_CHANGES, Indexes};
 use crate::keyspace::recent_positions::RecentPositions;
 use crate::keyspace::{Reader, Writer};
 use crate::memory::Memory;
+use crate::protocol::deferral::Deferral;
 use crate::protocol::error_reply::ErrorReply;
 use crate::pubsub::channels::Channels;
 use crate::pubsub::notifications::{self, EventKinds, Events, Notifier};
@@ -27,6 +28,7 @@ use crate::pubsub::subscriber_counts;
 use crate::scripts::{Scripts, is_long_script_thread};
 use crate::state::buffer_limit::BufferLimit;
 use crate::state::clients::Clients;
+use crate::state::deferred_keys::DeferredKeys;
 use crate::state::heartbeat::Heartbeat;
 use crate::state::log_throttle::LogThrottle;
 use crate::state::slow_log::SlowLog;
@@ -38,6 +40,8 @@ use dd_store::{Store, StoreError, host};
 pub(crate) struct Shared {
     pub(crate) store: Store,
     pub(crate) memory: Memory,
+    /// Whether the node has a data directory.
+    pub(crate) has_disk: bool,
     pub(crate) message_quota: MessageQuota,
     pub(crate) passwords: Secrets,
     pub(crate) idle: Option<Duration>,
@@ -45,7 +49,7 @@ pub(crate) struct Shared {
     has_logged_lock_hint: AtomicBool,
     pub(crate) scripts: Arc<Scripts>,
     pub(crate) started: Instant,
-    pub(crate) indexes: Indexes,
+    pub(crate) indexes: Arc<Indexes>,
     pub(crate) scans: Scans,
     pub(crate) channels: Arc<Channels>,
     events: Arc<Events>,
@@ -53,6 +57,7 @@ pub(crate) struct Shared {
     /// Rate-limits the log warning about clients that send HTTP requests.
     pub(crate) http_warnings: LogThrottle,
     pub(crate) wait_queue: Arc<WaitQueue>,
+    pub(crate) deferred_keys: DeferredKeys,
     pub(crate) clients: Clients,
     pub(crate) max_clients: usize,
     pub(crate) slow_log: SlowLog,
@@ -98,21 +103,25 @@ impl Shared {
             .by_bytes()
             .contribute(Contribution::RedisClients, &client_count);
         let memory = Memory::of(&store);
+        let indexes = Arc::new(Indexes::default());
+        store.by_bytes().register_cache(&indexes);
         Self {
             client_count,
+            has_disk: matches!(store.by_bytes().disk(), Ok(Some(_))),
             message_quota: MessageQuota::default(),
             passwords: Secrets::new(config.passwords.clone()),
             idle: config.idle,
             has_logged_lock_hint: AtomicBool::new(false),
             scripts: Arc::new(Scripts::new(config.script_time, memory.clone())),
             started: Instant::now(),
-            indexes: Indexes::default(),
+            indexes,
             scans: Scans::default(),
             channels: Arc::new(Channels::new(memory.clone())),
             events: Arc::default(),
             buffered: BufferLimit::default(),
             http_warnings: LogThrottle::default(),
             wait_queue: Arc::new(WaitQueue::new(&store)),
+            deferred_keys: DeferredKeys::default(),
             clients: Clients::default(),
             store,
             memory,
@@ -183,7 +192,7 @@ impl Shared {
             effects.has_blocked_clients = self.wait_queue.len() > 0;
             effects.has_notifier = self.events.is_on();
             let budget = WriteBudget::new(&self.memory, writing.transaction);
-            write(&mut Writer {
+            let mut writer = Writer {
                 budget: &budget,
                 tx: writing.transaction,
                 database,
@@ -192,7 +201,16 @@ impl Shared {
                 cursors,
                 wall: writing.wall,
                 is_alone: writing.is_alone,
+                may_defer: !options.long,
                 effects: &mut effects,
+            };
+            write(&mut writer).map_err(|error| {
+                // An index of a value that this transaction has filled would be outdated as soon
+                // as the transaction fills it again, so preparing one is of no use.
+                match error.deferral.is_some() && writer.tx.events() > INLINE_CHANGES as u64 {
+                    true => ErrorReply::deferred(Deferral::OwnThread),
+                    false => error,
+                }
             })
         };
         let deliver_effects = |result: &Result<R, ErrorReply>| {

@@ -20,7 +20,7 @@ const SHED_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_SPARED_BYTES: usize = 128 * 1024;
 
 impl Shared {
-    /// Evicts clients whenever memory is critical.
+    /// Keeps the cached indexes within their limit, and evicts clients whenever memory is critical.
     pub(crate) async fn shed_clients(&self) -> Infallible {
         let store = self.store.by_bytes();
         if store.data_limit().is_none() {
@@ -29,6 +29,7 @@ impl Shared {
         let warnings = LogThrottle::default();
         loop {
             sleep(SHED_INTERVAL).await;
+            self.indexes.trim(&self.memory);
             if store.is_memory_critical() {
                 self.evict_largest(&warnings);
             }

@@ -38,7 +38,7 @@ pub(crate) struct WaitQueue {
     /// Store keys that may have data for a blocked client. No other lock is taken while this one is held.
     ready: Mutex<Names>,
     /// Streams to check again shortly, because their readers may be waiting for a gap in the causal
-    /// context to close.
+    /// context to close. Also sorted sets that found the queue of deferred keys full.
     retry: Mutex<Names>,
     has_retry: Notify,
     /// A subscription to changes of the keys that clients are blocked on.
@@ -100,13 +100,13 @@ impl WaitQueue {
         }
     }
 
-    /// Schedules another check of the stream at the store key `key`, even if it does not change.
+    /// Schedules another check of the store key `key`, even if it does not change.
     pub(crate) fn retry_later(&self, key: &[u8]) {
         self.retry.lock().insert(key);
         self.has_retry.notify_one();
     }
 
-    /// Waits until a scheduled check is due, and marks its streams as ready.
+    /// Waits until a scheduled check is due, and marks its keys as ready.
     pub(crate) async fn retry_due(&self) {
         /// Delay between two checks, which bounds the latency after a gap has closed.
         const RETRY_INTERVAL: std::time::Duration = std::time::Duration::from_millis(50);

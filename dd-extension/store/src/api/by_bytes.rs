@@ -45,6 +45,7 @@ pub use crate::listen::{Listeners, RESERVED_FILES, is_reserved, listen};
 pub use crate::secrets::{AcceptedSecret, Secrets};
 pub use crate::state::diagnostics::{Contribution, Number};
 use crate::state::disk::DiskStatus;
+pub use crate::state::memory::resident::Reclaimable;
 use crate::state::memory::resident::resident;
 use crate::state::subscribers::DirtyKeys;
 pub use crate::wall_clock::wall;
@@ -199,6 +200,19 @@ impl ByteStore {
     /// there is no ceiling.
     pub fn reservable(&self) -> u64 {
         self.0.inner.memory.reservable(self.0.inner.now())
+    }
+
+    /// Makes the store clear `cache` before it refuses a reservation or sheds load. The store keeps
+    /// a weak reference. Does nothing if there is no [ceiling](crate::MaxMemory).
+    pub fn register_cache(&self, cache: &Arc<impl Reclaimable + 'static>) {
+        let cache: Weak<dyn Reclaimable> = Arc::downgrade(cache) as _;
+        self.0.inner.memory.register_cache(cache);
+    }
+
+    /// Clears the [registered](Self::register_cache) caches, and returns whether any had contents.
+    /// Call it before refusing work for which [`reservable`](Self::reservable) was too low.
+    pub fn reclaim_caches(&self) -> bool {
+        self.0.inner.memory.reclaim_caches(self.0.inner.now())
     }
 
     /// Returns the memory limit in bytes if it applies to the stored data, which it does unless it

@@ -9,6 +9,7 @@ mod pressure;
 pub(crate) mod resident;
 
 use std::collections::BTreeMap;
+use std::sync::Weak;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
@@ -18,7 +19,7 @@ use parking_lot::Mutex;
 use crate::error::StoreError;
 use crate::state::memory::limit::MaxMemory;
 use crate::state::memory::pressure::Pressure;
-use crate::state::memory::resident::{Ceiling, MEASURE_INTERVAL};
+use crate::state::memory::resident::{Ceiling, MEASURE_INTERVAL, Reclaimable};
 use crate::state::{Inner, nanos};
 
 /// Interval at which the driver rechecks when out of memory. Freeing memory does not always wake
@@ -198,6 +199,19 @@ impl Memory {
         ceiling
             .as_mut()
             .map_or(u64::MAX, |ceiling| ceiling.reservable(now))
+    }
+
+    /// Registers a cache to clear when the process is close to its ceiling, if it has one.
+    pub(crate) fn register_cache(&self, cache: Weak<dyn Reclaimable>) {
+        if let Some(ceiling) = &mut self.state.lock().ceiling {
+            ceiling.register_cache(cache);
+        }
+    }
+
+    /// Clears the registered caches, and returns whether any had contents.
+    pub(crate) fn reclaim_caches(&self, now: Time) -> bool {
+        let ceiling = &mut self.state.lock().ceiling;
+        ceiling.as_mut().is_some_and(|ceiling| ceiling.release(now))
     }
 
     /// Returns the members that are out of memory, and when each ran out.

@@ -2,6 +2,7 @@
 //!
 //! Nothing here is replicated: a node that is short of process memory only affects its own clients.
 
+use std::sync::Weak;
 use std::time::Duration;
 
 use dd_gossip::Time;
@@ -15,12 +16,23 @@ const RESERVABLE_PERCENT: u64 = 80;
 /// Share of the ceiling from which the node sheds load.
 const CRITICAL_PERCENT: u64 = 90;
 
+/// A cache that the store clears before it refuses anything for its [ceiling](crate::MaxMemory).
+/// See [`ByteStore::register_cache`](crate::by_bytes::ByteStore::register_cache).
+pub trait Reclaimable: Send + Sync {
+    /// Frees the contents of the cache, and returns whether there were any.
+    ///
+    /// The store may hold its locks during this call, so it must not use the store, or wait for
+    /// code that does.
+    fn reclaim(&self) -> bool;
+}
+
 /// Compares the anonymous resident memory of the process with the ceiling.
 #[derive(Debug)]
 pub(super) struct Ceiling {
     bytes: u64,
     /// Makes the allocator return freed memory.
     release: Option<fn()>,
+    caches: Vec<Weak<dyn Reclaimable>>,
     /// The last reading, and when it expires.
     resident: u64,
     measure_at: Time,
@@ -33,10 +45,16 @@ impl Ceiling {
         Self {
             bytes,
             release,
+            caches: Vec::new(),
             resident: 0,
             measure_at: Time::ZERO,
             reserved: 0,
         }
+    }
+
+    pub(super) fn register_cache(&mut self, cache: Weak<dyn Reclaimable>) {
+        self.caches.retain(|cache| cache.strong_count() > 0);
+        self.caches.push(cache);
     }
 
     /// Returns true if the process is so close to the ceiling that it must shed load.
@@ -79,12 +97,20 @@ impl Ceiling {
         expected.saturating_add(bytes) <= self.percent(RESERVABLE_PERCENT)
     }
 
-    /// Returns freed memory to the operating system, if the allocator can, and measures again.
-    fn release(&mut self, now: Time) {
+    /// Clears the caches, returns freed memory to the operating system if the allocator can, and
+    /// measures again. Returns whether any cache had contents.
+    pub(super) fn release(&mut self, now: Time) -> bool {
+        let mut has_reclaimed = false;
+        for cache in self.caches.iter().filter_map(Weak::upgrade) {
+            has_reclaimed |= cache.reclaim();
+        }
         if let Some(release) = self.release {
             release();
+        }
+        if has_reclaimed || self.release.is_some() {
             self.measure(now);
         }
+        has_reclaimed
     }
 
     fn measure(&mut self, now: Time) {

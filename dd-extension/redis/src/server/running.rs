@@ -1,0 +1,131 @@
+//! Runs one command with the right permit, and on the right thread.
+//!
+//! A command starts on a runtime thread, and is rolled back if it turns out to be slow. A write
+//! that only lacks an index has it built without the replica lock, and then starts again. Any other
+//! slow command moves to its own thread, where it keeps other writers waiting if it may write.
+
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dd_store::by_bytes::WritePermit;
+use tokio::time::timeout;
+
+use crate::command::Next;
+use crate::protocol::deferral::Deferral;
+use crate::protocol::error_reply::ErrorReply;
+use crate::protocol::reply::Reply;
+use crate::scripts::{LongRun, run_long};
+use crate::state::session::Session;
+use crate::state::shared::Shared;
+
+/// Maximum number of indexes that are built for one write before it moves to its own thread. Its
+/// indexes may evict each other, or its values may change faster than they are indexed.
+const MAX_PREPARATIONS: usize = 8;
+/// Minimum delay between two checks of whether a writer is waiting for a script.
+const MIN_BUSY_INTERVAL: Duration = Duration::from_millis(1);
+
+/// Runs a command while holding a write permit, which keeps slow writes from starting.
+///
+/// If a slow write is already running and the command needs the replica lock, this waits
+/// asynchronously instead of blocking a runtime thread on the lock.
+pub(super) async fn run(session: &mut Session, argv: &[&[u8]], reply: &mut Reply) -> Next {
+    let shared = Arc::clone(&session.shared);
+    let permit = match shared.store.by_bytes().try_write_permit() {
+        Ok(permit) => Some(permit),
+        Err(_) if !session.takes_lock(argv) => None,
+        Err(_) => match wait_for_permit(&shared).await {
+            Ok(permit) => Some(permit),
+            Err(error) => {
+                session.command = "";
+                reply.error(&error);
+                return Next::Continue;
+            }
+        },
+    };
+    let next = session.run(argv, reply);
+    // Without a permit the command cannot have written. The slow write that holds the lock will
+    // serve the blocked clients when it finishes.
+    if permit.is_some() {
+        shared.serve_blocked();
+    }
+    next
+}
+
+/// Waits for a write permit. Fails with `BUSY` if a script holds the lock for too long. Other slow
+/// commands cannot be killed and always finish, so there is no timeout for them.
+async fn wait_for_permit(shared: &Shared) -> Result<WritePermit, ErrorReply> {
+    let store = shared.store.by_bytes();
+    let interval = shared.scripts.busy_timeout().max(MIN_BUSY_INTERVAL);
+    // Reusing the future keeps the client's place among the waiting writers.
+    let mut permit = pin!(store.write_permit());
+    loop {
+        match timeout(interval, &mut permit).await {
+            Ok(permit) => return Ok(permit),
+            Err(_) if shared.scripts.blocks_writers() => return Err(ErrorReply::BUSY),
+            Err(_) => {}
+        }
+    }
+}
+
+/// Runs a command from the start for as long as its outcome `next` is [`Next::Rerun`].
+pub(super) async fn rerun(
+    mut session: Session,
+    mut reply: Reply,
+    argv: &[&[u8]],
+    mut next: Next,
+) -> io::Result<(Session, Reply, Next)> {
+    // A read takes no lock, so it can build its indexes on its own thread.
+    if session.writes(argv) {
+        for _ in 0..MAX_PREPARATIONS {
+            let Next::Rerun(Deferral::Prepare(preparation)) = next else {
+                break;
+            };
+            next = match preparation.run().await? {
+                true => run(&mut session, argv, &mut reply).await,
+                // The command has to meet the failure itself, to put the error into its reply.
+                false => Next::Rerun(Deferral::OwnThread),
+            };
+        }
+    }
+    for is_last_attempt in [false, true] {
+        if matches!(next, Next::Rerun(_)) {
+            // Free the snapshot of an unused preparation.
+            drop(next);
+            (session, reply, next) =
+                run_on_own_thread(session, reply, argv, is_last_attempt).await?;
+        }
+    }
+    Ok((session, reply, next))
+}
+
+/// Runs a command on a blocking thread. If it may write, all other writers wait for it.
+async fn run_on_own_thread(
+    mut session: Session,
+    mut reply: Reply,
+    argv: &[&[u8]],
+    is_last_attempt: bool,
+) -> io::Result<(Session, Reply, Next)> {
+    let shared = Arc::clone(&session.shared);
+    let long_run = LongRun {
+        is_exclusive: session.writes(argv),
+        has_scripts: session.has_scripts(argv),
+        is_last_attempt,
+    };
+    let argv: Vec<Vec<u8>> = argv.iter().map(|arg| arg.to_vec()).collect();
+    let permit = match long_run.is_exclusive {
+        true => Some(shared.store.by_bytes().exclusive_permit().await),
+        false => None,
+    };
+    run_long(&shared.scripts, long_run, move || {
+        let argv: Vec<&[u8]> = argv.iter().map(Vec::as_slice).collect();
+        let next = session.run(&argv, &mut reply);
+        if permit.is_some() {
+            session.shared.serve_blocked();
+        }
+        drop(permit);
+        (session, reply, next)
+    })
+    .await
+}
