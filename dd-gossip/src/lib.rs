@@ -58,8 +58,8 @@ pub use node_id::{ClusterId, NameError, NodeId, Region};
 pub use node_launcher::NodeLauncher;
 pub use replica::{
     Confirm, Counts, Damage, Event, ExpiredValuesKept, PeerStatus, PushProgress, Refresh,
-    RegionStatus, Replica, Status, TombstonesAwaited, TooManyBarriers, Transaction, UpdateError,
-    check_key,
+    RegionStatus, Replica, SketchSupport, Status, TombstonesAwaited, TooManyBarriers, Transaction,
+    UpdateError, check_key,
 };
 pub use salvage::baseline::Baseline;
 pub use salvage::{Salvage, SalvageKeys};

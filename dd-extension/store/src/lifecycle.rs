@@ -274,6 +274,7 @@ impl Running {
             Some(restored) => Replica::resume(settings, restored, Time::ZERO),
             None => Replica::new(settings, Time::ZERO),
         };
+        replica.advertise_packed_sketches();
         let log = log.map(|mut log| {
             log.adopt(&replica.disk_snapshot());
             if config.durability == Durability::Acknowledged {

@@ -79,6 +79,7 @@ pub use replication::pushes::MAX_PUSH_EVENTS;
 pub use status::{PeerStatus, Status};
 pub(crate) use topology::members::Liveness;
 pub use topology::regions::RegionStatus;
+pub use topology::sketch_support::SketchSupport;
 
 /// A sans-I/O replica of the store.
 ///

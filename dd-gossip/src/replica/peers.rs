@@ -10,6 +10,7 @@ use std::ops::Deref;
 use crate::NodeId;
 use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peer::{Peer, Process};
+use crate::replica::topology::sketch_support::SketchSupport;
 use crate::time::Time;
 use crate::wire::frame::FrameError;
 
@@ -43,6 +44,10 @@ pub(crate) struct Peers {
     by_due: BTreeSet<(Time, NodeId)>,
     /// Counts joins and departures. A multi-step protocol is void if this changes while it runs.
     membership_epoch: u64,
+    /// Whether we tell peers that we read packed HyperLogLog sketches.
+    pub(crate) advertises_packed_sketches: bool,
+    /// Whether all members read packed HyperLogLog sketches.
+    pub(crate) sketch_support: SketchSupport,
 }
 
 impl Deref for Peers {
@@ -56,11 +61,13 @@ impl Deref for Peers {
 impl FromIterator<(NodeId, Peer)> for Peers {
     fn from_iter<I: IntoIterator<Item = (NodeId, Peer)>>(peers: I) -> Self {
         let all: BTreeMap<NodeId, Peer> = peers.into_iter().collect();
-        Self {
+        let mut peers = Self {
             touched: all.keys().cloned().collect(),
             all,
             ..Self::default()
-        }
+        };
+        peers.update_sketch_support();
+        peers
     }
 }
 

@@ -34,6 +34,7 @@ mod reconciliation;
 mod regions;
 mod sealing;
 mod situations;
+mod sketch_support;
 mod slices;
 mod support;
 mod surplus;

@@ -25,6 +25,7 @@ use crate::replica::Replica;
 use crate::replica::expiry::local_deadlines::ByKey;
 use crate::replica::local::update_error::{UpdateError, check_key};
 use crate::replica::local::writes::WriteError;
+use crate::replica::topology::sketch_support::SketchSupport;
 use crate::time::Time;
 
 /// A transaction in progress. See [`Replica::transaction`].
@@ -75,6 +76,7 @@ struct Bookkeeping {
     error: OnceCell<UpdateError>,
     paths: Paths,
     is_syncing: bool,
+    sketch_support: SketchSupport,
 }
 
 /// The edit most recently handed to the caller.
@@ -525,6 +527,11 @@ impl Transaction<'_> {
         self.inner.events()
     }
 
+    /// Returns whether the other members can read packed HyperLogLog sketches.
+    pub fn sketch_support(&self) -> SketchSupport {
+        self.bookkeeping.sketch_support
+    }
+
     /// Estimates the heap size of the store, including this transaction's writes, in O(1).
     #[inline]
     pub fn heap_bytes(&self) -> usize {
@@ -674,6 +681,7 @@ impl Replica {
             error: OnceCell::new(),
             paths: std::mem::take(&mut self.keys.paths),
             is_syncing: self.syncing().0,
+            sketch_support: self.peers.sketch_support,
         };
         let value = self.write(now, clock, |inner| {
             if is_atomic {

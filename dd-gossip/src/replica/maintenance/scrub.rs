@@ -248,6 +248,7 @@ impl Replica {
             .filter(|_| holds!("reset-syncs-from-reporting-peer"));
         next.scrub.resync_source = resync_source.map(|node| (node, until));
         next.accepted = self.accepted;
+        next.peers.advertises_packed_sketches = self.peers.advertises_packed_sketches;
         next.inherit_eviction(now, self);
         next.syncing.continue_from(&self.syncing);
         // The process is still running, so it keeps its owned keys.

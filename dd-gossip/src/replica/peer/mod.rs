@@ -18,6 +18,7 @@ use crate::replica::peer::comparison::ContextComparison;
 use crate::replica::peer::control_queue::ControlQueue;
 use crate::replica::peer::known::Known;
 use crate::replica::peer::push::Push;
+use crate::replica::topology::sketch_support::SketchSupport;
 use crate::sync::sender::OutgoingSync;
 use crate::time::Time;
 use crate::wire::unsettled::Unsettled;
@@ -44,6 +45,10 @@ pub(crate) const REPLIES: u64 = 16;
 pub(crate) const SUMS_SEALS: u64 = 32;
 /// All optional features that this version supports.
 pub(crate) const FEATURES: u64 = CARRIES_CUTS | COUNTS_FROM_LAST | REPLIES | SUMS_SEALS;
+/// The peer reads packed HyperLogLog sketches. This bit describes the application rather than the
+/// protocol, so it is only set [on request](crate::Replica::advertise_packed_sketches). Bits 16
+/// and up belong to [`NodeState`](crate::wire::node_state::NodeState).
+pub(crate) const PACKED_SKETCHES: u64 = 1 << 13;
 
 /// Selects which events are pushed to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,6 +89,8 @@ pub(crate) struct Peer {
     pub(crate) last_context: Context,
     /// Number of syncs from this peer that began since the last complete one, on any connection.
     pub(crate) sync_attempts: u8,
+    /// Whether the peer's latest process reads packed HyperLogLog sketches.
+    pub(crate) sketch_support: SketchSupport,
 }
 
 /// State for one run of a peer's process.
@@ -156,6 +163,7 @@ impl Peer {
             process: None,
             last_context: Context::new(),
             sync_attempts: 0,
+            sketch_support: SketchSupport::Unknown,
         }
     }
 

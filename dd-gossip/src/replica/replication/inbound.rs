@@ -14,6 +14,7 @@ use crate::replica::peers::Mark;
 use crate::replica::replication::outbound::frame_sizes;
 use crate::replica::replication::validation::unknown_local;
 use crate::replica::topology::read_replicas::Role;
+use crate::replica::topology::sketch_support::SketchSupport;
 use crate::replica::{Event, Replica};
 use crate::time::Time;
 use crate::wire::frame::{Body, Frame, FrameError, SyncKind, WantKind};
@@ -178,6 +179,8 @@ impl Replica {
         // Don't attribute a delayed frame from the peer's previous process to the current one,
         // which may have fewer events.
         let is_bound = bind == process.bind_in || !holds!("peer-state-dies-with-process");
+        let is_silent_on_sketches =
+            process.advertised == 0 && peer.sketch_support != SketchSupport::Unsupported;
         let (is_reader, is_local_reader) = (process.is_reader(), self.is_reader());
         if let Body::Features(features, state) = body {
             if is_bound {
@@ -189,6 +192,11 @@ impl Replica {
                 process.push.reported_lag = Duration::from_secs(state.lag_secs);
             }
             return Ok(());
+        }
+        // A process that reads packed sketches says so before it sends any other frame.
+        if is_bound && is_silent_on_sketches {
+            self.peers
+                .record_sketch_support(node, SketchSupport::Unsupported);
         }
         if self.role.ignores(node, &self.peers) {
             return Ok(());
@@ -300,6 +308,7 @@ impl Replica {
         let (own_nonce, hashes) = (self.config.nonce, self.keys.hashes());
         let is_caught_up = self.is_caught_up();
         let announces_clock = self.cluster_clock.offset_to_announce(self.role).is_some();
+        let advertises = announces_clock || self.peers.advertises_packed_sketches;
         let Some(peer) = self.peers.get_mut(node) else {
             return Err(FrameError::NotConnected);
         };
@@ -329,9 +338,7 @@ impl Replica {
         process
             .control
             .add_if(self.disk.acknowledges(), ControlFrame::Kept);
-        process
-            .control
-            .add_if(announces_clock, ControlFrame::Features);
+        process.control.add_if(advertises, ControlFrame::Features);
         process
             .control
             .add_if(holds!("expiry-needs-compared-clock"), ControlFrame::Clock);

@@ -126,6 +126,7 @@ impl Replica {
         self.peers.advance_membership_epoch(changed);
         self.peers
             .retain(|peer| peer.must_answer() || peer.connected);
+        self.peers.update_sketch_support();
         self.regions
             .handle_members(now, members, &self.config, self.role, &mut self.peers);
         self.give_up_waiting_for_peers();

@@ -6,3 +6,4 @@ pub(super) mod memory;
 pub(super) mod profiles;
 pub(super) mod read_replicas;
 pub(super) mod regions;
+pub(super) mod sketch_support;

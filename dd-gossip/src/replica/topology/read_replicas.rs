@@ -23,10 +23,11 @@ use crate::disk::reader::Restored;
 use crate::keyspace::fingerprint::Hashes;
 use crate::keyspace::key_space::KeySpace;
 use crate::replica::peer::control_queue::ControlFrame;
-use crate::replica::peer::{FEATURES, FED, Peer, Process, READS};
+use crate::replica::peer::{FEATURES, FED, PACKED_SKETCHES, Peer, Process, READS};
 use crate::replica::peers::{Mark, Peers};
 use crate::replica::replication::outbound::frame_sizes;
 use crate::replica::topology::regions::Regions;
+use crate::replica::topology::sketch_support::SketchSupport;
 use crate::replica::{Config, Damage, Replica};
 use crate::time::Time;
 use crate::wire::frame::{Body, FrameError, WantKind};
@@ -68,11 +69,15 @@ impl Role {
             true => peers.get(node).is_some_and(|peer| peer.member),
             false => regions.is_gateway_for(node),
         };
-        match (self.is_reader(), is_source) {
+        let features = match (self.is_reader(), is_source) {
             (false, false) => FEATURES,
             (false, true) => FEATURES | FED,
             (true, false) => FEATURES | READS,
             (true, true) => FEATURES | READS | FED,
+        };
+        match peers.advertises_packed_sketches {
+            true => features | PACKED_SKETCHES,
+            false => features,
         }
     }
 
@@ -141,6 +146,11 @@ impl Peers {
         }
         let is_fed = peer.process.as_ref().is_some_and(Process::is_fed);
         self.mark(Mark::Fed, node, is_fed);
+        let support = match features & PACKED_SKETCHES {
+            0 => SketchSupport::Unsupported,
+            _ => SketchSupport::Supported,
+        };
+        self.record_sketch_support(node, support);
     }
 }
 
