@@ -152,5 +152,6 @@ convert! {
 #[cfg(feature = "redis")]
 convert! {
     dd_redis::NoNotifications,
+    dd_redis::import::ImportError,
     dd_redis::TlsError,
 }

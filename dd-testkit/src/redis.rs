@@ -1,5 +1,6 @@
 //! A real Redis server for comparison tests, and a client that shows replies in their wire format.
 
+use std::ffi::OsStr;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
 use std::process::{Command, Stdio};
@@ -26,9 +27,18 @@ impl Redis {
     ///
     /// Fails if `redis-server` is not installed or does not respond.
     pub fn start(options: &[&str]) -> io::Result<Self> {
+        Self::start_program("redis-server".as_ref(), options)
+    }
+
+    /// Like [`start`](Self::start), but runs `program`, which may be another version or Valkey.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `program` does not exist or does not respond.
+    pub fn start_program(program: &OsStr, options: &[&str]) -> io::Result<Self> {
         loop {
             let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
-            let mut command = Command::new("redis-server");
+            let mut command = Command::new(program);
             command.args(["--bind", "127.0.0.1", "--save", ""]);
             command.args(["--port", &address.port().to_string()]);
             command.args(options).stdout(Stdio::null());

@@ -62,6 +62,8 @@ mod commands;
 mod config;
 mod control;
 mod dispatch;
+#[doc(hidden)]
+pub mod import;
 mod keyspace;
 mod memory;
 mod protocol;

@@ -19,6 +19,7 @@ mod deployment;
 mod enrolment;
 #[cfg(unix)]
 mod feed;
+mod import;
 mod leaving;
 mod lines;
 #[cfg(target_os = "linux")]

@@ -2,8 +2,10 @@
 
 use dd_testkit::redis::Redis;
 
+use crate::pair::Pair;
 use crate::replies::sorted_reply;
 use crate::served::Served;
+use crate::streams::ids;
 
 /// Builds an argument list of `count` elements, to append to a command.
 fn many(count: usize, element: impl Fn(usize) -> String) -> String {
@@ -67,4 +69,118 @@ async fn values_round_trip_between_redis_and_a_node() {
         );
         assert_eq!(sorted_reply(&there.ask(read)), expected, "{start}");
     }
+}
+
+/// Returns a payload with the type byte and value `body`.
+fn with_footer(body: &[u8], version: u8) -> Vec<u8> {
+    let mut payload = [body, &[version, 0]].concat();
+    let step = |sum: u64, _| sum >> 1 ^ ((sum & 1) * 0x95ac_9329_ac4b_c9b5);
+    let add = |sum: u64, byte: &u8| (0..8).fold(sum ^ u64::from(*byte), step);
+    payload.extend(payload.iter().fold(0, add).to_le_bytes());
+    payload
+}
+
+/// Like [`with_footer`], but returns an argument for an inline command.
+fn payload(body: &[u8], version: u8) -> String {
+    format!("\"{}\"", with_footer(body, version).escape_ascii())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restore_decides_by_the_type_and_says_why_it_refuses() {
+    let served = Served::alone().await;
+    let mut client = served.connect();
+    let mut restore = |body: &[u8], version| {
+        client.ask(&format!("RESTORE k 0 {} REPLACE", payload(body, version)))
+    };
+    for version in [9, 12, 13, 14, 80, 99] {
+        assert_eq!(restore(b"\0\x01v", version), "+OK", "{version}");
+    }
+    // A string after metadata of one module.
+    assert_eq!(restore(b"\xf3\x01abcd\x02\x07\0\0\x01w", 13), "+OK");
+    let long_member = [&b"\x02\x01\x80\0\x01\0\x01"[..], &[b'm'; 0x1_0001]].concat();
+    for (body, version, reason) in [
+        (
+            &b"\x18\0\0\0\0\0\0\0\x01\x01\x01\x01f\x01v"[..],
+            12,
+            "hashes with field TTLs",
+        ),
+        (
+            b"\x16\x01\x01f\x01v\0\0\0\0\0\0\0\x01",
+            80,
+            "hashes with field TTLs",
+        ),
+        (b"\x07\0\0", 12, "values of the module type AAAAAAAAA"),
+        (b"\x1a\0", 80, "unknown RDB type 26"),
+        (b"\x40\0", 14, "unknown RDB type 64"),
+    ] {
+        let reply = restore(body, version);
+        let expected = format!("-ERR cannot restore \"k\": {reason}");
+        assert!(reply.starts_with(&expected), "{reply}");
+    }
+    assert_eq!(restore(b"\x02\x02\x01a", 12), "-ERR Bad data format");
+
+    // A script keeps its writes after an error, so the command has to undo its own.
+    let script = "return redis.pcall('RESTORE', 'k', 0, ARGV[1], 'REPLACE')";
+    let reply = client.ask_bytes(&[
+        b"EVAL",
+        script.as_bytes(),
+        b"0",
+        &with_footer(&long_member, 12),
+    ]);
+    assert!(
+        reply.contains("\"k\": element or map key is too long"),
+        "{reply}"
+    );
+    assert_eq!(client.ask("GET k"), "\"w\"");
+
+    client.send(b"*4\r\n$7\r\nRESTORE\r\n$1\r\nk\r\n$1\r\n0\r\n$67108864\r\n");
+    assert!(client.rest().contains("must be smaller than 64 MiB"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restore_appends_only_to_a_collection_of_the_same_type() {
+    let served = Served::alone().await;
+    let mut client = served.connect();
+    client.ask("XADD stream 1-1 a 1");
+    let (list, stream) = (payload(b"\x01\x01\x01a", 11), client.ask("DUMP stream"));
+    for (command, reply) in [
+        (
+            format!("k 0 {list} APPEND"),
+            "-ERR cannot restore \"k\": no such key",
+        ),
+        (format!("k 0 {list} APPEND REPLACE"), "-ERR syntax error"),
+        (format!("k 0 {list}"), "+OK"),
+        (format!("k 0 {list} APPEND"), "+OK"),
+        (format!("k 0 {stream} APPEND"), "-WRONGTYPE"),
+        (
+            format!("stream 0 {stream} APPEND"),
+            "-ERR cannot restore \"stream\": the entries",
+        ),
+    ] {
+        let actual = client.ask(&format!("RESTORE {command}"));
+        assert!(actual.starts_with(reply), "{command}: {actual}");
+    }
+    assert_eq!(client.ask("LRANGE k 0 -1"), r#"*["a", "a"]"#);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dumped_group_does_not_skip_an_entry_that_arrived_late() {
+    let mut pair = Pair::start().await;
+    pair.a.ask("XGROUP CREATE s g 0 MKSTREAM");
+    pair.partition();
+    pair.a.ask("XADD s 2-0 n 2");
+    pair.a.ask("XREADGROUP GROUP g ann STREAMS s >");
+    pair.b.ask("XADD s 1-0 n 1");
+    pair.heal();
+    let restore = format!("RESTORE copy 0 {}", pair.a.ask("DUMP s"));
+    assert_eq!(pair.a.ask(&restore), "+OK");
+    pair.partition();
+    let read = pair.b.ask("XREADGROUP GROUP g bob STREAMS copy >");
+    assert_eq!(ids(&read), [(1, 0), (2, 0)]);
+
+    pair.a.ask("XADD s 3-0 n a");
+    pair.b.ask("XADD s 3-0 n b");
+    pair.heal();
+    let reply = pair.a.ask("DUMP s");
+    assert!(reply.starts_with("-ERR two nodes added"), "{reply}");
 }

@@ -30,6 +30,8 @@ mod replies;
 mod rewrite;
 mod scripts;
 mod served;
+mod sketches;
+mod snapshots;
 mod stream_delivery;
 mod stream_progress;
 mod stream_restarts;

@@ -1,5 +1,6 @@
 //! A minimal RESP2 connection.
 
+use std::borrow::Cow;
 use std::io;
 
 use dd_testkit::redis::request;
@@ -49,6 +50,15 @@ impl Value {
     }
 }
 
+/// Returns the bytes of the argument `word`. One that starts with `hex:` is written in hexadecimal.
+fn argument(word: &str) -> Cow<'_, [u8]> {
+    let Some(digits) = word.strip_prefix("hex:") else {
+        return word.as_bytes().into();
+    };
+    let byte = |at| u8::from_str_radix(&digits[at..at + 2], 16).expect("expected hexadecimal");
+    (0..digits.len()).step_by(2).map(byte).collect()
+}
+
 pub(crate) struct Connection(BufReader<DuplexStream>);
 
 impl Connection {
@@ -60,7 +70,8 @@ impl Connection {
     pub(crate) async fn pipeline(&mut self, commands: &str) -> io::Result<Vec<Value>> {
         let mut bytes = Vec::new();
         for line in commands.lines() {
-            let words: Vec<_> = line.split(' ').map(str::as_bytes).collect();
+            let words: Vec<_> = line.split(' ').map(argument).collect();
+            let words: Vec<&[u8]> = words.iter().map(AsRef::as_ref).collect();
             bytes.extend(request(&words));
         }
         self.0.write_all(&bytes).await?;

@@ -4,6 +4,7 @@
 mod admin;
 mod certs;
 mod data;
+mod import;
 #[cfg(unix)]
 mod key_words;
 #[cfg(unix)]
@@ -16,6 +17,7 @@ use crate::error::Failure;
 use admin::AdminCommand;
 use certs::Certs;
 use data::{Restore, Verify};
+use import::Import;
 
 /// Subcommands, which run instead of a node.
 #[derive(clap::Subcommand)]
@@ -23,6 +25,7 @@ pub(crate) enum Subcommand {
     Certs(Certs),
     Verify(Verify),
     Restore(Restore),
+    Import(Import),
     #[cfg(unix)]
     #[command(flatten)]
     Admin(AdminCommand),
@@ -34,6 +37,7 @@ impl Subcommand {
             Self::Certs(certs) => certs.run(),
             Self::Verify(verify) => verify.run(),
             Self::Restore(restore) => restore.run(),
+            Self::Import(import) => import.run(),
             #[cfg(unix)]
             Self::Admin(command) => return command.run(),
         }?;

@@ -1,4 +1,4 @@
-//! Bitmap, bitfield and HyperLogLog commands.
+//! Bitmap and bitfield commands.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -7,14 +7,11 @@ use crdt_core::Crdt;
 
 use crate::MAX_STRING;
 use crate::keyspace::{Reader, Ttl, Writer};
-use crate::memory::Meter;
 use crate::number::integer;
 use crate::protocol::arguments::{Arguments, index_range, is, to_integer, value_of};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
-use crate::types::Kind;
 use crate::types::bits::{Bits, Change, Field, RedisBits};
-use crate::types::hyper_log_log::{self, RedisHyperLogLog, RedisHyperLogLogView};
 
 type CommandResult = Result<(), ErrorReply>;
 
@@ -403,72 +400,5 @@ pub(crate) fn bitfield_ro(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply)
     reply.array(ops.len());
     ops.iter()
         .for_each(|op| reply.integer(op.read(&bits) as i64));
-    Ok(())
-}
-
-fn hll_view<'a>(r: Reader<'a>, name: &[u8]) -> Result<RedisHyperLogLogView<'a>, ErrorReply> {
-    let is_string = || {
-        r.kind(name)
-            .is_some_and(|kind| kind == RedisHyperLogLog::NAME)
-    };
-    r.view::<RedisHyperLogLog>(name)
-        .map_err(|error| match is_string() {
-            true => ErrorReply::new("WRONGTYPE Key is not a valid HyperLogLog string value."),
-            false => error,
-        })
-}
-
-/// Collects the register entries of all the HyperLogLogs in `names`.
-fn elements(r: Reader<'_>, names: Arguments<'_>) -> Result<Vec<u32>, ErrorReply> {
-    let (mut all, mut meter) = (Vec::new(), Meter::default());
-    for name in names {
-        all.extend(hll_view(r, name)?.registers().iter());
-        meter.set(r.memory, all.len() * size_of::<u32>())?;
-    }
-    Ok(all)
-}
-
-fn add(w: &mut Writer<'_, '_>, name: &[u8], elements: &[u32]) -> Result<bool, ErrorReply> {
-    let is_new = !w.read().exists(name);
-    let is_alone = w.is_alone;
-    let mut edit = w.edit::<RedisHyperLogLog>(name)?;
-    if is_new {
-        edit.registers().insert(&0);
-    }
-    let changed = elements.iter().filter(|element| match is_alone {
-        true => edit.add(**element),
-        false => edit.add_again(**element),
-    });
-    Ok(changed.count() > 0 || is_new)
-}
-
-pub(crate) fn pfadd(
-    w: &mut Writer<'_, '_>,
-    args: Arguments<'_>,
-    reply: &mut Reply,
-) -> CommandResult {
-    hll_view(w.read(), args[0])?;
-    let new: Vec<u32> = args[1..]
-        .iter()
-        .map(|item| hyper_log_log::element(item))
-        .collect();
-    reply.flag(add(w, args[0], &new)?);
-    Ok(())
-}
-
-pub(crate) fn pfcount(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
-    reply.integer(hyper_log_log::count(elements(r, args)?) as i64);
-    Ok(())
-}
-
-pub(crate) fn pfmerge(
-    w: &mut Writer<'_, '_>,
-    args: Arguments<'_>,
-    reply: &mut Reply,
-) -> CommandResult {
-    hll_view(w.read(), args[0])?;
-    let all = elements(w.read(), &args[1..])?;
-    add(w, args[0], &all)?;
-    reply.ok();
     Ok(())
 }

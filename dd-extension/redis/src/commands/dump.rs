@@ -1,12 +1,16 @@
 //! `DUMP` and `RESTORE`, which serialize and deserialize values. They also let a Redis server move
 //! keys to a node with `MIGRATE`.
 
-use super::rdb;
+use super::lists::{End, push};
+use super::rdb::{self, Object, Version};
+use super::stream_dump;
 use super::value::Value;
 use crate::keyspace::{Reader, Writer};
 use crate::protocol::arguments::{Arguments, is, to_integer, value_of};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
+use crate::types::Kind;
+use crate::types::stream::RedisStream;
 
 type CommandResult = Result<(), ErrorReply>;
 
@@ -16,11 +20,29 @@ pub(crate) fn dump(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Com
     // Measuring the value is not a lookup for the hit and miss statistics.
     let size = Value::size_at(Reader { lookups: None, ..r }, args[0]);
     r.memory.reserve(size.saturating_mul(COPIES))?;
-    match Value::read(r, args[0])? {
-        Some(value) => reply.bulk(&rdb::write(&value)?),
+    match read(r, args[0])? {
+        Some(object) => reply.bulk(&rdb::encode(&object, Version::Redis70)),
         None => reply.null(),
     }
     Ok(())
+}
+
+/// Copies the value at the key `name`. Returns `None` if the key does not exist.
+fn read(r: Reader<'_>, name: &[u8]) -> Result<Option<Object>, ErrorReply> {
+    if r.kind(name).as_deref() == Some(RedisStream::NAME) {
+        let stream = stream_dump::read(&r.view::<RedisStream>(name)?)?;
+        return Ok(Some(Object::Stream(stream)));
+    }
+    Ok(Value::read(r, name)?.and_then(|value| match value {
+        Value::Text(text) => Some(Object::Text(text)),
+        Value::Registers(registers) => Some(Object::Text(registers.to_redis_string())),
+        Value::List(items) => Some(Object::List(items)),
+        Value::Set(members) => Some(Object::Set(members)),
+        Value::Hash(fields) => Some(Object::Hash(fields)),
+        Value::Scores(scores) => Some(Object::Scores(scores)),
+        // Streams were handled above.
+        Value::Stream(_) => None,
+    }))
 }
 
 pub(crate) fn restore(
@@ -29,13 +51,15 @@ pub(crate) fn restore(
     reply: &mut Reply,
 ) -> CommandResult {
     let (name, payload) = (args[0], args[2]);
-    let (mut replaces, mut is_absolute) = (false, false);
+    let (mut replaces, mut appends, mut is_absolute) = (false, false, false);
     // We don't track key access, so these options are validated and then ignored.
     let (mut idle, mut frequency) = (None, None);
     let mut rest = args[3..].iter();
     while let Some(option) = rest.next() {
-        if is(option, "REPLACE") {
+        if is(option, "REPLACE") && !appends {
             replaces = true;
+        } else if is(option, "APPEND") && !replaces {
+            appends = true;
         } else if is(option, "ABSTTL") {
             is_absolute = true;
         } else if is(option, "IDLETIME") && frequency.is_none() {
@@ -56,7 +80,7 @@ pub(crate) fn restore(
             "ERR Invalid FREQ value, must be >= 0 and <= 255",
         ));
     }
-    if !replaces && w.read().exists(name) {
+    if !replaces && !appends && w.read().exists(name) {
         return Err(ErrorReply::from_static(
             "BUSYKEY Target key name already exists.",
         ));
@@ -65,14 +89,74 @@ pub(crate) fn restore(
         .map_err(|_| ErrorReply::from_static("ERR Invalid TTL value, must be >= 0"))?;
     let start = if is_absolute { 0 } else { w.wall };
     let deadline = (ttl > 0).then(|| ttl.saturating_add(start));
-    let (value, size) = rdb::read(payload, w.read().memory)?;
-    // The payload was already reserved with the command.
-    w.reserve(size.saturating_sub(payload.len()))?;
-    w.delete(name);
-    if deadline.is_none_or(|deadline| deadline > w.wall) {
+    let restored = w.attempt(|w| {
+        let (object, size) = rdb::read_payload(payload, w.read().memory)?;
+        // The payload was already reserved with the command.
+        w.reserve(size.saturating_sub(payload.len()))?;
+        let is_expired = deadline.is_some_and(|deadline| deadline <= w.wall);
+        if is_expired || !appends {
+            w.delete(name);
+        } else if !w.read().exists(name) {
+            return Err(ErrorReply::NO_SUCH_KEY);
+        }
+        if is_expired {
+            return Ok(());
+        }
         w.check_fits(size)?;
-        value.put(w, name, deadline)?;
-    }
+        write(w, name, object, appends, deadline)
+    });
+    restored.map_err(|error| with_key(error, name))?;
     reply.ok();
     Ok(())
+}
+
+/// Stores `object` at the key `name`. The key exists only if `appends` is set, and the elements of
+/// `object` are then added to its value.
+fn write(
+    w: &mut Writer<'_, '_>,
+    name: &[u8],
+    object: Object,
+    appends: bool,
+    deadline: Option<u64>,
+) -> CommandResult {
+    match object {
+        Object::Text(_) if appends => {
+            return Err(ErrorReply::from_static(
+                "ERR the APPEND option does not support strings",
+            ));
+        }
+        Object::Text(text) => return Value::Text(text).put(w, name, deadline),
+        Object::Set(members) => return Value::Set(members).put(w, name, deadline),
+        Object::Hash(fields) => return Value::Hash(fields).put(w, name, deadline),
+        Object::Scores(scores) => return Value::Scores(scores).put(w, name, deadline),
+        Object::List(items) if !appends => return Value::List(items).put(w, name, deadline),
+        Object::List(items) => {
+            let items: Vec<&[u8]> = items.iter().map(|item| &item.0[..]).collect();
+            push(w, name, &items, End::Right)?;
+        }
+        Object::Stream(stream) => stream_dump::write(w, name, stream)?,
+    }
+    w.expire_at(name, deadline);
+    Ok(())
+}
+
+/// Returns the start of the error for a value that was refused.
+pub(crate) fn refusal_prefix(name: &[u8]) -> String {
+    /// Maximum number of bytes of a key to show.
+    const MAX_SHOWN: usize = 200;
+    let shown = name[..name.len().min(MAX_SHOWN)].escape_ascii();
+    let ellipsis = if name.len() > MAX_SHOWN { "..." } else { "" };
+    format!("ERR cannot restore \"{shown}\"{ellipsis}: ")
+}
+
+/// Adds the key `name` to `error`, because `MIGRATE` passes an error on without saying which of its
+/// keys caused it. Errors that clients recognize by their text or code stay as they are.
+fn with_key(error: ErrorReply, name: &[u8]) -> ErrorReply {
+    if error == rdb::BAD_FORMAT || error == rdb::BAD_CHECKSUM {
+        return error;
+    }
+    match error.to_string().strip_prefix("ERR ") {
+        Some(reason) => ErrorReply::new(refusal_prefix(name) + reason),
+        None => error,
+    }
 }

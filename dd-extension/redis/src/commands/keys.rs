@@ -13,6 +13,7 @@ use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::glob;
 use crate::protocol::reply::Reply;
 use crate::random::below;
+use crate::types::hyper_log_log::RedisHyperLogLog;
 use crate::types::stream::RedisStream;
 use crate::types::{Hash, Items, Kind, RedisSet, RedisSortedSet, Text, text};
 
@@ -300,11 +301,11 @@ pub(crate) fn encoding(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) ->
     let is_short = |bytes: &[u8]| bytes.len() <= MAX_LISTPACK_VALUE;
     with_type(r, name, reply, |kind, reply| {
         reply.bulk_str(match kind {
+            Text::NAME if r.get::<RedisHyperLogLog>(name).is_ok() => "raw",
             Text::NAME => match r.bits(name) {
                 Ok(Some(text)) if text.len() <= MAX_EMBSTR_LEN => {
                     integer(&text.into_bytes()).map_or("embstr", |_| "int")
                 }
-                // This includes HyperLogLogs, which can't be read as strings.
                 _ => "raw",
             },
             <RedisSet as Kind>::NAME => {

@@ -3,9 +3,10 @@
 use crdt_core::CountedRegisterView;
 use ring::digest::{Context, SHA256};
 
+use super::sketches;
 use crate::keyspace::{Reader, Ttl, Writer};
 use crate::protocol::error_reply::ErrorReply;
-use crate::types::hyper_log_log::RedisHyperLogLog;
+use crate::types::hyper_log_log::{RedisHyperLogLog, Registers};
 use crate::types::stream::{Copied, RedisStream};
 use crate::types::{Blob, Hash, Items, Kind, RedisSet, RedisSortedSet, Text, score, text};
 
@@ -38,7 +39,7 @@ pub(super) enum Value {
     List(Vec<Blob>),
     Stream(Copied),
     /// The registers of a HyperLogLog.
-    Registers(Vec<u32>),
+    Registers(Registers),
 }
 
 impl Value {
@@ -58,7 +59,7 @@ impl Value {
         Ok(Some(match r.kind(name).as_deref() {
             None => return Ok(None),
             Some(Text::NAME) => match r.get::<RedisHyperLogLog>(name) {
-                Ok(Some(counted)) => Self::Registers(counted.registers().iter().collect()),
+                Ok(Some(_)) => Self::Registers(sketches::union(r, &[name])?),
                 _ => Self::Text(r.string(name)?.unwrap_or_default().into_owned()),
             },
             Some(<RedisSet as Kind>::NAME) => Self::Set(r.view::<RedisSet>(name)?.iter().collect()),
@@ -112,12 +113,7 @@ impl Value {
             Self::List(items) => {
                 fill_list(w, name, items.iter().map(|item| &item.0[..]))?;
             }
-            Self::Registers(registers) => {
-                let mut counted = w.edit::<RedisHyperLogLog>(name)?;
-                registers
-                    .iter()
-                    .for_each(|one| _ = counted.registers().insert(one));
-            }
+            Self::Registers(registers) => _ = sketches::add(w, name, registers.elements())?,
             Self::Stream(stream) => {
                 w.edit::<RedisStream>(name)?.put(&stream);
                 w.mark_ready(name);

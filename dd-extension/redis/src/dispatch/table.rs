@@ -2,7 +2,7 @@
 
 use crate::command::{Command, Run, Table};
 use crate::commands::{
-    aggregates, bits, dump, groups, hashes, keys, lists, pops, sets, sort, sorted_sets,
+    aggregates, bits, dump, groups, hashes, keys, lists, pops, sets, sketches, sort, sorted_sets,
     stream_info, stream_reads, streams, strings,
 };
 use crate::control::introspection::{self, help};
@@ -73,9 +73,9 @@ commands! {
     "bitop" -4 (2, -1, 1) Write bits::bitop, grows;
     "bitfield" -2 (1, 1, 1) Write bits::bitfield, grows;
     "bitfield_ro" -2 (1, 1, 1) Read bits::bitfield_ro;
-    "pfadd" -2 (1, 1, 1) Write bits::pfadd, grows;
-    "pfcount" -2 (1, -1, 1) Read bits::pfcount;
-    "pfmerge" -2 (1, -1, 1) Write bits::pfmerge, grows;
+    "pfadd" -2 (1, 1, 1) Write sketches::pfadd, grows;
+    "pfcount" -2 (1, -1, 1) Read sketches::pfcount;
+    "pfmerge" -2 (1, -1, 1) Write sketches::pfmerge, grows;
 
     "del" -2 (1, -1, 1) Write keys::del, deletes;
     "unlink" -2 (1, -1, 1) Write keys::del, deletes;

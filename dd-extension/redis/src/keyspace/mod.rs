@@ -14,6 +14,7 @@ pub mod names;
 pub(crate) mod pending;
 pub(crate) mod ranks;
 pub(crate) mod recent_positions;
+pub(crate) mod sketches;
 pub(crate) mod stored;
 pub(crate) mod watched;
 
@@ -136,6 +137,9 @@ impl<'a> Reader<'a> {
         let whole = values.value(Text::own_shape());
         let bits = values.value(RedisBits::own_shape());
         if whole.is_none() && bits.is_none() {
+            if let Some(sketch) = sketches::as_string(values) {
+                return Ok(Some((sketch.into(), None)));
+            }
             let is_other = values.shapes().next().is_some();
             return if is_other {
                 Err(ErrorReply::WRONG_TYPE)
@@ -382,6 +386,7 @@ impl Writer<'_, '_> {
     /// Edits individual bits of a string.
     pub(crate) fn edit_bits(&mut self, name: &[u8]) -> Result<RedisBitsEdit<'_>, ErrorReply> {
         self.read().bits(name)?;
+        self.read().check_not_sketch(name)?;
         Ok(self.edit_known::<RedisBits>(name))
     }
 

@@ -10,7 +10,7 @@ use crate::keyspace::stored::Stored;
 use crate::memory::{Meter, size_of_all};
 use crate::protocol::error_reply::ErrorReply;
 use crate::types::bits::RedisBits;
-use crate::types::hyper_log_log::RedisHyperLogLog;
+use crate::types::hyper_log_log::{RedisHyperLogLog, Registers};
 use crate::types::{Kind, RedisScore, RedisSet, RedisSortedSet, score};
 
 /// Maximum number of keys that one client can watch. Each watched key keeps its old value in
@@ -49,11 +49,13 @@ fn is_same(r: Reader<'_>, key: &[u8], before: &State) -> bool {
     let ([(shape, now)], [(old_shape, before)]) = (&now[..], &before[..]) else {
         return false;
     };
-    let rewritten = [RedisBits::own_shape(), RedisHyperLogLog::own_shape()];
-    if rewritten
-        .iter()
-        .any(|known| shape == known.name().as_bytes())
-    {
+    if shape == RedisHyperLogLog::own_shape().name().as_bytes() {
+        let registers = |node: &Node| Registers::from(RedisHyperLogLog::view(Some(node.as_ref())));
+        return shape == old_shape
+            && deadline == old_deadline
+            && registers(now) == registers(before);
+    }
+    if shape == RedisBits::own_shape().name().as_bytes() {
         return shape == old_shape
             && deadline == old_deadline
             && now.as_ref().has_same_values(before.as_ref());

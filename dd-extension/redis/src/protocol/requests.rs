@@ -189,6 +189,11 @@ impl Requests {
                         return Err(Malformed("expected '$' before the length of an argument"));
                     }
                     let len = len.and_then(|len| usize::try_from(len).ok());
+                    if len.is_some_and(|len| len > MAX_STRING) {
+                        return Err(Malformed(
+                            "invalid bulk length: an argument must be smaller than 64 MiB",
+                        ));
+                    }
                     let len = len.filter(|len| *len <= limits.argument);
                     len.ok_or(Malformed("invalid bulk length"))?
                 }

@@ -1,37 +1,47 @@
-//! A HyperLogLog counts what any node added.
+//! A HyperLogLog counts what any node added, also while it is being packed into chunks.
 
 use super::Workload;
 use crate::client::{Client, Step};
+use crate::history::Write;
+
+/// Number of items per write, at which a run fills each chunk many times over.
+const BATCH: u64 = 16;
 
 pub(super) struct HyperLogLog;
+
+/// Returns the items of the write `item`, each after a space.
+fn batch(item: u64) -> String {
+    (0..BATCH).map(|n| format!(" {item}.{n}")).collect()
+}
 
 impl Workload for HyperLogLog {
     type Session = ();
 
     async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
+        if client.rng.chance(2) {
+            return client.call("PFMERGE hll").await.map(drop);
+        }
         let item = client.new_item();
-        client
-            .write("add", item, &format!("PFADD hll {item}"))
-            .await
-            .map(drop)
+        let command = format!("PFADD hll{}", batch(item));
+        client.write("add", item, &command).await.map(drop)
     }
 
     async fn check(&self, client: &mut Client, (): &mut ()) -> Step {
         let history = client.history.clone();
-        let count = client.call("PFCOUNT hll").await?.item();
-        let most = history.attempted("add").len() as u64;
-        // The standard error is 0.81 %.
-        client.expect(
-            count <= most + most / 25 + 2,
-            "counts too many",
-            (count, most),
-        );
+        let items = |writes: Vec<Write>| -> String {
+            writes.iter().map(|write| batch(write.item)).collect()
+        };
+        let (attempted, durable) = (history.attempted("add"), history.durable("add"));
+        let all = format!("hll:all:{}", client.node);
+        let count_all = format!("PFADD {all}{}\nPFCOUNT {all}", items(attempted));
+        let most = client.call(&count_all).await?.item();
+        let with_all = client.call(&format!("PFCOUNT hll {all}")).await?.item();
+        client.expect(with_all == most, "counts too many", (with_all, most));
 
-        // An add that changed nothing may rely on a write that a crash was allowed to lose.
-        let added = history.surely_changed("add");
-        let items: String = added.iter().map(|item| format!(" {item}")).collect();
-        let changed = client.call(&format!("PFADD hll{items}")).await?;
-        client.expect(changed.integer() == 0, "lost", count);
+        let count = client.call("PFCOUNT hll").await?.item();
+        let add_again = format!("PFADD hll{}\nPFCOUNT hll", items(durable));
+        let after = client.call(&add_again).await?.item();
+        client.expect(after == count, "lost", (count, after));
         Ok(())
     }
 }

@@ -15,6 +15,7 @@ mod presence;
 mod pub_sub;
 mod queue;
 mod quorum;
+mod restore;
 mod sale;
 mod sessions;
 mod stream;
@@ -71,6 +72,7 @@ pub(crate) const WORKLOADS: &[(&str, Start)] = &[
     ("hyperloglog", |setup| {
         start(hyper_log_log::HyperLogLog, setup)
     }),
+    ("restore", |setup| start(restore::Restore, setup)),
     ("throttle", |setup| start(throttle::Throttle, setup)),
     ("sale", |setup| start(sale::Sale::default(), setup)),
     ("quorum", |setup| start(quorum::Quorum::default(), setup)),

@@ -2,7 +2,7 @@
 
 use crdt_core::kernel::NodeRef;
 use crdt_core::{Crdt, PayloadError};
-use dd_redis_types::hyper_log_log::{self, RedisHyperLogLog};
+use dd_redis_types::hyper_log_log::{RedisHyperLogLog, Registers};
 use dd_redis_types::stream::{Found, Id, RedisStreamView};
 use dd_redis_types::{Kind, RedisStream};
 use serde_json::{Map, Value, json};
@@ -18,8 +18,8 @@ impl Renderer {
         } else if shape == RedisStream::own_shape().as_str() {
             self.stream(&RedisStream::view(Some(node))).ok()
         } else if shape == RedisHyperLogLog::own_shape().as_str() {
-            let registers = RedisHyperLogLog::view(Some(node)).registers();
-            Some(json!({ "count": number(hyper_log_log::count(registers.iter())) }))
+            let registers = Registers::from(RedisHyperLogLog::view(Some(node)));
+            Some(json!({ "count": number(registers.count()) }))
         } else {
             None
         }

@@ -1,0 +1,234 @@
+//! The `import` subcommand, which loads a Redis snapshot into a running node.
+
+use std::cell::Cell;
+use std::fs::File;
+use std::io::{self, Read, Seek, Write, stdin, stdout};
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytesize::ByteSize;
+use clap::Args;
+use dd_redis::import::{Counts, Event, ImportError, check, import};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+
+use crate::config::secrets;
+use crate::error::Failure;
+use crate::process::output::print_error;
+
+/// Interval between two progress lines.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+/// Time after which a node that neither reads nor replies counts as failed.
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Imports a snapshot of Redis or Valkey (dump.rdb) through the Redis port of a running node.
+/// Replaces keys that already exist. Names each key that cannot be imported, and then fails.
+#[derive(Args)]
+pub(crate) struct Import {
+    /// The RDB file, or - for standard input. A file is checked for damage before any key is
+    /// imported
+    file: PathBuf,
+    /// Address of the node's Redis server (its --redis), such as localhost:6379
+    #[arg(long, value_name = "HOST:PORT")]
+    to: String,
+    /// File containing the node's Redis password. If there are two, the first is used
+    #[arg(long, value_name = "FILE")]
+    password_file: Option<PathBuf>,
+    /// Connect with TLS, and trust the certificate authorities in this PEM file
+    #[arg(long, value_name = "FILE")]
+    tls_ca: Option<PathBuf>,
+    /// Name that the node's certificate must have, if it differs from the host in --to
+    #[arg(long, value_name = "NAME", requires = "tls_ca")]
+    tls_name: Option<String>,
+}
+
+/// A connection to the node, with or without TLS.
+trait Stream: Read + Write {}
+
+impl<S: Read + Write> Stream for S {}
+
+impl Import {
+    pub(crate) fn run(&self) -> Result<(), Failure> {
+        let passwords = self.password_file.as_deref().map(secrets::passwords);
+        let password = passwords
+            .transpose()?
+            .and_then(|(all, _)| all.into_iter().next());
+        let tls = self.tls_ca.as_deref().map(|ca| self.tls(ca)).transpose()?;
+        let (source, total) = self.open()?;
+
+        let bytes = Cell::new(0);
+        let mut progress = Throttle::new();
+        let mut last = Counts::default();
+        let mut report = |event: Event<'_>| match event {
+            Event::Progress(counts) => {
+                last = counts;
+                if progress.is_due() {
+                    print_progress(counts, total, bytes.get());
+                }
+            }
+            Event::Skipped {
+                database,
+                key,
+                reason,
+            } => print_error(format_args!(
+                "skipped \"{}\" in database {database}: {reason}",
+                key.escape_ascii()
+            )),
+        };
+        let source = Counted {
+            source,
+            on_read: |total| bytes.set(total),
+            total: 0,
+        };
+        let mut connect = || self.connect(tls.as_ref());
+        let result = import(source, &mut connect, password.as_deref(), &mut report);
+        if result.is_ok() || last != Counts::default() {
+            writeln!(
+                stdout(),
+                "imported: {}, already expired: {}, skipped: {}",
+                last.imported,
+                last.expired,
+                last.skipped
+            )?;
+        }
+        let counts = result.map_err(|error| self.explain(&error))?;
+        if counts.function_libraries > 0 {
+            print_error(
+                "note: the snapshot's function libraries were ignored; nodes only run EVAL",
+            );
+        }
+        match counts.skipped {
+            0 => Ok(()),
+            1 => Err("1 key was not imported".into()),
+            skipped => Err(format!("{skipped} keys were not imported").into()),
+        }
+    }
+
+    /// Opens the snapshot. If it can be read twice, also checks it and returns its number of keys.
+    fn open(&self) -> Result<(Box<dyn Read>, Option<u64>), Failure> {
+        if self.file == Path::new("-") {
+            return Ok((Box::new(stdin().lock()), None));
+        }
+        let in_file = |error: io::Error| format!("{}: {error}", self.file.display());
+        let mut file = File::open(&self.file).map_err(in_file)?;
+        let metadata = file.metadata().map_err(in_file)?;
+        if !metadata.is_file() {
+            return Ok((Box::new(file), None));
+        }
+        let mut progress = Throttle::new();
+        let source = Counted {
+            source: &file,
+            on_read: |bytes| {
+                if progress.is_due() {
+                    let (bytes, size) = (ByteSize(bytes), ByteSize(metadata.len()));
+                    print_error(format_args!("checked {bytes} of {size}"));
+                }
+            },
+            total: 0,
+        };
+        let keys = check(source);
+        let keys =
+            keys.map_err(|error| format!("{}. No key was imported", self.explain(&error)))?;
+        file.rewind().map_err(in_file)?;
+        print_error(format_args!("the file is intact; keys to import: {keys}"));
+        Ok((Box::new(file), Some(keys)))
+    }
+
+    fn tls(&self, authorities: &Path) -> Result<Tls, Failure> {
+        let in_file = |error: &dyn std::error::Error| format!("{}: {error}", authorities.display());
+        let pem = std::fs::read(authorities).map_err(|error| in_file(&error))?;
+        let mut roots = RootCertStore::empty();
+        let certificates = CertificateDer::pem_slice_iter(&pem).filter_map(Result::ok);
+        roots.add_parsable_certificates(certificates);
+        if roots.is_empty() {
+            return Err(format!("{} contains no PEM certificate", authorities.display()).into());
+        }
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let config = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()?
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        let host = self.to.rsplit_once(':').map_or(&*self.to, |(host, _)| host);
+        let name = self.tls_name.as_deref();
+        let name = name.unwrap_or(host.trim_matches(['[', ']']));
+        Ok(Tls {
+            config: Arc::new(config),
+            name: ServerName::try_from(name.to_owned())
+                .map_err(|error| format!("{name}: {error}"))?,
+        })
+    }
+
+    fn connect(&self, tls: Option<&Tls>) -> io::Result<Box<dyn Stream>> {
+        let socket = TcpStream::connect(&self.to)?;
+        socket.set_nodelay(true)?;
+        socket.set_read_timeout(Some(TIMEOUT))?;
+        socket.set_write_timeout(Some(TIMEOUT))?;
+        let Some(tls) = tls else {
+            return Ok(Box::new(socket));
+        };
+        let session = ClientConnection::new(Arc::clone(&tls.config), tls.name.clone());
+        let session = session.map_err(io::Error::other)?;
+        Ok(Box::new(StreamOwned::new(session, socket)))
+    }
+
+    /// Adds the file or address to `error`, and the option that may help.
+    fn explain(&self, error: &ImportError) -> String {
+        let advice = match error {
+            ImportError::Snapshot { .. } => return format!("{}: {error}", self.file.display()),
+            ImportError::Refused(reply) if reply.starts_with("NOAUTH") => " Use --password-file.",
+            ImportError::Connection(_) if self.tls_ca.is_none() => {
+                ". Check that the node serves Redis there, and use --tls-ca if it requires TLS"
+            }
+            _ => "",
+        };
+        format!("{}: {error}{advice}", self.to)
+    }
+}
+
+struct Tls {
+    config: Arc<ClientConfig>,
+    name: ServerName<'static>,
+}
+
+fn print_progress(counts: Counts, total: Option<u64>, bytes: u64) {
+    let done = counts.imported + counts.expired + counts.skipped;
+    let total = total.map_or_else(String::new, |total| format!(" of {total}"));
+    let bytes = ByteSize(bytes);
+    print_error(format_args!("{done}{total} keys done, {bytes} read"));
+}
+
+/// Limits how often progress is printed.
+struct Throttle(Instant);
+
+impl Throttle {
+    fn new() -> Self {
+        Self(Instant::now())
+    }
+
+    fn is_due(&mut self) -> bool {
+        let is_due = self.0.elapsed() >= PROGRESS_INTERVAL;
+        if is_due {
+            *self = Self::new();
+        }
+        is_due
+    }
+}
+
+/// Passes the number of bytes that were read so far to `on_read`.
+struct Counted<R, F> {
+    source: R,
+    on_read: F,
+    total: u64,
+}
+
+impl<R: Read, F: FnMut(u64)> Read for Counted<R, F> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let len = self.source.read(buffer)?;
+        self.total += len as u64;
+        (self.on_read)(self.total);
+        Ok(len)
+    }
+}

@@ -1,0 +1,168 @@
+//! Converts between a stored stream and the stream of a `DUMP` payload.
+//!
+//! A stored stream has one log per writer, and a group has a position in each. Redis has a single
+//! sequence of entries, and one last delivered ID per group.
+
+use std::collections::BTreeMap;
+
+use super::groups::{MAX_CONSUMERS, MAX_GROUPS, MAX_PENDING};
+use super::rdb::{Consumer, Delivery, Group, Refusal, Stream, StreamEnd};
+use crate::keyspace::{Reader, Writer};
+use crate::protocol::error_reply::ErrorReply;
+use crate::types::Blob;
+use crate::types::stream::{
+    Id, Pending, Position, RedisStream, RedisStreamView, Seen, StreamGroupView,
+};
+
+/// Copies `stream` out of the store.
+pub(super) fn read(stream: &RedisStreamView<'_>) -> Result<Stream, ErrorReply> {
+    let mut entries: Vec<(Id, Vec<Blob>)> = Vec::new();
+    for found in stream.entries().between(Id::default(), Id::MAX) {
+        if entries.last().is_some_and(|(last, _)| *last == found.id) {
+            return Err(ErrorReply::new(format!(
+                "ERR two nodes added an entry with the ID {}, which DUMP cannot express: remove \
+                 them with XDEL",
+                found.id
+            )));
+        }
+        let fields = found.fields()?.into_iter();
+        entries.push((found.id, fields.map(|field| Blob(field.to_vec())).collect()));
+    }
+    let (last_id, entries_added) = stream.end()?;
+    let end = StreamEnd {
+        last_id,
+        max_deleted_id: Id(stream.deleted().get().unwrap_or_default()),
+        entries_added: entries_added.max(entries.len() as u64),
+    };
+    let groups = stream.groups().iter().filter(|(_, group)| group.exists());
+    let groups = groups.map(|(name, group)| read_group(stream, name, &group));
+    Ok(Stream {
+        entries,
+        end,
+        groups: groups.collect::<Result<_, _>>()?,
+    })
+}
+
+fn read_group(
+    stream: &RedisStreamView<'_>,
+    name: Vec<u8>,
+    group: &StreamGroupView<'_>,
+) -> Result<Group, ErrorReply> {
+    let position = group.position()?;
+    // Stop before an entry that arrived late, so that it is not skipped. The entries after it are
+    // then delivered again.
+    let first_unread = stream.entries().unread(&position).next();
+    let before_unread = first_unread.map_or(Id::MAX, |first| Id(first.id.0.saturating_sub(1)));
+    let last_delivered_id = position.last().min(before_unread);
+    let unread = stream.entries().unread(&Position::after(last_delivered_id));
+    let entries_read = stream.end()?.1.saturating_sub(unread.count_left() as u64);
+
+    let mut consumers: BTreeMap<Vec<u8>, (Seen, Vec<Delivery>)> = BTreeMap::new();
+    for (name, seen) in group.consumers().iter() {
+        consumers.insert(name, (seen?, Vec::new()));
+    }
+    for (id, pending) in group.pending().iter() {
+        let Pending {
+            consumer,
+            at,
+            times,
+        } = pending?;
+        let (_, owned) = consumers.entry(consumer.0).or_default();
+        let id = Id(id);
+        owned.push(Delivery { id, at, times });
+    }
+    let consumers = consumers
+        .into_iter()
+        .map(|(name, (seen, pending))| Consumer {
+            name,
+            seen,
+            pending,
+        });
+    Ok(Group {
+        name,
+        last_delivered_id,
+        entries_read: (position.records() > 0).then_some(entries_read),
+        consumers: consumers.collect(),
+    })
+}
+
+/// Adds the entries and groups of `stream` to the stream at `name`, as `XADD`, `XSETID` and
+/// `XGROUP` would. The caller must roll back on an error.
+pub(super) fn write(w: &mut Writer<'_, '_>, name: &[u8], stream: Stream) -> Result<(), ErrorReply> {
+    let (is_alone, is_new) = (w.is_alone, !w.read().exists(name));
+    let mut edit = w.edit::<RedisStream>(name)?;
+    let (last, _) = edit.view().end()?;
+    if stream.entries.first().is_some_and(|(id, _)| *id <= last) {
+        return Err(ErrorReply::from_static(
+            "ERR the entries must have greater IDs than those of the existing stream",
+        ));
+    }
+    let log = match is_alone {
+        true => edit.claim_log()?,
+        false => edit.entries().incarnation_log(),
+    };
+    // A stream without entries exists through the record of its end.
+    let needs_end = is_new && stream.entries.is_empty();
+    for (id, fields) in stream.entries {
+        edit.add_to(log, id, fields)?;
+    }
+    let (last, added) = edit.view().end()?;
+    let end = stream.end;
+    if needs_end || end.last_id > last || end.entries_added > added {
+        let (last, added) = (end.last_id.max(last), Some(end.entries_added.max(added)));
+        match is_alone {
+            true => edit.set_end_in(log, last, added)?,
+            false => edit.set_end(last, added)?,
+        }
+    }
+    if end.max_deleted_id > Id::default() {
+        edit.deleted().ensure(&end.max_deleted_id.0);
+    }
+    for group in stream.groups {
+        write_group(w, name, group)?;
+    }
+    w.mark_ready(name);
+    Ok(())
+}
+
+fn write_group(w: &mut Writer<'_, '_>, name: &[u8], group: Group) -> Result<(), ErrorReply> {
+    let position = position_of(w.read(), name, &group)?;
+    let mut stream = w.edit::<RedisStream>(name)?;
+    let mut groups = stream.groups();
+    let mut edit = groups.entry(&group.name);
+    edit.start_at(&position);
+    for consumer in group.consumers {
+        edit.consumers().insert(&consumer.name, &consumer.seen);
+        for Delivery { id, at, times } in consumer.pending {
+            let pending = Pending {
+                consumer: Blob(consumer.name.clone()),
+                at,
+                times,
+            };
+            edit.pending().insert(&id.0, &pending);
+        }
+    }
+    let (consumers, pending) = (edit.view().consumers().len(), edit.view().pending().len());
+    for (what, count, max) in [
+        ("consumer groups", groups.view().len(), MAX_GROUPS),
+        ("consumers in a group", consumers, MAX_CONSUMERS),
+        ("pending entries in a group", pending, MAX_PENDING),
+    ] {
+        if count > max {
+            return Err(Refusal::TooMany(what, max).into());
+        }
+    }
+    Ok(())
+}
+
+/// Returns the position in the stream at `name` that corresponds to the progress of `group`.
+fn position_of(r: Reader<'_>, name: &[u8], group: &Group) -> Result<Position, ErrorReply> {
+    let stream = r.view::<RedisStream>(name)?;
+    let mut position = Position::after(group.last_delivered_id);
+    // `XINFO` only reports the number of entries read for a group that has received an entry.
+    if group.entries_read.is_some() && group.last_delivered_id <= stream.end()?.0 {
+        let mut read = stream.entries().between(Id(0), group.last_delivered_id);
+        position.advance(&stream, read.next_back().as_slice(), &r.horizon())?;
+    }
+    Ok(position)
+}

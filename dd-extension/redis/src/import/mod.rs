@@ -1,0 +1,344 @@
+//! Imports a Redis snapshot (an RDB file) into a running node. This is `dd-node import`.
+//!
+//! The importer is an ordinary Redis client, so passwords, limits and backpressure apply to it. It
+//! sends strings with `SET` and other values with `RESTORE`, in pipelines. A large collection is
+//! sent in pieces with `RESTORE … APPEND`, so neither side needs memory for a copy of all of it.
+
+mod connection;
+
+use std::io::{self, Read, Write};
+
+use dd_store::by_bytes::wall;
+
+use self::connection::{Connection, Outcome};
+use crate::MAX_STRING;
+use crate::commands::dump::refusal_prefix;
+use crate::commands::rdb::file::{Key, Snapshot};
+use crate::commands::rdb::{Builder, Element, FormatError, Object, Sink, Version, encode};
+use crate::memory::SMALL;
+
+/// Size in bytes at which a collection is split, so that a piece needs no memory reservation.
+const MAX_PIECE: usize = SMALL / 2;
+/// Maximum number of commands in a pipeline. Their replies fit into the socket's buffers.
+const MAX_PIPELINE: usize = 256;
+
+/// An error that ends an import.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ImportError {
+    /// The snapshot can't be read.
+    #[error("stopped at byte {offset}: {reason}")]
+    Snapshot {
+        /// The number of bytes that were read.
+        offset: u64,
+        /// What is wrong with the snapshot.
+        reason: String,
+    },
+    /// The node can't be reached, or the connection broke.
+    #[error("the connection to the node failed: {0}")]
+    Connection(#[source] io::Error),
+    /// The node does not accept writes from this client. Contains its reply.
+    #[error("the node refused the import: {0}")]
+    Refused(String),
+}
+
+/// What has become of the keys so far.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Counts {
+    /// Keys that the node has stored.
+    pub imported: u64,
+    /// Keys that were left out because their deadline has passed.
+    pub expired: u64,
+    /// Keys that were reported as [`Event::Skipped`].
+    pub skipped: u64,
+    /// Function libraries, which nodes do not support. Only counted at the end.
+    pub function_libraries: u64,
+}
+
+/// Something to tell the user during an import.
+#[derive(Clone, Copy, Debug)]
+pub enum Event<'a> {
+    /// Another key or piece was read.
+    Progress(Counts),
+    /// A key could not be imported.
+    Skipped {
+        /// The number of the key's database.
+        database: u64,
+        /// The key.
+        key: &'a [u8],
+        /// Why it was not imported.
+        reason: &'a str,
+    },
+}
+
+/// Reads the whole snapshot `source` without importing it, and returns the number of its keys.
+///
+/// # Errors
+///
+/// [`ImportError::Snapshot`] if it is truncated or damaged.
+pub fn check(source: impl Read) -> Result<u64, ImportError> {
+    let mut snapshot = Snapshot::open(source).map_err(|error| Stop::from(error).at(0))?;
+    let mut count_keys = || -> Result<u64, Stop> {
+        let mut keys = 0;
+        while let Some(key) = snapshot.next_key()? {
+            snapshot.value(&key, &mut Discard)?;
+            keys += 1;
+        }
+        Ok(keys)
+    };
+    count_keys().map_err(|stop| stop.at(snapshot.offset()))
+}
+
+/// Writes the keys of the snapshot `source` to a node, replacing those that exist.
+///
+/// `connect` opens a connection to the node's Redis server. It is called again if the node closes
+/// the connection because of one large value.
+///
+/// # Errors
+///
+/// Fails if the snapshot is unreadable or the node stops accepting writes. The keys that were
+/// imported until then remain. A key that the node rejects is only reported to `report`.
+pub fn import<S: Read + Write>(
+    source: impl Read,
+    connect: &mut dyn FnMut() -> io::Result<S>,
+    password: Option<&[u8]>,
+    report: &mut dyn FnMut(Event<'_>),
+) -> Result<Counts, ImportError> {
+    let mut snapshot = Snapshot::open(source).map_err(|error| Stop::from(error).at(0))?;
+    let mut importer = Importer {
+        connection: Connection::open(connect, password)?,
+        report,
+        counts: Counts::default(),
+        database: (0, Ok(())),
+        unconfirmed: Vec::new(),
+    };
+    let sent = importer.send_all(&mut snapshot);
+    let confirmed = importer.confirm();
+    (importer.report)(Event::Progress(importer.counts));
+    sent.map_err(|stop| stop.at(snapshot.offset()))?;
+    confirmed?;
+    importer.counts.function_libraries = snapshot.function_libraries;
+    Ok(importer.counts)
+}
+
+/// Ignores the elements of a value.
+struct Discard;
+
+impl Sink for Discard {
+    type Error = FormatError;
+
+    fn push(&mut self, _: Element) -> Result<(), FormatError> {
+        Ok(())
+    }
+}
+
+/// An [`ImportError`] whose position in the snapshot is not known yet.
+enum Stop {
+    Format(FormatError),
+    Node(ImportError),
+}
+
+impl Stop {
+    fn at(self, offset: u64) -> ImportError {
+        match self {
+            Self::Format(error) => ImportError::Snapshot {
+                offset,
+                reason: error.to_string(),
+            },
+            Self::Node(error) => error,
+        }
+    }
+}
+
+impl From<FormatError> for Stop {
+    fn from(error: FormatError) -> Self {
+        Self::Format(error)
+    }
+}
+
+impl From<ImportError> for Stop {
+    fn from(error: ImportError) -> Self {
+        Self::Node(error)
+    }
+}
+
+struct Importer<'a, S> {
+    connection: Connection<'a, S>,
+    report: &'a mut dyn FnMut(Event<'_>),
+    counts: Counts,
+    /// The database of the current key, and whether the node let us select it.
+    database: (u64, Outcome),
+    /// The keys whose commands are in the pipeline.
+    unconfirmed: Vec<Vec<u8>>,
+}
+
+impl<S: Read + Write> Importer<'_, S> {
+    fn send_all(&mut self, snapshot: &mut Snapshot<impl Read>) -> Result<(), Stop> {
+        while let Some(key) = snapshot.next_key()? {
+            if key.database != self.database.0 {
+                self.confirm()?;
+                self.database = (key.database, self.connection.select(key.database)?);
+            }
+            self.send_key(snapshot, &key)?;
+            (self.report)(Event::Progress(self.counts));
+        }
+        Ok(())
+    }
+
+    fn send_key(&mut self, snapshot: &mut Snapshot<impl Read>, key: &Key) -> Result<(), Stop> {
+        if key.deadline.is_some_and(|at| at <= wall().cast_signed()) {
+            snapshot.value(key, &mut Discard)?;
+            self.counts.expired += 1;
+            return Ok(());
+        }
+        let mut transfer = Transfer {
+            outcome: self.database.1.clone(),
+            importer: self,
+            key,
+            builder: Builder::default(),
+            size: 0,
+            is_stored: false,
+        };
+        let sent = match snapshot.value(key, &mut transfer) {
+            Ok(None) => transfer.finish().map_err(Stop::from),
+            Ok(Some(refusal)) => {
+                transfer.outcome = Err(refusal.to_string());
+                Ok(())
+            }
+            Err(stop) => Err(stop),
+        };
+        let (outcome, is_stored) = (transfer.outcome, transfer.is_stored);
+        let reason = match (&sent, outcome) {
+            (Ok(()), Ok(())) => {
+                // A key in the pipeline is counted when its reply arrives.
+                self.counts.imported += u64::from(is_stored);
+                return sent;
+            }
+            (Err(Stop::Node(_)), _) if is_stored => {
+                self.skip(&key.name, "the import stopped, and left part of the value");
+                return sent;
+            }
+            (Err(_), _) => "the import stopped at this key".to_owned(),
+            (Ok(()), Err(reason)) => reason,
+        };
+        self.skip(&key.name, &reason);
+        if is_stored {
+            let deleted = self.connection.call(&[b"DEL", &key.name])?;
+            deleted.map_err(ImportError::Refused)?;
+        }
+        sent
+    }
+
+    /// Sends the pipeline, and counts or reports each of its keys.
+    fn confirm(&mut self) -> Result<(), ImportError> {
+        let mut result = self.connection.flush();
+        for name in std::mem::take(&mut self.unconfirmed) {
+            if result.is_ok() {
+                match self.connection.reply() {
+                    Ok(Ok(())) => self.counts.imported += 1,
+                    Ok(Err(reply)) => self.skip(&name, &reply),
+                    Err(error) => result = Err(error),
+                }
+            }
+            if result.is_err() {
+                self.skip(&name, "the import stopped before the node confirmed it");
+            }
+        }
+        result
+    }
+
+    fn skip(&mut self, key: &[u8], reason: &str) {
+        self.counts.skipped += 1;
+        (self.report)(Event::Skipped {
+            database: self.database.0,
+            key,
+            reason: reason.strip_prefix(&refusal_prefix(key)).unwrap_or(reason),
+        });
+    }
+}
+
+/// The transfer of one key.
+struct Transfer<'t, 'a, S> {
+    importer: &'t mut Importer<'a, S>,
+    key: &'t Key,
+    builder: Builder,
+    /// Size in bytes of the elements in `builder`.
+    size: usize,
+    /// Whether the node has confirmed a piece of the value.
+    is_stored: bool,
+    /// After an error, the remaining elements are discarded.
+    outcome: Outcome,
+}
+
+impl<S: Read + Write> Sink for Transfer<'_, '_, S> {
+    type Error = Stop;
+
+    fn push(&mut self, element: Element) -> Result<(), Stop> {
+        let size = element.size();
+        if self.outcome.is_ok() && self.size > 0 && self.size + size > MAX_PIECE {
+            self.send(false)?;
+            (self.importer.report)(Event::Progress(self.importer.counts));
+        }
+        if self.outcome.is_ok() {
+            self.builder.push(element);
+            self.size += size;
+        }
+        Ok(())
+    }
+}
+
+impl<S: Read + Write> Transfer<'_, '_, S> {
+    /// Sends the rest of the value. A small value goes into the pipeline.
+    fn finish(&mut self) -> Result<(), ImportError> {
+        match self.outcome {
+            Ok(()) => self.send(!self.is_stored && self.size + self.key.name.len() <= MAX_PIECE),
+            Err(_) => Ok(()),
+        }
+    }
+
+    /// Sends the collected elements. Waits for the reply unless `is_pipelined` is set.
+    fn send(&mut self, is_pipelined: bool) -> Result<(), ImportError> {
+        let (importer, name) = (&mut *self.importer, &self.key.name[..]);
+        self.size = 0;
+        let (value, is_string) = match self.builder.take() {
+            Some(Object::Text(text)) => (text, true),
+            Some(object) => (encode(&object, Version::Redis72), false),
+            None => {
+                self.outcome = Err("the value has no elements".to_owned());
+                return Ok(());
+            }
+        };
+        if value.len() > MAX_STRING {
+            self.outcome = Err(format!(
+                "an element is too long, the maximum is {MAX_STRING} bytes with its encoding"
+            ));
+            return Ok(());
+        }
+        let deadline = self.key.deadline.unwrap_or(0).to_string();
+        let deadline = deadline.as_bytes();
+        let mode: &[u8] = if self.is_stored {
+            b"APPEND"
+        } else {
+            b"REPLACE"
+        };
+        let command: &[&[u8]] = match (is_string, self.key.deadline) {
+            (true, None) => &[b"SET", name, &value],
+            (true, Some(_)) => &[b"SET", name, &value, b"PXAT", deadline],
+            (false, _) => &[b"RESTORE", name, deadline, &value, b"ABSTTL", mode],
+        };
+        let is_full = importer.unconfirmed.len() >= MAX_PIPELINE
+            || importer.connection.queued_bytes() >= SMALL;
+        if is_full || !is_pipelined {
+            importer.confirm()?;
+        }
+        if is_pipelined {
+            importer.connection.queue(command);
+            importer.unconfirmed.push(name.to_vec());
+        } else {
+            self.outcome = importer.connection.call(command)?;
+            self.is_stored |= self.outcome.is_ok();
+        }
+        Ok(())
+    }
+}
