@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crdt_core::codec::{Reader, Writer};
 use crdt_core::kernel::{ChildrenRef, EntryRef, NodeRef, Transaction, Value, ValueRef};
-use crdt_core::{Crdt, LwwRegister, LwwRegisterEdit, Name, holds};
+use crdt_core::{Crdt, LwwRegister, Name, holds};
 
 use crate::keyspace::databases::remove_subtree;
 use crate::keyspace::key_names::DEADLINE;
@@ -21,6 +21,12 @@ pub(crate) const NEVER: u64 = i64::MAX as u64;
 /// The expiry record that marks an owned key as deleted by another node. Without it, the owner
 /// would write the key again.
 pub(crate) const DELETED_BY_PEER: u64 = 0;
+
+/// Minimum distance between the timestamps of a record and the one that replaces it. Concurrent
+/// [corrections](correct_expiry) of the old record take the timestamps in between.
+const CORRECTION_ROOM: u64 = 8;
+/// Maximum size of an encoded record in bytes: a timestamp and a varint.
+const MAX_RECORD_SIZE: usize = 8 + 10;
 
 /// What a key holds.
 #[derive(Clone, Copy, Debug, Default)]
@@ -114,14 +120,40 @@ pub(crate) fn has_value(children: ChildrenRef<'_>) -> bool {
 
 /// Sets the expiry record of `key` to `record`.
 pub(crate) fn write_expiry(tx: &mut Transaction<'_>, key: &[u8], record: u64) {
-    let node = tx.at(&[Name::new(key), Name::new(DEADLINE)]);
-    let mut register: LwwRegisterEdit<'_, u64> = LwwRegister::edit(node);
-    register.set(&record);
+    replace_record(tx, key, record, |previous, clock| {
+        clock.max(previous.saturating_add(CORRECTION_ROOM))
+    });
 }
 
-/// Returns the newest encoded expiry record at `path`.
-fn newest_record<'a>(tx: &'a Transaction<'_>, path: &[Name]) -> Option<&'a [u8]> {
-    let entries = tx.node(path).into_iter().flat_map(NodeRef::entries);
+/// Changes the deadline of `key` to `at` after a clock correction. The new record wins over copies
+/// of the wrong one, and loses to any record written by a replica that has seen the wrong one.
+pub(crate) fn correct_expiry(tx: &mut Transaction<'_>, key: &[u8], at: u64) {
+    replace_record(tx, key, at, |previous, _| previous.saturating_add(1));
+}
+
+/// Writes `record` in the encoding of an `LwwRegister<u64>`. `timestamp` computes its timestamp from
+/// that of the previous record, or 0, and that of the transaction.
+fn replace_record(
+    tx: &mut Transaction<'_>,
+    key: &[u8],
+    record: u64,
+    timestamp: impl FnOnce(u64, u64) -> u64,
+) {
+    let mut register = tx.at(&[Name::new(key), Name::new(DEADLINE)]);
+    let clock = register.clock().to_bits();
+    register.write_over(|replaced| {
+        let previous = newest_record(replaced).and_then(<[u8]>::first_chunk);
+        let previous = previous.map_or(0, |bytes| u64::from_be_bytes(*bytes));
+        let mut w = Writer::with_room(MAX_RECORD_SIZE);
+        w.raw(&timestamp(previous, clock).to_be_bytes());
+        w.varint(record);
+        Ok(Value::Bytes(w.written().into()))
+    });
+}
+
+/// Returns the newest encoded expiry record in `register`.
+fn newest_record(register: Option<NodeRef<'_>>) -> Option<&[u8]> {
+    let entries = register.into_iter().flat_map(NodeRef::entries);
     let records = entries.filter_map(|entry| match entry.value {
         ValueRef::Bytes(record) => Some(record),
         _ => None,
@@ -134,21 +166,8 @@ fn newest_record<'a>(tx: &'a Transaction<'_>, path: &[Name]) -> Option<&'a [u8]>
 /// other replicas still win.
 pub(crate) fn rewrite_expiry(tx: &mut Transaction<'_>, key: &[u8]) {
     let path = [Name::new(key), Name::new(DEADLINE)];
-    if let Some(record) = newest_record(tx, &path).map(Arc::from) {
+    if let Some(record) = newest_record(tx.node(&path)).map(Arc::from) {
         tx.at(&path).write(Value::Bytes(record));
-    }
-}
-
-/// Changes the deadline of `key` to `at`, but keeps the timestamp of its expiry record. A record
-/// that another replica wrote after seeing the original then still wins, whatever its clock.
-pub(crate) fn correct_expiry(tx: &mut Transaction<'_>, key: &[u8], at: u64) {
-    let path = [Name::new(key), Name::new(DEADLINE)];
-    let timestamp = newest_record(tx, &path).and_then(|record| record.get(..size_of::<u64>()));
-    if let Some(timestamp) = timestamp {
-        let mut record = Writer::new();
-        record.raw(timestamp);
-        record.varint(at);
-        tx.at(&path).write(Value::Bytes(record.finish().into()));
     }
 }
 

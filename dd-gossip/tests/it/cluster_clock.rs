@@ -295,28 +295,44 @@ fn the_offset_follows_the_feature_bits_where_older_versions_skip_it() {
     assert_eq!(frames[0][11..], [0xb3, 0x80, 0x08, 0xa0, 0x1f]);
 }
 
-#[test]
-fn correcting_a_deadline_does_not_undo_a_concurrent_extension() {
-    // The replica IDs break ties between equal timestamps, so try both roles.
-    for (wrong, other) in [("a", "b"), ("b", "a")] {
-        let (names, ahead) = (["a", "b"], 40 * SECOND as i64);
-        let mut net = Net::of(&names);
-        set_clock(&mut net, wrong, ahead);
-        set_with_ttl(&mut net, wrong, ahead, "session", 10 * SECOND);
-        // The other node gets the key before the two have compared their clocks.
-        let (config, state) = (restarted(other, 2, &names), net[wrong].state());
-        net.put(Replica::restore(config, state, net.now));
-        set_clock(&mut net, other, 0);
+/// Sets a TTL of a minute on a node whose clock is an hour ahead. That node corrects it while
+/// another node, which has the key but has not compared clocks, runs `concurrent`. Returns how many
+/// nodes have the key ten minutes later.
+fn survivors_of_a_correction(
+    [wrong, other]: [&str; 2],
+    concurrent: impl FnOnce(&mut Transaction<'_>, u64),
+) -> usize {
+    let (names, ahead) = (["a", "b"], 60 * MINUTE as i64);
+    let mut net = Net::of(&names);
+    set_clock(&mut net, wrong, ahead);
+    set_with_ttl(&mut net, wrong, ahead, "session", MINUTE);
+    let (config, state) = (restarted(other, 2, &names), net[wrong].state());
+    net.put(Replica::restore(config, state, net.now));
+    set_clock(&mut net, other, 0);
 
-        let (now, wall) = (net.now, wall(&net, 0));
-        let extended = net[other].expire_at(now, wall, b"session", Some(wall + DAY));
-        assert_eq!(extended, Ok(true));
-        set_clock(&mut net, wrong, 0);
-        net.run_millis(SECOND);
-        net.connect_all();
-        net.run_millis(2 * MINUTE);
-        for name in names {
-            assert!(stores(&net, name, "session"), "at {name}, {wrong} corrects");
-        }
+    let (now, wall) = (net.now, wall(&net, 0));
+    let write = |tx: &mut Transaction<'_>| {
+        concurrent(tx, wall);
+        Ok::<_, UpdateError>(())
+    };
+    assert_eq!(net[other].update_keys(now, wall, write), Ok(()));
+    set_clock(&mut net, wrong, 0);
+    net.run_millis(SECOND);
+    net.connect_all();
+    net.run_millis(10 * MINUTE);
+    let survivors = names.iter().filter(|name| stores(&net, name, "session"));
+    survivors.count()
+}
+
+#[test]
+fn a_corrected_deadline_loses_to_a_concurrent_extension_but_not_to_other_writes() {
+    // The replica IDs break ties between equal timestamps, so try both roles.
+    for roles in [["a", "b"], ["b", "a"]] {
+        let extend = |tx: &mut Transaction<'_>, wall| {
+            assert!(tx.expire_at(b"session", Some(wall + DAY)));
+        };
+        assert_eq!(survivors_of_a_correction(roles, extend), 2, "{roles:?}");
+        let increment = |tx: &mut Transaction<'_>, _| tx.edit::<PnCounter>(b"session").add(1);
+        assert_eq!(survivors_of_a_correction(roles, increment), 0, "{roles:?}");
     }
 }

@@ -26,7 +26,7 @@ fn traces_match_the_pinned_hashes() {
         "6: 3a6f3de8b7b489ff",
         "4: 56368d2f39adbf14",
         "14: 33339ad0ec65f930",
-        "7: a60bb12843d9eb1b",
+        "7: 4db9bb275afccc06",
     ];
     assert_eq!(traces, expected);
 }
