@@ -173,7 +173,7 @@ impl World {
         self.check_equal()?;
         let running: Vec<_> = self.replicas().map(Replica::replica_id).collect();
         // An incarnation that is greater than its successor cannot be sealed.
-        let may_stay = self.has_gone_back;
+        let may_stay = self.has_gone_back && self.setting.is_random;
         for replica in self.replicas() {
             let (node, state) = (replica.node(), replica.state());
             if state.tombstone_count() > 0 {
