@@ -4,7 +4,7 @@
 //! resulting state. It reports changes that arrive together as a single event, which it derives
 //! from the value's type.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use std::time::Duration;
 use crdt_core::Name;
 use dd_gossip::{Changed, Database, View};
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::keyspace::effects::{Event, Names};
 use crate::keyspace::names::{is_client_key, key_of, name_of_key, parse_database};
@@ -371,33 +371,60 @@ impl Notifier {
 
     /// Publishes notifications until the store stops.
     pub(crate) async fn run(mut self) {
-        while self.changes.wait().await {
-            let changed = self.changes.take();
-            let now = self.store.view();
-            // If too many keys changed, skip them all. Notifications are best effort.
-            let Changed::Keys(keys) = changed else {
-                self.previous = now;
-                continue;
+        // A snapshot can contain a change that the store only reports with the next batch. Such a
+        // key is compared with the snapshot from before the last batch, which is kept here together
+        // with the keys of that batch.
+        let mut earlier: Option<(View, BTreeSet<Name>)> = None;
+        loop {
+            let is_running = match earlier {
+                None => Ok(self.changes.wait().await),
+                Some(_) => timeout(MAX_REPORT_DELAY, self.changes.wait()).await,
             };
-            for (key, changes) in keys {
-                // Only the previous snapshot has the name of a long key that was deleted.
-                if is_client_key(&key)
-                    && self.events.has_unpublished(&key, changes)
-                    && let Some(event) = self.event(&key, &now)
-                    && let Some((database, name)) = [&now, &self.previous]
-                        .into_iter()
-                        .find_map(|view| name_of_key(view.values(0), &key))
-                {
-                    publish_event(&self.channels, self.enabled, database, name, event);
-                }
+            match is_running {
+                Ok(true) => earlier = self.publish_batch(earlier),
+                Ok(false) => return,
+                // Don't keep deleted values in memory while the store is idle.
+                Err(_) => earlier = None,
             }
-            self.previous = now;
         }
     }
 
-    /// Infers the event for `key`, as far as possible, by comparing the previous snapshot with
-    /// `now`.
-    fn event(&mut self, key: &Name, now: &View) -> Option<Event> {
+    /// Publishes the changes that the store has reported. Returns the snapshot from before them and
+    /// their keys, which the next call takes as `earlier`.
+    fn publish_batch(
+        &mut self,
+        earlier: Option<(View, BTreeSet<Name>)>,
+    ) -> Option<(View, BTreeSet<Name>)> {
+        let changed = self.changes.take();
+        let now = self.store.view();
+        let previous = std::mem::replace(&mut self.previous, now.clone());
+        // If too many keys changed, skip them all. Notifications are best effort.
+        let Changed::Keys(keys) = changed else {
+            return None;
+        };
+        let mut batch = BTreeSet::new();
+        for (key, changes) in keys {
+            let before = match &earlier {
+                Some((view, reported)) if !reported.contains(&key) => view,
+                _ => &previous,
+            };
+            // Only the older snapshot has the name of a long key that was deleted.
+            if is_client_key(&key)
+                && self.events.has_unpublished(&key, changes)
+                && let Some(event) = self.event(&key, before, &now)
+                && let Some((database, name)) = [&now, before]
+                    .into_iter()
+                    .find_map(|view| name_of_key(view.values(0), &key))
+            {
+                publish_event(&self.channels, self.enabled, database, name, event);
+            }
+            batch.insert(key);
+        }
+        Some((previous, batch))
+    }
+
+    /// Infers the event for `key`, as far as possible, by comparing two snapshots.
+    fn event(&mut self, key: &Name, before: &View, now: &View) -> Option<Event> {
         let (wall, key_bytes) = (wall(), key.as_bytes());
         let stored = Stored::at(now.values(wall), key_bytes);
         if let Some(kind) = stored
@@ -407,14 +434,14 @@ impl Notifier {
             self.expired.remove(key);
             // The store may report a change that happened before the notifier started.
             let state = |view: &View| state(view.values(wall), key_bytes);
-            if state(now) == state(&self.previous) {
+            if state(now) == state(before) {
                 return None;
             }
             let entry = TYPES.iter().find(|(name, ..)| *name == kind);
             return entry.map(|(_, letter, event)| (*letter, *event));
         }
         // Read at time 0 to include keys that have expired but are not yet deleted.
-        let previous = Stored::at(self.previous.values(0), key_bytes)?;
+        let previous = Stored::at(before.values(0), key_bytes)?;
         previous.shapes().next()?;
         match previous.deadline().filter(|at| *at <= wall) {
             None => Some((b'g', "del")),
