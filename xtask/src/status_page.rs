@@ -31,7 +31,8 @@ const MARKUP: &str = "<img/src=x/onerror=document.title='taken'>";
 /// headline, unless it is a note.
 const PROBLEMS: &str =
     "[byId('word').innerText, ...[...byId('why').children].map((line) => line.innerText)]";
-/// A script that returns the page's write rate after the event count has dropped.
+/// A script that returns the write rate that the page computes when the node's event count goes
+/// down.
 const RATE_AFTER_SEALING: &str = "rate.of({ replica: 'r', events: 9 }); \
     new Promise((done) => setTimeout(() => done(rate.of({ replica: 'r', events: 1 })), 10))";
 

@@ -254,7 +254,8 @@ fn an_update_reads_its_own_writes() {
     assert!(map.view().is_empty());
 }
 
-/// How a counter run is stored depends on its total and on the other entries at its path.
+/// Checks that increments keep adding to a replica's total, whose stored form depends on its size
+/// and on the other entries at its path.
 #[test]
 fn increments_continue_a_run_at_any_position() {
     let mut map: Causal<OrMap<String, PnCounter>> = empty(1);
@@ -294,7 +295,7 @@ fn increments_continue_a_run_at_any_position() {
             Some(expected)
         );
     }
-    // Also count next to another replica's run, and after a reset.
+    // Also increment while another replica has a total in the same counter, and after a reset.
     let mut other: Causal<OrMap<String, PnCounter>> = empty(2);
     other.merge(&map).expect("the replica ids are distinct");
     update(&mut other, |m| m.entry("k").add(10));

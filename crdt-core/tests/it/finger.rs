@@ -1,14 +1,16 @@
-//! Lookups and writes that reuse the position of the previous key.
+//! Tests that lookups and writes stay correct when the tree reuses the position at which it found
+//! the previous key.
 
 use std::collections::BTreeSet;
 
 use crdt_core::kernel::{DotStore, EditError, Transaction, Value};
 use crdt_core::{Limits, Name, ReplicaId, Timestamp};
 
-/// Enough keys for two levels of inner nodes.
+/// Number of keys, which is enough for a B+tree with two levels of inner nodes.
 const KEYS: u32 = 6_000;
 
-/// All keys end in the same byte, so that the remembered position is always tried.
+/// Returns the `n`-th key. The tree only tries the position of the previous key if both keys end in
+/// the same byte, so all of these keys do.
 fn key(n: u32) -> Name {
     Name::from(format!("{n:05}.").as_str())
 }
@@ -49,7 +51,8 @@ fn a_stale_position_never_misplaces_a_key() {
             .chain((1..KEYS).step_by(3))
             .enumerate()
         {
-            // Leave the position at a missing neighbour, which may belong in another block.
+            // Look up a nearby key first, so that the tree remembers its position. That key may be
+            // missing, or belong in another block.
             let neighbour = [n.saturating_sub(2), n, n + 2][turn % 3];
             assert_eq!(
                 tx.node(&[key(neighbour)]).is_some(),
@@ -66,7 +69,8 @@ fn a_stale_position_never_misplaces_a_key() {
     });
     assert_lookups(&store, (0..KEYS).step_by(5));
 
-    // Rolling back insertions removes and merges blocks under the remembered position.
+    // Rolling back insertions removes and merges blocks, which invalidates the position that the
+    // tree remembers from its last lookup.
     transact(&mut store, |tx| {
         let before = tx.savepoint();
         (KEYS..KEYS + 500).for_each(|n| tx.at(&[key(n)]).add(Value::Unit));

@@ -104,7 +104,8 @@ fn mixed_dots_converge_by_merge_and_by_delta() {
     });
 }
 
-/// A replica's increments form a single run, even if its other events are interleaved with them.
+/// Checks that a replica's increments add up to a single total, even if its other events are
+/// interleaved with them.
 #[test]
 fn a_run_merges_with_its_earlier_version_among_other_dots() {
     let mut maker = empty::<Anything>(1);

@@ -34,8 +34,8 @@ fn check<T: Subject>(history: Vec<Step>) -> Result<(), TestCaseError> {
 }
 
 /// Checks that the comparison lists the dots that the receiver has and sends the entries that it is
-/// missing, without duplicates. Runs with a cut are always sent, because the receiver may not know
-/// about the cut.
+/// missing, without duplicates. Counter totals that were partly removed are always sent, because
+/// the receiver may not know about the removal.
 fn check_minimal(from: &DotStore, to: &DotStore) -> Result<(), TestCaseError> {
     let mut expected = Vec::new();
     from.root().visit(&mut Vec::new(), &mut |path, entry| {
@@ -104,8 +104,9 @@ fn a_replica_behind_the_floor_catches_up() {
     assert!(!a.is_behind_floor(b.context()));
 }
 
-/// The receiver has further incremented a run that the sender has reset. The reset arrives with its
-/// tombstone or, once the sender has collected the tombstone, as a cut in the run itself.
+/// Checks a counter that the sender has reset while the receiver kept incrementing it. The receiver
+/// learns of the reset from its tombstone or, once the sender has collected the tombstone, from the
+/// removed amount that is stored with the counter's total.
 #[test]
 fn a_reset_cuts_a_run_that_was_incremented_further() {
     let mut a: Causal<PnCounter> = empty(1);
@@ -138,7 +139,8 @@ fn a_reset_cuts_a_run_that_was_incremented_further() {
     }
 }
 
-/// The sender has neither the removed run nor its tombstone.
+/// Checks that the receiver removes a counter of which the sender has no trace left, not even a
+/// tombstone.
 #[test]
 fn a_counter_is_removed_even_if_its_tombstone_was_collected() {
     let mut a: Causal<PnCounter> = empty(1);

@@ -145,8 +145,8 @@ fn a_context_with_only_the_latest_incarnation_adopts_no_seal() {
         !less.adopt_seals(&a),
         "the events of the first incarnation are missing"
     );
-    // A context that has all events of both incarnations, but not the first seal, cannot adopt the
-    // second seal either. It has to be sent the seal.
+    // `more` has all events of both incarnations, but lacks the seal that closed the first one. It
+    // therefore cannot adopt the second seal by itself, and has to be sent that seal.
     let mut more = less.clone();
     more.insert_range(first, 1, 7);
     assert!(!more.adopt_seals(&a));
@@ -304,7 +304,8 @@ fn a_removal_covers_the_tombstones_of_sealed_events_below_it() {
     write(&mut store, running, &|tx| tx.at(&new).add(Value::Unit));
     write(&mut store, running, &|tx| assert!(tx.at(&key).remove()));
 
-    // A peer that gets this tombstone first must remove the sealed value too.
+    // Only the removal of the whole key leaves a tombstone. A peer may have missed the earlier
+    // removal, so that tombstone must also cover the dead incarnation's value.
     let tombstones: Vec<_> = store.tombstones().map(|(_, it)| it).collect();
     assert_eq!(tombstones.len(), 1, "{tombstones:?}");
     assert!(tombstones[0].seen.contains(Dot::new(dead, 1)));

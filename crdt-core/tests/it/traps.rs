@@ -103,7 +103,8 @@ fn asymmetric_serialization_is_rejected() {
     assert_eq!(refused(&OneSided { n: 3 }), PayloadError::ReadsDifferently);
 }
 
-/// The check misses a skipped field if the next field's bytes happen to decode as its value.
+/// Payloads are checked by decoding them again. That check misses a field that serde skipped if the
+/// next field's bytes happen to decode as its value.
 #[test]
 fn a_skipped_field_that_is_filled_from_the_next_goes_unnoticed() {
     #[derive(Serialize, Deserialize, Debug, PartialEq)]
@@ -431,7 +432,7 @@ fn a_value_is_not_loaded_under_an_id_that_wrote_to_it() {
         let loaded = Causal::<OrSet<u8>>::load(&b.encode(), replica(used));
         assert_eq!(loaded.err(), Some(DuplicateReplicaId(replica(used)).into()));
     }
-    // This holds even if all writes by that id have been removed.
+    // An id stays used even if all its writes have been removed.
     update(&mut b, |s| s.remove(&1));
     let loaded = Causal::<OrSet<u8>>::load(&b.encode(), replica(1));
     assert_eq!(loaded.err(), Some(DuplicateReplicaId(replica(1)).into()));
@@ -449,7 +450,7 @@ fn foreign_events_with_the_local_id_are_rejected() {
     unheard.merge(&a).expect("the replica ids are distinct");
     assert_eq!(unheard.fork(replica(1)).err(), Some(taken));
 
-    // A twin with the same id, which has generated no events, equally many, or more.
+    // A second replica with the same id as `a` generates no events, as many as `a`, or more.
     for events in 0..4 {
         let mut twin = empty::<OrSet<u8>>(1);
         (0..events).for_each(|n| drop(update(&mut twin, |s| s.insert(&(10 + n)))));
@@ -459,7 +460,8 @@ fn foreign_events_with_the_local_id_are_rejected() {
         assert_eq!(twin.merge(&a), Err(taken));
     }
 
-    // Through a third replica, the twin is revealed by events that `a` never generated.
+    // The duplicate id is also detected through a third replica, which has events under that id
+    // that `a` never generated.
     let mut twin = empty::<OrSet<u8>>(1);
     let deltas = [10, 11].map(|n| update(&mut twin, |s| s.insert(&n)).delta);
     let mut third = empty::<OrSet<u8>>(3);
@@ -469,7 +471,8 @@ fn foreign_events_with_the_local_id_are_rejected() {
     assert_eq!(a.apply(&deltas[1]), Err(taken.into()));
     assert_eq!(a.encode(), before);
 
-    // It is also revealed by older tombstones that a delta carries along with its own changes.
+    // A duplicate id is also detected from the older tombstones that a delta carries along with its
+    // own changes.
     let mut old = empty::<OrSet<u8>>(1);
     update(&mut old, |s| s.insert(&7));
     update(&mut old, |s| s.remove(&7));
@@ -548,7 +551,7 @@ fn a_server_detects_two_replicas_resumed_from_the_same_bytes() {
         }
     };
     refused_at_a_server::<OrSet<u8>>(insert(1), insert(2), insert(3));
-    // The same holds if the second replica generated more events.
+    // The server also rejects the second replica if it generated more events than the first.
     refused_at_a_server::<OrSet<u8>>(insert(1), insert(2), |s| {
         s.insert(&3);
         s.insert(&4);

@@ -66,7 +66,8 @@ async fn owned_keys_survive_along_a_chain_of_five_nodes_until_their_owner_fails(
     }
     assert_stable(&cluster.store("a")).await;
 
-    // The survivors must not keep the failed node alive by quoting each other.
+    // The surviving nodes must not keep the failed node alive by repeating each other's reports
+    // that it is reachable.
     cluster.crash("e");
     for name in &names[..4] {
         until(|| owners(&cluster.store(name)) == 4).await;
@@ -99,7 +100,7 @@ fn only_valid_reports_from_connected_members_count() {
     let others = ["b", "c"].map(|name| (id(name), name.to_owned()));
     let mut list = StaticMembers::new(id("a"), others);
     let reaches_c = b"\x0a\x01c\x01";
-    // A peer that sends no report, as older versions do, vouches for no member.
+    // Older versions don't report which members they reach. Such a peer is assumed to reach none.
     list.handle_connected(Time::ZERO, &id("b"));
     list.handle_connected(Time::ZERO, &id("stranger"));
     for (from, message) in [

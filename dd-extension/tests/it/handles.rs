@@ -33,7 +33,7 @@ fn cached(store: &Store) -> Cached<i128> {
     store.cached(&HITS, |hits| hits.value()).unwrap()
 }
 
-/// Adds 3, of which at least 2 stay pending.
+/// Increments `counter` three times. At least two of the increments stay buffered in the handle.
 fn add_three(counter: &CounterHandle) {
     (0..3).for_each(|_| counter.add(1).unwrap());
 }
@@ -90,7 +90,7 @@ fn expire_in(store: &Store, seconds: u64) {
 async fn read_copies_values_of_every_size() {
     let a = Node::alone().await;
     let key = Key::<OrSet<u64>>::new("set");
-    // The set grows from a few bytes until it is stored out of line.
+    // The set grows from a few bytes until it is too large to be stored inline with its key.
     for n in 0..100 {
         a.store.update(&key, |set| set.insert(&n)).unwrap();
         let elements = a.store.read(&key, |set| {
@@ -133,7 +133,7 @@ async fn cached_handle_decodes_only_after_its_value_has_changed() {
     let mut decoded = a.store.cached(&HITS, decode).unwrap();
     a.store.update(&HITS, |hits| hits.add(1)).unwrap();
     assert_eq!(decoded.get(), Ok(&1));
-    // This changes the key's version, but not its value.
+    // Setting a TTL invalidates the handle's cache, although the value stays the same.
     expire_in(&a.store, 60);
     assert_eq!(decoded.get(), Ok(&1));
 }
@@ -153,13 +153,15 @@ async fn handles_honour_a_deadline_without_the_stores_task() {
         clock.step(-10);
         assert_eq!(hits.get(), Ok(&3));
 
-        // Increments from before the deadline expire, although they are written after it.
+        // Increments made before the deadline expire with the key, even though the handle only
+        // writes them to the store after the deadline.
         add_three(&counter);
         clock.step(10);
         assert_eq!(hits.get(), Ok(&0));
         clock.step(-10);
 
-        // Increments from after the deadline don't join the pending ones.
+        // Increments made after the deadline survive. They must not be combined with the buffered
+        // increments from before it.
         add_three(&counter);
         clock.step(10);
         add_three(&counter);
@@ -187,7 +189,8 @@ async fn cached_handle_follows_the_cluster_clock() {
         let mut hits = cached(&c.store);
         wrong.step(3600);
         assert_eq!(hits.get(), Ok(&0));
-        // The node notices the step, and goes on using the time of the other two.
+        // Node c notices that its clock has jumped, and goes on using the time of the other two
+        // nodes.
         until(|| read(&c.store, &HITS) == 1).await;
         assert_eq!(hits.get(), Ok(&1));
     };
@@ -344,7 +347,7 @@ async fn sums_beyond_64_bits_and_many_handles_are_exact() {
     }
     assert_eq!(read(&a.store, &HITS), expected);
 
-    // One more than can be pending at a time.
+    // Use one more counter than the 1024 that can have buffered increments at a time.
     let keys: Vec<_> = (0..1025).map(|n| OTHERS.key(n)).collect();
     let handles: Vec<_> = keys.iter().map(|key| a.store.counter(key)).collect();
     for _ in 0..3 {

@@ -14,9 +14,9 @@ use tokio::time::sleep;
 use crate::node::{Node, agree, cluster_over, id, soon, until};
 
 const TEXTS: Keys<LwwRegister<String>> = Keys::with_prefix("text/");
-/// A limit whose ceiling the test process never reaches.
+/// A memory limit whose ceiling on resident memory the test process never reaches.
 const ROOMY: MaxMemory = MaxMemory::new(4_000_000).with_ceiling(1 << 40);
-/// A limit whose ceiling the test process always exceeds.
+/// A memory limit whose ceiling on resident memory the test process always exceeds.
 const TIGHT: MaxMemory = MaxMemory::new(4_000_000).with_ceiling(800_000);
 
 fn within(max_memory: MaxMemory) -> StoreConfig {

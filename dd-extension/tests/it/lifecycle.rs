@@ -404,7 +404,8 @@ async fn an_update_that_waits_for_the_lock_during_a_stop_fails() {
     });
     locked.recv().unwrap();
     let waiting = std::thread::spawn(move || waiting.update(&HITS, |hits| hits.add(1)));
-    // If the thread starts later than this, its update fails all the same.
+    // Give the second thread time to block on the lock. If it is slower than that, its update fails
+    // anyway.
     std::thread::sleep(Duration::from_millis(50));
     let mut context = Context::from_waker(Waker::noop());
     assert!(stop.as_mut().poll(&mut context).is_pending());

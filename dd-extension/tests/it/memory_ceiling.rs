@@ -182,7 +182,8 @@ async fn reservations_end_at_80_percent_of_the_ceiling() {
         assert_eq!(limited.reserve(30 * MB + 1), refused);
         assert_eq!(limited.reserve(u64::MAX), refused);
         assert_eq!(limited.reserve(20 * MB), Ok(()));
-        // No time passes, so only the reservation tells the store that its reading is outdated.
+        // No time passes, so the store only measures its resident memory again because of the
+        // previous reservation.
         RESIDENT.store(70 * MB, Relaxed);
         assert_eq!(limited.reserve(20 * MB), refused);
         assert_eq!(limited.reserve(10 * MB), Ok(()));

@@ -216,7 +216,7 @@ async fn count_that_is_cancelled_at_any_point_reopens_the_stock() {
             sleep(Duration::from_millis(50)).await;
             assert!(count.as_mut().now_or_never().is_none());
         }
-        // The node with the lease is briefly out of reach.
+        // Briefly partition the node that has leased tickets.
         network.cut(&id("a"), &id("c"));
         drop(count);
         sleep(Duration::from_millis(300)).await;
@@ -274,7 +274,8 @@ async fn restore_skips_the_keys_of_budgets() {
     let tickets = node.store.budgets(&TICKETS).unwrap();
     soon(tickets.create("gala", 10)).await.unwrap();
     node.store.update(&NOTE, |it| it.add(1)).unwrap();
-    // With a TTL, only its sign tells this counter from that of a rate limit's window.
+    // Rate limits are stored as counters with a TTL too, and are not restored. Only its sign
+    // distinguishes this ordinary counter from them.
     let next_year = SystemTime::now() + Duration::from_secs(365 * 24 * 3600);
     assert!(node.store.expire_at(&NOTE, Some(next_year)).unwrap());
     soon(node.store.backup(backup.path())).await.unwrap();

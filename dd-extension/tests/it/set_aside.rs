@@ -1,4 +1,5 @@
-//! A removed node that returns after its grace period, and the merge of its set-aside writes.
+//! A removed node that returns too late is reset, and its unreplicated writes are set aside in a
+//! file. These tests cover that reset and merging the file back in.
 
 use std::fs;
 use std::path::Path;

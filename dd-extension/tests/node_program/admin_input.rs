@@ -39,7 +39,7 @@ fn printed_keys_are_visible_and_survive_a_shell() {
         shell.args(["-c", &format!("\"$0\" get {word} --data \"$1\"")]);
         let pasted = shell.arg(command(&[]).get_program()).arg(path).output();
         assert_eq!(pasted.unwrap().stdout, value.as_bytes(), "{word}");
-        // A `read` loop passes the word with its quotes.
+        // A shell `read` loop passes the printed key back with its quotes, which must work.
         assert_eq!(text(path, &["get", word]), value, "{word}");
     }
     assert!(text(path, &["who", r"a\xc2\xa0"]).starts_with("lww_register: a"));
@@ -64,7 +64,8 @@ fn the_history_start_in_the_status_can_be_restored() {
         ("persist", "ok persisted"),
     ]);
     let begin = Instant::now();
-    // The start is rounded up, so it can be in the future at first.
+    // `status` rounds up the time at which the history starts, so that time may still be in the
+    // future. Retry until it has passed.
     loop {
         let status = text(path, &["status"]);
         let at = format!("{} UTC", status.trim_end().rsplit("  ").next().unwrap());

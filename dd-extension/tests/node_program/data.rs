@@ -207,7 +207,8 @@ fn a_stopping_node_does_not_remove_its_successors_control_socket() {
     let mut successor = Program::start(&arguments);
     assert_eq!(successor.ask("ready"), "ok ready");
 
-    // The successor would recreate a deleted socket, so check that the file is still the same.
+    // The old process must not delete the new process's socket. A deleted socket would be
+    // recreated, so compare inode numbers.
     let socket = path("a/dd-node.sock");
     let inode = || std::fs::metadata(&socket).map(|file| file.ino()).ok();
     let before = inode().expect("the successor has a socket");

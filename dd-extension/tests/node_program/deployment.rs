@@ -10,7 +10,8 @@ use crate::program::command;
 const COMPOSE: &str = "dd-extension/packaging/compose/compose.yaml";
 const CHART: &str = "dd-extension/packaging/helm/dd-redis";
 const ONE_POD: &str = "statefulset.kubernetes.io/pod-name: ";
-/// Replaces the directory of the secrets, so that the node stops before it opens any port.
+/// A nonexistent directory to use for the secret files, so that the node fails before it opens any
+/// port.
 const MISSING: &str = "/no/such/folder/";
 
 /// Asserts that `node` accepts all of its options, and then fails on the missing cluster secret.
@@ -120,7 +121,7 @@ fn helm_renders_the_chart() {
     let mut names = (default.lines()).filter_map(|line| line.strip_prefix("  name: "));
     assert!(names.clone().count() == 5 && names.all(|name| name.starts_with("dd-redis")));
 
-    // A switchover changes nothing but the Service, so it restarts no pod.
+    // Switching the Service to another pod must change nothing else, so that no pod restarts.
     let [first, second] = [0, 1].map(|pod| format!("{ONE_POD}dd-redis-{pod}\n"));
     assert!(default.contains(&first));
     assert_eq!(render("redisPod=1"), Some(default.replace(&first, &second)));

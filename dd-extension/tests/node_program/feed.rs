@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use crate::{fast, page_address};
 
-/// Resumes from `id`, and returns the lines before the next ID, and that ID.
+/// Opens the change feed after event `id`. Returns the lines up to the next event ID, and that ID.
 fn resume(page: &str, id: &str) -> (Vec<String>, String) {
     let mut stream = TcpStream::connect(page).unwrap();
     let timeout = Some(Duration::from_secs(60));
     stream.set_read_timeout(timeout).unwrap();
-    // HTTP/1.0 has no chunked encoding.
+    // Use HTTP/1.0, so that the response has no chunked encoding to parse.
     write!(
         stream,
         "GET /changes HTTP/1.0\r\nLast-Event-ID: {id}\r\n\r\n"
@@ -41,7 +41,7 @@ fn event_ids_stay_short_across_restarts_and_still_resume() {
         assert_eq!(a.ask("persist"), "ok persisted");
         let (lines, next) = resume(&page, &id);
         let events: Vec<_> = lines.iter().filter(|l| l.starts_with("data: ")).collect();
-        // The first connection also gets a `reset`.
+        // Each run delivers one change. The very first connection also gets a `reset` event.
         assert_eq!(events.len(), if run == 0 { 2 } else { 1 }, "{lines:?}");
         assert!(events.last().unwrap().contains(&format!("run-{run}")));
         assert!(next.len() <= 512, "run {run}: {next}");

@@ -231,7 +231,7 @@ fn a_snapshot_is_imported_and_dumped_back_with_every_key_equal() {
         return;
     };
     let mut there = Client::connect(redis.address()).unwrap();
-    // With this policy, a snapshot also holds access frequencies.
+    // With this eviction policy, Redis also writes access frequencies to its snapshot.
     run(&mut there, "CONFIG SET maxmemory-policy allkeys-lfu");
     populate(&mut there);
     run(&mut there, "SAVE");
@@ -254,7 +254,8 @@ fn a_snapshot_is_imported_and_dumped_back_with_every_key_equal() {
         run(&mut here, &format!("SELECT {database}"));
         run(&mut there, &format!("SELECT {database}"));
         if key.starts_with("\"sketch") {
-            // This turns the imported string into the node's own form.
+            // `PFADD` converts the imported HyperLogLog from a Redis string to the node's own
+            // format.
             here.ask(&format!("PFADD {key}")).unwrap();
         }
         let dumped = here.ask(&format!("DUMP {key}")).unwrap();

@@ -51,7 +51,7 @@ fn an_idle_node_returns_freed_memory() {
     let (node, mut client) = start("100MB");
     assert_eq!(info(&mut client, "maxmemory_rss"), 200 * MB);
     let empty = info(&mut client, "used_memory_rss");
-    // The values that stay keep the allocator from freeing whole segments.
+    // Every hundredth value is kept, which stops the allocator from freeing whole segments.
     let value = vec![b'x'; 100_000];
     for n in 0..500 {
         let key = format!("k{n}");
@@ -65,7 +65,7 @@ fn an_idle_node_returns_freed_memory() {
     let command = format!("DEL{}", deleted.collect::<String>());
     assert_eq!(client.ask(&command).unwrap(), ":495");
 
-    // Asking the node would make it allocate, so ask the kernel.
+    // Read the resident memory from the kernel, because a query would make the node allocate.
     let resident = || {
         let path = format!("/proc/{}/status", node.process.child.id());
         let status = std::fs::read_to_string(path).unwrap();

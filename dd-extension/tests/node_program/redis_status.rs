@@ -45,7 +45,7 @@ fn streams_and_hyperloglogs_are_shown_as_clients_read_them() {
         "{printed}"
     );
 
-    // A preview keeps the newest entries.
+    // Add more entries than a value preview shows. The preview must keep the newest ones.
     (3..20).for_each(|n| send(&format!("XADD orders {n}-0 item plum")));
     let preview = &json("/keys.json?prefix=orders")["keys"][0]["values"][0];
     let entries = preview["plain"]["entries"].as_array().unwrap();

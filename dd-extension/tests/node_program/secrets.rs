@@ -101,12 +101,13 @@ fn the_shared_secret_is_rotated_one_node_at_a_time() {
     nodes[2].start(&join);
     assert_connected(&mut nodes, "start");
 
-    // Skipping the first step is refused.
+    // A node refuses to switch straight to the new secret, without first having both secrets.
     nodes[0].write(NEW);
     let answer = nodes[0].program().ask("renew");
     assert!(answer.contains("would cut the node off"), "{answer}");
 
-    // A node that restarts with the new secret first is accepted by nodes that don't have it.
+    // A node that lists the new secret before the old one is still accepted by nodes that only have
+    // the old one.
     nodes[1].program().kill();
     nodes[1].write(&format!("{NEW}\n{OLD}\n"));
     nodes[1].start(&join);

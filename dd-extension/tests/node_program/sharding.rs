@@ -82,7 +82,7 @@ fn two_clusters_share_the_keys_behind_nutcracker() {
     if !Path::new(NUTCRACKER).exists() {
         let notice = "the sharding test needs nutcracker, which is not installed";
         assert!(std::env::var_os("CI").is_none(), "{notice}");
-        // The test runner does not capture this.
+        // Write to stderr directly, because the test runner would hide the output of `eprintln!`.
         writeln!(io::stderr(), "SKIPPED: {notice}").unwrap();
         return;
     }
@@ -113,7 +113,8 @@ fn two_clusters_share_the_keys_behind_nutcracker() {
             .all(|key| in_a.contains(&key) != in_b.contains(&key))
     );
 
-    // Other commands with several keys see one cluster, unless the keys have the same hash tag.
+    // The proxy sends other multi-key commands to a single cluster, so they only see all their keys
+    // if those have the same hash tag.
     let (of_a, of_b) = (in_a[0], in_b[0]);
     for (line, reply) in [
         (format!("EXISTS {of_a} {of_b}"), ":1"),

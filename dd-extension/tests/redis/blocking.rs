@@ -266,7 +266,8 @@ async fn number_of_blocked_keys_is_limited() {
         let words: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
         crate::client::request(&words)
     };
-    // One command with all names takes seconds in a debug build, which counts as a stall.
+    // Spread the keys over several clients. A single command with all of them takes seconds in a
+    // debug build, which the node would treat as a stall.
     const CLIENTS: usize = 20;
     let mut workers = Vec::new();
     for index in 0..CLIENTS {

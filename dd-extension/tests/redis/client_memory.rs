@@ -23,7 +23,8 @@ use crate::served::Served;
 
 const KB: usize = 1000;
 const MB: usize = 1000 * KB;
-/// Far above the real size of this process, which the threads of long scripts measure.
+/// The ceiling on resident memory, in bytes. Threads that run long scripts see the real size of
+/// this process instead of the simulated one, so the ceiling must be far above that.
 const CEILING: u64 = 1_000_000_000_000;
 const NO_ROOM: &str = "-OOM this node has too little free memory";
 const TOO_MUCH_DATA: &str = "-OOM command not allowed when it would take used memory past";
@@ -141,7 +142,7 @@ impl Node {
 
     async fn set_resident(&self, bytes: u64) {
         self.host.0.store(bytes, Relaxed);
-        // Wait until the store's last reading has expired.
+        // Wait until the store's cached reading of the resident memory has expired.
         sleep(Duration::from_millis(20)).await;
     }
 
@@ -319,7 +320,8 @@ async fn a_script_gets_only_the_memory_that_the_node_can_spare() {
     );
 }
 
-/// Returns a `DUMP` payload of a list with about `runs` times 132 elements, three bytes per run.
+/// Returns a `DUMP` payload of a compressed list with about `runs * 132` elements. Each run of 132
+/// elements takes three bytes.
 fn compressed_list(runs: usize) -> Vec<u8> {
     // The listpack header and one element, copies of that element, and the end marker.
     let mut packed = vec![7, 0, 0, 0, 0, 0, 0, 1, 1];

@@ -146,7 +146,7 @@ async fn approximate_trimming_removes_large_entries() {
 async fn info_counts_commands_errors_and_traffic_of_all_connections() {
     let served = Served::alone().await;
     let (mut gone, mut client) = (served.connect(), served.connect());
-    // Pipelined, in a transaction, rejected and unknown.
+    // Cover commands that are pipelined, run in a transaction, rejected and unknown.
     let commands = "GET a\r\nGET a\r\nSTRLEN a\r\nGET a\r\nSET a x\r\nINCR a\r\nINCR a\r\n\
                     MULTI\r\nGET a\r\nLPOP a\r\nCLIENT ID\r\nEXEC\r\nGET\r\nNONSENSE\r\nQUIT\r\n";
     gone.send(commands.as_bytes());
@@ -210,7 +210,8 @@ async fn command_reference_lists_every_missing_command() {
     let (unsupported, _) = page.split_once("## Commands").unwrap();
     let is_listed = |name: &str| {
         let name = name.to_uppercase().replace('|', " ");
-        // An ellipsis stands for all commands that start with the same letters.
+        // In the documented list of unsupported commands, an ellipsis stands for all commands that
+        // start with the same letters.
         let mut listed = unsupported.split('`').skip(1).step_by(2);
         listed.any(|listed| match listed.strip_suffix('…') {
             Some(prefix) => name.starts_with(prefix),

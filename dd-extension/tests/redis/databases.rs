@@ -83,7 +83,7 @@ async fn names_that_look_like_hidden_keys_stay_in_database_0() {
 #[tokio::test(flavor = "multi_thread")]
 async fn listing_and_counting_cover_one_database() {
     let mut pair = Pair::start().await;
-    // The absent member keeps the expired keys in the store.
+    // Partition the nodes, so that expired keys stay in the store while the peer is unreachable.
     pair.partition();
     let databases = [0, 1, 10, 15];
     let mut clients = databases.map(|database| select(&pair.nodes[0], database));
@@ -113,7 +113,8 @@ async fn listing_and_counting_cover_one_database() {
     let [_, one, ten, _] = &mut clients;
     let script = "redis.call('del', 'a1') return redis.call('dbsize')";
     assert_eq!(one.ask(&format!("EVAL \"{script}\" 0")), ":2");
-    // A cursor from another database reveals none of its keys.
+    // A `SCAN` cursor that is reused in another database must not reveal keys of the first
+    // database.
     let reply = one.ask("SCAN 0 COUNT 1");
     let cursor = reply.split('"').nth(1).unwrap();
     assert!(!ten.ask(&format!("SCAN {cursor}")).contains("\"c1\""));
@@ -190,7 +191,7 @@ async fn notifications_name_the_database() {
 #[tokio::test(flavor = "multi_thread")]
 async fn rate_limits_are_kept_per_database() {
     let served = Served::alone().await;
-    // The window is so long that it does not end during the test.
+    // Use a rate limit whose window is too long to end during the test.
     let spend = |client: &mut Client, name: &str| {
         let reply = client.ask(&format!("CL.THROTTLE {name} 0 1 9000000000"));
         assert!(reply.starts_with("*["), "{reply}");

@@ -296,7 +296,7 @@ fn compare(here: SocketAddr, there: SocketAddr, rounds: u64) -> Vec<String> {
         for client in &mut clients {
             client.ask("FLUSHALL");
         }
-        // Every third round uses keys that are longer than a store key.
+        // Every third round uses key names that exceed the store's limit of 1024 bytes.
         let key_prefix = "k".repeat(if seed % 3 == 0 { 1024 } else { 0 });
         let commands: Vec<String> = (0..100)
             .map(|_| command(&templates, &key_prefix, &mut random))

@@ -71,7 +71,7 @@ async fn values_round_trip_between_redis_and_a_node() {
     }
 }
 
-/// Returns a payload with the type byte and value `body`.
+/// Builds a `DUMP` payload from `body`, which holds the type byte and the value.
 fn with_footer(body: &[u8], version: u8) -> Vec<u8> {
     let mut payload = [body, &[version, 0]].concat();
     let step = |sum: u64, _| sum >> 1 ^ ((sum & 1) * 0x95ac_9329_ac4b_c9b5);
@@ -95,7 +95,7 @@ async fn restore_decides_by_the_type_and_says_why_it_refuses() {
     for version in [9, 12, 13, 14, 80, 99] {
         assert_eq!(restore(b"\0\x01v", version), "+OK", "{version}");
     }
-    // A string after metadata of one module.
+    // This payload has a module's metadata in front of the string value.
     assert_eq!(restore(b"\xf3\x01abcd\x02\x07\0\0\x01w", 13), "+OK");
     let long_member = [&b"\x02\x01\x80\0\x01\0\x01"[..], &[b'm'; 0x1_0001]].concat();
     for (body, version, reason) in [
@@ -119,7 +119,7 @@ async fn restore_decides_by_the_type_and_says_why_it_refuses() {
     }
     assert_eq!(restore(b"\x02\x02\x01a", 12), "-ERR Bad data format");
 
-    // A script keeps its writes after an error, so the command has to undo its own.
+    // A script keeps its writes after an error, so a failed `RESTORE` has to undo its own changes.
     let script = "return redis.pcall('RESTORE', 'k', 0, ARGV[1], 'REPLACE')";
     let reply = client.ask_bytes(&[
         b"EVAL",

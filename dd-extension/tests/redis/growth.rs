@@ -1,4 +1,5 @@
-//! The work of a command follows its arguments and its reply, not the size of the stored value.
+//! Checks that the cost of a command depends on the size of its arguments and reply, not on the
+//! size of the stored value.
 
 use std::alloc::System;
 use std::process::Command;
@@ -29,8 +30,8 @@ fn is_isolated(name: &str) -> bool {
     false
 }
 
-/// Returns the least that `cost` measures in twenty runs of `command`, which excludes the node's
-/// background work.
+/// Runs `command` twenty times and returns the lowest `cost`. Taking the minimum excludes the
+/// node's background work.
 fn least(client: &mut Client, command: &str, cost: impl Fn(Stats) -> usize) -> usize {
     let runs = (0..20).map(|_| {
         let region = Region::new(ALLOCATOR);
@@ -169,7 +170,8 @@ async fn the_pending_index_follows_remote_writes_and_rollbacks() {
     );
     let own = pair.a.ask("XREADGROUP GROUP g fast STREAMS s 0");
     assert_eq!(own.matches(r#"["f", "v"]"#).count(), 3);
-    // Copying a large value rolls the transaction back and runs it again.
+    // `COPY` of a large value makes the server roll the transaction back and run it again. The
+    // pending counts must still be right afterwards.
     add_pairs(&mut pair.a, "HSET hash", 2000);
     let commands =
         "MULTI\r\nXGROUP DELCONSUMER s g slow\r\nXPENDING s g\r\nCOPY hash to\r\nEXEC\r\n";
@@ -196,9 +198,9 @@ async fn indexes_use_only_the_memory_that_the_data_leaves_free() {
     assert!(bytes <= free.max(LIMIT / 4) + 1000, "{bytes} of {free}");
 }
 
-/// The node's only runtime thread also serves the reader, which gets no reply during a command
-/// unless that command moves to another thread. Holding the only blocking thread makes such a
-/// command last for as long as the test needs.
+/// Checks that commands on large values move off the runtime thread. The node has only one such
+/// thread, so a second client gets no reply until they do. The test occupies the only blocking
+/// thread, which keeps a moved command waiting for as long as needed.
 #[test]
 fn commands_on_large_values_leave_the_runtime_thread_to_readers() {
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
@@ -217,7 +219,8 @@ fn commands_on_large_values_leave_the_runtime_thread_to_readers() {
         let (release, released) = std::sync::mpsc::channel::<()>();
         runtime.spawn_blocking(move || released.recv());
         client.send(format!("{command}\r\n").as_bytes());
-        // A deferred read leaves an empty index, and a deferred write holds the exclusive permit.
+        // Wait until the command has been handed to the blocking thread. A read then has an empty
+        // index in the cache, and a write holds the exclusive write permit.
         wait_until(command, || match command.starts_with("ZRANK") {
             true => index_bytes(&mut reader) > 0,
             false => served.store.by_bytes().try_write_permit().is_err(),

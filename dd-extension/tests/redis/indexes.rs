@@ -12,7 +12,7 @@ use crate::client::{Client, request};
 use crate::growth::{add_backlog, add_pairs, index_bytes};
 use crate::served::Served;
 
-/// A number of members that is too large to index on a runtime thread.
+/// Size of a sorted set whose index is too large to build on a runtime thread.
 const LARGE: usize = 16_500;
 
 #[track_caller]
@@ -32,14 +32,16 @@ fn runtime_with_one_blocking_thread() -> Runtime {
     runtime.enable_all().build().unwrap()
 }
 
-/// Makes all slow work last until the result is dropped.
+/// Occupies the runtime's only blocking thread, so that slow commands wait until the returned
+/// sender is dropped.
 fn hold_blocking_thread(runtime: &Runtime) -> Sender<()> {
     let (release, released) = channel();
     runtime.spawn_blocking(move || released.recv());
     release
 }
 
-/// Starts a node whose memory limit is `bytes`, and which never reaches its ceiling.
+/// Starts a node that may store `bytes` of data, with a ceiling on resident memory that it never
+/// reaches.
 async fn limited_to(bytes: u64) -> Served {
     Served::alone_within(MaxMemory::new(bytes).with_ceiling(1 << 40)).await
 }
@@ -53,7 +55,8 @@ fn last_of(client: &mut Client, replies: usize) -> String {
 async fn the_values_that_indexes_keep_alive_count_towards_the_cache() {
     let served = limited_to(1 << 30).await;
     let mut client = served.connect();
-    // The index of pending entries stores each consumer's name once, and the value many times.
+    // The index stores a consumer's name once, but the stream stores it for each pending entry. A
+    // long name therefore shows whether the cache counts the stream too.
     let consumer = "c".repeat(200);
     add_backlog(&mut client, 100);
     client.ask(&format!("XAUTOCLAIM s g {consumer} 0 0 COUNT 100"));
@@ -93,10 +96,11 @@ fn writers_build_a_large_index_while_other_clients_write() {
             });
             add_pairs(&mut other, "ZADD z", LARGE);
         }
-        // A deferred command leaves an empty index.
+        // Wait until the command is waiting for its index, which is then in the cache but still
+        // empty.
         wait_until("deferred", || index_bytes(&mut other) > 0);
         assert_eq!(other.ask("ZCARD z"), format!(":{LARGE}"));
-        // Each pop has to see the member that is added while it waits.
+        // Add a member while the pop is waiting. The pop must return that member.
         assert_eq!(other.ask("ZADD z -1 first"), ":1");
         drop(release);
         let reply = last_of(&mut client, replies);
@@ -108,7 +112,8 @@ fn writers_build_a_large_index_while_other_clients_write() {
     pop(b"INCR n\r\nINCR n\r\nZPOPMIN z\r\n", 3, false);
     let reply = pop(b"MULTI\r\nINCR n\r\nZPOPMIN z\r\nEXEC\r\n", 4, false);
     assert!(reply.starts_with("*[:3, "), "{reply}");
-    // On a busy machine any script can be slow, so only check that it takes effect once.
+    // On a busy machine any script can be slow, so only check that this script takes effect exactly
+    // once.
     let script = b"return {redis.call('incr', 'n'), redis.pcall('zpopmin', ARGV[1])}";
     served.store.by_bytes().reclaim_caches();
     client.send(&request(&[b"EVAL", script, b"0", b"z"]));
@@ -151,7 +156,8 @@ fn a_slow_command_is_not_a_script() {
             served.store.by_bytes().try_write_permit().is_err()
         });
         writer.send(b"SET k v\r\n");
-        // Behind a script, the writer would get `BUSY` after 5 ms.
+        // Give the writer time to get `BUSY`, as it would after 5 ms if the slow command were
+        // treated as a script.
         sleep(Duration::from_millis(50));
         let killed = other.ask("SCRIPT KILL");
         drop(release);

@@ -1,4 +1,5 @@
-//! Keys that are longer than a store key. The differential test runs most commands on them.
+//! Redis keys whose names exceed the store's limit of 1024 bytes. `differential.rs` runs most
+//! commands on such keys.
 
 use dd_extension::redis::MAX_KEY_NAME;
 
@@ -112,7 +113,8 @@ async fn long_key_with_many_counters_can_be_deleted() {
     let served = Served::alone().await;
     let mut client = served.connect();
     let name = vec![b'k'; MAX_KEY_NAME];
-    // One copy of the name per counter would exceed the limit for a tombstone.
+    // Create so many counters that a tombstone would exceed its size limit if it repeated the key's
+    // name for each.
     let fill = b"for field = 1, 520 do redis.call('hincrby', KEYS[1], field, 1) end";
     assert_eq!(client.ask_bytes(&[b"EVAL", fill, b"1", &name]), "$nothing");
     for _ in 0..2 {

@@ -20,7 +20,7 @@ async fn messages_that_arrive_while_others_are_delivered_are_not_lost() {
     let node = Served::alone().await;
     let mut subscriber = node.connect();
     subscriber.ask("SUBSCRIBE news");
-    // Each write stands for the first message of another node.
+    // Simulate the first message from each of many other nodes, by writing the key that carries it.
     for publisher in 0..PUBLISHERS {
         let key = format!("\u{1}\u{2}messages/n{publisher}/0");
         let message = (b"news".to_vec(), publisher.to_string());
@@ -50,8 +50,9 @@ async fn messages_under_keys_that_are_not_reported_yet_keep_their_order() {
     subscriber.ask("SUBSCRIBE news").await;
     let store = node.store.by_bytes();
     let mut numbers = 0..MESSAGES;
-    // Each poll writes to a new key and then to key 0. Waking itself, unlike `yield_now`, lets the
-    // task run after the store has reported key 0 and before the relay takes its view.
+    // Each poll writes one message to a new key and one to key 0. The task wakes itself instead of
+    // calling `yield_now`, so that it runs after the store has reported a change to key 0, but
+    // before the messages are read for delivery.
     let publisher = poll_fn(move |cx| {
         for number in numbers.by_ref().take(2) {
             let span = if number % 2 == 0 { number + 1 } else { 0 };

@@ -186,7 +186,7 @@ async fn long_script_does_not_block_the_runtime_through_status_requests_or_barri
     begin(&mut looping, "while true do end");
     let store = served.store.clone();
     let waits = tokio::spawn(async move {
-        // The barrier completes immediately until the script starts.
+        // `confirmed` returns immediately until the script starts, so poll it until it blocks.
         let confirmed = || store.confirmed(Consistency::majority());
         while timeout(Duration::from_millis(10), confirmed())
             .await

@@ -61,7 +61,8 @@ async fn a_full_hyperloglog_is_compact_on_every_node() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn re_adding_to_a_packed_hyperloglog_survives_a_concurrent_delete() {
-    // Enough additions make a node rewrite chunks, which also retains their other registers.
+    // After enough additions, a node rewrites whole chunks of registers. All registers in those
+    // chunks then survive the delete, so the count may be higher.
     for (last, counts) in [(1, 1..=1), (400, 400..=3000)] {
         let mut pair = Pair::start().await;
         add(&mut pair.a, "k", 1..=10_000, 5000);

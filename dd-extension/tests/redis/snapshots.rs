@@ -58,7 +58,7 @@ async fn snapshots_of_recent_servers_are_imported() {
             expected.push("0 array: arrays are not supported".to_owned());
             let module = "0 vectors: values of the module type vectorset are not supported";
             expected.push(module.to_owned());
-            // `XNACK` has released the entry.
+            // In the Redis fixture, `XNACK` has released the pending entry, so it has no owner.
             owner = "";
         }
         expected.sort();
@@ -132,7 +132,8 @@ fn announced_lengths_allocate_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_over_a_limit_are_named_and_leave_nothing_behind() {
     const TOO_LONG: u64 = 64 << 20;
-    // A set whose last member is too long, after enough others for several pieces.
+    // Build a set that is large enough to be imported in several pieces, and whose last member is
+    // too long.
     let mut set = [&b"\x02\x03set"[..], &length(7)].concat();
     for (byte, len) in (0..7).zip([60_000; 6].into_iter().chain([70_000])) {
         set.extend([length(len), vec![byte; len as usize]].concat());

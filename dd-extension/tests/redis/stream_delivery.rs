@@ -172,7 +172,8 @@ async fn a_reader_that_changes_connections_gets_late_entries() {
         ids(&connection.ask(&format!("XREAD STREAMS s {id}")))
     };
     assert_eq!(read_after(9), [(5, 0)]);
-    // The node cannot tell this reader from one that starts at 5, so it repeats an entry.
+    // The node cannot tell a client that has read 9 and then 5 from a new one that starts at 5, so
+    // it returns entry 9 again.
     assert_eq!(read_after(5), [(9, 0)]);
     assert_eq!(read_after(9), []);
 }

@@ -37,8 +37,8 @@ async fn start(network: &MemoryNetwork, name: &str) -> Served {
     .await
 }
 
-/// Moves a group to `c` while `c` has the group's progress in the producer's log, but not that log.
-/// Returns false if the sync sent the log first.
+/// Reads from a consumer group on `c` in the middle of a sync, when `c` knows how far the group has
+/// read but lacks the producer's entries. Returns false if the sync sent the entries first.
 async fn read_during_sync(producer_name: &str, consumer_name: &str) -> bool {
     let network = MemoryNetwork::with_queue(4, 16 * 1024);
     let nodes = [
@@ -67,8 +67,8 @@ async fn read_during_sync(producer_name: &str, consumer_name: &str) -> bool {
         connection.run(write).await;
         sleep(Duration::from_secs(1)).await;
     }
-    // Creating the group at `$`, unlike a first read, overwrites none of this node's events, so the
-    // sync has no gap.
+    // Create the group at `$` instead of reading from it. A read would overwrite earlier events of
+    // this node, and leave a gap in the events that the sync sends.
     assert_eq!(consumer.ask("XGROUP CREATE s g $").await, "+OK");
     assert_eq!(ids(&consumer.ask("XADD s 3 n 1").await), [(3, 0)]);
     sleep(Duration::from_secs(1)).await;
@@ -117,7 +117,8 @@ async fn progress_after_an_earlier_version_rewinds_a_group_is_kept() {
         }
         assert_eq!(ids(&pair.a.ask(READ_GROUP)).len(), 3);
         pair.partition();
-        // The writes of `XGROUP SETID s g 0` and `XREADGROUP` in a version that has no marks.
+        // Simulate `XGROUP SETID s g 0` followed by `XREADGROUP` on an older version, by writing
+        // only the fields that it knows.
         let rewind_and_read = |w: Writing<'_, '_>| {
             let mut stream = w.transaction.edit::<RedisStream>(b"s");
             let mut groups = stream.groups();

@@ -27,7 +27,8 @@ fn a_session_with_a_ttl_takes_at_most_150_bytes() {
     const LATER: u64 = 1_700_000_000_000;
     let _turn = exclusive();
     let (before, mut node) = (live(), Alone::new());
-    // The second and third rounds move every key within the index.
+    // The second and third rounds change the order of the deadlines, so that the keys move within
+    // the deadline index.
     for step in [1, 7_919, KEYS - 1] {
         fill(&mut node, |n| Some(LATER + n * step % KEYS));
         let bytes = (live() - before) / KEYS as usize;

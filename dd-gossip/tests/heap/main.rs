@@ -184,7 +184,8 @@ fn counting_awaited_tombstones_does_not_copy_them() {
     let snapshot = ALLOCATOR.stats() - before;
     assert!(snapshot.bytes_allocated < KEYS, "{snapshot:?}");
     assert_eq!(count().by_peer[&node("b")], KEYS as u64);
-    // A list of all tombstones would be reallocated as it grows.
+    // Check that the tombstones were not collected into a list, which would be reallocated as it
+    // grows.
     let total = ALLOCATOR.stats() - before;
     assert!(total.bytes_reallocated < KEYS as isize, "{total:?}");
 }

@@ -369,8 +369,9 @@ fn concurrent_creates_merge_into_one_stock() {
     assert_eq!(NAMES.map(|name| shop.buy(name, 20)), [20, 10, 0]);
 }
 
-/// A seller of the first release, reduced to what it reads and writes. It knows nothing of holdings
-/// and recalls, and spells out the stored names and types, which must never change.
+/// A seller that reads and writes budgets as the first release did. It neither records the units
+/// that it holds nor returns them on request. It spells out the stored names and types, which must
+/// never change.
 struct FirstReleaseSeller(&'static str);
 
 impl FirstReleaseSeller {

@@ -156,7 +156,7 @@ fn a_clock_that_was_not_compared_deletes_nothing_however_many_keys_wait() {
     net["a"].update_keys(now, start, write).unwrap();
     let written = net["a"].context().clone();
     restart(&mut net, "a", &names, 2 * DAY as i64);
-    // `Net::run` does not allow for this many batches at one instant.
+    // Fire the timers by hand, because `Net::run` limits how often they may fire at one instant.
     for _ in 0..MINUTE / SECOND {
         net.now = net.now + Duration::from_secs(1);
         let now = net.now;
@@ -291,13 +291,14 @@ fn the_offset_follows_the_feature_bits_where_older_versions_skip_it() {
     net.settle();
     let frames = net.frames(since, "a", "b");
     assert_eq!(craft::kind(&frames[0]), craft::FEATURES);
-    // After the header and the binding: the bits, with bit 17 set, and 2000 in zigzag encoding.
+    // Skip the 11 bytes that identify the frame and the two processes. The rest is the feature
+    // bits, with bit 17 set, and the number 2000 in zigzag encoding.
     assert_eq!(frames[0][11..], [0xb3, 0x80, 0x08, 0xa0, 0x1f]);
 }
 
-/// Sets a TTL of a minute on a node whose clock is an hour ahead. That node corrects it while
-/// another node, which has the key but has not compared clocks, runs `concurrent`. Returns how many
-/// nodes have the key ten minutes later.
+/// Sets a TTL of a minute on node `wrong`, whose clock is an hour ahead. While that node corrects
+/// the deadline, node `other` runs `concurrent`, before it has compared clocks with any peer.
+/// Returns how many nodes have the key ten minutes later.
 fn survivors_of_a_correction(
     [wrong, other]: [&str; 2],
     concurrent: impl FnOnce(&mut Transaction<'_>, u64),

@@ -25,7 +25,7 @@ fn change(tx: &mut Transaction<'_>, wall: u64, rng: &mut Rng) {
         0 => tx.edit::<PnCounter>(key).add(1),
         1 => _ = tx.edit::<OrSet<u64>>(key).remove(&0),
         2 | 3 => {
-            // The larger set is stored out of line.
+            // A set of 80 elements is too large to be stored inline with its key.
             let elements = [1, 80][rng.below(2)];
             let mut set = tx.edit::<OrSet<u64>>(key);
             (0..elements).for_each(|element| _ = set.insert(&element));
@@ -106,7 +106,8 @@ fn the_index_follows_concurrent_and_rolled_back_changes() {
         THREE.iter().for_each(|name| isolate(&mut net, name));
         net.connect_all();
         net.converge();
-        // An entry that leaked under a distant deadline would remain after the deletes.
+        // Give each key a distant deadline and delete it, so that a leaked index entry would still
+        // be there at the end.
         run(&mut net, "a", |tx, wall| {
             for key in KEYS.map(str::as_bytes) {
                 tx.expire_at(key, Some(wall + DAY));

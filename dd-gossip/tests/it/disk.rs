@@ -335,8 +335,8 @@ fn commits_continue_during_compaction() {
     assert!(between > 200 && bases > 50, "{between} {bases}");
 }
 
-/// Covers the case in which there is nothing else to write and the file is already due for
-/// compaction.
+/// Checks that collecting tombstones is persisted even if there is nothing else to write and the
+/// file is already due for compaction.
 #[test]
 fn tombstone_collection_is_persisted_without_compaction() {
     let (mut net, disk) = (Net::mesh(&["a", "b"]), FaultyDisk::new());

@@ -49,7 +49,8 @@ fn commit_is_truncated_after_a_failed_fsync() {
             }
             log.commit(&net["a"].disk_snapshot()).unwrap();
             net.write::<LwwRegister<String>>("a", "text", |text| text.set("x"));
-            // The calls are two record writes, the fsync and the truncation.
+            // The commit makes two record writes, an fsync and, if that fails, a truncation. Fail
+            // the fsync, and optionally the truncation.
             disk.fail_at(disk.calls() + 3);
             if !is_cut {
                 disk.fail_at(disk.calls() + 4);

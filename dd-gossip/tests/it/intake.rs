@@ -21,7 +21,7 @@ fn ignored_events_are_requested_when_the_pause_ends() {
 
     let now = net.now;
     net["b"].pause_intake(now, false);
-    // No timer is needed.
+    // Node b catches up as soon as it accepts data again, without waiting for a timer.
     net.settle();
     assert_eq!(hits(&net, "b"), 3);
     net.converge();

@@ -8,10 +8,10 @@ use crate::support::net::Net;
 
 type Text = LwwRegister<Vec<u8>>;
 type Fields = LwwMap<u64, u64>;
-/// Writes to a key, given the wall clock.
+/// A function that writes to a key in a transaction. Its last argument is the wall-clock time.
 type Write = fn(&mut Transaction<'_>, &[u8], u64);
 
-/// Writes that leave a key without a deadline as it is.
+/// Named writes that don't give their key a deadline.
 const PLAIN_WRITES: [(&str, Write); 3] = [
     ("set", |tx, key, _| {
         tx.edit::<Text>(key).set(b"value");
@@ -51,7 +51,8 @@ fn node_with_deadlines() -> Net {
     net
 }
 
-/// Returns the number of searches that `write` takes. The previous write is to an unrelated key.
+/// Returns the number of tree searches that `write` takes, when it follows a write to an unrelated
+/// key.
 fn searches(net: &mut Net, write: impl FnOnce(&mut Net)) -> usize {
     set(net, "a", "elsewhere", 1, None);
     let before = net["a"].state().finger().searches();
@@ -135,7 +136,8 @@ fn a_new_life_clears_a_deadline_after_an_edit_that_saw_none() {
         tx.begin_life(b"key", None);
         assert_eq!(tx.values().deadline(b"key"), None);
 
-        // The last edit is of a key without a deadline, but this call is for another key.
+        // Edit a key without a deadline first. That must not keep `begin_life` from clearing the
+        // deadline of a different key.
         tx.edit::<Text>(b"plain").set(b"value");
         tx.begin_life(b"key100", None);
         assert_eq!(tx.values().deadline(b"key100"), None);

@@ -303,8 +303,8 @@ fn slow_cluster(count: usize) -> Members {
     members
 }
 
-/// This holds both for half of the cluster and for a single node among many responsive ones. A
-/// silent node may just be partitioned and still accepting writes.
+/// Checks that unreachable members are never removed automatically, whether they are a single node
+/// or half of the cluster. They may just be partitioned and still accepting writes.
 #[test]
 fn silence_alone_never_removes_a_member() {
     let day = SwimTiming::default().remove_after;
@@ -359,7 +359,8 @@ fn removed_member_may_return_for_a_day_and_is_forgotten_after_two() {
     for at in [0, 1] {
         assert_eq!(seen(&members, at), Some((MemberState::Removed, true)));
     }
-    // A process that restarts from its persisted member list learns this from the others.
+    // A process that restarts from its persisted member list learns from its peers that the removed
+    // node may still return.
     let mut known = members.members(1);
     known
         .iter_mut()

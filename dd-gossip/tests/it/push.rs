@@ -622,8 +622,9 @@ fn push_carries_only_the_latest_overwrite() {
     assert!((600_000..601_000).contains(&bytes), "{bytes}");
 }
 
-/// Nodes a and b delete the same key at once, so each receives a tombstone equivalent to its own.
-/// If they swapped them, neither would push the removal to c as an event of its own.
+/// Checks concurrent deletes of one key on a and b, where each node receives a tombstone equivalent
+/// to its own. Both must keep the same one. If each kept the other's, neither would push the
+/// removal to c.
 #[test]
 fn concurrent_deletes_leave_the_same_tombstone_everywhere() {
     let mut net = Net::mesh(&["a", "b", "c"]);

@@ -370,8 +370,9 @@ fn invalid_range_request_is_rejected_and_changes_nothing() {
     }
 }
 
-/// An overwrite is both a value and a tombstone. The tombstone can outlive the value, if the removal
-/// of that value had not seen everything that the overwrite had.
+/// An overwrite writes a value and also leaves a tombstone for what it replaced. That tombstone can
+/// outlive the value, if the value's removal had not seen everything that the overwrite replaced.
+/// Checks that a peer still removes the value in that case.
 #[test]
 fn value_is_removed_although_its_event_arrives_as_a_tombstone() {
     let config = config("b", &["a"]);

@@ -1,4 +1,4 @@
-//! Negotiation of packed HyperLogLog sketches.
+//! How nodes find out whether all members support the packed format of HyperLogLogs.
 
 use dd_gossip::{Replica, SketchSupport, UpdateError};
 

@@ -93,7 +93,8 @@ fn a_wrong_fingerprint_is_found_before_any_slice_is_used() {
     let restored = DiskFile::read(reader(&file), file.len() as u64)
         .unwrap()
         .restored;
-    // Fingerprints depend on the cluster, so this one does not fit the file's header.
+    // Fingerprints depend on the cluster name, so a state from another cluster gives the file a
+    // fingerprint that does not match its header.
     let foreign = restored.for_cluster(&"other".parse().unwrap());
     let disk = FaultyDisk::new();
     open(&disk, &a).commit(&foreign.snapshot()).unwrap();

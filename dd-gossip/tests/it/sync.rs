@@ -172,7 +172,8 @@ fn sync_interrupted_at_any_frame_resumes() {
         assert_invariants(&mut net["a"]);
         assert_invariants(&mut net["b"]);
         cut += net["a"].counts().exchanges_cut + net["b"].counts().exchanges_cut;
-        // A sync that is cut while it may still be short is discarded, and sent again.
+        // The receiver buffers the first frames of a sync. If the sync is interrupted that early,
+        // those frames are discarded and sent again.
         let mut sent = net.frames(0, "a", "b");
         sent.retain(|frame| craft::kind(frame) == craft::DATA);
         let discarded = match sent.len() < craft::SHORT_SYNC_FRAMES {

@@ -10,7 +10,7 @@ use crate::disk::open;
 use crate::support::net::Net;
 use crate::support::{config, node, restarted};
 
-/// Numbers of filler keys that make a sync a few frames long, and many.
+/// Numbers of filler keys for a sync of a few frames (`SHORT`) and of many frames (`LONG`).
 const SHORT: usize = 40;
 const LONG: usize = 1_000;
 
@@ -52,8 +52,8 @@ fn syncing(net: &mut Net, name: &str) -> (bool, u64) {
     (status.syncing, status.syncs_started)
 }
 
-/// Carries frames until none is left, and checks after each that violations are flagged.
-/// There must be at least one.
+/// Delivers all frames, and checks that node `name` reports `syncing` whenever it shows an effect
+/// without its cause. Fails if that never happens.
 fn settle_checking(net: &mut Net, name: &str) {
     let mut violations = 0;
     while net.deliver_one().is_some() {

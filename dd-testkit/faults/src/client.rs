@@ -104,7 +104,8 @@ impl Client {
         if process.is_draining.get() {
             return Err(Interrupted::Disconnected);
         }
-        // A rate limit may wait for a claim that is under way, and then for its own.
+        // Allow twice the timeout for `CL.THROTTLE`. It may wait for the node's current request for
+        // units, and then for a request of its own.
         let waits = 1 + u32::from(commands.starts_with("CL.THROTTLE"));
         let limit = TIMEOUT * waits + TIME_PER_COMMAND * commands.lines().count() as u32;
         let outcome = timeout(limit, connection.pipeline(commands)).await;
@@ -178,7 +179,7 @@ impl Client {
             match self.call(command).await {
                 Ok(Value::Array(disks)) => update(&|write| write.is_saved = disks[0].item() == 1),
                 Ok(_) => update(&|write| write.is_saved = true),
-                // The nemesis makes disks fail.
+                // A refusal is allowed here, because the test injects disk failures.
                 Err(Interrupted::Refused(_)) => {}
                 Err(error) => return Err(error),
             }

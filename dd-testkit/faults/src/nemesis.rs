@@ -59,7 +59,7 @@ enum ProcessFault {
     Pause,
     /// A node restarts with a wrong wall clock, which is set right later.
     WrongClock,
-    /// The same while another member is down.
+    /// Like `WrongClock`, while another member is down.
     WrongClockMemberDown,
     RollingRestart,
     /// A node leaves the cluster and joins again with its data.

@@ -31,7 +31,8 @@ pub(crate) struct Process {
     pub(crate) was_disturbed: Cell<bool>,
     /// Set once the process takes no more commands, because it is about to leave the cluster.
     pub(crate) is_draining: Cell<bool>,
-    /// The application's last action before a graceful stop, unless it takes no more commands.
+    /// A callback that runs just before a graceful stop. It is skipped if the process is not
+    /// serving clients.
     pub(crate) before_stop: Cell<Option<Box<dyn FnOnce()>>>,
     data: DistributedData,
     /// Set once the node has joined the cluster and started its store.

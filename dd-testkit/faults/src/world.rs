@@ -25,7 +25,8 @@ use crate::process::Process;
 
 /// Number of extra nodes that can join the cluster during a fault.
 const SPARE_NODES: usize = 2;
-/// The memory limit of each node, in bytes. It gives the nodes a ceiling, and is never reached.
+/// The memory limit of each node, in bytes. The data never reaches it. It is set so that the nodes
+/// also have a ceiling on resident memory.
 const MEMORY_LIMIT: u64 = 1_000_000_000;
 /// Interval at which the network opens and closes connections.
 const CONNECTION_INTERVAL: Duration = Duration::from_millis(200);
@@ -68,13 +69,16 @@ pub(crate) struct Machine {
     pub(crate) name: NodeId,
     pub(crate) disk: FaultyDisk,
     directory: PathBuf,
-    /// Whether a process has started with its clock ahead, which gave it a high incarnation.
+    /// Whether a process has started with its clock ahead, and so got an incarnation number from
+    /// the future.
     has_future_incarnation: Cell<bool>,
-    /// Whether the record of that incarnation was wiped. Its seal then also covers the next
-    /// process, which resets itself to get a higher one.
+    /// Whether the data directory was wiped after a process got an incarnation number from the
+    /// future. The next process then gets a lower number, which its peers treat as already ended,
+    /// so it has to reset its replica.
     has_forgotten_incarnation: Cell<bool>,
-    /// Whether the node has left the cluster. The others then seal incarnations without asking it,
-    /// so it may have to reset itself when it rejoins with its data.
+    /// Whether the node has left the cluster. The other nodes then declare the events of dead
+    /// processes final without asking it, so it may have to reset its replica when it rejoins with
+    /// its data.
     pub(crate) has_left: Cell<bool>,
     process: RefCell<Option<Rc<Process>>>,
 }

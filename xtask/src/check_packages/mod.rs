@@ -120,7 +120,7 @@ fn third_party_dependencies() -> Result<String> {
     let tree = cargo::stdout(&[&tree[..], &edges, &format, &FEATURES].concat())?;
     let mut crates: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
     for line in tree.lines() {
-        // Local crates have their path as a third word.
+        // Skip workspace crates, for which `cargo tree` prints a path after the name and version.
         if let [package, features, _] = line.split('|').collect::<Vec<_>>()[..]
             && let [name, version] = package.split(' ').collect::<Vec<_>>()[..]
         {

@@ -15,7 +15,8 @@ use super::{MB, Run};
 
 const STORED: u64 = 60 * MB;
 const VALUE_BYTES: usize = 10_000;
-/// How long the probes continue afterwards, so that they notice effects on the other nodes.
+/// How long ordinary clients keep writing after the offending client is done, so that they notice
+/// delayed effects on the other nodes.
 const AFTERMATH: Duration = Duration::from_secs(2);
 
 /// Fills a cluster, and checks that `offend` affects neither its data nor its other clients.

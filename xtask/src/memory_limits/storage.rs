@@ -17,8 +17,9 @@ use super::{LIMIT, MB, Run};
 /// The accepted growth of resident memory per byte of reported data. The reported size may differ
 /// from the heap by 15%, and the allocator's size classes and partly used pages add up to 15%.
 const RESIDENT_PER_DATA: std::ops::RangeInclusive<f64> = (1.0 / 1.15)..=(1.15 / 0.85);
-/// The same for short lists, as documented in `docs/memory.md`. Their blocks grow in many small
-/// steps, which leaves more of the allocator's pages partly used.
+/// The accepted growth of resident memory per byte of data in short lists, as documented in
+/// `docs/memory.md`. Their blocks grow in many small steps, which leaves more of the allocator's
+/// pages partly used.
 const RESIDENT_PER_LIST_DATA: std::ops::RangeInclusive<f64> = (1.0 / 1.15)..=1.5;
 /// Time for a node to finish its disk writes and return freed memory.
 const SETTLE_TIME: Duration = Duration::from_millis(2500);
@@ -60,7 +61,7 @@ pub(super) fn data_size(run: &Run) -> Result<()> {
                 },
             )?;
             let mut load = Load::new(nodes.client(0)?, &format!("{template}{expire}"));
-            // The first reading already includes the buffers that any writes need.
+            // Compare two fill levels, so that the buffers that any write needs cancel out.
             let mut measure = |bytes| -> Result<[f64; 3]> {
                 load.fill_to(bytes)?;
                 sleep(SETTLE_TIME);

@@ -103,7 +103,8 @@ pub(crate) fn read_cached(size: u64) -> usize {
     })
 }
 
-/// Includes the read that writes the batch of increments to the replica.
+/// Counts a batch of increments through a counter handle, including the final read that makes the
+/// handle write them to the replica.
 pub(crate) fn add_through_handle(size: u64) -> usize {
     with_store(size, |store, keys| {
         let counter = store.counter(&keys[0]).expect(RUNNING);

@@ -53,8 +53,8 @@ pub(crate) fn overwrites(keys: u64, phase: Phase) -> usize {
     BATCH as usize
 }
 
-/// Increments one counter repeatedly, with a push and a commit each time, in a store whose context
-/// has seals for `gone` departed nodes.
+/// Increments one counter repeatedly, with a push and a disk commit each time. The store's causal
+/// context has a permanent entry (a seal) for each of `gone` departed nodes.
 pub(crate) fn increments_with_sealed_nodes(gone: u64, phase: Phase) -> usize {
     let seen = || {
         let mut seen = Context::new();

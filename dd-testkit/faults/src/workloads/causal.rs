@@ -24,7 +24,8 @@ impl Workload for Causal {
                 .map(|node| format!(" {prefix}:{node}"))
                 .collect::<String>()
         };
-        // A pipeline runs without interruption, so the flag describes the moment of the reads.
+        // A pipeline runs without interruption, so the `syncing` field of `INFO` describes the
+        // moment of the reads.
         let reads = format!(
             "MGET{}\nMGET{}\nINFO replication",
             keys("z:cause"),

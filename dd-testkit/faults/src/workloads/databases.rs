@@ -1,5 +1,5 @@
-//! Items are added once and may be removed on any node, in several databases and under short and
-//! long names. Each must stay in its database, and be listed under its whole name.
+//! Adds and removes items on all nodes, in several Redis databases and under short and long key
+//! names. Checks that each item stays in its database and is listed under its whole name.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,8 @@ use crate::client::{Client, Step};
 use crate::history::items;
 
 const DATABASES: [u64; 3] = [0, 1, 15];
-/// Makes a name longer than a store key. Long names differ only after it.
+/// Number of padding bytes that make a name too long for a store key. Long names differ only after
+/// the padding.
 const PADDING: usize = dd_gossip::MAX_KEY;
 
 pub(super) struct Databases;
@@ -16,7 +17,8 @@ pub(super) struct Databases;
 /// Where an item is stored.
 struct Place {
     database: u64,
-    /// A key of the item's own, or a set that has the same name in every database.
+    /// The key name: either a key for this item alone, or a set that has the same name in every
+    /// database.
     name: String,
     is_set: bool,
 }

@@ -16,13 +16,14 @@ use crate::history::{History, Write};
 use crate::process::Process;
 use crate::resp::Value;
 
-/// Number of counters: [`KEPT`], [`DRAINED`], and the rest, which get deadlines.
+/// Number of counters. All except [`KEPT`] and [`DRAINED`] get deadlines.
 const COUNTERS: usize = 6;
-/// The counter that is never removed.
+/// Index of the counter that is never removed.
 const KEPT: usize = 0;
-/// The counter that node 0 deletes or resets.
+/// Index of the counter that node 0 deletes or resets.
 const DRAINED: usize = 1;
-/// Number of increments in one write. The first ones take the handle's slow paths.
+/// Number of increments in one write. There are several, because only the later ones take the
+/// counter handle's fast path.
 const INCREMENTS: i64 = 4;
 
 /// A cached handle, with what is needed to compute its value independently.
@@ -58,7 +59,8 @@ impl<T: Crdt> Watched<T> {
     }
 }
 
-/// The handles of the latest process on each node. They outlive a client's timeout during a pause.
+/// The handles of the latest process on each node. They are kept here so that they survive when a
+/// client times out on a paused node.
 #[derive(Default)]
 pub(super) struct Handles(RefCell<BTreeMap<usize, Rc<Server>>>);
 
@@ -99,7 +101,8 @@ impl Server {
         let watch = |counter| Watched::new(store, key(counter), |counter| counter.value());
         let watched = (0..COUNTERS).map(watch).collect::<Result<_, _>>()?;
 
-        // Leave increments pending at the moment when the process stops.
+        // Increment once more just before the process stops, so that the handle still has buffered
+        // increments.
         let (handle, node) = (counters[KEPT].clone(), client.node);
         let history = Rc::downgrade(&client.history);
         process.before_stop.set(Some(Box::new(move || {
@@ -191,7 +194,8 @@ impl Handles {
     }
 }
 
-/// Converts the error of a store call. Only a stop is expected.
+/// Converts the error of a store call. `Stopped` counts as a lost connection, and any other error
+/// as a refusal.
 pub(super) fn interruption(error: StoreError) -> Interrupted {
     match error {
         StoreError::Stopped => Interrupted::Disconnected,
@@ -203,7 +207,8 @@ impl Workload for Handles {
     type Session = ();
 
     async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
-        // Write the counters with deadlines rarely, so that no write hides a missed expiry.
+        // Rarely write the counters that have deadlines. A write refreshes the cached handle, which
+        // would hide that the handle had missed an expiry.
         let counters = match client.rng.chance(15) {
             true => COUNTERS,
             false => DRAINED + 1,

@@ -1,15 +1,17 @@
-//! A HyperLogLog counts what any node added, also while it is being packed into chunks.
+//! Checks that a HyperLogLog counts the items added on every node, even while it is converted to
+//! its packed format.
 
 use super::Workload;
 use crate::client::{Client, Step};
 use crate::history::Write;
 
-/// Number of items per write, at which a run fills each chunk many times over.
+/// Number of items per write. It is high enough that each chunk of registers is rewritten many
+/// times in a run.
 const BATCH: u64 = 16;
 
 pub(super) struct HyperLogLog;
 
-/// Returns the items of the write `item`, each after a space.
+/// Returns the elements that write number `item` adds, each preceded by a space.
 fn batch(item: u64) -> String {
     (0..BATCH).map(|n| format!(" {item}.{n}")).collect()
 }

@@ -7,10 +7,12 @@ use super::Workload;
 use crate::client::{Client, Step};
 use crate::resp::Value;
 
-/// Number of possible members. It is well above the size from which an index is cached.
+/// Number of possible members of the sorted set. It is well above the size at which the server
+/// starts to cache an index.
 const MEMBERS: usize = 200;
 const CONSUMERS: usize = 4;
-/// Starts a transaction in which the group exists. An error inside it is not a refusal.
+/// Starts a transaction that first creates the consumer group. If the group exists, only that
+/// command fails, and the transaction still runs.
 const BEGIN: &str = "MULTI\nXGROUP CREATE backlog group 0 MKSTREAM\n";
 
 pub(super) struct Indexes;

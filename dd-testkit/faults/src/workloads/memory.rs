@@ -21,7 +21,7 @@ const EVICTION_LIMIT: u64 = 500_000;
 const BALLAST_KEYS: u64 = 55;
 /// Number of cache keys that all clients together write in one step each.
 const CACHE_KEYS_PER_ROUND: usize = 30;
-/// Time within which deleting data must end a refusal.
+/// Time within which a full node must accept writes again after data has been deleted.
 const RESUME_TIME: Duration = Duration::from_secs(2);
 /// A TTL in seconds that outlasts every wrong clock.
 const LONG_TTL_SECS: u64 = 864_000;
@@ -75,7 +75,8 @@ impl Cache {
             let command = format!("SET session:{item} value EX {SESSION_TTL_SECS}");
             return unless_full(client.write("add", item, &command).await).map(drop);
         };
-        // During other faults, this node may be the one whose extension is allowed to be lost.
+        // Only extend a session while another node is out. During other faults, this node's
+        // extension may legitimately be lost.
         if outage_of_another(client).is_some() {
             let command = format!("EXPIRE session:{} {LONG_TTL_SECS}", added.item);
             client.write("extend", added.item, &command).await?;
@@ -119,7 +120,8 @@ impl Workload for Cache {
     }
 }
 
-/// One client fills the store with tiny values. Deleting half of them must end the refusal.
+/// One client fills the store with tiny values until writes are refused. Writes must resume after
+/// half of the values are deleted.
 pub(super) struct FullStore;
 
 impl FullStore {

@@ -24,7 +24,8 @@ const FAST_LINK: u64 = 20_000_000;
 const BATCH_SIZE: u64 = 50;
 const BATCH_INTERVAL: Duration = Duration::from_millis(20);
 const OVERLOAD_TIME: Duration = Duration::from_secs(6);
-/// The lag at which nodes report a problem. The initial window alone takes over a second to send.
+/// The replication lag at which nodes report a problem. The writes that backpressure admits at the
+/// start already take over a second to send.
 const MAX_LAG: Duration = Duration::from_secs(3);
 /// Time in which the slow link must carry the backlog of a writer that ignored backpressure.
 const MAX_DRAIN_TIME: Duration = Duration::from_secs(10);
@@ -180,7 +181,7 @@ async fn silent_peer_slows_nobody(client: &mut Client) -> Step {
     }
     write_and_read(client, 0, 1).await?;
     sleep(STALL_DETECTION_TIME).await;
-    // This is more than any peer may leave unsent.
+    // Write more events than may be waiting to be sent to a responsive peer.
     for _ in 0..dd_gossip::MAX_PUSH_EVENTS * 3 / 5 / BATCH_SIZE {
         let waited = write_and_read(client, 0, BATCH_SIZE).await?;
         client.expect(waited.is_zero(), "a silent peer slowed a writer", waited);

@@ -122,7 +122,8 @@ impl Workload for Presence {
     }
 
     async fn check(&self, client: &mut Client, (): &mut ()) -> Step {
-        // A stream starts the leave delay when it is polled.
+        // Poll the stream now, because it only starts the delay before reporting a leave when it is
+        // polled.
         self.with_server(client, |_, _| Ok(())).await?;
         sleep(LEAVE_TIME).await;
         let (listed, reported) = self

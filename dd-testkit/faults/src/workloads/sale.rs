@@ -19,8 +19,8 @@ const HEALTHY_AFTER: Duration = Duration::from_secs(15);
 #[derive(Default)]
 struct Books {
     sold: Cell<u64>,
-    /// Units of permits that were neither recorded nor cancelled, because the client gave up or its
-    /// node stopped. They stay spent until a count.
+    /// Reserved units whose sale was neither recorded nor cancelled, because the client gave up or
+    /// its node stopped. They stay unavailable until the stock is recounted.
     abandoned: Cell<u64>,
 }
 
@@ -66,7 +66,8 @@ impl Sale {
         Ok(())
     }
 
-    /// Counts `stock` from the books, or with a closure that fails. Returns `true` on success.
+    /// Recounts `stock` from the application's sales records, or with a closure that fails. Returns
+    /// `true` on success.
     async fn count(&self, client: &Client, stock: usize, has_books: bool) -> Step<bool> {
         let count = async |store: &Store| {
             let books = async || has_books.then(|| self.unsold(stock)).ok_or(());

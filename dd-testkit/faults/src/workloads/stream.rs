@@ -14,8 +14,8 @@ use crate::resp::Value;
 
 /// Item numbers from here on belong to bursts.
 const BURST_ITEMS: u64 = 1_000_000;
-/// Time for a node to release the entries behind a gap that a crash has made permanent. The
-/// settling phase has already used the rest of the 30 seconds that this may take.
+/// Time for a node to deliver the stream entries that it holds back because an earlier entry was
+/// lost in a crash. This can take 30 seconds, of which the rest has passed before the final checks.
 const RELEASE_TIME: Duration = Duration::from_secs(15);
 
 pub(super) struct Stream;
@@ -46,8 +46,9 @@ fn delivered(takes: &[Write]) -> impl Iterator<Item = u64> {
     replies.flat_map(entries).map(|(_, item)| item)
 }
 
-/// Returns the reads that must not overlap. A wiped node that cannot reach its peers has no group,
-/// so its client creates one, which starts from the beginning again.
+/// Returns the consumer group's reads that must not deliver the same entry twice. A node that lost
+/// its data and cannot reach its peers has no group, so its client creates a new one that starts
+/// from the beginning. Only reads since the last such creation are returned.
 fn takes_of_last_group(history: &History) -> Vec<Write> {
     let losses = history.world.losses.borrow();
     let is_after_wipe = |create: &&Write| {

@@ -122,8 +122,8 @@ impl World {
         let expiry = LwwRegister::<u64>::view(key.children().get(EXPIRY_SHAPE));
         let ends = expiry.get().map_err(|error| error.to_string())?;
         let ends = ends.ok_or("a key without a deadline expired")?;
-        // Only a value that no absent member has may be deleted by a minority, and its deadline
-        // stays.
+        // A minority of the nodes may delete an expired value that no absent member has, but never
+        // the whole key with its deadline.
         let is_whole = path.len() == 1;
         let peers = self.nodes[at].replica.as_mut().map(|r| r.status().peers);
         let connected = 1 + peers.iter().flatten().filter(|peer| peer.up).count();

@@ -92,7 +92,8 @@ impl World {
         let connected = others
             .filter(|other| self.network.link(at, *other).connection != 0)
             .count();
-        // A node that has left is no longer asked before its incarnation is sealed.
+        // Once a node has left, the members no longer consult it before they declare its events
+        // final.
         let is_member = self.members.as_ref().is_some_and(|all| !all.has_left(at));
         if damaged && is_member && self.tally.removals == 0 {
             let what = "loses its own writes, although no node was removed";

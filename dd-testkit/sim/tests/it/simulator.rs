@@ -101,8 +101,8 @@ fn replicas_match_the_oracle_under_memory_pressure() {
     assert!(pressures > 50, "{pressures}");
 }
 
-/// Seeds that once found a fault. A change to the traffic can make them miss it, so each fault also
-/// has a test of its own.
+/// Runs seeds that have exposed bugs. After a change to the protocol's traffic, a seed may no
+/// longer reach its bug, so each bug also has a test of its own.
 #[test]
 fn seeds_that_found_faults_pass() {
     let seeds = [41_004_366, 41_004_582, 41_014_394, 41_018_815];

@@ -115,7 +115,8 @@ pub(super) struct Programs {
 }
 
 impl Programs {
-    /// Returns the binary to measure, which is built if necessary, and then any older one.
+    /// Returns the path of the `dd-node` binary to measure, building it if necessary, followed by
+    /// the `--before` binary if one was given.
     pub(super) fn paths(&self) -> Result<Vec<PathBuf>> {
         let program = match self.program.clone() {
             Some(program) => program,

@@ -18,13 +18,14 @@ const HSET: &str = "HSET hash field:__rand_int__ 0123456789abcdef";
 const ZADD: &str = "ZADD zset __rand_int__ member:__rand_int__";
 /// The script for `EVALSHA`.
 const SCRIPT: &str = "return redis.call('INCR', KEYS[1])";
-/// The name of the only call that does not write.
+/// The name of the `GET` benchmark, which is the only one that does not write.
 const GET: &str = "get";
 /// Pipeline depth: the number of commands sent before the first reply is read.
 const PIPELINE: usize = 16;
 /// Number of clients of `redis-benchmark`.
 const CLIENTS: usize = 50;
-/// A range of random numbers so large that they hardly repeat.
+/// Number of possible items for calls that should add a new item each time. It is so large that
+/// random items hardly repeat.
 const UNIQUE_ITEMS: usize = 1_000_000_000;
 /// Number of elements that set nearly all 16 384 registers of a HyperLogLog.
 const FULL_HYPER_LOG_LOG: usize = 100_000;
@@ -45,8 +46,8 @@ const fn call(name: &'static str, command: &'static str, fill: Option<&'static s
     }
 }
 
-/// The calls with a TTL come last, because a store that has had a TTL may treat all keys
-/// differently.
+/// The commands to measure. Those that set a TTL come last, because once a store has had a TTL,
+/// writes to other keys may cost more too.
 const CALLS: [Call; 12] = [
     call("set", SET, Some(SET)),
     call(GET, "GET key:__rand_int__", Some(SET)),
@@ -94,7 +95,7 @@ const MEMORY_COLUMNS: [Column; 5] = [
 /// of all processes, calls per second, and memory
 #[derive(Debug, Args)]
 pub(crate) struct RedisServer {
-    /// How much to measure. Sets the defaults of the next three options
+    /// How much to measure. Sets the defaults of `--calls`, `--items` and `--rounds`
     #[arg(long, value_enum, default_value_t = Size::Full)]
     size: Size,
     /// Number of unpipelined calls of each kind. Pipelined runs make ten times as many, and MSET a
@@ -199,7 +200,8 @@ impl RedisServer {
         self.only.is_empty() || self.only.iter().any(|only| only.eq_ignore_ascii_case(name))
     }
 
-    /// Measures the calls on new setups of `processes` processes, with pipelines of `depth`.
+    /// Starts each system with `processes` processes, and measures the calls with `depth` commands
+    /// per pipeline.
     fn compare(
         &self,
         report: &mut Report<'_>,
@@ -261,7 +263,8 @@ impl RedisServer {
 
         let calls = self.calls() * if depth > 1 { 10 } else { 1 };
         let calls = calls / if call.name == "mset" { 4 } else { 1 };
-        // Every client sends whole pipelines, so any other number would be exceeded.
+        // Round up, because every client of `redis-benchmark` sends whole pipelines and would
+        // otherwise make more calls than we count.
         let calls = calls.max(1).next_multiple_of(CLIENTS * depth);
         let items = call.fill.map_or(UNIQUE_ITEMS, |_| self.items());
         let port = setup.address().rsplit(':').next().unwrap_or_default();
@@ -323,7 +326,7 @@ fn start_all(programs: &[PathBuf], processes: usize) -> Result<Vec<Setup>> {
     [Setup::redis(processes)].into_iter().chain(nodes).collect()
 }
 
-/// Creates the HyperLogLog `full`.
+/// Creates a HyperLogLog under the key `full`, with nearly all of its registers set.
 fn fill_hyper_log_log(setup: &Setup) -> Result<()> {
     setup.send_all((0..FULL_HYPER_LOG_LOG).step_by(100).map(|first| {
         let elements: Vec<_> = (first..first + 100).map(|n| n.to_string()).collect();

@@ -18,7 +18,7 @@ use super::redis_client::{ask, connect, start};
 const SEND_BATCH: usize = 100;
 /// Maximum time for replicas to catch up after a run.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(90);
-/// A setup is idle once it uses at most [`IDLE_CPU`] in this time.
+/// The servers count as idle once they use at most [`IDLE_CPU`] of CPU time in this interval.
 const IDLE_INTERVAL: Duration = Duration::from_millis(100);
 const IDLE_CPU: Duration = Duration::from_millis(3);
 /// Maximum number of intervals to wait for a setup to become idle.
@@ -144,7 +144,7 @@ impl Setup {
         let tasks = |id| read_dir(format!("/proc/{id}/task"));
         let threads = self.process_ids().flat_map(tasks).flatten().flatten();
         let time = |thread: PathBuf| {
-            // Unlike `stat`, this file is not rounded to 10 ms.
+            // Read `schedstat`, because `stat` rounds CPU times to 10 ms.
             let text = read_to_string(thread.join("schedstat")).ok()?;
             Some((thread, text.split(' ').next()?.parse().ok()?))
         };

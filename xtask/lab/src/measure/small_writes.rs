@@ -85,7 +85,7 @@ impl WriteProbe {
         Ok(Times::of(times.context("the watcher panicked")??, took))
     }
 
-    /// Like [`measure_during`](Self::meanwhile), but without any other load.
+    /// Like [`measure_during`](Self::measure_during), but without any other load.
     pub(super) fn alone(&self, nodes: (&Node, &Node)) -> Result<Times> {
         self.measure_during(nodes, || {
             std::thread::sleep(Duration::from_secs(2));

@@ -23,7 +23,7 @@ const LIMITS: [(&str, [&str; 3]); 3] = [
     ("used up", ["4", "5", "86400"]),
     ("1000 a second", ["999", "1000", "1"]),
 ];
-/// Time for the keys to become warm before each measurement.
+/// How long to send calls before each measurement, as a warm-up.
 const WARM_UP: Duration = Duration::from_secs(2);
 
 /// Measure pipelined CL.THROTTLE calls on one connection to one of three nodes

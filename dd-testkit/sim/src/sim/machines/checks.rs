@@ -172,7 +172,8 @@ impl World {
     fn check_cleanup(&self) -> Result<(), String> {
         self.check_equal()?;
         let running: Vec<_> = self.replicas().map(Replica::replica_id).collect();
-        // An incarnation that is greater than its successor cannot be sealed.
+        // If a node restarted with a lower incarnation number, its earlier incarnation stays in the
+        // contexts for good. Random histories can run into this known limit.
         let may_stay = self.has_gone_back && self.setting.is_random;
         for replica in self.replicas() {
             let (node, state) = (replica.node(), replica.state());

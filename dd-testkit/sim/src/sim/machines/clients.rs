@@ -272,7 +272,7 @@ impl World {
             if before.contains(&write.number) {
                 write.seen_at.insert(at);
             }
-            // This holds even if the node has since lost the write.
+            // A write counts as seen on this node even if the node has since lost it.
             let is_seen = write.seen_at.contains(&at);
             if writes && is_seen {
                 write.counts &= !name.starts_with(CART) || now.since(write.kept) + SLACK < IDLE;

@@ -40,7 +40,8 @@ pub(super) struct RunConfig {
     pub(super) reads_first: bool,
     /// The ticket supply, if this run is a ticket sale.
     pub(super) tickets: Option<Supply>,
-    /// Whether the steps are random, and so may run into a documented limit by chance.
+    /// Whether the history is randomly generated. Such a history may run into a documented
+    /// limitation by chance.
     pub(super) is_random: bool,
 }
 
