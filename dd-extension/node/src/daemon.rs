@@ -82,7 +82,8 @@ pub(crate) async fn run_node(args: Args) -> Result<(), Failure> {
     let enrolment = enrolment.transpose()?;
     let ignores_eof = args.serve || !args.until_input_ends && input::is_null_device();
     let mut input = Input::read()?;
-    // In these modes the node may wait indefinitely, so let `quit` or the end of input stop it.
+    // With these options the node may wait indefinitely for its cluster, so let `quit` or the end
+    // of input stop it.
     let may_wait = args.nodes.is_some() || args.reader || has_left;
     let stops_on_quit = may_wait && !ignores_eof && file.is_none();
     if has_left {
@@ -300,7 +301,7 @@ fn cluster_config(args: &Args) -> Result<ClusterConfig, Failure> {
 #[derive(Default)]
 struct FailedLines {
     count: usize,
-    /// The number of the first one, starting at 1.
+    /// The line number of the first failed line, starting at 1.
     first: Option<usize>,
 }
 

@@ -7,9 +7,9 @@ use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
-/// Maximum age of a time of day given without a date, in milliseconds. An older one is usually a
-/// local time typed without its offset. That is in the future in UTC, so accepting it would go back
-/// almost a day.
+/// How far in the past a time given without a date may be, in milliseconds. This catches local
+/// times typed without their offset: read as UTC, such a time may not have occurred yet today, and
+/// would resolve to yesterday.
 const MAX_AGE_MS: i64 = DAY_MS / 2;
 const EXPECTED_FORMAT: &str = "\
     expected a time such as 14:03, 14:03+02:00, \"2026-12-22 14:03:30\" (UTC unless it has an \
@@ -58,8 +58,8 @@ fn parse_at(text: &str, now: SystemTime) -> Result<SystemTime, String> {
     }
 }
 
-/// Removes a trailing `UTC` or `GMT` from `text`, along with a restatement of the time such as
-/// `, 5m ago`. Also returns the offset that this implies: `Z`, or none.
+/// Removes a trailing `UTC` or `GMT` from `text`, along with any suffix such as `, 5m ago`. Returns
+/// the remaining text and its UTC offset, which is `Z` if a zone was removed and empty otherwise.
 fn split_utc_suffix(text: &str) -> (&str, &str) {
     match text.split_once(" GMT").or(text.split_once(" UTC")) {
         Some((time, rest)) if rest.is_empty() || rest.starts_with(", ") => (time, "Z"),
@@ -67,8 +67,8 @@ fn split_utc_suffix(text: &str) -> (&str, &str) {
     }
 }
 
-/// Parses a UTC date with the name of a month, or the Unix milliseconds of JSON output. A date
-/// without a year, as on the status page of an older node, is in the year of `now`.
+/// Parses a UTC date that has a month name, or a Unix timestamp in milliseconds as printed in JSON
+/// output. The status page of older nodes omits the year, so that defaults to the year of `now`.
 fn parse_other_formats(text: &str, now: SystemTime) -> Option<Timestamp> {
     /// Number of digits of a time in Unix milliseconds, from 2001 until 2286.
     const MILLIS_DIGITS: usize = 13;

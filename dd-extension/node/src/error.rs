@@ -35,7 +35,7 @@ const REPLACEMENTS: &[(&str, &str)] = &[
          `caught_up_to`",
         "run this command on a member",
     ),
-    // Functions and settings.
+    // Names of Rust functions and settings, and their `dd-node` equivalents.
     ("Authority::issue", "`dd-node certs`"),
     ("`Cluster::bootstrap`", "--bootstrap"),
     ("`ClusterConfig::data`", "--data DIR"),

@@ -120,7 +120,7 @@ pub(super) enum Next {
     Flush(Option<Database>),
     /// Reply once all writes are on disk.
     Save,
-    /// Run the command again, because it was rolled back.
+    /// Run the command again, because it was too slow to run inline and was rolled back.
     Rerun(Deferral),
 }
 

@@ -35,7 +35,7 @@ pub const MAX_FEEDS: usize = 16 * 1024;
 const MAX_QUEUED_CHUNKS: usize = 4;
 /// Events are buffered until they exceed this many bytes. A larger event is sent on its own.
 const CHUNK_SIZE: usize = 64 * 1024;
-/// Size in bytes up to which a chunk needs no memory reservation.
+/// Chunks of up to this many bytes are sent without reserving memory first.
 const MAX_UNRESERVED_CHUNK: usize = 4 * CHUNK_SIZE;
 /// How often to check the node's memory while a client's queue is full.
 const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -47,7 +47,7 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 /// How long to wait for writes that a resuming client saw on another node, before assuming that
 /// they are lost.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(3);
-/// How often to check whether those writes have arrived.
+/// How often to check whether the writes that a resuming client saw on another node have arrived.
 const RESUME_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of keys to list at a time when sending the full state.
 const KEYS_PER_PAGE: usize = 1000;
@@ -246,8 +246,8 @@ impl FeedWriter {
         self.send(chunk.into()).await
     }
 
-    /// Queues `chunk`. Evicts the client if the node is short of memory, and the chunk is large or
-    /// the client is not reading.
+    /// Queues `chunk` for the client. If the node is short of memory, disconnects the client
+    /// instead when the chunk is large or the client has stopped reading.
     async fn send(&self, chunk: Bytes) -> Result<(), FeedClosed> {
         let (store, len) = (self.store.by_bytes(), chunk.len());
         let mut needs_reservation = len > MAX_UNRESERVED_CHUNK;

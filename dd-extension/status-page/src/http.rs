@@ -255,8 +255,9 @@ async fn accept(listener: Listeners, server: Arc<Server>) {
         match listener.accept().await {
             Ok((stream, _)) => {
                 let server = Arc::clone(&server);
-                // The last file descriptors are reserved for actual requests. A connection that
-                // gets one counts as a request right away, so idle connections can't use them up.
+                // A connection that uses one of the process's reserved file descriptors counts
+                // towards the request limit right away, so that idle connections can't use up the
+                // reserve.
                 let taken = match is_reserved(&stream) {
                     true => Arc::clone(&requests).acquire_owned().await.ok(),
                     false => None,
@@ -327,7 +328,8 @@ async fn serve(stream: TcpStream, server: Arc<Server>, permits: Permits, request
         .serve_connection(TokioIo::new(stream), service);
     let served = tokio::select! {
         served = served => served,
-        // Only closing the connection frees the chunks that wait for a stalled client.
+        // Close the connection, which is the only way to free the chunks queued for a stalled
+        // client.
         () = evict.notified() => return,
     };
     if let Err(error) = served {

@@ -9,7 +9,7 @@ use dd_store::by_bytes::{Listeners, listen};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TcpAddress {
     One(SocketAddr),
-    /// This port of both loopback addresses.
+    /// A port to listen on at both the IPv4 and the IPv6 loopback address.
     Localhost(u16),
 }
 

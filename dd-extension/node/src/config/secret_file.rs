@@ -61,7 +61,7 @@ impl SecretFile {
         Ok(self.loaded.lock().secret.identity(&self.node)?)
     }
 
-    /// Lists the file's ignored lines among the problems of `store`.
+    /// Reports the file's ignored lines as a problem in the status of `store`.
     pub(crate) fn report(&self, store: &Store) {
         self.loaded.lock().findings.report(store);
     }
@@ -106,7 +106,7 @@ impl SecretFile {
         }
     }
 
-    /// Returns true if the certificate was due at `now` and has been replaced.
+    /// Renews the certificate if it is due for renewal at `now`. Returns true if it was renewed.
     fn renew_if_due(&self, cluster: &Cluster, now: SystemTime) -> Result<bool, Failure> {
         let mut loaded = self.loaded.lock();
         // If the clock was set back, peers may consider the certificate not valid yet.
@@ -135,7 +135,8 @@ mod tests {
         // Renewal must not depend on the file.
         drop(file);
 
-        // Start with a certificate that expires sooner than a derived one, to see it replaced.
+        // Start with a short-lived certificate, so that a later expiry time shows that it was
+        // renewed.
         let authority = dd_store::Authority::new(&secret.cluster).unwrap();
         let issued = authority.issue_for(&secret.node, RENEWAL_AGE).unwrap();
         let (certificate, key) = (issued.certificate_pem(), issued.key_pem());

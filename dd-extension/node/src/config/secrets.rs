@@ -24,25 +24,26 @@ const MAX_SECRET_FILE: usize = 64 * 1024;
 const MAX_LISTED_LINES: usize = 3;
 /// The columns at which `openssl` and `base64` wrap their output.
 const WRAP_COLUMNS: [usize; 2] = [64, 76];
-/// Length from which a line without base64 padding counts as a secret of its own, even after a full
-/// line of base64. It is too long to guess in any case.
+/// Minimum length at which a line that follows a full line of base64 counts as a separate secret,
+/// and not as wrapped output. A line this long is hard to guess either way.
 const MIN_UNPADDED_SECRET: usize = 16;
-/// The same for a line that ends with padding, which is less likely to be a chosen password.
+/// Like `MIN_UNPADDED_SECRET`, for a line that ends with base64 padding (`=`). The minimum is
+/// higher because such a line is less likely to be a chosen password.
 const MIN_PADDED_SECRET: usize = 32;
 const GENERATE: &str = "generate one with `openssl rand -hex 32`";
 
-/// The passwords in a file, and its suspicious lines.
+/// The passwords in a file, and any warning about lines that may not be meant as passwords.
 pub(crate) type Passwords = (Vec<Vec<u8>>, Findings);
 
-/// The suspicious lines of a file, if it has any.
+/// The warning, if any, about lines of a secret file that look like comments or wrapped base64.
 pub(crate) struct Findings {
     path: PathBuf,
     warning: Option<String>,
 }
 
 impl Findings {
-    /// Describes and logs the lines that are not plain secrets. Lines of the kind `used` are in
-    /// use, and the others are ignored.
+    /// Builds and logs a warning about the `lines` that don't look like secrets. `used` is the kind
+    /// of line that the caller accepted as secrets. All other lines are reported as ignored.
     fn new(path: &Path, lines: &[Line<'_>], used: Kind) -> Self {
         let mut remarks: Vec<String> = (lines.iter())
             .filter_map(|line| line.remark(line.kind == used))
@@ -60,7 +61,8 @@ impl Findings {
         Self { path, warning }
     }
 
-    /// Lists the findings among the problems of `store`, in place of earlier ones for this file.
+    /// Reports the warning as a problem in the status of `store`, replacing any earlier warning
+    /// about this file.
     pub(crate) fn report(&self, store: &Store) {
         let store = store.by_bytes();
         store.set_secret_file_warning(&self.path, self.warning.clone());
@@ -74,7 +76,7 @@ enum Kind {
     /// A single word that starts with `#`: a generated password, or one that was commented out.
     HashWord,
     Comment,
-    /// The end of wrapped base64 output. It always follows a `Secret`.
+    /// The last line of wrapped base64 output. It always follows a `Secret` line.
     WrappedTail,
 }
 
@@ -260,7 +262,7 @@ mod tests {
             (&["#x7!kQ"], &[0], ""),
             (&["# Redis password", "#x7!kQ"], &[1], "line 1 is ignored"),
             (&["# only this"], &[0], "line 1 looks like a comment"),
-            // These are rotations.
+            // Both lines are secrets here, as during a password rotation.
             (&[&hex, "oldpass1"], &[0, 1], ""),
             (&[&full, "old-pass"], &[0, 1], ""),
             (&[&full, "", "oldpass1"], &[0, 2], ""),

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::Failure;
 
-/// Total length in bytes of the keys and names after which a page of a listing ends.
+/// A page of a key listing ends once its store keys and Redis key names total this many bytes.
 const PAGE_BYTES: usize = 64 * 1024;
 
 /// Returns the database with the number `index`.
@@ -16,8 +16,10 @@ pub(crate) fn database(index: u8) -> Result<Database, Failure> {
     Database::new(index).ok_or_else(|| format!("invalid database {index}: use 0 to {last}").into())
 }
 
-/// Returns the store key of `name` in `database`, both in their text form. Without a database,
-/// `name` is a store key already, unless it is too long to be one.
+/// Translates the Redis key `name` in `database` to its store key. Both are in escaped text form.
+///
+/// If `database` is `None`, `name` is returned unchanged. The exception is a name that is too long
+/// for a store key, which is treated as a Redis key in database 0.
 pub(crate) fn store_key(database: Option<Database>, name: &str) -> String {
     let bytes = key_of_text(name);
     match database.or((bytes.len() > MAX_KEY).then_some(Database::ZERO)) {
@@ -26,8 +28,8 @@ pub(crate) fn store_key(database: Option<Database>, name: &str) -> String {
     }
 }
 
-/// Returns the prefix with which [`restore_keys`] selects the names in `database` that start with
-/// `prefix`.
+/// Translates a `prefix` of Redis keys in `database` to the store key prefix that [`restore_keys`]
+/// expects.
 pub(crate) fn store_prefix(database: Option<Database>, prefix: &str) -> String {
     let Some(database) = database else {
         return prefix.to_owned();
@@ -36,9 +38,11 @@ pub(crate) fn store_prefix(database: Option<Database>, prefix: &str) -> String {
     key_text(&prefix).into_owned()
 }
 
-/// Restores the store keys that start with `prefix`, and the long keys whose names do. A prefix
-/// that begins with that of a database selects names in that database. Passes the changed keys to
-/// `on_batch`.
+/// Restores the keys that start with `prefix`, and passes the changed keys to `on_batch`.
+///
+/// If `prefix` starts with the prefix of a Redis database, the rest of it selects keys in that
+/// database. Long Redis keys, which are stored under a shortened key, are matched by their full
+/// name.
 pub(super) fn restore_keys(
     store: &Store,
     source: impl Into<RestoreSource>,
@@ -75,7 +79,8 @@ pub(crate) struct Page {
 }
 
 impl Page {
-    /// Lists the names in `database` that start with `prefix`, from the store key `after` on.
+    /// Lists one page of the Redis keys in `database` that start with `prefix`, resuming after the
+    /// store key `after`.
     pub(super) fn of(store: &Store, database: Database, prefix: &str, after: Option<&str>) -> Self {
         let (prefix, after) = (key_of_text(prefix), after.map(key_of_text));
         let view = store.by_bytes().view();

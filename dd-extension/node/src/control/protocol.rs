@@ -29,7 +29,7 @@ pub(crate) enum Request {
         prefix: String,
         after: Option<String>,
     },
-    /// Lists a [page](super::databases::Page) of the names in a Redis database.
+    /// Lists one [page](super::databases::Page) of the keys in a Redis database.
     Names {
         database: u8,
         prefix: String,

@@ -6,8 +6,8 @@ use tokio::runtime::Handle;
 
 use super::databases;
 
-/// A list of keys in one buffer. A `Vec<String>` of all keys would take a third of the memory limit,
-/// and its JSON value as much again.
+/// A list of keys, packed into one buffer to save memory. For a full store, a `Vec<String>` would
+/// take a third of the memory limit, and converting it to a JSON value would take another third.
 #[derive(Debug, Default)]
 struct KeyList {
     text: String,
@@ -34,7 +34,8 @@ impl Serialize for KeyList {
     }
 }
 
-/// The reply to a restore: a list of keys, or an object if keys of budgets were skipped.
+/// The reply to `restore-keys`. It is serialized as a list of the changed keys. If keys that belong
+/// to budgets (shared quotas) were skipped, it is an object that also has their count.
 #[derive(Debug)]
 pub(super) struct RestoredKeys {
     keys: KeyList,
@@ -74,7 +75,8 @@ pub(super) fn restore_keys(
         databases::restore_keys(store, source, &prefix, dry_run, |changed| {
             keys.extend(changed);
             if !dry_run {
-                // Everything that the peers have not acknowledged takes extra memory here.
+                // Wait for replication between batches, because writes take extra memory until the
+                // peers acknowledge them.
                 Handle::current().block_on(store.by_bytes().pace_writes());
             }
         })?;

@@ -67,7 +67,7 @@ impl FileId {
 type NodeSlot = Arc<OnceLock<Arc<Running>>>;
 
 impl ControlServer {
-    /// Starts listening at `path`. Until the node is [attached](Self::attend), requests fail with
+    /// Starts listening at `path`. Until the node is [attached](Self::attach), requests fail with
     /// the reason in `wait_reason`.
     pub(crate) fn open(path: &Path, wait_reason: watch::Receiver<String>) -> Result<Self, Failure> {
         let (mut listener, file) =
@@ -162,7 +162,8 @@ async fn handle_connection(
     node: NodeSlot,
     wait_reason: watch::Receiver<String>,
 ) {
-    // The socket's permissions enforce this too, but are only set just after it is created.
+    // Only serve the node's own user and root. The socket's permissions do the same, but there is a
+    // short window between creating the socket and setting them.
     let own_uid = rustix::process::geteuid().as_raw();
     let is_authorized = stream
         .peer_cred()
@@ -223,7 +224,7 @@ async fn catch_up(node: &Running) {
     let _ = timeout(REQUEST_TIMEOUT, node.store.ready()).await;
 }
 
-/// Adds the closest times that the history covers to `error`.
+/// Extends `error` with the closest times that can be restored from the retained history.
 fn with_history_bounds(error: RestoreKeysError) -> Failure {
     match error {
         RestoreKeysError::BeforeHistory { begins } => {

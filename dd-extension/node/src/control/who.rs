@@ -23,7 +23,7 @@ const TIMESTAMPED_TYPES: [&str; 5] = [
     "redis_score",
     "list",
 ];
-/// Types without timestamps, which can appear in the same map as the types above.
+/// Types whose payloads have no timestamp. They can appear in the same map as `TIMESTAMPED_TYPES`.
 const UNTIMESTAMPED_TYPES: [&str; 2] = ["mv_register", "joined"];
 
 /// The live writes under a key.
@@ -52,7 +52,8 @@ impl Writes {
     pub(crate) fn collect(node: &Running, key: &str) -> Result<Self, Failure> {
         let members = node.cluster.members();
         let members = members.iter().map(|member| &member.node);
-        // A read replica knows no member except its source, so also take names from the profiles.
+        // A read replica's member list only has the node that it replicates from, so also take
+        // names from the profiles that nodes publish.
         let profiles = node.store.status()?.profiles;
         let named = members.chain(profiles.keys()).map(|node| {
             let number = node.incarnation(0, 0).node();

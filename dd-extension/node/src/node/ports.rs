@@ -24,7 +24,8 @@ pub(crate) struct Ports {
     metrics: Option<Listeners>,
     changes: Option<(Listeners, Vec<String>)>,
     redis: Option<(Listeners, RedisConfig)>,
-    /// The suspicious lines of the token file and the password file.
+    /// Warnings about lines in the token file and the password file that may not be meant as
+    /// secrets.
     findings: [Option<Findings>; 2],
 }
 

@@ -71,10 +71,11 @@ impl Running {
         self.servers.lock().redis.take();
     }
 
-    /// Leaves the cluster permanently. The caller should then call [`request_exit`](Self::end).
+    /// Leaves the cluster permanently. The caller should then call
+    /// [`request_exit`](Self::request_exit).
     ///
-    /// Without `force`, fails unless a majority has confirmed all of this node's data, and
-    /// no set-aside writes are waiting to be merged.
+    /// Without `force`, this fails unless a majority has confirmed all of this node's data. It also
+    /// fails if the data directory has `aside-…` files with writes that have not been merged back.
     pub(crate) async fn leave(&self, force: bool) -> Result<(), Failure> {
         if force {
             self.stop_redis();
@@ -157,7 +158,7 @@ impl Running {
         }
     }
 
-    /// Keeps a certificate that is derived from `--secret-file` from expiring.
+    /// Periodically renews the node's certificate, if it is derived from `--secret-file`.
     pub(crate) async fn renew_periodically(&self) -> Infallible {
         match &self.secret_file {
             Some(secret_file) => secret_file.renew_periodically(&self.cluster).await,

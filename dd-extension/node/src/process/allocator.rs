@@ -30,10 +30,12 @@ unsafe extern "C" {
 /// large blocks is delayed.
 const ARENA_PURGE_MULT: c_int = 24;
 
-/// Minimum pause after a release on demand, as a multiple of its duration. A release visits every
-/// page, so a large node that stays near its ceiling would otherwise do little else.
+/// Minimum pause after a call to `release`, as a multiple of the time that the call took. Releasing
+/// memory visits every page, so a large node that is short of memory would otherwise do little
+/// else.
 const ON_DEMAND_PAUSE_FACTOR: u32 = 10;
-/// Pause after a periodic release, as a multiple of its duration.
+/// Pause between periodic releases of freed memory, as a multiple of the time that the last one
+/// took.
 const PERIODIC_PAUSE_FACTOR: u32 = 500;
 /// Bounds of the pause between two periodic releases.
 const MIN_PERIOD: Duration = Duration::from_secs(1);

@@ -1,4 +1,5 @@
-//! Determines the node's memory limit and ceiling.
+//! Determines the node's memory limit, which applies to the stored data, and its memory ceiling,
+//! which applies to the whole process.
 
 use std::fs::read_to_string;
 use std::path::Path;
@@ -52,7 +53,8 @@ fn exceeds_half(limit: u64, available: u64) -> bool {
 /// Returns the memory settings for a process that can use `available` bytes.
 ///
 /// The default limit is half of that, because the process needs up to 1.75 times the size of its
-/// data. A node that already holds more data may fill 80%, so that its start stops no writes.
+/// data. A node that starts with more data than that may use 80% instead, so that starting it does
+/// not make the cluster reject writes.
 fn within(configured: Option<u64>, available: Option<u64>) -> Option<MaxMemory> {
     let max = match configured {
         Some(limit) => MaxMemory::new(limit),

@@ -422,8 +422,8 @@ fn parse_prefix(text: &str) -> String {
     parse_key(text.strip_suffix('*').unwrap_or(text))
 }
 
-/// Returns `reply` to a `get` or `who` request, unless it found nothing and another reading of the
-/// key `argument` does.
+/// Retries a `get` or `who` request whose `reply` is empty, using other interpretations of the key
+/// `argument`. Returns the first reply that found something, or else the original `reply`.
 fn or_other_reading(
     reply: Value,
     socket: &Path,
@@ -461,7 +461,8 @@ fn warn_if_other_cluster(socket: &Path, backup: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Runs the dry run `dry_run` and asks the user to confirm, because the change can't be undone.
+/// Sends the request `dry_run` to preview a change, and asks the user to confirm it, because it
+/// can't be undone.
 fn confirm(socket: &Path, dry_run: &Request) -> Result<(), Failure> {
     let reply = send_request(socket, dry_run)?;
     let keys = reply.as_array().or(reply["keys"].as_array());
@@ -532,7 +533,7 @@ fn keys(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Requests a page of the names in `database`, or of the store keys if it is `None`.
+/// Requests one page of the Redis keys in `database`, or of the store keys if `database` is `None`.
 fn request_page(
     socket: &Path,
     database: Option<Database>,

@@ -107,7 +107,8 @@ impl Import {
         }
     }
 
-    /// Opens the snapshot. If it can be read twice, also checks it and returns its number of keys.
+    /// Opens the snapshot. If it is a regular file, also checks it for damage and returns its
+    /// number of keys. A pipe can only be read once, so it is not checked in advance.
     fn open(&self) -> Result<(Box<dyn Read>, Option<u64>), Failure> {
         if self.file == Path::new("-") {
             return Ok((Box::new(stdin().lock()), None));
@@ -217,7 +218,7 @@ impl Throttle {
     }
 }
 
-/// Passes the number of bytes that were read so far to `on_read`.
+/// A reader that calls `on_read` with the total number of bytes read so far.
 struct Counted<R, F> {
     source: R,
     on_read: F,

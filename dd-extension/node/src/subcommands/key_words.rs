@@ -1,24 +1,26 @@
-//! Keys as words of a shell command: how admin commands print them, and how they read them back.
+//! Formats keys as shell arguments for the output of admin commands, and parses such arguments.
 //!
-//! The node names a key by its [`key_text`]. A printed key also has its invisible characters
-//! escaped, and is quoted so that a POSIX shell or `xargs` passes it on unchanged.
+//! Requests and replies on the control socket contain keys in their [`key_text`] form. A printed
+//! key also has its invisible characters escaped, and is quoted so that a POSIX shell or `xargs`
+//! passes it on unchanged.
 
 use std::borrow::Cow;
 
 use dd_store::by_bytes::{key_argument, key_of_argument, key_of_text, key_text};
 
-/// Formats the key that the node calls `key` as one word of a shell command.
+/// Escapes and quotes `key`, as received from the node, so that it is a single shell argument.
 pub(super) fn key_as_word(key: &str) -> String {
     shell_quote(&key_argument(&key_of_text(key))).into_owned()
 }
 
-/// Returns the node's name for the key or prefix that the user passed as `argument`.
+/// Converts a key or prefix from the command line to the text form that the node expects.
 pub(super) fn parse_key(argument: &str) -> String {
     key_text(&key_of_argument(argument)).into_owned()
 }
 
-/// Returns the keys that `argument` may mean if [`parse_key`] names none that exists: the argument
-/// taken literally, and a printed key whose quotes no shell has removed, as in a `read` loop.
+/// Returns other interpretations of `argument`, to try if the key from [`parse_key`] does not
+/// exist. One takes `argument` literally. The other strips its shell quotes, which are still
+/// present if a script reads printed keys in a `read` loop.
 pub(super) fn other_readings(argument: &str) -> impl Iterator<Item = String> {
     let literal = Some(argument.to_owned()).filter(|literal| *literal != parse_key(argument));
     let unquoted = argument

@@ -241,13 +241,14 @@ fn date(millis: Option<u64>) -> String {
     date_as(millis, "yyyy-mm-dd hh:mm")
 }
 
-/// Like [`date`], but rounds up to a second, so that the history covers the time shown.
+/// Formats the start time of the retained history. Rounds up to a whole second, so that the time
+/// shown can be restored.
 fn history_start(millis: Option<u64>) -> String {
     let millis = millis.and_then(|millis| millis.checked_next_multiple_of(1000));
     date_as(millis, "yyyy-mm-dd hh:mm:ss")
 }
 
-/// Formats a Unix timestamp with as many characters as `pattern` has.
+/// Formats a Unix timestamp as `yyyy-mm-dd hh:mm:ss`, truncated to the length of `pattern`.
 fn date_as(millis: Option<u64>, pattern: &str) -> String {
     let at = millis.and_then(|ms| SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(ms)));
     // RFC 3339 can't represent dates after the year 9999.

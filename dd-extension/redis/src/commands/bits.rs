@@ -193,7 +193,8 @@ pub(crate) fn bitop(
             "ERR BITOP NOT must be called with a single source key.",
         ));
     }
-    // A source with individually written bits is expanded into a copy.
+    // Reserve memory for the sources too, because reading a string with individually written bits
+    // makes a copy.
     let (mut len, mut sources) = (0, 0_usize);
     for name in &args[2..] {
         let source = bits(w.read(), name)?.len();

@@ -15,9 +15,10 @@ use crate::types::stream::RedisStream;
 type CommandResult = Result<(), ErrorReply>;
 
 pub(crate) fn dump(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
-    /// Number of copies that exist at once: the elements, the payload and the reply.
+    /// Number of copies of the value that are in memory at once: its elements, the encoded payload
+    /// and the reply.
     const COPIES: usize = 3;
-    // Measuring the value is not a lookup for the hit and miss statistics.
+    // Don't count this lookup in the hit and miss statistics, since it only measures the value.
     let size = Value::size_at(Reader { lookups: None, ..r }, args[0]);
     r.memory.reserve(size.saturating_mul(COPIES))?;
     match read(r, args[0])? {
@@ -91,7 +92,7 @@ pub(crate) fn restore(
     let deadline = (ttl > 0).then(|| ttl.saturating_add(start));
     let restored = w.attempt(|w| {
         let (object, size) = rdb::read_payload(payload, w.read().memory)?;
-        // The payload was already reserved with the command.
+        // Memory for the payload itself was already reserved as part of the command's arguments.
         w.reserve(size.saturating_sub(payload.len()))?;
         let is_expired = deadline.is_some_and(|deadline| deadline <= w.wall);
         if is_expired || !appends {
@@ -110,8 +111,8 @@ pub(crate) fn restore(
     Ok(())
 }
 
-/// Stores `object` at the key `name`. The key exists only if `appends` is set, and the elements of
-/// `object` are then added to its value.
+/// Stores `object` at the key `name`. With `appends`, the elements of `object` are added to the
+/// key's existing value. Without it, the key must not exist.
 fn write(
     w: &mut Writer<'_, '_>,
     name: &[u8],
@@ -140,7 +141,7 @@ fn write(
     Ok(())
 }
 
-/// Returns the start of the error for a value that was refused.
+/// Returns the prefix of the error message for a value that can't be restored at the key `name`.
 pub(crate) fn refusal_prefix(name: &[u8]) -> String {
     /// Maximum number of bytes of a key to show.
     const MAX_SHOWN: usize = 200;

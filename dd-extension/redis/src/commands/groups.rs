@@ -210,7 +210,7 @@ pub(crate) fn create(
     }
     let begin = begin(w.read(), args)?;
     if is_new {
-        // Keeps the empty stream alive even after its groups are destroyed.
+        // Record a last ID, so that the empty stream still exists after its groups are destroyed.
         w.edit::<RedisStream>(name)?.set_end(Id::default(), None)?;
     }
     let groups = w.read().view::<RedisStream>(name)?.groups();

@@ -31,7 +31,8 @@ impl StreamPositions {
     fn record(&self, name: &[u8], last: Id, position: Position) {
         let mut positions = self.0.lock();
         if positions.len() >= MAX_PLACES {
-            // Reads of the evicted streams fall back to the node-wide `RecentPositions`.
+            // Later reads of these streams use the positions that all connections share, in
+            // `RecentPositions`.
             positions.clear();
         }
         positions.insert(name.to_vec(), (last, position));
@@ -152,7 +153,8 @@ impl StreamRead {
                 .iter()
                 .try_for_each(|entry| reply_entry(entry, reply))?;
         }
-        // Only advance once the whole reply is written, or a retry would skip late entries.
+        // Only advance the read positions if the whole reply was written. Otherwise a retry would
+        // skip entries that arrived late from other nodes.
         reply.take_refusal()?;
         for (name, stream, mut position, from, entries) in found {
             position.advance(&stream, &entries, &horizon)?;

@@ -97,8 +97,8 @@ impl<'a> Scan<'a> {
             .is_none_or(|pattern| glob::matches(pattern, name))
     }
 
-    /// Like [`page`](Self::page), but ignores `MATCH`. The next call resumes after the
-    /// `position_of` the last item.
+    /// Like [`page`](Self::page), but ignores `MATCH`. `position_of` maps the last item to the
+    /// position after which the next call resumes.
     pub(super) fn unfiltered_page<T>(
         &self,
         cursors: &Cursors,

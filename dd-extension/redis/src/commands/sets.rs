@@ -181,7 +181,8 @@ pub(super) fn random<'a>(
     const MAX_REPEATED: u64 = 1_000_000;
     if count >= 0 {
         let count = usize::try_from(count).unwrap_or(usize::MAX);
-        // The set of indexes needs about as much again as the result.
+        // Reserve twice the size of the result, because the set of sampled indexes is about as
+        // large.
         memory.reserve(count.min(all.len()) * 2 * size_of::<(&[u8], NodeRef<'_>)>())?;
         return Ok(at_indexes(all, &sample(all.len(), count)));
     }

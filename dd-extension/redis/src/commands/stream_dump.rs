@@ -49,8 +49,9 @@ fn read_group(
     group: &StreamGroupView<'_>,
 ) -> Result<Group, ErrorReply> {
     let position = group.position()?;
-    // Stop before an entry that arrived late, so that it is not skipped. The entries after it are
-    // then delivered again.
+    // Redis has only one last delivered ID per group. Keep it below any unread entry that arrived
+    // late from another node, so that the entry is not skipped. Later entries are then delivered
+    // again.
     let first_unread = stream.entries().unread(&position).next();
     let before_unread = first_unread.map_or(Id::MAX, |first| Id(first.id.0.saturating_sub(1)));
     let last_delivered_id = position.last().min(before_unread);
@@ -101,7 +102,7 @@ pub(super) fn write(w: &mut Writer<'_, '_>, name: &[u8], stream: Stream) -> Resu
         true => edit.claim_log()?,
         false => edit.entries().incarnation_log(),
     };
-    // A stream without entries exists through the record of its end.
+    // A new stream without entries needs its last ID recorded, or the key would not exist.
     let needs_end = is_new && stream.entries.is_empty();
     for (id, fields) in stream.entries {
         edit.add_to(log, id, fields)?;

@@ -184,8 +184,9 @@ fn block_len(mut entries: Entries<'_>) -> Result<usize, ErrorReply> {
     Ok((BLOCK_BYTES / largest).clamp(1, BLOCK))
 }
 
-/// Finds the entries below `min_id` that a group has not received yet, even though they are not
-/// above its `last-delivered-id`. Clients assume that it is safe to trim up to that ID.
+/// Finds the entries below `min_id` that arrived late: a group has not received them, although its
+/// `last-delivered-id` has passed them. Trimming must keep these entries, because clients assume
+/// that it is safe to trim up to that ID.
 fn undelivered_below(
     r: Reader<'_>,
     name: &[u8],

@@ -14,7 +14,7 @@ use crate::protocol::requests::Requests;
 
 /// Minimum window length in milliseconds, because the nodes have to coordinate in every window.
 const MIN_WINDOW_MS: u128 = 1000;
-/// Maximum number of buffered bytes that are searched for pipelined calls.
+/// Maximum number of bytes of buffered input to search for further `CL.THROTTLE` calls.
 const MAX_LOOKAHEAD: usize = 64 * 1024;
 
 /// A client's request for units of a rate limit.
@@ -78,18 +78,18 @@ impl Throttle {
         None
     }
 
-    /// Starts claiming (requesting from the shared limit) the units for this call and for the calls
-    /// that follow it in `requests`, so that the claims share their round trips. The calls
-    /// themselves still run in order.
+    /// Starts requesting units of the shared rate limit for this call, and for the `CL.THROTTLE`
+    /// calls pipelined after it in `requests`, so that they share round trips to other nodes. The
+    /// calls themselves still run in order.
     pub(crate) fn claim_ahead(&self, store: &ByteStore, requests: &Requests) {
-        // If a claim is under way, an earlier call has searched the buffer already.
+        // If units are already being requested, an earlier call has searched the pipelined input.
         if !requests.is_incomplete() || !store.claim_ahead(&self.budget, self.units, self.units) {
             return;
         }
         let mut calls = BTreeMap::from([(self.budget.clone(), vec![self.units])]);
         let mut ahead = requests.lookahead(MAX_LOOKAHEAD);
         while let Ok(Some(argv)) = ahead.next(true) {
-            // The calls after these commands may be for another database.
+            // Stop at `SELECT` and `RESET`, because later calls may use another database.
             if argv
                 .first()
                 .is_some_and(|name| is(name, "SELECT") || is(name, "RESET"))
@@ -107,7 +107,7 @@ impl Throttle {
         for (budget, orders) in calls {
             let needed = orders.iter().copied().min().unwrap_or(1);
             let (left, _) = store.left(&budget).unwrap_or_default();
-            // Claim nothing for the calls that will not fit.
+            // Request no units for calls that would exceed what is left of the limit.
             let wanted = orders.into_iter().fold(0, |sum: u64, units| {
                 sum.checked_add(units)
                     .filter(|sum| *sum <= left)

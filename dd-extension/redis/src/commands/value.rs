@@ -43,9 +43,10 @@ pub(super) enum Value {
 }
 
 impl Value {
-    /// Returns the size of the value at the key `name` for a reservation, without copying it.
+    /// Returns the bytes to reserve for a copy of the value at the key `name`, without copying it.
     pub(super) fn size_at(r: Reader<'_>, name: &[u8]) -> usize {
-        // A sparse bitmap is copied as a whole string. Other types have no such length.
+        // A sparse bitmap is expanded to its full length when copied, which can exceed its stored
+        // size.
         let bits = r.bits(name).ok().flatten();
         r.value_size(name).max(bits.map_or(0, |bits| bits.len()))
     }

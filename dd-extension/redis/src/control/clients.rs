@@ -209,7 +209,8 @@ pub(crate) fn replies(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -
     ok(reply)
 }
 
-/// `CLIENT NO-EVICT` and `CLIENT NO-TOUCH`: no-ops, because we neither evict nor track key access.
+/// `CLIENT NO-EVICT` and `CLIENT NO-TOUCH`: accepted but ignored. No client is exempt from
+/// eviction, and we don't track key access.
 pub(crate) fn switch(_: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> SessionResult {
     if !is(args[0], "ON") && !is(args[0], "OFF") {
         return Err(ErrorReply::SYNTAX);

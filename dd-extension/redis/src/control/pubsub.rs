@@ -30,7 +30,8 @@ fn send(
     let channel = internal_name(by, args[0]);
     let node = shared.store.node().as_str();
     if !w.is_alone && w.data_and_limit().is_some() {
-        // The quota only knows this node's limit, and another member's may be lower.
+        // Check whether any member is out of memory. The message quota only uses this node's memory
+        // limit, and another member's may be lower.
         if let Err(error @ StoreError::OutOfMemory { .. }) = shared.store.by_bytes().check_memory()
         {
             return Err(ErrorReply::from(error).aborting_transaction());

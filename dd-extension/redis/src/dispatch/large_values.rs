@@ -9,7 +9,7 @@ use crate::protocol::arguments::Arguments;
 
 /// Number of elements that can be deleted in about two milliseconds.
 const MAX_INLINE_ELEMENTS: usize = 20_000;
-/// How many times more it costs to copy an element than to delete it.
+/// The cost of copying an element, as a multiple of the cost of deleting it.
 const COPY_COST: usize = 10;
 
 /// Returns `true` if the keys of `command` have too many elements to process on a runtime thread.

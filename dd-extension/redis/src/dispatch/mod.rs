@@ -81,8 +81,8 @@ impl Session {
         })
     }
 
-    /// Adds the last command, which `took` that long and gave the encoded `reply`, to the
-    /// statistics. A queued command is counted when `EXEC` runs it.
+    /// Records the last command in the statistics, given its duration `took` and its encoded
+    /// `reply`. A command queued by `MULTI` is only counted when `EXEC` runs it.
     pub(crate) fn count_call(&self, took: Duration, reply: &[u8]) {
         let call = self.client.stats.count_reply(reply, took);
         let is_queued = self.queue.is_some() && reply == b"+QUEUED\r\n";
@@ -261,7 +261,8 @@ impl Session {
             for (command, argv) in &commands {
                 let (args, start) = (&argv[command.name_len()..], reply.bytes().len());
                 if let Run::Session(run) = command.run {
-                    // The session's own `SELECT` runs too late for the commands that follow it.
+                    // `SELECT` only changes the session after the transaction, so switch databases
+                    // here for the commands that follow it.
                     if command.name == "select"
                         && let Ok(database) = parse_database(args[0])
                     {

@@ -22,7 +22,8 @@ use crate::state::shared::Shared;
 const NOT_IN_SCRIPT: ErrorReply =
     ErrorReply::from_static("ERR This Redis command is not allowed from script");
 
-/// Returns how to rerun a command that failed with `error`, or `None` if the client gets the error.
+/// Returns how to rerun a command that failed with `error`, or `None` if the error should be sent
+/// to the client instead.
 pub(super) fn deferral_of(error: &ErrorReply) -> Option<Deferral> {
     if *error == ErrorReply::SCRIPT_TIMEOUT && !is_long_script_thread() {
         return Some(Deferral::OwnThread);
@@ -136,7 +137,8 @@ fn eval(
         oom_error,
         time: None,
     };
-    // A script can catch any error. After one that aborts the transaction, it must still fail.
+    // Remember any error that aborts the transaction, so that the script fails even if it catches
+    // the error.
     let mut abort: Option<ErrorReply> = None;
     let mut call = |argv: &[&[u8]], reply: &mut Reply| match &abort {
         Some(error) => Err(error.clone()),
@@ -149,7 +151,7 @@ fn eval(
     let result = shared.scripts.run(&script, names, &mut call, reply);
     // A `SELECT` in the script does not affect its caller.
     calls.keys.select(database);
-    // Cached indexes lower the script's memory limit, so try again without them.
+    // Cached indexes take memory that the script could use, so drop them and retry.
     if matches!(&result, Err(error) if *error == ErrorReply::from(NoRoom))
         && abort.is_none()
         && !is_last_attempt()

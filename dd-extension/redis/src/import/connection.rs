@@ -7,7 +7,7 @@ use crate::memory::SMALL;
 
 /// Maximum length in bytes of a reply.
 const MAX_REPLY_LINE: u64 = 64 * 1024;
-/// The error codes that concern the node or the client instead of one key.
+/// The error codes that end the import, because they affect every command and not just one key.
 const FATAL_CODES: [&str; 5] = ["NOAUTH", "WRONGPASS", "READONLY", "LOADING", "BUSY "];
 
 /// Whether a command succeeded, or else the reason.
@@ -39,7 +39,7 @@ impl<'a, S: Read + Write> Connection<'a, S> {
         Ok(connection)
     }
 
-    /// Prepares a new stream, and checks that the node serves us.
+    /// Authenticates a new connection, checks that the node responds, and selects the database.
     fn greet(&mut self) -> Result<(), ImportError> {
         if let Some(password) = self.password {
             let authenticated = self.round_trip(&[b"AUTH", password])?;

@@ -17,7 +17,8 @@ use crate::commands::rdb::file::{Key, Snapshot};
 use crate::commands::rdb::{Builder, Element, FormatError, Object, Sink, Version, encode};
 use crate::memory::SMALL;
 
-/// Size in bytes at which a collection is split, so that a piece needs no memory reservation.
+/// Size in bytes at which a collection is split into several commands. Each is then small enough
+/// for the node to accept without reserving memory.
 const MAX_PIECE: usize = SMALL / 2;
 /// Maximum number of commands in a pipeline. Their replies fit into the socket's buffers.
 const MAX_PIPELINE: usize = 256;
@@ -42,7 +43,7 @@ pub enum ImportError {
     Refused(String),
 }
 
-/// What has become of the keys so far.
+/// The number of keys imported, expired and skipped so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Counts {
@@ -56,10 +57,10 @@ pub struct Counts {
     pub function_libraries: u64,
 }
 
-/// Something to tell the user during an import.
+/// A progress update or a skipped key, reported during an import.
 #[derive(Clone, Copy, Debug)]
 pub enum Event<'a> {
-    /// Another key or piece was read.
+    /// Another key, or another piece of a large value, was read.
     Progress(Counts),
     /// A key could not be imported.
     Skipped {
@@ -169,7 +170,7 @@ struct Importer<'a, S> {
     counts: Counts,
     /// The database of the current key, and whether the node let us select it.
     database: (u64, Outcome),
-    /// The keys whose commands are in the pipeline.
+    /// The keys whose commands are in the pipeline and have no reply yet.
     unconfirmed: Vec<Vec<u8>>,
 }
 

@@ -13,7 +13,8 @@ use crate::keyspace::{Reader, Writer};
 use crate::memory::{ELEMENT_OVERHEAD, Memory, Meter, SMALL};
 use crate::protocol::error_reply::ErrorReply;
 
-/// Share of the memory limit up to which a write that started below the limit may grow the data.
+/// How far a write that started below the memory limit may grow the data, as a percentage of that
+/// limit.
 const MAX_DATA_PERCENT: usize = 110;
 
 const TOO_MUCH_DATA: ErrorReply = ErrorReply::from_static(
@@ -25,11 +26,11 @@ const TOO_MUCH_DATA: ErrorReply = ErrorReply::from_static(
 /// The memory use of the transaction in progress.
 pub(crate) struct WriteBudget<'a> {
     pub(super) memory: &'a Memory,
-    /// The bytes that the current command, or all commands of an `EXEC` or script, have written.
+    /// The bytes written so far by the current command, or by all commands of an `EXEC` or script.
     written: Cell<Meter>,
-    /// The heap size of the store before those writes.
+    /// The heap size of the store before the writes counted in `written`.
     heap_before: Cell<usize>,
-    /// The part of the data that the transaction does not measure, such as the expiry index.
+    /// Size in bytes of the data that the transaction's heap size omits, such as the expiry index.
     other_data: usize,
     limit: Option<usize>,
 }
@@ -55,7 +56,7 @@ impl Writer<'_, '_> {
         self.budget.heap_before.set(self.tx.heap_bytes());
     }
 
-    /// Reserves the process memory for writing `bytes` more.
+    /// Reserves process memory for writing another `bytes` bytes.
     #[inline]
     pub(crate) fn reserve(&self, bytes: usize) -> Result<(), ErrorReply> {
         let mut written = self.budget.written.get();
@@ -112,13 +113,15 @@ impl Reader<'_> {
         values.trees().map(|(_, tree)| tree_size(tree)).sum()
     }
 
-    /// Counts the elements at `name`, stopping at about `max`. A small value counts as none.
+    /// Counts the elements of the value at `name`, stopping at about `max`. Returns 0 for a small
+    /// value.
     pub(crate) fn count_elements(self, name: &[u8], max: usize) -> usize {
         let Some(values) = self.stored(name) else {
             return 0;
         };
         let trees = values.trees().map(|(_, tree)| tree);
-        // A record, such as a stream, has a few fields and keeps its elements below them.
+        // A tree with at most this many children may be a struct, such as a stream, whose elements
+        // are nested inside its fields. Such a tree is counted recursively.
         const MAX_FIELDS: usize = 16;
         let count = |tree: NodeRef<'_>| match tree.children().len() {
             len if len > MAX_FIELDS => len,

@@ -23,8 +23,8 @@ use crate::protocol::error_reply::ErrorReply;
 
 /// Maximum size of all cached indexes in bytes, on a node without a memory limit.
 const MAX_INDEX_BYTES: usize = 1024 * 1024 * 1024;
-/// Share of the memory limit that indexes may use even if the data leaves less free. Without it, a
-/// full node would sort a set again for each command.
+/// Percentage of the memory limit that indexes may always use, even if less than that is free.
+/// Without this minimum, a full node would re-sort a sorted set for every command.
 const MIN_INDEX_PERCENT: usize = 25;
 /// Estimated size of an empty index and its entry in the cache, in bytes.
 const SLOT_BYTES: usize = 512;
@@ -35,11 +35,13 @@ const ENTRY_BYTES: usize = 48;
 const CACHE_THRESHOLD: usize = 64;
 /// Number of elements that can be indexed in a few milliseconds, which other clients don't notice.
 pub(crate) const INLINE_ELEMENTS: usize = 16_384;
-/// How many times more it costs to apply one change than to index one element of a new value.
+/// The cost of applying one change to an index, as a multiple of the cost per element of building a
+/// new index.
 const CHANGE_COST: usize = 4;
 /// Number of changes that can be applied to an index in a few milliseconds.
 pub(crate) const INLINE_CHANGES: usize = INLINE_ELEMENTS / CHANGE_COST;
-/// How long a caller with limited work waits for another thread that is updating the same index.
+/// How long a caller that must not block for long waits for another thread to finish updating the
+/// same index.
 const INLINE_WAIT: Duration = Duration::from_millis(1);
 
 /// A name and its node: one element of a value.
@@ -86,7 +88,8 @@ impl Indexes {
         self.get_at(memory, key_of::<I>(name), node, max_work)
     }
 
-    /// Returns the work that caches the index of a snapshot of `node`, however long it takes.
+    /// Returns a job that builds and caches the index for a snapshot of `node`, with no limit on
+    /// the work.
     pub(crate) fn preparation<I: Index>(
         self: &Arc<Self>,
         memory: &Memory,
@@ -158,15 +161,15 @@ impl Reclaimable for Indexes {
     }
 }
 
-/// Returns the cache key of the index `name`. Values whose keys collide share a slot, which only
-/// makes their differences larger.
+/// Returns the cache key of the index `name`. A hash collision is harmless: the two values share a
+/// slot, and switching between them only takes longer.
 fn key_of<I: Index>(name: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     (TypeId::of::<I>(), name).hash(&mut hasher);
     hasher.finish()
 }
 
-/// Returns the size up to which indexes are cached.
+/// Returns the maximum total size of the cached indexes, in bytes.
 fn max_bytes(memory: &Memory) -> usize {
     let room = |(data, limit): (usize, usize)| {
         let free = limit.saturating_sub(data);
@@ -175,8 +178,8 @@ fn max_bytes(memory: &Memory) -> usize {
     memory.data_and_limit().map_or(MAX_INDEX_BYTES, room)
 }
 
-/// Returns a function that accounts for a new index entry, and fails if memory is critical. Small
-/// commands such as `ZPOPMIN` need an index too, so it takes no reservation.
+/// Returns a function to call for each new index entry, which fails if the process is almost out of
+/// memory. It reserves no memory, because even small commands such as `ZPOPMIN` need an index.
 fn growth_check(memory: &Memory) -> impl FnMut(&[u8]) -> Result<(), ErrorReply> {
     let mut unchecked_bytes = 0;
     move |name| {
@@ -202,8 +205,8 @@ struct Versioned<I> {
 }
 
 impl<I: Index> Versioned<I> {
-    /// Estimates the most memory that this keeps alive. The store may stop sharing any part of the
-    /// snapshot without notice, so all of it counts.
+    /// Estimates the size of the index and its snapshot, in bytes. The whole snapshot counts,
+    /// because the store may stop sharing any part of it at any time.
     fn bytes(&self) -> usize {
         let snapshot = self.of.as_ref().map_or(0, |of| of.as_ref().heap_bytes());
         SLOT_BYTES + self.index.heap_bytes() + snapshot
@@ -262,14 +265,15 @@ struct Cache {
 }
 
 struct Slot {
-    /// A `Mutex<Versioned<I>>`.
+    /// The index, as a type-erased `Mutex<Versioned<I>>`.
     index: Arc<dyn Any + Send + Sync>,
     used: u64,
     bytes: usize,
 }
 
 impl Cache {
-    /// Returns the index at `key`, which is empty if it is new, and marks it as the most recent.
+    /// Returns the index at `key`, creating an empty one if necessary, and marks it as most
+    /// recently used.
     fn slot<I: Index>(&mut self, key: u64) -> Arc<Mutex<Versioned<I>>> {
         self.uses += 1;
         let slot = self.slots.entry(key).or_insert_with(|| Slot {
@@ -280,7 +284,8 @@ impl Cache {
         self.by_use.remove(&slot.used);
         self.by_use.insert(self.uses, key);
         slot.used = self.uses;
-        // If the key collides with an index of another type, this one is not cached.
+        // If the slot holds an index of another type after a hash collision, return a new index
+        // without caching it.
         Arc::clone(&slot.index).downcast().unwrap_or_default()
     }
 
@@ -293,13 +298,14 @@ impl Cache {
         self.trim(max_bytes)
     }
 
-    /// Evicts indexes until all fit into `max_bytes`. The most recent one stays, because a command
-    /// that repeats would rebuild it each time.
+    /// Evicts indexes until the rest fit into `max_bytes`. The most recently used index is always
+    /// kept, or a repeated command would rebuild it every time.
     fn trim(&mut self, max_bytes: usize) -> Vec<Slot> {
         self.evict_while(|cache, _| cache.bytes > max_bytes && cache.slots.len() > 1)
     }
 
-    /// Removes the least recently used index while `evicts` is true for the time of its last use.
+    /// Removes indexes, least recently used first, for as long as `evicts` returns true. `evicts`
+    /// gets the time of the index's last use.
     fn evict_while(&mut self, evicts: impl Fn(&Self, u64) -> bool) -> Vec<Slot> {
         let mut evicted = Vec::new();
         while let Some((&used, &key)) = self.by_use.first_key_value()

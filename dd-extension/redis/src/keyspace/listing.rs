@@ -24,9 +24,8 @@ impl<'a> Reader<'a> {
         keys_in(self.values.including_expired(), self.database, b"", after)
     }
 
-    /// Returns the name of the store key `key` if commands that list keys should show it. Those
-    /// commands omit the counters behind rate limits and stocks (budgets with a fixed supply of
-    /// units).
+    /// Returns the Redis key for the store key `key`, or `None` if commands that list keys should
+    /// hide it. They hide the internal counters of rate limits and other shared quotas.
     pub(crate) fn listed_name(self, key: &'a [u8]) -> Option<&'a [u8]> {
         let (database, name) = name_of_key(self.values, key)?;
         (database == self.database && !is_budget_counter(self.values, key)).then_some(name)
@@ -45,10 +44,10 @@ impl<'a> Reader<'a> {
         self.values.len().saturating_sub(internal.count() + others)
     }
 
-    /// Returns a store key at the position that `pick` chooses below its argument. The key may have
-    /// expired, or have no [listed name](Self::listed_name).
+    /// Picks one store key of the database. `pick` gets the number of keys and returns an index.
+    /// The key may have expired, or have no [listed name](Self::listed_name).
     pub(crate) fn pick_key(self, pick: impl FnOnce(usize) -> usize) -> Option<&'a [u8]> {
-        // A database's long keys sort directly before its short ones.
+        // Within a database, the store keys of long (hashed) names sort directly before all others.
         let start = |database: Database| {
             let long = self.values.indexes_of(&database.prefix(KeyForm::Long));
             long.start

@@ -65,12 +65,14 @@ pub(crate) struct Reader<'a> {
     pub(crate) wall: u64,
     /// Counters to update on each lookup. Only set for read-only commands.
     pub(crate) lookups: Option<&'a Lookups>,
-    /// Whether to defer the command instead of building a large index.
+    /// Whether a command that needs a large index should fail and be rerun later, instead of
+    /// building the index now.
     pub(crate) may_defer: bool,
 }
 
 impl<'a> Reader<'a> {
-    /// Returns the horizon that decides which stream entries can be delivered.
+    /// Returns the state that decides which stream entries can be delivered, and which must wait
+    /// for earlier events to arrive.
     pub(crate) fn horizon(self) -> Horizon<'a> {
         Horizon {
             context: self.context,
@@ -244,7 +246,8 @@ pub(crate) struct Writer<'t, 'a> {
     pub(crate) wall: u64,
     /// Whether this is the only node in the cluster.
     pub(crate) is_alone: bool,
-    /// Whether to defer the command instead of building a large index.
+    /// Whether a command that needs a large index should fail and be rerun later, instead of
+    /// building the index now.
     pub(crate) may_defer: bool,
     pub(crate) effects: &'t mut Effects,
 }
@@ -399,7 +402,8 @@ impl Writer<'_, '_> {
     pub(crate) fn set_parts(&mut self, name: &[u8], parts: &[&[u8]], ttl: Ttl) {
         let key = key_of(self.database, name);
         stored::edit::<RedisString>(self.tx, &key, name).set_parts(parts);
-        // Usually the key holds no other value, and the lookup can be skipped.
+        // Look for values of other types under this key. Usually there are none, and the lookup can
+        // be skipped.
         let has_several = !self.tx.is_only_value() && self.tx.has_several_values(&key);
         let both = (has_several || Database::is_long_key(&key))
             .then(|| Stored::at(self.tx.values(), &key));

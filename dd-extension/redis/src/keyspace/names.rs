@@ -20,8 +20,8 @@ use crate::keyspace::stored::Stored;
 use crate::number::integer;
 use crate::protocol::error_reply::ErrorReply;
 
-/// Maximum length of a Redis key in bytes. A long name is stored as a map key, and this is the
-/// default limit for those.
+/// Maximum length of a Redis key in bytes. Redis keys that are too long for a store key are kept as
+/// keys of a map, and this is the default size limit for map keys.
 pub const MAX_KEY_NAME: usize = 64 * 1024;
 
 /// Prefix for names that are not valid store keys, and for names that start with this byte. Store
@@ -29,7 +29,8 @@ pub const MAX_KEY_NAME: usize = 64 * 1024;
 const ESCAPE: u8 = 1;
 /// Prefix of the server's internal keys.
 pub(crate) const INTERNAL_PREFIX: &str = "\u{1}\u{2}";
-/// Number of bytes of a long name that its store key keeps, so that it can be found by prefix.
+/// Number of leading bytes of a long Redis key that are kept in its hashed store key, so that
+/// prefix searches still find it.
 const HEAD_LEN: usize = 256;
 /// Maximum number of bytes that a rate limit appends to its key: `#`, a window number of ten
 /// digits, and `.recall`.
@@ -61,7 +62,8 @@ pub fn key_of(database: Database, name: &[u8]) -> Cow<'_, [u8]> {
     Cow::Owned(key_within(MAX_KEY, database, name))
 }
 
-/// Returns the key of the rate limit `name`, which leaves room for the suffixes of its counters.
+/// Returns the store key of the rate limit `name`. The key is short enough for the limit's counters
+/// to append their suffixes.
 pub(crate) fn limit_key_of(database: Database, name: &[u8]) -> Cow<'_, [u8]> {
     const MAX_LEN: usize = MAX_KEY - LIMIT_SUFFIX_LEN;
     match key_of(database, name) {
@@ -70,8 +72,8 @@ pub(crate) fn limit_key_of(database: Database, name: &[u8]) -> Cow<'_, [u8]> {
     }
 }
 
-/// Returns the short form of the key of `name` if it has at most `max_len` bytes, and otherwise the
-/// long form.
+/// Returns the store key of `name`. If the plain form would exceed `max_len` bytes, returns the
+/// long form, which ends with a hash of `name`.
 fn key_within(max_len: usize, database: Database, name: &[u8]) -> Vec<u8> {
     const HEX_DIGITS: &[u8; 16] = b"0123456789abcdef";
     let short = database.prefix(KeyForm::Short);
@@ -90,13 +92,13 @@ fn key_within(max_len: usize, database: Database, name: &[u8]) -> Vec<u8> {
     key
 }
 
-/// Returns the prefix of the store keys of all long names that start with `prefix`.
+/// Returns the store key prefix shared by all long (hashed) Redis keys that start with `prefix`.
 fn long_prefix(database: Database, prefix: &[u8]) -> Vec<u8> {
     let head = &prefix[..prefix.len().min(HEAD_LEN)];
     [&database.prefix(KeyForm::Long), head].concat()
 }
 
-/// The rows of the table at the top of this module.
+/// The ways to encode a Redis key as a store key. See the table in the module documentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Encoding {
     Plain,
@@ -120,7 +122,7 @@ fn decode(key: &[u8]) -> Option<(Database, Encoding, &[u8])> {
     }
 }
 
-/// Returns whether the store key `key` belongs to a name in some database.
+/// Returns whether Redis clients can address the store key `key` in any database.
 pub(crate) fn is_client_key(key: &[u8]) -> bool {
     decode(key).is_some()
 }

@@ -14,7 +14,8 @@ use crate::types::stream::{Id, Pending, StreamGroupView};
 const ID_BYTES: usize = 36;
 /// Estimated size of a consumer in the index without its name and IDs, in bytes.
 const CONSUMER_BYTES: usize = 192;
-/// Deliveries update the index whenever the number of pending entries passes a multiple of this.
+/// The index is updated whenever a delivery takes the number of pending entries past a multiple of
+/// this value.
 const UPDATE_INTERVAL: usize = 512;
 
 /// The IDs of a group's pending entries, by consumer.
@@ -118,9 +119,9 @@ impl Reader<'_> {
         self.index(names, group.pending_node())
     }
 
-    /// Keeps the index of `group` close to a backlog that has just grown by `added` entries, so
-    /// that the command that inspects the backlog doesn't have to index all of it. Groups whose
-    /// consumers keep up need no index.
+    /// Updates the index of `group` periodically as its pending entries grow, so that a later
+    /// `XPENDING` doesn't have to index them all at once. `added` is the number of entries that
+    /// were just delivered. A group with few pending entries is not indexed.
     pub(crate) fn follow_backlog(
         self,
         names: [&[u8]; 2],

@@ -20,7 +20,7 @@ use crate::types::stream::{Id, Position};
 pub const MAX_POSITION_BYTES: usize = 16 * 1024 * 1024;
 /// Estimated size of a slot without its stream name and records, in bytes.
 const SLOT_BYTES: usize = 512;
-/// Estimated size of one record of a position, in bytes.
+/// Estimated size of each per-writer ID or ID range in a stream position, in bytes.
 const RECORD_BYTES: usize = 64;
 /// How long a position is kept for slower readers after another reader has passed it. Without a
 /// limit, a reader that never returns would make the others repeat entries forever.
@@ -46,7 +46,7 @@ struct Slot {
     position: Position,
     /// Number of readers that stopped at this ID and have not moved on.
     readers: usize,
-    /// When a reader with another position first stopped at this ID.
+    /// When a second reader first stopped at this ID with a different set of received entries.
     contested_since: Option<Instant>,
 }
 

@@ -41,7 +41,7 @@ pub(crate) struct SketchParts<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Returns the HyperLogLog at `name`. It has no parts if the key does not exist.
+    /// Returns the HyperLogLog values at `name`. Both parts are `None` if the key does not exist.
     pub(crate) fn sketch(self, name: &[u8]) -> Result<SketchParts<'a>, ErrorReply> {
         let Some(values) = self.find(name) else {
             return Ok(SketchParts::default());
@@ -80,7 +80,8 @@ impl<'a> Reader<'a> {
 }
 
 impl Writer<'_, '_> {
-    /// Returns whether sketches may be packed, which all members must be able to read.
+    /// Returns whether HyperLogLog registers may be written in packed form, which requires that all
+    /// members can read that form.
     pub(crate) fn packing(&self) -> Packing {
         match self.tx.sketch_support() {
             SketchSupport::Supported => Packing::Allowed,

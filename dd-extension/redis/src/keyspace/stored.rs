@@ -60,7 +60,8 @@ impl<'a> Stored<'a> {
         self.values.deadline()
     }
 
-    /// Returns the whole name of a long key. The counters of a rate limit don't store one.
+    /// Returns the full Redis key behind a long (hashed) store key. Returns `None` for the counters
+    /// of a rate limit, which don't store it.
     pub(crate) fn long_name(self) -> Option<&'a [u8]> {
         let mut shapes = self.values.shapes();
         let shape = shapes.find(|shape| self.is_long && self.client_shape(shape).is_some())?;
@@ -68,7 +69,8 @@ impl<'a> Stored<'a> {
         Some(name)
     }
 
-    /// Returns the shape of the client's value within the stored `shape`.
+    /// Returns the type that clients see for a value stored as `shape`. Under a long key, that is
+    /// the type inside the wrapping map.
     fn client_shape(self, shape: &[u8]) -> Option<&[u8]> {
         match self.is_long {
             true => shape.strip_prefix(b"or_map<bytes,")?.strip_suffix(b">"),

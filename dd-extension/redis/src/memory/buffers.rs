@@ -17,7 +17,7 @@ pub(crate) struct Buffers {
 }
 
 impl Buffers {
-    /// Returns the bytes that wait for the client to read them.
+    /// Returns the number of bytes of replies and messages that the client has not read yet.
     pub(crate) fn output(&self) -> usize {
         self.replies.load(Ordering::Relaxed) + self.messages.load(Ordering::Relaxed)
     }

@@ -22,7 +22,7 @@ pub(crate) const ELEMENT_OVERHEAD: usize = 24;
 /// frames for each peer all hold a copy.
 const WRITE_FACTOR: usize = 9;
 
-/// The process is too close to its memory ceiling for an allocation.
+/// The error returned when the process has too little memory left for an allocation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct NoRoom;
 
@@ -44,7 +44,7 @@ impl Memory {
         }
     }
 
-    /// Fails if the process is so close to its ceiling that it sheds load.
+    /// Fails if the process is so short of memory that it is disconnecting clients.
     pub(crate) fn check_not_critical(&self) -> Result<(), NoRoom> {
         match &self.0 {
             Some(store) if store.is_memory_critical() => Err(NoRoom),
@@ -132,7 +132,7 @@ impl Meter {
     }
 }
 
-/// Returns the bytes that `elements` count for in a reservation.
+/// Returns the number of bytes to reserve for `elements`, including their overhead.
 #[inline]
 pub(crate) fn size_of_all(elements: &[impl AsRef<[u8]>]) -> usize {
     let content: usize = elements.iter().map(|element| element.as_ref().len()).sum();

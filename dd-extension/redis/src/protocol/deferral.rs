@@ -11,7 +11,7 @@ use std::{fmt, io};
 pub(crate) enum Deferral {
     /// The command must move to a thread that may block for a long time.
     OwnThread,
-    /// The command will be fast once this work is done.
+    /// The command needs slow preparatory work, such as building an index, and is then fast.
     Prepare(Preparation),
 }
 

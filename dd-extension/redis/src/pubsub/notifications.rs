@@ -34,8 +34,8 @@ const LETTERS: &[u8] = b"g$lshzxetdnKEm";
 /// Bit mask of the event classes that `A` stands for.
 const ALL: u32 = (1 << 10) - 1;
 
-/// The name, class letter and remote-write event of each type. Other types only have generic
-/// events.
+/// For each type: its name, its event class letter, and the event to report for a write on another
+/// node. Unlisted types only have generic events.
 const TYPES: [(&str, u8, &str); 6] = [
     ("string", b'$', "set"),
     ("list", b'l', "rpush"),
@@ -298,8 +298,9 @@ impl Events {
         }
     }
 
-    /// Subtracts `changes` from the published changes recorded for `key`. Returns `true` if some
-    /// of the changes have not been published, or if the record is stale.
+    /// Returns `true` if `key` still needs a notification for the `changes` that the store
+    /// reported. Changes that local commands have already published are subtracted, unless the
+    /// record of them is stale.
     fn has_unpublished(&self, key: &[u8], changes: u64) -> bool {
         let mut all = self.published.lock();
         let Some((published, at)) = all.get_mut(key) else {
@@ -389,8 +390,8 @@ impl Notifier {
         }
     }
 
-    /// Publishes the changes that the store has reported. Returns the snapshot from before them and
-    /// their keys, which the next call takes as `earlier`.
+    /// Publishes notifications for the changes that the store has reported. Returns the previous
+    /// snapshot and the changed keys, which the next call takes as `earlier`.
     fn publish_batch(
         &mut self,
         earlier: Option<(View, BTreeSet<Name>)>,
@@ -408,7 +409,8 @@ impl Notifier {
                 Some((view, reported)) if !reported.contains(&key) => view,
                 _ => &previous,
             };
-            // Only the older snapshot has the name of a long key that was deleted.
+            // A long key is stored under a hash, so once it is deleted, only the older snapshot has
+            // its full name.
             if is_client_key(&key)
                 && self.events.has_unpublished(&key, changes)
                 && let Some(event) = self.event(&key, before, &now)

@@ -68,7 +68,7 @@ impl MessageQuota {
         }
         let size = MESSAGE_OVERHEAD + len;
         let free = limit.saturating_sub(data.saturating_sub(state.all));
-        // One share is left for ordinary writes.
+        // Split the free space between the nodes, with one extra share for ordinary writes.
         let share = free / (state.nodes.max(2) + 1);
         if state.all + size > limit / 100 * MAX_MESSAGES_PERCENT
             || state.own + size > share

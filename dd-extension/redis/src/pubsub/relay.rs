@@ -158,7 +158,9 @@ impl Relay {
             for key in keys {
                 self.collect(key, &view);
             }
-            // The view may already have closed a gap with messages whose keys are not reported yet.
+            // Scan all message keys before releasing held messages. The view may already contain
+            // the earlier messages that they wait for, under keys that have not been reported as
+            // changed yet.
             if !self.held.is_empty() {
                 for key in view.keys(PREFIX.as_bytes(), None, MAX_SCANNED_KEYS) {
                     self.collect(key, &view);
@@ -178,7 +180,8 @@ impl Relay {
         if self.held.is_empty() {
             return self.changes.wait().await;
         }
-        // A gap can close without any change to a message key.
+        // Use a timeout, because the missing events that a message waits for may not touch any
+        // message key.
         let changed = timeout(RETRY_INTERVAL, self.changes.wait());
         changed.await.unwrap_or(true)
     }
@@ -198,7 +201,8 @@ impl Relay {
         for (number, new, _) in Published::view(Some(content)).differences(&before) {
             let place = content.children().get(&number.to_be_bytes());
             let dot = place.and_then(|place| place.entries().map(|entry| entry.dot).max());
-            // Anything else is a removal, or was written by another program.
+            // Skip removed entries, and entries that are not valid messages because another program
+            // wrote them.
             if let Some(dot) = dot
                 && let Some(Ok(Some((Blob(channel), Blob(text))))) = new.map(|new| new.get())
             {

@@ -19,18 +19,18 @@ struct Allowance {
     memory: Memory,
     /// Maximum length of a buffer that a library function builds outside the VM.
     max_buffer: usize,
-    /// The size of the VM up to which no further reservation is needed.
+    /// The VM size in bytes up to which memory has already been reserved.
     covered: usize,
     /// Whether the limit is below [`MAX_SCRIPT_MEMORY`].
     is_reduced: bool,
 }
 
 thread_local! {
-    /// The allowance of the script that this thread is running.
+    /// The memory allowance of the script that this thread is running.
     static CURRENT: RefCell<Option<Allowance>> = const { RefCell::new(None) };
 }
 
-/// A guard that ends the thread's allowance when dropped.
+/// A guard that clears the thread's script memory allowance when dropped.
 pub(super) struct Scope;
 
 impl Drop for Scope {
@@ -41,7 +41,8 @@ impl Drop for Scope {
 
 /// Sets the memory limit of `lua` for a script that starts now.
 pub(super) fn begin(lua: &Lua, memory: &Memory) -> mlua::Result<()> {
-    // The other half of the room is for buffers outside the VM, which are copied as they grow.
+    // Give the VM half of the available memory. The other half is for buffers outside the VM, which
+    // are copied as they grow.
     let growth = (memory.reservable() / 2).max(UNRESERVED_BYTES);
     let used = lua.used_memory();
     let limit = used.saturating_add(growth).min(MAX_SCRIPT_MEMORY);
@@ -59,7 +60,7 @@ pub(super) fn is_reduced() -> bool {
     CURRENT.with_borrow(|current| current.as_ref().is_some_and(|current| current.is_reduced))
 }
 
-/// Reserves memory for the next step of the VM's growth, if it has used up the last one.
+/// Reserves another `STEP` bytes if the VM has outgrown its previous reservation.
 pub(super) fn reserve_growth(lua: &Lua) -> Result<(), NoRoom> {
     let used = lua.used_memory();
     CURRENT.with_borrow_mut(|current| match current {

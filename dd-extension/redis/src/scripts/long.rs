@@ -17,7 +17,7 @@ pub(crate) struct LongRun {
     pub(crate) is_exclusive: bool,
     /// Whether the command is a script, or a transaction that contains one.
     pub(crate) has_scripts: bool,
-    /// Whether the command must not be deferred again.
+    /// Whether this is the last attempt, so the command must finish instead of asking to be rerun.
     pub(crate) is_last_attempt: bool,
 }
 
@@ -31,12 +31,12 @@ pub(crate) fn is_long_script_thread() -> bool {
     CURRENT.get().is_some()
 }
 
-/// Returns `true` if the command on the current thread must not be deferred again.
+/// Returns `true` if the command on the current thread must finish instead of asking to be rerun.
 pub(crate) fn is_last_attempt() -> bool {
     CURRENT.get().is_some_and(|(run, _)| run.is_last_attempt)
 }
 
-/// A guard that counts a long script as running.
+/// A guard that counts a script on a blocking thread as running, until it is dropped.
 pub(super) struct Running<'a> {
     scripts: &'a Scripts,
     is_exclusive: bool,
@@ -62,7 +62,7 @@ impl Drop for Running<'_> {
     }
 }
 
-/// A guard that ends the thread's dedication to a command, even after a panic.
+/// A guard that clears the thread's `CURRENT` command when dropped, even after a panic.
 struct Dedicated;
 
 impl Drop for Dedicated {

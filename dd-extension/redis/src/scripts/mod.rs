@@ -53,9 +53,9 @@ pub(super) struct Scripts {
     cache: Cache,
     /// Incremented each time the running scripts are killed.
     kills: Arc<AtomicU64>,
-    /// Number of long scripts in progress.
+    /// Number of scripts that are running on a blocking thread.
     running: AtomicUsize,
-    /// Number of those scripts that keep other clients from writing.
+    /// Number of running scripts that keep other clients from writing.
     exclusive: AtomicUsize,
     time: Duration,
     memory: Memory,

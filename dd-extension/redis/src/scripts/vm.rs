@@ -173,7 +173,8 @@ impl LuaVm {
         let start = reply.bytes().len();
         let _allowance = allowance::Scope;
         let result = self.attempt(function, names, calls, reply);
-        // The next script is compiled before it gets its own limit.
+        // Restore the default memory limit, because the next script is compiled before its own
+        // limit is set.
         let restored = self.lua.set_memory_limit(MAX_SCRIPT_MEMORY);
         restored.map_err(|error| setup_error(&error))?;
         let failure = match (self.watchdog.abort_reason(), result, state.failure.take()) {

@@ -17,7 +17,8 @@ pub(super) fn must_wait(session: &Session, requests: &mut Requests) -> bool {
 /// Waits until the store has room for more writes, for a bounded time.
 pub(super) async fn wait_for_room(session: &Session) {
     let store = session.shared.store.by_bytes();
-    // A long script blocks the store's own timer. The client must still get its `BUSY` error.
+    // Use our own timeout, because a long script blocks the store's timer and the client must still
+    // get its `BUSY` error.
     let room = timeout(MAX_WRITE_WAIT, store.pace_writes());
     room.await.unwrap_or_default();
 }

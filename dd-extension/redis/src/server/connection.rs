@@ -66,7 +66,8 @@ async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
         shared.check_abandoned(&mut stream, &mut requests).await?;
         let (mut commands, mut slice_start) = (0, Instant::now());
         let mut last = slice_start;
-        // One wait admits a whole time slice. Otherwise each command of a pipeline could time out.
+        // Wait for write backpressure at most once per time slice. Otherwise every command of a
+        // pipeline could wait for the full timeout.
         let mut has_waited = false;
         while !client.is_killed() {
             if !has_waited && must_wait(&session, &mut requests) {

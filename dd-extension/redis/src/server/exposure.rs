@@ -1,4 +1,4 @@
-//! Reports a server that other machines can use without a password.
+//! Reports a status problem if other machines can connect to the server without a password.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,16 +16,16 @@ pub(super) struct Exposure {
 }
 
 impl Exposure {
-    /// Updates the problem for a server that listens on `local`. Call this whenever the passwords
-    /// have changed.
+    /// Raises or clears the `redis_unprotected` problem for a server that listens on `local`. Call
+    /// this whenever the passwords change.
     pub(super) fn update(&self, shared: &Shared, local: SocketAddr) {
         if local.ip().to_canonical().is_loopback() || !shared.passwords.is_empty() {
             self.port.store(0, Ordering::Relaxed);
             return;
         }
         self.port.store(local.port().into(), Ordering::Relaxed);
-        // Only an exposed server registers, so that a protected server of the same store cannot
-        // replace its entry.
+        // Register the port only if it is unprotected. Otherwise a second, protected server on the
+        // same store would overwrite the report.
         let store = shared.store.by_bytes();
         store.contribute(Contribution::UnprotectedRedisPort, &self.port);
     }

@@ -28,7 +28,7 @@ pub async fn serve_in_memory(store: Store, mut incoming: Receiver<DuplexStream>)
     let mut sweep = interval(SWEEP_INTERVAL);
     let mut last_id = 0;
     loop {
-        // A random polling order would keep a seed from replaying.
+        // Poll in a fixed order, so that a test run can be reproduced from its seed.
         tokio::select! {
             biased;
             () = &mut stopped => return,

@@ -1,8 +1,9 @@
-//! Runs one command with the right permit, and on the right thread.
+//! Runs one command, and moves it off the runtime thread if it is slow.
 //!
-//! A command starts on a runtime thread, and is rolled back if it turns out to be slow. A write
-//! that only lacks an index has it built without the replica lock, and then starts again. Any other
-//! slow command moves to its own thread, where it keeps other writers waiting if it may write.
+//! A command starts on a runtime thread, and is rolled back if it turns out to be slow. If a write
+//! is only slow because it needs an index, we build the index without the replica lock and run the
+//! write again. Any other slow command moves to its own thread. If it may write, other writers wait
+//! for it.
 
 use std::io;
 use std::pin::pin;
@@ -69,14 +70,15 @@ async fn wait_for_permit(shared: &Shared) -> Result<WritePermit, ErrorReply> {
     }
 }
 
-/// Runs a command from the start for as long as its outcome `next` is [`Next::Rerun`].
+/// Reruns a command until its outcome `next` is no longer [`Next::Rerun`].
 pub(super) async fn rerun(
     mut session: Session,
     mut reply: Reply,
     argv: &[&[u8]],
     mut next: Next,
 ) -> io::Result<(Session, Reply, Next)> {
-    // A read takes no lock, so it can build its indexes on its own thread.
+    // Only writes need their indexes built in advance. A read takes no lock, so it can build them
+    // while it runs on its own thread.
     if session.writes(argv) {
         for _ in 0..MAX_PREPARATIONS {
             let Next::Rerun(Deferral::Prepare(preparation)) = next else {
@@ -84,14 +86,15 @@ pub(super) async fn rerun(
             };
             next = match preparation.run().await? {
                 true => run(&mut session, argv, &mut reply).await,
-                // The command has to meet the failure itself, to put the error into its reply.
+                // Building the index failed. Rerun the command, so that it hits the same error and
+                // reports it to the client.
                 false => Next::Rerun(Deferral::OwnThread),
             };
         }
     }
     for is_last_attempt in [false, true] {
         if matches!(next, Next::Rerun(_)) {
-            // Free the snapshot of an unused preparation.
+            // `next` may hold an index job that never ran. Drop it to free its snapshot.
             drop(next);
             (session, reply, next) =
                 run_on_own_thread(session, reply, argv, is_last_attempt).await?;

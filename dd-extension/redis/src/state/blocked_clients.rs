@@ -57,11 +57,12 @@ impl Shared {
 
     /// Builds the index of the store key `key` without the replica lock, and serves its clients.
     async fn serve_deferred(self: &Arc<Self>, key: Vec<u8>, deferral: Deferral) -> io::Result<()> {
-        // If the index cannot be built, serving the clients gives them the error.
+        // Ignore a failure to build the index. The clients get the same error when they are served.
         if let Deferral::Prepare(preparation) = deferral {
             preparation.run().await?;
         }
-        // The index may be outdated or evicted by now. On its own thread, serving still finishes.
+        // The index may be outdated or evicted by now, so serve the clients on a blocking thread,
+        // where it can be rebuilt.
         let permit = self.store.by_bytes().exclusive_permit().await;
         let shared = Arc::clone(self);
         let long_run = LongRun {
@@ -70,7 +71,7 @@ impl Shared {
             is_last_attempt: true,
         };
         run_long(&self.scripts, long_run, move || {
-            // Writes during the build have queued the key again.
+            // Writes made while the index was being built may have queued the key again.
             shared.deferred_keys.remove(&key);
             let mut ready = Names::default();
             ready.insert(&key);
@@ -116,7 +117,8 @@ impl Shared {
         self.serve_or_defer(client, name, true)
     }
 
-    /// Like [`try_serve`](Self::try_serve), but builds a large index unless `may_defer` is set.
+    /// Like [`try_serve`](Self::try_serve). If the request needs a large index, it is postponed if
+    /// `may_defer` is set, and otherwise builds the index now.
     fn serve_or_defer(&self, client: &Client, name: &[u8], may_defer: bool) -> Option<Reply> {
         let (database, request) = (client.database, &client.request);
         let mut reply = Reply::within(&self.memory, client.protocol);

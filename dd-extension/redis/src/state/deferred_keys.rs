@@ -18,7 +18,8 @@ pub(crate) struct DeferredKeys {
 }
 
 impl DeferredKeys {
-    /// Queues `key`, or replaces its deferral if it is queued. Returns `false` if there is no room.
+    /// Queues `key`, or updates its `deferral` if it is already queued. Returns `false` if the
+    /// queue is full.
     pub(crate) fn add(&self, key: &[u8], deferral: Deferral) -> bool {
         let mut queue = self.queue.lock();
         if let Some((_, queued)) = queue.iter_mut().find(|(queued, _)| queued == key) {

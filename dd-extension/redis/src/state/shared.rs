@@ -205,8 +205,8 @@ impl Shared {
                 effects: &mut effects,
             };
             write(&mut writer).map_err(|error| {
-                // An index of a value that this transaction has filled would be outdated as soon
-                // as the transaction fills it again, so preparing one is of no use.
+                // If the transaction made many changes, rerunning it would immediately outdate an
+                // index built in advance. Move it to its own thread instead.
                 match error.deferral.is_some() && writer.tx.events() > INLINE_CHANGES as u64 {
                     true => ErrorReply::deferred(Deferral::OwnThread),
                     false => error,

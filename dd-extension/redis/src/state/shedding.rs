@@ -1,8 +1,7 @@
-//! Disconnects the clients with the largest buffers while the process is close to its memory
-//! ceiling.
+//! Disconnects the clients with the largest buffers while the process is almost out of memory.
 //!
-//! Reservations stop any one client from getting there. But many clients can each hold a little,
-//! and the data can grow after a buffer was granted.
+//! Memory reservations keep a single client from exhausting memory. However, many small buffers can
+//! add up, and the data can grow after a buffer was reserved.
 
 use std::cmp::Reverse;
 use std::convert::Infallible;
@@ -13,10 +12,11 @@ use tokio::time::sleep;
 use crate::state::log_throttle::LogThrottle;
 use crate::state::shared::Shared;
 
-/// Delay between two checks. It lets the memory of evicted clients be freed before more follow.
+/// Delay between two memory checks. It gives evicted clients time to free their memory before more
+/// are evicted.
 const SHED_INTERVAL: Duration = Duration::from_millis(100);
-/// Clients that buffer no more than this many bytes stay connected. An ordinary pipeline needs up
-/// to half of it.
+/// Clients that buffer no more than this many bytes are never evicted. This is twice what an
+/// ordinary pipeline needs.
 const MAX_SPARED_BYTES: usize = 128 * 1024;
 
 impl Shared {

@@ -75,8 +75,8 @@ impl ClientStats {
         totals.commands.entry(name).or_default().add(stats);
     }
 
-    /// Counts the encoded `reply` if it is an error. Returns the statistics of a call that `took`
-    /// that long and gave this reply.
+    /// Counts the encoded `reply` if it is an error. Returns the statistics for one call with this
+    /// reply and the duration `took`.
     #[inline]
     pub(crate) fn count_reply(&self, reply: &[u8], took: Duration) -> CommandStats {
         let error = reply.strip_prefix(b"-");

@@ -35,10 +35,11 @@ pub(crate) struct WaitQueue {
     queue: Mutex<Queue>,
     /// The number of clients in `queue`.
     clients: AtomicUsize,
-    /// Store keys that may have data for a blocked client. No other lock is taken while this one is held.
+    /// Store keys that may have data for a blocked client. No other lock is taken while this one is
+    /// held.
     ready: Mutex<Names>,
-    /// Streams to check again shortly, because their readers may be waiting for a gap in the causal
-    /// context to close. Also sorted sets that found the queue of deferred keys full.
+    /// Keys to check again shortly: streams whose entries may be waiting for earlier events to
+    /// arrive, and sorted sets that could not be queued for indexing because that queue was full.
     retry: Mutex<Names>,
     has_retry: Notify,
     /// A subscription to changes of the keys that clients are blocked on.
@@ -108,7 +109,8 @@ impl WaitQueue {
 
     /// Waits until a scheduled check is due, and marks its keys as ready.
     pub(crate) async fn retry_due(&self) {
-        /// Delay between two checks, which bounds the latency after a gap has closed.
+        /// Delay between two checks. It bounds how long a stream reader waits after the missing
+        /// events have arrived.
         const RETRY_INTERVAL: std::time::Duration = std::time::Duration::from_millis(50);
         self.has_retry.notified().await;
         tokio::time::sleep(RETRY_INTERVAL).await;
@@ -147,7 +149,8 @@ impl WaitQueue {
 
     fn serve_queue(&self, queue: &mut Queue, take: &impl Fn(&Client, &[u8]) -> Option<Reply>) {
         self.mark_changed_ready(queue);
-        // Serving a move can make its destination ready, so loop until no ready keys are left.
+        // Serving `BLMOVE` can make its destination key ready, so loop until no ready keys are
+        // left.
         while let Some(key) = { self.ready.lock().pop_first() } {
             for source in [Source::List, Source::SortedSet] {
                 loop {

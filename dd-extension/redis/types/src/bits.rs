@@ -169,7 +169,7 @@ impl<'a> Bits<'a> {
         bytes
     }
 
-    /// Returns the number of bits that are 1, if that is known without reading them.
+    /// Returns the number of bits that are 1, or `None` if counting them would require a scan.
     pub fn known_ones(&self) -> Option<usize> {
         let has_only_bits = self.below.is_empty() && self.own.added().is_empty();
         has_only_bits.then(|| self.own.ones().len())

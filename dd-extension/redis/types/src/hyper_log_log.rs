@@ -24,8 +24,8 @@ const REGISTERS: usize = 1 << INDEX_BITS;
 /// The number of hash bits that select a register. The remaining bits determine its value.
 const INDEX_BITS: u32 = 14;
 const VALUE_BITS: usize = 64 - INDEX_BITS as usize;
-/// Maximum number of loose entries in a sketch that could be packed. A sketch this small would take
-/// more memory in chunks.
+/// Maximum number of individually stored (loose) register entries before a sketch is packed into
+/// chunks. A smaller sketch would take more memory in chunks.
 const MAX_LOOSE: usize = 256;
 
 record! {
@@ -44,9 +44,10 @@ record! {
 pub enum Packing {
     /// Pack the sketch unless it is small.
     Allowed,
-    /// Keep the form that the sketch has.
+    /// Keep the sketch in its current form.
     Keep,
-    /// Write loose entries, also for the packed registers of the affected chunks.
+    /// Store registers individually. Packed registers in the chunks being written are copied to
+    /// individual entries too.
     Forbidden,
 }
 
@@ -126,8 +127,8 @@ impl RedisHyperLogLogEdit<'_> {
         has_grown
     }
 
-    /// Brings all registers into the form that `packing` asks for. [`add`](Self::add) only does so
-    /// for the chunks that it writes to.
+    /// Packs or unpacks all registers as `packing` requires. [`add`](Self::add) only converts the
+    /// chunks that it writes to.
     pub fn convert(&mut self, packing: Packing) {
         let packs = self.should_pack(packing, 0);
         for index in 0..(REGISTERS / CHUNK_LEN) as u8 {
@@ -145,7 +146,7 @@ impl RedisHyperLogLogEdit<'_> {
         let loose = self.view().registers().len();
         match packing {
             Packing::Allowed => has_chunks || loose + added > MAX_LOOSE,
-            // An unpacked sketch still has its chunks.
+            // Unpacking leaves the chunks in place, so also check the number of individual entries.
             Packing::Keep => has_chunks && loose <= MAX_LOOSE,
             Packing::Forbidden => false,
         }
@@ -175,7 +176,8 @@ impl RedisHyperLogLogEdit<'_> {
             }
             return has_grown;
         }
-        // The chunk is written first, so that no peer sees the removals without it.
+        // Write the chunk before removing the individual entries, so that no peer sees the removals
+        // without the chunk.
         self.chunks().entry(&index).replace(&values);
         for element in loose {
             self.registers().remove(&element);
@@ -183,10 +185,10 @@ impl RedisHyperLogLogEdit<'_> {
         has_grown
     }
 
-    /// Copies the registers of the chunk `index` to loose entries.
+    /// Copies the packed registers of the chunk `index` to individual (loose) entries.
     ///
-    /// The chunk stays. A sync would deliver its removal before the copies, and the registers would
-    /// be lost if this node failed in between.
+    /// The chunk is not removed. A sync would deliver its removal before the copies, and the
+    /// registers would be lost if this node failed in between.
     fn unpack(&mut self, index: u8) {
         let Some(values) = self.view().chunks().get(&index).map(|chunk| chunk.values()) else {
             return;
@@ -198,7 +200,8 @@ impl RedisHyperLogLogEdit<'_> {
         }
     }
 
-    /// Adds `element` as a loose entry. Returns `true` if it exceeds the register's loose entries.
+    /// Stores `element` as an individual (loose) entry. Returns `true` if it is greater than the
+    /// register's other loose entries.
     fn add_loose(&mut self, element: u32, rewrites: bool) -> bool {
         let of_register = element & !0xff..=element | 0xff;
         let previous: Vec<u32> = self.view().registers().range(of_register).collect();

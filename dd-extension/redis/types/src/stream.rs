@@ -92,7 +92,8 @@ record! {
         /// The ID and number of the last entry in each writer's log, if that entry has been
         /// removed.
         ends: OrMap<u64, MaxRegister<(u128, u64)>>,
-        /// The node and incarnation that write each log, until the log is retired.
+        /// The node and incarnation that write each log. An entry is removed once its log is empty
+        /// and can't grow again.
         writers: OrMap<u64, MaxRegister<(u64, u64)>>,
         /// The greatest ID deleted with `XDEL`.
         deleted: MaxRegister<u128>,
@@ -108,13 +109,15 @@ record! {
         begin: LwwRegister<u128>,
         /// The ID of the last entry delivered from each writer's log of entries.
         passed: OrMap<u64, MaxRegister<u128>>,
-        /// A copy of `passed` by epoch and log, which identifies progress that was made
-        /// concurrently with `XGROUP SETID` or `XGROUP DESTROY`.
+        /// A copy of `passed`, keyed by log and by the write that set the group's start position
+        /// (its epoch). It identifies progress made concurrently with `XGROUP SETID` or `XGROUP
+        /// DESTROY`.
         marks: OrMap<(Epoch, u64), MaxRegister<u128>>,
-        /// Ranges that were delivered beyond a gap: the last ID by epoch, log and first ID.
+        /// Ranges of entries that were delivered while earlier entries were still missing. Maps the
+        /// epoch, the log and the range's first ID to its last ID.
         ahead: OrMap<(Epoch, (u64, u128)), MaxRegister<u128>>,
-        /// The epochs that started at `$`. In these, a log without progress is read from its
-        /// first entry instead of from `begin`.
+        /// The start positions (epochs) that were set with `$`. For these, a log that the group has
+        /// not read yet is read from its first entry instead of from `begin`.
         dollar_starts: OrSet<Epoch>,
         /// The delivered but unacknowledged entries, by ID.
         pending: LwwMap<u128, Pending>,
@@ -193,7 +196,7 @@ impl<'a> LogsView<'a> {
         })
     }
 
-    /// Returns the entries that are not covered by `had`.
+    /// Returns the entries that a reader at the position `had` has not received.
     pub fn behind(self, had: &Had) -> Entries<'a> {
         self.places(|node, log| {
             let next = had.of(node).0.checked_add(1);
@@ -380,7 +383,8 @@ impl LogsEdit<'_> {
     /// Returns the key of the writing incarnation's log. A restarted node may lack entries of its
     /// previous process, so the two must not share a log.
     pub fn incarnation_log(&self) -> u64 {
-        /// An odd multiplier, which spreads the incarnation over the high bits that IDs use.
+        /// An odd multiplier that mixes the incarnation into the high bits of the log key.
+        /// Generated entry IDs include those bits.
         const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
         let replica = self.0.replica();
         replica.node() ^ replica.incarnation().wrapping_mul(SPREAD)
@@ -465,7 +469,7 @@ impl RedisStreamEdit<'_> {
     pub fn claim_log(&mut self) -> Result<u64, PayloadError> {
         let replica = self.entries().0.replica();
         let node = replica.node();
-        // Earlier versions keyed the log by the node alone.
+        // Earlier versions used the node ID as the log key. Keep using such a log if it exists.
         if self.view().end_of(node)?.1 > 0 {
             return Ok(node);
         }
@@ -509,7 +513,8 @@ impl RedisStreamEdit<'_> {
         let (last, number) = self.view().end_of(node)?;
         if last == id {
             self.ends().entry(&node).ensure(&(id.0, number));
-            // If another node retires the log concurrently, this record must be retired again.
+            // Rewrite the log's writer too. If another node concurrently drops the log's metadata,
+            // this lets the new `ends` record be cleaned up later.
             if let Some(writer) = self
                 .view()
                 .writers()

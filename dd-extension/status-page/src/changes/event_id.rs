@@ -17,15 +17,16 @@ use crdt_core::codec::{DecodeError, Writer};
 use crdt_core::{Context, ReplicaId};
 use dd_store::Token;
 
-/// Length in characters up to which an ID holds the whole context. Such an ID is preferable because
-/// it stays usable when old incarnations are sealed.
+/// Maximum length in characters of an event ID that holds the whole causal context. Longer IDs are
+/// abbreviated with a digest, which stops matching once the history of old incarnations is sealed.
 const MAX_WHOLE_ID: usize = 512;
 /// Maximum length of an ID in characters, enough for about 50 writing nodes. Proxies commonly allow
 /// 8 KiB for a header.
 const MAX_ID: usize = 2048;
 /// Upper bound on the bytes that the entry count and the digest take in an ID.
 const DIGEST_BYTES: usize = 32;
-/// The node whose seal holds the digest. The seal's incarnation is the newest one that it covers.
+/// The ID of a node that does not exist. An abbreviated event ID stores the digest of its omitted
+/// entries as this node's seal, together with the newest incarnation that was omitted.
 const DIGEST_NODE: u64 = u64::MAX;
 
 /// Formats the ID for a client that is up to date with `context`.
@@ -54,8 +55,9 @@ impl FromStr for EventId {
 }
 
 impl EventId {
-    /// Returns the context that the client is up to date with. Returns `None` if the client has
-    /// seen events that are not in `own`, or if `own` cannot supply the omitted entries.
+    /// Expands the ID to the causal context that the client is up to date with, taking any omitted
+    /// entries from this node's context `own`. Returns `None` if the client has seen events that
+    /// are not in `own`, or if `own` does not have the omitted entries.
     pub(super) fn resolve(&self, own: &Context) -> Option<Context> {
         let context = match self.0.seals().digest_of(ReplicaId::new(DIGEST_NODE, 0)) {
             None => self.0.clone(),
@@ -120,7 +122,8 @@ fn digest(context: &Context) -> u64 {
 mod tests {
     use super::*;
 
-    /// Returns the context of `nodes` nodes that each ran `runs` times and wrote ten events a run.
+    /// Returns a context for `nodes` nodes, each of which was started `runs` times and wrote ten
+    /// events per run.
     fn restarted(nodes: u64, runs: u64) -> Context {
         let mut context = Context::new();
         for run in 0..runs {

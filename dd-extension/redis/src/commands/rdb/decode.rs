@@ -14,7 +14,7 @@ const INVALID_SCORE: FormatError = FormatError::Damaged("invalid score");
 pub(crate) trait Sink {
     type Error: From<FormatError>;
 
-    /// Is called before the decoder allocates about `bytes`.
+    /// Called before the decoder allocates about `bytes` bytes.
     fn reserve(&mut self, _bytes: usize) -> Result<(), Self::Error> {
         Ok(())
     }
@@ -45,7 +45,8 @@ pub(super) fn decode<S: Sink>(
     Ok(decoder.refusal)
 }
 
-/// The type of a collection, which says how its packed strings form elements.
+/// The type of a collection. It determines how the strings in a listpack, ziplist or intset are
+/// grouped into elements.
 #[derive(Clone, Copy)]
 enum Collection {
     List,
@@ -83,8 +84,8 @@ impl<R: Read, S: Sink> Decoder<'_, R, S> {
             kind::HASH => self.repeat(Self::field),
             kind::HASH_ZIPLIST => self.packed(Collection::Hash, Ziplist),
             kind::HASH_LISTPACK => self.packed(Collection::Hash, Listpack),
-            // A hash keeps these two types after its last field TTL is removed. Both start with the
-            // earliest deadline.
+            // Redis still uses these two types after a hash's last field TTL is removed. Both
+            // encodings start with the earliest expiry time.
             kind::HASH_WITH_TTLS => {
                 self.input.millis()?;
                 self.repeat(Self::field_with_ttl)
@@ -140,7 +141,8 @@ impl<R: Read, S: Sink> Decoder<'_, R, S> {
         (0..self.input.number()?).try_for_each(|_| read(self))
     }
 
-    /// Reads a string. If the value is refused, skips the string and returns an empty one.
+    /// Reads a string. If the current value has already been rejected, skips the string and returns
+    /// an empty one.
     pub(super) fn string(&mut self) -> Result<Vec<u8>, S::Error> {
         let header = self.input.string_header()?;
         if header.is_too_long() {
@@ -190,7 +192,7 @@ impl<R: Read, S: Sink> Decoder<'_, R, S> {
         }
     }
 
-    /// Reads a string that holds elements of a `collection`.
+    /// Reads the elements of a `collection` from a string in the packed `encoding`.
     fn packed(&mut self, collection: Collection, encoding: Encoding) -> Result<(), S::Error> {
         let packed = self.string()?;
         if self.refusal.is_some() {
@@ -224,7 +226,8 @@ fn scored(member: Vec<u8>, score: f64) -> Result<Element, FormatError> {
     }
 }
 
-/// Returns the name in a module type's ID: nine characters of 6 bits, before a version of 10 bits.
+/// Extracts the name from the ID of a Redis module type. The ID consists of nine 6-bit characters
+/// followed by a 10-bit version.
 fn module_name(id: u64) -> String {
     let character = |index: u64| match (id >> (58 - 6 * index) & 0x3f) as u8 {
         code @ 0..26 => b'A' + code,
@@ -250,7 +253,7 @@ pub(super) fn skip_module_data(input: &mut Input<impl Read>) -> Result<(), Forma
     }
 }
 
-/// Skips the data that modules have attached to a key, each part after the ID of its class.
+/// Skips the metadata that Redis modules have attached to a key. Each item starts with a class ID.
 pub(super) fn skip_key_metadata(input: &mut Input<impl Read>) -> Result<(), FormatError> {
     for _ in 0..input.number()? {
         input.array::<4>()?;
@@ -259,7 +262,8 @@ pub(super) fn skip_key_metadata(input: &mut Input<impl Read>) -> Result<(), Form
     Ok(())
 }
 
-/// Skips a sparse array: its length, an optional insert position, and tagged elements by index.
+/// Skips a sparse array, which consists of a length, an optional insert position, and elements that
+/// each have an index and a type tag.
 fn skip_array(input: &mut Input<impl Read>) -> Result<(), FormatError> {
     let len = input.number()?;
     if input.number()? != 0 {

@@ -5,10 +5,11 @@ use super::{Object, checksum, kind};
 use crate::number::integer;
 use crate::types::Blob;
 
-/// The oldest server that can read a payload, as its RDB version.
+/// The RDB version to write, named after the oldest Redis release that can read it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Version {
-    /// Cannot express when a stream's consumer last received an entry.
+    /// Redis 7.0, whose format has no field for the time at which a stream consumer last received
+    /// an entry.
     Redis70 = 10,
     Redis72 = 11,
 }

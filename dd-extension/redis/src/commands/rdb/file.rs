@@ -6,7 +6,7 @@ use super::decode::{Sink, decode, skip_key_metadata, skip_module_data};
 use super::input::Input;
 use super::{CHECKSUM_LEN, Dialect, FormatError, Refusal, checksum, kind};
 
-/// The bytes that start a record other than a key.
+/// The opcodes that introduce the records of an RDB file other than keys.
 mod opcode {
     pub(super) const SLOT_SIZES: u8 = 244;
     pub(super) const FUNCTIONS: u8 = 245;
@@ -26,7 +26,7 @@ const FIRST_VERSION_WITH_CHECKSUM: u16 = 5;
 /// Size in bytes of the marker that ends a snapshot which `redis-cli --rdb` wrote to a pipe.
 const TRANSFER_MARKER_LEN: usize = 40;
 
-/// A key, whose value comes next in the file.
+/// A key read from the snapshot. Its value comes next in the file.
 #[derive(Debug)]
 pub(crate) struct Key {
     pub(crate) database: u64,
@@ -36,7 +36,7 @@ pub(crate) struct Key {
     type_byte: u8,
 }
 
-/// Counts and checksums the bytes that are read.
+/// A reader that counts the bytes that it reads and computes their checksum.
 struct Checked<R> {
     source: BufReader<R>,
     offset: u64,

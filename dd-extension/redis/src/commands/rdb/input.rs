@@ -24,7 +24,7 @@ pub(super) enum StringHeader {
 }
 
 impl StringHeader {
-    /// Returns the number of bytes that reading the string allocates at most at once.
+    /// Returns the peak number of bytes allocated while reading the string.
     pub(super) fn size(self) -> u64 {
         match self {
             Self::Integer(_) => 0,
@@ -52,7 +52,7 @@ impl<R: Read> Input<R> {
         self.array().map(|[byte]| byte)
     }
 
-    /// Reads a time in milliseconds since the Unix epoch. Negative values stand for no time.
+    /// Reads a time in milliseconds since the Unix epoch. A negative value means that it is unset.
     pub(super) fn millis(&mut self) -> Result<i64, FormatError> {
         self.array().map(i64::from_le_bytes)
     }

@@ -30,7 +30,7 @@ use crate::protocol::error_reply::ErrorReply;
 
 /// Size in bytes of the checksum that ends a payload or a file.
 const CHECKSUM_LEN: usize = 8;
-/// The first RDB version of Valkey that Redis does not share.
+/// The first RDB version that is specific to Valkey.
 const FIRST_VALKEY_VERSION: u16 = 80;
 /// Maximum size in bytes of a decoded payload, since a small one can expand to a huge value.
 const MAX_DECODED: usize = 8 * MAX_STRING;
@@ -56,7 +56,7 @@ mod kind {
     pub(super) const STREAM_WITH_COUNTS: u8 = 19;
     pub(super) const SET_LISTPACK: u8 = 20;
     pub(super) const STREAM_WITH_ACTIVE_TIMES: u8 = 21;
-    /// The last type that means the same in Redis and Valkey.
+    /// The highest type byte that has the same meaning in Redis and Valkey.
     pub(super) const LAST_SHARED: u8 = STREAM_WITH_ACTIVE_TIMES;
 
     pub(super) const VALKEY_HASH_WITH_TTLS: u8 = 22;
@@ -66,7 +66,8 @@ mod kind {
     pub(super) const STREAM_WITH_PRODUCERS: u8 = 26;
     pub(super) const STREAM_WITH_RELEASES: u8 = 27;
     pub(super) const ARRAY: u8 = 28;
-    /// Not a type: data that modules attached to the key whose type follows.
+    /// Marks metadata that Redis modules attached to a key. The key's actual type byte follows the
+    /// metadata.
     pub(super) const KEY_METADATA: u8 = 243;
 }
 
@@ -112,7 +113,7 @@ pub(crate) enum Refusal {
     TooMany(&'static str, usize),
 }
 
-/// Continues the CRC-64/Jones checksum `sum` over `bytes`.
+/// Updates the running CRC-64/Jones checksum `sum` with `bytes`.
 fn checksum(sum: u64, bytes: &[u8]) -> u64 {
     static TABLE: [u64; 256] = {
         let (mut table, mut at) = ([0; 256], 0);
@@ -133,7 +134,7 @@ fn checksum(sum: u64, bytes: &[u8]) -> u64 {
     })
 }
 
-/// The reply to a payload whose checksum is right, but whose contents make no sense.
+/// The error for a payload that has a valid checksum but malformed contents.
 pub(super) const BAD_FORMAT: ErrorReply = ErrorReply::from_static("ERR Bad data format");
 /// The reply to a payload whose checksum is wrong.
 pub(super) const BAD_CHECKSUM: ErrorReply =
@@ -154,7 +155,7 @@ impl From<Refusal> for ErrorReply {
     }
 }
 
-/// Collects a whole value, for as long as there is memory for writing it.
+/// A sink that collects a whole value, and fails once there is not enough memory to store it.
 struct Collector<'a> {
     builder: Builder,
     memory: &'a Memory,
@@ -177,8 +178,8 @@ impl Sink for Collector<'_> {
     }
 }
 
-/// Decodes the `DUMP` payload `payload`, and returns the value and its size. Stops as soon as
-/// `memory` has no room for writing what was decoded.
+/// Decodes a `DUMP` payload, and returns the value and its size. Fails as soon as there is not
+/// enough `memory` to store the part decoded so far.
 pub(super) fn read_payload(payload: &[u8], memory: &Memory) -> Result<(Object, usize), ErrorReply> {
     let parts = payload.split_last_chunk::<CHECKSUM_LEN>();
     let (checked, _) = parts

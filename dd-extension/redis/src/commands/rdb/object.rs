@@ -1,4 +1,4 @@
-//! Values as Redis models them, and the elements that they are decoded in.
+//! Values in the Redis data model, and the elements from which the decoder builds them.
 
 use crate::memory::ELEMENT_OVERHEAD;
 use crate::types::Blob;
@@ -23,7 +23,7 @@ pub(crate) struct Stream {
     pub(crate) groups: Vec<Group>,
 }
 
-/// What a stream remembers about entries that it may no longer have.
+/// A stream's last ID and counters, which are kept even if the entries are deleted.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct StreamEnd {
     pub(crate) last_id: Id,
@@ -55,7 +55,7 @@ pub(crate) struct Delivery {
     pub(crate) times: u64,
 }
 
-/// The unit in which a value is decoded.
+/// One part of a value, as produced by the decoder.
 #[derive(Debug)]
 pub(crate) enum Element {
     Text(Vec<u8>),
@@ -64,11 +64,11 @@ pub(crate) enum Element {
     Field(Vec<u8>, Vec<u8>),
     Scored(Vec<u8>, f64),
     Entry(Id, Vec<Blob>),
-    /// Follows the entries of a stream.
+    /// A stream's last ID and counters, which follow its entries.
     End(StreamEnd),
-    /// A group, whose consumers follow.
+    /// A consumer group. Its consumers are the next elements.
     Group(Group),
-    /// A consumer, whose pending entries follow.
+    /// A consumer. Its pending entries are the next elements.
     Consumer(Consumer),
     Pending(Delivery),
 }

@@ -107,8 +107,8 @@ fn listpack_item<'a>(rest: &mut &'a [u8]) -> Option<Item<'a>> {
         0xf4 => Item::Integer(take_integer(rest, 8)?),
         _ => return None,
     };
-    // Skip the element's length, which is repeated in groups of 7 bits for backward traversal. Some
-    // lengths are written with a leading zero.
+    // Skip the trailing length, which lets Redis traverse a listpack backwards. It has 7 bits per
+    // byte, and sometimes a leading zero byte.
     let groups = (before - rest.len()).ilog2() as usize / 7 + 1;
     let padding = usize::from(*rest.first()? == 0);
     take(rest, padding + groups)?;
@@ -177,7 +177,8 @@ impl Listpack {
     }
 
     fn push(&mut self, header: &[u8], content: &[u8]) {
-        /// The greatest lengths that Redis writes in one to four groups of 7 bits.
+        /// The greatest element length for which Redis writes a trailing length of one, two, three
+        /// and four bytes.
         const LIMITS: [usize; 4] = [0x7f, 0x3ffe, 0x1f_fffe, 0x0fff_fffe];
         self.bytes.extend_from_slice(header);
         self.bytes.extend_from_slice(content);
@@ -193,7 +194,7 @@ impl Listpack {
     pub(super) fn finish(mut self) -> Vec<u8> {
         self.bytes.push(END);
         let size = self.bytes.len() as u32;
-        // The greatest count means that readers have to count for themselves.
+        // A count of `u16::MAX` means "unknown", and makes readers count the elements themselves.
         let count = u16::try_from(self.count).unwrap_or(u16::MAX);
         self.bytes[..4].copy_from_slice(&size.to_le_bytes());
         self.bytes[4..LISTPACK_HEADER_LEN].copy_from_slice(&count.to_le_bytes());

@@ -27,11 +27,13 @@ use crate::types::stream::{Id, Seen};
 
 /// The flag of an entry that was deleted, but is still in its listpack.
 const DELETED: i64 = 1;
-/// The flag of an entry that omits its field names, because they are those of its listpack.
+/// The flag of an entry that omits its field names, because they match those at the start of its
+/// listpack.
 const SAME_FIELDS: i64 = 2;
 /// Maximum number of fields in an entry, which is about as many as `XADD` accepts.
 const MAX_FIELDS: usize = MAX_ARGUMENTS / 2;
-/// The greatest count that replies can show. A count of entries read is unknown if it is greater.
+/// The greatest count that fits into an integer reply. If a group's `entries-read` is greater, it
+/// is treated as unknown.
 const MAX_COUNT: u64 = i64::MAX as u64;
 
 const INCONSISTENT: FormatError = FormatError::Damaged("inconsistent stream");
@@ -43,7 +45,7 @@ struct Progress {
     last: Id,
 }
 
-/// The pending entries of a group whose consumer is not known yet.
+/// A group's pending entries that have not been matched to a consumer yet.
 type Unowned = BTreeMap<Id, Delivery>;
 
 impl<R: Read, S: Sink> Decoder<'_, R, S> {
@@ -148,7 +150,8 @@ impl<R: Read, S: Sink> Decoder<'_, R, S> {
     }
 
     fn entry(&mut self, id: Id, fields: &[Item<'_>]) -> Result<(), S::Error> {
-        // The listpack is already reserved, but it may hold each name only once.
+        // Reserve memory for copies of the field names. The listpack's own reservation may not
+        // cover them, because its entries can share one set of names.
         let names = fields.iter().step_by(2).map(|name| match name {
             Item::Bytes(name) => name.len(),
             Item::Integer(_) => 0,
@@ -188,7 +191,8 @@ impl<R: Read, S: Sink> Decoder<'_, R, S> {
         if type_byte >= kind::STREAM_WITH_RELEASES {
             self.repeat(|this| Ok(this.raw_id().map(drop)?))?;
         }
-        // `XPENDING` in Redis shows entries that `XNACK` released with an empty consumer name.
+        // Entries without an owner were released with `XNACK`. Assign them to a consumer with an
+        // empty name, which is how `XPENDING` shows them in Redis.
         if !unowned.is_empty() {
             self.consumer(Vec::new(), Seen::default())?;
         }
@@ -219,7 +223,7 @@ impl<R: Read, S: Sink> Decoder<'_, R, S> {
         }))
     }
 
-    /// Skips what the `IDMP` option of `XADD` remembers to detect repeated entries.
+    /// Skips the deduplication state that Redis keeps for the `IDMP` option of `XADD`.
     fn skip_producers(&mut self) -> Result<(), FormatError> {
         // Two settings precede the producers, and two statistics follow them.
         self.input.skip_numbers(2)?;

@@ -61,7 +61,8 @@ impl Fixture {
         result.unwrap();
     }
 
-    /// Checks the index `name` against the store. Returns the work done, or `None` if refused.
+    /// Checks that the index `name` matches the store. Returns the number of elements indexed or
+    /// removed, or `None` if the update would exceed the work limit.
     fn work<const BYTES: usize>(&self, name: usize, max_work: Option<usize>) -> Option<usize> {
         let (root, memory) = (self.store.root().as_ref(), Memory::default());
         WORK.set(0);

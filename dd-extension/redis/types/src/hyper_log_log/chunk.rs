@@ -12,9 +12,11 @@ use crdt_core::{Crdt, Name, ShapeText};
 
 /// Number of registers in a chunk.
 pub(super) const CHUNK_LEN: usize = 128;
-/// Maximum number of recent values per chunk, at which they take about as much memory as the chunk.
+/// Maximum number of register updates stored next to a chunk before the chunk is rewritten. This
+/// many take about as much memory as the chunk itself.
 const MAX_RECENT: usize = 6;
-/// Size in bytes of the short encoding: the least value, then each register's excess in four bits.
+/// Size in bytes of a chunk's short encoding: one byte for the minimum value, then four bits per
+/// register for its difference from the minimum.
 const SHORT_LEN: usize = 1 + CHUNK_LEN / 2;
 
 /// The values of the registers in a chunk.
@@ -75,8 +77,9 @@ impl ChunkView<'_> {
         values
     }
 
-    /// Returns `false` if the chunk should be replaced instead of getting `count` more recent
-    /// values, because there would be too many or because it has several versions.
+    /// Returns whether `count` more register updates can be stored next to the chunk. If there
+    /// would be too many, or if concurrent writes left several versions, the chunk should be
+    /// rewritten instead.
     pub(super) fn has_room_for(self, count: usize) -> bool {
         let recent = self.0.map_or(0, |node| node.children().len());
         let versions = self.0.map_or(0, |node| node.entries().count());
@@ -91,14 +94,15 @@ impl ChunkEdit<'_> {
         self.0.child(name).write(Value::Unit);
     }
 
-    /// Replaces all versions and recent values with `values`, in a single event.
+    /// Overwrites the whole chunk with `values` in a single event, replacing any concurrent
+    /// versions and separately stored updates.
     pub(super) fn replace(&mut self, values: &Values) {
         self.0.write(Value::Bytes(encode(values).into()));
     }
 }
 
-/// Uses the short encoding if the values are close enough, as they nearly always are, and one byte
-/// per register otherwise.
+/// Encodes `values` with four bits per register if their range allows it, as it nearly always does,
+/// and with one byte per register otherwise.
 fn encode(values: &Values) -> Vec<u8> {
     let least = values.iter().copied().min().unwrap_or(0);
     if values.iter().any(|value| value - least > 0xf) {

@@ -22,7 +22,7 @@ const MAX_SPARSE_LEN: usize = 3000;
 /// The reason why a string can't be read as a HyperLogLog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NotASketch {
-    /// The string is something else.
+    /// The string does not have a valid HyperLogLog header.
     OtherString,
     /// The header is valid, but the runs do not cover each register exactly once.
     Corrupted,

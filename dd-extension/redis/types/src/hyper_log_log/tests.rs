@@ -25,7 +25,7 @@ fn add(sketch: &mut Sketch, items: Range<u32>, packing: Packing) {
     added.unwrap();
 }
 
-/// Returns the registers as a version that does not know chunks reads them.
+/// Returns the registers as seen by an older version, which ignores packed chunks.
 fn loose(sketch: &Sketch) -> Registers {
     registers(sketch.view().registers().iter())
 }

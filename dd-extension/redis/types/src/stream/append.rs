@@ -1,11 +1,11 @@
-//! Appends an entry after reading the stream's bookkeeping only once.
+//! A fast path for appending to a stream, which reads the stream's metadata only once.
 
 use crdt_core::{Context, PayloadError, ReplicaId};
 
 use super::{Entry, Id, RedisStreamEdit, RedisStreamView, found};
 use crate::Blob;
 
-/// Where each of a stream's logs ends, and who writes it. The default describes a new stream.
+/// The last entry and the writer of each of a stream's logs. The default describes a new stream.
 #[derive(Clone, Debug, Default)]
 pub struct Tails {
     logs: Vec<Tail>,
@@ -41,7 +41,7 @@ impl Tails {
     }
 
     /// Returns the log that [`claim_log`](RedisStreamEdit::claim_log) would choose for `replica`,
-    /// unless that would have to record the writer.
+    /// or `None` if `replica` would first have to be recorded as the log's writer.
     fn claimed_by(&self, replica: ReplicaId) -> Option<u64> {
         let node = replica.node();
         if self.of(node).is_some_and(|tail| tail.number > 0) {

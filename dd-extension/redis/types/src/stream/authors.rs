@@ -30,7 +30,8 @@ impl Crdt for Authors {
 }
 
 impl StreamGroupView<'_> {
-    /// Returns true if one replica wrote both `passed` and the mark of `epoch` for `log`.
+    /// Returns true if the same replica wrote the progress for `log` in `passed` and its copy for
+    /// `epoch` in `marks`.
     pub(super) fn is_copy_of_passed(&self, epoch: Epoch, log: u64) -> bool {
         let passed = self.0.field::<OrMap<u64, Authors>>("passed");
         let marks = self.0.field::<OrMap<(Epoch, u64), Authors>>("marks");

@@ -44,7 +44,8 @@ impl Horizon<'_> {
         let is_beyond = |(_, place): (&[u8], NodeRef<'_>)| {
             place.entries().any(|entry| {
                 let dot = entry.dot;
-                // Events of the running transaction are not in the context yet, and are never held.
+                // The running transaction's own events are not in the context yet, and are never
+                // held back.
                 let seen = self.context.get(dot.replica);
                 seen.is_some_and(|seen| dot.seq > seen.prefix() && seen.contains(dot.seq))
                     && counts(dot.replica)
@@ -70,8 +71,9 @@ impl Horizon<'_> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Position {
     had: Had,
-    /// Ranges that were delivered beyond a gap: the last ID by log and first ID. The entries of a
-    /// range have consecutive numbers, so no late entry can fall into it.
+    /// Ranges of entries that were delivered while earlier entries were still missing. Maps the log
+    /// and the range's first ID to its last ID. The entries of a range have consecutive numbers, so
+    /// no late entry can fall into it.
     ahead: BTreeMap<(u64, Id), Id>,
     /// The stream's last ID when the reader started at `$`, which is only reported to clients.
     started_at: Option<Id>,
@@ -147,7 +149,8 @@ impl Position {
         }
         self.ahead
             .retain(|(log, _), last| *last > self.had.of(*log));
-        // During a sync, a log may be unknown only because it has yet to arrive.
+        // Forget the logs that the stream no longer has, but not during a sync, when a log may
+        // simply not have arrived yet.
         if !horizon.may_lack_logs && horizon.context.iter().all(|(_, seen)| seen.gaps() == 0) {
             let last = self.last();
             let is_needed = |log: u64, id: Id| id == last || stream.has_log(log);
