@@ -16,8 +16,8 @@ pub trait ChangeObserver {
         new: Option<EntryRef<'_>>,
     ) -> u128;
 
-    /// Called instead of [`follow`](Self::follow) if the key `path[0]` is known to have no child
-    /// besides the shape `path[1]`. This can save the observer a lookup of the key.
+    /// Called instead of [`follow`](Self::follow) if the key `path[0]` is known to hold only a
+    /// value of the type `path[1]`. This can save the observer a lookup of the key.
     fn follow_only_shape(
         &mut self,
         path: &[Name],

@@ -142,15 +142,16 @@ impl DotStore {
         &self.root
     }
 
-    /// Returns the position of the child of the root that was last changed or
-    /// [looked up](Self::key).
+    /// Returns the cached position of the top-level key that was last changed or [looked
+    /// up](Self::key).
     #[inline]
     pub fn finger(&self) -> &Finger {
         &self.finger
     }
 
-    /// Returns the live child `key` of the root. Use this around a write: consecutive lookups and
-    /// changes of one key share a single search.
+    /// Returns the live child `key` of the root, and caches its position. Prefer this just before
+    /// or after writing the key, because consecutive lookups and changes of one key then take a
+    /// single search.
     #[inline]
     pub fn key(&self, key: &[u8]) -> Option<NodeRef<'_>> {
         self.root.children().get_with(key, &self.finger)

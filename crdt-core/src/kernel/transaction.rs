@@ -62,7 +62,7 @@ pub(super) struct State {
     /// The next sequence number to assign.
     pub(super) next: u64,
     pub(super) undo: Undo,
-    /// Whether the last overwritten path is the only branch under its first name.
+    /// Whether the last overwritten path is the only branch of the tree under its top-level key.
     pub(super) is_only: bool,
     pub(super) error: Option<EditError>,
     pub(super) atomic_groups: Atomic,
@@ -358,8 +358,8 @@ impl Transaction<'_> {
     }
 
     /// Returns `true` if the last [overwritten](Cursor::write) path is known to be the only branch
-    /// under its first name. The answer was recorded during the write, so this does not descend the
-    /// tree.
+    /// of the tree under its top-level key. The answer was recorded during the write, so this does
+    /// not descend the tree.
     pub fn is_only_branch(&self) -> bool {
         self.state.is_only
     }

@@ -475,12 +475,12 @@ pub enum RestoreError {
     Random(String),
 }
 
-/// Why keys were not, or not all, brought back from a former state.
+/// The reason why some or all keys could not be restored from a backup or the node's history.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RestoreKeysError {
-    /// The node still gets what the others have, and would take the keys that it lacks for deleted.
-    /// Nothing was changed.
+    /// The node is still catching up, and would mistake the keys that it has not received yet for
+    /// deleted ones. Nothing was changed.
     #[error(
         "this node has not caught up with the others yet, so it cannot tell which keys \
          differ: try again in a moment, or use another node"
@@ -489,20 +489,20 @@ pub enum RestoreKeysError {
     /// The backup can't be used. Nothing was changed.
     #[error(transparent)]
     Backup(#[from] VerifyError),
-    /// The node keeps none of its past.
+    /// The node is not configured to keep a history.
     #[error(
         "this node keeps no history: use a node that has a `history` directory in its data \
          directory. To keep a history from now on, start this node with \
          `StoreConfig::history`, or `dd-node --history 7d`"
     )]
     NoHistory,
-    /// The past that the node keeps begins later.
+    /// The requested time is before the start of the node's history.
     #[error("the history of this node begins after that time")]
     BeforeHistory {
-        /// When.
+        /// The earliest time that the history covers.
         begins: std::time::SystemTime,
     },
-    /// The history has no record of that time. Nothing was changed.
+    /// The node's history has no record of the requested time. Nothing was changed.
     #[error(
         "the history of this node does not cover that time, because the node was down, catching \
          up or unable to write, or the time is in the future: choose another time or another node"
@@ -513,7 +513,8 @@ pub enum RestoreKeysError {
         /// The closest later time that is covered.
         later: Option<std::time::SystemTime>,
     },
-    /// The store refused a key, or was stopped. Keys before it are back: do the same again.
+    /// The store rejected a key or was stopped. Earlier keys have been restored, so repeat the call
+    /// to restore the rest.
     #[error(transparent)]
     Store(#[from] StoreError),
 }

@@ -49,7 +49,8 @@ pub struct Lease {
     /// acted on one.
     recalls: i128,
     reserved: Arc<Reserved>,
-    /// What the store says that this process holds of a stock, and under which replica ID.
+    /// The units that the replicated store currently lists as held by this process, and the replica
+    /// ID under which they are listed.
     recorded: Option<(ReplicaId, Holding)>,
 }
 
@@ -229,8 +230,8 @@ impl Lease {
             return false;
         }
         let earlier = self.request.take();
-        // The smallest order decides, so that an order that is too large does not block a smaller
-        // one.
+        // Merge with the pending request. Keep the smaller `needed`, so that a spend that is too
+        // large does not block a smaller one.
         self.request = Some(earlier.map_or((needed, wanted), |earlier| {
             (needed.min(earlier.0), wanted.max(earlier.1))
         }));
@@ -471,8 +472,9 @@ impl Lease {
                 Stage::Backoff(due) if now >= due => {
                     claim.started_at = now;
                     let remaining = self.budget.remaining(replica, period);
-                    // Overdrawing by one unit takes nothing from other buyers. The negative balance
-                    // makes nodes of all versions return their leases.
+                    // A first attempt for a single unit may overdraw the counter, because that
+                    // takes nothing from other buyers. The negative balance makes other nodes
+                    // return their leases, whichever version they run.
                     let overdraws = claim.needed == 1 && claim.retries == 0;
                     if remaining < shortfall && !overdraws {
                         let Ok(refresh) = replica.begin_refresh() else {
@@ -762,7 +764,8 @@ impl Lease {
         };
         let is_same = replica_id == replica.replica_id() || !holds!("reset-drops-leases");
         let is_current = || self.budget.period(replica, now) == Some(period);
-        // Deleting the counter of a window resets the limit, and erases the claims.
+        // Deleting the counter of a rate limit's current window resets the limit, and erases the
+        // record of the units that we leased.
         let was_reset = || {
             let holds_units = self.units > 0 || self.claim.as_ref().is_some_and(|of| of.units > 0);
             matches!(period, Period::Window { .. })

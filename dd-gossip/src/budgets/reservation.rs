@@ -21,8 +21,8 @@ impl Reserved {
         self.units.load(SeqCst)
     }
 
-    /// Call this before reading [`units`](Self::units), so that a reservation that finishes in
-    /// between reports that it was awaited.
+    /// Sets whether a recount is waiting for these reservations. Call this before reading
+    /// [`units`](Self::units), so that a reservation that finishes in between notices the recount.
     pub(super) fn set_awaited(&self, is_awaited: bool) {
         self.is_awaited.store(is_awaited, SeqCst);
     }

@@ -53,11 +53,12 @@ impl Part {
     }
 }
 
-/// Samples of keys, each with the bytes of memory that it stands for.
+/// Sampled keys for choosing range boundaries, each with the estimated memory of the data that it
+/// represents.
 struct Samples {
     keys: Vec<(Name, usize)>,
     slice_bytes: usize,
-    /// The bytes of the log since its last sample.
+    /// The number of bytes of the write-ahead log that have been read since the last sample.
     unsampled: usize,
 }
 
@@ -195,7 +196,8 @@ impl SlicedFile {
                 _ => {}
             }
         }
-        // The final part with values also has the tombstones after its last value.
+        // The last snapshot part that has values also holds the tombstones of all later keys, so
+        // its key range has no upper bound.
         if let Some(part) = parts.values_mut().rfind(|part| part.last.is_some()) {
             part.last = None;
         }

@@ -13,8 +13,8 @@ use std::fmt;
 use crdt_core::Name;
 use crdt_core::kernel::{EditError, NodeRef, Transaction, ValueRef};
 
-/// The start of every key in a database. Redis clients of no version can address such a key
-/// directly, because the server escapes names that start with the byte 1.
+/// The prefix of every store key in a numbered Redis database. Clients cannot address such a key
+/// directly, because all versions of the server escape names that start with the byte 1.
 const MARKER: &[u8; 3] = b"\x01db";
 
 /// One of the 16 databases that a Redis client can select. The default is database 0.
@@ -94,7 +94,8 @@ impl fmt::Display for Database {
     }
 }
 
-/// A number of keys for each database prefix. The counts are narrow because every read copies them.
+/// The number of keys in each database. The counts are `u32` to keep the struct small, because
+/// every read copies it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct DatabaseCounts([u32; Database::COUNT]);
 
@@ -114,17 +115,20 @@ impl DatabaseCounts {
 
 /// Removes everything at and below `path`, and returns whether anything was there.
 ///
-/// A tombstone lists the path from itself to each counter that it removes. Above the name of a long
-/// key it would repeat that name for every counter, and could exceed
-/// [`MAX_CUT_NAMES`](crdt_core::kernel::MAX_CUT_NAMES). Such a key is removed at its name instead.
-/// Other long keys are removed as a whole, which frees the name at once.
+/// A tombstone stores the relative path of each counter that it removes. For a key in the long
+/// form, a tombstone above the key's full name would repeat that name for every counter, and could
+/// exceed [`MAX_CUT_NAMES`](crdt_core::kernel::MAX_CUT_NAMES). A long key with several counters is
+/// therefore removed at the level of its name first. Other long keys are removed in one step, which
+/// frees the name immediately.
 pub(crate) fn remove_subtree(tx: &mut Transaction<'_>, path: &[Name]) -> bool {
-    /// Number of path components up to a long key's name: the key, the shape and the name.
+    /// Length of the path to the full name of a long key: the store key, the shape (type) and the
+    /// name.
     const NAME_DEPTH: usize = 3;
     if path.len() >= NAME_DEPTH || !path.first().is_some_and(|key| Database::is_long_key(key)) {
         return tx.at(path).remove();
     }
-    // This can still fail, because of counters that were removed earlier.
+    // Try to remove the key in one step. That can still exceed the tombstone size limit, because
+    // the tombstone also lists counters that were removed earlier.
     if !tx.node(path).is_some_and(has_several_counter_runs)
         && let Ok(is_removed) = tx.attempt(|tx| Ok::<_, EditError>(tx.at(path).remove()))
     {

@@ -22,8 +22,9 @@ pub(crate) const NEVER: u64 = i64::MAX as u64;
 /// would write the key again.
 pub(crate) const DELETED_BY_PEER: u64 = 0;
 
-/// Minimum distance between the timestamps of a record and the one that replaces it. Concurrent
-/// [corrections](correct_expiry) of the old record take the timestamps in between.
+/// Minimum gap between the timestamp of an expiry record and that of the record that replaces it.
+/// The timestamps in between are left for concurrent [clock corrections](correct_expiry) of the old
+/// record.
 const CORRECTION_ROOM: u64 = 8;
 /// Maximum size of an encoded record in bytes: a timestamp and a varint.
 const MAX_RECORD_SIZE: usize = 8 + 10;
@@ -125,14 +126,16 @@ pub(crate) fn write_expiry(tx: &mut Transaction<'_>, key: &[u8], record: u64) {
     });
 }
 
-/// Changes the deadline of `key` to `at` after a clock correction. The new record wins over copies
-/// of the wrong one, and loses to any record written by a replica that has seen the wrong one.
+/// Changes the deadline of `key` to `at`, because the existing deadline was computed from a wrong
+/// clock. The corrected record wins over copies of the existing one, but loses to any record that a
+/// replica wrote after seeing the existing one.
 pub(crate) fn correct_expiry(tx: &mut Transaction<'_>, key: &[u8], at: u64) {
     replace_record(tx, key, at, |previous, _| previous.saturating_add(1));
 }
 
-/// Writes `record` in the encoding of an `LwwRegister<u64>`. `timestamp` computes its timestamp from
-/// that of the previous record, or 0, and that of the transaction.
+/// Writes `record` as a key's expiry record, encoded like an `LwwRegister<u64>`. The function
+/// `timestamp` chooses the new timestamp, given the previous record's timestamp (0 if there is
+/// none) and the transaction's.
 fn replace_record(
     tx: &mut Transaction<'_>,
     key: &[u8],

@@ -131,8 +131,8 @@ impl KeySpace {
         large.then(|| self.publish_stale_view())
     }
 
-    /// Like `publish_stale_view`, but only if [readers need a view](StaleViews::is_wanted) while a
-    /// message of size `bytes` is applied.
+    /// Like `publish_stale_view`, but only if applying a message of size `bytes` would [block
+    /// readers for too long](StaleViews::is_wanted).
     pub(crate) fn publish_stale_view_for(&self, bytes: usize) -> Option<StaleViewGuard> {
         self.stale_views
             .is_wanted(bytes)
@@ -232,8 +232,8 @@ impl KeySpace {
         if done.is_err() {
             self.observer.roll_back(self.store.context());
         } else if events == 0 {
-            // All changes were undone. Nothing takes the watched keys after such a transaction, so
-            // its deadlines would pile up.
+            // The transaction undid all of its changes. Discard the replaced deadlines that it
+            // recorded: no caller collects them after an empty transaction, so they would pile up.
             self.observer
                 .expiry_changes
                 .values_mut()

@@ -5,8 +5,8 @@ use std::sync::{Arc, OnceLock};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Number of versions, which take 32 KiB. Keys share them by hash, so a write to one key also
-/// changes the version of one in this many other keys.
+/// Number of version counters, which take 32 KiB in total. Keys are hashed to counters, so a write
+/// to one key also changes the version of the other keys that share its counter.
 const VERSIONS: usize = 4096;
 
 type Table = Arc<[AtomicU64; VERSIONS]>;
@@ -53,8 +53,8 @@ impl KeyVersions {
 }
 
 impl KeyVersion {
-    /// Returns the current version. Load it before reading the key: the result of that read is
-    /// then current for as long as this returns the same number.
+    /// Returns the key's current version. Call this before reading the key. The value that was read
+    /// is up to date for as long as later calls return the same number.
     #[inline]
     pub fn load(&self) -> u64 {
         self.table[self.index].load(Ordering::Acquire)

@@ -17,11 +17,12 @@ const RETAINED_CAPACITY: usize = 64;
 /// recorded.
 const MAX_REPLACED: usize = 65_536;
 
-/// Changed keys, each with the deadlines in the expiry records that it lost. The deadline index
-/// needs those to find the key's outdated entry.
+/// Maps each changed key to the deadlines that were overwritten or removed. The deadline index
+/// needs the old deadlines to find the key's outdated entry.
 pub(crate) type ReplacedDeadlines = BTreeMap<Name, Vec<u64>>;
 
-/// What one or more changes revealed about a key. This saves looking the key up again.
+/// Facts about a key that were observed while it was changed, recorded to avoid looking the key up
+/// again.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct KeyChange {
     /// Whether the key may have gained a value next to one of another shape (type).

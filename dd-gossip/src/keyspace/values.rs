@@ -28,20 +28,21 @@ pub struct Values<'a> {
     /// The keys with a deadline that the transaction has changed, and whether each was hidden
     /// before the transaction.
     touched: Option<&'a BTreeMap<Name, bool>>,
-    /// Lets a transaction's read of a key share its search with the write that follows.
+    /// A cached position in the tree, so that reading a key and then writing it in a transaction
+    /// takes only one search.
     finger: Option<&'a Finger>,
 }
 
 /// The time at which values are read, with the state needed to hide expired keys.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ReadTime {
-    /// [Cluster time](MembersClock) in milliseconds since the Unix epoch, or zero if no key has a
+    /// The time on the cluster clock, in milliseconds since the Unix epoch, or zero if no key has a
     /// deadline.
     pub(crate) wall: u64,
     pub(crate) clock: ClockOffset,
     /// Number of keys that are in the tree but have no visible value.
     pub(crate) hidden: usize,
-    /// The part of `hidden` that is under each database's prefixes.
+    /// The number of keys without a visible value in each Redis database.
     pub(crate) hidden_by_database: DatabaseCounts,
 }
 

@@ -10,7 +10,8 @@ use crate::NodeId;
 
 /// Version of the encoding.
 const FORMAT: u8 = 1;
-/// Maximum number of prefixes that are compared with a seal's digest. This takes a few seconds.
+/// Maximum number of candidate event counts to try when searching for the one that matches a seal's
+/// digest. Trying this many takes a few seconds.
 const MAX_DIGEST_SEARCH: usize = 1 << 25;
 
 /// The writes of one node that had reached the cluster, recorded right after that node was reset.
@@ -22,7 +23,7 @@ pub struct Baseline {
     pub(super) context: Context,
     /// For each incarnation of the node, the prefix of events up to its newest live one.
     live: Context,
-    /// The newest known total of each of the node's counter runs.
+    /// The newest known total of the node's increments to each counter.
     pub(super) runs: BTreeMap<CutKey, Cut>,
 }
 
@@ -46,7 +47,8 @@ impl Baseline {
                 runs.push((run_key(path, replica, run.start), cut));
             }
         });
-        // A run that was reset or inherited has left its total in a tombstone.
+        // Increments that were reset, or taken over by a later incarnation, have left their total
+        // in a tombstone.
         for (_, tombstone) in state.tombstones() {
             let cuts = tombstone.cuts.iter();
             let cuts = cuts.filter(|(key, _)| key.replica.node() == node_hash);
@@ -115,8 +117,9 @@ impl Baseline {
             .collect();
         let events = file.restrict(origins.iter().copied());
         let mut missing = events.difference(&self.context);
-        // A seal counts all events as seen. Of the sealed incarnations, only the last one was cut
-        // off: the earlier ones had a successor that reached the cluster.
+        // The cluster's context counts all events of a sealed (ended) incarnation as seen, so the
+        // difference above omits them. Only the last sealed incarnation can have unreplicated
+        // events, because each earlier one had a successor that reached the cluster.
         let is_sealed = |origin: &&ReplicaId| self.context.is_sealed(**origin);
         if let Some(&origin) = origins.iter().rfind(is_sealed) {
             let seen = self.sealed_prefix(file, origin);
@@ -153,7 +156,7 @@ pub(super) fn run_key(path: &[Name], replica: ReplicaId, start: u64) -> CutKey {
     }
 }
 
-/// Keeps the newest cut of each run.
+/// Keeps only the newest cut (removed prefix of increments) of each counter run.
 pub(super) fn newest_cuts(mut cuts: Vec<(CutKey, Cut)>) -> BTreeMap<CutKey, Cut> {
     cuts.sort_by_key(|(_, cut)| cut.newest);
     let mut newest = BTreeMap::new();

@@ -30,11 +30,12 @@ pub struct Salvage {
     baseline: Baseline,
     /// Identifies the file by its node's events.
     pub(crate) id: u64,
-    /// The node's events that never reached the cluster.
+    /// The events in the file that its node created and that never reached the cluster.
     missing: Context,
     /// The counter resets that the `missing` events made.
     cuts: BTreeMap<CutKey, Cut>,
-    /// The nodes whose seals in the file hide no events that the cluster has.
+    /// The nodes for which the file's seals (entries for ended incarnations) can be trusted: the
+    /// file has really seen every sealed event that the cluster has.
     trusted_seals: BTreeSet<u64>,
 }
 
@@ -77,8 +78,9 @@ impl Salvage {
                 cuts.extend(tombstone.cuts.iter().map(|(key, cut)| (key.clone(), *cut)));
             }
         }
-        // The node may have sealed a process that was still writing on the other side of the
-        // partition. That is ruled out if the cluster has the same seal, or we saw a successor.
+        // While partitioned, the file's node may have declared a process ended (sealed it) that was
+        // still writing on the other side. Trust a seal only if the cluster has the same one, or
+        // the file has events from a later process of that node.
         let is_shared =
             |seal: &(ReplicaId, u64)| baseline.context.seals().digest_of(seal.0) == Some(*seal);
         let shared = context.seals().iter().filter(is_shared);
@@ -200,7 +202,8 @@ impl Salvage {
         had_seen && !entries(subtree).any(is_same)
     }
 
-    /// Returns the change to a live `run` from a reset in the file that saw only part of it.
+    /// Returns the amount to add to a counter because the file reset part of `run`, one replica's
+    /// increments, and the cluster never received that reset.
     fn missing_reset(&self, path: &[Name], dot: Dot, run: Run) -> Option<i128> {
         let cut = self.cuts.get(&run_key(path, dot.replica, run.start))?;
         (cut.newest > run.cut_seq).then(|| run.cut_total.saturating_sub(cut.total))
@@ -221,7 +224,7 @@ fn entries(subtree: Option<NodeRef<'_>>) -> impl Iterator<Item = EntryRef<'_>> {
     subtree.into_iter().flat_map(NodeRef::entries)
 }
 
-/// Returns the names of the children of both places, in order.
+/// Returns the names of the children of both nodes, in order.
 fn child_names<'a>(a: Option<NodeRef<'a>>, b: Option<NodeRef<'a>>) -> BTreeSet<&'a [u8]> {
     let children = a.into_iter().chain(b).flat_map(NodeRef::children);
     children.map(|(name, _)| name).collect()

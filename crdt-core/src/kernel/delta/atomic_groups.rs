@@ -82,8 +82,9 @@ impl AtomicGroups {
     }
 }
 
-/// Estimates the heap size of `group`. Paths of one group are much alike, so this extrapolates from
-/// the first. Long names are rare or shared, so each of their allocations is counted instead.
+/// Estimates the heap size of `group`. The paths in a group are usually similar, so short names are
+/// extrapolated from the first path. Long names are rare or shared between paths, so their
+/// allocations are counted individually.
 fn heap_bytes(group: &AtomicGroup) -> usize {
     let is_long = |name: &&Name| name.len() > LONG_NAME;
     let names = group.paths.first().map_or(&[][..], |path| path).iter();

@@ -11,8 +11,9 @@ use crate::kernel::delta::atomic_group::AtomicGroup;
 use crate::kernel::tombstone::Tombstone;
 use crate::kernel::value::Entry;
 
-/// Length in bytes above which size estimates count a name only once if consecutive paths share it.
-/// Otherwise each element below a long name would fill a delta of its own, which repeats the name.
+/// Length in bytes above which a name counts as long. Size estimates count a long name only once if
+/// consecutive paths share it. Otherwise each element below such a name would fill a whole delta,
+/// and every one of those deltas would repeat the name.
 pub(in crate::kernel) const LONG_NAME: usize = 1024;
 
 /// A delta made of one or more complete pieces, which the receiver applies atomically.
@@ -125,9 +126,10 @@ impl Unit {
         weight
     }
 
-    /// Returns the bytes by which this delta may exceed a target size: twice the long names above
-    /// its first entry and its first tombstone. Every delta repeats such a name, so the elements
-    /// that share it get as much room as the name takes.
+    /// Returns how many bytes this delta may exceed its target size by, because of long names. This
+    /// is twice the length of the long names above its first entry and its first tombstone. Every
+    /// delta has to repeat such a name, so we allow as many bytes for the elements below it as for
+    /// the name itself.
     pub fn long_name_allowance(&self) -> usize {
         let add = self.adds.first().map(|(path, _)| path);
         let tombstone = self.tombstones.first().map(|(path, _)| path);
@@ -137,8 +139,8 @@ impl Unit {
             .sum()
     }
 
-    /// Returns the bytes of the long names that `path` shares with the last entry's path. An entry
-    /// at `path` does not have to repeat them.
+    /// Returns the total length of the long names that `path` shares with the path of the last
+    /// entry. An entry appended at `path` would not have to encode those names again.
     pub fn shared_name_bytes(&self, path: &[Name]) -> usize {
         shared_long_bytes(path, last_path(&self.adds))
     }

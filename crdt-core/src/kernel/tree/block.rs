@@ -25,12 +25,13 @@ const CAPACITY: usize = 64;
 const MAX_BYTES: usize = 8 * 1024;
 /// Minimum length in bytes of a name worth interning. Shorter names would save little.
 const MIN_INTERNED_LEN: usize = 4;
-/// Number of a subtree's children whose names may be interned. A key with a TTL has two.
+/// How many children of a subtree are examined when looking for names to intern. A key with a TTL
+/// has two children: its value and its deadline.
 const SAMPLED_CHILDREN: usize = 2;
 /// Heap bytes of an empty block: its own allocation, and its entry in the parent node.
 const BLOCK_OVERHEAD: usize = size_of::<Block>() + 96;
-/// The size estimate adds one byte of spare capacity for this many bytes in use. Random insertions
-/// leave about twice that much, and ascending ones leave none.
+/// The heap size estimate assumes one byte of spare capacity per this many bytes in use. This is an
+/// average: random insertions leave about twice as much, and ascending ones leave none.
 const BYTES_PER_SPARE_BYTE: usize = 8;
 /// Minimum spare capacity in bytes that is worth releasing after a subtree has shrunk.
 const MIN_RELEASED_BYTES: usize = 512;
@@ -275,7 +276,8 @@ impl Block {
                 self.ends[at].hint = if is_whole {
                     hint
                 } else if !is_only && hint.has_tombstones() {
-                    // The other branches have events too, so a scan would give the same result.
+                    // The subtree has a tombstone and events in other branches, so scanning it
+                    // would also yield `Hint::ANY`.
                     Hint::ANY
                 } else {
                     Hint::from_packed(&self.packed[self.range(at)])

@@ -34,7 +34,8 @@ impl Clone for Scratch {
 pub(in crate::kernel) struct Edit<'e> {
     pub(in crate::kernel) rewrite: Rewrite<'e>,
     change: &'e mut Change<'e>,
-    /// The rest of the way to the path's first name, until its block has been reached.
+    /// The remaining B+tree steps to the block that holds the path's first name. `None` once that
+    /// block has been reached.
     pub(in crate::kernel) route: Option<Route>,
     /// Whether to drop all descendants of the path.
     pub(in crate::kernel) clears: bool,

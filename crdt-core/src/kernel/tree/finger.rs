@@ -12,8 +12,8 @@ use crate::kernel::tree::block::Block;
 use crate::kernel::tree::btree::{BTree, Branch};
 use crate::kernel::tree::names::compare;
 
-/// Number of bits for one child index in a [`Route`], which therefore has room for eight inner
-/// levels. A tree only grows a ninth after more than 2^40 insertions.
+/// Number of bits per child index in a [`Route`]. This leaves room for eight levels of inner B+tree
+/// nodes. A tree only grows a ninth level after more than 2^40 insertions.
 const STEP_BITS: u32 = u8::BITS;
 
 /// The position of the last name that a writer looked up in a B+tree.
@@ -22,7 +22,7 @@ const STEP_BITS: u32 = u8::BITS;
 /// not use a finger, because they would contend for its cache line.
 #[derive(Debug, Default)]
 pub struct Finger {
-    /// The [`Route::steps`] of the name.
+    /// The child indexes that lead to the last name looked up, packed as in [`Route::steps`].
     steps: AtomicUsize,
     /// The index of the name in its block.
     index: AtomicU8,
@@ -31,7 +31,8 @@ pub struct Finger {
     searches: AtomicUsize,
 }
 
-/// The way from the root of a B+tree to a name. Only valid until the tree changes.
+/// The child indexes that lead from the root of a B+tree to a name. Only valid until the tree
+/// changes.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::kernel) struct Route {
     /// The child index at each inner level, with the root's in the lowest byte.
@@ -50,7 +51,7 @@ impl Route {
     }
 }
 
-/// A clone keeps only the number of searches.
+/// A clone keeps the search count, but not the cached position.
 impl Clone for Finger {
     fn clone(&self) -> Self {
         Self {
@@ -90,7 +91,8 @@ impl Finger {
         Some((block, route))
     }
 
-    /// Goes to the remembered position. Returns `None` unless `name` is there, or belongs there.
+    /// Looks for `name` at the cached position. Returns `None` unless `name` is there, or would be
+    /// inserted there.
     #[inline]
     fn follow<'a>(&self, mut tree: &'a BTree, name: &[u8]) -> Option<(&'a Block, Route)> {
         let (root, at) = (tree, usize::from(self.index.load(Relaxed)));

@@ -23,9 +23,9 @@ pub(in crate::kernel) struct Rewrite<'r> {
     path: &'r [Name],
     /// Whether the path has no events above it and no descendants.
     pub(in crate::kernel) is_alone: bool,
-    /// Whether the path is the only branch under its first name, which is its key.
+    /// Whether the path is the only branch of the tree under its top-level key.
     pub(in crate::kernel) is_only: bool,
-    /// Whether the path's second name, which is its shape, is known to have no siblings.
+    /// Whether the key is known to have no other child than the shape (value type) in this path.
     pub(in crate::kernel) is_only_shape: bool,
     observer: &'r mut dyn ChangeObserver,
     /// The amount to add to the store's checksum, as reported by the observer.
@@ -64,7 +64,8 @@ impl<'r> Rewrite<'r> {
         }
     }
 
-    /// Returns the path's second name, which is its shape, if the suffix `rest` starts with it.
+    /// Returns the shape (value type), which is the second name of the full path, if the remaining
+    /// path `rest` starts at that name.
     #[inline]
     pub(in crate::kernel) fn shape_in<'p>(&self, rest: &'p [Name]) -> Option<&'p Name> {
         rest.first().filter(|_| rest.len() + 1 == self.path.len())

@@ -75,7 +75,8 @@ impl Store {
             }
             let (now, wall) = (self.inner.now(), wall());
             let mut replica = self.inner.lock_for_update()?;
-            // Publish a stale view so that reads don't wait while large values are deleted.
+            // Give readers a snapshot of the current state, so that they don't wait while large
+            // values are deleted.
             let shown = replica.show();
             deleted += replica.delete_keys(now, wall, &page)?;
             drop(shown);

@@ -152,16 +152,17 @@ impl ByteStore {
         self.0.inner.try_spend(budget, units)
     }
 
-    /// Answers an order for `units` without other nodes: `Some(true)` if they were spent from this
-    /// node's lease, and `Some(false)` if the budget is known to have too few. Returns `None` if
-    /// only [`spend`](Self::spend) can tell.
+    /// Tries to spend `units` without contacting other nodes. Returns `Some(true)` if they were
+    /// spent from this node's lease, and `Some(false)` if the budget is known to have too few.
+    /// Returns `None` if the outcome depends on other nodes, in which case call
+    /// [`spend`](Self::spend).
     pub fn spend_locally(&self, budget: &Budget, units: u64) -> Option<bool> {
         self.0.inner.spend_locally(budget, units)
     }
 
-    /// Starts a background claim (an attempt to lease more units) for upcoming orders, of which the
-    /// smallest is for `needed` units and all together are for `wanted`. Returns false if it did
-    /// not start one, for example because one is under way.
+    /// Starts leasing more units of `budget` in the background, ahead of upcoming spends. `needed`
+    /// is the size of the smallest of these spends, and `wanted` is their total. Returns false if
+    /// no attempt was started, for example because one is already in progress.
     pub fn claim_ahead(&self, budget: &Budget, needed: u64, wanted: u64) -> bool {
         let store = &self.0.inner;
         store.request(&mut store.lease(budget).lock(), needed, wanted)
@@ -196,8 +197,8 @@ impl ByteStore {
         self.0.inner.memory.reserve(self.0.inner.now(), bytes)
     }
 
-    /// Returns the most bytes that [`reserve`](Self::reserve) would grant now, or `u64::MAX` if
-    /// there is no ceiling.
+    /// Returns the largest number of bytes that [`reserve`](Self::reserve) would grant now, or
+    /// `u64::MAX` if the process has no memory ceiling.
     pub fn reservable(&self) -> u64 {
         self.0.inner.memory.reservable(self.0.inner.now())
     }
@@ -215,8 +216,9 @@ impl ByteStore {
         self.0.inner.memory.reclaim_caches(self.0.inner.now())
     }
 
-    /// Returns the memory limit in bytes if it applies to the stored data, which it does unless it
-    /// is [`counted_by`](crate::MaxMemory::counted_by) a function.
+    /// Returns the limit on the size of the stored data, in bytes. Returns `None` if there is no
+    /// memory limit, or if it applies to the whole process because of
+    /// [`counted_by`](crate::MaxMemory::counted_by).
     pub fn data_limit(&self) -> Option<u64> {
         let memory = &self.0.inner.memory;
         memory.ceiling().and(memory.limit())
@@ -286,8 +288,8 @@ impl ByteStore {
             replica.update_keys(now, wall, run)
         };
         then(&result);
-        // Once the stale view is gone, any later subscriber sees these changes in its initial
-        // values.
+        // Withdraw the snapshot that readers used during the write first, so that any later
+        // subscriber sees these changes in its initial values.
         drop(shown);
         if store.subscribers.is_empty() {
             replica.forget_changes();
@@ -386,7 +388,8 @@ impl ByteStore {
         self.0.inner.replica.read().nodes().saturating_sub(1)
     }
 
-    /// Returns whether a long sync is applied only in part, and how often that has begun.
+    /// Returns whether this node is partway through a long sync, during which reads may see an
+    /// effect without its cause, and how many such syncs have started.
     pub fn syncing(&self) -> (bool, u64) {
         self.0.inner.replica.read().syncing()
     }
@@ -422,8 +425,8 @@ impl ByteStore {
         members.iter().filter(is_there).count()
     }
 
-    /// Returns whether this [read replica](crate::Cluster::read) has a source, or `None` on a
-    /// member.
+    /// Returns whether this [read replica](crate::Cluster::read) currently has a node to replicate
+    /// from, or `None` if this node is a cluster member.
     pub fn is_fed(&self) -> Option<bool> {
         let store = &self.0.inner;
         let is_source = |other: &Member| other.node != store.node && other.state == MemberState::Up;
@@ -464,7 +467,8 @@ impl ByteStore {
         counts
     }
 
-    /// Publishes `number` in the status and metrics until the caller drops it.
+    /// Reports `number` as the statistic `what` in the status and metrics, until the caller drops
+    /// `number`.
     pub fn contribute(&self, what: Contribution, number: &Arc<impl Number>) {
         let number: Weak<dyn Number> = Arc::downgrade(number) as _;
         self.0
@@ -475,8 +479,9 @@ impl ByteStore {
             .insert(what, number);
     }
 
-    /// Reports `warning` as a problem with the password, token or secret file at `path`, in place
-    /// of an earlier one. `None` clears the problem. The text must not quote the file.
+    /// Reports `warning` as a problem with the password, token or secret file at `path`, replacing
+    /// any earlier warning for that file. `None` clears the problem. The warning must not quote the
+    /// file's contents.
     pub fn set_secret_file_warning(&self, path: &Path, warning: Option<String>) {
         let mut warnings = self.0.inner.diagnostics.secret_file_warnings.lock();
         match warning {

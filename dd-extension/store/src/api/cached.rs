@@ -44,7 +44,7 @@ pub struct Cached<V> {
     value: V,
 }
 
-/// Where a cached value comes from.
+/// The store and key from which a cached value is read.
 #[derive(Clone)]
 struct Source {
     store: Store,
@@ -57,10 +57,12 @@ struct Source {
 #[derive(Clone)]
 struct Reading {
     node: Option<Node>,
-    /// The key's version before the read, or `None` if the read used a stale view.
+    /// The key's change counter before the read. `None` if the read saw an older snapshot because a
+    /// long operation held the replica lock.
     version: Option<u64>,
     deadline: Option<u64>,
-    /// Whether `deadline` had passed. A step of the clock can change this in either direction.
+    /// Whether the key's `deadline` had passed at the time of the read. Adjusting the system clock
+    /// can change the answer in either direction.
     is_expired: bool,
 }
 
@@ -131,11 +133,12 @@ impl<V> Cached<V> {
     #[cold]
     fn refresh(&mut self) {
         let reading = self.source.read();
-        // Keys share versions, so the change may have been to another key.
+        // Several keys share one change counter, so our value may be unchanged. Decode it again
+        // only if it differs.
         if reading.node != self.reading.node {
             self.value = (self.decode)(reading.node.as_ref().map(Node::as_ref));
         }
-        // Set last, so that the handle tries again if `decode` panics.
+        // Record the new reading last, so that the next `get` decodes again if `decode` panics.
         self.reading = reading;
     }
 }

@@ -50,12 +50,12 @@ pub struct CounterHandle {
     stripes: Arc<Stripes>,
 }
 
-/// The part of a handle that only the slow path needs.
+/// The counter handle's state that is only needed when an increment has to take the replica lock.
 struct Shared {
     key: Key<PnCounter>,
     name: Name,
-    /// Whether an ordinary update has succeeded. Until then we don't collect increments, because
-    /// the store may reject the write, as a read replica does.
+    /// Whether an increment has succeeded as an ordinary update. Until then we don't buffer
+    /// increments, because the store may reject all writes, as a read replica does.
     is_writable: AtomicBool,
 }
 
@@ -119,7 +119,8 @@ impl CounterHandle {
             return Ok(());
         }
         let added = self.store.try_update(&shared.key, |counter| {
-            // Check under the lock, or the write could come after the final flush.
+            // Check for a stop while holding the replica lock. Otherwise this increment could be
+            // accepted after the final flush at shutdown.
             if store.is_stopped() {
                 return Err(StoreError::Stopped);
             }

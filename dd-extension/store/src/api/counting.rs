@@ -91,9 +91,10 @@ impl OpenBudgets {
             return Ok(false);
         }
         handle.refreshed(Consistency::majority()).await?;
-        // In a new cluster, a member may gain its vote (start to count in majority reads) after the
-        // stock was created. It would take that for a loss of state, and stop all spending from the
-        // stock. So wait for all members if they are up.
+        // In a new cluster, a member only starts to count in majority reads once it has caught up.
+        // If that happens after the stock was created, the member assumes that the cluster has lost
+        // state, and stops all spending from the stock. To avoid that, wait for all members if they
+        // are up.
         let down = store
             .membership
             .log
@@ -256,12 +257,12 @@ impl Store {
 struct CountGuard {
     store: Store,
     count: Option<Count>,
-    /// Whether this node has seen every claim (subtraction of units for a lease) made before the
-    /// recount stopped spending. Only then does it know how many units are left, and may resume
-    /// spending if the recount fails.
+    /// Whether this node has seen every lease that was taken from the stock before the recount
+    /// stopped spending. Only then does this node know how many units are left, so that it can
+    /// resume spending if the recount fails.
     has_all_claims: bool,
-    /// Whether the members may still be returning their leases. A guard that is dropped then waits
-    /// for them in a background task.
+    /// Whether the members may still be returning their leased units. If so, dropping this guard
+    /// starts a background task that waits for them.
     is_draining: bool,
 }
 
@@ -356,7 +357,8 @@ impl Drop for CountGuard {
         };
         let store = &self.store.inner;
         if self.is_draining {
-            // The call was cancelled. Reopening now would write off the leases of other members.
+            // The recount was cancelled while members were still returning their leased units. Wait
+            // for them in the background, because resuming sales now would lose those units.
             let mut rest = Self {
                 store: self.store.clone(),
                 count: Some(count),

@@ -21,7 +21,8 @@ use crate::state::Inner;
 
 pub use changes::{PresenceChange, PresenceChanges};
 
-/// Default for [`Presence::leave_delay`]. It covers a relay and a push on a local network.
+/// Default for [`Presence::leave_delay`]. Long enough for a change to reach all nodes of a local
+/// network, even through an intermediate node.
 const DEFAULT_LEAVE_DELAY: Duration = Duration::from_secs(2);
 
 /// A user name, and a number that distinguishes the user's connections to one process.
@@ -171,7 +172,8 @@ struct Tracked {
 impl Tracked {
     /// Removes the connection. Unlike [`Store::update`], this also works above the memory limit.
     fn remove(&self) {
-        // The keys of a stopped store are deleted as a whole.
+        // A store deletes all of its presence keys when it stops, so there is nothing to remove
+        // after that.
         let Some(store) = self.store.upgrade().filter(|store| !store.is_stopped()) else {
             return;
         };

@@ -227,8 +227,8 @@ impl Drop for BarrierGuard<'_> {
         if let Ok(_permit) = self.store.write_permits.try_read() {
             self.barrier.end(&mut self.store.replica.write());
         } else {
-            // Cancelled while a long operation holds the replica. Let the driver end the barrier
-            // later.
+            // The barrier was cancelled while a long operation holds the replica lock. Let the
+            // driver release the barrier later.
             self.store.barriers.cancelled.lock().push(self.barrier);
             self.store.driver.wake();
         }
@@ -366,7 +366,8 @@ impl Store {
     /// closure.
     pub fn token(&self) -> Result<Token, StoreError> {
         self.check()?;
-        // The stale view contains every write that has returned and everything that was read.
+        // The snapshot that readers use during a long operation is recent enough: it contains every
+        // completed write, and everything that a read has returned.
         Ok(Token(self.inner.read_or_stale(
             |replica| replica.context().clone(),
             |view| view.context().clone(),

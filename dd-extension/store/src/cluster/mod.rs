@@ -390,7 +390,7 @@ impl Cluster {
         // The process is still a member. Until other nodes respond, it uses its previous member
         // list.
         let parts = rejoin.again(self.node(), &self.members())?;
-        // Drop requests that the previous wire left unhandled.
+        // Drop requests that the previous network handle left unhandled.
         self.0.shared.clear_requests();
         Ok(NetworkHandle::new(parts, self.0.shared.clone()))
     }

@@ -4,9 +4,9 @@
 //! with the Unix time in milliseconds and the file length after that commit. The state at a given
 //! time is therefore a prefix of one file.
 //!
-//! Before the line of a commit there is one for each key with a write that others replaced before
-//! it came to the disk: `replaced`, the number of the node that wrote, and the key in hexadecimal
-//! digits.
+//! A write that another node overwrote before it reached the disk appears in no commit. Each such
+//! write gets a line in the `.times` file, before the line of the commit: the word `replaced`, the
+//! writer's node number, and the key in hexadecimal.
 //!
 //! When a file moves to the history, a line `retired` records the node's total running time (see
 //! `uptime.rs`). The file is kept until the node has run for the whole retention period since, so a
@@ -101,8 +101,8 @@ impl History {
         self.report_heartbeat(stored);
     }
 
-    /// Starts a span with a commit line of its own, so that no time in it resolves to a commit that
-    /// was dated by another clock.
+    /// Starts a new period of history coverage. Writes a new timestamp to the `.times` file first,
+    /// so that no time in this period resolves to a commit from before a restart or clock change.
     fn begin_span(&mut self, store: &Path, now: u64, interval: Duration) -> io::Result<()> {
         let newest = numbers(store, &[STORE_EXTENSION])?.pop_last();
         if let Some((_, path)) = newest
@@ -141,7 +141,8 @@ impl History {
     /// Records a commit that ends at the current length of `file`. Returns false if another program
     /// deleted the earlier records.
     pub(crate) fn record(&mut self, folder: &Path, file: &str) -> bool {
-        // Writing a large snapshot delays the heartbeat, but is no stall.
+        // A commit also shows that the node is running. Otherwise a large snapshot, which delays
+        // the heartbeat, would look like a stall and leave a gap in the history.
         let now = wall();
         self.uptime.extend(now);
         let Some((_, times)) = self.paths(file) else {
@@ -195,7 +196,8 @@ impl History {
         has_moved
     }
 
-    /// Counts the oldest files since whose retirement the node has run for the retention period.
+    /// Returns how many of the oldest history files have expired: the node has run for the whole
+    /// retention period since they were moved to the history.
     fn outlived(&self) -> io::Result<usize> {
         let Some(limit) = self.uptime.running().checked_sub(as_millis(self.keep)) else {
             return Ok(0);
@@ -205,7 +207,8 @@ impl History {
         Ok(last.map_or(0, |last| last + 1))
     }
 
-    /// Removes up to `max` of the files before the last one that ended before `oldest`.
+    /// Removes up to `max` old history files. Keeps the newest file whose last commit is before the
+    /// time `oldest`, and all later files.
     fn prune(&self, oldest: u64, max: usize) -> io::Result<()> {
         let files = files(&self.folder)?;
         let ended = |at: usize| files[at].commits.last().map(|(ended, _)| *ended);
@@ -333,7 +336,8 @@ fn load_coverage(folder: &Path) -> io::Result<Coverage> {
         .flat_map(|file| &file.commits)
         .map(|(at, _)| *at);
     let span = times.clone().min().zip(times.max());
-    // A commit that is dated in the future must not cover the gaps that are still to come.
+    // Cap the covered period at the current time. Otherwise a commit with a timestamp in the future
+    // would make later downtime appear to be covered.
     let span = span.map(|(from, to)| Span {
         from,
         to: to.min(wall()),
@@ -422,7 +426,8 @@ impl Past {
             Coverage::read(&folder).map_err(|error| VerifyError::from(explain(&folder, error)))?;
         match coverage.map_or(Ok(0), |coverage| coverage.start_of_span(at)) {
             Ok(from) => Self::last_commit(store, from..=at),
-            // A time before the whole history has an error of its own.
+            // If `at` is before the start of the whole history, prefer the more specific error that
+            // `last_commit` returns.
             Err(error) => Self::last_commit(store, 0..=at).and(Err(error)),
         }
     }

@@ -22,7 +22,8 @@ use crate::error::RestoreKeysError;
 const FILE: &str = "uptime";
 const PARTIAL: &str = "uptime.new";
 
-/// Maximum number of spans. The oldest is dropped, and its times are refused from then on.
+/// Maximum number of covered periods to remember. Beyond this the oldest is dropped, and times
+/// within it can no longer be restored.
 const MAX_SPANS: usize = 4096;
 
 /// How much later than expected a heartbeat may be before the node counts as having stalled.
@@ -43,9 +44,11 @@ pub(super) struct Span {
 pub(super) struct Coverage {
     /// Total running time of all processes.
     running: u64,
-    /// How far the newest span reaches beyond its last heartbeat. 0 once the span has ended.
+    /// How many milliseconds after the last heartbeat the history still counts as covered. 0 once
+    /// the newest span has ended.
     slack: u64,
-    /// In the order in which they happened. They can overlap if the clock was set back.
+    /// The periods that the history covers, oldest first. They can overlap if the clock was set
+    /// back.
     spans: Vec<Span>,
 }
 

@@ -67,7 +67,8 @@ pub(super) async fn run(
         // Don't wait for the destination, which may be blocked.
         return Err(StoreError::MemoryCeiling.into());
     }
-    // If the destination failed, the encoder only knows that it is gone.
+    // Prefer the destination's error. If the destination failed, the encoder only reports a broken
+    // pipe.
     written.await.and(encoded)
 }
 
@@ -95,7 +96,7 @@ where
 
 /// The receiving end of a backup.
 pub(super) struct Chunks {
-    /// One message for each chunk that the encoder may send, which bounds `chunks`.
+    /// Flow control for `chunks`: each message allows the encoder thread to send one more chunk.
     requests: Sender<()>,
     /// The bytes of the file, followed by `None` once it is complete.
     chunks: Receiver<Option<Vec<u8>>>,
@@ -104,7 +105,8 @@ pub(super) struct Chunks {
 impl Chunks {
     /// Writes the backup to `out`. Succeeds only if it is complete.
     pub(super) fn copy_to(self, out: &mut impl Write) -> io::Result<()> {
-        // Fails if the encoder has ended, which `recv` reports too.
+        // Sending fails if the encoder thread has exited. Ignore that, because `recv` below reports
+        // it too.
         let request = || self.requests.send(()).unwrap_or_default();
         request();
         loop {
@@ -147,8 +149,8 @@ impl Stream {
         }
     }
 
-    /// Returns true if memory is short, and the snapshot no longer shares all of its memory with
-    /// the store.
+    /// Returns true if memory is short and the store has changed since the backup began, so that
+    /// the backup's snapshot keeps old values in memory.
     fn pins_scarce_memory(&self) -> bool {
         self.store.memory.is_critical(self.store.now())
             && *self.store.replica.read().state().context() != self.context

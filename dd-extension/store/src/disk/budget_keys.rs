@@ -1,5 +1,5 @@
-//! Keeps restores and reverts away from the keys of budgets. An earlier value of such a key would
-//! put units back on sale that have been spent since.
+//! Excludes the keys of budgets from restores and reverts. Restoring an earlier value of such a key
+//! would make units that have been spent available again.
 
 use std::sync::atomic::Ordering;
 

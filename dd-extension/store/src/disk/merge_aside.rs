@@ -1,4 +1,5 @@
-//! Reports set-aside data files, and merges their writes back into the store.
+//! Set-aside files are data files that a node stopped using after a reset or damage. This module
+//! reports them, and merges their unreplicated writes back into the store.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -25,8 +26,9 @@ const BATCH_SIZE: usize = 100;
 pub struct MergedAside {
     /// The keys that were changed, in order.
     pub keys: Vec<String>,
-    /// Keys with a counter that both sides changed, and that the cluster has since reset. The
-    /// set-aside increments can't be told from the reset ones, and were left out.
+    /// Keys whose counter could not be merged completely. Both the set-aside file and the cluster
+    /// changed the counter, and the cluster has since reset it. The file's increments were left
+    /// out, because they can't be distinguished from those that were reset.
     pub incomplete: Vec<String>,
 }
 
@@ -132,7 +134,8 @@ impl Store {
         for file in &files {
             let mut slices = Slices::of_file(&self.inner, file, u64::MAX)?;
             let node = slices.index.node().clone();
-            // A state keeps the values that are overwritten later, so each is dropped at once.
+            // Take a new snapshot for each use. A long-lived snapshot would keep overwritten values
+            // in memory.
             let state = || self.inner.replica.read().state();
             let baseline = aside::read_baseline(file)?;
             let baseline = baseline.unwrap_or_else(|| Baseline::new(&state(), &node));
@@ -179,8 +182,8 @@ impl Store {
     }
 }
 
-/// Publishes the set-aside files in the status, and records a baseline for new ones. The disk
-/// thread calls this after each commit.
+/// Lists the set-aside data files in the status. For each new one, records which of its writes the
+/// cluster already has. The disk thread calls this after each commit.
 pub(crate) fn track_aside_files(store: &Inner, disk: &Disk) -> io::Result<()> {
     // A read replica has no writes of its own.
     if store.replica.read().is_reader() {

@@ -148,10 +148,12 @@ impl Store {
         self.restore_prefix(source.into(), prefix, true)
     }
 
-    /// Like [`restore_keys`](Self::restore_keys), or [`keys_to_restore`](Self::keys_to_restore) in
-    /// a `dry_run`, for the keys that `is_selected` accepts given the earlier values. Each such key
-    /// must start with one of `prefixes`. Passes the changed keys to `on_batch` as they are
-    /// restored, while no lock is held.
+    /// Restores only the keys that `is_selected` accepts, given their earlier values. Each such key
+    /// must start with one of `prefixes`.
+    ///
+    /// Otherwise this works like [`restore_keys`](Self::restore_keys), or like
+    /// [`keys_to_restore`](Self::keys_to_restore) if `dry_run` is set. The changed keys are passed
+    /// to `on_batch` as they are restored, while no lock is held.
     #[doc(hidden)]
     pub fn restore_selected(
         &self,
@@ -334,14 +336,15 @@ impl Store {
         keys.iter().filter(differs).copied().map(text).collect()
     }
 
-    /// Checks memory like any growing write, but lets the data exceed the limit by a tenth, so that
-    /// the backup of a full store fits.
+    /// Checks that there is enough memory to restore more keys. Unlike ordinary writes, a restore
+    /// may exceed the memory limit by 10%, so that the backup of a full store fits.
     fn check_room_to_restore(&self, now: Time) -> Result<(), StoreError> {
         let memory = &self.inner.memory;
         if memory.is_critical(now) {
             return Err(StoreError::MemoryCeiling);
         }
-        // A member that is full while we are far from it has a lower limit, and no room to spare.
+        // Only allow the extra 10% if our own usage is near our limit. Otherwise the member that is
+        // out of memory has a lower limit than ours, and no room to spare.
         let is_near = |limit: u64| memory.in_use().abs_diff(limit) <= limit / 10;
         match self.inner.check_memory(now) {
             Err(StoreError::OutOfMemory { .. }) if memory.limit().is_some_and(is_near) => Ok(()),

@@ -9,14 +9,15 @@ use dd_gossip::{Replica, Time};
 
 use crate::wall_clock::wall;
 
-/// Size in bytes from which a file is compacted as soon as half of its data is gone. Writing that
-/// data cost more than the compaction does.
+/// File size in bytes from which a file is compacted as soon as half of its data has been deleted.
+/// The compaction then costs less than writing the deleted data did.
 const LARGE_FILE: u64 = 1024 * 1024;
-/// Minimum age of a smaller file. A queue that keeps running empty would otherwise cause a new file
-/// for each commit.
+/// Minimum age at which a file below `LARGE_FILE` is compacted. Without it, a queue that is emptied
+/// again and again would cause a new file for each commit.
 const MIN_SMALL_FILE_AGE: Duration = Duration::from_secs(10);
-/// File bytes that each deleted key pays for. Without this, a store with one huge key would be
-/// rewritten whenever its second key is deleted.
+/// A drop in the number of keys only triggers compaction of a large file if at least one key was
+/// deleted per this many bytes of the file. Otherwise a store with one huge key would be rewritten
+/// whenever its only other key is deleted.
 const BYTES_PER_DELETED_KEY: u64 = 1024;
 /// Delay after a compaction that failed, for example on a full disk.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
@@ -38,7 +39,8 @@ impl Usage {
     }
 }
 
-/// Compares the store with the most data that the current file has held.
+/// Decides when to compact the data file, by comparing the store's current size with its peak size
+/// since the file was written.
 #[derive(Debug)]
 pub(super) struct ShrinkPolicy {
     peak: Usage,
@@ -81,12 +83,14 @@ impl ShrinkPolicy {
         let has_lost_many_keys = is_halved(usage.keys, self.peak.keys)
             && (file_bytes < LARGE_FILE || deleted_keys >= file_bytes / BYTES_PER_DELETED_KEY);
         let has_shrunk = is_halved(usage.bytes, self.peak.bytes) || has_lost_many_keys;
-        // A history keeps the old file, so replacing a small one gains nothing.
+        // If history is enabled, the old file is kept anyway, so compacting a small file gains
+        // nothing.
         let is_worthwhile =
             file_bytes >= LARGE_FILE || !has_history && now >= self.since + MIN_SMALL_FILE_AGE;
         let is_due = has_shrunk && is_worthwhile && now >= self.retry_at;
         if is_due {
-            // A new file comes with a new policy, so this only matters after a failure.
+            // This delay only takes effect if the compaction fails. After a successful one, the
+            // whole `ShrinkPolicy` is replaced.
             self.retry_at = now + RETRY_DELAY;
         }
         is_due

@@ -12,10 +12,12 @@ use crate::disk::verify::{MAX_ATTEMPTS, io_error, read_error};
 use crate::error::{FileDamage, RestoreKeysError, StoreError, VerifyError};
 use crate::state::Inner;
 
-/// A slice takes this fraction of the memory limit, or of the file if there is no limit. Each slice
-/// reads the file's whole log, so more slices are slower.
+/// A file is loaded in slices whose size is the memory limit divided by this number, or the file
+/// size divided by it if there is no limit. Each slice reads the file's whole write-ahead log, so
+/// more slices are slower.
 const SLICES_PER_LIMIT: u64 = 10;
-/// Minimum size of a slice in bytes. The parts of a snapshot are about this large.
+/// Minimum size in bytes of a slice, the portion of a file that is loaded at once. A snapshot is
+/// stored in parts of about this size.
 const MIN_SLICE: u64 = 1024 * 1024;
 
 /// The reason why a slice could not be read.

@@ -88,7 +88,8 @@ impl DiskThread {
         let disk = Arc::clone(&writer.disk);
         let (ends, ended) = oneshot::channel();
         if host::current().is_some() {
-            // A thread would not follow virtual time.
+            // On a simulated host, run the writer as a task, because a thread would not follow
+            // virtual time.
             tokio::spawn(host::inherit(async move {
                 writer.run_as_task().await;
                 // The receiver is gone if the store was dropped.
@@ -139,7 +140,8 @@ impl DiskWriter {
         let _exit_guard = ExitGuard(Arc::clone(&self.disk));
         let mut schedule = Schedule::new(self.durability);
         let mut shrink = self.shrink_policy();
-        // The history of a lone node covers its first moment, without waiting for a commit.
+        // A node without peers is caught up from the start. Record that now, so that its history
+        // also covers the time before the first commit.
         if self.store.replica.read().is_caught_up() {
             self.log.note_current(schedule.interval);
         }

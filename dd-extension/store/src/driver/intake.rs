@@ -15,8 +15,8 @@ use dd_gossip::{NodeId, Replica, Time};
 use crate::driver::Driver;
 use crate::host;
 
-/// The old data and the staged data must each take this fraction of the ceiling to justify a reset.
-/// Otherwise something else is using the memory.
+/// The replica is only reset to free memory if its old data and the incoming data each take at
+/// least the memory ceiling divided by this number. Otherwise something else is using the memory.
 const MIN_SHARE_DIVISOR: u64 = 8;
 
 impl Driver {
@@ -32,7 +32,8 @@ impl Driver {
         let sender = sender_of_second_copy(replica, ceiling);
         let must_pause = (is_writing || sender.is_some()) && memory.is_critical(now);
         replica.pause_intake(now, must_pause);
-        // The node rejects its clients' growing writes by now, so the sender soon has them all.
+        // We can only drop our data once the sending peer has all our events. That happens soon,
+        // because this node already rejects client writes that would grow the store.
         let Some(peer) = sender.filter(|peer| must_pause && replica.is_contained_in(peer)) else {
             return false;
         };
@@ -51,7 +52,8 @@ impl Driver {
     }
 }
 
-/// Returns the sender of a large reconciliation, if the store is large too.
+/// Returns the peer that is sending us a large reconciliation, if our store is large too. We then
+/// hold two copies of the data until the reconciliation is committed.
 fn sender_of_second_copy(replica: &Replica, ceiling: u64) -> Option<NodeId> {
     let (peer, staged) = replica.staged_bytes()?;
     (staged.min(replica.data_bytes()) >= ceiling / MIN_SHARE_DIVISOR).then(|| peer.clone())

@@ -40,7 +40,7 @@ const SHORT_FRAME_COST: usize = 4 * 1024;
 /// message.
 const FULL_FRAME_COST: usize = 1024;
 /// Extra send budget, in bytes, per event that clients wrote since the previous tick. Without it,
-/// every sync would fall behind busy clients and the peer would never return to receiving pushes.
+/// busy clients would write faster than we send, and a peer that is catching up would never finish.
 const BYTES_PER_WRITTEN_EVENT: usize = 256;
 /// Deadlines this close are busy-waited, because runtime timers can fire up to a millisecond late.
 const BUSY_WAIT_THRESHOLD: Duration = Duration::from_micros(100);
@@ -71,11 +71,11 @@ pub(crate) struct Driver {
     leaves: bool,
     pub(crate) repairs: Repairs,
     pacer: Pacer,
-    /// The incarnation whose events `pacer` counts.
+    /// The replica ID whose events `pacer` counts for write backpressure.
     paced: ReplicaId,
-    /// When waiting writers are next woken.
+    /// When to next wake the writers that are waiting because of backpressure.
     pulse_at: Time,
-    /// The number of own events when frames were last sent.
+    /// The number of events that this replica had created when frames were last sent.
     transmitted: u64,
 }
 
@@ -441,10 +441,11 @@ impl Driver {
     /// Dispatches the replica's events to subscribers and waiting callers.
     fn dispatch_events(&mut self) {
         loop {
-            // Hold the lock while moving conflicts, so that a status finds each one either in this
-            // set or in the replica.
+            // Lock the set of type conflicts while moving new ones into it from the replica, so
+            // that a concurrent status call finds each conflict in one place or the other.
             let mut conflicts = self.store.diagnostics.conflicts.lock();
-            // With folding, a busy counter handle would supply a new change on every iteration.
+            // Don't flush the buffered increments of counter handles here. A busy handle would
+            // produce a new change on every iteration, and the loop would not end.
             let mut replica = self.store.replica.without_folding().write();
             // A later subscriber will see these changes in its initial values.
             if self.store.subscribers.is_empty() {

@@ -16,16 +16,19 @@ use dd_gossip::{MAX_PUSH_EVENTS, NodeId, PushProgress, Replica, Time};
 /// Number of events that writers may create between two driver ticks. Writers and the driver may
 /// share a thread, and pipelining clients would otherwise write more than fits in a push.
 pub(super) const MAX_EVENTS_PER_TICK: u64 = MAX_PUSH_EVENTS / 4;
-/// Number of events that may wait for a push. Beyond `MAX_PUSH_EVENTS` the peer needs a sync, which
-/// costs several times as much. The other half is left for writes that have already begun.
+/// Maximum number of unsent events per peer before writers have to wait. A peer that falls behind
+/// by more than `MAX_PUSH_EVENTS` needs a sync, which costs several times as much as a push.
+/// Stopping at half of that leaves room for writes that are already in progress.
 const MAX_UNSENT: u64 = MAX_PUSH_EVENTS / 2;
-/// A peer's window before any acknowledgement, in events.
+/// The number of unacknowledged events that a newly connected peer is allowed.
 const INITIAL_WINDOW: u64 = 1024;
-/// The smallest window, in events.
+/// The minimum size of a peer's window: the number of unacknowledged events that it is allowed.
 const MIN_WINDOW: u64 = 64;
-/// Queueing delay above which a window shrinks. It grows below half of this.
+/// Target queueing delay. A peer's window of unacknowledged events shrinks above this delay, and
+/// grows below half of it.
 const TARGET_DELAY: Duration = Duration::from_millis(250);
-/// The longest round trip that counts as distance rather than as queueing.
+/// Maximum round-trip time that is attributed to network latency. Any excess counts as queueing
+/// delay.
 const MAX_BASE_DELAY: Duration = Duration::from_millis(500);
 /// Time without progress after which a peer no longer limits writers.
 const STALL_TIMEOUT: Duration = Duration::from_millis(750);
@@ -42,26 +45,30 @@ const MIN_EVENTS_PER_PULSE: u64 = 32;
 pub(super) const PULSE_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval at which all peers are examined while writers have plenty of room.
 const SCAN_INTERVAL: Duration = Duration::from_millis(10);
-/// Maximum number of entries in a [`WriteTimes`]. Thinning leaves about 200 for a year of lag.
+/// Maximum number of entries in a [`WriteTimes`]. At this limit, entries that are close in time are
+/// merged, which leaves about 200 even for a year of lag.
 const MAX_WRITE_TIMES: usize = 512;
 
-/// The limit on the local replica's own events. It is only valid for one incarnation.
+/// Computes how many events the local replica may create before writers have to wait for peers.
+/// Only valid for one replica ID.
 #[derive(Debug, Default)]
 pub(super) struct Pacer {
     times: WriteTimes,
     peers: BTreeMap<NodeId, PeerWindow>,
     /// The time and the number of events written at the last scan of the peers.
     scanned: (Time, u64),
-    /// The end of the smallest window, if any peer limits writers.
+    /// The event count at which writers must wait for the slowest peer, or `None` if no peer limits
+    /// them.
     peer_limit: Option<u64>,
-    /// The event up to which writers may go regardless of peers.
+    /// The event count that writers may always reach, however slow the peers are.
     guaranteed: u64,
     /// The number of events written at the last update.
     written: u64,
 }
 
 impl Pacer {
-    /// Returns `true` if a peer was missing events at the last scan, or events are newer than it.
+    /// Returns `true` if a peer was missing events when the peers were last scanned, or if events
+    /// have been written since.
     pub(super) fn has_backlog(&self) -> bool {
         !self.times.0.is_empty()
     }
@@ -74,19 +81,20 @@ impl Pacer {
         }
     }
 
-    /// Grants writers their guaranteed share. A writer that exceeded it has used up later shares.
+    /// Allows writers another `MIN_EVENTS_PER_PULSE` events, however slow the peers are. Unused
+    /// allowance does not accumulate, and events written beyond it count against later calls.
     pub(super) fn pulse(&mut self) {
         self.guaranteed = self.guaranteed.min(self.written) + MIN_EVENTS_PER_PULSE;
     }
 
-    /// Returns the number of own events at which writers have to wait.
+    /// Returns the number of locally created events at which writers have to wait.
     pub(super) fn limit(&self) -> u64 {
         let for_peers = self.peer_limit.unwrap_or(u64::MAX).max(self.guaranteed);
         for_peers.min(self.written + MAX_EVENTS_PER_TICK)
     }
 
     /// Processes new writes and acknowledgements, and stores each peer's lag in `replica`. Returns
-    /// `true` if that made a frame due.
+    /// `true` if the replica now has a frame to send.
     pub(super) fn update(&mut self, now: Time, replica: &mut Replica) -> bool {
         let written = replica.events_written();
         if written > self.written {
@@ -126,15 +134,16 @@ impl Pacer {
     }
 }
 
-/// When the events that some peer is missing were written. Each entry holds the last event of a
-/// run and the time of its first.
+/// The write times of the events that some peer is missing. Each entry covers consecutive events,
+/// and holds the last event's sequence number and the time at which the first was written.
 #[derive(Debug, Default)]
 struct WriteTimes(VecDeque<(u64, Time)>);
 
 impl WriteTimes {
     fn record(&mut self, now: Time, written: u64) {
         if self.0.len() >= MAX_WRITE_TIMES {
-            // Merge runs that are close compared with their age, so the relative error is small.
+            // Merge entries whose times differ by little compared with their age, so that the
+            // relative error in the measured lag stays small.
             let mut runs = Vec::from(std::mem::take(&mut self.0));
             runs.dedup_by(|(last, at), (kept_last, kept_at)| {
                 let is_close = at.since(*kept_at) <= now.since(*at) / 8 + Duration::from_millis(1);
@@ -197,7 +206,8 @@ impl PeerWindow {
         }
     }
 
-    /// Returns the number of own events at which writers have to wait for this peer, if any.
+    /// Updates this peer's window. Returns the number of locally created events at which writers
+    /// have to wait for the peer, or `None` if it does not limit them.
     fn update(
         &mut self,
         now: Time,
@@ -205,7 +215,8 @@ impl PeerWindow {
         written: u64,
         times: &WriteTimes,
     ) -> Option<u64> {
-        // Events are batched for this long, which is not the peer's fault.
+        // We delay events for this long to batch them, so this time does not count as the peer's
+        // lag.
         let batching = progress.push_interval;
         let acknowledged = progress.acknowledged.min(written);
         if acknowledged > self.acknowledged {
@@ -238,7 +249,8 @@ impl PeerWindow {
         let unavoidable = self.base_delay + batching;
         let in_flight = written - self.acknowledged;
         if delay <= unavoidable + TARGET_DELAY / 2 {
-            // A window that writers don't use has not been tested, so it must not grow.
+            // Only grow the window if writers use at least half of it. Otherwise we have no
+            // evidence that the peer can handle more.
             if in_flight >= self.window / 2 {
                 self.window += acknowledged - self.acknowledged;
             }

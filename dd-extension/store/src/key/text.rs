@@ -78,8 +78,8 @@ fn needs_escapes(key: &[u8], is_unusable: fn(&str) -> bool) -> bool {
     }
 }
 
-/// Escapes invalid bytes, backslashes and the characters that `is_escaped` selects, given their
-/// offset in the result.
+/// Escapes invalid UTF-8, backslashes, and each character for which `is_escaped` returns true.
+/// `is_escaped` receives the character's offset in the output, and the character.
 fn escaped(key: &[u8], is_escaped: fn(usize, char) -> bool) -> String {
     let mut text = String::new();
     let escape = |text: &mut String, bytes: &[u8]| {

@@ -1,4 +1,4 @@
-//! The gate at which writers wait while replication is behind.
+//! Backpressure that makes writers wait while replication is behind.
 //!
 //! The driver sets a limit on this node's own events (see `driver/pacing.rs`), and writers that ask
 //! for room wait until it is above the number written. The driver also times the waits, because a
@@ -18,7 +18,7 @@ pub const MAX_WRITE_WAIT: Duration = Duration::from_secs(1);
 pub(crate) struct WriteBackpressure {
     /// Number of events that this incarnation has created.
     written: AtomicU64,
-    /// The value of `written` from which writers wait.
+    /// Writers wait once `written` reaches this value.
     limit: AtomicU64,
     /// Number of waiting writers.
     waiting: AtomicUsize,
@@ -46,7 +46,8 @@ impl Default for WriteBackpressure {
 }
 
 impl WriteBackpressure {
-    /// Records the number of own events. Call this while holding the replica lock.
+    /// Records the number of events that this replica has created. Call this while holding the
+    /// replica lock.
     pub(crate) fn record_written(&self, events: u64) {
         self.written.store(events, Ordering::Relaxed);
     }
@@ -79,14 +80,14 @@ impl WriteBackpressure {
         self.pulse.notify_waiters();
     }
 
-    /// Lets all writers through, for when the driver stops ticking.
+    /// Lifts the limit so that no writer waits. Used when the driver stops running.
     pub(crate) fn open(&self) {
         self.set_limit(u64::MAX);
         self.pulse();
     }
 
-    /// Waits until there is room, or until the first pulse after [`MAX_WRITE_WAIT`]. `driver` is
-    /// used to wake the driver.
+    /// Waits until replication has caught up enough for more writes, or for about
+    /// [`MAX_WRITE_WAIT`] at most. `driver` is used to wake the driver.
     pub(crate) async fn wait(&self, driver: &Notify) {
         if self.has_room() {
             return;

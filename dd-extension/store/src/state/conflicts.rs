@@ -2,11 +2,13 @@
 
 use dd_gossip::Replica;
 
-/// Sets of shapes that together form one value. Nodes without a Redis server store them too.
+/// Groups of shapes (value types) that together form one Redis value, and so are not a type
+/// conflict. Nodes without a Redis server store these values too.
 const COMPANIONS: [&[&str]; 2] = [
     // A Redis string, and the bits that were written to it individually.
     &["counted_register", "record<redis_bits>"],
-    // The same under a long key, which wraps each value in a map from the key's whole name.
+    // A Redis string and its bits under a very long key name. Each value is then wrapped in a map
+    // that is keyed by the full name.
     &[
         "or_map<bytes,counted_register>",
         "or_map<bytes,record<redis_bits>>",

@@ -138,8 +138,9 @@ impl Inner {
             let mut lease = lease.lock();
             let (now, replica) = (self.now(), self.replica.read());
             let missing = units.saturating_sub(lease.units(&replica, now));
-            // Leave other nodes' leases alone. With no caller waiting for the last units, the nodes
-            // would keep taking them from each other before anyone spends them.
+            // Only lease more if enough unleased units are left, without asking other nodes to
+            // return theirs. With no caller waiting for the last units, the nodes would keep taking
+            // them from each other before anyone spends them.
             let fits = budget
                 .left(&replica, now)
                 .is_none_or(|left| left >= missing);
@@ -278,7 +279,8 @@ impl Inner {
             }
             let (ended, how) = lease.ended();
             if let Some(awaited) = claim.take_if(|awaited| ended >= awaited.number) {
-                // The failure of a larger order, or of a later one, says nothing about this one.
+                // A shortage only fails this call if it was reported by the attempt that we waited
+                // for, and that attempt needed no more units than we do.
                 let is_conclusive = ended == awaited.number && awaited.units <= units;
                 match how {
                     Some(ClaimOutcome::Short) if is_conclusive => return Err(spent(&replica)),

@@ -46,8 +46,8 @@ pub(crate) const MAX_REFUSALS: usize = 16;
 /// A wakeup that is at least this late counts as a process stall.
 const STALL_THRESHOLD: Duration = Duration::from_secs(3);
 
-/// How long a reader initially waits for the replica lock before checking for a stale view again.
-/// The wait doubles on each attempt.
+/// How long a read initially waits for the replica lock before checking again whether it can use a
+/// snapshot instead. The wait doubles on each attempt.
 const INITIAL_LOCK_TIMEOUT: Duration = Duration::from_micros(200);
 const MAX_LOCK_TIMEOUT: Duration = Duration::from_millis(50);
 
@@ -97,8 +97,8 @@ pub(crate) struct Inner {
     started: Instant,
 }
 
-/// How far the store is between starting and stopping. Every call reads these flags, so they don't
-/// share a cache line with anything that calls write.
+/// Flags that track the store's progress from starting to stopped. Every store call reads them, so
+/// they are kept on a cache line that calls don't write to.
 #[derive(Debug)]
 #[repr(align(128))]
 pub(crate) struct LifecycleFlags {

@@ -1,4 +1,5 @@
-//! Reads of the replica that fall back to its stale view during a long operation.
+//! Reads of the replica. While a long operation holds the replica lock, they use the *stale view*,
+//! a snapshot from before that operation.
 
 use crdt_core::kernel::{Node, NodeRef};
 use crdt_core::{Name, Shape};
@@ -13,7 +14,8 @@ pub(crate) struct Stored<'a> {
     pub(crate) node: Option<NodeRef<'a>>,
     /// When the key expires, in Unix milliseconds on the local clock.
     pub(crate) deadline: Option<u64>,
-    /// Whether the value comes from the stale view, and may be replaced when the view is withdrawn.
+    /// Whether the value comes from the snapshot taken before a long operation, and so may change
+    /// when that operation finishes.
     pub(crate) is_stale: bool,
 }
 
@@ -49,7 +51,8 @@ impl Inner {
     ) -> R {
         self.replica.fold_for(key);
         let source = self.lock_or_view();
-        // Nothing has expired at time zero, so this needs no clock.
+        // Look up the value as of time zero, when nothing has expired. This avoids reading the
+        // clock, and the caller checks the deadline itself.
         let (values, is_stale) = match &source {
             Source::Replica(replica) => (replica.values(0), false),
             Source::Stale(view) => (view.values(0), true),
@@ -62,7 +65,8 @@ impl Inner {
         })
     }
 
-    /// Reads from the replica, or from its stale view while a long operation holds the lock.
+    /// Reads from the replica. While a long operation holds the lock, reads from the snapshot taken
+    /// before that operation instead.
     pub(crate) fn read_or_stale<R>(
         &self,
         from_replica: impl FnOnce(&Replica) -> R,
@@ -106,7 +110,7 @@ impl Inner {
     }
 }
 
-/// The state that a read uses.
+/// The source of a read: the locked replica, or a snapshot of it.
 enum Source<'a> {
     Replica(RwLockReadGuard<'a, Replica>),
     /// Boxed to keep the usual case small.

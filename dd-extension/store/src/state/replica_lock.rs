@@ -22,19 +22,22 @@ use crate::state::stripes::Stripes;
 use crate::state::{INITIAL_LOCK_TIMEOUT, Inner, MAX_LOCK_TIMEOUT};
 use crate::wall_clock::wall;
 
-/// Interval at which the driver folds while counter handles are in use.
+/// Interval at which the driver writes the buffered increments of counter handles to the replica,
+/// while any handle is in use.
 pub(super) const FOLD_INTERVAL: Duration = Duration::from_millis(1);
-/// Maximum number of counter handles with pending increments, so that a fold takes about a
-/// millisecond at most. A further handle makes an ordinary update, which folds the others.
+/// Maximum number of counter handles with buffered increments, so that writing them all to the
+/// replica takes about a millisecond at most. Beyond this limit, a handle makes an ordinary update,
+/// which also flushes the other handles.
 const MAX_PENDING_COUNTERS: usize = 1024;
 
 /// A read-write lock around the replica.
 #[derive(Debug)]
 pub(crate) struct ReplicaLock {
     replica: RwLock<Replica>,
-    /// Whether `pending` has a batch. It stays set until the fold has written all of them.
+    /// Whether `pending` holds buffered counter increments. Stays set until all of them have been
+    /// written to the replica.
     has_pending: AtomicBool,
-    /// Locked after `replica`.
+    /// The buffered increments of counter handles. Lock `replica` before this.
     pending: Mutex<Pending>,
     /// The instant from which the replica's [`Time`] is measured.
     started: Instant,
@@ -45,7 +48,8 @@ struct Pending {
     batches: BTreeMap<Name, Batch>,
     /// Number of counter handles in all batches.
     counters: usize,
-    /// Whether there has been a fold since the driver last went to sleep.
+    /// Whether buffered increments have been written to the replica since the driver last went to
+    /// sleep.
     has_folded: bool,
     /// Whether the driver will tick within [`FOLD_INTERVAL`] without being woken.
     is_driver_due: bool,
@@ -54,8 +58,8 @@ struct Pending {
 /// The pending increments of one key.
 #[derive(Debug)]
 struct Batch {
-    /// The wall-clock time of the first increment. The fold writes as of this time, so that
-    /// increments from before the key's deadline expire with it.
+    /// The wall-clock time of the first increment. The sum is written to the replica with this
+    /// time, so that increments made before the key's deadline expire with the key.
     wall: u64,
     counters: Vec<Arc<Stripes>>,
 }
@@ -70,7 +74,7 @@ impl ReplicaLock {
         }
     }
 
-    /// Locks the replica for writing, and folds.
+    /// Locks the replica for writing, and applies the buffered increments of counter handles to it.
     #[inline]
     pub(crate) fn write(&self) -> RwLockWriteGuard<'_, Replica> {
         let mut replica = self.replica.write();
@@ -80,7 +84,7 @@ impl ReplicaLock {
         replica
     }
 
-    /// Folds, and locks the replica for reading.
+    /// Applies the buffered increments of counter handles to the replica, and locks it for reading.
     #[inline]
     pub(crate) fn read(&self) -> RwLockReadGuard<'_, Replica> {
         match self.has_pending() {
@@ -89,13 +93,15 @@ impl ReplicaLock {
         }
     }
 
-    /// Returns the lock itself, which does not fold. Don't change any value through it.
+    /// Returns the underlying lock, which does not apply buffered counter increments. Don't change
+    /// any stored value through it.
     #[inline]
     pub(crate) fn without_folding(&self) -> &RwLock<Replica> {
         &self.replica
     }
 
-    /// Folds without waiting for a long step, which has already folded when it took the lock.
+    /// Applies all buffered counter increments to the replica. Stops waiting for the lock as soon
+    /// as another thread has applied them, so that a long operation does not block the caller.
     pub(super) fn fold_all(&self) {
         let mut lock_timeout = INITIAL_LOCK_TIMEOUT;
         while self.has_pending() {
@@ -114,15 +120,17 @@ impl ReplicaLock {
         }
     }
 
-    /// Returns whether the driver must tick again within [`FOLD_INTERVAL`], to fold or to announce
-    /// a fold. Otherwise the next increment wakes it. Call this under the lock, before it sleeps.
+    /// Returns whether the driver must tick again within [`FOLD_INTERVAL`], either to apply
+    /// buffered counter increments or to publish those just applied. If not, the next increment
+    /// wakes the driver. Call this under the replica lock, before the driver sleeps.
     pub(super) fn schedule_fold(&self) -> bool {
         let mut pending = self.pending.lock();
         pending.is_driver_due = std::mem::take(&mut pending.has_folded) || pending.counters > 0;
         pending.is_driver_due
     }
 
-    /// Makes the next increment wake the driver, for when it does not tick regularly.
+    /// Makes the next counter handle increment wake the driver. Used while the driver is not
+    /// ticking regularly.
     pub(crate) fn wake_driver_on_increment(&self) {
         self.pending.lock().is_driver_due = false;
     }
@@ -147,7 +155,8 @@ impl ReplicaLock {
                     add_wide(counter, sum);
                     Ok(())
                 });
-            // Not expected: a handle only collects increments after the same write has succeeded.
+            // This should never fail: a handle only buffers increments after an ordinary update of
+            // the same counter has succeeded.
             if let Err(error) = written {
                 log!(error, node = %replica.node(), %error, "failed to write the increments of a counter handle");
             }
@@ -172,14 +181,16 @@ impl Inner {
         }
     }
 
-    /// Opens this thread's stripe of `stripes`, and adds `n` to it for the counter at `key`.
+    /// Starts buffering increments for the counter at `key` in this thread's slot of `stripes`,
+    /// beginning with `n`.
     ///
     /// Returns false if the caller must make an ordinary update instead: the store has stopped, the
     /// key has expired, or a limit on pending increments is reached.
     pub(crate) fn begin_batch(&self, key: &Name, stripes: &Arc<Stripes>, n: i64) -> bool {
         let lock = &self.replica;
         let replica = lock.replica.read();
-        // Shutdown takes the write lock after setting the flag, so it folds whatever passes here.
+        // Shutdown sets the stopped flag and then takes the write lock, so it applies every
+        // increment that passes this check.
         if self.is_stopped() {
             return false;
         }
@@ -200,7 +211,8 @@ impl Inner {
             batch.counters.push(Arc::clone(stripes));
             pending.counters += 1;
         }
-        // In this order, a cached handle that sees the new version also folds when it reads.
+        // Set the flag before changing the key's version. A cached handle that sees the new version
+        // then also applies the buffered increments when it reads the key.
         lock.has_pending.store(true, Ordering::Release);
         self.key_versions.bump(key);
         if !std::mem::replace(&mut pending.is_driver_due, true) {

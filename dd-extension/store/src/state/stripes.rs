@@ -1,4 +1,5 @@
-//! The striped sum in which a counter handle collects increments without a lock.
+//! The buffer in which a counter handle collects increments without a lock. It is split into
+//! *stripes*, atomic partial sums, so that threads don't contend.
 
 use std::num::NonZero;
 use std::sync::LazyLock;
@@ -7,14 +8,16 @@ use std::thread::available_parallelism;
 
 use crate::wall_clock::wall;
 
-/// Maximum number of stripes of a counter handle, which then take 16 KiB.
+/// Maximum number of stripes (per-thread partial sums) in a counter handle. This many take 16 KiB.
 const MAX_STRIPES: usize = 128;
-/// The value of a stripe that accepts no increments, because no fold is due that would take them.
+/// Marks a stripe (a per-thread partial sum) as closed. It accepts no increments, because nothing
+/// is scheduled to write them to the replica.
 const CLOSED: i64 = i64::MIN;
 /// The value of `Stripes::deadline` for a key that does not expire.
 const NO_DEADLINE: u64 = u64::MAX;
 
-/// Number of stripes of each handle: a power of two, with room for two threads per core.
+/// Number of stripes (per-thread partial sums) in each counter handle: a power of two, with room
+/// for two threads per core.
 static STRIPE_COUNT: LazyLock<usize> = LazyLock::new(|| {
     let cores = available_parallelism().map_or(1, NonZero::get);
     (2 * cores).next_power_of_two().min(MAX_STRIPES)
@@ -22,11 +25,12 @@ static STRIPE_COUNT: LazyLock<usize> = LazyLock::new(|| {
 static NEXT_THREAD: AtomicUsize = AtomicUsize::new(0);
 
 thread_local! {
-    /// Selects this thread's stripe.
+    /// This thread's number, which determines the partial sum that it adds to.
     static THREAD: usize = NEXT_THREAD.fetch_add(1, Ordering::Relaxed);
 }
 
-/// One thread's share of the sum. It has two cache lines, because CPUs fetch them in pairs.
+/// One thread's partial sum. It is padded to two cache lines to avoid false sharing, because CPUs
+/// fetch cache lines in pairs.
 #[derive(Debug)]
 #[repr(align(128))]
 struct Stripe(AtomicI64);
@@ -35,7 +39,8 @@ struct Stripe(AtomicI64);
 #[derive(Debug)]
 pub(crate) struct Stripes {
     stripes: Box<[Stripe]>,
-    /// The key's deadline in Unix milliseconds. Valid while any stripe is open.
+    /// When the counter's key expires, in Unix milliseconds. Only valid while at least one stripe
+    /// accepts increments.
     deadline: AtomicU64,
 }
 
@@ -48,8 +53,8 @@ impl Stripes {
         }
     }
 
-    /// Adds `n` to this thread's stripe. Returns false, and adds nothing, if the stripe is closed
-    /// or would overflow, or if the key has expired.
+    /// Adds `n` to this thread's partial sum. Returns false, and adds nothing, if that sum is
+    /// closed to increments or would overflow, or if the key has expired.
     #[inline]
     pub(crate) fn try_add(&self, n: i64) -> bool {
         self.update(|sum| {
@@ -59,8 +64,8 @@ impl Stripes {
         })
     }
 
-    /// Opens this thread's stripe until `deadline`, and adds `n`. Returns false, and adds nothing,
-    /// if the stripe would overflow.
+    /// Makes this thread's partial sum accept increments until `deadline`, and adds `n` to it.
+    /// Returns false, and adds nothing, if the sum would overflow.
     pub(super) fn open_and_add(&self, n: i64, deadline: Option<u64>) -> bool {
         let deadline = deadline.unwrap_or(NO_DEADLINE);
         self.deadline.store(deadline, Ordering::Relaxed);
@@ -70,7 +75,8 @@ impl Stripes {
         })
     }
 
-    /// Closes all stripes, and returns their sum.
+    /// Takes the total of all buffered increments. Further ones are rejected until `open_and_add`
+    /// is called.
     pub(super) fn close(&self) -> i128 {
         let close = |stripe: &Stripe| stripe.0.swap(CLOSED, Ordering::AcqRel);
         let sums = self.stripes.iter().map(close);

@@ -53,33 +53,33 @@ const MAX_PREFIXES: usize = 32;
 /// | --- | --- |
 /// | `node`, `cluster`, `replica` | this node, its cluster, and the id under which it writes |
 /// | `agreement` | `equal`, `behind` or `diverged`: [`Agreement`] |
-/// | `role`, `source`, `readers` | `member` or `reader`; the node that feeds a reader, null without one; the readers that this node feeds |
-/// | `all_readers` | `node`, `address` and `source` of each reader of the cluster. A reader knows only those behind it |
-/// | `diverged` | `node` and `since_ms` of each peer that showed another state |
-/// | `problems` | what is wrong, the most urgent first: `kind`, `severity` (`critical`, `warning` or `note`), `node`, `since_ms`, `text`, `remedy` and `command`, as a [`Problem`](crate::Problem) has them |
-/// | `member_events` | the last changes of members, the latest first: `node`, `state`, `at_ms` |
-/// | `members` | of each node `node`, `self`, `address`, `region`, `state`, `generation` (a text), `started_ms`, `connected`, `replica`, `round_trip_ms`, `skew_ms`, and how many events it lacks (`behind`, 0 where that is [not known](StoreStatus::lacking)) or has beyond this one (`ahead`), and the replication lag in each direction (`behind_ms`, `ahead_ms`); and of its [profile](NodeProfile) `version`, `memory_bytes`, `redis_clients`, `history_since_ms` and `disk_fails`, null where it is not known |
-/// | `regions` | of each other region `region`, how many `members` it has and how many of them are `up`, the lag of writes (`lag_ms`), whether that is `late`, the member that feeds this node (`source`), null if none does, and the member of this region through which its changes come (`gateway`) |
-/// | `keys`, `events`, `writers` | how many there are, or were |
-/// | `values` | how many there are under all keys: [`StoreStatus::values`] |
-/// | `prefixes` | `prefix` and number of `keys` of the first 32 beginnings that several keys have in common, such as `cart/` |
-/// | `expected_nodes` | how many nodes the cluster should have, null if that was not said |
-/// | `alone_since_ms` | since when no other node is up, null if one is; a reader has had nothing new since then |
-/// | `standstill` | the last time in which this process stood still: `ended_ms`, and how long it `lasted_ms`; null for never |
-/// | `context`, `fingerprint` | hashes of what was seen and of what is held, as hexadecimal texts |
-/// | `caught_up`, `votes` | whether the first catch-up is done, and whether the node counts in reads |
-/// | `syncing`, `syncs_started` | whether a long sync is applied only in part, and how often that began |
-/// | `subscriptions`, `subscriptions_behind`, `conflicts`, `refusals`, `refusal_count`, `repairs` | as the fields of these names |
-/// | `version` | of this process |
-/// | `memory_in_use_bytes`, `memory_limit_bytes` | the size of the stored data, and its [limit](crate::MaxMemory), null without one |
-/// | `memory_bytes`, `memory_ceiling_bytes` | the resident memory of this process, null where the system does not say, and its ceiling, null without one |
-/// | `out_of_memory` | members that have none left |
+/// | `role`, `source`, `readers` | `member` or `reader` (a read replica); the node that a read replica replicates from, or null; the read replicas that replicate from this node |
+/// | `all_readers` | `node`, `address` and `source` of each read replica in the cluster. A read replica only knows those downstream of it |
+/// | `diverged` | `node` and `since_ms` of each peer that had a different state after the same events |
+/// | `problems` | current problems, most urgent first: `kind`, `severity` (`critical`, `warning` or `note`), `node`, `since_ms`, `text`, `remedy` and `command`. See [`Problem`](crate::Problem) |
+/// | `member_events` | recent changes in member states, newest first: `node`, `state`, `at_ms` |
+/// | `members` | for each node: `node`, `self`, `address`, `region`, `state`, `generation` (a string), `started_ms`, `connected`, `replica`, `round_trip_ms`, `skew_ms`, the number of events that it is missing (`behind`, 0 if [unknown](StoreStatus::lacking)) and that this node is missing from it (`ahead`), and the replication lag in each direction (`behind_ms`, `ahead_ms`). From its [profile](NodeProfile), or null if unknown: `version`, `memory_bytes`, `redis_clients`, `history_since_ms` and `disk_fails` |
+/// | `regions` | for each remote region: `region`, its number of `members` and how many are `up`, the replication lag (`lag_ms`), whether the region is `late`, the remote member that pushes to this node (`source`, or null), and the local member that forwards the region's changes (`gateway`) |
+/// | `keys`, `events`, `writers` | the number of keys, of events seen, and of replicas that have their own entry in the context |
+/// | `values` | the number of values under all keys: [`StoreStatus::values`] |
+/// | `prefixes` | `prefix` and number of `keys` for the first 32 prefixes that several keys share, such as `cart/` |
+/// | `expected_nodes` | the configured cluster size, or null |
+/// | `alone_since_ms` | since when no other node has been up, or null if one is up. A read replica has received no updates since then |
+/// | `standstill` | the last process stall: when it ended (`ended_ms`) and its duration (`lasted_ms`), or null if there was none |
+/// | `context`, `fingerprint` | hashes of the events seen and of the live data, as hexadecimal strings |
+/// | `caught_up`, `votes` | whether the initial catch-up is complete, and whether the node counts in quorum reads |
+/// | `syncing`, `syncs_started` | whether the node is partway through a long sync, and how many such syncs have started |
+/// | `subscriptions`, `subscriptions_behind`, `conflicts`, `refusals`, `refusal_count`, `repairs` | same as the struct fields with these names |
+/// | `version` | the software version of this process |
+/// | `memory_in_use_bytes`, `memory_limit_bytes` | the size of the stored data, and its [limit](crate::MaxMemory) or null |
+/// | `memory_bytes`, `memory_ceiling_bytes` | the resident memory of this process (null if the OS does not report it), and its ceiling or null |
+/// | `out_of_memory` | the members that are out of memory |
 /// | `stocks` | keys of `uncounted` stocks, and pairs of key and units that are `written_off` or `unreachable`: [`StockStatus`] |
-/// | `barriers` | of those that have ended how many were `reached` and `missed`, and how long all waited (`waited_ms`) |
+/// | `barriers` | the number of finished barriers that succeeded (`reached`) and failed (`missed`), and their total waiting time (`waited_ms`) |
 /// | `records` | tombstones: `kept`, `awaited` by node, `awaited_of_counters`, `forgotten` |
-/// | `traffic`, `transport`, `sessions`, `frames_refused`, `scrubs`, `sealed` | counts since the start |
-/// | `disk` | how many events are not on disk (`behind`), `bytes`, how many bytes are free and how many have to be (`free_bytes`, `needed_bytes`), the last `error`, and `written_ms`; null without a folder |
-/// | `certificate`, `certificate_until_ms` | `valid`, `ends soon` or `over`, and until when; null without one |
+/// | `traffic`, `transport`, `sessions`, `frames_refused`, `scrubs`, `sealed` | counters since startup |
+/// | `disk` | the number of events not yet on disk (`behind`), the file size (`bytes`), the free and required disk space (`free_bytes`, `needed_bytes`), the last `error`, and the time of the last commit (`written_ms`). Null without a data directory |
+/// | `certificate`, `certificate_until_ms` | `valid`, `ends soon` or `over`, and the expiry time. Null without a certificate |
 ///
 /// ```
 /// # fn example(store: dd_extension::Store) -> Result<(), Box<dyn std::error::Error>> {

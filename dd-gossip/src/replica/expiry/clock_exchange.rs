@@ -17,13 +17,14 @@ use crate::wire::node_state::ClockState;
 const LOG_TARGET: &str = "dd_gossip::replica::clock_exchange";
 
 impl Peers {
-    /// Sends peers the changed offset, followed by the reading that it applies to.
+    /// Sends each peer the new offset between our local clock and the cluster clock, followed by a
+    /// reading of the local clock.
     fn announce_clock_offset(&mut self, is_first: bool, role: Role) {
         if role.is_reader() {
             return;
         }
-        // While all clocks agree, peers don't need to hear about the first time that a majority
-        // confirms our cluster clock.
+        // Skip the announcement if a majority has just confirmed our cluster clock for the first
+        // time, and all peers' clocks agree with ours anyway.
         let differs = |reading: Reading| !agree(reading.skew, 0);
         let is_news = |process: &Process| process.clock.reading().is_some_and(differs);
         if is_first && !self.processes().any(is_news) {
@@ -57,7 +58,8 @@ impl Replica {
         let step = self.cluster_clock.set_wall(now, wall);
         if step != 0 {
             self.deadlines.local_mut().record_clock_shift(step);
-            // This adjustment affects neither the peers' timers nor their frames.
+            // Adjusting the peers' clock readings creates no timers or frames, so the peers need
+            // not be marked as dirty.
             for process in self.peers.untouched_mut() {
                 process.clock.handle_local_step(step);
             }
@@ -84,7 +86,8 @@ impl Replica {
     pub(crate) fn update_cluster_clock(&mut self, now: Time, step: i64) {
         let reading = |peer: &Peer| {
             let process = peer.process.as_ref().filter(|_| peer.member)?;
-            // Otherwise one wrong clock would expire keys on all nodes.
+            // Take every member's clock into account. Otherwise one node with a wrong clock would
+            // expire keys on all nodes.
             process
                 .clock
                 .reading()
@@ -149,7 +152,8 @@ impl Replica {
             return;
         };
         if process.clock.handle_reading(now, skew, expected, age) {
-            // Repeat the offset while it matters, in case a frame was lost.
+            // While the peer's clock differs from ours, keep resending our cluster clock offset in
+            // case a frame was lost.
             let repeats = announces && !agree(skew, 0);
             process.control.add_if(repeats, ControlFrame::Features);
             self.update_cluster_clock(now, 0);

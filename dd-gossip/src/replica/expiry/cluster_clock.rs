@@ -30,9 +30,9 @@ const MAX_SKEW: i128 = 1 << 62;
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long after the first comparison the remaining members' clocks are expected to be known.
 const SETTLING_DELAY: Duration = Duration::from_secs(10);
-/// How long after a suspiciously slow clock reading was held back its sender is asked for another.
-/// Each reading causes at most one request, so a peer that ignores requests is not asked over and
-/// over.
+/// Delay before asking a peer for another clock reading, after its last one looked too slow to
+/// accept. Each reading causes at most one request, so a peer that ignores requests is not asked
+/// repeatedly.
 const RECHECK_DELAY: Duration = Duration::from_millis(1_500);
 
 #[derive(Clone, Debug, Default)]
@@ -148,12 +148,14 @@ impl ClusterClock {
     /// Recomputes the cluster clock. `step` is how far the local clock has just stepped.
     pub(crate) fn update(&mut self, now: Time, poll: &ClockReadings, step: i64) {
         let step = if agree(step, 0) { 0 } else { step };
-        // The offset at which the cluster clock runs on without a jump.
+        // The offset that cancels out the local clock's step, so that the cluster clock does not
+        // jump.
         let steady = self.offset.ahead.saturating_sub(step);
         let chosen = if !poll.readings.is_empty() {
             self.compare(now, poll, steady)
         } else if self.is_compared() && poll.nodes > 1 {
-            // The peer that disagreed is gone, but that does not validate an unconfirmed clock.
+            // No peer's clock is available any more. That ends a dispute only if a majority had
+            // confirmed our cluster clock earlier.
             self.is_disputed &= !self.is_confirmed;
             steady
         } else {
@@ -178,8 +180,8 @@ impl ClusterClock {
         let is_majority = poll.is_reader || 2 * clocks.len() > poll.nodes;
         let (slower, faster) = middle(clocks.clone()).unwrap_or((steady, steady));
 
-        // All nodes take the same anchor from the confirmed clocks, so all choose the same one of
-        // the two middle clocks.
+        // With an even number of clocks there are two medians. Choose the one nearer to the clocks
+        // that a majority has confirmed, so that all nodes choose the same one.
         let confirmed = || poll.readings.iter().filter_map(|reading| reading.confirmed);
         let anchors = confirmed().chain(self.is_confirmed.then_some(steady));
         let anchor = middle(anchors.collect()).map(|(slower, _)| slower);

@@ -32,8 +32,8 @@ fn expiring_bytes(key: &Name) -> usize {
     KeysByTime::ENTRY_BYTES + key.footprint() - size_of::<Name>()
 }
 
-/// Estimates the heap size of `key` in the index while it awaits deletion. Its two entries share a
-/// long name.
+/// Estimates the heap size of `key` in the index while it awaits deletion. The key then has two
+/// index entries, which share one allocation for a long name.
 fn waiting_bytes(key: &Name) -> usize {
     expiring_bytes(key) + ChangeTimes::ENTRY_BYTES
 }
@@ -55,7 +55,7 @@ pub(crate) struct Deadlines {
     hidden: ChangeTimes,
     /// Visible keys whose expiry record is [`NEVER`].
     persistent: ChangeTimes,
-    /// The part of `hidden` that is under each database's prefixes.
+    /// The number of keys from `hidden` in each Redis database.
     hidden_by_database: DatabaseCounts,
     /// Number of keys in `by_deadline` under each database's prefixes.
     expiring_by_database: DatabaseCounts,
@@ -255,9 +255,9 @@ impl Deadlines {
         }
     }
 
-    /// Updates the index from the expiry record of `key` in the store. `replaced` holds the
-    /// deadlines that the key has lost since it was last indexed. Returns true if this hides a
-    /// value that was visible.
+    /// Updates the index entry of `key` from its stored expiry record. `replaced` lists the key's
+    /// deadlines that were overwritten or removed since it was last indexed. Returns true if a
+    /// value that was visible is now hidden.
     pub(crate) fn reindex(
         &mut self,
         now: Time,

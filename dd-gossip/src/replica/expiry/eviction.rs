@@ -14,9 +14,10 @@ use crate::replica::Replica;
 use crate::replica::expiry::deadlines::KeysByTime;
 use crate::time::Time;
 
-/// Share of the limit above which keys are evicted.
+/// Percentage of the memory limit above which keys are evicted.
 const TARGET_PERCENT: u64 = 90;
-/// Share of the limit for the deadlines that evicted keys leave behind for a second or two.
+/// Percentage of the memory limit set aside for the expiry records of evicted keys, which are kept
+/// for a second or two after the eviction.
 const DEADLINES_PERCENT: u64 = 5;
 /// Maximum number of keys evicted per step. Clients are blocked during a step.
 const EVICTION_BATCH: usize = 1024;
@@ -99,8 +100,9 @@ impl Replica {
 
     /// Returns whether [`evict`](Self::evict) has work to do.
     pub(crate) fn must_evict(&self) -> bool {
-        // The deadlines on a restarted node may have been extended or removed in the meantime.
-        // A node that restarted alone counts as caught up, but has not compared its clock.
+        // After a restart, our deadlines may be outdated, so don't evict until we have caught up.
+        // Also wait for the cluster clock, because a node that restarted alone counts as caught up
+        // without having heard from any peer.
         if !self.can_evict() || !self.is_caught_up() || !self.cluster_clock.is_known(&self.peers) {
             return false;
         }
@@ -146,8 +148,9 @@ impl Replica {
     }
 }
 
-/// Returns whether `key`, which has values of `shapes`, looks like the counter of a
-/// [rate limit](crate::Budget)'s window. Deleting one would grant its units again.
+/// Returns whether `key`, whose values have the types `shapes`, looks like the counter for one time
+/// window of a [rate limit](crate::Budget). Evicting such a counter would let the window's units be
+/// spent again.
 fn is_window_counter(key: &[u8], shapes: &[Shape]) -> bool {
     let digits = key.iter().rev().take_while(|byte| byte.is_ascii_digit());
     let (name, window) = key.split_at(key.len() - digits.count());

@@ -56,7 +56,8 @@ pub(crate) struct ExpiredKeys {
 }
 
 impl ExpiredKeys {
-    /// Revisits the expired keys that were kept, because the trust in the clock has changed.
+    /// Restarts the scan of expired keys. Called when the membership or our trust in the cluster
+    /// clock changes, because keys that were kept may now be deletable.
     pub(crate) fn rescan_expired(&mut self) {
         self.expired_cursors = Default::default();
     }
@@ -157,7 +158,8 @@ impl Replica {
             return false;
         };
         self.expired_keys.set_epoch(self.peers.membership_epoch());
-        // Leave a margin, or we could delete a value that a member extended after responding.
+        // Only delete keys that expired well before we polled the other members. Otherwise we could
+        // delete a value whose TTL a member extended just after responding.
         let before = match holds!("clearance-must-follow-expiry") {
             true => clearance.since.before(self.grace_period()),
             false => now,
@@ -279,7 +281,8 @@ impl Replica {
         } else if expiry_of(place.children()).is_some_and(|at| at < NEVER) {
             scope == Scope::Values
         } else {
-            // Without its `NEVER` record, a deadline from the absent member would expire the key.
+            // Keep the `NEVER` record of a key without a TTL. Otherwise an older deadline from the
+            // absent member would expire the key.
             !holds!("pressure-keeps-persist-records")
         }
     }

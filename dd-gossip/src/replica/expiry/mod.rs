@@ -169,9 +169,9 @@ impl Replica {
         }
     }
 
-    /// Handles a change to a watched `key`, which has lost the `replaced` deadlines. Returns `true`
-    /// if it is the key that stores the idle timeouts, in which case the change does not concern
-    /// owned keys.
+    /// Updates the expiry indexes after a change to `key`. `replaced` lists the deadlines that the
+    /// change overwrote or removed. Returns `true` if `key` is the internal key that stores the
+    /// idle timeouts, so that the caller need not check whether it is an owned key.
     pub(crate) fn update_expiry(&mut self, now: Time, key: &Name, replaced: &[u64]) -> bool {
         if key.as_bytes() == IDLE {
             self.expired_keys.rescan_idle();

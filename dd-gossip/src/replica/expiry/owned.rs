@@ -12,7 +12,7 @@
 //! * An owned key holds exactly the values that the owner's current process wrote. A returning
 //!   owner deletes the values of its previous processes, and restores those that the other side of
 //!   a partition deleted because it considered the owner dead. A node that deliberately deletes
-//!   another node's key leaves a [marker](crate::keyspace::expiry_record::TAKEN).
+//!   another node's key leaves a [marker](crate::keyspace::expiry_record::DELETED_BY_PEER).
 //!
 //! Both rules use ordinary events, so the state remains a function of the context.
 
@@ -336,8 +336,8 @@ impl Replica {
             }
         }
         self.owned.local_values.clone_from(&previous.local_values);
-        // Otherwise the first write to an owned key would be mistaken for its entire intended
-        // state.
+        // Write our owned keys into the new replica now. Otherwise the next write to one of them
+        // would be mistaken for that key's entire contents.
         for key in previous
             .local_values
             .keys()

@@ -45,8 +45,9 @@ const NORMAL: Pace = Pace {
     max_turns: u32::MAX,
 };
 
-/// A batch covers all keys that clients can write between two steps. Members with lower names may
-/// not be under pressure, so we wait only briefly for them.
+/// The pace of deleting expired keys while memory is short. A batch covers all keys that clients
+/// can write between two steps. Members with lower names normally delete first, but may not be
+/// short of memory, so we wait only briefly for them.
 const UNDER_PRESSURE: Pace = Pace {
     batch: 1024,
     check_interval: Duration::from_millis(100),

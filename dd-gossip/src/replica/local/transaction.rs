@@ -49,7 +49,7 @@ pub(crate) struct ExpiryContext {
     pub(crate) clock: ClockOffset,
     /// Number of keys with no visible value.
     pub(crate) hidden: usize,
-    /// The part of `hidden` that is under each database's prefixes.
+    /// The number of keys without a visible value in each Redis database.
     pub(crate) hidden_by_database: DatabaseCounts,
     /// Whether any key in the store has ever had a deadline.
     pub(crate) is_used: bool,
@@ -64,7 +64,8 @@ struct Bookkeeping {
     expiry: Option<ExpiryContext>,
     /// The edit whose outcome is not yet known.
     open: Option<OpenEdit>,
-    /// Whether the last key in `paths` is known to be [plain](is_plain).
+    /// Whether writes to the last key in `paths` are known to need no expiry handling. See
+    /// [`is_plain`].
     is_last_key_plain: bool,
     /// The modified keys that have an expiry record, and whether each was hidden beforehand.
     touched: BTreeMap<Name, bool>,
@@ -110,8 +111,9 @@ impl KeyState {
     }
 }
 
-/// Returns whether a write to the key at `place` can ignore expiry. That holds if the key has no
-/// expiry record, unless the write begins a life that a deadline we have missed could end.
+/// Returns whether a write to the key at `place` can ignore expiry. An existing key qualifies if it
+/// has a value and no expiry record. A new key qualifies unless we may have missed a deadline for
+/// it, which would expire the new value when it arrives.
 #[inline]
 pub(super) fn is_plain(place: Option<NodeRef<'_>>, may_have_missed: impl FnOnce() -> bool) -> bool {
     match place {
@@ -135,7 +137,8 @@ impl Transaction<'_> {
         T::edit(self.inner.at(&[Name::new(key), shape, Name::new(entry)]))
     }
 
-    /// Starts an edit of one value of `key`. Returns `true` if the key is [plain](is_plain).
+    /// Starts an edit of one value of `key`. Returns `true` if the edit [needs no expiry
+    /// handling](is_plain).
     #[inline]
     fn begin_edit(&mut self, key: &[u8]) -> bool {
         self.finish_edit(None);
@@ -164,7 +167,8 @@ impl Transaction<'_> {
         self.inner.context()
     }
 
-    /// Returns true if a long sync is applied only in part; see [`Replica::syncing`].
+    /// Returns true if the replica is partway through a long sync, so that reads may see an effect
+    /// without its cause. See [`Replica::syncing`].
     pub fn is_syncing(&self) -> bool {
         self.bookkeeping.is_syncing
     }
@@ -303,9 +307,10 @@ impl Transaction<'_> {
         }
     }
 
-    /// Like [`begin_life`](Self::begin_life) without a deadline, but also overrules an earlier
-    /// deadline that a connected node wrote concurrently. Costs one event, and nothing in a store
-    /// that has never had a deadline.
+    /// Marks the value that this transaction wrote at `key` as never expiring. Unlike
+    /// [`begin_life`](Self::begin_life) without a deadline, this also overrides an earlier deadline
+    /// that a connected node wrote concurrently. Costs one event, or none in a store that has never
+    /// had a deadline.
     pub fn begin_endless_life(&mut self, key: &[u8]) {
         if self.bookkeeping.expiry.is_some_and(|expiry| expiry.is_used) {
             self.finish_edit(Some(key));
@@ -382,8 +387,9 @@ impl Transaction<'_> {
             .or_insert(is_hidden);
     }
 
-    /// Prepares for an edit of one value of `key`, and [opens](Self::open) it only if it can affect
-    /// the expiry record. Returns `true` if the key was found to be [plain](is_plain).
+    /// Prepares for an edit of one value of `key`. Calls [`open`](Self::open) only if the edit can
+    /// affect the key's expiry record. Returns `true` if the edit [needs no expiry
+    /// handling](is_plain).
     #[inline]
     fn prepare_edit(&mut self, key: &[u8]) -> bool {
         let Some(expiry) = self
@@ -428,9 +434,9 @@ impl Transaction<'_> {
         });
     }
 
-    /// Finishes the open edit. Only now can we tell whether it began a new life of the key, by
-    /// writing to a key that had no visible value. `recorded` is a key whose expiry record the
-    /// caller is about to write.
+    /// Finishes the current edit and updates the key's expiry record. This has to wait until the
+    /// edit is over, because it depends on whether the edit gave a value to a key that had none.
+    /// `recorded` is a key whose expiry record the caller is about to write itself.
     #[inline]
     fn finish_edit(&mut self, recorded: Option<&[u8]>) {
         if let Some(open) = self.bookkeeping.open.take() {

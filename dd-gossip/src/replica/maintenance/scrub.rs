@@ -305,8 +305,9 @@ impl Replica {
         let sealed = context.seals().digest_of(own).map(|(last, _)| last);
         self.scrub.sealed = self.scrub.sealed.max(sealed);
         let here = self.keys.context();
-        // Otherwise a removal that the seal does not cover would permanently hide values from this
-        // replica.
+        // Reset if the peer has declared our incarnation ended, or has finalized another one with
+        // different events than we saw. Otherwise a removal that only we have seen would
+        // permanently hide values from this replica.
         if sealed.is_some()
             || holds!("contradicting-seal-resets-replica") && here.contradicts(context)
         {

@@ -29,7 +29,7 @@ use crate::{NodeId, Region};
 /// [`Body::Features`](crate::wire::frame::Body::Features).
 pub(crate) const CARRIES_CUTS: u64 = 1;
 /// The peer accepts pushes encoded relative to the end of the previous sync
-/// ([`ContextDelta`](crate::wire::context_delta::Moved)).
+/// ([`ContextDelta`](crate::wire::context_delta::ContextDelta)).
 pub(crate) const COUNTS_FROM_LAST: u64 = 2;
 /// The peer is a read replica.
 pub(crate) const READS: u64 = 4;
@@ -177,14 +177,15 @@ impl Peer {
         self.member || self.may_return
     }
 
-    /// Returns `true` if the peer must answer but is not up. A read replica that uses its name does
-    /// not count.
+    /// Returns `true` if irreversible decisions must wait for this peer, but it is not up. A read
+    /// replica that connects under the peer's name does not count as the peer being up.
     pub(crate) fn is_absent(&self) -> bool {
         self.must_answer() && (self.process.is_none() || self.is_reader())
     }
 
-    /// Recomputes the peer's effective features. `is_reader` is whether *we* are a read replica, in
-    /// which case our source never counts as one, whatever it is to other nodes.
+    /// Recomputes the feature bits that apply to this peer. `is_reader` is whether the local node
+    /// is a read replica. If so, we never treat the node that we replicate from as a read replica,
+    /// even if it is one.
     pub(crate) fn update_features(&mut self, is_reader: bool) {
         let is_source = is_reader && self.member;
         if let Some(process) = &mut self.process {

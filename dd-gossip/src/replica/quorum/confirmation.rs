@@ -274,7 +274,8 @@ impl Quorum {
         match &confirmation.second_round {
             None => {
                 let holders = confirmation.holders.keys().cloned();
-                // Stay one short of the quorum until the second round completes.
+                // Report one node fewer than required until the holders have been asked a second
+                // time, so that the write does not count as confirmed yet.
                 let max = match confirmation.needs_second_round() {
                     true => confirmation.needed - 1,
                     false => usize::MAX,

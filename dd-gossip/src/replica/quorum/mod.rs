@@ -302,7 +302,8 @@ impl Quorum {
             self.votes = true;
             self.end_refresh(RECOVERY);
         }
-        // Each response raises either count by at most one.
+        // The minimum number of further responses before we could qualify. Each response raises
+        // `all` and `voters` by at most one.
         self.pending = (others - all).min(enough + 1 - voters.min(enough));
         gains_vote && voters <= enough
     }

@@ -57,14 +57,16 @@ impl Quorum {
         }
     }
 
-    /// Returns true if all members can be assumed to know that `node` is a member.
+    /// Returns true if `node` has ever counted in quorum reads, or the member list is fixed. In
+    /// either case, all members can be assumed to know that `node` is a member.
     pub(crate) fn has_voted(&self, node: &NodeId, config: &Config) -> bool {
         let voters = &self.voters;
         voters.is_fixed || voters.known.contains(node) || *node == config.node && self.votes()
     }
 
-    /// Returns true if the members outside of `holders` cannot form a read quorum, even if they
-    /// only know the holders that have voted.
+    /// Returns true if every read quorum must include one of `holders`, the nodes that have a
+    /// write. This must hold even for members that only know those holders that have counted in
+    /// quorum reads.
     pub(crate) fn has_enough_voters<'a>(
         &self,
         holders: impl Iterator<Item = &'a NodeId> + Clone,

@@ -200,8 +200,8 @@ impl Replica {
         ask: WantKind,
         context: &Context,
     ) -> Result<(), FrameError> {
-        // The read replica may come from a source that has sealed this replica (declared its
-        // incarnation ended). It is then ahead of us, like any other that has events we lack.
+        // Skip validation if the read replica's previous source has declared our incarnation ended
+        // (sealed it). We then treat the read replica like any other that has events we lack.
         if !context.is_sealed(self.config.replica) {
             self.validator().check_context(context)?;
         }

@@ -8,16 +8,16 @@ use crate::NodeId;
 use crate::replica::Replica;
 use crate::replica::peers::Peers;
 
-/// Whether the other members can read packed HyperLogLog sketches. A member that is down counts as
-/// it did when it was last connected.
+/// Whether the other members can read packed HyperLogLog sketches. For a member that is down, we
+/// use what it reported when it was last connected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SketchSupport {
-    /// All members can.
+    /// All members can read packed sketches.
     #[default]
     Supported,
     /// No member is known to lack support, but this process has not heard from all of them.
     Unknown,
-    /// At least one member can't.
+    /// At least one member cannot read packed sketches.
     Unsupported,
 }
 
@@ -31,7 +31,8 @@ impl Peers {
         }
     }
 
-    /// Recomputes the support of all members, which is cached because every write looks it up.
+    /// Recomputes whether all members can read packed HyperLogLog sketches. The result is cached
+    /// because every write looks it up.
     pub(crate) fn update_sketch_support(&mut self) {
         let members = self.values().filter(|peer| peer.must_answer());
         let worst = members.map(|peer| peer.sketch_support).max();

@@ -138,7 +138,8 @@ impl Cluster {
         let (mut wait, mut last_logged) = (SINGLE_NODE_PROBE_TIMEOUT, Instant::now());
         while !is_joined(&mut joined, wait).await {
             if nodes == 1 && cluster.is_among(&seeds).await {
-                // Ignore the result: the `begun` check below covers this case too.
+                // Ignore whether this call bootstrapped the cluster: we check the `begun` flag for
+                // that after the loop.
                 let _ = cluster.shared().found().await;
                 continue;
             }
@@ -188,8 +189,8 @@ impl Cluster {
             newcomers: cluster.others(),
         };
         if !cluster.others().is_empty() {
-            // Once one of these nodes joins, they would otherwise count us as a member until
-            // removed.
+            // Tell the other waiting nodes that we are leaving. Otherwise, once one of them joins a
+            // cluster, it would count us as a member until we are removed.
             cluster.leave().await;
         }
         cluster.end().await;
@@ -317,7 +318,8 @@ impl Cluster {
             Some(folder) => folder.members()?,
             None => Vec::new(),
         };
-        // This includes members that have left, which could not rejoin from a read replica's data.
+        // A read replica must not use a member's data directory, even if that member has left. The
+        // member could not rejoin later from a read replica's data.
         if reads && !saved_members.is_empty() {
             return Err(JoinError::WasMember { node });
         }

@@ -51,7 +51,8 @@ impl ClusterConfig {
         if let Some(path) = &self.data {
             let _folder = DataDir::open(path)?;
             match read_members(path) {
-                // The node may be started as a read replica.
+                // Accept a read replica's directory too, because this configuration may be used to
+                // start a read replica.
                 Ok(_) | Err(FolderError::OfReader { .. }) => {}
                 Err(error) => return Err(error.into()),
             }

@@ -160,7 +160,8 @@ impl Memory {
     /// Returns the bytes that count towards the limit.
     pub(crate) fn in_use(&self) -> u64 {
         match self.max.and_then(|max| max.in_use) {
-            // The kernel kills a process for its resident memory, however little of it is in use.
+            // Use the resident memory as a lower bound, because the kernel's OOM killer acts on it
+            // even if the allocator reports little in use.
             Some(in_use) => in_use().max(resident::resident().unwrap_or(0) / 6 * 5),
             None => self.data.load(Ordering::Relaxed),
         }
@@ -299,7 +300,8 @@ impl Inner {
         memory.record_data(replica);
         let mut state = memory.state.lock();
         memory.choose_limit(replica, &mut state);
-        // Reading the data size is free, unlike the application's measure of the process.
+        // If the limit applies to the stored data, measure on every call, because that is cheap.
+        // The application's own measuring function is only called periodically.
         if now >= state.measure_at || memory.ceiling().is_some() {
             memory.measure(&self.node, now, &mut state);
         }

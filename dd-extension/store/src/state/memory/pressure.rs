@@ -7,9 +7,11 @@ use dd_gossip::{Replica, Time};
 
 use crate::state::nanos;
 
-/// Share of the limit above which the replica stops keeping garbage for absent members.
+/// Percentage of the memory limit above which the replica stops keeping tombstones and expired keys
+/// for members that are down.
 const START_PERCENT: u64 = 75;
-/// Share of the limit at which it starts waiting for them again.
+/// Percentage of the memory limit at which the replica resumes keeping tombstones and expired keys
+/// for members that are down.
 const STOP_PERCENT: u64 = 70;
 /// Minimum interval between the extra disk commits of a node that is out of memory.
 const COMMIT_INTERVAL: Duration = Duration::from_millis(250);

@@ -9,15 +9,16 @@ use dd_gossip::Time;
 
 use crate::host;
 
-/// Maximum age of a reading. Taking one costs a few microseconds.
+/// How long a measurement of resident memory is reused. Measuring takes a few microseconds.
 pub(super) const MEASURE_INTERVAL: Duration = Duration::from_millis(10);
-/// Share of the ceiling up to which clients can reserve memory.
+/// Percentage of the memory ceiling up to which clients can reserve memory.
 const RESERVABLE_PERCENT: u64 = 80;
-/// Share of the ceiling from which the node sheds load.
+/// Percentage of the memory ceiling from which the node sheds load.
 const CRITICAL_PERCENT: u64 = 90;
 
-/// A cache that the store clears before it refuses anything for its [ceiling](crate::MaxMemory).
-/// See [`ByteStore::register_cache`](crate::by_bytes::ByteStore::register_cache).
+/// A cache that the store clears before it rejects work because the process is close to its [memory
+/// ceiling](crate::MaxMemory). See
+/// [`ByteStore::register_cache`](crate::by_bytes::ByteStore::register_cache).
 pub trait Reclaimable: Send + Sync {
     /// Frees the contents of the cache, and returns whether there were any.
     ///
@@ -33,10 +34,10 @@ pub(super) struct Ceiling {
     /// Makes the allocator return freed memory.
     release: Option<fn()>,
     caches: Vec<Weak<dyn Reclaimable>>,
-    /// The last reading, and when it expires.
+    /// The last measurement of resident memory, in bytes. It is valid until `measure_at`.
     resident: u64,
     measure_at: Time,
-    /// Bytes reserved since the last reading, which it does not include.
+    /// Bytes reserved since the last measurement, and therefore not included in `resident`.
     reserved: u64,
 }
 
@@ -68,8 +69,8 @@ impl Ceiling {
         self.resident >= self.percent(CRITICAL_PERCENT)
     }
 
-    /// Returns true if the process has room for `bytes` more. The caller must allocate them at
-    /// once, because the next reading replaces the reservation.
+    /// Reserves `bytes` if the process has room for them, and returns whether it did. The caller
+    /// must allocate them immediately, because the next measurement discards all reservations.
     pub(super) fn reserve(&mut self, now: Time, bytes: u64) -> bool {
         // Earlier reservations may have been freed, so measure again before refusing.
         if now >= self.measure_at || !self.has_room(bytes) {

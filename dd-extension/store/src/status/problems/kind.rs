@@ -29,7 +29,7 @@ impl fmt::Display for Severity {
 pub enum ProblemKind {
     /// A peer had a different state despite having seen the same events.
     Diverged,
-    /// This read replica has no source.
+    /// This read replica has no node to replicate from.
     NoSource,
     /// At least half of the other members are unreachable.
     CutOff,
@@ -77,7 +77,8 @@ pub enum ProblemKind {
     Reset,
     /// More members are up than the cluster is configured to have.
     TooManyNodes,
-    /// A data file of this node was set aside, and may hold writes that the store lacks.
+    /// This node stopped using one of its data files after a reset or damage. The file may hold
+    /// writes that the store lacks.
     SetAside,
     /// A stock (a budget that is not refilled) cannot be spent until its units are recounted.
     StockUncounted,

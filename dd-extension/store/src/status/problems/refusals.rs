@@ -36,8 +36,8 @@ impl<'s> Diagnosis<'s> {
                 _ if reason.starts_with(NOBODY_ANSWERED) => {
                     member.is_some() || peer_label.starts_with("seed ") && has_met
                 }
-                // A bare node name means that a connected peer misbehaved, so reconnecting doesn't
-                // clear it.
+                // If the refusal is labelled with just the node's name, the peer misbehaved while
+                // connected, so reconnecting doesn't clear the problem.
                 Some(member) if member.node.as_str() != peer_label => is_connected(&member.node),
                 _ => false,
             };

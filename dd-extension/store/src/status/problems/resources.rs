@@ -7,7 +7,8 @@ use dd_gossip::{ExpiredValuesKept, MemberState};
 use super::{Diagnosis, ProblemKind, format_duration};
 use crate::CertificateState;
 
-/// How long deleted files are listed. A cleanup job may run again the next day.
+/// How long the deletion of data files by another program stays in the problem list. The cause may
+/// be a cleanup job that runs again the next day.
 const DELETION_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
 
 impl Diagnosis<'_> {
@@ -21,7 +22,8 @@ impl Diagnosis<'_> {
         ) else {
             return;
         };
-        // The default limit is half of the ceiling, and replicated writes can overshoot it.
+        // Blame the memory limit only if the data takes more than 60% of the ceiling. The default
+        // limit is 50%, and replicated writes can overshoot it.
         let (cause, remedy) = if data > ceiling / 5 * 3 {
             (
                 "its memory limit leaves too little headroom",

@@ -1,4 +1,4 @@
-//! Renders the Redis types whose stored form means nothing to a Redis user.
+//! Renders Redis values whose internal representation would be unreadable to a Redis user.
 
 use crdt_core::kernel::NodeRef;
 use crdt_core::{Crdt, PayloadError};
@@ -61,7 +61,8 @@ impl Renderer {
     fn stream_fields(&mut self, entry: &Found<'_>) -> Result<Value, PayloadError> {
         let (fields, mut all) = (entry.fields()?, Map::new());
         for (at, [name, value]) in fields.as_chunks::<2>().0.iter().enumerate() {
-            // The entry's own item covers its first field, so that no entry appears empty.
+            // The first field does not count against the item limit, so that no stream entry is
+            // shown empty.
             if at > 0 && !self.admit() {
                 break;
             }

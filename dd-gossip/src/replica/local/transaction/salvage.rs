@@ -7,7 +7,8 @@ use crate::keyspace::expiry_record::{NEVER, deadline_of, write_expiry};
 use crate::keyspace::key_names::{DEADLINE, DEADLINES, SALVAGED};
 use crate::salvage::{Salvage, Step};
 
-/// The last key that was merged from each file, by the file's ID.
+/// The progress of merging each set-aside data file: maps the file's ID to the last key that was
+/// merged.
 type Progress = LwwMap<u64, Vec<u8>>;
 
 impl Transaction<'_> {
@@ -50,7 +51,8 @@ impl Transaction<'_> {
         let live = self.inner.node(&[Name::new(key)]).filter(|_| existed);
         let mut steps = salvage.plan(key, live).steps;
         let is_deadline = |path: &[Name]| path.get(1).is_some_and(|name| **name == *DEADLINE);
-        // A key that comes back gets the file's deadline below, whichever node had set it.
+        // If the key does not exist in the store, skip the planned writes to its deadline. It gets
+        // the deadline from the file below, whichever node had set that.
         steps.retain(|(path, _)| existed || !is_deadline(path));
         if steps.is_empty() {
             return false;
