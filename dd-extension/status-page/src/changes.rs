@@ -217,6 +217,7 @@ impl FeedWriter {
             return Err(FeedClosed);
         }
         let event = self.encoder.key_event(&self.store, key).await;
+        let event = event.map_err(|_| FeedClosed)?;
         if event.len() > CHUNK_SIZE {
             // All feeds share the memory of this event, so don't copy it into the buffer.
             self.flush().await?;
@@ -231,7 +232,7 @@ impl FeedWriter {
 
     /// Sends the buffered events, followed by the ID from which the client can resume.
     async fn send_event_id(&mut self, client_context: &Context) -> Result<(), FeedClosed> {
-        let event = self.encoder.id_event(client_context).await;
+        let event = self.encoder.id_event(client_context);
         self.text.extend_from_slice(&event);
         self.has_event_id = true;
         self.flush().await

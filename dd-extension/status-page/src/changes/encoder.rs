@@ -12,9 +12,10 @@ use crdt_core::{Context, Name};
 use dd_gossip::KeyValues;
 use dd_store::Store;
 use dd_store::by_bytes::wall;
-use dd_store::show::Limit;
+use dd_store::show::{Limit, measure};
 use hyper::body::Bytes;
-use tokio::sync::Mutex;
+use parking_lot::Mutex;
+use tokio::task::{JoinError, spawn_blocking};
 use tokio::time::sleep;
 
 use super::event_id;
@@ -25,6 +26,10 @@ const VALUE_LIMIT: Limit = Limit {
     items: 100_000,
     text: 1024 * 1024,
 };
+/// Values with more tree nodes or bytes than this are encoded on a blocking thread. All feeds may
+/// share one thread, so encoding them in place would delay the other feeds.
+const MAX_INLINE_NODES: usize = 1000;
+const MAX_INLINE_BYTES: usize = 64 * 1024;
 /// Size in bytes above which the cache is emptied before the next event is added.
 const MAX_CACHED_BYTES: usize = 8 * 1024 * 1024;
 /// Approximate memory in bytes that a cache entry needs in addition to its event.
@@ -33,19 +38,24 @@ const ENTRY_OVERHEAD: usize = 512;
 /// feeds that are keeping up need it within milliseconds.
 const RETENTION: Duration = Duration::from_secs(1);
 
-/// A handle to the shared cache. The lock is held while encoding, so that other feeds wait for the
-/// result instead of repeating the work.
+/// A handle to the shared cache. Its lock is not held while a value is encoded.
 #[derive(Clone, Default)]
 pub(crate) struct Encoder(Arc<Mutex<Cache>>);
 
 #[derive(Default)]
 struct Cache {
-    events: BTreeMap<Name, CachedEvent>,
+    events: BTreeMap<Name, Slot>,
     bytes: usize,
     is_expiry_scheduled: bool,
+    /// Held while a large value is encoded, so that only one at a time takes a thread and memory.
+    large_turn: Arc<tokio::sync::Mutex<()>>,
     /// The most recently encoded event ID, and its context.
     id: Option<(Context, Bytes)>,
 }
+
+/// The cached event of one key. The lock is held while encoding, so that other feeds that need this
+/// key wait for the result instead of repeating the work.
+type Slot = Arc<tokio::sync::Mutex<Option<CachedEvent>>>;
 
 struct CachedEvent {
     source: KeyState,
@@ -68,42 +78,75 @@ impl KeyState {
             deadline: found.deadline(),
         }
     }
+
+    fn is_large(&self) -> bool {
+        self.values.iter().any(|(_, tree)| {
+            let size = measure(tree.as_ref(), MAX_INLINE_NODES);
+            !size.is_whole || size.bytes > MAX_INLINE_BYTES
+        })
+    }
 }
 
 impl Encoder {
-    /// Returns the event with the current values of `key`.
-    pub(super) async fn key_event(&self, store: &Store, key: &[u8]) -> Bytes {
-        let mut cache = self.0.lock().await;
-        let view = store.by_bytes().view();
-        let found = view.values(wall()).key(key);
+    /// Returns the event with the current values of `key`. Fails if the runtime is shutting down.
+    pub(super) async fn key_event(&self, store: &Store, key: &[u8]) -> Result<Bytes, JoinError> {
+        let slot = self.slot(key);
+        let mut event = slot.lock().await;
+        let (view, now) = (store.by_bytes().view(), wall());
+        let found = view.values(now).key(key);
         let source = found.map(KeyState::of).unwrap_or_default();
-        if let Some(cached) = cache.events.get(key)
+        if let Some(cached) = &*event
             && cached.source == source
         {
-            return cached.text.clone();
+            return Ok(cached.text.clone());
         }
-        // Compact JSON contains no raw line breaks, so it fits on a single `data` line.
-        let value = describe_key(key, found, VALUE_LIMIT);
-        let text = Bytes::from(format!("data: {value}\n\n"));
+        let text = if source.is_large() {
+            let turn = Arc::clone(&self.0.lock().large_turn);
+            let (turn, key) = (turn.lock_owned().await, key.to_vec());
+            let encoding = spawn_blocking(move || {
+                let _turn = turn;
+                encode(&key, view.values(now).key(&key))
+            });
+            encoding.await?
+        } else {
+            encode(key, found)
+        };
+        *event = Some(CachedEvent {
+            source,
+            text: text.clone(),
+        });
+        // Insert the slot again, because the cache may have been emptied in the meantime.
+        self.insert(&mut self.0.lock(), key, &slot, text.len());
+        Ok(text)
+    }
+
+    /// Returns the slot of `key`, and adds an empty one if there is none.
+    fn slot(&self, key: &[u8]) -> Slot {
+        let mut cache = self.0.lock();
+        if let Some(slot) = cache.events.get(key) {
+            return Arc::clone(slot);
+        }
+        let slot = Slot::default();
+        self.insert(&mut cache, key, &slot, ENTRY_OVERHEAD);
+        slot
+    }
+
+    /// Stores `slot` in `cache`, and counts `bytes` more towards the size limit.
+    fn insert(&self, cache: &mut Cache, key: &[u8], slot: &Slot, bytes: usize) {
         if cache.bytes > MAX_CACHED_BYTES {
             cache.clear();
         }
-        cache.bytes += text.len() + ENTRY_OVERHEAD;
-        let event = CachedEvent {
-            source,
-            text: text.clone(),
-        };
-        cache.events.insert(Name::new(key), event);
+        cache.bytes += bytes;
+        cache.events.insert(Name::new(key), Arc::clone(slot));
         if !std::mem::replace(&mut cache.is_expiry_scheduled, true) {
             tokio::spawn(self.clone().expire());
         }
-        text
     }
 
     /// Returns an event that has the ID for `context` and no data. The client dispatches nothing
     /// for it, but resumes from it after reconnecting.
-    pub(super) async fn id_event(&self, context: &Context) -> Bytes {
-        let mut cache = self.0.lock().await;
+    pub(super) fn id_event(&self, context: &Context) -> Bytes {
+        let mut cache = self.0.lock();
         if let Some((cached, text)) = &cache.id
             && cached == context
         {
@@ -116,10 +159,16 @@ impl Encoder {
 
     async fn expire(self) {
         sleep(RETENTION).await;
-        let mut cache = self.0.lock().await;
+        let mut cache = self.0.lock();
         cache.clear();
         cache.is_expiry_scheduled = false;
     }
+}
+
+fn encode(key: &[u8], found: Option<KeyValues<'_>>) -> Bytes {
+    // Compact JSON contains no raw line breaks, so it fits on a single `data` line.
+    let value = describe_key(key, found, VALUE_LIMIT);
+    Bytes::from(format!("data: {value}\n\n"))
 }
 
 impl Cache {
@@ -135,6 +184,7 @@ mod tests {
 
     use dd_extension::types::{LwwRegister, PnCounter};
     use dd_extension::{Cluster, ClusterConfig, DistributedData, Identity, Key, StoreConfig};
+    use tokio::time::timeout;
 
     use super::*;
 
@@ -168,13 +218,30 @@ mod tests {
         let mut previous = Bytes::new();
         for change in changes {
             change();
-            let first = encoder.key_event(&store, b"k").await;
+            let first = encoder.key_event(&store, b"k").await.unwrap();
             assert!(first != previous, "the event is outdated");
             set(&store, "other", "unrelated");
-            let second = encoder.clone().key_event(&store, b"k").await;
+            let second = encoder.clone().key_event(&store, b"k").await.unwrap();
             assert_eq!(first.as_ptr(), second.as_ptr());
             previous = first;
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_large_value_does_not_delay_small_ones() {
+        let dd = DistributedData::new();
+        let (store, encoder) = (start(&dd).await, Encoder::default());
+        set(&store, "large", &"x".repeat(2 * MAX_INLINE_BYTES));
+        set(&store, "small", "x");
+        // Pretend that another large value is being encoded.
+        let turn = Arc::clone(&encoder.0.lock().large_turn);
+        let turn = turn.lock().await;
+        let mut large = std::pin::pin!(encoder.key_event(&store, b"large"));
+        assert!(timeout(RETENTION / 4, &mut large).await.is_err());
+        let small = timeout(RETENTION / 4, encoder.key_event(&store, b"small"));
+        assert!(small.await.unwrap().unwrap().starts_with(b"data: "));
+        drop(turn);
+        assert!(large.await.unwrap().len() > 2 * MAX_INLINE_BYTES);
     }
 
     #[tokio::test(start_paused = true)]
@@ -183,10 +250,13 @@ mod tests {
         let (store, encoder) = (start(&dd).await, Encoder::default());
         let max_entries = MAX_CACHED_BYTES / ENTRY_OVERHEAD;
         for n in 0..=max_entries {
-            encoder.key_event(&store, n.to_string().as_bytes()).await;
+            encoder
+                .key_event(&store, n.to_string().as_bytes())
+                .await
+                .unwrap();
         }
-        assert!((1..max_entries).contains(&encoder.0.lock().await.events.len()));
+        assert!((1..max_entries).contains(&encoder.0.lock().events.len()));
         sleep(2 * RETENTION).await;
-        assert!(encoder.0.lock().await.events.is_empty());
+        assert!(encoder.0.lock().events.is_empty());
     }
 }
