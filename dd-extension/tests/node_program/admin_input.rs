@@ -48,7 +48,7 @@ fn printed_keys_are_visible_and_survive_a_shell() {
     let backup = backup.to_str().unwrap();
     text(path, &["backup", backup]);
     a.answers(&[("delete *", "ok done"), ("delete -x", "ok done")]);
-    for key in ["*", r"\x2dx"] {
+    for key in [r"\x2a", r"\x2dx"] {
         let restored = text(path, &["restore-keys", key, "--exact", "--from", backup]);
         assert_eq!(restored, format!("'{key}'\n"));
     }

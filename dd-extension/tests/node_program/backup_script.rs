@@ -65,5 +65,5 @@ fn a_redirected_backup_is_not_readable_by_other_users() {
     file.set_permissions(Permissions::from_mode(0o644)).unwrap();
     let mut back_up = command(&["backup", "-", "--data", data.to_str().unwrap()]);
     assert!(back_up.stdout(file).status().unwrap().success());
-    assert_eq!(mode(&backup), 0o640);
+    assert_eq!(mode(&backup), 0o600);
 }

@@ -119,6 +119,37 @@ fn admin_commands_find_a_node_by_its_data_directory() {
     assert!(!data.join("dd-node.sock").exists());
 }
 
+#[test]
+fn a_printed_key_that_ends_with_a_star_selects_only_itself() {
+    let folder = tempfile::tempdir().unwrap();
+    let [data, backup] = ["a", "monday"].map(|name| folder.path().join(name));
+    let (directory, backup) = (data.to_str().unwrap(), backup.to_str().unwrap());
+    let options = ["--bootstrap", "--data", directory, "--redis", "127.0.0.1:0"];
+    let mut a = fast("a", &options);
+    let address = a.line().strip_prefix("redis ").unwrap().to_owned();
+    assert_eq!(a.ask("ready"), "ok ready");
+    let mut client = dd_testkit::redis::Client::connect(&address).unwrap();
+    let keys = ["*", "a*", "ab", r"a\x2a", r"a\x5cx2a", "\n*"];
+    let mut set_all = |value: &str| {
+        for key in keys {
+            let set = dd_testkit::redis::request(&[b"SET", key.as_bytes(), value.as_bytes()]);
+            client.send(&set).unwrap();
+            assert_eq!(client.reply().unwrap(), "+OK");
+        }
+    };
+    set_all("old");
+    text(&data, &["backup", backup]);
+    set_all("new");
+    let printed = text(&data, &["keys"]);
+    assert_eq!(printed.lines().count(), keys.len());
+    for word in printed.lines() {
+        let key = word.trim_matches('\'');
+        let restored = text(&data, &["restore-keys", key, "--from", backup]);
+        assert_eq!(restored, format!("{word}\n"));
+        assert!(text(&data, &["get", key]).contains("old"), "{word}");
+    }
+}
+
 /// Checks that a node that left the cluster waits when it is started again, because Docker and
 /// Kubernetes restart every process that exits.
 #[test]

@@ -103,14 +103,14 @@ pub(crate) fn write(socket: &Path, to: &Path) -> Result<(), Failure> {
     Ok(folder.finish(members)?)
 }
 
-/// Removes the permissions of other users if `out` is a regular file. The shell creates the target
+/// Removes all permissions but the owner's if `out` is a regular file. The shell creates the target
 /// of a redirection with its umask, which usually lets everyone read it.
 fn hide_from_others(out: &File) -> io::Result<()> {
-    const OTHERS: u32 = 0o007;
+    const GROUP_AND_OTHERS: u32 = 0o077;
     let metadata = out.metadata()?;
     let mode = metadata.permissions().mode();
-    if metadata.is_file() && mode & OTHERS != 0 {
-        out.set_permissions(Permissions::from_mode(mode & !OTHERS))?;
+    if metadata.is_file() && mode & GROUP_AND_OTHERS != 0 {
+        out.set_permissions(Permissions::from_mode(mode & !GROUP_AND_OTHERS))?;
     }
     Ok(())
 }

@@ -10,12 +10,39 @@ use dd_store::by_bytes::{key_argument, key_of_argument, key_of_text, key_text};
 
 /// Escapes and quotes `key`, as received from the node, so that it is a single shell argument.
 pub(super) fn key_as_word(key: &str) -> String {
-    shell_quote(&key_argument(&key_of_text(key))).into_owned()
+    shell_quote(&escape_star(&key_argument(&key_of_text(key)))).into_owned()
 }
 
 /// Converts a key or prefix from the command line to the text form that the node expects.
 pub(super) fn parse_key(argument: &str) -> String {
-    key_text(&key_of_argument(argument)).into_owned()
+    key_text(&key_of_argument(&unescape_star(argument))).into_owned()
+}
+
+/// Replaces a trailing `*` with `\x2a`, because commands that take a prefix ignore a trailing `*`.
+/// If `text` already ends like such an escape, its last backslash is escaped instead.
+fn escape_star(text: &str) -> String {
+    match (text.strip_suffix('*'), split_at_star_escape(text)) {
+        (Some(head), _) => format!(r"{head}\x2a"),
+        (None, Some((head, tail))) => format!(r"{head}\x5c{tail}"),
+        (None, None) => text.to_owned(),
+    }
+}
+
+/// Reverses [`escape_star`].
+fn unescape_star(text: &str) -> String {
+    match split_at_star_escape(text) {
+        Some((head, tail)) => match tail.strip_prefix("x5c") {
+            Some(tail) => format!(r"{head}\{tail}"),
+            None => format!("{head}*"),
+        },
+        None => text.to_owned(),
+    }
+}
+
+/// Splits `text` at its last backslash if it ends with `\x2a`, `\x5cx2a`, `\x5cx5cx2a` and so on.
+fn split_at_star_escape(text: &str) -> Option<(&str, &str)> {
+    let parts = text.rsplit_once('\\');
+    parts.filter(|(_, tail)| tail.trim_start_matches("x5c") == "x2a")
 }
 
 /// Returns other interpretations of `argument`, to try if the key from [`parse_key`] does not
