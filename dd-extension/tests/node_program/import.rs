@@ -417,3 +417,19 @@ fn a_damaged_file_imports_nothing_unless_it_is_piped() {
         assert_eq!(client.ask("KEYS *").unwrap(), keys);
     }
 }
+
+#[test]
+fn only_a_file_with_a_checksum_is_called_intact() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("dump.rdb");
+    let (_node, address) = start_node(&[]);
+    let zero_checksum = b"REDIS0011\0\x01a\x01v\xff\0\0\0\0\0\0\0\0";
+    for snapshot in [&zero_checksum[..], b"REDIS0004\0\x01a\x01v\xff"] {
+        std::fs::write(&path, snapshot).unwrap();
+        let (code, printed) = import(&[path.to_str().unwrap(), "--to", &address], Stdio::null());
+        assert_eq!(code, Some(0), "{printed}");
+        assert!(printed.contains("has no checksum"), "{printed}");
+    }
+    let (_, printed) = import(&[FIXTURE, "--to", &address], Stdio::null());
+    assert!(printed.contains("the file is intact"), "{printed}");
+}

@@ -63,7 +63,7 @@ async fn snapshots_of_recent_servers_are_imported() {
         }
         expected.sort();
         assert_eq!(skipped, expected);
-        let keys = check(snapshot).unwrap();
+        let keys = check(snapshot).unwrap().keys;
         assert_eq!(counts.unwrap().imported, keys - skipped.len() as u64);
 
         let mut client = node.connect();
@@ -200,14 +200,14 @@ async fn mutated_snapshots_are_rejected_or_imported() {
         let mut rng = Rng::new(seed);
         let snapshot = mutate([REDIS, VALKEY][rng.below(2)], &mut rng);
         let checked = std::panic::catch_unwind(|| check(&snapshot[..]).ok());
-        let Some(keys) = checked.unwrap_or_else(|_| panic!("seed {seed}")) else {
+        let Some(summary) = checked.unwrap_or_else(|_| panic!("seed {seed}")) else {
             continue;
         };
         accepted += 1;
         let (counts, skipped) = import_into(&node, &snapshot[..]);
         let counts = counts.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
         let accounted = counts.imported + counts.expired + counts.skipped;
-        assert_eq!(accounted, keys, "seed {seed}");
+        assert_eq!(accounted, summary.keys, "seed {seed}");
         let is_malformed = |line: &String| line.contains("Bad data format");
         assert!(!skipped.iter().any(is_malformed), "seed {seed}");
 

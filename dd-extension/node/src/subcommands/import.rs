@@ -130,11 +130,15 @@ impl Import {
             },
             total: 0,
         };
-        let keys = check(source);
-        let keys =
-            keys.map_err(|error| format!("{}. No key was imported", self.explain(&error)))?;
+        let summary = check(source)
+            .map_err(|error| format!("{}. No key was imported", self.explain(&error)))?;
         file.rewind().map_err(in_file)?;
-        print_error(format_args!("the file is intact; keys to import: {keys}"));
+        let verdict = match summary.has_checksum {
+            true => "the file is intact",
+            false => "the file has no checksum, so damaged keys and values cannot be detected",
+        };
+        let keys = summary.keys;
+        print_error(format_args!("{verdict}; keys to import: {keys}"));
         Ok((Box::new(file), Some(keys)))
     }
 

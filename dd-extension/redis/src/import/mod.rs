@@ -73,12 +73,22 @@ pub enum Event<'a> {
     },
 }
 
-/// Reads the whole snapshot `source` without importing it, and returns the number of its keys.
+/// What [`check`] found in a snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Summary {
+    /// The number of keys.
+    pub keys: u64,
+    /// Whether the snapshot has a checksum. Without one, damaged keys and values go unnoticed.
+    pub has_checksum: bool,
+}
+
+/// Reads the whole snapshot `source` without importing it.
 ///
 /// # Errors
 ///
 /// [`ImportError::Snapshot`] if it is truncated or damaged.
-pub fn check(source: impl Read) -> Result<u64, ImportError> {
+pub fn check(source: impl Read) -> Result<Summary, ImportError> {
     let mut snapshot = Snapshot::open(source).map_err(|error| Stop::from(error).at(0))?;
     let mut count_keys = || -> Result<u64, Stop> {
         let mut keys = 0;
@@ -88,7 +98,11 @@ pub fn check(source: impl Read) -> Result<u64, ImportError> {
         }
         Ok(keys)
     };
-    count_keys().map_err(|stop| stop.at(snapshot.offset()))
+    let keys = count_keys().map_err(|stop| stop.at(snapshot.offset()))?;
+    Ok(Summary {
+        keys,
+        has_checksum: snapshot.has_checksum,
+    })
 }
 
 /// Writes the keys of the snapshot `source` to a node, replacing those that exist.

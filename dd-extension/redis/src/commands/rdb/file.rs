@@ -61,6 +61,8 @@ pub(crate) struct Snapshot<R> {
     database: u64,
     /// The number of function libraries that were skipped so far.
     pub(crate) function_libraries: u64,
+    /// Whether the file ended with a checksum. Only known once the end is reached.
+    pub(crate) has_checksum: bool,
 }
 
 impl<R: Read> Snapshot<R> {
@@ -84,6 +86,7 @@ impl<R: Read> Snapshot<R> {
             version: version.map_err(|_| FormatError::NotRdb)?,
             database: 0,
             function_libraries: 0,
+            has_checksum: false,
         })
     }
 
@@ -151,7 +154,8 @@ impl<R: Read> Snapshot<R> {
             let expected = self.input.0.sum;
             let stored = u64::from_le_bytes(self.input.array::<CHECKSUM_LEN>()?);
             // With `rdbchecksum no`, Redis writes zeros.
-            if stored != 0 && stored != expected {
+            self.has_checksum = stored != 0;
+            if self.has_checksum && stored != expected {
                 return Err(FormatError::Damaged("wrong checksum"));
             }
         }
