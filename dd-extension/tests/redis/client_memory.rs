@@ -362,6 +362,39 @@ async fn restore_reserves_for_the_decoded_value() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn pending_entries_reserve_for_the_name_of_their_consumer() {
+    let node = Node::alone(100 * MB).await;
+    let mut client = node.connect();
+    let ids: Vec<String> = (1..=100).map(|n| format!("{n}-0")).collect();
+    for id in &ids {
+        client.ask(&format!("XADD s {id} f v"));
+    }
+    let (long, ids) = ("c".repeat(20 * KB), ids.join(" "));
+    for (group, consumer) in [("long", &*long), ("short", "ann")] {
+        client.ask(&format!("XGROUP CREATE s {group} 0"));
+        let read = format!("XREADGROUP GROUP {group} {consumer} STREAMS s >");
+        assert_starts(&client.ask(&read), "*[");
+    }
+    assert_eq!(client.ask("XGROUP CREATE s new 0"), "+OK");
+    client.ask(r#"EVAL "redis.call('SET', 'dump', redis.call('DUMP', 's'))" 0"#);
+    let before = node.store.status().unwrap().replica.fingerprint;
+
+    node.leave_room(5 * MB).await;
+    for command in [
+        r#"EVAL "return redis.call('RESTORE', 'to', 0, redis.call('GET', 'dump'))" 0"#.to_owned(),
+        format!("XREADGROUP GROUP new {long} STREAMS s >"),
+        format!("XREADGROUP GROUP long {long} STREAMS s 0"),
+        format!("XCLAIM s short {long} 0 {ids} JUSTID"),
+        format!("XAUTOCLAIM s short {long} 0 0 JUSTID"),
+    ] {
+        let reply = client.ask(&command);
+        assert!(reply.starts_with(NO_ROOM), "{command:.30}: {reply:.100}");
+        assert_eq!(node.store.status().unwrap().replica.fingerprint, before);
+    }
+    assert_starts(&client.ask("XREADGROUP GROUP new bob STREAMS s >"), "*[");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_write_that_would_take_the_data_far_past_the_limit_is_rolled_back() {
     let node = Node::alone(3 * MB).await;
     let mut client = node.connect();
@@ -418,6 +451,30 @@ async fn clients_with_large_buffers_are_disconnected_near_the_ceiling() {
     node.set_resident(CEILING / 100 * 90).await;
     wait_for_clients(&mut client, |list| !list.contains(large)).await;
     assert!(client.ask("CLIENT LIST").contains(small));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_evict_keeps_a_client_connected_near_the_ceiling() {
+    let node = Node::alone(100 * MB).await;
+    let mut client = node.connect();
+    set(&mut client, "large", 2 * MB);
+    set(&mut client, "small", 400 * KB);
+    let mut stalled = Vec::new();
+    for commands in [
+        "CLIENT NO-EVICT ON\r\nCLIENT SETNAME exempt\r\nGET large\r\n",
+        "CLIENT NO-EVICT ON\r\nCLIENT NO-EVICT OFF\r\nGET small\r\n",
+        "CLIENT NO-EVICT ON\r\nRESET\r\nGET small\r\n",
+    ] {
+        stalled.push(node.stalled(commands.as_bytes()).await);
+    }
+    let (large, small) = (" omem=2000", " omem=400");
+    wait_for_clients(&mut client, |list| {
+        list.contains(large) && list.matches(small).count() == 2
+    })
+    .await;
+    node.set_resident(CEILING / 100 * 90).await;
+    wait_for_clients(&mut client, |list| !list.contains(small)).await;
+    assert!(client.ask("CLIENT LIST").contains("name=exempt"));
 }
 
 /// Publishes until the node refuses, and returns the number of bytes that it accepted.

@@ -2,6 +2,7 @@
 
 use super::streams::{id, range, reply_entry};
 use crate::keyspace::{Reader, Writer};
+use crate::memory::{ELEMENT_OVERHEAD, Meter};
 use crate::protocol::arguments::{Arguments, is, to_count, to_integer, value_of};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
@@ -43,6 +44,12 @@ impl Consumer {
 
     pub(super) fn name(&self) -> Blob {
         Blob(self.consumer.clone())
+    }
+
+    /// Returns the bytes to reserve for one pending entry, which holds a copy of the consumer's
+    /// name.
+    pub(super) fn pending_size(&self) -> usize {
+        ELEMENT_OVERHEAD + self.consumer.len()
     }
 
     /// Creates the consumer or updates its last-seen time. If `received` is set, also records that
@@ -361,7 +368,7 @@ pub(crate) fn xpending(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) ->
             .range(first.0..=last.0)
             .map(|(id, pending)| Ok((Id(id), pending?))),
     };
-    let mut found = Vec::new();
+    let (mut found, mut copied) = (Vec::new(), Meter::default());
     for entry in entries {
         if found.len() >= count {
             break;
@@ -369,6 +376,7 @@ pub(crate) fn xpending(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) ->
         let (id, pending) = entry?;
         let idle = r.wall.saturating_sub(pending.at) as i64;
         if idle >= min_idle {
+            copied.add(r.memory, ELEMENT_OVERHEAD + pending.consumer.0.len())?;
             found.push((id, pending, idle));
         }
     }
@@ -465,6 +473,7 @@ impl Claim {
         if pending.is_none() {
             pending_capacity(&group)?;
         }
+        w.reserve(self.to.pending_size())?;
         if self.only_ids {
             reply.bulk_str(&id.to_string());
         } else {

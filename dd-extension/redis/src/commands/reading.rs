@@ -10,7 +10,6 @@ use super::groups::{Consumer, group_of, pending_capacity};
 use super::streams::reply_entry;
 use crate::keyspace::recent_positions::RecentPositions;
 use crate::keyspace::{Reader, Writer};
-use crate::memory::ELEMENT_OVERHEAD;
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::{Protocol, Reply};
 use crate::types::stream::{Id, Pending, Position, RedisStream};
@@ -237,7 +236,7 @@ impl StreamRead {
         let entries = w.read().memory.collect(entries.take(count))?;
         if member.acknowledges {
             // Each delivered entry is recorded as pending.
-            w.reserve(entries.len() * ELEMENT_OVERHEAD)?;
+            w.reserve(entries.len().saturating_mul(member.pending_size()))?;
         }
         reply_stream_header(name, entries.len(), reply);
         entries
@@ -288,7 +287,11 @@ impl StreamRead {
         if let Some(next) = from.0.checked_add(1) {
             let index = w.read().pending_index([name, &member.group], &group)?;
             let entries = index.entries(&group, &member.name().0, Id(next)..=Id::MAX);
-            own = entries.take(self.count).collect::<Result<_, _>>()?;
+            for entry in entries.take(self.count) {
+                // Each redelivered entry is written again, with a new delivery count.
+                w.reserve(member.pending_size())?;
+                own.push(entry?);
+            }
         }
         reply_stream_header(name, own.len(), reply);
         let mut delivered = Vec::new();

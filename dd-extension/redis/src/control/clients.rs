@@ -209,13 +209,24 @@ pub(crate) fn replies(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -
     ok(reply)
 }
 
-/// `CLIENT NO-EVICT` and `CLIENT NO-TOUCH`: accepted but ignored. No client is exempt from
-/// eviction, and we don't track key access.
-pub(crate) fn switch(_: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> SessionResult {
-    if !is(args[0], "ON") && !is(args[0], "OFF") {
+/// `CLIENT NO-EVICT`: exempts the client from being disconnected when memory is critical.
+pub(crate) fn no_evict(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> SessionResult {
+    s.client.info().no_evict = parse_switch(args[0])?;
+    ok(reply)
+}
+
+/// `CLIENT NO-TOUCH`: accepted but ignored, because we don't track key access.
+pub(crate) fn no_touch(_: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> SessionResult {
+    parse_switch(args[0])?;
+    ok(reply)
+}
+
+/// Parses `ON` or `OFF`.
+fn parse_switch(arg: &[u8]) -> Result<bool, ErrorReply> {
+    if !is(arg, "ON") && !is(arg, "OFF") {
         return Err(ErrorReply::SYNTAX);
     }
-    ok(reply)
+    Ok(is(arg, "ON"))
 }
 
 pub(crate) fn tracking(_: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> SessionResult {

@@ -168,6 +168,7 @@ pub(crate) fn reset(s: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> Ses
     s.watched = Watched::default();
     s.database = Database::ZERO;
     s.client.info().name.clear();
+    s.client.info().no_evict = false;
     reply.protocol = Protocol::Resp2;
     reply.simple_string("RESET");
     Ok(Next::Continue)

@@ -270,8 +270,8 @@ commands! {
     "client|pause" -3 (0, 0, 0) Session clients::pause;
     "client|unpause" 2 (0, 0, 0) Session clients::unpause;
     "client|reply" 3 (0, 0, 0) Session clients::replies;
-    "client|no-evict" 3 (0, 0, 0) Session clients::switch;
-    "client|no-touch" 3 (0, 0, 0) Session clients::switch;
+    "client|no-evict" 3 (0, 0, 0) Session clients::no_evict;
+    "client|no-touch" 3 (0, 0, 0) Session clients::no_touch;
     "client|tracking" -3 (0, 0, 0) Session clients::tracking;
     "client|trackinginfo" 2 (0, 0, 0) Session clients::trackinginfo;
     "client|getredir" 2 (0, 0, 0) Session clients::getredir;

@@ -81,6 +81,8 @@ pub(crate) struct ClientInfo {
     pub(crate) queued: Option<usize>,
     pub(crate) protocol: u8,
     pub(crate) database: u8,
+    /// Whether the client asked with `CLIENT NO-EVICT` to stay connected when memory is critical.
+    pub(crate) no_evict: bool,
 }
 
 impl Default for Clients {
@@ -236,6 +238,7 @@ impl Client {
                 queued: None,
                 protocol: 2,
                 database: 0,
+                no_evict: false,
             }),
             buffers: Arc::default(),
             stats: ClientStats::default(),

@@ -40,6 +40,7 @@ impl Shared {
     fn evict_largest(&self, warnings: &LogThrottle) {
         let clients = self.clients.all().into_iter();
         let mut large: Vec<_> = clients
+            .filter(|client| !client.info().no_evict)
             .map(|client| (client.buffers.total(), client))
             .filter(|(bytes, _)| *bytes > MAX_SPARED_BYTES)
             .collect();

@@ -178,8 +178,11 @@ impl<R: Read, S: Sink> Decoder<'_, R, S> {
             let (name, asked) = (this.string()?, this.time()?);
             let has_active_time = type_byte >= kind::STREAM_WITH_ACTIVE_TIMES;
             let got = if has_active_time { this.time()? } else { asked };
+            let name_len = name.len();
             this.consumer(name, Seen { asked, got })?;
             this.repeat(|this| {
+                // Each pending entry is stored with a copy of its consumer's name.
+                this.sink.reserve(name_len)?;
                 let delivery = unowned.remove(&this.raw_id()?);
                 match (delivery, &this.refusal) {
                     (Some(delivery), _) => this.push(Element::Pending(delivery)),
