@@ -19,8 +19,9 @@ pub(crate) fn find_between(one: &DotStore, other: &DotStore) -> Option<ReplicaId
     if !origins.any(|origin| other.context().get(origin).is_some()) {
         return None;
     }
-    // A collected tombstone could explain why an entry is missing from a store. We can only draw
-    // conclusions from that store if the other side has seen all of its collected removals.
+    // An entry that is missing from `store` normally suggests a reused id, but `store` may also
+    // have removed the entry and garbage-collected the tombstone. We can rule that out only if
+    // `other` has seen every removal whose tombstone `store` has collected.
     let is_conclusive =
         |store: &DotStore, other: &DotStore| !store.is_behind_floor(other.context());
     let sides = [

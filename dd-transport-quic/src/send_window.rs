@@ -42,8 +42,9 @@ impl SendWindow {
             .max(MAX_FRAME)
     }
 
-    /// Records a write of `bytes` bytes. Returns `true` if it is time to sample the congestion
-    /// window, which occasional small frames rarely trigger.
+    /// Records a write of `bytes` bytes. Returns `true` once enough has been written that the
+    /// caller should read the congestion window and call `resize`. A connection that sends only a
+    /// few small frames therefore rarely has to do so.
     pub(crate) fn record_write(&mut self, bytes: usize) -> bool {
         self.written += bytes as u64;
         self.written >= MIN_WINDOW / 2

@@ -134,9 +134,11 @@ impl fmt::Debug for Name {
     }
 }
 
-/// The 22 zero-padded bytes of an inline name as big-endian integers, for fast comparison.
+/// An inline name packed into three big-endian integers, which compare faster than its 22 bytes.
 ///
-/// Unequal `SortKey` sort like their names. If they are equal, the shorter name sorts first.
+/// Sort keys have the same order as their names, with one exception: names are padded with zeros,
+/// so names that differ only in trailing zero bytes have equal keys. The caller breaks that tie by
+/// length.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct SortKey(u64, u64, u64);
 

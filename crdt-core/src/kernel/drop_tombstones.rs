@@ -123,12 +123,15 @@ impl DotStore {
         (dropped.tombstones as usize, next)
     }
 
-    /// Collects atomic groups and returns the number collected.
+    /// Garbage-collects the atomic groups (records of which events must be delivered together) that
+    /// are no longer needed, and returns how many were collected.
     ///
-    /// A group is collected if we have seen all its events, and `stable` confirms that every other
-    /// replica has too. Also raises the floor (the newest collected event of each origin), so that
-    /// a replica that is nevertheless missing one of the events receives the whole state
-    /// atomically.
+    /// A group is collected if we have seen all its events and `stable` returns `true`, meaning
+    /// that every other replica has seen them too.
+    ///
+    /// Collecting a group raises the floor, which records the newest collected event of each
+    /// origin. If a replica turns out to be missing one of the group's events after all, it is
+    /// behind the floor and receives the whole state atomically.
     pub fn collect_atomic_groups(&mut self, stable: impl FnMut(&AtomicGroup) -> bool) -> usize {
         self.collect_some_atomic_groups(None, usize::MAX, stable).0
     }

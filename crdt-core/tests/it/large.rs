@@ -285,8 +285,9 @@ fn the_maximum_sequence_number_fits_in_a_block() {
     }
 }
 
-/// A node alternates between one and two children hundreds of times, with a new child each time.
-/// Runs once with the node alone in its block, and once next to a node that has several children.
+/// Replaces the only element of a set 600 times, by inserting a new element and removing the old
+/// one, so that the set's tree node alternates between one and two children. The test runs once
+/// with that node alone in its storage block, and once next to a node with several children.
 #[test]
 fn keys_can_have_differently_named_children() {
     for beside in [false, true] {

@@ -471,8 +471,8 @@ fn foreign_events_with_the_local_id_are_rejected() {
     assert_eq!(a.apply(&deltas[1]), Err(taken.into()));
     assert_eq!(a.encode(), before);
 
-    // A duplicate id is also detected from the older tombstones that a delta carries along with its
-    // own changes.
+    // The duplicate id is also detected if it only appears in a tombstone. Here, the delta of
+    // `fourth`'s insert includes the tombstone from `old`, which has the same id as `a`.
     let mut old = empty::<OrSet<u8>>(1);
     update(&mut old, |s| s.insert(&7));
     update(&mut old, |s| s.remove(&7));
@@ -482,7 +482,8 @@ fn foreign_events_with_the_local_id_are_rejected() {
     assert_eq!(a.apply(&done.delta), Err(taken.into()));
     assert_eq!(a.encode(), before);
 
-    // An id also counts as used if only a tombstone has seen its events.
+    // An id also counts as used if the replica knows of its events only through a tombstone that
+    // removed them.
     let mut fifth = empty::<OrSet<u8>>(5);
     update(&mut fifth, |s| s.insert(&7));
     let mut remover = fifth

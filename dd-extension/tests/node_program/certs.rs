@@ -133,8 +133,9 @@ fn invalid_arguments_consume_no_token_and_the_identity_is_stored() {
         (&["--seed", &seed, "--node", "B!"], "is not a valid node"),
         (&["--peer", "C!=127.0.0.1:1"], "is not a valid node"),
     ] {
-        // Omit `--identity`, whose stored certificate would hide a consumed token. If the node
-        // starts unexpectedly, make it exit instead of serving.
+        // A failed start must not use up the enrolment token. Leave out `--identity`, or the node
+        // could store a certificate and later start without the token, hiding the bug.
+        // `--until-input-ends` makes the node exit if it starts despite the mistake.
         let ends = ["--until-input-ends"];
         let (success, stderr) = run(&[&enrol[..4], mistake, &ends].concat());
         assert!(!success && stderr.contains(why), "{why}: {stderr}");

@@ -229,7 +229,8 @@ fn count(net: &mut Net, name: &str, by: i64) {
 
 const REMOTE: [&str; 12] = ["n", "o", "p", "q", "r", "s", "t", "u", "v", "w", "x", "y"];
 
-/// Creates regions of two and twelve nodes that compare contexts with each other once per `idle`.
+/// Creates a cluster with two nodes in one region and twelve in another, and returns it with all
+/// node names. `idle` is the anti-entropy interval between idle peers.
 fn two_and_twelve(idle: Duration) -> (Net, Vec<&'static str>) {
     let all = [&["a", "b"], &REMOTE[..]].concat();
     let timing = Timing {
@@ -241,7 +242,7 @@ fn two_and_twelve(idle: Duration) -> (Net, Vec<&'static str>) {
     (net, all)
 }
 
-/// Runs for `seconds` while a keeps writing.
+/// Runs the network for `seconds`, while node `a` increments a counter once per second.
 fn write_on(net: &mut Net, seconds: u64) {
     for _ in 0..seconds {
         count(net, "a", 1);
@@ -471,7 +472,8 @@ fn only_the_gateway_fetches_a_slow_backlog() {
 fn one_member_substitutes_for_a_partitioned_gateway() {
     let all = ["a", "b", "c", "d", "e", "f", "x", "y", "z"];
     let mut net = in_regions(&all, Timing::default());
-    // Writes in the remote region, and returns the local nodes that received the write directly.
+    // Writes `element` on node `x`, and returns the nodes of the other region (`a` to `f`) that
+    // received it directly from `x`'s region.
     let crossing = |net: &mut Net, element: &str| {
         let since = net.sent.len();
         insert(net, "x", "key", &element.repeat(1_000));

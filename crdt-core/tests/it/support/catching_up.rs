@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use crdt_core::kernel::{ChangeObserver, Comparison, DotStore, Entry, EntryRef};
 use crdt_core::{Context, Dot, Name, Path};
 
-/// Stages the comparison that `from` would send to `to`.
+/// Returns the comparison that `to` would receive from `from` during reconciliation, ready to
+/// commit.
 pub(crate) fn staged(from: &DotStore, to: &DotStore) -> Comparison {
     let mut comparison = Comparison::default();
     let parts = from.compare(to.context());
@@ -13,7 +14,8 @@ pub(crate) fn staged(from: &DotStore, to: &DotStore) -> Comparison {
     comparison
 }
 
-/// Returns the live dots in `of` that the sender has seen but did not list as live.
+/// Returns the dots that are live in the store `of` but that the sender has removed: they are in
+/// the sender's context `seen`, and its `comparison` does not list them as live.
 fn unconfirmed(of: &DotStore, comparison: &Comparison, seen: &Context) -> Vec<(Path, Dot)> {
     let mut out = Vec::new();
     of.root().visit(&mut Vec::new(), &mut |path, entry| {
@@ -24,7 +26,7 @@ fn unconfirmed(of: &DotStore, comparison: &Comparison, seen: &Context) -> Vec<(P
     out
 }
 
-/// Commits to `to` a comparison that `from` sent.
+/// Applies `comparison`, which `from` sent, to the store `to`.
 pub(crate) fn commit(
     to: &mut DotStore,
     comparison: &Comparison,

@@ -253,10 +253,12 @@ enum IdArgument {
 /// can still represent the whole sequence number exactly.
 const WRITER_BITS: u32 = 32;
 
-/// Returns the ID for a new entry that follows `last`.
+/// Returns the ID for a new stream entry, or `None` if no ID after `last` can be generated. An
+/// explicit ID is returned unchecked.
 ///
-/// In a cluster, `node` is the key of the writer's log, and a generated ID ends with bits taken
-/// from it. Two processes can only generate the same ID if those bits are equal.
+/// In a cluster, `node` is a number that identifies the writing process's log in the stream. Its
+/// top `WRITER_BITS` bits become the low bits of a generated ID, so two processes generate
+/// different IDs unless their numbers agree in those bits.
 fn next_id(last: Id, requested: &IdArgument, wall: u64, node: Option<u64>) -> Option<Id> {
     let begin = match requested {
         IdArgument::Explicit(id) => return Some(*id),

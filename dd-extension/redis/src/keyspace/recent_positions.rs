@@ -46,7 +46,11 @@ struct Slot {
     position: Position,
     /// Number of readers that stopped at this ID and have not moved on.
     readers: usize,
-    /// When a second reader first stopped at this ID with a different set of received entries.
+    /// When the readers at this ID began to disagree about which entries they have received.
+    ///
+    /// While they disagree, `position` holds only the entries that all of them have, so that the
+    /// slowest reader misses none. After `SLOW_READER_GRACE`, the next differing position replaces
+    /// it and this field is cleared.
     contested_since: Option<Instant>,
 }
 

@@ -87,7 +87,8 @@ impl<'a> Bits<'a> {
         fields.filter(move |field| field.end() > first)
     }
 
-    /// Returns the bit at offset `at`, ignoring field increments.
+    /// Returns the bit at offset `at` from the base string and the individual bit writes, without
+    /// applying field increments.
     fn plain(&self, at: u32) -> bool {
         let below = self.below.get(at as usize / 8);
         let is_below = below.is_some_and(|byte| byte >> (7 - at % 8) & 1 == 1);
@@ -182,7 +183,8 @@ pub struct Change {
     ones: Vec<u32>,
     /// The bits to clear, each with whether it is set in the base string.
     zeros: Vec<(u32, bool)>,
-    /// Fields whose counters are folded into plain bits and removed.
+    /// Fields whose increment counters are removed. Their values are written through `ones` and
+    /// `zeros` instead.
     settled: Vec<Field>,
     added: Option<(Field, i64)>,
     /// The new length in bytes, if the string grows.
@@ -213,7 +215,12 @@ impl Change {
         change
     }
 
-    /// Folds the counters of all fields that overlap `field`, except `kept`, into plain bits.
+    /// Creates a change that prepares for a write to `field`, by removing the increment counters
+    /// that overlap it.
+    ///
+    /// An incremented field is stored as its bits plus a counter, which would also be added to the
+    /// newly written bits. So for each overlapping field, the change writes the current value as
+    /// individual bits and removes the counter. The field `kept`, if given, keeps its counter.
     fn settle(bits: &Bits<'_>, field: Field, kept: Option<Field>) -> Self {
         let mut change = Self::reach(bits, field);
         for other in bits.fields(field.first, field.end()) {

@@ -33,8 +33,8 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DeleteBarrier {
     request: Option<BarrierRequest>,
-    /// The events that absent nodes may have, with the membership epoch in which they were
-    /// recorded.
+    /// The membership epoch in which we last recorded the events that absent nodes may have, and
+    /// those events.
     may_have: Option<(u64, Context)>,
 }
 
@@ -51,7 +51,7 @@ struct BarrierRequest {
 /// The outcome of a request that all required nodes have answered.
 #[derive(Clone, Debug)]
 pub(crate) struct Clearance {
-    /// This permission to delete does not cover changes made after this time.
+    /// Keys that changed after this time must not be deleted.
     pub(crate) since: Time,
     /// The events that absent nodes may have, or `None` if no node is absent.
     pub(crate) may_have: Option<Context>,
@@ -96,8 +96,9 @@ impl DeleteBarrier {
         quorum: &mut Quorum,
     ) -> Option<Clearance> {
         let counts = |request: &BarrierRequest| {
-            // By relying on outdated responses, we could delete a key that was written while this
-            // process was paused, or by a node that was only briefly connected.
+            // Discard the responses if the request is too old or the membership has changed.
+            // Otherwise we could delete a key that was written while this process was paused, or
+            // that was written by a node that connected only briefly.
             (now <= request.at + RESPONSE_LIFETIME || !holds!("delete-clearance-expires"))
                 && (request.membership_epoch == peers.membership_epoch()
                     || !holds!("delete-clearance-needs-stable-membership"))

@@ -22,8 +22,11 @@ type StoredTimeouts = LwwMap<Vec<u8>, u64>;
 /// Keys ordered by a point in time.
 type ByTime = BTreeSet<(Time, Name)>;
 
-/// Estimates the heap size of the timer of `key`. B-tree nodes are a little more than half full,
-/// and both entries share a long name.
+/// Estimates the heap memory that the idle timer of `key` uses, in bytes.
+///
+/// A timer has one entry in each of two B-trees, `changed` and `by_end`. The factor 7/4 accounts
+/// for B-tree nodes being only a little more than half full. If `key` is too long to be stored
+/// inline, both entries share its allocation, so it is counted once.
 fn timer_bytes(key: &Name) -> usize {
     let entries = size_of::<(Name, (Time, Time))>() + size_of::<(u64, Name)>();
     entries * 7 / 4 + key.footprint() - size_of::<Name>()

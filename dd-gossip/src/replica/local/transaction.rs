@@ -62,10 +62,10 @@ pub(crate) struct ExpiryContext {
 struct Bookkeeping {
     /// `None` if deadlines are ignored.
     expiry: Option<ExpiryContext>,
-    /// The edit whose outcome is not yet known.
+    /// The most recent edit, until we have checked its outcome.
     open: Option<OpenEdit>,
-    /// Whether writes to the last key in `paths` are known to need no expiry handling. See
-    /// [`is_plain`].
+    /// Caches the result of [`is_plain`] for the most recently edited key. If `true`, clearing that
+    /// key's deadline can skip the expiry lookup. `false` may also mean unknown.
     is_last_key_plain: bool,
     /// The modified keys that have an expiry record, and whether each was hidden beforehand.
     touched: BTreeMap<Name, bool>,

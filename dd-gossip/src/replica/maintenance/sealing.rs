@@ -192,10 +192,11 @@ impl Replica {
         }
     }
 
-    /// Returns the newest dead incarnation of each node with our digest of its events, for up to
-    /// [`MAX_SEALS`] nodes.
+    /// Returns up to [`MAX_SEALS`] incarnations to propose for sealing: the newest dead one of each
+    /// node. Each is paired with our digest of that node's events up to and including that
+    /// incarnation.
     ///
-    /// An incarnation is dead if a later one of the same node is running, or if the node is neither
+    /// An incarnation is dead if its node is running a later one, or if its node is neither
     /// connected nor a member.
     fn seal_candidates(&self) -> Vec<(ReplicaId, Option<u64>)> {
         let running = self.peers.running_incarnations(&self.config);
@@ -228,8 +229,8 @@ impl Replica {
     ) -> Result<(), FrameError> {
         let running = self.peers.running_incarnations(&self.config);
         let context = self.keys.context();
-        // The coordinator may not know yet that a removed node can still return, or it may run an
-        // older version that does not check.
+        // Abstain while a removed node can still return. The coordinator may not know about that
+        // node yet, or may run an older version that does not check.
         let waits = holds!("removed-node-blocks-seal-response") && self.may_anybody_return();
         let digest = |last: &ReplicaId| {
             let newest = running.get(&last.node());

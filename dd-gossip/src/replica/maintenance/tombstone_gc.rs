@@ -372,7 +372,7 @@ impl PeerProgress {
         }
     }
 
-    /// Returns whether every awaited peer has all events of `group`.
+    /// Returns whether all peers that we wait for have every event of `group`.
     fn all_have(&self, group: &AtomicGroup) -> bool {
         let has = |known: &Known| known.has_group(group);
         self.known
@@ -399,13 +399,18 @@ impl PeerProgress {
             .chain(far.map(|(node, _)| node))
     }
 
-    /// Returns whether nothing concurrent with a counter's `tombstone` can still arrive: no
-    /// increment concurrent with a removal, and no removal concurrent with an
-    /// [inheritance](crate::replica::maintenance::counter_inheritance).
+    /// Returns whether `tombstone` is no longer needed to merge concurrent counter updates. `here`
+    /// is our context.
     ///
-    /// This holds once all peers know the tombstone and we have the events they had at that point.
-    /// An absent node prevents it if it may hold more increments from a dead process, or may remove
-    /// inherited runs.
+    /// A tombstone that removes a counter is needed while a concurrent increment can still arrive.
+    /// A tombstone written by an [inheritance](crate::replica::maintenance::counter_inheritance),
+    /// in which a restarted node takes over its earlier counts, is needed while a concurrent
+    /// removal can still arrive.
+    ///
+    /// Neither can arrive once every peer has seen the tombstone, and we have received all events
+    /// that the peer had at that point. We also wait for absent members in two cases: if the
+    /// tombstone covers a dead process, because they may hold more of its increments, and if it
+    /// records an inheritance, because they may remove the inherited counts.
     fn is_settled(&self, here: &Context, tombstone: &Tombstone) -> bool {
         let counted = || tombstone.cuts.keys().map(|key| key.replica);
         if counted().all(|replica| replica == self.own) {
@@ -416,8 +421,9 @@ impl PeerProgress {
         let runs = |replica| {
             replica == self.own || self.settled.iter().any(|(running, _)| *running == replica)
         };
-        // A process that nobody waits for may still return with a later counter total, until its
-        // incarnation is sealed (declared to have no more events).
+        // The tombstone may cover increments of a process that is no longer connected. That process
+        // could return with a higher total, until its incarnation is sealed (declared to have no
+        // more events).
         if !counted().all(|replica| runs(replica) || here.is_sealed(replica)) {
             return false;
         }

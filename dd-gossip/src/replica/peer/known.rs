@@ -5,8 +5,10 @@ use std::fmt;
 use crdt_core::kernel::AtomicGroup;
 use crdt_core::{Context, Dot, ReplicaId};
 
-/// A set of events, stored in two parts so that all peers can share one copy of the acknowledged
-/// context.
+/// The set of events that a peer is known to have: the union of `reported` and `acknowledged`.
+///
+/// The two are stored separately to save memory. Peers that acknowledge the same context of ours
+/// can then share one copy of it.
 #[derive(Clone, Default)]
 pub(crate) struct Known {
     /// Events that the peer reported or sent.
@@ -54,8 +56,8 @@ impl Known {
                 .is_subset(&self.reported)
     }
 
-    /// Returns the union of both parts. O(origins) if the peer has acknowledged many events since
-    /// its last report.
+    /// Returns all events that the peer is known to have, as one context. Takes O(origins) time if
+    /// the peer has acknowledged many events since its last report.
     pub(crate) fn whole(&self) -> Context {
         let mut whole = self.acknowledged.clone();
         whole.union(&self.reported);

@@ -443,7 +443,8 @@ impl Replica {
         Ok(confirm)
     }
 
-    /// Handles a peer's response that it has the events of confirmation request `number`.
+    /// Handles `node`'s response to our confirmation request `number`, and records that the node
+    /// has received the writes that we asked about.
     pub(super) fn handle_confirm_response(
         &mut self,
         now: Time,

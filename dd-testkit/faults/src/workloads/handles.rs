@@ -26,7 +26,8 @@ const DRAINED: usize = 1;
 /// counter handle's fast path.
 const INCREMENTS: i64 = 4;
 
-/// A cached handle, with what is needed to compute its value independently.
+/// A cached handle under test, with the key and function needed to recompute its value from the
+/// store.
 pub(super) struct Watched<T: Crdt> {
     key: Key<T>,
     summarize: fn(T::View<'_>) -> i128,
@@ -59,8 +60,9 @@ impl<T: Crdt> Watched<T> {
     }
 }
 
-/// The handles of the latest process on each node. They are kept here so that they survive when a
-/// client times out on a paused node.
+/// The counter handles and cached handles of each node's latest process, by node index. They are
+/// stored outside the clients, so that they are not dropped when a client times out on a paused
+/// node.
 #[derive(Default)]
 pub(super) struct Handles(RefCell<BTreeMap<usize, Rc<Server>>>);
 

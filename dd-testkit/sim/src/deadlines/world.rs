@@ -128,8 +128,10 @@ impl World {
         self.now
     }
 
-    /// Executes `step`, after any `EXPIRE` that its client still has to send. Returns the command's
-    /// reply.
+    /// Executes `step` and returns its reply, or 0 if the step is not a command.
+    ///
+    /// A client that gets 1 from `INCR` always sends `EXPIRE` next. If `step` is a command on a
+    /// node where that `EXPIRE` is still pending, the `EXPIRE` runs first.
     pub(super) fn step(&mut self, step: Step) -> usize {
         if let Step::At(at, _) = step
             && self.pending_expire[at]

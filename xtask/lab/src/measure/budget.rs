@@ -44,7 +44,7 @@ pub(crate) struct Budget {
 /// The seller processes and the relays that connect them.
 pub(super) struct Shop {
     program: PathBuf,
-    /// The program of the last node, if it runs an older version.
+    /// An older seller binary to run on the last node instead of `program`, to test mixed versions.
     before: Option<PathBuf>,
     relays: Vec<(SocketAddr, Relay)>,
     pub(super) sellers: Vec<Process>,

@@ -14,12 +14,12 @@ use crate::sim::machines::sales::Sales;
 use crate::sim::machines::wires::{Connection, Frame};
 use crate::trace::Trace;
 
-/// How long a removed member may return, and how long tombstones are kept for an absent member.
-/// This is the simulated day: a real cluster uses a whole day.
+/// The length of a simulated day: how long a removed member has to return, and how long tombstones
+/// are kept for an absent member. A real cluster waits 24 hours.
 pub(super) const DAY: Duration = Duration::from_secs(5 * 60);
-/// Factor by which days, faults and quiet periods are shortened in ticket sales. A node's claim
-/// (request for tickets from the shared budget) takes only milliseconds and can only go wrong
-/// during that time, so long periods add nothing.
+/// Runs that simulate a ticket sale divide the length of days, faults and quiet periods by this
+/// factor. A node's request for tickets from the shared budget can only go wrong in the few
+/// milliseconds that it takes, so longer periods would find no more bugs.
 pub(super) const SALE_SPEEDUP: u32 = 8;
 /// Interval between reachability checks.
 const REACHABILITY_INTERVAL: Duration = Duration::from_secs(1);
