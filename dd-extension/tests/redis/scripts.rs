@@ -219,6 +219,23 @@ async fn writer_gets_busy_error_during_a_long_script() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn exec_that_is_refused_as_busy_discards_its_transaction() {
+    let config = RedisConfig::default().script_time(Duration::from_secs(2));
+    let served = Served::alone_with(config).await;
+    let (mut looping, mut other) = (served.connect(), served.connect());
+    begin(&mut looping, "while true do end");
+    // Some transactions may run before the script starts.
+    let is_refused = |_: &u32| {
+        other.ask("MULTI");
+        other.ask("INCR n");
+        other.ask("EXEC").starts_with("-EXECABORT")
+    };
+    let committed = (0..10_000).find(is_refused).expect("EXEC is refused");
+    assert!(looping.reply().starts_with("-ERR the script took too long"));
+    assert_eq!(other.ask("INCR n"), format!(":{}", committed + 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_script_has_limits_on_its_size_and_memory() {
     // On a busy machine, the default time limit would end these scripts first.
     let config = RedisConfig::default().script_time(Duration::from_secs(50));

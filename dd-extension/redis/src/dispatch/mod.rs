@@ -68,6 +68,25 @@ impl Session {
         self.writes(argv) || COMMANDS.resolve(argv).is_ok_and(|command| command.locks)
     }
 
+    /// Refuses a command without running it, and returns the error to reply with. As in Redis, that
+    /// discards an open transaction, so that a client that retries does not queue its commands twice.
+    pub(crate) fn refuse(&mut self, argv: &[&[u8]], error: ErrorReply) -> ErrorReply {
+        self.command = "";
+        match &mut self.queue {
+            None => error,
+            Some(_) if argv[0].eq_ignore_ascii_case(b"EXEC") => {
+                (self.queue, self.watched) = Default::default();
+                ErrorReply::new(format!(
+                    "EXECABORT Transaction discarded because of: {error}"
+                ))
+            }
+            Some(queue) => {
+                queue.is_refused = true;
+                error
+            }
+        }
+    }
+
     /// Runs a command and writes its reply.
     pub(crate) fn run(&mut self, argv: &[&[u8]], reply: &mut Reply) -> Next {
         let start = reply.bytes().len();

@@ -39,8 +39,7 @@ pub(super) async fn run(session: &mut Session, argv: &[&[u8]], reply: &mut Reply
         Err(_) => match wait_for_permit(&shared).await {
             Ok(permit) => Some(permit),
             Err(error) => {
-                session.command = "";
-                reply.error(&error);
+                reply.error(&session.refuse(argv, error));
                 return Next::Continue;
             }
         },
