@@ -25,7 +25,7 @@ pub(crate) const DELETED_BY_PEER: u64 = 0;
 /// Minimum gap between the timestamp of an expiry record and that of the record that replaces it.
 /// The timestamps in between are left for concurrent [clock corrections](correct_expiry) of the old
 /// record.
-const CORRECTION_ROOM: u64 = 8;
+const CORRECTION_ROOM: u64 = 64;
 /// Maximum size of an encoded record in bytes: a timestamp and a varint.
 const MAX_RECORD_SIZE: usize = 8 + 10;
 
@@ -158,11 +158,11 @@ fn replace_record(
 fn newest_record(register: Option<NodeRef<'_>>) -> Option<&[u8]> {
     let entries = register.into_iter().flat_map(NodeRef::entries);
     let records = entries.filter_map(|entry| match entry.value {
-        ValueRef::Bytes(record) => Some(record),
+        ValueRef::Bytes(record) => Some((record.first_chunk::<8>()?, entry.dot, record)),
         _ => None,
     });
-    // Each encoded record starts with its timestamp, so the greatest is the newest.
-    records.max()
+    // As in a read of the register, the dot breaks ties between equal timestamps.
+    records.max().map(|(_timestamp, _dot, record)| record)
 }
 
 /// Rewrites the expiry record of `key` with its original timestamp, so that newer records from
