@@ -75,7 +75,8 @@ impl Ceiling {
         // Earlier reservations may have been freed, so measure again before refusing.
         if now >= self.measure_at || !self.has_room(bytes) {
             self.measure(now);
-            if !self.has_room(bytes) {
+            // Don't clear the caches for a request that can never fit.
+            if !self.has_room(bytes) && bytes < self.percent(RESERVABLE_PERCENT) {
                 self.release(now);
             }
         }
