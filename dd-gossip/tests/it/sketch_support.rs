@@ -25,7 +25,7 @@ fn connect_c(net: &mut Net) {
 fn support_on_a(net: &mut Net) -> SketchSupport {
     let now = net.now;
     let support = net["a"].update_keys(now, 1, |tx| Ok::<_, UpdateError>(tx.sketch_support()));
-    support.unwrap()
+    support.expect("a read-only update succeeds")
 }
 
 #[test]

@@ -209,8 +209,8 @@ mod tests {
         let changes: [&dyn Fn(); 7] = [
             &|| set(&store, "k", &"x".repeat(100_000)),
             &|| set(&store, "k", &"y".repeat(100_000)),
-            &|| _ = store.update(&hits, |hits| hits.add(1)).unwrap(),
-            &|| _ = store.update(&hits, |hits| hits.add(1)).unwrap(),
+            &|| store.update(&hits, |hits| hits.add(1)).unwrap(),
+            &|| store.update(&hits, |hits| hits.add(1)).unwrap(),
             &|| assert!(store.expire_at(&hits, Some(deadline)).unwrap()),
             &|| assert!(store.expire_at(&hits, None).unwrap()),
             &|| assert!(store.delete(&hits).unwrap()),
