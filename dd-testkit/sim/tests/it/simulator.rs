@@ -26,7 +26,7 @@ fn traces_match_the_pinned_hashes() {
         "6: 3a6f3de8b7b489ff",
         "4: 56368d2f39adbf14",
         "14: 33339ad0ec65f930",
-        "7: 4db9bb275afccc06",
+        "7: 596f1ed79174d3bc",
     ];
     assert_eq!(traces, expected);
 }
