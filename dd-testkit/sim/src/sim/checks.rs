@@ -69,6 +69,9 @@ impl World {
                 continue;
             }
             self.tally.sealed += 1;
+            if let Some(members) = &mut self.members {
+                members.record_seal(at);
+            }
             let of_it = |full: &Context| -> Context {
                 let covered = full.iter().map(|(origin, _)| origin);
                 let covered = covered.filter(|o| o.node() == last.node() && *o <= last);

@@ -9,8 +9,8 @@
 //! also seal each other (declare each other's events final), and one side would lose its writes.
 //!
 //! Occasionally the cluster is partitioned for longer than a removed member may return. No member
-//! may be reset, and so no write lost, unless a node was removed explicitly. Half of the runs have
-//! no explicit removals.
+//! may be reset, and so no write lost, unless a node was removed explicitly or the other side had
+//! never heard of that member. Half of the runs have no explicit removals.
 
 mod agreement;
 
@@ -83,6 +83,8 @@ struct NodeMembership {
     left_permanently: bool,
     /// Whether the node was removed while running and does not know it yet.
     removed: bool,
+    /// Whether a node that had not heard of this process has sealed an incarnation.
+    was_unknown_at_seal: bool,
 }
 
 impl Members {
@@ -136,9 +138,18 @@ impl Members {
         self.lives[at].left_permanently
     }
 
-    /// Returns true if node `at` has left the cluster, but its process is still running.
-    pub(super) fn has_left(&self, at: usize) -> bool {
-        self.lives[at].ends.is_some()
+    /// Returns true if a seal may have been made without asking the process of node `at`, although
+    /// no node was removed: it has left, or the coordinator had not heard of it.
+    pub(super) fn may_contradict_seal(&self, at: usize) -> bool {
+        self.lives[at].ends.is_some() || self.lives[at].was_unknown_at_seal
+    }
+
+    /// Records that node `at` has sealed an incarnation without the nodes that it does not know.
+    pub(super) fn record_seal(&mut self, at: usize) {
+        for other in 0..self.lives.len() {
+            let is_unknown = self.runs(other) && !self.lives[at].states.contains_key(&other);
+            self.lives[other].was_unknown_at_seal |= is_unknown;
+        }
     }
 
     fn has_joined(&self, at: usize) -> bool {

@@ -92,10 +92,9 @@ impl World {
         let connected = others
             .filter(|other| self.network.link(at, *other).connection != 0)
             .count();
-        // Once a node has left, the members no longer consult it before they declare its events
-        // final.
-        let is_member = self.members.as_ref().is_some_and(|all| !all.has_left(at));
-        if damaged && is_member && self.tally.removals == 0 {
+        let members = self.members.as_ref();
+        let was_asked = members.is_some_and(|members| !members.may_contradict_seal(at));
+        if damaged && was_asked && self.tally.removals == 0 {
             let what = "loses its own writes, although no node was removed";
             return Err(format!("at {now:?} node {at} {what}"));
         }
