@@ -8,7 +8,7 @@
 //! | any | too long for the rows above | `\x01db07#<first 256 bytes><SHA-256 in hex>` |
 //!
 //! Because of the second row, no name in database 0 can collide with the other databases, with a
-//! long name, or with the server's [internal keys](INTERNAL_PREFIX).
+//! long name, or with the server's internal keys.
 
 use std::borrow::Cow;
 use std::ops::Bound;
