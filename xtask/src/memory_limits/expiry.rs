@@ -35,7 +35,7 @@ fn check_none_lost(run: &Run, nodes: &mut Nodes<'_>, prefix: &str, count: u64) -
     Ok(())
 }
 
-/// Maximum number of keys per second in [`churn`]. A key with a 100-byte value takes 290 bytes, and
+/// Maximum number of keys per second in [`churn`]. A key with a 100-byte value takes 225 bytes, and
 /// the limit must hold 10 s of live keys plus the 10 s that it takes to notice a crash.
 const MAX_CHURN_RATE: u64 = 12_500;
 

@@ -233,7 +233,8 @@ impl Memory {
         let Some(max) = self.limit() else { return };
         let ceiling = state.ceiling.as_mut();
         state.is_critical = ceiling.is_some_and(|ceiling| ceiling.is_critical(now));
-        self.pressure.record_usage(in_use, max);
+        let is_process_large = state.ceiling.as_ref().is_some_and(Ceiling::is_half_used);
+        self.pressure.record_usage(in_use, max, is_process_large);
         let counted = if self.is_reader {
             in_use.min(max)
         } else if self.pressure.can_evict() {

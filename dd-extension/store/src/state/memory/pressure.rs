@@ -10,9 +10,11 @@ use crate::state::nanos;
 /// Percentage of the memory limit above which the replica stops keeping tombstones and expired keys
 /// for members that are down.
 const START_PERCENT: u64 = 75;
-/// Percentage of the memory limit at which the replica resumes keeping tombstones and expired keys
-/// for members that are down.
-const STOP_PERCENT: u64 = 70;
+/// The same percentage once the process has used half of its ceiling. Small keys that expire quickly
+/// fragment the heap, and a disk snapshot keeps all keys that are deleted while it is written.
+const START_PERCENT_IN_LARGE_PROCESS: u64 = 40;
+/// How many percentage points lower the replica resumes keeping them.
+const HYSTERESIS_PERCENT: u64 = 5;
 /// Minimum interval between the extra disk commits of a node that is out of memory.
 const COMMIT_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -32,12 +34,14 @@ impl Pressure {
         self.can_evict.store(replica.can_evict(), Relaxed);
     }
 
-    /// Records that `in_use` of `max` bytes are in use.
-    pub(super) fn record_usage(&self, in_use: u64, max: u64) {
-        let percent = match self.is_on() {
-            true => STOP_PERCENT,
+    /// Records that `in_use` of `max` bytes are in use, and whether the process has used half of
+    /// its ceiling.
+    pub(super) fn record_usage(&self, in_use: u64, max: u64, is_process_large: bool) {
+        let start = match is_process_large {
+            true => START_PERCENT_IN_LARGE_PROCESS,
             false => START_PERCENT,
         };
+        let percent = start - u64::from(self.is_on()) * HYSTERESIS_PERCENT;
         self.is_on.store(in_use > max / 100 * percent, Relaxed);
     }
 
@@ -59,5 +63,22 @@ impl Pressure {
                 .store(nanos(now + COMMIT_INTERVAL), Relaxed);
         }
         is_due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pressure_starts_earlier_in_a_large_process() {
+        let pressure = Pressure::default();
+        let is_on = |in_use, is_process_large| {
+            pressure.record_usage(in_use, 100, is_process_large);
+            pressure.is_on()
+        };
+        let expected = [false, true, true, false];
+        assert_eq!([75, 76, 71, 70].map(|it| is_on(it, false)), expected);
+        assert_eq!([40, 41, 36, 35].map(|it| is_on(it, true)), expected);
     }
 }

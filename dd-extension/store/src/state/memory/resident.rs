@@ -94,6 +94,11 @@ impl Ceiling {
             .saturating_sub(self.resident)
     }
 
+    /// Returns true if the last reading was above half of the ceiling.
+    pub(super) fn is_half_used(&self) -> bool {
+        self.resident > self.bytes / 2
+    }
+
     fn has_room(&self, bytes: u64) -> bool {
         let expected = self.resident.saturating_add(self.reserved);
         expected.saturating_add(bytes) <= self.percent(RESERVABLE_PERCENT)
