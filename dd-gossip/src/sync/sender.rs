@@ -12,7 +12,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
-use crdt_core::kernel::{ComparisonPart, Unit};
+use crdt_core::kernel::{ComparisonPart, DotStore, Unit};
 use crdt_core::{Context, Dot, ReplicaId, VersionVector, holds};
 
 use crate::keyspace::fingerprint::Hashes;
@@ -277,7 +277,7 @@ impl OutgoingSync {
         for origin in brings.origins() {
             peer_context.set(*origin, before.get(*origin).cloned().unwrap_or_default());
         }
-        let raised = snapshot.store.floor().beyond(&base.floor);
+        let raised = floor_within_context(&snapshot.store).beyond(&base.floor);
         if snapshot.store.is_behind_floor(&peer_context) {
             return None;
         }
@@ -418,8 +418,8 @@ impl OutgoingSync {
     }
 
     /// Returns the garbage collection floor that the peer knows when the sync ends.
-    pub(crate) fn floor(&self) -> &VersionVector {
-        self.snapshot.store.floor()
+    pub(crate) fn floor(&self) -> VersionVector {
+        floor_within_context(&self.snapshot.store)
     }
 
     /// Returns when we started waiting for a response that the sync needs in order to continue.
@@ -490,7 +490,7 @@ impl OutgoingSync {
         // collected.
         if self.must_send_floor() {
             self.begun = true;
-            let floor = self.floor().clone();
+            let floor = self.snapshot.store.floor().clone();
             return Some(Message::Begin { floor });
         }
         let next = match self.plan {
@@ -510,7 +510,7 @@ impl OutgoingSync {
             self.ended = true;
             let store = &self.snapshot.store;
             Message::End {
-                floor: store.floor().clone(),
+                floor: floor_within_context(store),
                 context: store.context().clone(),
             }
         }))
@@ -600,7 +600,7 @@ impl OutgoingSync {
             return None;
         }
         if self.must_send_floor() {
-            let floor = self.floor().clone();
+            let floor = self.snapshot.store.floor().clone();
             let begin = Message::Begin { floor }.encode();
             self.begun = begin.len() <= sizes.chunk;
             return self.begun.then_some(begin);
@@ -623,7 +623,10 @@ impl OutgoingSync {
     /// Returns true if the garbage collection floor must be sent before any further events.
     fn must_send_floor(&self) -> bool {
         let is_sync = self.kind() == SyncKind::Ordinary;
-        holds!("floor-precedes-first-piece") && is_sync && !self.begun && !self.floor().is_empty()
+        holds!("floor-precedes-first-piece")
+            && is_sync
+            && !self.begun
+            && !self.snapshot.store.floor().is_empty()
     }
 
     /// Returns the next delta, or the next part of a delta that is too large for one message.
@@ -679,4 +682,16 @@ impl OutgoingSync {
         self.snapshot = self.snapshot.without_values();
         Some(Message::Push { end, unit })
     }
+}
+
+/// Returns the garbage collection floor of `store`, limited to the events that it has seen.
+///
+/// A sync delivers its sender's floor before the events, so the floor of a replica that is receiving
+/// one can be ahead of its context. Peers reject such a floor at the end of a sync or push.
+fn floor_within_context(store: &DotStore) -> VersionVector {
+    let mut floor = VersionVector::new();
+    for (origin, seq) in store.floor().iter() {
+        floor.raise(origin, seq.min(store.context().max(origin)));
+    }
+    floor
 }

@@ -443,3 +443,27 @@ fn joining_replicas_do_not_exchange_their_progress() {
     let wants = wants.count();
     assert!(wants < 100, "{wants}");
 }
+
+#[test]
+fn replica_whose_floor_is_ahead_of_its_context_can_still_send() {
+    let names = ["a", "b", "c"];
+    let configs = ["b", "c"].map(|name| config(name, &names));
+    let nonce = configs[0].nonce;
+    let mut net = Net::with(configs.to_vec());
+    // A sync from `a` delivers its floor, and breaks off before the first event.
+    let mut a = ScriptedPeer::connect("a", &mut net["b"], nonce);
+    let mut floor = VersionVector::new();
+    floor.raise(replica_id("a"), 5);
+    let begin = craft::begin(&floor);
+    let frames = a.sync(craft::SYNC, &[begin.clone(), begin]);
+    a.send(&mut net["b"], &frames[0]).unwrap();
+    assert_eq!(*net["b"].state().floor(), floor);
+
+    net.connect("b", "c");
+    for key in ["synced", "pushed"] {
+        net.write::<PnCounter>("b", key, |counter| counter.add(1));
+        net.run_millis(10_000);
+        assert_eq!(net["c"].shapes(key.as_bytes()).len(), 1, "{key}");
+    }
+    assert_eq!(net["c"].counts().frames_refused, 0);
+}

@@ -324,7 +324,7 @@ impl Replica {
             let (id, kind, context) = (sync.id(), sync.kind(), sync.context().clone());
             process.outgoing.base = Some(context.clone());
             process.outgoing.last_end = Some(context.clone());
-            process.outgoing.floor = sync.floor().clone();
+            process.outgoing.floor = sync.floor();
             process.push.unacknowledged.push_back((id, context));
             process.push.finished_at = now;
             process.outgoing.sync = None;
