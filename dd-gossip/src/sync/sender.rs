@@ -686,8 +686,9 @@ impl OutgoingSync {
 
 /// Returns the garbage collection floor of `store`, limited to the events that it has seen.
 ///
-/// A sync delivers its sender's floor before the events, so the floor of a replica that is receiving
-/// one can be ahead of its context. Peers reject such a floor at the end of a sync or push.
+/// A sync delivers its sender's floor before the events, so the floor of a replica that is
+/// receiving one can be ahead of its context. Peers reject such a floor at the end of a sync or
+/// push.
 fn floor_within_context(store: &DotStore) -> VersionVector {
     let mut floor = VersionVector::new();
     for (origin, seq) in store.floor().iter() {

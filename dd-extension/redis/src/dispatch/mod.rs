@@ -69,7 +69,8 @@ impl Session {
     }
 
     /// Refuses a command without running it, and returns the error to reply with. As in Redis, that
-    /// discards an open transaction, so that a client that retries does not queue its commands twice.
+    /// discards an open transaction, so that a client that retries does not queue its commands
+    /// twice.
     pub(crate) fn refuse(&mut self, argv: &[&[u8]], error: ErrorReply) -> ErrorReply {
         self.command = "";
         match &mut self.queue {

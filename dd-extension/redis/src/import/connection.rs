@@ -1,6 +1,7 @@
 //! A minimal blocking Redis client, for commands whose replies are a single line.
 
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
+use std::time::Duration;
 
 use super::ImportError;
 use crate::memory::SMALL;
@@ -9,6 +10,11 @@ use crate::memory::SMALL;
 const MAX_REPLY_LINE: u64 = 64 * 1024;
 /// The error codes that end the import, because they affect every command and not just one key.
 const FATAL_CODES: [&str; 5] = ["NOAUTH", "WRONGPASS", "READONLY", "LOADING", "BUSY "];
+/// Delay before repeating commands that the node refused because it was close to its memory
+/// ceiling. That usually ends with the disk snapshot that caused it.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// Maximum number of consecutive retries, which amounts to a minute.
+const MAX_RETRIES: u32 = 300;
 
 /// Whether a command succeeded, or else the reason.
 pub(super) type Outcome = Result<(), String>;
@@ -21,6 +27,8 @@ pub(super) struct Connection<'a, S> {
     database: u64,
     /// The encoded commands that have not been sent.
     queued: Vec<u8>,
+    /// The number of retries since the last successful command.
+    retries: u32,
 }
 
 impl<'a, S: Read + Write> Connection<'a, S> {
@@ -34,6 +42,7 @@ impl<'a, S: Read + Write> Connection<'a, S> {
             password,
             database: 0,
             queued: Vec::new(),
+            retries: 0,
         };
         connection.greet()?;
         Ok(connection)
@@ -65,6 +74,10 @@ impl<'a, S: Read + Write> Connection<'a, S> {
     pub(super) fn call(&mut self, command: &[&[u8]]) -> Result<Outcome, ImportError> {
         let is_large = command.iter().map(|part| part.len()).sum::<usize>() > SMALL / 2;
         let reason = match self.round_trip(command) {
+            Ok(Err(reply)) if !is_large && self.may_retry(&reply) => {
+                self.wait_to_retry();
+                return self.call(command);
+            }
             Ok(Err(reply)) if is_large => reply,
             Err(ImportError::Connection(error)) if is_large => {
                 format!("the node may have too little memory for the value: {error}")
@@ -76,6 +89,16 @@ impl<'a, S: Read + Write> Connection<'a, S> {
         Ok(Err(reason))
     }
 
+    /// Returns whether a command that failed with the error `reply` should be repeated.
+    pub(super) fn may_retry(&self, reply: &str) -> bool {
+        reply.starts_with("OOM") && reply.contains("memory ceiling") && self.retries < MAX_RETRIES
+    }
+
+    pub(super) fn wait_to_retry(&mut self) {
+        self.retries += 1;
+        std::thread::sleep(RETRY_DELAY);
+    }
+
     fn round_trip(&mut self, command: &[&[u8]]) -> Result<Outcome, ImportError> {
         self.queue(command);
         self.flush()?;
@@ -83,14 +106,14 @@ impl<'a, S: Read + Write> Connection<'a, S> {
     }
 
     /// Adds `command` to the pipeline.
-    pub(super) fn queue(&mut self, command: &[&[u8]]) {
+    pub(super) fn queue(&mut self, command: &[impl AsRef<[u8]>]) {
         let header = |marker: u8, len: usize, out: &mut Vec<u8>| {
             out.push(marker);
             out.extend_from_slice(itoa::Buffer::new().format(len).as_bytes());
             out.extend_from_slice(b"\r\n");
         };
         header(b'*', command.len(), &mut self.queued);
-        for part in command {
+        for part in command.iter().map(AsRef::as_ref) {
             header(b'$', part.len(), &mut self.queued);
             self.queued.extend_from_slice(part);
             self.queued.extend_from_slice(b"\r\n");
@@ -116,7 +139,10 @@ impl<'a, S: Read + Write> Connection<'a, S> {
         let read = limited.read_until(b'\n', &mut line);
         read.map_err(ImportError::Connection)?;
         let error = match &line[..] {
-            [b'+' | b':', .., b'\r', b'\n'] => return Ok(Ok(())),
+            [b'+' | b':', .., b'\r', b'\n'] => {
+                self.retries = 0;
+                return Ok(Ok(()));
+            }
             [b'-', error @ .., b'\r', b'\n'] => String::from_utf8_lossy(error).into_owned(),
             [] => return failure(ErrorKind::UnexpectedEof, "it was closed"),
             _ => return failure(ErrorKind::InvalidData, "the reply is not a Redis reply"),

@@ -184,8 +184,8 @@ struct Importer<'a, S> {
     counts: Counts,
     /// The database of the current key, and whether the node let us select it.
     database: (u64, Outcome),
-    /// The keys whose commands are in the pipeline and have no reply yet.
-    unconfirmed: Vec<Vec<u8>>,
+    /// The commands that are in the pipeline and have no reply yet. Their second part is the key.
+    unconfirmed: Vec<Vec<Vec<u8>>>,
 }
 
 impl<S: Read + Write> Importer<'_, S> {
@@ -245,22 +245,40 @@ impl<S: Read + Write> Importer<'_, S> {
         sent
     }
 
-    /// Sends the pipeline, and counts or reports each of its keys.
+    /// Sends the pipeline, and counts, repeats or reports each of its commands.
     fn confirm(&mut self) -> Result<(), ImportError> {
-        let mut result = self.connection.flush();
-        for name in std::mem::take(&mut self.unconfirmed) {
-            if result.is_ok() {
-                match self.connection.reply() {
-                    Ok(Ok(())) => self.counts.imported += 1,
-                    Ok(Err(reply)) => self.skip(&name, &reply),
-                    Err(error) => result = Err(error),
+        loop {
+            let mut result = self.connection.flush();
+            for command in std::mem::take(&mut self.unconfirmed) {
+                if result.is_ok() {
+                    match self.connection.reply() {
+                        Ok(Ok(())) => self.counts.imported += 1,
+                        Ok(Err(reply)) if self.connection.may_retry(&reply) => {
+                            self.unconfirmed.push(command);
+                            continue;
+                        }
+                        Ok(Err(reply)) => self.skip(&command[1], &reply),
+                        Err(error) => result = Err(error),
+                    }
+                }
+                if result.is_err() {
+                    self.unconfirmed.push(command);
                 }
             }
-            if result.is_err() {
-                self.skip(&name, "the import stopped before the node confirmed it");
+            if result.is_err() || self.unconfirmed.is_empty() {
+                for command in std::mem::take(&mut self.unconfirmed) {
+                    self.skip(
+                        &command[1],
+                        "the import stopped before the node confirmed it",
+                    );
+                }
+                return result;
+            }
+            self.connection.wait_to_retry();
+            for command in &self.unconfirmed {
+                self.connection.queue(command);
             }
         }
-        result
     }
 
     fn skip(&mut self, key: &[u8], reason: &str) {
@@ -349,11 +367,56 @@ impl<S: Read + Write> Transfer<'_, '_, S> {
         }
         if is_pipelined {
             importer.connection.queue(command);
-            importer.unconfirmed.push(name.to_vec());
+            importer
+                .unconfirmed
+                .push(command.iter().map(|part| part.to_vec()).collect());
         } else {
             self.outcome = importer.connection.call(command)?;
             self.is_stored |= self.outcome.is_ok();
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A connection that returns prepared replies, whatever is sent.
+    struct Scripted(&'static [u8]);
+
+    impl Read for Scripted {
+        fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+            self.0.read(buffer)
+        }
+    }
+
+    impl Write for Scripted {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            Ok(bytes.len())
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn a_key_is_sent_again_after_the_memory_ceiling_but_not_after_the_limit() {
+        // The strings `a` and `b`, without a checksum.
+        let snapshot = b"REDIS0009\0\x01a\x011\0\x01b\x012\xff\0\0\0\0\0\0\0\0";
+        let replies = b"+PONG\r\n+OK\r\n\
+            -OOM this node is close to its memory ceiling\r\n\
+            -OOM command not allowed\r\n\
+            +OK\r\n";
+        let mut skipped = Vec::new();
+        let mut report = |event: Event<'_>| {
+            if let Event::Skipped { key, .. } = event {
+                skipped.push(key.to_vec());
+            }
+        };
+        let mut connect = || Ok(Scripted(replies));
+        let counts = import(&snapshot[..], &mut connect, None, &mut report).unwrap();
+        assert_eq!((counts.imported, skipped), (1, vec![b"b".to_vec()]));
     }
 }

@@ -160,7 +160,8 @@ impl OpenBudgets {
     }
 
     /// Like [`count`](Self::count), but `left` can fail. If it does, spending resumes with the
-    /// units that the stock had before. The same happens if `left` panics, or the call is cancelled.
+    /// units that the stock had before. The same happens if `left` panics, or the call is
+    /// cancelled.
     ///
     /// # Errors
     ///

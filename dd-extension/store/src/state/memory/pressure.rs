@@ -10,8 +10,9 @@ use crate::state::nanos;
 /// Percentage of the memory limit above which the replica stops keeping tombstones and expired keys
 /// for members that are down.
 const START_PERCENT: u64 = 75;
-/// The same percentage once the process has used half of its ceiling. Small keys that expire quickly
-/// fragment the heap, and a disk snapshot keeps all keys that are deleted while it is written.
+/// The same percentage once the process has used half of its ceiling. Small keys that expire
+/// quickly fragment the heap, and a disk snapshot keeps all keys that are deleted while it is
+/// written.
 const START_PERCENT_IN_LARGE_PROCESS: u64 = 40;
 /// How many percentage points lower the replica resumes keeping them.
 const HYSTERESIS_PERCENT: u64 = 5;
