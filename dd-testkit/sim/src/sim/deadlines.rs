@@ -42,6 +42,20 @@ impl Deadlines {
 }
 
 impl World {
+    /// Records the events that replica `at` created since `before`. Returns whether there are any,
+    /// and all of them set an expiry record.
+    pub(super) fn only_wrote_deadlines(
+        &mut self,
+        at: usize,
+        before: &DotStore,
+    ) -> Result<bool, String> {
+        let events = self.record_new_events(at, before)?;
+        let mut shapes = events.iter().map(|(_, path, _)| path.get(1));
+        let is_record =
+            |shape: Option<&Name>| shape.is_some_and(|it| it.as_bytes() == EXPIRY_SHAPE);
+        Ok(!events.is_empty() && shapes.all(is_record))
+    }
+
     /// Occasionally sets or clears a key's deadline.
     pub(super) fn maybe_change_deadline(&mut self) -> Result<(), String> {
         let since = self.now.since_start().as_millis() as u64;

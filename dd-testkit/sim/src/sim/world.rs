@@ -381,7 +381,10 @@ impl World {
             }
         });
         if gives_up || outcome.is_err() {
-            if outcome != Err(UpdateError::Key(0)) || replica.state() != before {
+            // After a clock step, a replica corrects its deadlines before it starts a transaction.
+            let is_unchanged =
+                replica.state() == before || self.only_wrote_deadlines(at, &before)?;
+            if outcome != Err(UpdateError::Key(0)) || !is_unchanged {
                 return Err(format!("{ops:?} should have been aborted: {outcome:?}"));
             }
             return Ok(());

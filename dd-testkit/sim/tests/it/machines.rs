@@ -32,3 +32,10 @@ fn tickets_are_never_oversold() {
         assert!(outcome.is_ok(), "{}", outcome.unwrap_err());
     }
 }
+
+#[test]
+fn a_wipe_may_lose_writes_that_no_other_member_was_awake_for() {
+    for seed in [46_001_888, 46_002_434] {
+        assert!(run(seed).is_ok(), "{seed}");
+    }
+}

@@ -105,6 +105,9 @@ fn replicas_match_the_oracle_under_memory_pressure() {
 /// longer reach its bug, so each bug also has a test of its own.
 #[test]
 fn seeds_that_found_faults_pass() {
-    let seeds = [41_004_366, 41_004_582, 41_014_394, 41_018_815, 44_006_714];
+    let seeds = [
+        41_004_366, 41_004_582, 41_014_394, 41_018_815, 44_006_714, 45_017_651, 45_019_641,
+        44_000_094, 44_002_694,
+    ];
     assert_eq!(run_all(&seeds).len(), seeds.len());
 }

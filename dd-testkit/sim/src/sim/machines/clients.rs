@@ -29,6 +29,8 @@ pub(super) struct Clients {
     writes: u64,
     /// The first deadline set on any key. A node that has not seen it assumes that no key expires.
     first_expiry: Option<Dot>,
+    /// When each node first took a command while no other member was awake to receive it.
+    pub(super) first_lone_command: BTreeMap<usize, Time>,
     pub(super) regular: Vec<PeriodicCommand>,
 }
 
@@ -157,6 +159,9 @@ impl World {
         let members: Vec<usize> = (0..self.machines.len())
             .filter(|other| *other != at && self.machines[*other].belongs)
             .collect();
+        if !members.iter().any(|other| self.machines[*other].is_awake()) {
+            self.clients.first_lone_command.entry(at).or_insert(now);
+        }
         let machine = &mut self.machines[at];
         let (ahead, is_awake) = (machine.ahead, machine.is_awake());
         let Some(process) = machine.process.as_mut().filter(|_| is_awake) else {
@@ -174,6 +179,8 @@ impl World {
             number = known.writes.len() as u64;
         }
         let before = shown(&store.replica, wall, &name);
+        // At time 0, no value has expired.
+        let stored = shown(&store.replica, 0, &name);
         let key = name.as_bytes();
         let has_end = store.replica.deadline(key).is_some();
         let expires_at = |duration: u64| wall + duration * 1000;
@@ -217,6 +224,12 @@ impl World {
             let removed = known.writes.iter_mut();
             let removed = removed.filter(|write| before.contains(&write.number));
             removed.for_each(|write| write.is_deleted = true);
+        }
+        if let Delete(_) = command {
+            // A delete also removes expired values, even if another node has extended their TTL.
+            for write in &mut known.writes {
+                write.counts &= !stored.contains(&write.number);
+            }
         }
         // Writing to an empty key starts a new lifetime of the key.
         let begins = writes && before.is_empty() && known.expiry.is_some();

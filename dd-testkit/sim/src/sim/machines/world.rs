@@ -199,10 +199,12 @@ impl World {
                 let (at, is_wiped) = (node as usize, matches!(step, Step::Wipe(_)));
                 self.tally.crashes += 1;
                 // The last second of writes is not on disk yet. A wipe also loses all writes made
-                // while partitioned.
+                // while partitioned, or while no other member was awake.
                 let is_alone = !self.partitioned.is_empty() || !self.broken_links.is_empty();
                 let since = if is_wiped && is_alone {
                     Time::ZERO
+                } else if is_wiped && let Some(lone) = self.clients.first_lone_command.remove(&at) {
+                    lone.min(self.written_until(at))
                 } else {
                     self.written_until(at)
                 };
