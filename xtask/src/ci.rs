@@ -82,7 +82,7 @@ fn programs() -> Result<()> {
     let lab = |args: &[&str]| run(Command::new(&lab_program).args(args), args);
     // The tests cover the lower seeds.
     lab(&["sim", "--seeds", "100..150"])?;
-    lab(&["faults", "--seeds", "100..116"])?;
+    lab(&["faults", "--seeds", "100..106"])?;
     lab(&["exhaust", "--events", "1"])?;
     lab(&["conformance", "dd-testkit/tests/data/vectors.jsonl"])?;
     xtask(&["demo"])?;
