@@ -36,11 +36,14 @@ enum Position {
     Groups,
 }
 
+/// Approximate size of an encoded tombstone in bytes.
+const TOMBSTONE_SIZE: usize = 64;
+
 impl DotStore {
     /// Encodes the part that starts at `next`. Returns the position of the following part, or
     /// `None` if this was the last one.
     ///
-    /// A part takes about `weight` bytes, but holds at least one key. The last part holds the
+    /// A part takes about `weight` bytes, but covers at least one live or deleted key. The last part holds the
     /// atomic groups.
     pub fn encode_part(&self, next: &NextPart, weight: usize, w: &mut Writer) -> Option<NextPart> {
         let from = match &next.0 {
@@ -65,7 +68,7 @@ impl DotStore {
             bytes += name.len() + estimate_size(node);
             keys.push((Name::new(name), node));
         }
-        let last = keys
+        let mut last = keys
             .last()
             .map(|(name, _)| name.clone())
             .filter(|_| !is_last);
@@ -76,7 +79,7 @@ impl DotStore {
             }
         };
         let start = from.map_or(&[][..], core::slice::from_ref);
-        let mut tombstones = Vec::new();
+        let (mut tombstones, mut early_end) = (Vec::<(Path, Tombstone)>::new(), None);
         self.each_tombstone(start, &mut |path, tombstone| {
             let key = path.first();
             if last
@@ -85,12 +88,22 @@ impl DotStore {
             {
                 return ControlFlow::Break(());
             }
+            // Any number of deleted keys can lie between two live ones, so they end a part too.
+            let previous = tombstones.last().and_then(|(path, _)| path.first());
+            if tombstones.len() * TOMBSTONE_SIZE >= weight && previous.is_some() && previous != key
+            {
+                early_end = previous.cloned();
+                return ControlFlow::Break(());
+            }
             if in_range(path) {
                 tombstones.push((path.into(), tombstone));
             }
             ControlFlow::Continue(())
         });
-        let tombstones: Vec<(Path, Tombstone)> = tombstones;
+        if let Some(end) = early_end {
+            keys.retain(|(name, _)| *name <= end);
+            last = Some(end);
+        }
         let tombstones = || tombstones.iter().map(|(path, tombstone)| (path, tombstone));
 
         let mut origins = Origins::default();
@@ -363,6 +376,21 @@ mod tests {
         }
         let empty = DotStore::new();
         assert_eq!(read(&empty, &parts(&empty, 1)).unwrap(), empty);
+    }
+
+    #[test]
+    fn a_long_run_of_deleted_keys_is_split_into_parts() {
+        let mut store = DotStore::new();
+        for n in 0..2_000_u32 {
+            let path = [Name::new(&n.to_be_bytes()), Name::from("set")];
+            write(&mut store, 1, |tx| tx.at(&path).add(Value::Unit));
+            if n % 700 != 5 {
+                write(&mut store, 1, |tx| assert!(tx.at(&path[..1]).remove()));
+            }
+        }
+        let parts = parts(&store, 1_000);
+        assert!(parts.iter().all(|part| part.len() < 2_000));
+        assert_eq!(read(&store, &parts).unwrap(), store);
     }
 
     #[test]

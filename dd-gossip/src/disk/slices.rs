@@ -187,7 +187,13 @@ impl SlicedFile {
                     if let Some((first, _)) = keys.iter().next() {
                         samples.keys.push((Name::new(first), store.heap_bytes()));
                     }
-                    let last = keys.last().map(|(key, _)| Name::new(key));
+                    // A part may end with deleted keys.
+                    let mut last = keys.last().map(|(key, _)| Name::new(key));
+                    store.for_each_tombstone(|path, _| {
+                        if path.first() > last.as_ref() {
+                            last = path.first().cloned();
+                        }
+                    });
                     let after = std::mem::replace(&mut after, last.clone());
                     let end = records.at;
                     parts.insert(at, Part { end, after, last });
@@ -196,8 +202,7 @@ impl SlicedFile {
                 _ => {}
             }
         }
-        // The last snapshot part that has values also holds the tombstones of all later keys, so
-        // its key range has no upper bound.
+        // The key range of the last part that has any keys has no upper bound.
         if let Some(part) = parts.values_mut().rfind(|part| part.last.is_some()) {
             part.last = None;
         }
