@@ -43,8 +43,8 @@ impl DotStore {
     /// Encodes the part that starts at `next`. Returns the position of the following part, or
     /// `None` if this was the last one.
     ///
-    /// A part takes about `weight` bytes, but covers at least one live or deleted key. The last part holds the
-    /// atomic groups.
+    /// A part takes about `weight` bytes, but covers at least one live or deleted key. The last
+    /// part holds the atomic groups.
     pub fn encode_part(&self, next: &NextPart, weight: usize, w: &mut Writer) -> Option<NextPart> {
         let from = match &next.0 {
             Position::Start => None,
