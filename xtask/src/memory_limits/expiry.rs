@@ -35,11 +35,7 @@ fn check_none_lost(run: &Run, nodes: &mut Nodes<'_>, prefix: &str, count: u64) -
     Ok(())
 }
 
-/// Maximum number of keys per second in [`churn`]. A key with a 100-byte value takes 225 bytes, and
-/// the limit must hold 10 s of live keys plus the 10 s that it takes to notice a crash.
-const MAX_CHURN_RATE: u64 = 12_500;
-
-/// Writes up to 2.5 MB/s of `size`-byte values with a 10 s TTL while one of `count` nodes is down,
+/// Writes 2.5 MB/s of `size`-byte values with a 10 s TTL while one of `count` nodes is down,
 /// and then restarts that node with its old data.
 pub(super) fn churn(run: &Run, size: usize, count: usize) -> Result<()> {
     let mut nodes = Nodes::start(
@@ -49,7 +45,7 @@ pub(super) fn churn(run: &Run, size: usize, count: usize) -> Result<()> {
             ..Setup::default()
         },
     )?;
-    let (last, rate) = (count - 1, MAX_CHURN_RATE.min(2_500_000 / size as u64));
+    let (last, rate) = (count - 1, 2_500_000 / size as u64);
     let mut load = Load::set(nodes.client(0)?, "k", size, "EX 10");
     load.write_paced(rate, Duration::from_secs(10))?;
     nodes.kill(last);
