@@ -42,7 +42,8 @@ pub enum Command {
     /// Sets the idle timeout, in seconds, for keys with a prefix. They expire if they are not
     /// written for that long. `None` removes the timeout.
     ExpireIdle(String, Option<u32>),
-    /// Prints the name of a key owned by this node: prefix, and the suffix after the node name.
+    /// Prints the full name of an ephemeral key that this node owns, `<prefix><node>/<suffix>`. The
+    /// fields are the prefix and the suffix.
     Own(String, String),
     /// Prints the value at a key.
     Get(String),

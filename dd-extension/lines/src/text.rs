@@ -225,7 +225,7 @@ fn read_wide_line(
     loop {
         let before = line.len();
         reader.take(max).read_until(b'\n', line)?;
-        // The `\n` byte may be either half of a code unit, so complete the unit.
+        // The `\n` byte may be the first half of a UTF-16 code unit. If so, read the second half.
         if line.len() % 2 == 1 {
             reader.take(1).read_to_end(line)?;
         }

@@ -187,7 +187,7 @@ mod tests {
             (r#""a \"b\" \\ c\n"  d"#, "a \"b\" \\ c\n", "d"),
             (r"'C:\new dir' x", r"C:\new dir", "x"),
             (r#""""#, "", ""),
-            // These quotes are ordinary characters.
+            // Quotes that do not enclose a whole word are ordinary characters.
             (r#"5"-nail x"#, r#"5"-nail"#, "x"),
             ("'tis x", "'tis", "x"),
             ("'a'b c", "'a'b", "c"),

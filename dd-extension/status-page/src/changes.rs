@@ -145,7 +145,8 @@ impl FeedWriter {
                 Changed::Keys(keys) => Some(keys),
                 Changed::All => None,
             };
-            // Changes made after this point may be sent twice.
+            // Take the context for the next event ID before reading the keys. A change made in
+            // between may be sent twice, but is never missed.
             let context = store.context();
             let changed = client_context.filter(|_| keys.is_some());
             let changed = changed
@@ -172,7 +173,8 @@ impl FeedWriter {
         }
     }
 
-    /// Waits until this node has seen every event that `last` covers, and returns those events.
+    /// Waits until this node has every write that the client had seen at event ID `last`, and
+    /// returns the client's causal context.
     async fn wait_for_context(&self, last: &EventId) -> Context {
         loop {
             if let Some(context) = last.resolve(&self.store.by_bytes().context()) {

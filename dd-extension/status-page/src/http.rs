@@ -406,8 +406,8 @@ impl Server {
             if !error.is_temporary() || !is_event_source(request) {
                 return error.into();
             }
-            // An `EventSource` never reconnects after an error status, but does after a stream
-            // ends.
+            // Report a temporary error as a stream that ends at once. An `EventSource` reconnects
+            // after a stream ends, but never after an error status.
             let retry = FEED_RETRY_DELAY.as_millis();
             Reply::ok(
                 "text/event-stream",
@@ -424,7 +424,7 @@ impl Server {
             HeaderValue::from_static("text/event-stream"),
         );
         headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-        // Otherwise nginx buffers several kilobytes of events before forwarding them.
+        // Disable buffering in nginx, which would hold back several kilobytes of events.
         headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
         self.allow_cross_origin(response)
     }

@@ -207,7 +207,7 @@ pub(super) fn describe_key(key: &[u8], found: Option<KeyValues<'_>>, limit: Limi
 
 fn describe(shape: &Shape, tree: NodeRef<'_>, limit: Limit) -> Value {
     let shown = show(shape, tree, limit, false);
-    // Only these shapes have a separate human-readable form.
+    // Only raw bytes and Redis values have a separate human-readable form.
     let has_plain_form = ["bytes", "counted_register", "redis_"]
         .iter()
         .any(|part| shape.as_str().contains(part));

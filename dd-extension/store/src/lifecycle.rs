@@ -391,7 +391,8 @@ async fn open(
     let read = move || {
         let mut opened = DiskLog::open(files, &id, &node, seed)?;
         if config.durability != Durability::Acknowledged {
-            // From now on, this node acknowledges writes before they are on disk.
+            // This node will acknowledge writes before they are on disk, so clear the marker that
+            // says the disk has every acknowledged write.
             opened.log.forget_vote()?;
         }
         if is_real_disk {

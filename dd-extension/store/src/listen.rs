@@ -19,10 +19,11 @@ const ADDRESS_IN_USE: &str = "the address is in use: stop the program that is li
 /// limit is less than twice this value, half of the limit is reserved instead.
 pub const RESERVED_FILES: usize = 192;
 
-/// Returns true if `stream` uses a reserved file descriptor, which no client may keep.
+/// Returns true if `stream` uses one of the highest file descriptors, which are reserved for the
+/// process. A client must not hold such a connection for long.
 ///
-/// The OS always assigns the lowest free descriptor, so all lower ones are in use, whether by
-/// clients or by something else.
+/// The OS always assigns the lowest free descriptor, so this means that all unreserved ones are in
+/// use, whether by clients or by something else.
 #[cfg(unix)]
 pub fn is_reserved(stream: &TcpStream) -> bool {
     use std::os::fd::AsRawFd;

@@ -25,7 +25,7 @@ impl NodeLauncher for StoreConfig {
         let cluster = Cluster::with_transport(cluster, node, peers, transport)?;
         let process = DistributedData::new();
         let store = process.start(&cluster, *self).await?;
-        // Dropping a `DistributedData` only stops a store that has been used.
+        // Mark the store as used. Otherwise dropping the `DistributedData` would not stop it.
         store.inner.record_use();
         Ok((process, store))
     }

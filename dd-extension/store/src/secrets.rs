@@ -25,8 +25,8 @@ impl Secrets {
     pub fn replace(&self, secrets: Vec<Vec<u8>>) {
         let mut accepted = self.0.write();
         let keep = |secret: Vec<u8>| {
-            // Reuse the allocation: clients that presented this secret stay valid as long as it
-            // lives.
+            // Keep the existing `Arc` of a secret that is still accepted. Clients hold weak
+            // references to it, and stay authenticated only while it lives.
             let same = accepted.iter().find(|known| ***known == secret).cloned();
             same.unwrap_or_else(|| Arc::new(secret))
         };

@@ -62,8 +62,8 @@ struct CachedEvent {
     text: Bytes,
 }
 
-/// Everything that a key's event depends on. It shares its trees with the store, so comparing two
-/// states skips the parts that have not changed.
+/// The values and expiry time from which a key's event is encoded. The value trees are shared with
+/// the store, so comparing two states skips the parts that have not changed.
 #[derive(Default, PartialEq)]
 struct KeyState {
     values: Vec<(Name, Node)>,
@@ -143,8 +143,8 @@ impl Encoder {
         }
     }
 
-    /// Returns an event that has the ID for `context` and no data. The client dispatches nothing
-    /// for it, but resumes from it after reconnecting.
+    /// Returns a server-sent event with the ID for `context` and no data. The client does not pass
+    /// it to the application, but resumes from that ID after reconnecting.
     pub(super) fn id_event(&self, context: &Context) -> Bytes {
         let mut cache = self.0.lock();
         if let Some((cached, text)) = &cache.id

@@ -17,16 +17,17 @@ use crdt_core::codec::{DecodeError, Writer};
 use crdt_core::{Context, ReplicaId};
 use dd_store::Token;
 
-/// Maximum length in characters of an event ID that holds the whole causal context. Longer IDs are
-/// abbreviated with a digest, which stops matching once the history of old incarnations is sealed.
+/// Maximum length in characters of an event ID that holds the whole causal context. A longer ID
+/// replaces the entries of old incarnations with a digest. Such an ID can no longer be resumed from
+/// once the cluster has compacted (sealed) those entries.
 const MAX_WHOLE_ID: usize = 512;
 /// Maximum length of an ID in characters, enough for about 50 writing nodes. Proxies commonly allow
 /// 8 KiB for a header.
 const MAX_ID: usize = 2048;
 /// Upper bound on the bytes that the entry count and the digest take in an ID.
 const DIGEST_BYTES: usize = 32;
-/// The ID of a node that does not exist. An abbreviated event ID stores the digest of its omitted
-/// entries as this node's seal, together with the newest incarnation that was omitted.
+/// The ID of a node that does not exist. An abbreviated event ID uses this node's seal to carry the
+/// digest of the context entries that it omits, and the newest omitted incarnation.
 const DIGEST_NODE: u64 = u64::MAX;
 
 /// Formats the ID for a client that is up to date with `context`.

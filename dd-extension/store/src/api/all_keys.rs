@@ -63,7 +63,7 @@ impl Store {
         let (mut deleted, mut last): (_, Option<Name>) = (0, None);
         loop {
             self.check()?;
-            // Expired values still take memory while a member is down, so delete them too.
+            // Delete expired values too. While a member is down, they are kept and take up memory.
             let list = |prefix: &[u8], after: Option<&[u8]>, limit| {
                 let view = self.by_bytes().view();
                 let values = view.values(wall()).including_expired();

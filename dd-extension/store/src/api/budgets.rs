@@ -291,7 +291,7 @@ impl Store {
                 }
                 SpendStep::Wait(due) => due,
             };
-            // Check again at `due`, even if no peer has responded.
+            // Wake up at `due` to retry, even if no peer has responded by then.
             let _timer = store.notify_at(due);
             progress.await;
         }

@@ -224,8 +224,8 @@ impl ByteStore {
         memory.ceiling().and(memory.limit())
     }
 
-    /// Returns true if this process is at 90% of its [ceiling](crate::MaxMemory), and should
-    /// release what it holds for clients.
+    /// Returns true if this process has reached 90% of its [memory ceiling](crate::MaxMemory), and
+    /// should free the memory that it holds for clients.
     pub fn is_memory_critical(&self) -> bool {
         self.0.inner.memory.is_critical(self.0.inner.now())
     }
@@ -257,12 +257,8 @@ impl ByteStore {
         Some(self.0.inner.memory.peak())
     }
 
-    /// Runs `write` atomically. `then` runs before the next write, so a server can publish changes
-    /// in order.
-    ///
-    /// # Errors
-    ///
-    /// Returns the closure's error or an [`UpdateError`]. Nothing is written in either case.
+    /// Runs the closure `write` atomically, and passes its result to `then`. No other write can
+    /// start until `then` returns, so a server can use it to publish changes in order.
     pub fn write<R, E: From<UpdateError>>(
         &self,
         options: WriteOptions,
@@ -281,15 +277,16 @@ impl ByteStore {
                 is_alone,
             })
         };
-        // In a single-node cluster, no peer can observe a partial write.
+        // A single-node cluster needs no replicated transaction, because there is no peer that
+        // could observe a partial write.
         let result = if options.together && !is_alone {
             replica.transaction(now, wall, run)
         } else {
             replica.update_keys(now, wall, run)
         };
         then(&result);
-        // Withdraw the snapshot that readers used during the write first, so that any later
-        // subscriber sees these changes in its initial values.
+        // Switch readers from the pre-write snapshot back to the replica before discarding the
+        // change notifications, so that a later subscriber sees this write in its initial values.
         drop(shown);
         if store.subscribers.is_empty() {
             replica.forget_changes();
@@ -388,8 +385,8 @@ impl ByteStore {
         self.0.inner.replica.read().nodes().saturating_sub(1)
     }
 
-    /// Returns whether this node is partway through a long sync, during which reads may see an
-    /// effect without its cause, and how many such syncs have started.
+    /// Returns whether this node is partway through a long sync with a peer, and how many such
+    /// syncs have started. During one, reads may see a write without the writes that it depends on.
     pub fn syncing(&self) -> (bool, u64) {
         self.0.inner.replica.read().syncing()
     }
@@ -512,10 +509,10 @@ impl ByteStore {
         self.0.inner.replica.read().context().clone()
     }
 
-    /// Returns the keys starting with `prefix` that have events missing from `since`.
+    /// Returns the keys starting with `prefix` that have changed since the causal context `since`.
     ///
-    /// Returns `None` if `since` is missing removals that were already garbage-collected, or a
-    /// removal that has no key.
+    /// Returns `None` if those keys cannot be determined, because `since` predates a delete whose
+    /// tombstone has been garbage-collected or does not identify a key.
     pub fn changed_since(&self, since: &Context, prefix: &Name) -> Option<BTreeSet<Name>> {
         let state = self.0.inner.replica.read().state();
         if state.is_behind_floor(since) {
@@ -582,7 +579,8 @@ impl KeyChanges {
     /// Waits until there are changes to [take](Self::take). Returns false if the store is stopped.
     pub async fn wait(&self) -> bool {
         poll_fn(|cx| match self.dirty.poll_notified(cx) {
-            // `take` also clears the stop notification, so check the flag too.
+            // Also check whether the store has stopped, because `take` may have consumed that
+            // notification.
             Poll::Pending if !self.store.inner.is_stopped() => Poll::Pending,
             _ => Poll::Ready(()),
         })

@@ -233,7 +233,7 @@ impl OpenBudgets {
 }
 
 impl Store {
-    /// Runs `run` on the replica once no long operation holds it.
+    /// Waits until no long operation holds the replica lock, then calls `run` with the replica.
     async fn with_replica<R>(&self, run: impl FnOnce(&mut Replica) -> R) -> R {
         let _permit = self.inner.write_permits.read().await;
         let mut replica = self.inner.replica.write();
@@ -299,7 +299,8 @@ impl CountGuard {
             return Ok(());
         };
         if !handle.wait_until(|replica| count.is_known(replica)).await? {
-            // The barrier's error identifies the missing members.
+            // Not all members learned of the recount in time. Wait for a confirmation from all of
+            // them, so that the resulting error names the missing ones.
             handle.confirmed(Consistency::All).await?;
             return Err(CountBudgetError::Removed);
         }
@@ -326,7 +327,8 @@ impl CountGuard {
             count.map_or(Ok(()), |count| complete(count, replica))
         };
         handle.with_replica(complete).await?;
-        // Once a majority has the new state, a spend on any node will find it.
+        // Wait until a majority has the result of the recount, so that a spend on any node finds
+        // it.
         Ok(handle.confirmed(Consistency::majority()).await?)
     }
 

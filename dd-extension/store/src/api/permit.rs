@@ -1,4 +1,4 @@
-//! Permits: spent units of a budget whose sale has not been recorded yet.
+//! Permits: units of a budget that are reserved while the application records a sale.
 
 use std::fmt;
 use std::time::SystemTime;
@@ -70,17 +70,17 @@ impl fmt::Debug for Permit {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReserveError {
-    /// The order is larger than what is left, even with the units that other nodes hold.
+    /// Fewer units remain than were requested, even counting those that other nodes have leased.
     #[error("not enough units are left")]
     SoldOut {
         /// For [`Budgets::every`](crate::Budgets::every), when more units become available, on the
         /// clock of [`Store::now`].
         until: Option<SystemTime>,
     },
-    /// The order may fit, but concurrent orders kept taking the units first.
+    /// Enough units may remain, but concurrent requests kept taking them first.
     #[error("other orders are competing for the last units: retry")]
     Contended,
-    /// The order needs units that are held by nodes that are down or partitioned.
+    /// The request needs units that are leased to nodes that are down or partitioned.
     #[error(
         "up to {units} units are held by unreachable nodes ({}): retry when they are back",
         listed(.nodes)
@@ -91,7 +91,7 @@ pub enum ReserveError {
         /// The nodes that hold the units.
         nodes: Vec<NodeId>,
     },
-    /// The order needs units that a process held when it crashed.
+    /// The request needs units that were leased to a process when it crashed.
     #[error(
         "up to {units} units were written off after a crash: `count` the stock to recover them"
     )]
@@ -114,7 +114,7 @@ pub enum ReserveError {
 }
 
 impl Store {
-    /// Works out in detail why an order for `units` of `budget` failed with `error`.
+    /// Converts `error`, from a failed request for `units` of `budget`, into a more detailed error.
     pub(super) async fn explain(
         &self,
         budget: &Budget,
@@ -129,8 +129,8 @@ impl Store {
             SpendError::Store(error) => return ReserveError::Store(error),
             SpendError::Uncounted => {
                 return match budget.stock_state(&store.replica.read()) {
-                    // `Open` means that the recount that blocked this order has since finished, so
-                    // the caller should retry in that case too.
+                    // `Open` means that the recount that blocked this request has since finished.
+                    // The caller should retry, just as during a recount.
                     StockState::Counting | StockState::Open => ReserveError::Counting,
                     _ => ReserveError::Uncounted,
                 };

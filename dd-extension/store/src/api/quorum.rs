@@ -184,8 +184,8 @@ impl<'s> BarrierGuard<'s> {
         self.reached(needed, answered).await
     }
 
-    /// Waits until `counted` returns enough nodes. `needed` derives the required number from the
-    /// member count, which can change during the wait.
+    /// Waits until `counted` returns at least `needed(member_count)` nodes. Both closures are
+    /// called again on each check, because the membership can change during the wait.
     async fn reached(
         &self,
         needed: impl Fn(usize) -> usize,
@@ -346,8 +346,8 @@ impl Store {
         };
         let end = self.inner.now() + self.inner.barriers.timeout.min(MAX_DEADLINE);
         loop {
-            // Peers do not acknowledge events that they receive from third nodes, so keep polling
-            // them.
+            // Query the peers repeatedly for the events that they have. They don't send us
+            // acknowledgements for events that they receive from other nodes.
             let begin = |replica: &mut Replica| replica.begin_refresh().map(Barrier::Refresh);
             let guard = BarrierGuard::begin(&self.inner, begin, HAND_OVER_POLL_INTERVAL).await?;
             match guard.reached(|_| 1, &holders).await {

@@ -257,7 +257,8 @@ impl Store {
         self.check()?;
         let (now, prefix) = (self.inner.now(), keys.prefix().as_bytes());
         let key = keys.of(&self.inner.node, rest);
-        // An overlong prefix gets a more specific error below.
+        // Skip the key check if the prefix is too long, because `own` below reports a more specific
+        // error.
         if prefix.len() <= MAX_FAMILY {
             dd_gossip::check_key(key.as_bytes())?;
         }

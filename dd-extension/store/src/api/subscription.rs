@@ -24,8 +24,8 @@ use crate::state::subscribers::DirtyKeys;
 /// Maximum number of keys read per step of a prefix scan, so that no lock is held for long.
 const PAGE_SIZE: usize = 256;
 
-/// The change count assumed for a key after dirty tracking overflowed: the delivered change, plus
-/// at least one missed change.
+/// The number of changes assumed for a key when too many keys changed to count them individually:
+/// the delivered change, plus at least one missed change.
 const UNKNOWN_CHANGE_COUNT: u64 = 2;
 
 /// Returns the store, unless it has stopped or been dropped.
@@ -152,7 +152,7 @@ pub struct SubscriptionAll<T> {
 enum Scan {
     /// Scanning the keys in the store.
     There(Option<Name>),
-    /// Scanning previously delivered keys, to find any that were deleted while all keys were dirty.
+    /// Scanning the previously delivered keys, to find deletes that were not tracked individually.
     Told(Option<Name>),
     Done,
 }

@@ -137,7 +137,7 @@ mod tests {
         for (seconds, state) in shown {
             assert_eq!(one.state(at(seconds)).to_string(), state, "{seconds}");
         }
-        // Certificates that are expired, nearly expired and far from expiry when first used.
+        // Check certificates that are expired, nearly expired or far from expiry when first used.
         let taken = || Validity::new("a".parse().unwrap(), at(1000), at(2000));
         assert_eq!(taken().notice(at(2000)), Some(CertificateState::Over));
         assert_eq!(taken().notice(at(1999)), Some(CertificateState::EndsSoon));

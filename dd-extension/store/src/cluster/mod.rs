@@ -281,7 +281,8 @@ impl Cluster {
     /// while it is down.
     pub async fn leave(&self) {
         let mut left = self.0.shared.leave();
-        // A running store hands over its writes first. If it stops meanwhile, no reply ever comes.
+        // A running store replicates its writes before it replies. If it stops in the meantime it
+        // never replies, so only wait while it is running.
         let has_store = || self.0.shared.has_network() && self.0.slot.lock().is_none();
         while timeout(FAREWELL, &mut left).await.is_err() && has_store() {}
         let mut members = self.0.shared.members.subscribe();
@@ -368,8 +369,8 @@ impl Cluster {
         ClusterRef(Arc::downgrade(&self.0))
     }
 
-    /// Returns true if the store that is starting is the first of a new cluster, and clears the
-    /// flag.
+    /// Returns true, at most once, if this node bootstrapped the cluster. Only the first store to
+    /// start can assume that there are no earlier writes.
     pub(crate) fn take_bootstrap_flag(&self) -> bool {
         self.0.founded.swap(false, Ordering::Relaxed)
     }

@@ -160,7 +160,7 @@ pub(crate) struct NetworkParts {
     pub(crate) membership: Box<dyn Membership>,
     /// The nodes that the transport has been asked to connect to, with their addresses.
     pub(crate) dialled: BTreeMap<NodeId, String>,
-    /// The seeds, if the membership protocol needs them only some of the time.
+    /// Seed addresses to dial whenever the membership protocol asks for them.
     pub(crate) seeds: Vec<String>,
 }
 
@@ -201,7 +201,7 @@ pub(crate) struct NetworkHandle {
     tries_seeds: bool,
     connected: BTreeSet<NodeId>,
     waiting: BTreeMap<NodeId, VecDeque<Bytes>>,
-    /// The membership version and whether the node had joined, when a change was last reported.
+    /// The membership's version number and `has_joined` flag at the last reported change.
     version: Option<(u64, bool)>,
     timer: Option<Pin<Box<Sleep>>>,
     /// Timer for the next certificate expiry check.
@@ -241,7 +241,7 @@ impl NetworkHandle {
     /// Announces that this node is leaving permanently. Peers then stop communicating with it.
     pub(crate) fn leave(&mut self) {
         self.membership.leave(self.now());
-        // The caller may have stopped waiting.
+        // Ignore a send error, because the caller of `Cluster::leave` may have stopped waiting.
         let _ = self.leaves.take().map(|leaves| leaves.send(()));
     }
 
@@ -285,8 +285,8 @@ impl NetworkHandle {
         self.shared.refusals.lock().clone()
     }
 
-    /// Returns the connected peers. A new owner of the network handle has missed their `Connected`
-    /// events.
+    /// Returns the connected peers. A task that takes over the network handle needs this, because
+    /// it has missed their `Connected` events.
     pub(crate) fn connected(&self) -> &BTreeSet<NodeId> {
         &self.connected
     }
@@ -366,7 +366,7 @@ impl NetworkHandle {
         if let Some(sender) = found {
             let is_first = !self.membership.has_joined();
             self.membership.found();
-            // The caller may have stopped waiting.
+            // Ignore a send error, because the requester may have stopped waiting.
             let _ = sender.send(is_first);
         }
         for node in remove {
@@ -455,7 +455,8 @@ impl NetworkHandle {
                     self.transport.forget(&member.node);
                 }
             } else if !member.address.is_empty() && known != Some(&member.address) {
-                // For our own node, the transport reports that there is nothing to dial.
+                // The member may be this node, in which case the transport reports that there is
+                // nothing to dial.
                 match self.transport.connect(&member.node, &member.address) {
                     Ok(()) => {
                         self.dialled.insert(member.node, member.address);
@@ -528,7 +529,7 @@ impl NetworkHandle {
 
 impl Drop for NetworkHandle {
     fn drop(&mut self) {
-        // If no cluster handle is left, the member list has no readers.
+        // Only update the member list if a cluster handle is left to read it.
         if Arc::strong_count(&self.shared) > 1 {
             self.shared.record_shutdown();
         }

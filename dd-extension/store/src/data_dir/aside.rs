@@ -1,7 +1,9 @@
-//! The set-aside files of a data directory, which may hold writes that the store lacks.
+//! Set-aside files: data files that the node stopped using after a reset or damage. They may hold
+//! writes that the store lacks.
 //!
 //! `aside-N.dd` is reported as a problem for as long as it exists. `aside-N.seen` holds its
-//! [`Baseline`]. After a merge the data file is renamed to `merged-N.dd`.
+//! [`Baseline`], which records the writes that had already reached the cluster. After a merge the
+//! data file is renamed to `merged-N.dd`.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind, Write};
@@ -14,7 +16,7 @@ use crate::data_dir::file_system::{explain_io, open_private, sync_dir};
 
 const ASIDE: &str = "aside-";
 const MERGED: &str = "merged-";
-/// Extension of a baseline file.
+/// Extension of the file that records which writes in a set-aside file had reached the cluster.
 const BASELINE: &str = "seen";
 
 /// Lists the set-aside data files in `folder`, oldest first.
@@ -57,7 +59,8 @@ pub(crate) fn write_baseline(folder: &Path, file: &Path, baseline: &Baseline) ->
     sync_dir(folder)
 }
 
-/// Renames `file` so that it is no longer reported, and deletes its baseline.
+/// Renames the set-aside `file` to `merged-…`, so that it is no longer reported as a problem, and
+/// deletes its `.seen` file.
 pub(crate) fn mark_merged(folder: &Path, file: &Path) -> io::Result<()> {
     let merged = folder.join(format!("{MERGED}{}", suffix(file).unwrap_or_default()));
     fs::rename(file, merged).map_err(explain_io(file))?;

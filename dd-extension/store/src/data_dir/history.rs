@@ -44,10 +44,11 @@ pub(crate) struct History {
     keep: Duration,
     /// The name of the active store file, and its open `.times` file.
     times: Option<(String, File)>,
-    /// Overwritten writes that won't appear in the next commit.
+    /// The key and writer of each write that was overwritten before it could be committed.
     replaced: Vec<(Name, ReplicaId)>,
     uptime: Uptime,
-    /// Whether the last heartbeat failed, so that a lasting error is logged only once.
+    /// Whether the last update of the uptime file failed, so that a lasting error is logged only
+    /// once.
     heartbeat_fails: bool,
 }
 
@@ -82,8 +83,9 @@ impl History {
         Ok(history)
     }
 
-    /// Records that the files in `store` are up to date with a replica that has caught up. The next
-    /// call is expected within `interval`.
+    /// Extends the period that the history covers to the present. Call this when the replica has
+    /// caught up and the files in `store` are up to date. The next call is expected within
+    /// `interval`.
     pub(crate) fn heartbeat(&mut self, store: &Path, interval: Duration) {
         let now = wall();
         let covered = match self.uptime.extend(now) {
@@ -94,7 +96,7 @@ impl History {
         self.report_heartbeat(covered.and(stored));
     }
 
-    /// Records that the history covers nothing after the last heartbeat.
+    /// Ends the period that the history covers at the time of the last heartbeat.
     pub(crate) fn end_coverage(&mut self) {
         self.uptime.end_span();
         let stored = self.uptime.store(&self.folder);
@@ -121,8 +123,8 @@ impl History {
         }
     }
 
-    /// Records overwritten `writes` that won't appear in the next commit. Replaces the previous
-    /// list, because uncommitted entries are reported again.
+    /// Records `writes` that were overwritten before they could be committed. Replaces the previous
+    /// list, because the caller reports each write again until a commit succeeds.
     pub(crate) fn note_replaced(&mut self, writes: &[(Name, ReplicaId)]) {
         self.replaced = writes.to_vec();
     }
@@ -141,8 +143,8 @@ impl History {
     /// Records a commit that ends at the current length of `file`. Returns false if another program
     /// deleted the earlier records.
     pub(crate) fn record(&mut self, folder: &Path, file: &str) -> bool {
-        // A commit also shows that the node is running. Otherwise a large snapshot, which delays
-        // the heartbeat, would look like a stall and leave a gap in the history.
+        // Count the commit as a heartbeat. Otherwise writing a large snapshot, which delays the
+        // regular heartbeat, would look like a stall and leave a gap in the history.
         let now = wall();
         self.uptime.extend(now);
         let Some((_, times)) = self.paths(file) else {
@@ -213,7 +215,8 @@ impl History {
         let files = files(&self.folder)?;
         let ended = |at: usize| files[at].commits.last().map(|(ended, _)| *ended);
         let is_old = |at: &usize| {
-            // If a file ends earlier than its predecessor, the clock was behind, so don't trust it.
+            // If a file's last commit is dated before that of the previous file, the clock was
+            // behind, so don't treat the file as old.
             ended(*at).is_some_and(|at| at < oldest) && ended(*at - 1) <= ended(*at)
         };
         let kept = (1..files.len()).rev().find(is_old).unwrap_or(0);
@@ -368,8 +371,8 @@ fn files(folder: &Path) -> io::Result<Vec<HistoryFile>> {
     let store = folder.parent().unwrap_or(folder);
     let newest = numbers(store, &[STORE_EXTENSION])?.pop_last();
     let newest = newest.map_or(u64::MAX, |(number, _)| number);
-    // Numbering restarts if the store files are deleted, so numbers above the active file's are
-    // older.
+    // Numbering restarts if the store files are deleted, so a history file with a higher number
+    // than the active file is older than the rest.
     let all = numbers(folder, &[STORE_EXTENSION, TIMES_EXTENSION])?.into_iter();
     let (before, since): (Vec<_>, Vec<_>) = all.partition(|(number, _)| *number > newest);
     let all = before.into_iter().chain(since);
@@ -591,7 +594,7 @@ mod tests {
         assert_eq!(history_file.commits.len(), 1);
     }
 
-    /// Simulates two boots at which the clock had not been set yet.
+    /// Simulates a machine that twice boots before its clock has been set.
     #[test]
     fn wrong_clock_affects_neither_order_nor_retention() {
         let place = tempfile::tempdir().unwrap();
@@ -649,7 +652,8 @@ mod tests {
         assert_eq!(replaced, all);
     }
 
-    /// Only exercises the refusal if the machine has a second file system.
+    /// The error is only tested if `/dev/shm` and the temporary directory are on different file
+    /// systems.
     #[cfg(target_os = "linux")]
     #[test]
     fn a_history_on_another_disk_is_refused() {

@@ -28,7 +28,7 @@ const LOCK_FILE: &str = "lock";
 const MEMBERS_FILE: &str = "members";
 /// File extension of store files.
 pub(crate) const STORE_EXTENSION: &str = "dd";
-/// A directory that Linux file systems contain from the start.
+/// A directory that exists on a newly formatted Linux file system, so it does not count as content.
 const LOST_AND_FOUND: &str = "lost+found";
 /// First line of the members file, which identifies its format.
 const MEMBERS_HEADER: &str = "members 1";
@@ -111,7 +111,7 @@ impl DataDir {
         Ok((held.dev(), held.ino()) == (found.dev(), found.ino()))
     }
 
-    /// Other platforms have no stable way to compare the identity of files.
+    /// Always returns true, because non-Unix platforms have no stable way to compare file identity.
     #[cfg(not(unix))]
     fn owns_lock_file(&self) -> Result<bool, FolderError> {
         Ok(true)
@@ -306,7 +306,8 @@ fn read_member(line: &str) -> Option<Member> {
     let state = states.into_iter().find(|state| state.to_string() == word)?;
     let address = words.next()?.to_owned();
     let mut member = Member::new(node, address, generation, state);
-    // Removed members that may not return are saved as `Left`.
+    // A member is only saved as `Removed` while it may still return. After that it is saved as
+    // `Left`.
     member.may_return = state == MemberState::Removed;
     Some(member)
 }
@@ -541,7 +542,8 @@ mod tests {
         drop(folder);
         let folder = DataDir::open(&path).unwrap();
         assert_eq!(folder.members().unwrap(), members);
-        // A member that may no longer return must not be waited for after a restart either.
+        // Once a removed member can no longer return, it is saved as `Left`, so that the node does
+        // not wait for it after a restart.
         members[2].may_return = false;
         folder.save_members(&members).unwrap();
         assert_eq!(folder.members().unwrap()[2].state, MemberState::Left);

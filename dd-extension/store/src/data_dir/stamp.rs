@@ -15,9 +15,9 @@ use crate::data_dir::file_system::{explain_io, open_private, sync_dir};
 
 const STAMP: &str = "stamp";
 
-/// If `folder` is a copy, removes the vote (the mark that lets a node count in majority reads) from
-/// `opened` and its data file, because a copy may lack acknowledged writes. Renews the stamp that
-/// marks `folder` as the original.
+/// If `folder` is a copy, keeps the node from counting in majority reads until it has caught up,
+/// because a copy may lack acknowledged writes. This clears the vote marker in `opened` and in its
+/// data file. In either case, writes a new stamp that marks `folder` as the original.
 pub(crate) fn withhold_vote_of_copy(
     folder: &Path,
     node: &NodeId,
@@ -28,15 +28,16 @@ pub(crate) fn withhold_vote_of_copy(
         opened.log.forget_vote()?;
         opened.restored = opened.restored.take().map(Restored::without_vote);
     }
-    // A node must be able to start on a full disk. The previous stamp stays in place.
+    // Only log a failure, because a node must be able to start on a full disk. The previous stamp
+    // stays in place.
     if let Err(error) = renew(folder) {
         log!(warn, %node, %error, "failed to stamp the data directory; a copy may go undetected");
     }
     Ok(())
 }
 
-/// Returns true if `folder` has a stamp that was written for another file. A directory without a
-/// stamp is assumed to be the original.
+/// Returns true if the stamp file in `folder` does not contain its own inode number and creation
+/// time. A directory without a stamp is assumed to be the original.
 fn is_copy(folder: &Path) -> io::Result<bool> {
     let path = folder.join(STAMP);
     let compared = fs::read(&path).and_then(|stamp| {
@@ -49,8 +50,8 @@ fn is_copy(folder: &Path) -> io::Result<bool> {
     }
 }
 
-/// Marks `folder` as the original. Remove the vote (the mark that lets a node count in majority
-/// reads) from a copy's data file before calling this.
+/// Writes a new stamp that marks `folder` as the original. A copy is undetectable afterwards, so
+/// first clear the marker in its data file that lets the node count in majority reads.
 fn renew(folder: &Path) -> io::Result<()> {
     let new = folder.join(format!("{STAMP}.new"));
     let mut file = open_private(&new, OpenOptions::new().write(true).truncate(true))?;

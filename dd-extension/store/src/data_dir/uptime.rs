@@ -1,13 +1,14 @@
-//! Records when, and for how long, a node has run with a history.
+//! Records when, and for how long, a node has run with point-in-time history enabled.
 //!
 //! Commit times alone can't tell an idle node from one that was down, and their clock may be wrong.
-//! So `history/uptime` holds the total running time by the monotonic clock, which limits pruning,
-//! and the *spans* of wall-clock time in which the disk followed a store that had caught up.
+//! So `history/uptime` holds the total running time by the monotonic clock, which limits pruning.
+//! It also holds the *spans*: periods of wall-clock time in which the store had caught up and was
+//! being written to disk.
 //!
 //! The first line is `running slack from to`, where the last two describe the newest span. It has a
 //! fixed width and is overwritten in place. Each further line is an earlier span, oldest first. All
-//! numbers are milliseconds. A crash can lose the last updates, which only makes the node keep more
-//! history and refuse more times.
+//! numbers are milliseconds. A crash can lose the last updates. The node then only keeps history
+//! for longer, and refuses to restore to the times that were lost.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind, Write};
@@ -42,10 +43,10 @@ pub(super) struct Span {
 /// The content of the uptime file.
 #[derive(Debug, Default)]
 pub(super) struct Coverage {
-    /// Total running time of all processes.
+    /// Total running time of the node across restarts, in milliseconds.
     running: u64,
-    /// How many milliseconds after the last heartbeat the history still counts as covered. 0 once
-    /// the newest span has ended.
+    /// For how many milliseconds after the last heartbeat the history still counts as complete. 0
+    /// once the newest covered period has ended.
     slack: u64,
     /// The periods that the history covers, oldest first. They can overlap if the clock was set
     /// back.
@@ -71,7 +72,7 @@ impl Coverage {
         }
     }
 
-    /// Returns the start of the newest span that contains `at`.
+    /// Returns the start of the newest covered period that contains the time `at`.
     pub(super) fn start_of_span(&self, at: u64) -> Result<u64, RestoreKeysError> {
         let mut slack = self.slack;
         for span in self.spans.iter().rev() {
@@ -113,14 +114,15 @@ impl Coverage {
 pub(super) struct Uptime {
     coverage: Coverage,
     started: Instant,
-    /// Running time of earlier processes.
+    /// The node's total running time before this process started, in milliseconds.
     running_before: u64,
-    /// Whether the file has all spans but the newest, so that only its first line needs writing.
+    /// Whether all covered periods except the newest are already in the file, so that only its
+    /// first line needs updating.
     is_stored: bool,
 }
 
 impl Uptime {
-    /// Continues from `coverage`, whose newest span ended with the previous process.
+    /// Resumes from the saved `coverage`, and treats its newest period as ended by the restart.
     pub(super) fn new(mut coverage: Coverage) -> Self {
         coverage.slack = 0;
         Self {
@@ -137,8 +139,8 @@ impl Uptime {
         self.running_before.saturating_add(elapsed)
     }
 
-    /// Extends the current span to `now`. Returns false if there is none, or if it has ended
-    /// because the node stalled or the clock jumped.
+    /// Extends the period that the history covers to `now`. Returns false if no period is open, or
+    /// if it has ended because the node stalled or the clock jumped.
     pub(super) fn extend(&mut self, now: u64) -> bool {
         let slack = self.coverage.slack;
         match self.coverage.spans.last_mut() {
@@ -153,7 +155,7 @@ impl Uptime {
         }
     }
 
-    /// Starts a span at `now`, which expects a heartbeat every `interval`.
+    /// Starts a new covered period at `now`. It must be extended every `interval` to stay open.
     pub(super) fn begin_span(&mut self, now: u64, interval: Duration) {
         let spans = &mut self.coverage.spans;
         spans.push(Span { from: now, to: now });
@@ -162,12 +164,12 @@ impl Uptime {
         self.is_stored = false;
     }
 
-    /// Ends the current span at its last heartbeat.
+    /// Ends the current covered period at its last heartbeat.
     pub(super) fn end_span(&mut self) {
         self.coverage.slack = 0;
     }
 
-    /// Writes the uptime file in `folder`, unless there is no span yet.
+    /// Writes the uptime file in `folder`, unless the history covers no period yet.
     pub(super) fn store(&mut self, folder: &Path) -> io::Result<()> {
         let Some((Span { from, to }, earlier)) = self.coverage.spans.split_last() else {
             return Ok(());

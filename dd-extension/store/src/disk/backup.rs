@@ -84,7 +84,7 @@ where
     let (done, outcome) = oneshot::channel();
     let thread = std::thread::Builder::new().name(name.to_owned());
     let started = thread.spawn(move || {
-        // The caller may have stopped waiting.
+        // Ignore a send error, because the caller may have stopped waiting.
         let _ = done.send(work().map_err(|error| error.to_string()));
     });
     started.map_err(|error| failed(error.to_string()))?;
@@ -179,7 +179,7 @@ impl Storage for Stream {
         Err(ErrorKind::Unsupported.into())
     }
 
-    /// The file is renamed once it is complete.
+    /// Signals the end of the stream. The encoder only renames the file once it is complete.
     fn rename(&mut self, _: &str, _: &str) -> io::Result<()> {
         self.send(None)
     }
@@ -250,7 +250,7 @@ impl Write for BackupFolder {
 impl Drop for BackupFolder {
     fn drop(&mut self) {
         if !self.is_complete {
-            // If this fails, startup still won't mistake the file for a complete one.
+            // Ignore a failure to remove the partial file, because startup skips it anyway.
             let _ = self.files.remove(&format!("{NAME}.{PARTIAL}"));
         }
     }

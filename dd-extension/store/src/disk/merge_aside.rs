@@ -91,7 +91,7 @@ impl Store {
             Ok(())
         })
         .await?;
-        // The next commit updates the status.
+        // Wait for another commit, which removes the merged files from the status.
         self.persisted().await?;
         Ok(merged)
     }

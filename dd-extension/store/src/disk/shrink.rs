@@ -59,7 +59,8 @@ impl ShrinkPolicy {
         }
     }
 
-    /// Starts tracking a file from an earlier process, which may have ended before it compacted.
+    /// Starts tracking a file from an earlier process, which may have exited before compacting it.
+    /// The size of a large file therefore counts as the peak usage.
     pub(super) fn resume(now: Time, mut usage: Usage, file_bytes: u64) -> Self {
         if file_bytes >= LARGE_FILE {
             usage.bytes = usage.bytes.max(file_bytes);

@@ -113,7 +113,7 @@ impl<'s> Slices<'s> {
     ) -> Result<Self, SliceError> {
         let failed = |error| io_error(path, error);
         let file = File::open(path).map_err(failed)?;
-        // The page cache may still hold data from a failed write.
+        // Bypass the page cache, which may still hold data from a failed write.
         drop_cached(&file).map_err(failed)?;
         // Ignore anything that a running node appends after this point.
         let length = file.metadata().map_err(failed)?.len().min(max_bytes);

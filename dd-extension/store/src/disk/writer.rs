@@ -51,7 +51,8 @@ impl Schedule {
     fn new(durability: Durability) -> Self {
         let interval = match durability {
             Durability::Behind { interval } => interval,
-            // The driver wakes the writer when there is something to commit.
+            // A long interval is enough, because the driver wakes the writer when there is
+            // something to commit.
             Durability::Acknowledged => IDLE_COMMIT_INTERVAL,
         };
         Self {
@@ -265,8 +266,8 @@ impl DiskWriter {
 }
 
 impl DiskWriter {
-    /// Writes `snapshot` and reports it to the replica. If that takes a new file, newer changes are
-    /// committed to the old one every `interval`.
+    /// Writes `snapshot` to disk and reports that to the replica. If this requires a new file,
+    /// newer changes are committed to the old file every `interval` until the new one is complete.
     fn write(
         &mut self,
         snapshot: DiskSnapshot,
@@ -275,8 +276,8 @@ impl DiskWriter {
     ) -> Result<PersistedState, DiskError> {
         let is_new = !self.log.has(&snapshot);
         let (store, disk) = (&self.store, &self.disk);
-        // The first interim commit is due immediately, so that callers waiting for this attempt
-        // don't have to wait for the new snapshot file.
+        // Make the first commit to the old file immediately, so that waiting callers are not
+        // delayed until the new file is complete.
         let (mut last, mut is_possible) = (None::<Instant>, true);
         let mut between = |commit: &mut dyn FnMut(&DiskSnapshot) -> Option<PersistedState>| {
             disk.is_writing_snapshot.store(true, Ordering::Relaxed);
@@ -301,7 +302,7 @@ impl DiskWriter {
         drop(snapshot);
         let wrote_snapshot = disk.is_writing_snapshot.swap(false, Ordering::Relaxed);
         if wrote_snapshot {
-            // The driver may have paused replication until the snapshot is released.
+            // Wake the driver, which may have paused replication until the snapshot was freed.
             store.driver.wake();
         }
         if let Ok(kept) = &committed

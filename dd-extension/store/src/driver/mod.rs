@@ -31,13 +31,14 @@ use crate::wall_clock::{is_paused, wall};
 
 /// Maximum number of queued inputs to handle before yielding.
 const MAX_INPUTS_PER_TICK: usize = 64;
-/// Byte budget per tick. The frame that exceeds it is still processed.
+/// Maximum number of frame bytes to process per tick. The frame that crosses the limit is still
+/// processed.
 const MAX_BYTES_PER_TICK: usize = 64 * 1024;
-/// Budget cost of a short frame, in bytes. The replica may have visited thousands of tree nodes to
-/// build it.
+/// Bytes charged to the tick's send budget for a frame shorter than `CHUNK_SIZE`. The charge is
+/// high because the replica may have visited thousands of tree nodes to build the frame.
 const SHORT_FRAME_COST: usize = 4 * 1024;
-/// Budget cost of a full frame, in bytes. It is cheap because it is sliced from an existing
-/// message.
+/// Bytes charged to the tick's send budget for a full-size frame. The charge is low because the
+/// frame is sliced from an existing message.
 const FULL_FRAME_COST: usize = 1024;
 /// Extra send budget, in bytes, per event that clients wrote since the previous tick. Without it,
 /// busy clients would write faster than we send, and a peer that is catching up would never finish.
@@ -352,7 +353,8 @@ impl Driver {
                 } else if self.peers.is_empty() {
                     log!(warn, node = %self.store.node, whom, reason, "peer is unreachable");
                 } else {
-                    // The member log already reports an unreachable member once.
+                    // Log at a lower level, because the member log already warns about a member
+                    // that is down.
                     log!(info, node = %self.store.node, whom, reason, "peer is unreachable");
                 }
                 self.record_refusal(whom, reason);
@@ -447,7 +449,8 @@ impl Driver {
             // Don't flush the buffered increments of counter handles here. A busy handle would
             // produce a new change on every iteration, and the loop would not end.
             let mut replica = self.store.replica.without_folding().write();
-            // A later subscriber will see these changes in its initial values.
+            // Without subscribers, discard the change notifications. A later subscriber will see
+            // these changes in its initial values.
             if self.store.subscribers.is_empty() {
                 replica.forget_changes();
             }

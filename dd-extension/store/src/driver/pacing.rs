@@ -181,8 +181,8 @@ struct PeerWindow {
     lag: Duration,
     /// Maximum number of unacknowledged events.
     window: u64,
-    /// The newest event when the window last shrank. The delay of events up to this one says
-    /// nothing about the new window.
+    /// The newest event at the time the window last shrank. Events up to this one were written
+    /// under the old window, so their delay must not shrink it again.
     shrunk_at: u64,
     /// The shortest time from a write to its acknowledgement.
     base_delay: Duration,
@@ -215,8 +215,8 @@ impl PeerWindow {
         written: u64,
         times: &WriteTimes,
     ) -> Option<u64> {
-        // We delay events for this long to batch them, so this time does not count as the peer's
-        // lag.
+        // We hold events back for the push interval to batch them, so that time does not count as
+        // the peer's lag.
         let batching = progress.push_interval;
         let acknowledged = progress.acknowledged.min(written);
         if acknowledged > self.acknowledged {

@@ -24,10 +24,11 @@ pub(crate) struct WriteBackpressure {
     waiting: AtomicUsize,
     /// Total time that writers have waited, in microseconds.
     waited: AtomicU64,
-    /// FIFO queue of waiting writers. Only the first waits for `opened`.
+    /// A fair mutex that queues waiting writers in FIFO order. Only its holder waits on `opened`.
     queue: Mutex<()>,
     opened: Notify,
-    /// Wakes all waiting writers periodically, so that none depends on the one ahead of it.
+    /// Wakes all waiting writers periodically, so that a stalled writer cannot block those queued
+    /// behind it.
     pulse: Notify,
 }
 
@@ -75,7 +76,7 @@ impl WriteBackpressure {
         }
     }
 
-    /// Makes every waiting writer check for room and for its deadline.
+    /// Wakes every waiting writer to check whether it may write or has timed out.
     pub(crate) fn pulse(&self) {
         self.pulse.notify_waiters();
     }

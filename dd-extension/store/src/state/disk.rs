@@ -69,7 +69,7 @@ pub(crate) struct Disk {
     pub(crate) confirms_from_disk: bool,
     requests: Mutex<Requests>,
     wakeup: Condvar,
-    /// Replaces `wakeup` when the writer runs as a task.
+    /// Used instead of `wakeup` when the disk writer runs as an async task rather than a thread.
     task_wakeup: Notify,
     outcome: watch::Sender<Outcome>,
     pub(crate) status: Mutex<DiskStatus>,
@@ -111,7 +111,7 @@ pub(crate) struct Attempt {
     pub(crate) is_clean: bool,
 }
 
-/// An interim commit, attempted while a new snapshot file is being written.
+/// A commit to the old data file, attempted while a new snapshot file is being written.
 pub(crate) struct InterimCommit {
     pub(crate) number: u64,
     /// A caller is waiting for this commit.
@@ -168,7 +168,8 @@ impl Disk {
         self.task_wakeup.notify_one();
     }
 
-    /// Starts an interim commit if a caller is waiting or `is_due` is set.
+    /// Starts a commit to the old data file while a new one is being written, if a caller is
+    /// waiting or `is_due` is set.
     pub(crate) fn poll(&self, is_due: bool) -> Option<InterimCommit> {
         let mut requests = self.requests.lock();
         let is_awaited = std::mem::take(&mut requests.now);
@@ -180,8 +181,8 @@ impl Disk {
         Some(InterimCommit { number, is_awaited })
     }
 
-    /// Defers an interim commit that wasn't possible. If a caller is waiting for it, the next
-    /// attempt starts immediately.
+    /// Postpones a commit that could not be written to the old data file. If a caller is waiting
+    /// for it, the next attempt starts as soon as the current one ends.
     pub(crate) fn defer_interim(&self, interim: &InterimCommit) {
         self.requests.lock().now |= interim.is_awaited;
     }
@@ -258,7 +259,7 @@ impl Disk {
 mod tests {
     use super::{Arc, Disk, Path};
 
-    /// Otherwise a failing disk would be retried in a tight loop.
+    /// Retrying a commit that nobody waits for would hit a failing disk in a tight loop.
     #[test]
     fn deferred_commit_is_retried_immediately_only_if_awaited() {
         for is_awaited in [false, true] {

@@ -35,7 +35,8 @@ pub(crate) type Take<T> = fn(&mut Lease, &Replica, Time, u64) -> Option<T>;
 #[derive(Debug, Default)]
 pub(crate) struct BudgetLeases {
     all: Mutex<BTreeMap<Budget, SharedLease>>,
-    /// Marks the keys of budgets that have changed, or whose lease has work to do.
+    /// The keys of the budgets that the lease task must poll, because they have changed or their
+    /// lease has work to do.
     due: Arc<DirtyKeys>,
     /// Set when the node stops or leaves, to prevent new leases. Read while holding a lease's lock.
     is_closed: AtomicBool,
@@ -69,7 +70,8 @@ impl BudgetLeases {
         let Changed::Keys(keys) = changed else {
             return all.clone();
         };
-        // A changed key is either a stock's own key, or a budget's key followed by `#` and more.
+        // Map each changed key to its budget. It is either the budget's own key, or a counter key
+        // of the form `<budget key>#<suffix>`.
         let owners = keys.keys().flat_map(|key| {
             let end = key.iter().rposition(|byte| *byte == b'#');
             [Some(key.as_bytes()), end.map(|end| &key[..end])]
@@ -98,13 +100,13 @@ pub(crate) enum SpendStep<T> {
     QuorumRead,
 }
 
-/// The claim (attempt to lease more units) that a `spend` call is waiting for.
+/// The attempt to lease more units that a `spend` call is waiting for.
 pub(crate) struct AwaitedClaim {
-    /// The lease's number of finished claims (attempts to lease more units) once this one has
-    /// finished.
+    /// The sequence number of this attempt. It has finished once the lease's count of finished
+    /// attempts reaches this value.
     number: u64,
-    /// The size of the order that started this attempt to lease more units. The order may be
-    /// another caller's.
+    /// The number of units requested by the call that started this attempt, which may be a
+    /// different `spend` call.
     units: u64,
 }
 
@@ -138,9 +140,9 @@ impl Inner {
             let mut lease = lease.lock();
             let (now, replica) = (self.now(), self.replica.read());
             let missing = units.saturating_sub(lease.units(&replica, now));
-            // Only lease more if enough unleased units are left, without asking other nodes to
-            // return theirs. With no caller waiting for the last units, the nodes would keep taking
-            // them from each other before anyone spends them.
+            // Only lease more if enough unleased units are left, so that other nodes are not asked
+            // to return theirs. This call does not wait for the units, so nodes would otherwise
+            // keep taking the last ones from each other before anyone spends them.
             let fits = budget
                 .left(&replica, now)
                 .is_none_or(|left| left >= missing);
@@ -165,8 +167,7 @@ impl Inner {
         })
     }
 
-    /// Makes the lease task start a claim (an attempt to lease more units), if one can succeed. See
-    /// [`Lease::request`].
+    /// Makes the lease task try to lease more units, if that can succeed. See [`Lease::request`].
     pub(crate) fn request(&self, lease: &mut Lease, needed: u64, wanted: u64) -> bool {
         let now = self.now();
         if self.check_memory(now).is_err() {
@@ -184,7 +185,7 @@ impl Inner {
         is_requested
     }
 
-    /// Returns the units of `reservation`, which was taken from `lease`.
+    /// Refunds the units of `reservation`, which was taken from `lease`.
     pub(crate) fn refund(
         &self,
         lease: &Mutex<Lease>,
@@ -262,8 +263,8 @@ impl Inner {
         }
         let mut replica = self.replica.write();
         let now = self.now();
-        // Time windows depend on the wall clock, which the driver may not have set yet just after
-        // startup.
+        // Update the replica's wall clock, which rate limit windows depend on. Just after startup,
+        // the driver may not have set it yet.
         replica.set_wall(now, wall());
         lease.poll(&mut replica, now, wall())?;
         self.wake_after(&replica);
@@ -279,8 +280,8 @@ impl Inner {
             }
             let (ended, how) = lease.ended();
             if let Some(awaited) = claim.take_if(|awaited| ended >= awaited.number) {
-                // A shortage only fails this call if it was reported by the attempt that we waited
-                // for, and that attempt needed no more units than we do.
+                // Only fail for lack of units if the shortage was reported by the leasing attempt
+                // that we waited for, and that attempt asked for no more units than we need.
                 let is_conclusive = ended == awaited.number && awaited.units <= units;
                 match how {
                     Some(ClaimOutcome::Short) if is_conclusive => return Err(spent(&replica)),
@@ -316,7 +317,7 @@ impl Inner {
         }
     }
 
-    /// Returns the leased units to every budget that matches the predicate `matches`.
+    /// Releases this node's leased units for every budget that `matches` accepts.
     pub(crate) fn give_back(&self, matches: impl Fn(&Budget) -> bool) -> Result<(), UpdateError> {
         let mut leases = self.leases.all.lock().clone();
         leases.retain(|budget, _| matches(budget));
@@ -347,8 +348,7 @@ impl Inner {
         }
     }
 
-    /// Runs pending work for a lease. Returns the lease's next timeout if a claim (an attempt to
-    /// lease more units) is in progress.
+    /// Runs pending work for a lease. Returns its next timeout if it is trying to lease more units.
     fn poll_lease(&self, lease: &Mutex<Lease>) -> Result<Option<Time>, UpdateError> {
         let mut lease = lease.lock();
         if self.leases.is_closed() {
@@ -360,7 +360,8 @@ impl Inner {
         lease.poll(&mut replica, now, wall())?;
         self.wake_after(&replica);
         if lease.is_claiming() {
-            // A majority read is not a write, so `wake_after` may not notice it.
+            // Wake the driver to send the lease's majority read. `wake_after` only checks for
+            // writes, so it may miss the read.
             self.driver.wake();
         } else if lease.ended().0 != ended && lease.units(&replica, now) == 0 {
             // An attempt to lease units can end without input from a peer, so nothing else would

@@ -46,7 +46,7 @@ pub(crate) struct ReplicaLock {
 #[derive(Debug, Default)]
 struct Pending {
     batches: BTreeMap<Name, Batch>,
-    /// Number of counter handles in all batches.
+    /// Total number of counter handles that have increments in `batches`.
     counters: usize,
     /// Whether buffered increments have been written to the replica since the driver last went to
     /// sleep.

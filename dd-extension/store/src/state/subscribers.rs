@@ -30,8 +30,8 @@ pub(crate) struct Subscribers {
 
 type Watchers = BTreeMap<Name, Vec<Arc<DirtyKeys>>>;
 
-/// Returns the marks registered for any prefix of `key`. Visits few other entries, however large
-/// the map is.
+/// Returns the dirty-key sets of the subscribers to any prefix of `key`. Visits few other entries,
+/// however large the map is.
 fn watchers_of_prefixes<'a>(
     by_prefix: &'a Watchers,
     key: &'a [u8],
@@ -46,13 +46,14 @@ fn watchers_of_prefixes<'a>(
             rest = same.checked_sub(1).map(|shorter| &key[..shorter]);
             return Some(watchers);
         }
-        // Any prefix of `key` longer than `same` would sort after `found`, so there is none left.
+        // `found` is not a prefix of `key`, so continue from the part that they share. A longer
+        // prefix would sort after `found`, and has therefore been visited already.
         rest = Some(&key[..same]);
     };
     std::iter::from_fn(next).flatten().map(|dirty| &**dirty)
 }
 
-/// One subscriber's dirty keys.
+/// The keys that have changed since one subscriber last fetched them.
 #[derive(Debug, Default)]
 pub(crate) struct DirtyKeys {
     pub(crate) due: Mutex<DirtyState>,
@@ -158,7 +159,7 @@ impl Subscribers {
         dirty
     }
 
-    /// Registers `dirty` for `key`. One mark can be registered for several keys.
+    /// Registers `dirty` to record changes to `key`. It can be registered for several keys.
     pub(crate) fn register_key(&self, key: Name, dirty: Arc<DirtyKeys>) {
         self.add(&mut self.by_key.lock(), key, dirty);
     }
@@ -188,7 +189,8 @@ impl Subscribers {
         dirty
     }
 
-    /// Registers `dirty` for `prefix`. One mark can be registered for several prefixes.
+    /// Registers `dirty` to record changes under `prefix`. It can be registered for several
+    /// prefixes.
     pub(crate) fn register_prefix(&self, prefix: Name, dirty: Arc<DirtyKeys>) {
         self.add(&mut self.by_prefix.lock(), prefix, dirty);
     }

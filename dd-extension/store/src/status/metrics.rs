@@ -310,7 +310,7 @@ impl Families {
             "Events on the peer that this node is known to be missing",
             peers().map(|peer| (of(peer), peer.ahead)),
         );
-        // These include the read replicas that this node feeds.
+        // The connected peers include the read replicas that replicate from this node.
         let connected = || status.replica.peers.iter().filter(|peer| peer.up);
         self.gauge(
             "dd_peer_behind_seconds",

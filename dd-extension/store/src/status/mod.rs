@@ -363,7 +363,8 @@ impl StoreStatus {
 
     /// Returns the read replicas that this node feeds.
     pub fn readers(&self) -> impl Iterator<Item = &NodeId> {
-        // Any other non-member would have been disconnected.
+        // A connected peer that is not a member must be a read replica, because any other
+        // non-member would have been disconnected.
         let is_reader = move |peer: &&PeerStatus| {
             let member = self.member(&peer.node);
             peer.up && member.is_none_or(|member| !member.state.is_member())

@@ -38,14 +38,14 @@ pub struct PresenceChanges {
     store: Weak<Inner>,
     subscription: SubscriptionAll<Connections>,
     leave_delay: Duration,
-    /// The users whose latest change is a join.
+    /// The users that have been reported as joined, and not yet as left.
     users: BTreeMap<String, User>,
-    /// The users without a connection, ordered by when their leave is due.
+    /// The users without a connection, ordered by when to report that they have left.
     leaving: BTreeSet<(Time, String)>,
     /// Changes that are ready for delivery. The subscription is only polled while this is empty.
     queue: VecDeque<PresenceChange>,
-    /// A task on the store's runtime that ends no later than the first leave is due. Unlike a
-    /// `Sleep`, it can be created and polled on any executor.
+    /// A sleeping task on the store's runtime that finishes by the time the next `Left` change is
+    /// due. Unlike a `Sleep`, it can be created and polled on any executor.
     timer: Option<JoinHandle<()>>,
     end: CloseSignal,
 }
@@ -53,7 +53,7 @@ pub struct PresenceChanges {
 #[derive(Default)]
 struct User {
     connections: usize,
-    /// When the leave is due, if the user has no connections.
+    /// When to report that the user has left. `None` while the user has a connection.
     leaves_at: Option<Time>,
 }
 
@@ -124,7 +124,7 @@ impl PresenceChanges {
             }
         }
         for (name, _) in change.removed() {
-            // Every removed connection was counted when an earlier change added it.
+            // The lookup should succeed, because an earlier change added this connection.
             let Some(user) = self.users.get_mut(&name) else {
                 continue;
             };
@@ -146,7 +146,7 @@ impl PresenceChanges {
         }
     }
 
-    /// Waits until a leave may be due.
+    /// Polls the timer for the next `Left` change, starting it if necessary. It may fire early.
     fn poll_timer(&mut self, store: &Inner, cx: &mut Context<'_>) -> Poll<()> {
         let Some((due, _)) = self.leaving.first() else {
             return Poll::Pending;

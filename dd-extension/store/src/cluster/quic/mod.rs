@@ -271,10 +271,11 @@ impl Cluster {
             BOOTSTRAP_PROBE_TIMEOUT,
         )
         .await;
-        // A member may have responded just after the timeout.
+        // Bootstrapping can still fail if a member responded just after the timeout.
         if met || !matches!(cluster.shared().found().await, Ok(true)) {
             let nodes = cluster.others();
-            // The members have met us too, and would count us until an operator removed us.
+            // The existing cluster has already added this node. Leave it, or we would count as a
+            // member until an operator removed us.
             cluster.leave().await;
             cluster.end().await;
             return Err(JoinError::Exists { nodes });
@@ -568,8 +569,8 @@ impl Members {
 
 /// Returns true if the node joins within `limit`.
 ///
-/// This drops the guard that `wait_for` returns. Holding it across an await would make the caller's
-/// future impossible to spawn.
+/// This is a separate function so that the watch guard returned by `wait_for` is dropped here.
+/// Holding it across an await would make the caller's future `!Send`.
 async fn is_joined(joined: &mut watch::Receiver<bool>, limit: Duration) -> bool {
     matches!(
         timeout(limit, joined.wait_for(|joined| *joined)).await,

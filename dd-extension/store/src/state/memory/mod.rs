@@ -32,7 +32,8 @@ pub(crate) struct Memory {
     max: Option<MaxMemory>,
     /// Whether the node started with more data than its limit, so that the fallback limit applies.
     uses_fallback: AtomicBool,
-    /// A read replica accepts no writes, so it has none to reject.
+    /// Whether this node is a read replica. It accepts no writes, so it never counts as out of
+    /// memory.
     is_reader: bool,
     /// The size of the stored data after the last local write or driver tick.
     data: AtomicU64,
@@ -238,7 +239,8 @@ impl Memory {
         let counted = if self.is_reader {
             in_use.min(max)
         } else if self.pressure.can_evict() {
-            // Eviction makes room, so there is no reason to warn or to reject writes.
+            // This node can evict keys to make room, so cap the usage below the levels that log a
+            // warning or reject writes.
             in_use.min(max / 5 * 4)
         } else {
             in_use

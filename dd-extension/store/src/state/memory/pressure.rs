@@ -10,11 +10,12 @@ use crate::state::nanos;
 /// Percentage of the memory limit above which the replica stops keeping tombstones and expired keys
 /// for members that are down.
 const START_PERCENT: u64 = 75;
-/// The same percentage once the process has used half of its ceiling. Small keys that expire
-/// quickly fragment the heap, and a disk snapshot keeps all keys that are deleted while it is
-/// written.
+/// Replaces `START_PERCENT` once the process has used half of its memory ceiling. It is lower
+/// because short-lived small keys fragment the heap, and a disk snapshot keeps in memory all keys
+/// that are deleted while it is written.
 const START_PERCENT_IN_LARGE_PROCESS: u64 = 40;
-/// How many percentage points lower the replica resumes keeping them.
+/// How many percentage points memory usage must fall below the threshold before the replica resumes
+/// keeping tombstones and expired keys for members that are down.
 const HYSTERESIS_PERCENT: u64 = 5;
 /// Minimum interval between the extra disk commits of a node that is out of memory.
 const COMMIT_INTERVAL: Duration = Duration::from_millis(250);
@@ -54,8 +55,8 @@ impl Pressure {
         self.can_evict.load(Relaxed)
     }
 
-    /// Returns whether to commit to disk ahead of the regular interval. Tombstones are kept until
-    /// they are on disk, and may be all that keeps the node out of memory.
+    /// Returns whether to commit to disk ahead of the regular interval. Tombstones cannot be freed
+    /// until they are on disk, and freeing them may bring the node back under its memory limit.
     pub(super) fn take_commit(&self, now: Time, replica: &Replica) -> bool {
         let is_due = nanos(now) >= self.next_commit_at.load(Relaxed)
             && replica.events_not_on_disk().is_some_and(|count| count > 0);

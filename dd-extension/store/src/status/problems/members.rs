@@ -148,7 +148,8 @@ impl<'s> Diagnosis<'s> {
             self.report(ProblemKind::RegionSilent, text, remedy).since = self.since(&there);
             found.extend(there);
         }
-        // A node that has just started doesn't know the regions of members that are down.
+        // Also detect a partition from the number of unresponsive members alone, because a node
+        // that has just started doesn't know the regions of members that are down.
         if found.is_empty() && down > 1 && silent.len() > up {
             let all = others.len() + 1;
             let text = format!(
@@ -156,8 +157,8 @@ impl<'s> Diagnosis<'s> {
                 silent.len(),
                 listed(&silent)
             );
-            // If containers are replaced within seconds, all the old ones are down before any is
-            // removed in favor of its successor.
+            // If the expected number of nodes is up, the unresponsive members may be containers
+            // that were replaced within seconds, before any of them could be removed.
             let are_replaced = (self.status.expected_nodes).is_some_and(|nodes| up + 1 >= nodes);
             let remedy = if are_replaced {
                 format!(

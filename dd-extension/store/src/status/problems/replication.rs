@@ -34,7 +34,8 @@ impl Diagnosis<'_> {
         }
     }
 
-    /// Reports transient problems.
+    /// Reports transient problems: an unfinished catch-up, members that are missing events, and
+    /// mixed versions.
     pub(super) fn check_progress(&mut self) {
         let status = self.status;
         if !status.replica.caught_up {
