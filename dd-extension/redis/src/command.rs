@@ -41,8 +41,8 @@ pub(super) struct Command {
     pub(super) before_auth: bool,
     /// The command is allowed while a RESP2 client has subscriptions.
     pub(super) while_subscribed: bool,
-    /// The command is rejected until the node has caught up, even though it reads no keys. Load
-    /// balancers use it as a readiness check.
+    /// The command is rejected until the node has caught up with its peers, even though it reads no
+    /// keys. Load balancers use such a command as a readiness check.
     pub(super) when_ready: bool,
     /// The command writes nothing, but its handler or the resulting [`Next`] action takes the
     /// replica lock.
@@ -104,17 +104,18 @@ pub(super) enum Next {
     /// Wait until all writes are on disk or `millis` have passed, then reply with whether this node
     /// has persisted them, and the number of other nodes that have.
     WaitForDisks {
-        /// Whether this node has already persisted them.
+        /// Whether all writes are already on this node's disk.
         is_persisted: bool,
         /// Whether to wait for this node's disk.
         local: bool,
-        /// The number of other nodes to wait for, or `None` if they don't report on their disks.
+        /// The number of other nodes to wait for, or `None` if other nodes don't report which
+        /// writes they have persisted.
         nodes: Option<usize>,
         millis: u64,
     },
     /// Block until an element or a stream entry is available.
     Block(WaitHandle),
-    /// Wait for other nodes to release units of a rate limit.
+    /// Wait for other nodes to give up part of their share of a rate limit (`CL.THROTTLE`).
     Throttle(Throttle),
     /// Delete all keys of one database, or of all databases if `None`.
     Flush(Option<Database>),

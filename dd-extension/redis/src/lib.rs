@@ -37,8 +37,8 @@
 
 /// Logs with the `tracing` macro for the given level, using this crate's log target.
 ///
-/// The target follows the caller's module path. Users put targets in their log filters, so
-/// `target: "name"` selects `dd_extension::redis::name` wherever the module is.
+/// By default, the target is derived from the caller's module path. `target: "name"` pins it to
+/// `dd_extension::redis::name`, so that users' log filters keep working if the module moves.
 macro_rules! log {
     (target: $name:literal, $level:ident, $($event:tt)+) => {
         tracing::$level!(target: concat!("dd_extension::redis::", $name), $($event)+)

@@ -132,7 +132,7 @@ fn combined(
     }
     let mut scores: BTreeMap<&[u8], f64> = BTreeMap::new();
     let mut meter = Meter::default();
-    // Each member of the result is also copied into a `Ranked`.
+    // Reserve memory for the `Ranked` copy that is later made of each member of the result.
     let mut reserve = |member: &[u8]| -> Result<(), NoRoom> {
         meter.add(r.memory, size_of::<Ranked>() + member.len())
     };

@@ -111,8 +111,8 @@ pub(crate) fn restore(
     Ok(())
 }
 
-/// Stores `object` at the key `name`. With `appends`, the elements of `object` are added to the
-/// key's existing value. Without it, the key must not exist.
+/// Stores `object` at the key `name`. If `appends` is set, its elements are added to the key's
+/// existing value. Otherwise the key must not exist.
 fn write(
     w: &mut Writer<'_, '_>,
     name: &[u8],

@@ -166,7 +166,8 @@ fn options(args: Arguments<'_>, part: &str) -> Result<bool, ErrorReply> {
         if part == "CREATE" && is(option, "MKSTREAM") {
             makes_stream = true;
         } else if is(option, "ENTRIESREAD") {
-            // Validated but ignored, because we derive this count from the group's position.
+            // Validate the value but ignore it, because we derive the number of entries read from
+            // the group's position.
             if to_integer(value_of(&mut rest)?)? < -1 {
                 return Err(ErrorReply::new(
                     "ERR value for ENTRIESREAD must be positive or -1",
@@ -235,8 +236,8 @@ pub(crate) fn create(
             stream.groups().remove(&destroyed);
         }
     }
-    // A read that was concurrent with `XGROUP DESTROY` may have left progress records under this
-    // name, which the new group must not inherit.
+    // Remove any leftover state under this name, so that the new group does not inherit it. A read
+    // that was concurrent with `XGROUP DESTROY` can leave the old group's progress behind.
     w.edit::<RedisStream>(name)?.groups().remove(group);
     start_at(w, args, begin)?;
     reply.ok();

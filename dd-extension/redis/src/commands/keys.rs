@@ -263,7 +263,8 @@ fn transfer(
         let Some(list) = list else {
             return value.put(w, to, deadline);
         };
-        // The elements keep their positions, so that concurrent copies merge into one list.
+        // Copy the elements with their CRDT positions, so that copies made concurrently on several
+        // nodes merge into one list.
         let list = <Items as crdt_core::Crdt>::view(Some(list.as_ref()));
         w.edit::<Items>(to)?.copy_from(&list);
         w.mark_ready(to);
@@ -291,11 +292,13 @@ fn with_type(
 /// `OBJECT ENCODING`: reports the encoding that Redis 7.0 would choose with its default limits,
 /// under which small values are packed.
 pub(crate) fn encoding(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
-    /// Maximum number of elements in a listpack-encoded hash or sorted set, and in an intset.
+    /// Maximum number of elements in a listpack-encoded hash or sorted set.
     const MAX_LISTPACK_ENTRIES: usize = 128;
+    /// Maximum number of elements in an intset.
     const MAX_INTSET_ENTRIES: usize = 512;
-    /// Maximum size in bytes of a listpack element, and of an embedded string.
+    /// Maximum size of a listpack element, in bytes.
     const MAX_LISTPACK_VALUE: usize = 64;
+    /// Maximum size of an embedded string, in bytes.
     const MAX_EMBSTR_LEN: usize = 44;
     let name = args[0];
     let is_short = |bytes: &[u8]| bytes.len() <= MAX_LISTPACK_VALUE;

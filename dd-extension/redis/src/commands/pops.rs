@@ -94,8 +94,9 @@ impl BlockingRequest {
     }
 }
 
-/// The option names for the two ends of a list, and of a sorted set.
+/// The keywords for the two ends of a list.
 const OF_LIST: [&str; 2] = ["LEFT", "RIGHT"];
+/// The keywords for the two ends of a sorted set.
 const OF_SORTED_SET: [&str; 2] = ["MIN", "MAX"];
 
 impl End {

@@ -30,14 +30,15 @@ impl StreamPositions {
     fn record(&self, name: &[u8], last: Id, position: Position) {
         let mut positions = self.0.lock();
         if positions.len() >= MAX_PLACES {
-            // Later reads of these streams use the positions that all connections share, in
-            // `RecentPositions`.
+            // The table is full, so clear it. Later reads of these streams fall back to
+            // `RecentPositions`, which all connections share.
             positions.clear();
         }
         positions.insert(name.to_vec(), (last, position));
     }
 
-    /// Returns this connection's position if `id` is the last or the greatest ID that it received.
+    /// Returns this connection's position in the stream `name`, provided that `id` is the last or
+    /// the greatest ID that the connection received from that stream.
     fn after(&self, name: &[u8], id: Id) -> Option<Position> {
         let positions = self.0.lock();
         let (last, position) = positions.get(name)?;
@@ -133,7 +134,7 @@ impl StreamRead {
             let (position, from) = match start {
                 Start::Exact(position, from) => (position.clone(), *from),
                 Start::After(id) => (Position::after(*id), Some(*id)),
-                // For a read that doesn't block, there is nothing after the newest entry.
+                // Skip the stream: a non-blocking read finds nothing after the newest entry.
                 Start::Newest | Start::New => continue,
             };
             let entries = stream.entries().deliverable(&position, &horizon);
@@ -235,7 +236,7 @@ impl StreamRead {
         };
         let entries = w.read().memory.collect(entries.take(count))?;
         if member.acknowledges {
-            // Each delivered entry is recorded as pending.
+            // Reserve memory for recording each delivered entry as pending.
             w.reserve(entries.len().saturating_mul(member.pending_size()))?;
         }
         reply_stream_header(name, entries.len(), reply);
@@ -288,7 +289,7 @@ impl StreamRead {
             let index = w.read().pending_index([name, &member.group], &group)?;
             let entries = index.entries(&group, &member.name().0, Id(next)..=Id::MAX);
             for entry in entries.take(self.count) {
-                // Each redelivered entry is written again, with a new delivery count.
+                // Reserve memory for rewriting the pending entry with its new delivery count.
                 w.reserve(member.pending_size())?;
                 own.push(entry?);
             }

@@ -110,7 +110,8 @@ pub(super) fn at_indexes<'a>(
     all: ChildrenRef<'a>,
     indexes: &BTreeSet<usize>,
 ) -> Vec<(&'a [u8], NodeRef<'a>)> {
-    /// From this many indexes on, a full iteration is faster than individual lookups.
+    /// Number of indexes at which iterating over all children becomes faster than looking up each
+    /// index.
     const SCAN_THRESHOLD: usize = 64;
     if indexes.len() < SCAN_THRESHOLD {
         return indexes.iter().filter_map(|index| all.nth(*index)).collect();
@@ -176,8 +177,8 @@ pub(super) fn random<'a>(
     all: ChildrenRef<'a>,
     count: i64,
 ) -> Result<Vec<(&'a [u8], NodeRef<'a>)>, ErrorReply> {
-    /// Generous limit on picks with repeats. Without it, the reply could repeat one large member
-    /// any number of times.
+    /// Maximum number of picks when repeats are allowed. Without a limit, the reply could repeat
+    /// one large member any number of times.
     const MAX_REPEATED: u64 = 1_000_000;
     if count >= 0 {
         let count = usize::try_from(count).unwrap_or(usize::MAX);

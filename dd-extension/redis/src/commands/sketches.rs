@@ -24,8 +24,8 @@ pub(super) fn union(r: Reader<'_>, names: &[&[u8]]) -> Result<Registers, ErrorRe
     Ok(union)
 }
 
-/// Adds the register entries `elements` to the HyperLogLog at `name`. Returns `true` if that
-/// created the key or raised a register.
+/// Adds `elements`, each an encoded register index and value, to the HyperLogLog at `name`. Returns
+/// `true` if this created the key or increased a register.
 pub(super) fn add(
     w: &mut Writer<'_, '_>,
     name: &[u8],
@@ -68,7 +68,7 @@ pub(crate) fn pfmerge(
     args: Arguments<'_>,
     reply: &mut Reply,
 ) -> CommandResult {
-    // An error about the destination takes precedence.
+    // Check the destination first, so that its error takes precedence over errors in the sources.
     w.read().sketch(args[0])?;
     let sources = union(w.read(), &args[1..])?;
     add(w, args[0], sources.elements())?;

@@ -36,8 +36,8 @@ pub(super) fn ranks(r: Reader<'_>, name: &[u8]) -> Result<Ranks, ErrorReply> {
     r.index(name, node)
 }
 
-/// Adds `by` to a score and returns the result. If the counter can't represent `by`, the score is
-/// overwritten with the sum instead.
+/// Adds `by` to a score and returns the result. If the score's CRDT counter can't represent `by`,
+/// the score is overwritten with the sum instead.
 fn add(mut edit: CountedRegisterEdit<'_, f64>, by: f64) -> Result<f64, ErrorReply> {
     let sum = score(&edit.view())? + by;
     if sum.is_nan() {
@@ -271,7 +271,7 @@ fn members_in_range(
     by: By,
     options: RangeOptions,
 ) -> Result<Vec<Ranked>, ErrorReply> {
-    // Invalid bounds take precedence over a wrong key type.
+    // Parse the bounds first, so that an invalid bound is reported before a wrong key type.
     let bounds = Bounds::parse(by, args[1], args[2], options.is_reversed)?;
     let ranks = ranks(r, args[0])?;
     let selected = bounds.rank_range(&ranks, options.is_reversed);

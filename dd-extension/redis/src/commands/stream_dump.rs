@@ -160,7 +160,8 @@ fn write_group(w: &mut Writer<'_, '_>, name: &[u8], group: Group) -> Result<(), 
 fn position_of(r: Reader<'_>, name: &[u8], group: &Group) -> Result<Position, ErrorReply> {
     let stream = r.view::<RedisStream>(name)?;
     let mut position = Position::after(group.last_delivered_id);
-    // `XINFO` only reports the number of entries read for a group that has received an entry.
+    // Record the group's last delivered entry as received, because `XINFO` only reports
+    // `entries-read` for a group that has received an entry.
     if group.entries_read.is_some() && group.last_delivered_id <= stream.end()?.0 {
         let mut read = stream.entries().between(Id(0), group.last_delivered_id);
         position.advance(&stream, read.next_back().as_slice(), &r.horizon())?;

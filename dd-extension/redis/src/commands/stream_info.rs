@@ -77,7 +77,8 @@ pub(crate) fn stream(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> C
     Ok(())
 }
 
-/// Skips destroyed groups, of which a concurrent read can leave records behind.
+/// Filters out destroyed groups. A read that was concurrent with `XGROUP DESTROY` can leave part of
+/// a group's state behind.
 fn live_groups<'a>(
     groups: impl Iterator<Item = (Vec<u8>, StreamGroupView<'a>)>,
 ) -> impl Iterator<Item = (Vec<u8>, StreamGroupView<'a>)> {

@@ -136,7 +136,7 @@ impl Options {
         Err(ErrorReply::new(error))
     }
 
-    /// Returns the log key and ID of each entry that the trim removes.
+    /// Returns the entries that the trim removes, each as the key of its writer's log and its ID.
     fn removed(&self, r: Reader<'_>, name: &[u8]) -> Result<Vec<(u64, Id)>, ErrorReply> {
         let entries = r.view::<RedisStream>(name)?.entries();
         let all = entries.between(Id::default(), Id::MAX);
@@ -220,8 +220,9 @@ fn remove(w: &mut Writer<'_, '_>, name: &[u8], entries: &[(u64, Id)]) -> Result<
     Ok(removed)
 }
 
-/// Drops the metadata of each writer's log of entries that is empty and can never grow again,
-/// because the writer's incarnation is sealed (closed to further events).
+/// Drops the metadata of the per-writer logs in the stream `name` that are empty and can never grow
+/// again. A log can't grow once its writer's incarnation is sealed, meaning closed to further
+/// events.
 fn retire_logs(w: &mut Writer<'_, '_>, name: &[u8]) -> CommandResult {
     let r = w.read();
     for (log, node) in r.view::<RedisStream>(name)?.finished_logs(r.context) {
@@ -256,9 +257,9 @@ const WRITER_BITS: u32 = 32;
 /// Returns the ID for a new stream entry, or `None` if no ID after `last` can be generated. An
 /// explicit ID is returned unchecked.
 ///
-/// In a cluster, `node` is a number that identifies the writing process's log in the stream. Its
-/// top `WRITER_BITS` bits become the low bits of a generated ID, so two processes generate
-/// different IDs unless their numbers agree in those bits.
+/// In a cluster, `node` is the key of the log that this process appends to. Its top `WRITER_BITS`
+/// bits become the low bits of a generated ID, so two processes can only generate the same ID if
+/// their log keys agree in those bits.
 fn next_id(last: Id, requested: &IdArgument, wall: u64, node: Option<u64>) -> Option<Id> {
     let begin = match requested {
         IdArgument::Explicit(id) => return Some(*id),
@@ -270,7 +271,7 @@ fn next_id(last: Id, requested: &IdArgument, wall: u64, node: Option<u64>) -> Op
         None => min,
         Some(node) => {
             let mask = (1u128 << WRITER_BITS) - 1;
-            // Avoid 0, which is where a single node starts its sequence numbers.
+            // Avoid 0, because a node without peers starts its sequence numbers at 0.
             let writer_bits = u128::from(node >> (u64::BITS - WRITER_BITS)).max(1);
             let next = min & !mask | writer_bits;
             if next < min {

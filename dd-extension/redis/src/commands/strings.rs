@@ -81,8 +81,8 @@ pub(crate) fn set(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply
         }
     };
     if only_if_missing && matches!(ttl, Ttl::At(Some(_))) {
-        // `SET NX` with a TTL is the usual way to take a lock, which only excludes all clients if
-        // there are no other nodes.
+        // `SET NX` with a TTL is the usual way to take a lock. Flag it in a cluster, where such a
+        // lock does not exclude the clients of other nodes.
         w.effects.may_be_lock |= !w.is_alone;
     }
     let previous = if gets { read(w.read(), name)? } else { None };
@@ -297,7 +297,8 @@ pub(crate) fn setrange(
     if !args[2].is_empty() {
         let end = start.saturating_add(args[2].len());
         check_len(end)?;
-        // The whole string is rewritten. The argument was already reserved with the command.
+        // Reserve memory for rewriting the whole string, minus the argument, whose memory was
+        // reserved when the command was received.
         w.reserve(value.len().max(end) - args[2].len())?;
         if value.len() < end {
             value.resize(end, 0);
@@ -331,7 +332,8 @@ fn current(view: &TextView<'_>) -> Result<Option<Vec<u8>>, ErrorReply> {
 }
 
 /// Adds the decimal `by` to a string and returns the sum. A missing string counts as 0. If the
-/// counter can't represent the numbers, the string is overwritten with the sum instead.
+/// string's CRDT counter can't represent the operands, the string is overwritten with the sum
+/// instead.
 pub(crate) fn increment_float(
     edit: &mut CountedRegisterEdit<'_, crate::types::Blob>,
     by: &[u8],

@@ -82,7 +82,8 @@ impl Throttle {
     /// calls pipelined after it in `requests`, so that they share round trips to other nodes. The
     /// calls themselves still run in order.
     pub(crate) fn claim_ahead(&self, store: &ByteStore, requests: &Requests) {
-        // If units are already being requested, an earlier call has searched the pipelined input.
+        // Skip the lookahead if no input is buffered, or if units are already being requested, in
+        // which case an earlier call has already scanned the pipeline.
         if !requests.is_incomplete() || !store.claim_ahead(&self.budget, self.units, self.units) {
             return;
         }
@@ -165,7 +166,8 @@ mod tests {
         assert_eq!(window("k 15 30 60"), Ok((16, 32_000)));
         assert_eq!(window("k 0 30 60"), Ok((1, 2_000)));
         assert_eq!(window("k 999 1000 60 5"), Ok((1000, 60_000)));
-        // A 1 ms window would end before the nodes could agree on it.
+        // The 1 ms window is scaled up to one second, because it would end before the nodes could
+        // coordinate.
         assert_eq!(window("k 0 1000 1"), Ok((1000, 1000)));
         assert_eq!(window("k 0 7 2"), Ok((4, 1143)));
         let max = i64::MAX;

@@ -83,7 +83,8 @@ impl TlsConfig {
         };
         let new = Certificate::from_pem(&read(certificate)?, &read(key)?)?;
         let mut current = self.current.lock();
-        // Keep the current config, so that clients can resume the TLS sessions that it has cached.
+        // If the certificate is unchanged, keep the current config, so that clients can still
+        // resume the TLS sessions cached in it.
         if new.chain == current.chain {
             return Ok(false);
         }

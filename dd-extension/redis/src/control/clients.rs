@@ -58,8 +58,8 @@ pub(crate) fn info(s: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> Sess
     Ok(Next::Continue)
 }
 
-/// Parses a `TYPE` filter into whether it selects subscribers. Returns `None` for the replication
-/// client types, which never occur on this server.
+/// Parses a `TYPE` filter. Returns `Some(true)` for `PUBSUB`, `Some(false)` for `NORMAL`, and
+/// `None` for the replication client types, which never occur on this server.
 fn parse_type(arg: &[u8]) -> Result<Option<bool>, ErrorReply> {
     if is(arg, "NORMAL") {
         Ok(Some(false))
@@ -153,8 +153,7 @@ pub(crate) fn kill(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> S
 }
 
 pub(crate) fn pause(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> SessionResult {
-    /// Maximum pause in milliseconds (one year). A client paused any longer would consider the node
-    /// lost.
+    /// Maximum pause in milliseconds (one year). No client would wait longer than that for a reply.
     const MAX_PAUSE_MS: u64 = 365 * 24 * 60 * 60 * 1000;
     let writes_only = match args[1..] {
         [] => false,

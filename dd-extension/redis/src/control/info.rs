@@ -96,7 +96,7 @@ fn memory(s: &Session) -> Result<Section, ErrorReply> {
     for (name, bytes) in [
         ("used_memory", in_use),
         ("used_memory_rss", store.memory()),
-        // The peak must not be lower than the current usage, which was measured first.
+        // Never report a peak below `in_use`, which was measured separately.
         ("used_memory_peak", store.memory_peak().max(in_use)),
         ("used_memory_indexes", Some(s.shared.indexes.bytes() as u64)),
         ("maxmemory", Some(limit)),

@@ -38,8 +38,9 @@ impl Session {
             })
     }
 
-    /// Like [`writes`](Self::writes), but `false` for the reads that only need the replica lock:
-    /// `XREAD`, and the `EXEC` of a transaction without writes.
+    /// Returns `true` if running `argv` now may modify the store. Unlike [`writes`](Self::writes),
+    /// this excludes commands that take the replica lock only to read: `XREAD`, and the `EXEC` of a
+    /// transaction without writes.
     pub(crate) fn creates_events(&self, argv: &[&[u8]]) -> bool {
         let is_write = |command: &Command| command.writes() && command.name != "xread";
         let is_queued_write = |argv: &Vec<Vec<u8>>| {
@@ -68,9 +69,9 @@ impl Session {
         self.writes(argv) || COMMANDS.resolve(argv).is_ok_and(|command| command.locks)
     }
 
-    /// Refuses a command without running it, and returns the error to reply with. As in Redis, that
-    /// discards an open transaction, so that a client that retries does not queue its commands
-    /// twice.
+    /// Rejects a command without running it, and returns the error to reply with. As in Redis, this
+    /// aborts an open transaction, so that a client that retries does not queue its commands twice.
+    /// The transaction is discarded now if the command is `EXEC`, and at the next `EXEC` otherwise.
     pub(crate) fn refuse(&mut self, argv: &[&[u8]], error: ErrorReply) -> ErrorReply {
         self.command = "";
         match &mut self.queue {

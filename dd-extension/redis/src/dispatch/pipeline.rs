@@ -113,7 +113,8 @@ impl Pipeline<'_> {
         });
         shared.serve_blocked();
         if written.is_err() {
-            // A read replica rejects the transaction before any command runs.
+            // Report that nothing ran, because a read replica rejects the transaction before its
+            // first command.
             self.executed = 0;
         }
     }

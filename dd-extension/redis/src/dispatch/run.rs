@@ -119,7 +119,7 @@ fn eval(
     {
         w.tx.make_atomic_if_few();
     }
-    // The script gets a copy of its arguments.
+    // Reserve memory for the script's copy of its arguments.
     shared.memory.reserve(size_of_all(rest))?;
     let script = shared.scripts.find(by, args[0])?;
     let oom_error = match script.allows_oom {
@@ -167,8 +167,9 @@ struct Calls<'r, 't, 'a> {
     shared: &'r Shared,
     keys: Keys<'r, 't, 'a>,
     is_read_only: bool,
-    /// The error for commands that grow the store, if memory was exhausted when the script started.
-    /// It is cleared by the first write, so that the script is not stopped halfway.
+    /// The error to return for commands that grow the store, if memory was exhausted when the
+    /// script started. The script's first write clears it, so that the script is not stopped
+    /// halfway.
     oom_error: Option<ErrorReply>,
     /// The result of the first `TIME` call, which all later calls return too.
     time: Option<Duration>,

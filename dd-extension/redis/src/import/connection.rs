@@ -10,13 +10,13 @@ use crate::memory::SMALL;
 const MAX_REPLY_LINE: u64 = 64 * 1024;
 /// The error codes that end the import, because they affect every command and not just one key.
 const FATAL_CODES: [&str; 5] = ["NOAUTH", "WRONGPASS", "READONLY", "LOADING", "BUSY "];
-/// Delay before repeating commands that the node refused because it was close to its memory
-/// ceiling. That usually ends with the disk snapshot that caused it.
+/// Delay before retrying commands that the node rejected because it was close to its memory
+/// ceiling. The usual cause is a snapshot being written to disk, which is temporary.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Maximum number of consecutive retries, which amounts to a minute.
 const MAX_RETRIES: u32 = 300;
 
-/// Whether a command succeeded, or else the reason.
+/// The result of one command, with the reason if it failed.
 pub(super) type Outcome = Result<(), String>;
 
 pub(super) struct Connection<'a, S> {
@@ -69,8 +69,8 @@ impl<'a, S: Read + Write> Connection<'a, S> {
 
     /// Runs `command` and waits for its reply. The pipeline must be empty.
     ///
-    /// A node that has no memory for receiving a large command closes the connection, possibly
-    /// before we can read its reply. Only that command fails then.
+    /// A node that lacks the memory to receive a large command closes the connection, possibly
+    /// before we can read its reply. In that case we reconnect, and only this command fails.
     pub(super) fn call(&mut self, command: &[&[u8]]) -> Result<Outcome, ImportError> {
         let is_large = command.iter().map(|part| part.len()).sum::<usize>() > SMALL / 2;
         let reason = match self.round_trip(command) {

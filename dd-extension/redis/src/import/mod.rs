@@ -17,10 +17,11 @@ use crate::commands::rdb::file::{Key, Snapshot};
 use crate::commands::rdb::{Builder, Element, FormatError, Object, Sink, Version, encode};
 use crate::memory::SMALL;
 
-/// Size in bytes at which a collection is split into several commands. Each is then small enough
-/// for the node to accept without reserving memory.
+/// Size in bytes at which a collection is split into several commands. Each command is then small
+/// enough for the node to accept without reserving memory.
 const MAX_PIECE: usize = SMALL / 2;
-/// Maximum number of commands in a pipeline. Their replies fit into the socket's buffers.
+/// Maximum number of commands in a pipeline, chosen so that their replies fit into the socket
+/// buffers.
 const MAX_PIPELINE: usize = 256;
 
 /// An error that ends an import.
@@ -184,7 +185,7 @@ struct Importer<'a, S> {
     counts: Counts,
     /// The database of the current key, and whether the node let us select it.
     database: (u64, Outcome),
-    /// The commands that are in the pipeline and have no reply yet. Their second part is the key.
+    /// The pipelined commands that have no reply yet. Element 1 of each command is its key.
     unconfirmed: Vec<Vec<Vec<u8>>>,
 }
 
@@ -226,7 +227,8 @@ impl<S: Read + Write> Importer<'_, S> {
         let (outcome, is_stored) = (transfer.outcome, transfer.is_stored);
         let reason = match (&sent, outcome) {
             (Ok(()), Ok(())) => {
-                // A key in the pipeline is counted when its reply arrives.
+                // Count the key only if the node has confirmed it. A pipelined key is counted
+                // later, when its reply arrives.
                 self.counts.imported += u64::from(is_stored);
                 return sent;
             }
@@ -245,7 +247,8 @@ impl<S: Read + Write> Importer<'_, S> {
         sent
     }
 
-    /// Sends the pipeline, and counts, repeats or reports each of its commands.
+    /// Sends the pipeline and reads the replies. Each command is counted as imported, retried, or
+    /// reported as skipped.
     fn confirm(&mut self) -> Result<(), ImportError> {
         loop {
             let mut result = self.connection.flush();
@@ -300,7 +303,7 @@ struct Transfer<'t, 'a, S> {
     size: usize,
     /// Whether the node has confirmed a piece of the value.
     is_stored: bool,
-    /// After an error, the remaining elements are discarded.
+    /// The result of the transfer so far. After an error, the remaining elements are discarded.
     outcome: Outcome,
 }
 

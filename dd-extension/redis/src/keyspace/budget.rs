@@ -30,7 +30,8 @@ pub(crate) struct WriteBudget<'a> {
     written: Cell<Meter>,
     /// The heap size of the store before the writes counted in `written`.
     heap_before: Cell<usize>,
-    /// Size in bytes of the data that the transaction's heap size omits, such as the expiry index.
+    /// Size in bytes of the stored data that `Transaction::heap_bytes` does not count, such as the
+    /// expiry index.
     other_data: usize,
     limit: Option<usize>,
 }
@@ -82,7 +83,8 @@ impl Writer<'_, '_> {
     /// Fails if a new value of about `bytes` would grow the data too far past the limit. Call it
     /// after deleting the value that it replaces.
     pub(crate) fn check_fits(&self, bytes: usize) -> Result<(), ErrorReply> {
-        // A small value is cheap to roll back, so the exact check after the command is enough.
+        // Skip the estimate for a small value. It is cheap to roll back if the exact check after
+        // the command fails.
         if bytes <= SMALL {
             return Ok(());
         }

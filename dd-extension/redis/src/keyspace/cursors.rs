@@ -19,7 +19,8 @@ enum Owner {
     /// The connection that received the cursor. Other connections may use it too, since clients
     /// pool their connections.
     Client(u64),
-    /// The connection has closed, but its client may continue the scan on another one.
+    /// The connection that received the cursor has closed, but the client may continue the scan on
+    /// another connection.
     Closed,
     /// The cursor has already been used. Only a client that missed the reply will send it again.
     Used,
@@ -195,8 +196,8 @@ mod tests {
         assert!(slow.resume_after(b"x").is_err());
         let first = slow.after(b"a");
         let outer = busy.after(b"outer");
-        // One client nests many scans inside a long one, and many other clients connect for a
-        // single step.
+        // Try to evict the first two cursors: one client runs many scans inside its outer scan, and
+        // many other clients connect for a single `SCAN` call each.
         for _ in 0..100_000 {
             let inner = busy.after(b"b");
             assert!(is_valid(&busy, inner));

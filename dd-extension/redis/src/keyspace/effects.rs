@@ -17,7 +17,8 @@ pub(crate) struct Effects {
     pub(crate) has_blocked_clients: bool,
     /// Keyspace events, as `(database, name, event)`.
     pub(crate) events: Vec<(Database, Vec<u8>, Event)>,
-    /// Store keys whose changes are covered by `events`, or should not produce a notification.
+    /// Store keys for which the notifier must not derive a keyspace notification, because `events`
+    /// already covers the change or because the change is meant to be silent.
     pub(crate) written: Names,
     /// Published messages, as `(channel, message)`.
     pub(crate) messages: Vec<(Vec<u8>, Vec<u8>)>,

@@ -19,8 +19,8 @@ const RELEASE_AFTER: Duration = Duration::from_secs(20);
 /// Delay between two checks of the causal context.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The origins whose entries are delivered despite a gap, each with the number of its events that
-/// we had seen when it stalled.
+/// The replicas whose stream entries are delivered although some of their earlier events are
+/// missing. Each maps to the number of its events that we had seen when it stalled.
 #[derive(Default)]
 pub(crate) struct StalledOrigins(Mutex<BTreeMap<ReplicaId, u64>>);
 
@@ -38,7 +38,8 @@ impl StalledOrigins {
 
     /// Keeps the set of stalled origins up to date.
     pub(crate) async fn watch(&self, store: &Store) -> Infallible {
-        // For each origin with a gap: its number of events, and since when it has had that many.
+        // For each origin with a gap: the number of its events that we have seen, and when that
+        // number last changed.
         let mut gaps: BTreeMap<ReplicaId, (u64, Instant)> = BTreeMap::new();
         loop {
             sleep(CHECK_INTERVAL).await;

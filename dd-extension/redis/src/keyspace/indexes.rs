@@ -40,11 +40,11 @@ pub(crate) const INLINE_ELEMENTS: usize = 16_384;
 const CHANGE_COST: usize = 4;
 /// Number of changes that can be applied to an index in a few milliseconds.
 pub(crate) const INLINE_CHANGES: usize = INLINE_ELEMENTS / CHANGE_COST;
-/// How long a caller that must not block for long waits for another thread to finish updating the
+/// Maximum time that a caller with a work limit waits for another thread to finish updating the
 /// same index.
 const INLINE_WAIT: Duration = Duration::from_millis(1);
 
-/// A name and its node: one element of a value.
+/// One element of a value, as its name and its tree node.
 pub(crate) type Element<'a> = (&'a [u8], NodeRef<'a>);
 
 /// An index over the elements of a value. Cloning must be O(1).

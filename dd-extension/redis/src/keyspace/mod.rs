@@ -1,8 +1,8 @@
 //! The Redis view of the store's key space.
 //!
 //! Commands access keys through a [`Reader`] or a [`Writer`], which enforce that each key has one
-//! type. A *name* is a key as the client sends it, and can be any byte string. They translate
-//! it to a [store key](names) in the selected database.
+//! type. A *name* is a key as the client sends it, and can be any byte string. The reader or writer
+//! translates it to a [store key](names) in the selected database.
 
 pub(crate) mod budget;
 pub(crate) mod cursors;
@@ -54,7 +54,7 @@ pub(crate) struct Reader<'a> {
     pub(crate) values: Values<'a>,
     /// The database in which names are looked up.
     pub(crate) database: Database,
-    /// The causal context that belongs to `values`.
+    /// The causal context of the same snapshot as `values`.
     pub(crate) context: &'a Context,
     pub(crate) stalled: &'a StalledOrigins,
     pub(crate) indexes: &'a Arc<Indexes>,
@@ -163,10 +163,11 @@ impl<'a> Reader<'a> {
     pub(crate) fn string(self, name: &[u8]) -> Result<Option<Cow<'a, [u8]>>, ErrorReply> {
         match self.string_parts(name)? {
             None => Ok(None),
-            // The common case.
+            // Common case: no bits were written individually, so there is nothing to merge.
             Some((whole, None)) => Ok(Some(whole)),
             Some((whole, bits)) => {
-                // A single stored bit can stand for a string of many megabytes.
+                // Reserve memory before expanding the bitmap, because a single bit at a high offset
+                // can produce a string of many megabytes.
                 let bits = Bits::new(whole, RedisBits::view(bits));
                 self.memory.reserve(bits.len())?;
                 Ok(Some(bits.into_bytes()))
@@ -188,7 +189,8 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// Like [`index`](Self::index), but returns `None` instead of doing more than `max_work`.
+    /// Like [`index`](Self::index), but returns `None` if that would take more work than indexing
+    /// `max_work` elements.
     fn index_within<I: Index>(
         self,
         name: impl Hash,

@@ -20,8 +20,8 @@ use crate::keyspace::stored::Stored;
 use crate::number::integer;
 use crate::protocol::error_reply::ErrorReply;
 
-/// Maximum length of a Redis key in bytes. Redis keys that are too long for a store key are kept as
-/// keys of a map, and this is the default size limit for map keys.
+/// Maximum length of a Redis key in bytes. A Redis key that is too long to be a store key is stored
+/// as the key of a map entry, so the default size limit for map keys applies.
 pub const MAX_KEY_NAME: usize = 64 * 1024;
 
 /// Prefix for names that are not valid store keys, and for names that start with this byte. Store
@@ -201,7 +201,8 @@ mod tests {
                 names.push(name);
             }
         }
-        // A name that equals the store key of a long name.
+        // Also try a name that equals the hashed store key of a long name. The two must not
+        // collide.
         names.push(key_of(Database::ZERO, &[b'x'; 1025]).into_owned());
         let mut keys = BTreeSet::new();
         for database in Database::all().take(3) {

@@ -10,7 +10,7 @@ use crate::keyspace::indexes::{Element, INLINE_ELEMENTS, Index};
 use crate::protocol::error_reply::ErrorReply;
 use crate::types::stream::{Id, Pending, StreamGroupView};
 
-/// Estimated size of one ID in the index, in bytes. Nodes of the map are partly empty.
+/// Estimated size of one ID in the index, in bytes, allowing for partly empty map nodes.
 const ID_BYTES: usize = 36;
 /// Estimated size of a consumer in the index without its name and IDs, in bytes.
 const CONSUMER_BYTES: usize = 192;
@@ -110,7 +110,8 @@ impl Index for PendingIndex {
 }
 
 impl Reader<'_> {
-    /// Returns the index of `group`. `names` are those of its stream and of the group itself.
+    /// Returns the index of the pending entries of `group`. `names` holds the stream's name and the
+    /// group's name.
     pub(crate) fn pending_index(
         self,
         names: [&[u8]; 2],

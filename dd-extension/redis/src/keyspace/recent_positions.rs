@@ -18,7 +18,8 @@ use crate::types::stream::{Id, Position};
 /// Maximum estimated size of a node's table of stream positions, in bytes. The oldest positions
 /// are dropped first.
 pub const MAX_POSITION_BYTES: usize = 16 * 1024 * 1024;
-/// Estimated size of a slot without its stream name and records, in bytes.
+/// Estimated size of a table slot in bytes, excluding the stream name and the position's IDs and ID
+/// ranges.
 const SLOT_BYTES: usize = 512;
 /// Estimated size of each per-writer ID or ID range in a stream position, in bytes.
 const RECORD_BYTES: usize = 64;
@@ -57,7 +58,8 @@ struct Slot {
 impl RecentPositions {
     /// Returns the position of a reader that continues from `id` in the stream `name`.
     pub(crate) fn after(&self, name: &[u8], id: Id) -> Position {
-        // The client may also be a new reader, which must get all entries above `id`.
+        // Always deliver the entries above `id`, because the client may be a new reader and not the
+        // one whose position was recorded.
         let by_id = Position::after(id);
         match self.0.lock().slots.get(&(name.into(), id)) {
             Some(slot) => slot.position.intersection(&by_id),
@@ -65,8 +67,8 @@ impl RecentPositions {
         }
     }
 
-    /// Records a reply that ended with `last`, and that moved a reader from the ID `from` to
-    /// `position`.
+    /// Records that a reader of the stream `name` is now at `position`. `from` is the ID that it
+    /// read from, and `last` is the last ID in the reply.
     pub(crate) fn record(&self, name: &[u8], from: Option<Id>, last: Id, position: &Position) {
         let name: Arc<[u8]> = name.into();
         let mut table = self.0.lock();
@@ -74,7 +76,8 @@ impl RecentPositions {
             slot.readers = slot.readers.saturating_sub(1);
         }
         table.merge((Arc::clone(&name), last), position, true);
-        // Some clients continue from the greatest ID that they have seen.
+        // Also record the position under its greatest ID, because some clients continue from the
+        // greatest ID that they have seen and not from the last.
         if position.last() != last {
             table.merge((name, position.last()), position, false);
         }

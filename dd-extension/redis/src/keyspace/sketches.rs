@@ -61,7 +61,8 @@ impl<'a> Reader<'a> {
             None if values.shapes().next().is_some() => Err(ErrorReply::WRONG_TYPE),
             None => Ok(None),
         };
-        // A sketch stays usable if another node concurrently wrote something else to its key.
+        // If the key has a sketch, ignore errors from its other values, so that the sketch stays
+        // usable after another node concurrently wrote something else to the key.
         let string = match sketch {
             Some(_) => string.unwrap_or_default(),
             None => string?,

@@ -38,7 +38,7 @@ impl<'a> Stored<'a> {
         found.map(|(_, tree)| tree)
     }
 
-    /// Iterates over the shapes that have a value, in order.
+    /// Iterates in order over the shapes (CRDT type names) of the values under this key.
     pub(crate) fn shapes(self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let shapes = self.values.shapes();
         shapes.filter_map(move |shape| self.client_shape(shape))

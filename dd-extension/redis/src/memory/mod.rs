@@ -1,11 +1,13 @@
 //! Keeps clients from exhausting the memory of the process.
 //!
-//! Code that allocates much for a client first reserves the memory from the store, which refuses
-//! if the process would get close to its ceiling. The command then fails, or the client is
-//! disconnected. Nothing of up to [`SMALL`] bytes is reserved, so ordinary commands pay one
-//! comparison and keep working while another client uses up the room.
+//! Before making a large allocation for a client, code reserves the memory from the store. The
+//! store refuses if the process would get close to its memory ceiling, and the command then fails
+//! or the client is disconnected. Allocations of up to [`SMALL`] bytes need no reservation, so
+//! ordinary commands cost one comparison and keep working while another client uses up the free
+//! memory.
 //!
-//! The store only measures the process, so a reservation needs no release.
+//! A reservation never has to be released, because the store only checks it against the measured
+//! memory use of the process.
 
 pub(crate) mod buffers;
 
@@ -76,7 +78,7 @@ impl Memory {
     }
 }
 
-/// Reserves memory for something that grows.
+/// Tracks the size of a growing allocation, and reserves memory as it grows.
 ///
 /// Each reservation covers the whole size and not only the growth, because a vector that runs out
 /// of capacity is copied.

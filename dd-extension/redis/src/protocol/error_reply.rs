@@ -139,7 +139,7 @@ impl From<NoRoom> for ErrorReply {
     fn from(_: NoRoom) -> Self {
         let text = "OOM this node has too little free memory for a command or reply of this size: \
                     split it up, or give the node more memory";
-        // The command may have stopped halfway through its writes.
+        // Abort the transaction, because the command may have made only some of its writes.
         Self::from_static(text).aborting_transaction()
     }
 }

@@ -22,7 +22,7 @@ pub(crate) struct Reply {
     bytes: Vec<u8>,
     pub(crate) protocol: Protocol,
     memory: Memory,
-    /// The length up to which `bytes` may grow without another check.
+    /// The length up to which `bytes` may grow before the size and memory limits are checked again.
     allowed: usize,
     is_too_large: bool,
     /// Whether output was dropped because a reservation failed.

@@ -53,8 +53,9 @@ pub(crate) struct Requests {
     /// Offset up to which the input has been parsed.
     at: usize,
     arguments: Vec<Range<usize>>,
-    /// The number of arguments still expected, and the length of the next one.
+    /// The number of arguments still expected.
     expected: Option<usize>,
+    /// The length of the next argument, once its header has been parsed.
     len: Option<usize>,
     /// The result of parsing the current command, or `None` while it is incomplete.
     next: Option<Result<(), Malformed>>,

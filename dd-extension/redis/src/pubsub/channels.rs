@@ -179,7 +179,8 @@ impl Channels {
                 || queue.meter.set(&self.2, unread + message.len()).is_err()
                 || queue.messages.send(message).is_err()
             {
-                // A connection that is stuck in a write would keep its queue until it times out.
+                // Close the connection now. If it is stuck in a write, it would otherwise keep its
+                // queued messages in memory until the write times out.
                 queue.buffers.evict();
                 registry.queues.remove(id);
             }

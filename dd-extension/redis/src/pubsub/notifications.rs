@@ -103,8 +103,8 @@ impl EventKinds {
     }
 }
 
-/// Publishes the events of local commands, and keeps the notifier from reporting them a second
-/// time.
+/// Publishes the keyspace events of local commands, and remembers their keys so that the `Notifier`
+/// does not report the same changes again.
 #[derive(Default)]
 pub(crate) struct Events {
     is_on: AtomicBool,
@@ -176,7 +176,7 @@ fn name_of_event(command: &'static str, index: usize, args: Arguments<'_>) -> Op
         ("xgroup|delconsumer", _) => "xgroup-delconsumer",
         ("xack" | "xclaim" | "xautoclaim", _) => return None,
         (command, 0) => command,
-        // The remaining keys are only read.
+        // The command only reads its other keys, so they get no event.
         _ => return None,
     })
 }
@@ -189,7 +189,8 @@ fn locate<'k>(
     args: Arguments<'_>,
     names: Vec<&'k [u8]>,
 ) -> Vec<(Database, &'k [u8])> {
-    // If the number is invalid, the command fails and has no events.
+    // Fall back to `selected` for an invalid database number. The command then fails and produces
+    // no events anyway.
     let database = |arg: Option<&&[u8]>| {
         let database = arg.and_then(|arg| parse_database(arg).ok());
         database.unwrap_or(selected)
@@ -243,8 +244,8 @@ pub(crate) fn with_notifications<'k>(
             record(b'n', "new");
         }
         if (existed || after.kind.is_some())
-            // `SADD` re-adds an existing member so that it wins over a concurrent removal. That is
-            // not an event.
+            // Emit no event if `SADD` added nothing new. It still rewrites existing members, so
+            // that they win over a concurrent removal.
             && (command != "sadd" || before.len != after.len)
             && let Some(event) = event
         {
@@ -372,9 +373,9 @@ impl Notifier {
 
     /// Publishes notifications until the store stops.
     pub(crate) async fn run(mut self) {
-        // A snapshot can contain a change that the store only reports with the next batch. Such a
-        // key is compared with the snapshot from before the last batch, which is kept here together
-        // with the keys of that batch.
+        // The snapshot from before the last batch of changes, and the keys in that batch. A
+        // snapshot can already contain a change that the store only reports in the next batch, and
+        // such a key has to be compared with this older snapshot.
         let mut earlier: Option<(View, BTreeSet<Name>)> = None;
         loop {
             let is_running = match earlier {
@@ -384,7 +385,8 @@ impl Notifier {
             match is_running {
                 Ok(true) => earlier = self.publish_batch(earlier),
                 Ok(false) => return,
-                // Don't keep deleted values in memory while the store is idle.
+                // The store is idle, so drop the old snapshot, which keeps deleted values in
+                // memory.
                 Err(_) => earlier = None,
             }
         }
@@ -434,7 +436,8 @@ impl Notifier {
             .map(name_of)
         {
             self.expired.remove(key);
-            // The store may report a change that happened before the notifier started.
+            // Emit nothing if the key is the same in both snapshots. The store may report a change
+            // that happened before the notifier started.
             let state = |view: &View| state(view.values(wall), key_bytes);
             if state(now) == state(before) {
                 return None;

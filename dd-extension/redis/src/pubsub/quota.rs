@@ -38,13 +38,14 @@ struct State {
     nodes: usize,
     /// The wall-clock time at which the size of the stored messages was last measured.
     counted_at: u64,
-    /// Bytes of the stored messages of all nodes, and of this node.
+    /// Size of the stored messages of all nodes, in bytes.
     all: usize,
+    /// Size of the stored messages of this node, in bytes.
     own: usize,
 }
 
 impl MessageQuota {
-    /// Records the number of nodes in the cluster, which can't be read during a write.
+    /// Caches the number of nodes in the cluster, because it can't be queried during a write.
     pub(crate) fn set_nodes(&self, nodes: usize) {
         self.0.lock().nodes = nodes;
     }

@@ -27,8 +27,8 @@ const TTL_MS: u64 = 15_000;
 /// Maximum number of message keys to scan at startup, or when too many keys changed to be reported
 /// individually.
 const MAX_SCANNED_KEYS: usize = 10_000;
-/// Maximum time that a message waits for missing earlier events from its publisher. Older messages
-/// have expired by then.
+/// Maximum time that a message waits for missing earlier events from its publisher. Any earlier
+/// messages have expired by then.
 const MAX_HOLD: Duration = Duration::from_millis(TTL_MS);
 /// Maximum total size in bytes of the messages that wait for missing earlier events from their
 /// publishers. Any excess is delivered early.
@@ -36,7 +36,7 @@ const MAX_HELD_BYTES: usize = 64 * 1024 * 1024;
 /// Maximum number of origins whose last delivered message is remembered. Every restart of a node
 /// adds one, and the origin that has been silent longest is forgotten first.
 const MAX_ORIGINS: usize = 4096;
-/// Delay between two checks whether the missing events that a message waits for have arrived.
+/// Interval at which we check whether the events that a held message is waiting for have arrived.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The channel and payload of each message, by ascending message number.
@@ -72,8 +72,8 @@ pub(crate) struct Relay {
     changes: KeyChanges,
     own: String,
     shape: Shape,
-    /// The content of each key when it was last read. A single view for all keys would not work,
-    /// because a view can contain changes that are only reported later.
+    /// The content of each message key when it was last read. This is tracked per key and not as
+    /// one snapshot, because a snapshot can contain changes that the store has not reported yet.
     seen: BTreeMap<Name, Node>,
     /// Undelivered messages by origin and event number.
     held: BTreeMap<ReplicaId, BTreeMap<u64, Held>>,

@@ -21,7 +21,7 @@ struct Allowance {
     max_buffer: usize,
     /// The VM size in bytes up to which memory has already been reserved.
     covered: usize,
-    /// Whether the limit is below [`MAX_SCRIPT_MEMORY`].
+    /// Whether lack of memory has lowered the script's limit below [`MAX_SCRIPT_MEMORY`].
     is_reduced: bool,
 }
 

@@ -127,7 +127,8 @@ struct Entries {
 }
 
 impl Cache {
-    /// Creates a cache that uses at most a tenth of `memory_limit`, but has room for any script.
+    /// Creates a cache that uses at most a tenth of `memory_limit`, but is always large enough for
+    /// one script of the maximum size.
     pub(super) fn within(memory_limit: Option<usize>) -> Self {
         let share = memory_limit.map_or(usize::MAX, |limit| limit / 10);
         Self {

@@ -2,7 +2,7 @@
 
 use mlua::{Error, Lua, MultiValue, Value};
 
-/// Chunk name of the prelude, which is skipped when reporting error locations.
+/// Lua chunk name of `prelude.lua`. Its stack frames are skipped when reporting error locations.
 pub(super) const PRELUDE: &str = "=redis";
 
 /// Maximum nesting depth when encoding or decoding values. Each level uses native stack space.
@@ -38,7 +38,8 @@ fn caller(lua: &Lua) -> Option<String> {
 
 /// Returns the chunk name and line number at which the script is currently executing.
 pub(super) fn line(lua: &Lua) -> Option<(String, usize)> {
-    /// Limit on the stack levels to search. Some library functions call others.
+    /// Maximum number of stack frames to search. The script's frame may be several levels up,
+    /// because some library functions call others.
     const MAX_LEVELS: usize = 20;
     (1..MAX_LEVELS)
         .map_while(|level| {

@@ -44,7 +44,8 @@ pub(super) struct Running<'a> {
 }
 
 impl<'a> Running<'a> {
-    /// Registers a script that starts now. Returns `None` on a runtime thread.
+    /// Registers a script that starts now. Returns `None` if called on a runtime thread instead of
+    /// a dedicated blocking thread.
     pub(super) fn begin(scripts: &'a Scripts) -> Option<Self> {
         let (LongRun { is_exclusive, .. }, limits) = CURRENT.get()?;
         scripts.begin_long(is_exclusive);

@@ -84,7 +84,8 @@ impl Scripts {
         Limits { time, kills }
     }
 
-    /// Registers a long script. `is_exclusive` is set if all other writers wait for it.
+    /// Counts a script on a blocking thread as running. `is_exclusive` is set if all other writers
+    /// wait for it.
     fn begin_long(&self, is_exclusive: bool) {
         self.running.fetch_add(1, Ordering::Release);
         self.exclusive
@@ -102,7 +103,7 @@ impl Scripts {
         self.exclusive.load(Ordering::Acquire) > 0
     }
 
-    /// Aborts all long scripts. Returns `true` if there were any.
+    /// Aborts all scripts that are running on a blocking thread. Returns `true` if there were any.
     pub(super) fn kill(&self) -> bool {
         let is_any = self.running.load(Ordering::Acquire) > 0;
         if is_any {

@@ -181,7 +181,8 @@ impl LuaVm {
             (Some(reason), ..) => return Err(reason.error(script)),
             (None, Ok(None), _) => return Ok(()),
             (None, Ok(Some(_)), Some(failure)) => failure,
-            // Lua does not call the error handler when it runs out of memory.
+            // No location was recorded, because Lua skips the error handler when it runs out of
+            // memory.
             (None, Ok(Some(text)), None) => Failure::without_location(&text),
             (None, Err(error), _) => Failure::without_location(&fault::text(&error)),
         };
@@ -289,10 +290,10 @@ impl AbortReason {
     }
 }
 
-/// Converts an error to the value that a script sees when it catches it. Error replies become `{err
-/// = ...}` tables if `is_whole` is set, and strings otherwise.
+/// Converts an error to the value that a script sees when it catches it. If `as_table` is set,
+/// error replies become `{err = ...}` tables. Otherwise they become strings.
 ///
-/// Fails if the script has been aborted, so that scripts cannot catch that.
+/// Fails if the script has been aborted, so that a script cannot catch its own abort.
 fn caught(lua: &Lua, watchdog: &Watchdog, error: Value, as_table: bool) -> mlua::Result<Value> {
     if watchdog.abort_reason().is_some() {
         watchdog.check()?;

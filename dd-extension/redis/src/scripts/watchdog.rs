@@ -14,9 +14,10 @@ use super::allowance;
 const PRELUDE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum number of Lua instructions between time limit checks.
 const CHECK_INTERVAL: u32 = 100;
-/// Check more often if the time between checks exceeds this. One instruction can copy megabytes.
+/// If more than this time passes between two time limit checks, the watchdog checks more often. A
+/// single Lua instruction can be slow, because it may copy megabytes.
 const SLOW_THRESHOLD: Duration = Duration::from_millis(1);
-/// Check less often again if the time between checks falls below this.
+/// If less than this time passes between two time limit checks, the watchdog checks less often.
 const FAST_THRESHOLD: Duration = Duration::from_micros(50);
 
 /// The reason why a script was aborted. All of its writes are rolled back.
@@ -35,7 +36,8 @@ pub(super) enum AbortReason {
 pub(super) struct Limits {
     /// Maximum running time.
     pub(super) time: Duration,
-    /// The kill count when the script was submitted. Any increase means that it has been killed.
+    /// The value of the kill counter when the script was submitted. The script is aborted once the
+    /// counter increases.
     pub(super) kills: u64,
 }
 

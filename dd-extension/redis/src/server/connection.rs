@@ -60,7 +60,7 @@ async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
     let mut reply = Reply::within(&shared.memory, Protocol::Resp2);
     let mut input = Meter::default();
     let mut buffered = shared.buffered.share();
-    // When the partially received command started to arrive, if there is one.
+    // The time at which the incomplete command in the input buffer, if any, started to arrive.
     let mut partial_since = None;
     loop {
         shared.check_abandoned(&mut stream, &mut requests).await?;
@@ -136,9 +136,9 @@ async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
                 write(&mut stream, &mut reply, buffers).await?;
             }
             if last - slice_start >= TIME_SLICE {
-                // Flush before yielding. Once other tasks run, the application can observe these
-                // writes over another connection, and it expects to have received the replies by
-                // then.
+                // Send the replies before yielding. Once other tasks run, the application can
+                // observe these writes over another connection, and it expects to have received
+                // their replies by then.
                 write(&mut stream, &mut reply, buffers).await?;
                 tokio::task::yield_now().await;
                 shared.check_abandoned(&mut stream, &mut requests).await?;

@@ -8,7 +8,7 @@ use dd_store::by_bytes::Contribution;
 
 use crate::state::shared::Shared;
 
-/// The source of the store's `redis_unprotected` problem. Dropping it clears the problem.
+/// Reports the `redis_unprotected` problem in the store's status. Dropping it clears the problem.
 #[derive(Debug, Default)]
 pub(super) struct Exposure {
     /// The port that is open without a password, or 0 if there is none.

@@ -150,8 +150,8 @@ impl RedisServer {
             return;
         }
         for client in shared.clients.all() {
-            // A client that never sent a password was either admitted without one, and must be
-            // disconnected, or has yet to authenticate, and may stay.
+            // A client that never sent a password is disconnected only if the server required none
+            // until now. Otherwise it has yet to authenticate, and may stay.
             if !client.has_valid_password().unwrap_or(!had_no_password) {
                 client.kill();
             }
@@ -264,7 +264,8 @@ fn reload_certificate(tls: &TlsConfig, reload_warnings: &LogThrottle) {
             )
         }
         Ok(false) => {}
-        // This may be temporary, if only one of the two files has been replaced so far.
+        // The error may be temporary, for example if the certificate file has been replaced but the
+        // key file has not yet.
         Err(error) if reload_warnings.allows() => {
             log!(warn, %error, "failed to reload the Redis TLS certificate; keeping the previous one");
         }

@@ -21,8 +21,9 @@ use crate::scripts::{LongRun, run_long};
 use crate::state::session::Session;
 use crate::state::shared::Shared;
 
-/// Maximum number of indexes that are built for one write before it moves to its own thread. Its
-/// indexes may evict each other, or its values may change faster than they are indexed.
+/// Maximum number of indexes built in advance for one write before the write moves to its own
+/// thread. Without a limit it might retry forever, because its indexes may evict each other, or its
+/// values may change faster than they are indexed.
 const MAX_PREPARATIONS: usize = 8;
 /// Minimum delay between two checks of whether a writer is waiting for a script.
 const MIN_BUSY_INTERVAL: Duration = Duration::from_millis(1);
@@ -45,8 +46,8 @@ pub(super) async fn run(session: &mut Session, argv: &[&[u8]], reply: &mut Reply
         },
     };
     let next = session.run(argv, reply);
-    // Without a permit the command cannot have written. The slow write that holds the lock will
-    // serve the blocked clients when it finishes.
+    // Serve blocked clients only if we hold a permit. Without one, this command wrote nothing, and
+    // the slow write that holds the lock serves them when it finishes.
     if permit.is_some() {
         shared.serve_blocked();
     }

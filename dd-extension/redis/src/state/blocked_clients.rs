@@ -45,7 +45,8 @@ impl Shared {
         }
     }
 
-    /// Serves the blocked clients that need a large index, one key at a time.
+    /// Serves the blocked clients whose requests were postponed until a large index is built, one
+    /// key at a time.
     async fn serve_deferred_keys(self: &Arc<Self>) -> Infallible {
         loop {
             let (key, deferral) = self.deferred_keys.next().await;
@@ -71,7 +72,8 @@ impl Shared {
             is_last_attempt: true,
         };
         run_long(&self.scripts, long_run, move || {
-            // Writes made while the index was being built may have queued the key again.
+            // Dequeue the key, since writes made while the index was being built may have queued it
+            // again.
             shared.deferred_keys.remove(&key);
             let mut ready = Names::default();
             ready.insert(&key);
@@ -134,7 +136,7 @@ impl Shared {
                 self.wait_queue.retry_later(&key_of(database, name));
             }
         }
-        // Blocking commands never scan, so any client's cursors will do.
+        // Blocking commands never use scan cursors, so pass those of an arbitrary client.
         let cursors = self.scans.of_client(0);
         let taken = match &request.op {
             BlockingOp::Entries(reading) => {

@@ -44,10 +44,11 @@ pub(crate) struct Counts {
     pub(crate) refused: AtomicU64,
     pub(crate) commands: AtomicU64,
     pub(crate) lookups: Lookups,
-    /// State for the commands-per-second rate: the last second in which commands were counted, the
-    /// count for that second, and the count for the second before.
+    /// The last second in which commands were counted, for the commands-per-second rate.
     second: AtomicU64,
+    /// The number of commands executed in `second`.
     current: AtomicU64,
+    /// The number of commands executed in the second before `second`.
     previous: AtomicU64,
 }
 
@@ -171,7 +172,8 @@ impl Clients {
                     if pause.writes_only && !writes() {
                         break;
                     }
-                    // A timeout and an explicit resume are handled the same way.
+                    // Wait until the pause expires or is lifted. It doesn't matter which happens
+                    // first.
                     let _ = timeout_at(pause.until, resumed).await;
                 }
                 _ => self.resume(),

@@ -6,10 +6,10 @@ use tokio::time::Instant;
 
 /// Interval of the heartbeat, in milliseconds.
 pub(crate) const HEARTBEAT_MS: u64 = 250;
-/// A gap between heartbeats of this many milliseconds is a stall.
+/// Minimum gap between two heartbeats that counts as a process stall, in milliseconds.
 const STALL_MS: u64 = 3000;
-/// Milliseconds after a stall during which input may come from clients that have already given up.
-/// This covers connections that were still waiting to be accepted.
+/// How long after a stall we assume that input may come from clients that have already given up, in
+/// milliseconds. This covers connections that were still waiting to be accepted.
 const SUSPECT_MS: u64 = 2000;
 
 /// The server's heartbeat. Times are milliseconds since `started`.

@@ -182,13 +182,14 @@ impl Shared {
         };
         let effects = RefCell::new(Effects::default());
         let run = |writing: Writing<'_, '_>| {
-            // Atomic replication has a limit on distinct keys, which the transaction checks once
-            // all writes are known.
+            // Request atomic replication. It only applies up to a limit on distinct keys, which the
+            // transaction checks once all writes are known.
             if is_atomic && !writing.is_alone {
                 writing.transaction.make_atomic_if_few();
             }
             let mut effects = effects.borrow_mut();
-            // A client that blocks after this point will see this transaction's writes.
+            // Checking once is enough, because a client that blocks after this point will see this
+            // transaction's writes.
             effects.has_blocked_clients = self.wait_queue.len() > 0;
             effects.has_notifier = self.events.is_on();
             let budget = WriteBudget::new(&self.memory, writing.transaction);
@@ -282,7 +283,8 @@ impl Shared {
         min.max(last.unwrap_or_default() + 1)
     }
 
-    /// Frees the indexes and listener tasks that no client has used since the last sweep.
+    /// Frees the indexes that have not been used since the last sweep, and stops the pub/sub tasks
+    /// that no subscriber needs.
     pub(crate) fn sweep(&self) {
         self.indexes.sweep();
         self.update_pubsub_tasks();
@@ -301,7 +303,7 @@ impl Shared {
         self.update_pubsub_tasks();
     }
 
-    /// Starts or stops the listener tasks, depending on whether any client is subscribed. Watching
+    /// Starts or stops the pub/sub tasks, depending on whether any client is subscribed. Watching
     /// the store adds overhead to every write, so we only do it when needed.
     pub(crate) fn update_pubsub_tasks(&self) {
         let mut tasks = self.tasks.lock();

@@ -17,12 +17,12 @@ use crate::protocol::requests::Requests;
 use crate::state::heartbeat::HEARTBEAT_MS;
 use crate::state::shared::Shared;
 
-/// Maximum number of bytes read ahead to find the end of a connection. This exceeds the default
-/// socket buffers of Linux.
+/// Maximum number of bytes to read ahead when checking whether a client has closed its connection.
+/// This exceeds the default socket buffer size on Linux.
 const MAX_READ_AHEAD: usize = 16 * 1024 * 1024;
 
-/// How long to wait for more input. The runtime must poll a new socket once to see that it is
-/// closed.
+/// How long to wait for more input when checking whether a client has closed its connection. The
+/// runtime must poll a new socket once before it can tell that the socket is closed.
 const CLOSE_WAIT: Duration = Duration::from_millis(1);
 
 impl Shared {

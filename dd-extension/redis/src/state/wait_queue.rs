@@ -31,7 +31,7 @@ pub const MAX_WAITED: usize = 100_000;
 
 /// The blocked clients of a server.
 pub(crate) struct WaitQueue {
-    /// Lock order: this lock comes before the replica lock.
+    /// The blocked clients. Acquire this lock before the replica lock.
     queue: Mutex<Queue>,
     /// The number of clients in `queue`.
     clients: AtomicUsize,
@@ -62,7 +62,7 @@ pub(crate) struct Client {
     id: u64,
     pub(crate) database: Database,
     pub(crate) request: BlockingRequest,
-    /// The store key of each name in `request`, with the name's index.
+    /// Maps the store key of each name in `request` to the index of that name.
     keys: BTreeMap<Vec<u8>, usize>,
     pub(crate) protocol: Protocol,
     reply: oneshot::Sender<Reply>,
@@ -186,7 +186,8 @@ impl WaitQueue {
         else {
             return false;
         };
-        // If the client has just disconnected, treat it as having disconnected after the reply.
+        // Ignore a failed send. It is as if the client had disconnected just after receiving the
+        // reply.
         let _ = client.reply.send(reply);
         true
     }
@@ -334,7 +335,8 @@ impl WaitHandle {
                 }
                 () = async { sleep_until(until.unwrap_or_else(Instant::now)).await }, if until.is_some() => {
                     self.leave();
-                    // The reply may have arrived just before we left the queue.
+                    // Check once more for a reply, which may have arrived just before we left the
+                    // queue.
                     return Ok(self.reply.try_recv().ok());
                 }
                 read = stream.read_buf(requests.buffer()), if requests.len() < MAX_READ_AHEAD => {

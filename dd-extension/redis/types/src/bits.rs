@@ -58,7 +58,8 @@ impl<'a> Bits<'a> {
 
     /// Returns the length in bytes.
     pub fn len(&self) -> usize {
-        // Bits that survive a concurrent delete can lie beyond the recorded length.
+        // Also consider the highest written bit, because bits that survive a concurrent delete can
+        // lie beyond the recorded length.
         let ones = self.own.ones().last().map(|at| at as usize + 1);
         let last = self.own.added().last_key_value();
         let added = last.map(|((first, width), _)| first as usize + usize::from(width));

@@ -31,8 +31,9 @@ const MAX_LOOSE: usize = 256;
 record! {
     /// A HyperLogLog sketch. Merging two sketches gives the sketch of their union.
     pub struct RedisHyperLogLog: "redis_hll", RedisHyperLogLogView, RedisHyperLogLogEdit {
-        /// Loose register entries, encoded as `index << 8 | value`. If a register has several
-        /// entries, the greatest applies. The entry 0 marks the sketch as existing.
+        /// Individually stored (loose) register values, each encoded as `index << 8 | value`. If a
+        /// register has several entries, the greatest applies. The entry 0 marks the sketch as
+        /// existing.
         registers: OrSet<u32>,
         /// Packed registers, by the index of their chunk.
         chunks: OrMap<u8, Chunk>,
@@ -146,7 +147,8 @@ impl RedisHyperLogLogEdit<'_> {
         let loose = self.view().registers().len();
         match packing {
             Packing::Allowed => has_chunks || loose + added > MAX_LOOSE,
-            // Unpacking leaves the chunks in place, so also check the number of individual entries.
+            // Having chunks does not prove that the sketch is packed, because unpacking leaves them
+            // in place. So also check the number of individual entries.
             Packing::Keep => has_chunks && loose <= MAX_LOOSE,
             Packing::Forbidden => false,
         }

@@ -167,7 +167,8 @@ kinds! {
 pub fn bytes_of<'a>(view: &TextView<'a>) -> Result<Cow<'a, [u8]>, PayloadError> {
     let added = view.added();
     let Some(encoded) = view.register().encoded() else {
-        // Either there are only increments, or the payload is not a string and `get` fails.
+        // Call `get` only for its error, in case the payload is not a string. If it succeeds, the
+        // value consists of increments alone.
         view.get()?;
         return Ok(decimal_text(added).into_bytes().into());
     };

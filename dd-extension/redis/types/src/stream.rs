@@ -89,11 +89,11 @@ record! {
     pub struct RedisStream: "redis_stream", RedisStreamView, RedisStreamEdit {
         /// The entries.
         entries: Logs,
-        /// The ID and number of the last entry in each writer's log, if that entry has been
-        /// removed.
+        /// For each writer's log whose last entry has been removed, the ID of that entry and its
+        /// 1-based index in the log.
         ends: OrMap<u64, MaxRegister<(u128, u64)>>,
-        /// The node and incarnation that write each log. An entry is removed once its log is empty
-        /// and can't grow again.
+        /// The node and incarnation that write each log. A log is removed from this map once it is
+        /// empty and can't grow again.
         writers: OrMap<u64, MaxRegister<(u64, u64)>>,
         /// The greatest ID deleted with `XDEL`.
         deleted: MaxRegister<u128>,
@@ -109,9 +109,9 @@ record! {
         begin: LwwRegister<u128>,
         /// The ID of the last entry delivered from each writer's log of entries.
         passed: OrMap<u64, MaxRegister<u128>>,
-        /// A copy of `passed`, keyed by log and by the write that set the group's start position
-        /// (its epoch). It identifies progress made concurrently with `XGROUP SETID` or `XGROUP
-        /// DESTROY`.
+        /// A copy of `passed`, keyed by epoch and log. An epoch identifies the write that set the
+        /// group's start position, so this copy reveals progress that was made concurrently with
+        /// `XGROUP SETID` or `XGROUP DESTROY`.
         marks: OrMap<(Epoch, u64), MaxRegister<u128>>,
         /// Ranges of entries that were delivered while earlier entries were still missing. Maps the
         /// epoch, the log and the range's first ID to its last ID.
@@ -380,8 +380,8 @@ impl LogsEdit<'_> {
         self.0.replica().node()
     }
 
-    /// Returns the key of the writing incarnation's log. A restarted node may lack entries of its
-    /// previous process, so the two must not share a log.
+    /// Returns the key of the log that this incarnation of the node appends to. Each incarnation
+    /// has its own log, because a restarted node may lack entries that it wrote before the restart.
     pub fn incarnation_log(&self) -> u64 {
         /// An odd multiplier that mixes the incarnation into the high bits of the log key.
         /// Generated entry IDs include those bits.
@@ -457,11 +457,12 @@ impl RedisStreamEdit<'_> {
         self.add_to(log, id, fields)
     }
 
-    /// Returns the log that a node without peers writes to, and records it as the log's writer.
+    /// Chooses the log that a node without peers appends to, and records this replica as its
+    /// writer.
     ///
-    /// The node continues one of its earlier logs, so that restarts add no bookkeeping. If it has
-    /// none, it may have lost its data and have peers that it does not know yet, so it starts a log
-    /// that no earlier process can have used.
+    /// The node reuses one of its earlier logs if it can, so that restarts add no metadata. A node
+    /// without an earlier log may have lost its data, and may have peers that it does not know
+    /// about yet. It therefore starts a log that no earlier process can have used.
     ///
     /// # Errors
     ///
@@ -513,8 +514,9 @@ impl RedisStreamEdit<'_> {
         let (last, number) = self.view().end_of(node)?;
         if last == id {
             self.ends().entry(&node).ensure(&(id.0, number));
-            // Rewrite the log's writer too. If another node concurrently drops the log's metadata,
-            // this lets the new `ends` record be cleaned up later.
+            // Also rewrite the log's entry in `writers`, so that it survives if another node
+            // concurrently drops the log's metadata. The new `ends` record could not be cleaned up
+            // without it.
             if let Some(writer) = self
                 .view()
                 .writers()
@@ -661,8 +663,8 @@ impl RedisStreamEdit<'_> {
 impl StreamGroupView<'_> {
     /// Returns false if this is only the remnant of a destroyed group, left by a concurrent read.
     pub fn exists(&self) -> bool {
-        // Nodes of an older version do not write `marks`, and may be using a group that has no
-        // start position.
+        // A group without a start position still exists if it has progress but no `marks`. Nodes of
+        // an older version, which do not write `marks`, may be using such a group.
         !self.begin().is_empty() || (self.marks().is_empty() && !self.passed().is_empty())
     }
 

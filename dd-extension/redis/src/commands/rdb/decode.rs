@@ -59,7 +59,8 @@ enum Collection {
 pub(super) struct Decoder<'a, R, S> {
     pub(super) input: &'a mut Input<R>,
     pub(super) sink: &'a mut S,
-    /// The first reason why the value can't be stored. Once it is set, the sink gets nothing more.
+    /// The first reason found why the value can't be stored. Once this is set, no more elements are
+    /// passed to the sink.
     pub(super) refusal: Option<Refusal>,
 }
 
@@ -84,8 +85,9 @@ impl<R: Read, S: Sink> Decoder<'_, R, S> {
             kind::HASH => self.repeat(Self::field),
             kind::HASH_ZIPLIST => self.packed(Collection::Hash, Ziplist),
             kind::HASH_LISTPACK => self.packed(Collection::Hash, Listpack),
-            // Redis still uses these two types after a hash's last field TTL is removed. Both
-            // encodings start with the earliest expiry time.
+            // Decode the two hash types with field TTLs too, because Redis keeps using them after a
+            // hash's last field TTL is removed. Both start with the earliest expiry time, which we
+            // skip.
             kind::HASH_WITH_TTLS => {
                 self.input.millis()?;
                 self.repeat(Self::field_with_ttl)

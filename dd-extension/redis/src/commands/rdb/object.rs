@@ -88,7 +88,8 @@ impl Element {
     }
 }
 
-/// Assembles the elements of one value into an object, or into several pieces.
+/// Assembles the decoded elements of one value into an `Object`. A large value can be taken out in
+/// several pieces.
 #[derive(Default)]
 pub(crate) struct Builder(Option<Object>);
 
@@ -104,7 +105,8 @@ impl Builder {
         }
     }
 
-    /// Returns the elements since the previous piece, or `None` if the value has no elements.
+    /// Takes the elements pushed since the previous call as one piece of the value. Returns `None`
+    /// if the value has no elements.
     ///
     /// The next piece of a stream repeats the current group and consumer, so that each piece is a
     /// valid stream.

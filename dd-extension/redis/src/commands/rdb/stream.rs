@@ -38,7 +38,7 @@ const MAX_COUNT: u64 = i64::MAX as u64;
 
 const INCONSISTENT: FormatError = FormatError::Damaged("inconsistent stream");
 
-/// The number of entries that were decoded, and the ID of the last.
+/// The number of stream entries decoded so far, and the ID of the last one.
 #[derive(Default)]
 struct Progress {
     len: u64,
@@ -59,7 +59,7 @@ impl<R: Read, S: Sink> Decoder<'_, R, S> {
             entries_added: len,
         };
         if type_byte >= kind::STREAM_WITH_COUNTS {
-            // The ID of the first entry.
+            // Skip the ID of the first entry.
             self.id()?;
             end.max_deleted_id = self.id()?;
             end.entries_added = self.input.number()?.clamp(len.min(MAX_COUNT), MAX_COUNT);
@@ -99,7 +99,7 @@ impl<R: Read, S: Sink> Decoder<'_, R, S> {
         let first = first.try_into().map_err(|_| INCONSISTENT)?;
         let first = Id(u128::from_be_bytes(first));
         let mut items = Unpacker::new(&packed, Encoding::Listpack)?;
-        // The numbers of live and of deleted entries.
+        // Skip the counts of live and deleted entries.
         items.integer()?;
         items.integer()?;
         let Some(count) = self.field_count(&mut items)? else {
@@ -181,7 +181,7 @@ impl<R: Read, S: Sink> Decoder<'_, R, S> {
             let name_len = name.len();
             this.consumer(name, Seen { asked, got })?;
             this.repeat(|this| {
-                // Each pending entry is stored with a copy of its consumer's name.
+                // Reserve memory for the copy of the consumer's name that each pending entry holds.
                 this.sink.reserve(name_len)?;
                 let delivery = unowned.remove(&this.raw_id()?);
                 match (delivery, &this.refusal) {
@@ -228,7 +228,7 @@ impl<R: Read, S: Sink> Decoder<'_, R, S> {
 
     /// Skips the deduplication state that Redis keeps for the `IDMP` option of `XADD`.
     fn skip_producers(&mut self) -> Result<(), FormatError> {
-        // Two settings precede the producers, and two statistics follow them.
+        // Skip the two settings before the list of producers, and the two statistics after it.
         self.input.skip_numbers(2)?;
         for _ in 0..self.input.number()? {
             self.input.skip_string()?;

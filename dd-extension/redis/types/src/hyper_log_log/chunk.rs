@@ -1,11 +1,12 @@
 //! A chunk of packed HyperLogLog registers.
 //!
-//! The chunk's own node holds the values of all its registers. Concurrent writes leave several such
-//! versions, which are merged by maximum. A few *recent* register values are stored as children of
-//! the node, until a write of the whole chunk replaces them along with the versions.
+//! The chunk's tree node holds the values of all its registers. Concurrent writes leave several
+//! versions of these values, which are merged by taking the maximum of each register. A few
+//! *recent* register updates are stored as children of the node. Rewriting the whole chunk replaces
+//! both the versions and the recent updates.
 //!
-//! Most additions therefore replicate two bytes instead of a chunk, and bring back only their own
-//! register if the key is deleted concurrently.
+//! Most additions therefore replicate two bytes instead of a whole chunk. If the key is deleted
+//! concurrently, such an addition restores only its own register.
 
 use crdt_core::kernel::{Cursor, NodeRef, Value, ValueRef};
 use crdt_core::{Crdt, Name, ShapeText};

@@ -1,16 +1,17 @@
 //! Identifies the replicas that wrote a consumer group's progress.
 //!
 //! A group stores its progress in `passed`, and a copy for each start position in `marks`. Nodes of
-//! an older version do not update `marks`, so their `XGROUP SETID` leaves stale copies behind. If
-//! they then consume the same entries again, `passed` equals a stale copy, and only the author
-//! tells the two apart.
+//! an older version do not update `marks`, so an `XGROUP SETID` on such a node leaves stale copies
+//! behind. If that node then consumes the same entries again, `passed` has the same value as a
+//! stale copy, and the two can only be told apart by the replica that wrote them.
 
 use crdt_core::kernel::{Cursor, NodeRef};
 use crdt_core::{Crdt, MaxRegister, OrMap, ReplicaId, ShapeText};
 
 use super::{Epoch, StreamGroupView};
 
-/// Reads a `MaxRegister<u128>` as the replicas that wrote it last.
+/// A view of a `MaxRegister<u128>` that returns the replicas that last wrote it, instead of its
+/// value.
 struct Authors;
 
 impl Crdt for Authors {

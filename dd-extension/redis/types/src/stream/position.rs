@@ -23,8 +23,9 @@ pub struct Horizon<'a> {
     /// The replicas whose entries are delivered even though some of their earlier events are
     /// missing.
     pub released: BTreeSet<ReplicaId>,
-    /// Whether a group's progress may have arrived ahead of the logs that it refers to. During a
-    /// sync, all events of an origin may still be missing, which `context` does not show as a gap.
+    /// Whether a consumer group's progress may refer to writers' logs that have not arrived yet.
+    /// `context` can't reveal this, because it shows no gap for an origin whose events are all
+    /// still missing.
     pub may_lack_logs: bool,
 }
 
@@ -75,7 +76,8 @@ pub struct Position {
     /// and the range's first ID to its last ID. The entries of a range have consecutive numbers, so
     /// no late entry can fall into it.
     ahead: BTreeMap<(u64, Id), Id>,
-    /// The stream's last ID when the reader started at `$`, which is only reported to clients.
+    /// The stream's last ID at the time the reader started at `$`. It is kept only so that it can
+    /// be reported to clients.
     started_at: Option<Id>,
 }
 
@@ -117,8 +119,8 @@ impl Position {
         both
     }
 
-    /// Records that `delivered`, which are in the order of their IDs, were read from `stream`.
-    /// Forgets the logs that the stream has retired.
+    /// Advances the position past the entries `delivered`, which were read from `stream` and must
+    /// be sorted by ID. Also drops the progress in logs that the stream no longer has.
     ///
     /// # Errors
     ///
@@ -160,7 +162,8 @@ impl Position {
         Ok(())
     }
 
-    /// Adds `entry` to the range of its direct predecessor, or starts a new range.
+    /// Records that `entry` was delivered while earlier events were still missing. Extends the
+    /// range that ends with its direct predecessor, or starts a new range.
     fn record_ahead(
         &mut self,
         log: ChildrenRef<'_>,
@@ -313,7 +316,8 @@ impl StreamGroupEdit<'_> {
         Ok(())
     }
 
-    /// Writes the difference between `from` and `to`, and removes the progress of earlier epochs.
+    /// Writes the group's progress from `from` to `to`, and removes progress that was recorded for
+    /// start positions older than `epoch`.
     fn store(&mut self, epoch: Epoch, from: &Position, to: &Position) {
         let logs = &to.had.of_nodes;
         let has_moved = |log: &u64| from.had.of_nodes.get(log) != logs.get(log);

@@ -1,15 +1,16 @@
-//! Keeps a stream's bookkeeping from growing with restarts.
+//! Keeps a stream's metadata from growing with every node restart.
 //!
-//! Once a log is empty and its incarnation is sealed, it can never have entries again. Its record
-//! in `ends` is then added to one summary per node, and readers forget their position in it.
+//! Each incarnation of a node appends to its own log. Once a log is empty and its incarnation is
+//! sealed (closed to further events), the log can never have entries again, so it is *retired*: its
+//! record in `ends` is folded into one summary per node, and readers forget their position in it.
 
 use crdt_core::{Context, ReplicaId};
 
 use super::{RedisStreamEdit, RedisStreamView};
 
 impl RedisStreamView<'_> {
-    /// Returns the logs (one writer's entries each) that are empty and can never have entries
-    /// again, so that their bookkeeping can be dropped. Each comes with the node that wrote it.
+    /// Returns the per-writer logs that are empty and can never have entries again, so that their
+    /// metadata can be dropped. Each item is a log's key and the node that wrote the log.
     pub fn finished_logs(&self, context: &Context) -> Vec<(u64, u64)> {
         let finished = self.writers().iter().filter_map(|(log, writer)| {
             let (node, incarnation) = writer.get()?;
@@ -20,7 +21,7 @@ impl RedisStreamView<'_> {
         finished.collect()
     }
 
-    /// Returns false if `log` was retired, or is unknown.
+    /// Returns whether the stream still has entries or metadata for `log`.
     pub(super) fn has_log(&self, log: u64) -> bool {
         self.writers().contains_key(&log)
             || self.ends().contains_key(&log)
@@ -29,7 +30,8 @@ impl RedisStreamView<'_> {
 }
 
 impl RedisStreamEdit<'_> {
-    /// Retires one of the [finished logs](RedisStreamView::finished_logs).
+    /// Drops the metadata of `log`, one of the [finished logs](RedisStreamView::finished_logs), and
+    /// folds its last ID and entry count into a summary for its writer `node`.
     ///
     /// If two nodes concurrently retire different logs of `node`, only one summary survives. The
     /// last ID stays exact, but the number of entries that were ever added can be off.
