@@ -316,7 +316,8 @@ impl Untyped {
         Ok(())
     }
 
-    /// Returns `true` if the store has seen an event from `replica`, or holds a tombstone that has.
+    /// Returns `true` if an event from `replica` appears in the store's context or in one of its
+    /// tombstones.
     fn has_seen_replica(&self, replica: ReplicaId) -> bool {
         let mut tombstones = self.store.tombstones();
         self.store.context().get(replica).is_some()
@@ -417,8 +418,9 @@ fn load_store(r: &mut Reader<'_>) -> Result<DotStore, DecodeError> {
     Ok(store)
 }
 
-/// Returns the highest sequence number of `replica` in the tombstone's own dot, in the events it
-/// saw, or in its counter cuts. Returns 0 if there is none.
+/// Returns the highest sequence number from `replica` that `tombstone` mentions: in its own dot, in
+/// the events that the removal saw, or in the counter increments that it removed. Returns 0 if
+/// there is none.
 fn newest_seen(tombstone: &Tombstone, replica: ReplicaId) -> u64 {
     let is = (tombstone.dot.replica == replica).then_some(tombstone.dot.seq);
     let cuts = tombstone.cuts.iter();

@@ -46,8 +46,9 @@ pub(crate) struct Parts {
     pub(crate) needs: Context,
     /// Events that the delta adds to the receiver's context, including superseded ones.
     pub(crate) brings: Context,
-    /// The sender's tombstone collection floor. A replica that receives a removal must know which
-    /// tombstones its author, or any replica that forwarded it, had already collected.
+    /// For each origin, the newest event whose tombstone the sender has garbage-collected. A
+    /// replica that receives a removal must know which tombstones the removal's author, or any
+    /// replica that forwarded it, had already collected.
     pub(crate) floor: VersionVector,
 }
 
@@ -144,8 +145,9 @@ impl<T: Crdt> Delta<T> {
         let claimed = claims(&unit);
         let left = brings.difference(&claimed);
         if !left.is_empty() {
-            // The receiver may only mark a superseded event as seen once it has the successor.
-            // Otherwise, the value that the superseded event replaced would remain visible.
+            // The final piece marks the superseded events as seen, so it must be applied after the
+            // pieces with the events that superseded them. Otherwise, a value that a superseded
+            // event replaced would remain visible.
             let mut needs = needs.clone();
             needs.union(&claimed);
             pieces.push(Self::from_parts(Parts {
@@ -193,10 +195,12 @@ impl<T: Crdt> Delta<T> {
     }
 }
 
-/// Splits `unit` into one piece per path, each including the tombstones of its ancestors.
+/// Splits `unit` into one smaller delta per path, each including the tombstones of that path's
+/// ancestors.
 ///
-/// A path that has only tombstones, and the entries written by the same events, gets no piece of
-/// its own if the pieces of its descendants already carry them.
+/// A path is skipped if `unit` also changes one of its descendants, and every entry at the path was
+/// written by an event that left a tombstone there. The descendant's delta already includes those
+/// tombstones and entries.
 fn pieces(unit: &Unit) -> Vec<Unit> {
     let tombstones: BTreeSet<&[Name]> = unit.tombstones.iter().map(|(path, _)| &**path).collect();
     let adds = unit.adds.iter().map(|(path, _)| path);

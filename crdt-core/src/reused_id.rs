@@ -148,8 +148,8 @@ fn find_unexplained_removal(
 
 fn removes(tombstone: &Tombstone, path: &[Name], entry: EntryRef<'_>) -> bool {
     let EntryRef { dot, value } = entry;
-    // A removal that saw a later increment also removes the earlier ones, even if the removing
-    // replica never received them.
+    // A removal that saw a later increment of a counter also removes the same replica's earlier
+    // increments, even if the removing replica never received them.
     let is_cut = |start: u64| {
         let (path, replica) = (path.into(), dot.replica);
         let key = CutKey {

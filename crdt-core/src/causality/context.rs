@@ -126,10 +126,11 @@ impl Context {
         }
     }
 
-    /// Adopts each seal (entry for a node's departed incarnations) of `other` whose digest matches
-    /// the events seen here. A match proves that we are not missing any of the sealed events.
+    /// Copies each seal of `other` whose digest matches the events seen here. A seal marks all
+    /// events of a node's departed incarnations as seen, and a matching digest proves that we are
+    /// not missing any of those events.
     ///
-    /// Returns `true` if any seal was adopted.
+    /// Returns `true` if any seal was copied.
     pub fn adopt_seals(&mut self, other: &Self) -> bool {
         let mut adopted = false;
         if self.seals == other.seals {
@@ -302,7 +303,8 @@ impl Context {
             return;
         }
         if self.seals == other.seals {
-            // We keep many contexts, so share the allocation.
+            // The seals are equal, so share one allocation. This saves memory, because a replica
+            // keeps many contexts.
             self.seals.clone_from(&other.seals);
         } else {
             for (last, digest) in other.seals.iter() {
@@ -393,8 +395,8 @@ impl Context {
         &'a self,
         other: &'a Self,
     ) -> impl Iterator<Item = (ReplicaId, &'a Seqs, &'a Seqs)> {
-        // Both lists are sorted, so advance a cursor. In a cluster that has had many origins, a
-        // lookup per origin would dominate the cost of a push.
+        // Both origin lists are sorted, so scan them together. If the cluster has had many origins,
+        // looking up each one would dominate the cost of pushing changes to a peer.
         let (ids, all, mut at) = (other.origins.ids(), other.origins.seqs(), 0);
         self.iter().map(move |(origin, seqs)| {
             while ids.get(at).is_some_and(|own| *own < origin) {

@@ -30,7 +30,7 @@ pub(super) struct Origins(Option<Arc<Lists>>);
 #[derive(Clone, PartialEq, Eq)]
 struct Lists {
     ids: Ids,
-    /// Parallel to `ids`.
+    /// The sequence numbers seen from each origin, in the same order as `ids`.
     seqs: List<Seqs>,
 }
 

@@ -32,7 +32,7 @@ pub(crate) struct Seal {
     pub(crate) digest: u64,
 }
 
-/// Returns the contribution of one seal to the sum.
+/// Hashes the seal of `node`. The digest of all seals is the sum of these hashes.
 fn hash(node: u64, seal: Seal) -> u64 {
     let mut hasher = SipHasher24::new();
     for part in [node, seal.incarnation, seal.digest] {

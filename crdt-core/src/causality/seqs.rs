@@ -200,7 +200,8 @@ impl Seqs {
         self.absorb();
     }
 
-    /// Merges the ranges that touch or overlap the prefix into it.
+    /// Extends the contiguous prefix over any ranges that touch or overlap it, and removes those
+    /// ranges.
     fn absorb(&mut self) {
         let absorbed = self.ranges.partition_point(|r| r.0 <= self.prefix + 1);
         if absorbed > 0 {

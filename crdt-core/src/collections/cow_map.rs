@@ -472,7 +472,8 @@ fn at_most<K, T>(items: &[(K, T)], is_at_most: &impl Fn(&K) -> bool) -> usize {
     items.partition_point(|(key, _)| is_at_most(key))
 }
 
-/// Returns the result of `change`, and the entry's measure before and after the change.
+/// Implements `CowMap::change_floor`. Returns the result of `change`, and the entry's measure
+/// before and after the change.
 fn change_floor<K: Clone, V: Clone, M: Measure<K, V>, T>(
     tree: &mut Tree<K, V, M>,
     is_at_most: &impl Fn(&K) -> bool,
@@ -511,7 +512,8 @@ fn first_key<K, V, M>(tree: &Tree<K, V, M>) -> Option<&K> {
     }
 }
 
-/// Returns the previous value with its measure, and the new right sibling if `tree` was split.
+/// Inserts an entry into `tree`. Returns the previous value with its measure, and the new right
+/// sibling if `tree` was split.
 fn insert<K: Ord + Clone, V: Clone, M: Measure<K, V>>(
     tree: &mut Tree<K, V, M>,
     key: K,
@@ -739,7 +741,7 @@ mod tests {
         const N: u32 = 5_000;
         let ascending: Vec<u32> = (0..N).collect();
         let descending: Vec<u32> = (0..N).rev().collect();
-        // 1 867 and 5 000 are coprime, so this is a permutation.
+        // Shuffle the keys. 1 867 and 5 000 are coprime, so every key appears exactly once.
         let scattered: Vec<u32> = (0..N).map(|k| k * 1_867 % N).collect();
         for (arrival, departure) in [
             (&ascending, &ascending),

@@ -320,7 +320,8 @@ fn check<V: Payload>(written: &[u8], asked: Bytes) -> Result<(), PayloadError> {
     if rewrite(&value, CompareBytes(written))? == Some(true) {
         return Ok(());
     }
-    // The same bytes in a different order indicate the entries of a hash map.
+    // The encodings differ. If they have the same bytes in a different order, assume that the value
+    // contains a hash map, whose iteration order varies.
     let mut counts = [0; 256];
     written
         .iter()

@@ -215,15 +215,14 @@ impl Cursor<'_> {
         });
     }
 
-    /// Adds `n` by starting a new counter run (this replica's share of the counter). The new run is
-    /// an *heir*: it takes over the runs of this node's earlier incarnations and our own current
-    /// run.
+    /// Adds `n` to the counter, and combines this replica's total and the totals of this node's
+    /// earlier incarnations into a single new total (an *heir* run).
     ///
-    /// Returns `false` without doing anything if there are no earlier runs, or if they cannot be
-    /// [inherited](Transaction::inherit_up_to) yet.
+    /// Returns `false` without doing anything if no earlier incarnation has a total here, or if the
+    /// totals cannot be [inherited](Transaction::inherit_up_to) yet.
     ///
-    /// The two sequence numbers before the event's are not used for events. They represent the
-    /// parts of the inherited runs that a concurrent removal may have seen.
+    /// Reserves the two sequence numbers before the new event's. They stand for the inherited
+    /// increments that a concurrent removal may have seen.
     pub(super) fn inherit(&mut self, n: i128) -> bool {
         let Some(last) = self.tx.state.inherits else {
             return false;

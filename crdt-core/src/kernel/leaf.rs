@@ -37,9 +37,9 @@ impl Transaction<'_> {
                 is_own &= other.origin == event.origin;
                 is_plain &= other.is_plain();
             }
-            // An origin that is sealed (recorded as departed for good) needs the slow path: the
-            // tombstone refers to the last sealed incarnation of that node, which may not be in the
-            // origin table yet.
+            // Use the slow path if an existing event comes from a sealed (permanently departed)
+            // incarnation. The new tombstone would refer to that node's last sealed incarnation,
+            // which may not be in the origin table yet.
             let is_unsealed = |other: Event<'_>| {
                 let origin = rewrite.tables.origin(other.origin);
                 !rewrite.context.is_sealed(origin)
@@ -75,8 +75,8 @@ impl Transaction<'_> {
     }
 }
 
-/// Replaces the events in `previous` with `event`, whose tombstone covers everything that we have
-/// seen from their origins.
+/// Replaces the events in `previous` with `event`. The new event's tombstone covers everything that
+/// we have seen from the replicas that created the old events.
 fn supersede(
     rewrite: &mut Rewrite<'_>,
     previous: &[u8],

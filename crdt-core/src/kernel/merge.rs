@@ -57,14 +57,15 @@ impl<'a> Side<'a> {
     }
 }
 
-/// An event from either or both sides, on its way into the merged tree.
+/// An event from one or both stores that is a candidate for the merged tree.
 struct Merged<'a> {
     event: Event<'a>,
-    /// Whether the value survives, initially judged by the two contexts alone.
+    /// Whether the event's value stays live. Initially derived from the two causal contexts, and
+    /// cleared later if a tombstone covers the value.
     survives: bool,
-    /// Whether only the other side had this event.
+    /// Whether the event exists only in the other store.
     is_remote_only: bool,
-    /// The removal, repacked with the origin indices of the merged tables.
+    /// The event's tombstone, re-encoded with the origin indices of the merged tree.
     removal: Option<Vec<u8>>,
 }
 
@@ -75,9 +76,11 @@ struct Merge<'a> {
     path: Vec<&'a [u8]>,
     /// The tombstones at and above the current path.
     removals: Vec<Tombstone>,
-    /// Scratch space for one node's events. `unit` and `builders` are reusable buffers too.
+    /// Reusable buffer for the events at one node.
     merged: Vec<Merged<'a>>,
+    /// Reusable buffer for encoding a merged leaf.
     unit: Writer,
+    /// Reusable subtree builders.
     builders: Vec<SubtreeBuilder>,
 }
 
@@ -323,7 +326,7 @@ impl<'a> Merge<'a> {
         let path = self.names();
         let mut here = Vec::new();
         for (at, one) in merged.iter().enumerate() {
-            // The other side's packed removals use its own origin indices.
+            // Decode a tombstone from the other store with that store's origin table.
             let tables = if one.is_remote_only {
                 self.theirs.root.tables
             } else {
@@ -384,7 +387,7 @@ impl<'a> Merge<'a> {
     /// that the tombstones removed.
     fn join_runs(&self, merged: &mut [Merged<'a>]) {
         for group in merged.chunk_by_mut(|one, next| one.event.origin == next.event.origin) {
-            // Each side has at most one counter run (running total) per origin.
+            // Find this origin's counter total in each store. Each has at most one.
             let (mut ours, mut others) = (None, None);
             for (at, one) in group.iter().enumerate() {
                 if let Some(ValueRef::Run(run)) = one.event.value {

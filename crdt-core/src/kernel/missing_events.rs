@@ -45,7 +45,8 @@ impl MissingEvents {
         let (context, tables) = (&store.context, &store.root.tables);
         let mut firsts: Vec<(u64, ReplicaId, u64)> = Vec::new();
         for (origin, first, _) in context.without(peer) {
-            // Each origin's ranges are ascending, so only its first one is needed.
+            // Record only the lowest missing sequence number of each origin. The ranges are
+            // ascending, so it is the start of the origin's first range.
             if firsts.last().is_none_or(|(_, last, _)| *last != origin)
                 && let Some(number) = tables.origin_index(origin)
             {

@@ -24,7 +24,8 @@ const MAX_RANGES: usize = 64;
 /// Maximum number of gaps in one origin's events. If an origin has more gaps, the index is cleared.
 const MAX_GAPS: usize = 256;
 
-/// Two generations of recent paths. Clones share the existing entries and then grow independently.
+/// An index of the paths of recent events, kept in two generations so that the older one can be
+/// dropped as a whole. Clones share the existing entries and then grow independently.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RecentPaths {
     newer: List,
@@ -38,10 +39,10 @@ struct List {
     name_bytes: usize,
 }
 
-/// A list segment, holding events that arrived consecutively.
+/// One node of a linked list of recent paths. Its events arrived consecutively.
 #[derive(Debug)]
 struct Segment {
-    /// The store's context before these events.
+    /// The store's causal context before the events in this segment arrived.
     since: Context,
     /// The path of each event, paired with its dot or a later dot from the same origin.
     paths: SmallVec<[(Dot, Path); 1]>,
@@ -80,8 +81,8 @@ impl RecentPaths {
         } = &mut self.newer;
         let has_room = |segment: &mut Segment| segment.paths.len() < SEGMENT_LEN;
         if !last.as_mut().and_then(Arc::get_mut).is_some_and(has_room) {
-            // During a sync, a context can have many thousands of gaps, and every segment would
-            // keep its own copy of them.
+            // Clear the index if the context has too many gaps. During a sync it can have many
+            // thousands, and every segment would keep its own copy of them.
             if context.iter().any(|(_, seqs)| seqs.gaps() > MAX_GAPS) {
                 return self.clear();
             }

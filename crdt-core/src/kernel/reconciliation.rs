@@ -155,8 +155,8 @@ impl DotStore {
         self.take_over(context, floor);
     }
 
-    /// Returns the dots in `unconfirmed` that are dead, because the sender did not send them
-    /// either.
+    /// Returns the dots in `unconfirmed` that the sender has removed. A dot is not removed if the
+    /// sender included its entry in `comparison`.
     fn dead_dots(
         &self,
         comparison: &Comparison,
@@ -179,9 +179,9 @@ impl DotStore {
             matches!(entry.map(|entry| entry.value), Some(ValueRef::Run(_)))
         };
         let is_dead = |(path, dot): &(Path, Dot)| {
-            // If the sender sent a later version of a counter run (one replica's total), we merge
-            // the two instead of removing ours. The sender can also send an earlier version, if it
-            // has sealed an incarnation and so counts events as seen that it never received.
+            // Keep our counter total if the sender sent a later version of it, so that the two are
+            // merged. An earlier version does not count. The sender can have one if it has sealed
+            // an incarnation, which marks even the events that it never received as seen.
             let newest = runs.get(&(path, dot.replica));
             let joined = newest.is_some_and(|newest| *newest > dot.seq) && is_run(path, *dot);
             holds!("reconciliation-removes-dropped-events") && !received.contains(*dot) && !joined

@@ -18,9 +18,9 @@ use crate::kernel::tree::walk::{LazyPath, Visit, WalkFilter, visit_all};
 use crate::kernel::value::{EntryRef, Run, ValueRef};
 use crate::{Context, Dot, ReplicaId, holds};
 
-/// Lower bound on the threshold for deduplicating cuts (the removed parts of counter runs). A
-/// removal that gathers cuts deduplicates them whenever their number has doubled, but not before
-/// there are twice this many.
+/// Controls how often a removal deduplicates its list of removed counter increments while building
+/// it. The list is deduplicated whenever it has doubled in length, but only once it is more than
+/// twice this long.
 pub(super) const MIN_DEDUP_THRESHOLD: usize = 1024;
 
 /// The node at a path, live or not, and the tombstones above it. Usually there are no such
@@ -175,7 +175,8 @@ impl DotStore {
             }
             ControlFlow::Continue(())
         };
-        // Skip branches that add no new origin, which in a large set is most of them.
+        // Skip branches that have no tombstones, no counters and no origin that we have not found
+        // yet. In a large set, that is most branches.
         let adds = |summary: &Summary| {
             let origins = origins.borrow();
             let is_new = |(origin, _): &(u32, u64)| {
@@ -274,12 +275,13 @@ impl DotStore {
         });
     }
 
-    /// Returns the cuts (removed counter increments) to carry over from inherited counter runs to
-    /// their heirs, the runs that took them over.
+    /// Returns the increments to remove from counter totals that have taken over the totals of
+    /// earlier incarnations (*heir* runs). A removal of the old totals must also apply to the new
+    /// one.
     ///
-    /// For an ordinary `tombstone`, these are its own cuts, applied to the existing heirs. For the
-    /// tombstone of an event that started an heir, they come from the removals that arrived before
-    /// that event.
+    /// If `tombstone` is an ordinary removal, its removed increments are applied to the existing
+    /// heirs. If it belongs to the event that created an heir, the increments come from the
+    /// removals that arrived before that event.
     pub(super) fn carried_cuts(&self, path: &[Name], tombstone: &Tombstone) -> Vec<(CutKey, Cut)> {
         let starts_heir_run = tombstone.starts_heir_run();
         let mut carried = Vec::new();
@@ -505,11 +507,12 @@ pub(super) fn insert_origin(origins: &mut Vec<ReplicaId>, origin: ReplicaId) {
     }
 }
 
-/// Returns what remains of `event`, which is at the same `path` as the `pending` removal.
+/// Returns what remains of `event` after the `pending` removal at the same `path`.
 ///
-/// Of two tombstones with the same effect, a receiver keeps the one with the greater dot. If the
-/// arriving one always won, two replicas could swap theirs. Each would then push its own event
-/// without the removal, and a third replica would get both events but neither tombstone.
+/// If two tombstones have the same effect, the receiver keeps the one with the greater dot. If the
+/// incoming tombstone always won, two replicas could end up swapping tombstones. Each would then
+/// push its own event without the removal, and a third replica would get both events but neither
+/// tombstone.
 fn event_beside<'a>(
     pending: &PendingRemoval<'_>,
     tables: &Tables,

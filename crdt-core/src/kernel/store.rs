@@ -112,8 +112,8 @@ impl DotStore {
         recent.paths_of(self.context.without(peer))
     }
 
-    /// Returns the wrapping sum of the amounts that the [observers](ChangeObserver) reported for
-    /// all live entries.
+    /// Returns the store's checksum: the wrapping sum of the amounts that the
+    /// [observers](ChangeObserver) reported for all live entries.
     pub fn sum(&self) -> u128 {
         self.sum
     }

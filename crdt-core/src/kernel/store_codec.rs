@@ -127,7 +127,7 @@ impl LeafSink for LiveTreeBuilder {
             }
             builder.push_unit(name, (origin.1, dot.seq), tables);
         }
-        // Leave the last member open, because its descendants may follow.
+        // Don't finish the last sibling's subtree yet, because its descendants may follow.
         let (name, dot) = group.member(last);
         let path: Vec<Name> = above.iter().cloned().chain([Name::new(name)]).collect();
         let (builder, tables) = self.tree.at(&path);

@@ -88,7 +88,8 @@ impl DotStore {
             {
                 return ControlFlow::Break(());
             }
-            // Any number of deleted keys can lie between two live ones, so they end a part too.
+            // End the part early if its tombstones alone reach the target size. There can be any
+            // number of deleted keys between two live ones.
             let previous = tombstones.last().and_then(|(path, _)| path.first());
             if tombstones.len() * TOMBSTONE_SIZE >= weight && previous.is_some() && previous != key
             {

@@ -132,12 +132,11 @@ impl Tombstone {
             && seqs == Some(&Seqs::up_to(self.dot.seq - 1))
     }
 
-    /// Creates the tombstone of an event that starts an heir's run: a counter run that takes over
-    /// the runs of earlier incarnations.
+    /// Creates the tombstone for the event `dot`, which combines the counter totals of earlier
+    /// incarnations into a new total (an *heir* run).
     ///
-    /// The tombstone removes the `inherited` runs. Its `seen` context is a single sequence number
-    /// that no event uses, so only a removal that has seen the heir's event can make this tombstone
-    /// redundant.
+    /// The tombstone removes the `inherited` totals. Its `seen` context is a single sequence number
+    /// that no event uses, so only a removal that has seen `dot` can make this tombstone redundant.
     pub(in crate::kernel) fn for_heir(dot: Dot, inherited: Cuts) -> Self {
         let mut seen = Context::new();
         seen.insert(Dot::new(dot.replica, dot.seq - 1));
@@ -145,8 +144,8 @@ impl Tombstone {
         Self { dot, seen, cuts }
     }
 
-    /// Returns `true` if the event started an *heir's run*: a counter run that takes over the runs
-    /// of its node's earlier incarnations, and the replica's own previous run.
+    /// Returns `true` if the event started an *heir* run: a counter total that takes over the
+    /// totals of the node's earlier incarnations, and the replica's own previous total.
     pub fn starts_heir_run(&self) -> bool {
         let only = |seqs: &Seqs| seqs.len() == 1 && seqs.max() + 1 == self.dot.seq;
         !self.cuts.is_empty()
@@ -159,18 +158,19 @@ impl Tombstone {
         self.cuts.keys().find(|key| key.replica == self.dot.replica)
     }
 
-    /// Returns the `start` that identifies the heir's run, the counter run that took over earlier
-    /// ones.
+    /// Returns the first sequence number of the counter run that this tombstone's event started
+    /// when it took over earlier runs. This number identifies the new run.
     pub(in crate::kernel) fn heir_run_start(&self) -> u64 {
         let previous = self.own_previous_run();
         previous.map_or(self.dot.seq - 2, |run| run.start + 1)
     }
 
-    /// Carries the cuts (removed increments) that `removal` made in inherited counter runs over to
-    /// the heir's run, which took those runs over. `self` must be an heir's tombstone, and
-    /// `removal` one that had not seen the heir's event.
+    /// Computes which increments `removal` removes from a counter total that has taken over earlier
+    /// totals (an *heir* run), based on what it removed from those earlier totals.
     ///
-    /// The removal saw either all or none of each run from an earlier incarnation.
+    /// `self` must be the tombstone of the event that started the heir run, and `removal` must not
+    /// have seen that event. `removal` saw either all or none of the increments in each total from
+    /// an earlier incarnation.
     pub(in crate::kernel) fn carried(&self, removal: &Self) -> Option<(CutKey, Cut)> {
         if removal.starts_heir_run() {
             return None;

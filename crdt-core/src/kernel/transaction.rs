@@ -52,8 +52,8 @@ pub(super) struct State {
     pub(super) replica: ReplicaId,
     pub(super) clock: Timestamp,
     pub(super) limits: Limits,
-    /// This replica's events before the transaction. No other origin's entry in the context changes
-    /// while it runs.
+    /// The sequence numbers of this replica's events before the transaction began. This is the only
+    /// entry of the context that the transaction changes.
     pub(super) local_seqs: Seqs,
     /// The first sequence number of this transaction.
     pub(super) first_seq: u64,

@@ -18,7 +18,7 @@ pub(super) const RETAINED_STEPS: usize = 16;
 /// Capacity of the event buffer that is retained between transactions, in bytes.
 pub(super) const RETAINED_EVENT_BYTES: usize = 1024;
 
-/// The state of each changed path before the change.
+/// The undo log, which records the previous state of each path that a transaction changes.
 #[derive(Debug, Default)]
 pub(super) struct Undo {
     pub(super) steps: Vec<Step>,

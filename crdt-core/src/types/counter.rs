@@ -157,8 +157,8 @@ impl Crdt for PnCounter {
     }
 }
 
-/// Returns the sum of all runs and the copied total. There are at most 2^31 runs of at most 2^96
-/// each.
+/// Returns the counter's value: the sum of the per-replica totals, plus any total that was copied
+/// from another counter. There are at most 2^31 per-replica totals of at most 2^96 each.
 pub(super) fn sum(node: Option<NodeRef<'_>>) -> i128 {
     let entries = node.into_iter().flat_map(NodeRef::entries);
     entries.fold(amount(node), |sum: i128, entry| match entry.value {
@@ -173,14 +173,15 @@ pub(super) fn is_counter(node: NodeRef<'_>) -> bool {
         .any(|entry| matches!(entry.value, ValueRef::Run(_)))
 }
 
-/// Returns the timestamp of the register value that the counter adds to, or zero for a plain
-/// counter.
+/// Returns the timestamp of the latest register write at `node`. Only a `CountedRegister` has such
+/// writes, so this is zero for a plain counter.
 fn value_set(node: Option<NodeRef<'_>>) -> Timestamp {
     let stamps = stamped_writes(node).map(|(stamp, ..)| stamp);
     stamps.max().unwrap_or(Timestamp::ZERO)
 }
 
-/// Stores the sum of `from`, which may belong to another store, as the copied total of `counter`.
+/// Copies the value of the counter `from`, which may belong to another store, into `counter`. The
+/// value is stored in the `AMOUNT` child, separately from the per-replica totals.
 pub(super) fn write_amount(counter: &mut Cursor<'_>, from: NodeRef<'_>) {
     let stamps = [counter.clock(), value_set(Some(from))];
     let mut bytes: Vec<u8> = stamps
@@ -192,8 +193,9 @@ pub(super) fn write_amount(counter: &mut Cursor<'_>, from: NodeRef<'_>) {
     child.write(Value::Bytes(bytes.into()));
 }
 
-/// Returns the latest copied total, or 0. Ignores totals that belong to a register value that was
-/// concurrently replaced.
+/// Returns the latest total that was copied into this counter, or 0 if there is none. In a
+/// `CountedRegister`, ignores totals that were copied along with a value that a concurrent write
+/// has replaced.
 fn amount(node: Option<NodeRef<'_>>) -> i128 {
     let Some(copied) = children(node).get(AMOUNT) else {
         return 0;

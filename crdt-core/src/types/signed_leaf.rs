@@ -1,5 +1,5 @@
-//! A leaf of "plus" and "minus" entries in which a minus wins, shared by `DwFlag` and
-//! `RemoveWinsSet`.
+//! The on/off state shared by `DwFlag` and `RemoveWinsSet`. Enabling or inserting writes a "plus"
+//! entry, and disabling or removing writes a "minus" entry. A minus wins over a concurrent plus.
 //!
 //! Every write replaces all the entries it has seen at the leaf, so a minus is an ordinary live dot
 //! and needs no special handling. A plus has no payload, so it costs no more than a set element.
@@ -8,7 +8,8 @@ use crate::kernel::{Cursor, NodeRef, Value, ValueRef};
 
 const MINUS: &[u8] = b"-";
 
-/// Returns `true` if `node` has at least one live plus and no live minus.
+/// Returns `true` if `node` has at least one live "plus" (enable or insert) entry and no live
+/// "minus" (disable or remove) entry.
 pub(super) fn is_on(node: NodeRef<'_>) -> bool {
     let mut signs = node.entries().map(|entry| entry.value == ValueRef::Unit);
     node.has_entries() && signs.all(|plus| plus)

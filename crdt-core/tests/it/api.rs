@@ -258,7 +258,8 @@ fn every_view_serialises_as_its_value() {
 fn serialising_an_undecodable_payload_fails() {
     let text = after::<LwwMap<u8, String>, _>(|m| m.insert(&1, "long"));
     let as_numbers = Causal::<LwwMap<u8, u8>>::load(&text.encode(), crate::support::replica(2));
-    // The shape omits the payload type so that it can evolve. A mismatch only shows up on reading.
+    // Loading succeeds, because the stored type name omits the payload type so that payloads can
+    // evolve. The mismatch is only detected when the payload is read.
     let error = serde_json::to_value(as_numbers.expect("the same shape").view()).unwrap_err();
     assert!(error.to_string().contains("left over"), "{error}");
 }

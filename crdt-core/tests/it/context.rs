@@ -112,7 +112,8 @@ fn only_canonical_encodings_decode() {
         if let Ok(seqs) = decode_seqs(&input) {
             prop_assert_eq!(bytes(|w| seqs.encode(w)), input.clone());
         }
-        // With such a small alphabet, random 16-byte ids are occasionally in valid order.
+        // The input uses only four byte values, so it occasionally decodes as a valid context, with
+        // its 16-byte replica ids in ascending order.
         if let Ok(context) = decode_context(&input) {
             prop_assert_eq!(bytes(|w| context.encode(w)), input);
         }
@@ -290,7 +291,8 @@ fn contexts_reject_non_canonical_encodings() {
     for bad in [[(2, 1), (1, 1)], [(1, 1), (1, 2)]] {
         assert_eq!(context(&bad), Err(DecodeError::NotCanonical));
     }
-    // An origin with no events marks the start of a seal, so the decoder expects a digest next.
+    // An origin with no events is how a sealed (departed) incarnation is encoded, so the decoder
+    // expects a digest next.
     assert_eq!(context(&[(1, 1), (2, 0)]), Err(DecodeError::Truncated));
     assert_eq!(decode_context(&[9]), Err(DecodeError::Truncated));
 }

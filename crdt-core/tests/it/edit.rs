@@ -414,8 +414,8 @@ fn a_replica_with_a_gap_above_the_floor_accepts_deltas() {
     assert_eq!(kernel_state(&a), kernel_state(&b));
 }
 
-/// A replica increments a counter that was concurrently removed. The tombstone must still exist
-/// when the increment arrives.
+/// Checks that the tombstone of a removed counter is kept until a concurrent increment from another
+/// replica arrives. Otherwise the increment would restore the old total.
 #[test]
 fn collecting_tombstones_never_restores_a_removed_counter() {
     let mut a: Causal<OrMap<u64, PnCounter>> = empty(1);
@@ -490,9 +490,9 @@ fn a_transaction_with_every_operation_yields_one_delta() {
     assert_eq!(b.view().keys().collect::<Vec<_>>(), ["l"]);
 }
 
-/// A removal only covers the entries and tombstones that its author still had. A replica that is
-/// missing a removal that the author had collected must therefore reject any delta that forwards
-/// the later removal.
+/// A removal only covers the entries and tombstones that its author still had. If the author had
+/// already collected an earlier removal's tombstone, a replica that missed the earlier removal must
+/// reject the later one, even when a third replica forwards it.
 #[test]
 fn a_delta_carries_its_senders_floor() {
     type Counts = OrMap<String, PnCounter>;
@@ -502,11 +502,13 @@ fn a_delta_carries_its_senders_floor() {
         a.fork(replica(2)).expect("the replica ids are distinct"),
         a.fork(replica(3)).expect("the replica ids are distinct"),
     );
-    // `a` and `b` have seen the removal of "c". `a` collects it without regard for replica `c`.
+    // `a` removes the key "c". Once `b` has seen the removal, `a` collects the tombstone, although
+    // replica `c` has not seen it.
     update(&mut a, |m| m.remove("c"));
     b.merge(&a).expect("the replica ids are distinct");
     assert_eq!(a.forget([b.context()]), 1);
-    // `a` clears the map, and that tombstone does not cover "c". `b` receives it and then writes.
+    // `a` clears the map. The new tombstone does not cover the key "c", which is already gone. `b`
+    // receives the tombstone and then writes.
     update(&mut a, |m| m.entry("a").add(1));
     update(&mut a, |m| m.clear());
     let delta = a
@@ -514,7 +516,8 @@ fn a_delta_carries_its_senders_floor() {
         .expect("b is not behind the floor");
     b.apply(&delta).expect("b has the rest");
     let passed_on = update(&mut b, |m| m.entry("a").add(7)).delta;
-    // Replica `c` missed the first removal. With only the second, "c" would wrongly stay live.
+    // Replica `c` must reject the delta, because it missed the removal of the key "c". Applying
+    // only the `clear` would leave that key live.
     assert_eq!(c.apply(&passed_on), Err(MissingEvents.into()));
     c.merge(&b).expect("the replica ids are distinct");
     assert_eq!(c.view().get("c").map(|n| n.value()), None);

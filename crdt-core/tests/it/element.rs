@@ -26,7 +26,8 @@ fn check_encoding<E: Element + Debug + Clone>(values: impl Strategy<Value = E> +
             out.push(then);
             out
         };
-        // The bytes after a part only affect the order if the parts are equal.
+        // A byte that follows an encoded tuple field only affects the order if the fields are
+        // equal.
         prop_assert_eq!(part(&a, 9).cmp(&part(&b, 9)), a.cmp(&b));
         prop_assert!(a >= b || part(&a, 255) < part(&b, 0));
         let bytes = part(&a, 7);

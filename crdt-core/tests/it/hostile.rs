@@ -443,8 +443,8 @@ fn group_of(before: Crafted, members: u64) -> Crafted {
     before.path(0, &["a"]).n(0).n(members)
 }
 
-/// The rest of a group: the one-byte names b to d, the first origin, and the sequence numbers 5, 6,
-/// 7, 5 packed into two bits each.
+/// The encoding of a sibling group after its first name: the one-byte names "b" to "d", the first
+/// origin, and the sequence numbers 5, 6, 7, 5 packed into two bits each.
 const COLUMNS: &[u8] = &[2, b'b', b'c', b'd', 1, 0, 5, 2, 0b0010_0100];
 
 #[test]
@@ -532,7 +532,8 @@ fn origins_of_groups_are_listed_in_order_and_all_used() {
     assert_eq!(refused(&[1], &[0, 1, 0]), not_canonical);
     let no_origin = DecodeError::Invalid("origin");
     assert_eq!(refused(&[1], &[1, 1, 1, 0]), no_origin);
-    // Three origins need two bits, which leaves one invalid value.
+    // With three origins, each origin index takes two bits, so the index 3 can be encoded but is
+    // invalid.
     let three = |packed| of(&[1, 2, 3], &[3, 0, 1, 2, packed, 1, 0]);
     assert!(three(0b0010_0100).decode().is_ok());
     assert_eq!(three(0b1110_0100).refused(), no_origin);
@@ -582,7 +583,8 @@ fn a_removal_with_an_entry_has_one_encoding() {
     assert_eq!(unit.tombstones[0].0, unit.adds[0].0);
     assert_eq!(unit.tombstones[0].1.dot, unit.adds[0].1[0].dot);
 
-    // An origin's first event has no earlier events that it could have seen.
+    // Entry kind 8 means that the event removed all earlier events of its origin. That is invalid
+    // for the origin's first event.
     let first = Crafted::with_origins(&[2])
         .n(0)
         .n(1)
@@ -605,7 +607,8 @@ fn a_removal_with_an_entry_has_one_encoding() {
 
 #[test]
 fn tombstones_that_are_not_canonical_are_rejected() {
-    // The tombstone has seen both origins up to 1. There are no cuts and no leaves.
+    // Builds a delta with no leaves and one tombstone, which removes no counter increments. The
+    // tombstone has seen origin `first` up to event 1, and origin `second` up to event `prefix`.
     let seen = |first: u64, second: u64, prefix: u64| {
         tombstone()
             .n(2)
@@ -616,7 +619,8 @@ fn tombstones_that_are_not_canonical_are_rejected() {
     assert!(seen(0, 1, 1).decode().is_ok());
     assert_eq!(seen(1, 0, 1).refused(), DecodeError::NotCanonical);
     assert_eq!(seen(1, 1, 1).refused(), DecodeError::NotCanonical);
-    // An origin with no events marks the start of a seal, so the decoder expects a digest next.
+    // An origin with no events is how a sealed (departed) incarnation is encoded, so the decoder
+    // expects a digest next.
     assert_eq!(seen(0, 1, 0).refused(), DecodeError::Truncated);
     let again = tombstone().n(1).ns([1, 1, 0]).n(0);
     let twice = |seq| {

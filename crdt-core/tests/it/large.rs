@@ -141,13 +141,15 @@ fn merging_forks_equals_applying_their_deltas() {
     });
 }
 
-/// A block stores the origin of each dot as a one-byte index.
+/// Checks a set that 700 replicas write to, which is more than a one-byte origin index could
+/// distinguish.
 #[test]
 fn more_replicas_than_a_block_has_room_for() {
     let mut all = empty::<OrSet<u64>>(0);
     for n in 1..=700u64 {
         let mut one = all.fork(replica(n)).expect("the replica ids are distinct");
-        // Rewrite the same few elements, so that origins keep entering and leaving one block.
+        // Each new replica overwrites one of five elements, so the same storage block keeps gaining
+        // and losing writers.
         update(&mut one, |set| set.insert(&(n % 5)));
         all.merge(&one).expect("the replica ids are distinct");
         assert_eq!(all.view().len(), n.min(5) as usize);
@@ -209,8 +211,8 @@ fn a_large_counter_map_syncs_in_both_directions() {
     }
 }
 
-/// A sparse block is merged into the previous one, whose origin table may be almost full of origins
-/// that are no longer in use.
+/// Checks that two storage blocks with different writers can be merged when one of them becomes
+/// sparse, after about 256 replicas have written to the first block.
 #[test]
 fn blocks_with_different_origins_can_be_merged() {
     for gone in 248..260u64 {
@@ -220,7 +222,8 @@ fn blocks_with_different_origins_can_be_merged() {
                 set.insert(&n);
             }
         });
-        // Two new origins write concurrently at the start of the second block.
+        // Two new replicas concurrently insert the elements at the start of the second storage
+        // block.
         let (mut one, mut other) = (
             set.fork(replica(1001))
                 .expect("the replica ids are distinct"),
@@ -233,7 +236,7 @@ fn blocks_with_different_origins_can_be_merged() {
         }
         set.merge(&one).expect("the replica ids are distinct");
         set.merge(&other).expect("the replica ids are distinct");
-        // In the first block, each new origin overwrites the previous one's entry.
+        // A series of new replicas each overwrite the same element in the first storage block.
         for n in 1..=gone {
             let mut next = set.fork(replica(n)).expect("the replica ids are distinct");
             update(&mut next, |set| set.insert(&5));
@@ -264,7 +267,7 @@ fn blocks_with_different_origins_can_be_merged() {
     }
 }
 
-/// A block packs a dot into eight bytes, one of which is the origin index.
+/// Checks that entries with the maximum sequence number are stored and read back unchanged.
 #[test]
 fn the_maximum_sequence_number_fits_in_a_block() {
     let path: Path = [Name::from("k"), Name::from("x")].as_slice().into();

@@ -232,8 +232,8 @@ fn check_is_minimal(
             let needed = known && unit.tombstones.iter().any(has_tombstone);
             prop_assert!(is_new || needed, "{:?}", entry);
             if !live_after.contains(&entry.dot) {
-                // The receiver has a tombstone that covers this entry, which its context did not
-                // reveal.
+                // The receiver already has a tombstone that removes this entry. The sender could
+                // not tell that from the receiver's context.
                 prop_assert!(!known, "{:?}", entry);
                 continue;
             }

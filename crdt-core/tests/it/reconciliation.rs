@@ -157,8 +157,8 @@ fn a_counter_is_removed_even_if_its_tombstone_was_collected() {
     assert_eq!(b.root(), a.root());
 }
 
-/// The sender includes an event that was missing from the receiver's context, but has arrived by
-/// the time of the commit.
+/// Checks that an event survives reconciliation if the receiver gets it from a delta after
+/// reporting its context, but before the commit.
 #[test]
 fn events_that_arrive_during_reconciliation_are_kept() {
     let mut a: Causal<Sets> = empty(1);

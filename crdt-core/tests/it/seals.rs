@@ -116,7 +116,8 @@ fn a_seal_is_adopted_only_if_the_same_events_were_seen() {
     assert_eq!(same, a);
     assert!(!less.adopt_seals(&a));
     assert!(!less.is_sealed(old) && less.is_subset(&a) && !a.is_subset(&less));
-    // A sealed incarnation stores no sequence numbers, and a later seal subsumes its seal.
+    // Inserting an event from a sealed incarnation changes nothing. Sealing a later incarnation
+    // replaces the earlier seal.
     a.insert(Dot::new(old, 100));
     assert_eq!(a, same);
     a.seal(new, 1);
@@ -145,8 +146,8 @@ fn a_context_with_only_the_latest_incarnation_adopts_no_seal() {
         !less.adopt_seals(&a),
         "the events of the first incarnation are missing"
     );
-    // `more` has all events of both incarnations, but lacks the seal that closed the first one. It
-    // therefore cannot adopt the second seal by itself, and has to be sent that seal.
+    // `more` has all events of both incarnations, but has not sealed the first one, so its digest
+    // differs. It cannot adopt the second seal by comparing digests, and has to be sent that seal.
     let mut more = less.clone();
     more.insert_range(first, 1, 7);
     assert!(!more.adopt_seals(&a));
@@ -234,7 +235,8 @@ fn a_context_with_different_events_contradicts_a_seal() {
         assert!(else_.contradicts(&sealed), "{else_:?}");
         assert!(!else_.contradicts(&seen), "the other context has no seals");
     }
-    // An earlier seal, which the later seal may or may not build on.
+    // Seal an earlier incarnation first. The later seal in `built` is based on that seal, whereas
+    // the one in `sealed` is not.
     let mut first = of(&[(before, 1)]);
     first.seal(before, first.digest_up_to(before));
     let mut both = first.clone();
@@ -243,7 +245,8 @@ fn a_context_with_different_events_contradicts_a_seal() {
     built.seal(gone, both.digest_up_to(gone));
     assert!(!both.contradicts(&built) && !built.contradicts(&both));
     assert!(first.contradicts(&built) && seen.contradicts(&built));
-    // Between two seals, the one with the lower digest or the earlier incarnation yields.
+    // If two seals conflict, only the context whose seal has the lower digest or the earlier
+    // incarnation reports the contradiction.
     assert!(!first.contradicts(&sealed) || !sealed.contradicts(&first));
     assert!(built.contradicts(&sealed) != sealed.contradicts(&built));
     assert!(!built.contradicts(&built.clone()));
@@ -260,7 +263,7 @@ fn exactly_one_of_two_mutually_sealed_contexts_prevails() {
         context
     };
     let [a, b, c, d] = [1, 2, 3, 4].map(|node| replica(node, 1));
-    // The result is the same for a replica that has only some of its side's seals.
+    // The same side of the partition wins even if a replica has only some of that side's seals.
     for (one, other) in [
         (sealed(&[b, d]), sealed(&[a, c])),
         (sealed(&[d]), sealed(&[a, c])),
@@ -268,7 +271,8 @@ fn exactly_one_of_two_mutually_sealed_contexts_prevails() {
     ] {
         assert!(one.prevails_over(&other) && !other.prevails_over(&one));
     }
-    // Shared seals are ignored, and so is a seal that a later one subsumes.
+    // The comparison ignores seals that both contexts have, and seals that are covered by the seal
+    // of a later incarnation.
     let (one, other) = (sealed(&[a, d]), sealed(&[b, d]));
     assert!(other.prevails_over(&one) && !one.prevails_over(&other));
     let later = sealed(&[a, replica(4, 2)]);

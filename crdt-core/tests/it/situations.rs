@@ -149,7 +149,8 @@ fn situation_06_a_gap_between_deltas() {
     let theirs = insert(&mut b, "d");
     apply(&mut c, &later);
     apply(&mut c, &theirs);
-    // The later delta is applied, and the context records the gap, so `delta_since` can fill it.
+    // `c` applies the later delta despite the lost one. Its context records the gap, so
+    // `delta_since` can supply the missing event.
     assert_eq!(elements(&c), ["a", "c", "d"]);
     assert!(!a.context().is_subset(c.context()));
     let rest = a
@@ -275,7 +276,8 @@ fn situation_12_two_hundred_concurrent_first_writes() {
         [up, down]
     }
     for register in all::<LwwRegister<u64>>(|r, n| r.set(&n)) {
-        // The winner is the highest replica id among the writes with the latest clock, 6.
+        // The latest timestamp is 6. Among the writes with that timestamp, the highest replica id
+        // wins.
         assert_eq!(register.view().get(), Ok(Some(195 + 1 - 7 + 6)));
         assert_eq!(register.view().conflicts(), 199);
     }

@@ -450,7 +450,8 @@ fn foreign_events_with_the_local_id_are_rejected() {
     unheard.merge(&a).expect("the replica ids are distinct");
     assert_eq!(unheard.fork(replica(1)).err(), Some(taken));
 
-    // A second replica with the same id as `a` generates no events, as many as `a`, or more.
+    // Merging with a second replica that has the same id as `a` fails, whether that replica has
+    // generated no events, as many as `a`, or more.
     for events in 0..4 {
         let mut twin = empty::<OrSet<u8>>(1);
         (0..events).for_each(|n| drop(update(&mut twin, |s| s.insert(&(10 + n)))));

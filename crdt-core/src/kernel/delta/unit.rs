@@ -11,9 +11,9 @@ use crate::kernel::delta::atomic_group::AtomicGroup;
 use crate::kernel::tombstone::Tombstone;
 use crate::kernel::value::Entry;
 
-/// Length in bytes above which a name counts as long. Size estimates count a long name only once if
-/// consecutive paths share it. Otherwise each element below such a name would fill a whole delta,
-/// and every one of those deltas would repeat the name.
+/// Length in bytes above which a path component counts as long. Size estimates count a long name
+/// only once if consecutive paths share it. Otherwise, each element below such a name would fill a
+/// whole delta, and every one of those deltas would repeat the name.
 pub(in crate::kernel) const LONG_NAME: usize = 1024;
 
 /// A delta made of one or more complete pieces, which the receiver applies atomically.
@@ -126,10 +126,12 @@ impl Unit {
         weight
     }
 
-    /// Returns how many bytes this delta may exceed its target size by, because of long names. This
-    /// is twice the length of the long names above its first entry and its first tombstone. Every
-    /// delta has to repeat such a name, so we allow as many bytes for the elements below it as for
-    /// the name itself.
+    /// Returns the number of bytes by which this delta may exceed its target size because its paths
+    /// contain long names.
+    ///
+    /// Every delta has to repeat a long name, so we allow room for the name itself and as much
+    /// again for the elements below it. The result is twice the length of the long names above the
+    /// first entry and the first tombstone.
     pub fn long_name_allowance(&self) -> usize {
         let add = self.adds.first().map(|(path, _)| path);
         let tombstone = self.tombstones.first().map(|(path, _)| path);

@@ -48,9 +48,9 @@ pub(in crate::kernel) struct Block {
     out_of_line: Vec<(u8, Arc<Subtree>)>,
     /// The total [heap size](Subtree::heap_bytes) of the subtrees in `out_of_line`.
     out_of_line_bytes: usize,
-    /// The index of the last insertion. `ascending` counts how many insertions in a row went
-    /// directly after the previous one.
+    /// The index of the last insertion.
     inserted: u8,
+    /// Number of consecutive insertions that each went directly after the previous one.
     ascending: u8,
 }
 
@@ -104,8 +104,8 @@ impl Block {
         usize::from(start)..usize::from(self.ends[at].at)
     }
 
-    /// Drops removals in place from this block's subtrees, starting at the path `from`. See
-    /// [`Sweep`].
+    /// Garbage-collects overwrite tombstones in this block's subtrees, in place, starting at the
+    /// path `from`. See [`Sweep`].
     pub(in crate::kernel) fn sweep(&mut self, from: &[Name], sweep: &mut Sweep<'_>) {
         for at in self.start_index(from)..self.len() {
             if !self.ends[at].hint.has_tombstones() {
@@ -276,8 +276,8 @@ impl Block {
                 self.ends[at].hint = if is_whole {
                     hint
                 } else if !is_only && hint.has_tombstones() {
-                    // The subtree has a tombstone and events in other branches, so scanning it
-                    // would also yield `Hint::ANY`.
+                    // Skip the scan. The subtree has a tombstone and also events in other branches,
+                    // so the result would be `Hint::ANY`.
                     Hint::ANY
                 } else {
                     Hint::from_packed(&self.packed[self.range(at)])
@@ -435,7 +435,8 @@ impl Block {
             if self.packed.capacity() < len + growth {
                 let spare =
                     (subtree.len() * growth_step(self.len())).min(names::MAX_RESERVED_BYTES);
-                // Most maps and sets fit in one small block, so its spare capacity adds up.
+                // Limit the spare capacity to a quarter of the current size. Most maps and sets
+                // have just one small block, so unused capacity adds up across many values.
                 self.packed.reserve_exact(growth.max(spare.min(len / 4)));
             }
             self.packed.resize(len + growth, 0);

@@ -169,7 +169,7 @@ impl BTree {
     ) -> Self {
         let mut subtrees = subtrees.peekable();
         if subtrees.peek().is_none() {
-            // Fast path, taken by every read of a counter or register.
+            // Fast path for a node without children, such as a counter or register.
             return Self::default();
         }
         let mut all = BTreeBuilder::default();

@@ -46,7 +46,7 @@ pub(in crate::kernel) struct Event<'a> {
     pub(in crate::kernel) removal: Option<Removal<'a>>,
 }
 
-/// Describes which events an event removed.
+/// Describes what an event removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::kernel) enum Removal<'a> {
     /// All earlier events from the same origin, and nothing else.
@@ -340,8 +340,8 @@ pub(in crate::kernel) fn write_unit_event(origin: u64, seq: u64, w: &mut Writer)
     w.varint(seq);
 }
 
-/// An iterator over the `(origin, seq)` of the leading events that are live with no payload and no
-/// removal, as set elements do. Stops at the first other event.
+/// An iterator over the `(origin, seq)` of events that are live and have neither a payload nor a
+/// removal, such as set insertions. Stops at the first event of any other kind.
 #[derive(Clone, Debug)]
 pub(in crate::kernel) struct UnitEvents<'a>(pub(in crate::kernel) &'a [u8]);
 

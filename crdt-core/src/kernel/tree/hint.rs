@@ -3,8 +3,8 @@
 use crate::kernel::tree::event::{EventHeader, EventHeaders};
 use crate::kernel::tree::packed::for_each_header;
 
-/// Records whether a subtree has tombstones, and either that it has several events or the
-/// approximate sequence number of its only event.
+/// A two-byte summary of a subtree. It records whether the subtree has tombstones, and whether it
+/// has more than one event. For a single event, it also holds the approximate sequence number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::kernel) struct Hint(u16);
 

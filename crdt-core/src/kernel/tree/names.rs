@@ -47,8 +47,8 @@ pub(in crate::kernel) fn compare(a: &[u8], b: &[u8]) -> Ordering {
     a.get(same).cmp(&b.get(same))
 }
 
-/// Returns the first four bytes, zero-padded, as an integer with the same ordering. Two bytes would
-/// not distinguish neighbouring names that end in decimal digits.
+/// Returns the first four bytes of `bytes`, zero-padded, as an integer that sorts the same way. We
+/// use four because two would not distinguish neighbouring names that end in decimal digits.
 #[inline]
 fn head(bytes: &[u8]) -> u32 {
     u32::from_be_bytes(match *bytes {
@@ -128,13 +128,15 @@ impl Names {
         }
         let shared = self.shared as usize;
         let wanted = head(name.get(shared..).unwrap_or_default());
-        // Count instead of bisecting: the CPU can load all heads in parallel, whereas the loads of
-        // a binary search depend on each other.
+        // Count the smaller four-byte prefixes instead of using a binary search. The CPU can load
+        // all of them in parallel, whereas each load in a binary search depends on the previous
+        // one.
         let before = self.heads.iter().map(|head| u32::from(*head < wanted));
         let mut at = before.sum::<u32>() as usize;
         if self.heads.get(at) == Some(&wanted) {
-            // Usually only one name has this head. Many do in a block that spans several key
-            // prefixes, such as `cart:…` and `session:…`.
+            // Binary-search the names that have this four-byte prefix. Usually there is only one,
+            // but there can be many if the block spans several key prefixes, such as `cart:…` and
+            // `session:…`.
             let mut end = at + 1;
             if self.heads.get(end) == Some(&wanted) {
                 end += self.heads[end..].partition_point(|head| *head == wanted);

@@ -109,7 +109,8 @@ pub(in crate::kernel) fn next_child<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]>
 pub(in crate::kernel) struct Found {
     pub(in crate::kernel) events: Range<usize>,
     pub(in crate::kernel) below: Range<usize>,
-    /// Whether the packed subtree has no branches off the path. It may have events above the path.
+    /// Whether every node along the path is the only child of its parent. The path's ancestors may
+    /// still have events.
     pub(in crate::kernel) is_only: bool,
 }
 

@@ -25,16 +25,18 @@ pub(in crate::kernel) struct Rewrite<'r> {
     pub(in crate::kernel) is_alone: bool,
     /// Whether the path is the only branch of the tree under its top-level key.
     pub(in crate::kernel) is_only: bool,
-    /// Whether the key is known to have no other child than the shape (value type) in this path.
+    /// Whether the top-level key is known to hold only a value of the type that this path names.
     pub(in crate::kernel) is_only_shape: bool,
     observer: &'r mut dyn ChangeObserver,
     /// The amount to add to the store's checksum, as reported by the observer.
     pub(in crate::kernel) sum: u128,
     pub(in crate::kernel) scratch: &'r mut Scratch,
-    /// Changes in the number of live dots, tombstones and heir tombstones, respectively. An heir
-    /// tombstone belongs to an event that took over the counter runs of earlier incarnations.
+    /// Change in the number of live dots.
     dots: i32,
+    /// Change in the number of tombstones.
     tombstones: i32,
+    /// Change in the number of tombstones whose event took over the counter totals of earlier
+    /// incarnations.
     heirs: i32,
     has_runs: bool,
 }

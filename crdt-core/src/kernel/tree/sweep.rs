@@ -18,13 +18,13 @@ use crate::kernel::tree::summary::Summary;
 
 /// One garbage collection pass over the tombstones, in path order.
 pub(in crate::kernel) struct Sweep<'s> {
-    /// Decides whether to drop an event's removal.
+    /// Decides whether to garbage-collect an event's tombstone.
     should_drop: &'s dyn Fn(&EventHeader) -> bool,
     /// Remaining work budget, in subtrees. It is checked before each block.
     budget: usize,
     /// The path at which the budget ran out, with its names in reverse order.
     pub(in crate::kernel) stopped_at: Option<Vec<Name>>,
-    /// The number of dropped removals, and the newest one from each origin.
+    /// The number of collected tombstones, and the newest one from each origin.
     pub(in crate::kernel) dropped: Summary,
 }
 
@@ -41,8 +41,8 @@ impl<'s> Sweep<'s> {
         }
     }
 
-    /// Returns `true` if the range `places` of `block` may have a removal to drop. Out-of-line
-    /// subtrees always count, since they are inspected later.
+    /// Returns `true` if the subtrees at the indices `places` in `block` may have a tombstone to
+    /// collect. Out-of-line subtrees are assumed to have one, and are inspected later.
     fn has_any(&self, block: &Block, places: Range<usize>) -> bool {
         let should_drop = |subtree: &[u8]| {
             let mut any = false;

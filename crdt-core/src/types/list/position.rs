@@ -61,8 +61,9 @@ pub(super) fn in_run(source: ReplicaId, number: u64) -> Name {
 
 /// One level (component) of a position, and its location within the encoded position.
 struct Slot<'a> {
-    /// The encoded levels above this one. `writer` is the replica that created the last of them.
+    /// The encoded levels that precede this one in the position.
     above: &'a [u8],
+    /// The replica that created the last level in `above`.
     writer: Option<ReplicaId>,
     level: Level,
     end: usize,
@@ -266,8 +267,8 @@ mod tests {
         }
     }
 
-    /// The worst case: every insertion goes between the previous two. Levels stay short as long as
-    /// one replica creates them all.
+    /// Tests the worst case, in which every element is inserted between the previous two. Each
+    /// position component stays short as long as one replica does all the insertions.
     #[test]
     fn positions_grow_slowly_when_inserting_between_the_last_two() {
         let mut a = Writer::new(1);

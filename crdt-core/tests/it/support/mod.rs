@@ -34,7 +34,8 @@ pub(crate) fn update<T: Crdt, R: Debug>(
     at.update(change).expect("within the limits")
 }
 
-/// Returns an id for a copy: one of two reserved ids that never write, and different from `own`.
+/// Returns a replica id for a read-only copy of a value. This is one of two reserved ids that never
+/// write, and differs from `own`.
 fn id_of_copy(own: ReplicaId) -> ReplicaId {
     let [one, other] = [u64::MAX, u64::MAX - 1].map(replica);
     if own == one { other } else { one }

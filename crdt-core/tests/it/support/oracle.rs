@@ -67,7 +67,8 @@ pub(crate) enum What {
         value: u8,
         stamp: u64,
     },
-    /// An increment. `first` is the index of the first increment in the same run.
+    /// A counter increment. `first` is the index of the first increment in the same run: a series
+    /// of increments of one counter by one replica.
     Count {
         n: i64,
         first: usize,
@@ -214,8 +215,8 @@ impl Oracle {
         stamps.max().unwrap_or(0).max(clock)
     }
 
-    /// Returns the run that a new increment by `author` continues, or `None` if all its earlier
-    /// increments were removed.
+    /// Returns the index of the first increment in the series that a new increment by `author`
+    /// continues, or `None` if all of that replica's earlier increments were removed.
     fn continued_run(&self, live: &[usize], place: &Place, author: ReplicaId) -> Option<usize> {
         live.iter().rev().find_map(|at| {
             let event = &self.events[*at];
@@ -241,7 +242,7 @@ impl Oracle {
         cuts
     }
 
-    /// Extends `seen` with the earlier increments of each run.
+    /// Returns `seen` plus, for each increment in it, the earlier increments in the same series.
     fn with_runs(&self, seen: &BTreeSet<usize>) -> BTreeSet<usize> {
         let run = |at: usize| match self.events[at].what {
             What::Count { first, .. } => Some(first),
