@@ -16,14 +16,14 @@ async fn main() -> Result<(), Error> {
     let [a, b, c] = ["a", "b", "c"].map(|node| cluster.store(node));
     let mut lobby = ONLINE.subscribe(&a, "lobby")?;
 
-    // Ann opens two tabs, on different nodes, and joins once.
+    // Ann opens two tabs on different nodes, but subscribers see only one `Joined` event.
     let first_tab = ONLINE.track(&b, "lobby", "ann")?;
     let _second_tab = ONLINE.track(&c, "lobby", "ann")?;
     assert_eq!(lobby.next().await, Some(Joined("ann".into())));
     cluster.converged().await;
     println!("connections by user: {:?}", ONLINE.list(&a, "lobby")?);
 
-    // She leaves when one tab is closed and the node of the other has failed.
+    // Ann only leaves once both tabs are gone. Close the first, and crash the node of the second.
     drop(first_tab);
     cluster.crash("c");
     assert_eq!(lobby.next().await, Some(Left("ann".into())));

@@ -57,10 +57,10 @@ impl Ci {
             "-D warnings",
             &[&["doc", "--workspace", "--no-deps"], &cargo::FEATURES[..]].concat(),
         )?;
-        // Default features, which most applications use.
+        // Lint with the default features, which most applications use.
         let plain = ["clippy", "--package", "dd-extension"];
         cargo(&[&plain[..], &["--", "--deny", "warnings"]].concat())?;
-        // No default features, as used with a custom transport.
+        // Lint without default features, as used with a custom transport.
         let own = [
             "clippy",
             "--package",
@@ -80,7 +80,7 @@ impl Ci {
 fn programs() -> Result<()> {
     let lab_program = build("lab", Profile::current())?;
     let lab = |args: &[&str]| run(Command::new(&lab_program).args(args), args);
-    // The tests cover the lower seeds.
+    // Start at seed 100, because the test suite covers the lower seeds.
     lab(&["sim", "--seeds", "100..150"])?;
     lab(&["faults", "--seeds", "100..106"])?;
     lab(&["exhaust", "--events", "1"])?;

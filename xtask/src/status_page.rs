@@ -27,8 +27,8 @@ const SIZES: [(u32, u32); 2] = [(1280, 1100), (400, 1700)];
 const HEALTHY: &str = "Healthy";
 /// A key and set element that would run a script if the page rendered it as HTML.
 const MARKUP: &str = "<img/src=x/onerror=document.title='taken'>";
-/// A script that returns the page's headline and problem lines. The first line continues the
-/// headline, unless it is a note.
+/// A script that returns the page's headline, followed by its problem lines. The first problem is
+/// split between the headline and the first line, unless it is only informational.
 const PROBLEMS: &str =
     "[byId('word').innerText, ...[...byId('why').children].map((line) => line.innerText)]";
 /// A script that returns the write rate that the page computes when the node's event count goes

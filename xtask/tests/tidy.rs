@@ -206,7 +206,7 @@ fn features(edges: &str) -> BTreeSet<String> {
     lines.collect()
 }
 
-/// If tests enable different features than binaries, dependencies are built twice.
+/// Checks that tests and binaries enable the same features. Otherwise dependencies are built twice.
 #[test]
 fn tests_and_programs_share_one_build_of_dependencies() {
     let (programs, all) = (features("normal,build"), features("normal,build,dev"));
@@ -217,7 +217,8 @@ fn tests_and_programs_share_one_build_of_dependencies() {
     );
 }
 
-/// Two packages can install `dd-node`. Building both binaries at once would make them collide.
+/// Checks that only one `dd-node` binary is built by default. Two packages can install it, and
+/// their binaries would collide if both were built at once.
 #[test]
 fn dd_node_is_installable_and_built_once() {
     let metadata = xtask::cargo::metadata().unwrap();

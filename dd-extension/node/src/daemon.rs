@@ -82,8 +82,8 @@ pub(crate) async fn run_node(args: Args) -> Result<(), Failure> {
     let enrolment = enrolment.transpose()?;
     let ignores_eof = args.serve || !args.until_input_ends && input::is_null_device();
     let mut input = Input::read()?;
-    // With these options the node may wait indefinitely for its cluster, so let `quit` or the end
-    // of input stop it.
+    // A node that has left, is a read replica or uses `--nodes` may wait indefinitely for its
+    // cluster, so let `quit` or the end of input stop it.
     let may_wait = args.nodes.is_some() || args.reader || has_left;
     let stops_on_quit = may_wait && !ignores_eof && file.is_none();
     if has_left {
@@ -104,8 +104,9 @@ pub(crate) async fn run_node(args: Args) -> Result<(), Failure> {
     let running = match start(args, &cluster, ports, enrolment, secret_file).await {
         Ok(running) => Arc::new(running),
         Err(error) => {
-            // Leave, or the other nodes would wait for a member that never ran. A returning member
-            // stays, because its data directory may hold writes that they are missing.
+            // Startup failed, so leave the cluster, or the other nodes would wait for a member that
+            // never ran. A returning member does not leave, because its data directory may hold
+            // writes that the others are missing.
             if !cluster.resumes() {
                 cluster.leave().await;
             }

@@ -118,7 +118,7 @@ mod tests {
         } else if path.extension().is_some_and(|extension| extension == "rs") {
             let code = std::fs::read_to_string(path).unwrap();
             let code = code.split("\n#[cfg(test)]\nmod tests {").next().unwrap();
-            // The text of these attributes is for the compiler's output.
+            // Skip the `note` and `reason` strings of attributes, which only the compiler prints.
             let is_message = |text: &String| {
                 let attributes = ["note", "reason"].map(|name| format!("{name} = \"{text}"));
                 text.contains(' ') && !attributes.iter().any(|text| code.contains(text))

@@ -41,7 +41,8 @@ async fn paced_writer_stays_close_to_its_peer() {
 async fn writer_on_another_executor_is_woken() {
     let [a, _b] = mesh(&MemoryNetwork::new(), ["a", "b"]).await;
     a.store.confirmed(Consistency::All).await.unwrap();
-    // The driver shares this thread, so it can't make room before the next `await`.
+    // Write enough to cause backpressure. The store's background task shares this thread, so it
+    // can't relieve the pressure before the next `await`.
     let store = a.store.clone();
     let fill = store.update(&IDS, |ids| {
         for id in 0..MAX_PUSH_EVENTS {

@@ -1,4 +1,5 @@
-//! Owned keys while some links are broken, but their owner is still connected to the cluster.
+//! Checks that owned (ephemeral) keys survive broken links, as long as the node that owns them is
+//! still connected to the cluster.
 
 use std::time::Duration;
 

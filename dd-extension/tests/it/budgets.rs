@@ -12,7 +12,8 @@ use crate::node::{Node, id, is_up, mesh, soon, until};
 pub(crate) const TICKETS: Budgets = Budgets::stock("tickets/");
 const CALLS: Budgets = Budgets::every(Duration::from_secs(60), 100, "calls/");
 
-/// Starts three nodes that vote (count towards majorities), and opens the ticket budgets on each.
+/// Starts three nodes, waits until they all count towards quorums, and opens the ticket budgets on
+/// each.
 pub(crate) async fn three(network: &MemoryNetwork) -> ([Node; 3], Vec<OpenBudgets>) {
     let nodes = mesh(network, ["a", "b", "c"]).await;
     let votes = |node: &Node| node.store.status().unwrap().replica.votes;
@@ -55,7 +56,8 @@ async fn all_tickets_are_sold_and_none_twice() {
     for sale in sales.collect::<Vec<_>>() {
         sold += sale.await.unwrap();
     }
-    // Two nodes that run short at the same time may both be refused, so sell any leftovers.
+    // Two nodes that run out of tickets at the same time may both have a sale refused although
+    // tickets remain, so sell any leftovers.
     sold += sell(&tickets[0], 100).await;
     assert_eq!(sold, 1_000);
 }
@@ -192,7 +194,8 @@ async fn a_stock_is_counted_when_a_removed_node_has_returned_and_left() {
     until(|| state(&b, "c") == Some(MemberState::Removed)).await;
     let removed = soon(count("gala", 100)).await;
     assert_eq!(removed, Err(CountBudgetError::Removed));
-    // In the meantime, the remaining tickets can be sold and other budgets can be created.
+    // While recounts are refused, the remaining tickets can still be sold and other budgets can be
+    // created.
     assert_eq!(sell(&tickets, 10).await, 10);
     soon(count("matinee", 50)).await.unwrap();
     let again = members::swim(&network, "c", 2, Some("a"));

@@ -219,7 +219,8 @@ fn a_stop_does_not_wait_for_a_peer_that_was_killed_while_another_has_everything(
         running.block_on(async { tokio::time::sleep(Duration::from_millis(1)).await });
         killed.block_on(async { tokio::time::sleep(Duration::from_millis(1)).await });
     }
-    // Stop driving `c`'s runtime. Its connections stay open.
+    // From here on, `c`'s runtime is no longer driven, so `c` is unresponsive although its
+    // connections stay open.
     running.block_on(async {
         for _ in 0..3 {
             a.store.update(&HITS, |hits| hits.add(1)).unwrap();

@@ -95,7 +95,7 @@ async fn persisted_write_survives_a_crash() {
             let file = file.unwrap();
             std::fs::copy(file.path(), to.join(file.file_name())).unwrap();
         }
-        // The copy is equivalent to the directory of a killed process.
+        // The copied data directory looks like that of a killed process. Start a node from it.
         let other = [free()];
         let again = start("a", other[0], &other, copy.path()).await;
         assert_eq!(again.store.read(&HITS, |hits| hits.value()), Ok(n));
@@ -464,7 +464,8 @@ async fn keys_are_restored_from_a_backup_into_a_running_cluster() {
     assert!(matches!(error, RestoreKeysError::Backup(_)), "{error}");
 }
 
-/// Each node restores the backup before it sees the other nodes' restores.
+/// Checks that data is not duplicated if each node restores the same backup before it has received
+/// the other nodes' restored keys.
 #[tokio::test]
 async fn concurrent_restores_of_one_backup_do_not_duplicate_data() {
     const STOCK: Key<CountedRegister<u64>> = Key::new("stock");
@@ -564,8 +565,8 @@ async fn backup_restores_under_another_cluster_name() {
     assert_eq!((report.cluster, report.node), (staging, id("b")));
 }
 
-/// An operator moves the data directory, or only its store file, to a larger disk and leaves a
-/// symlink.
+/// Simulates an operator who moves the data directory, or only its store file, to a larger disk and
+/// leaves a symlink in its place.
 #[cfg(unix)]
 #[tokio::test]
 async fn only_the_whole_data_directory_may_be_a_symlink() {
@@ -636,7 +637,8 @@ async fn new_file_system_counts_as_an_empty_directory() {
     assert_eq!(verify(&data).unwrap().keys, 1);
 }
 
-/// Must also work with a single blocking thread, which file I/O and address lookups need too.
+/// Uses a runtime with a single blocking thread, which the store must share with file I/O and
+/// address lookups.
 #[test]
 fn runtime_shutdown_flushes_and_unlocks_the_data_directory() {
     let (place, at, dd) = (tempfile::tempdir().unwrap(), free(), DistributedData::new());

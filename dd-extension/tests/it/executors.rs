@@ -116,7 +116,7 @@ async fn every_async_method_works_on_any_executor() {
         block_on(tickets.reserve("gala", 1)).unwrap().commit();
         let (key, supply) = (b"tickets/gala".to_vec(), Supply::Stock);
         block_on(raw.spend(&Budget { key, supply }, 1)).unwrap();
-        // A refusal waits for timers as well as for peers.
+        // Cover a refused `spend` too, because it waits for timers as well as for peers.
         block_on(tickets.spend("gala", 1)).unwrap_err();
         block_on(tickets.remove("gala")).unwrap();
         block_on(store.budgets(&CALLS).unwrap().reopen()).unwrap();
@@ -131,7 +131,7 @@ async fn every_async_method_works_on_any_executor() {
         let folder = tempfile::tempdir().unwrap();
         block_on(store.backup(folder.path())).unwrap();
         block_on(store.backup_to(std::io::sink())).unwrap();
-        // These need a data directory.
+        // These calls fail because the store has no data directory.
         block_on(store.persisted()).unwrap_err();
         block_on(store.keys_to_merge()).unwrap_err();
         block_on(store.merge_aside()).unwrap_err();

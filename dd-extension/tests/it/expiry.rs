@@ -129,7 +129,7 @@ async fn deadlines_follow_the_paused_test_clock() {
     assert!(!has(&a, &session) && !has(&b, &session));
 }
 
-/// Uses the real clock.
+/// Checks expiry against the real clock instead of tokio's paused clock.
 #[tokio::test]
 async fn key_expires_at_its_deadline() {
     let node = Node::alone().await;

@@ -260,7 +260,8 @@ async fn increments_replicate_without_another_call() {
     let [a, b] = mesh(&MemoryNetwork::new(), ["a", "b"]).await;
     let counter = a.store.counter(&HITS).unwrap();
     let mut expected = 0;
-    // After a short pause the store's task is still polling, and after a long one it is asleep.
+    // Cover both states of the store's task: after a short pause it is still polling for
+    // increments, and after a long one it is asleep.
     for pause in [1000, 0, 1, 2, 3, 1000] {
         sleep(Duration::from_millis(pause)).await;
         add_three(&counter);

@@ -35,7 +35,8 @@ async fn now() -> SystemTime {
     now
 }
 
-/// Overwrites a large value, which makes the store start new files, until `is_done`.
+/// Overwrites a large value until `is_done` returns true. The writes make the store start new data
+/// files.
 async fn write_until(node: &Node, is_done: impl Fn() -> bool) {
     for _ in 0..200 {
         if is_done() {

@@ -222,8 +222,8 @@ async fn frame_truncated_at_any_byte_is_rejected() {
         assert_disconnects(&script, &node.store, frame.slice(..cut)).await;
     }
     assert!(!node.store.get(&CART).unwrap().exists());
-    // Even the complete frame belongs to a closed connection. A new incarnation of the peer
-    // delivers the data.
+    // The store has closed the connection, so it ignores even the complete frame. Restart the peer
+    // to deliver the data.
     script.frame(frame);
     let mut again = Peer::start(2, peer.replica.state());
     again.talk(&script, &node.store).await;
@@ -260,7 +260,7 @@ async fn sending_resumes_when_a_full_peer_becomes_writable() {
     peer.talk(&script, &node.store).await;
     script.set_full(true);
     node.store.update(&HITS, |hits| hits.add(1)).unwrap();
-    // Much longer than any of the store's timers.
+    // Wait much longer than any of the store's timers.
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert!(script.sent().is_empty());
     script.set_full(false);
@@ -303,7 +303,8 @@ async fn diverged_peer_stays_in_the_status() {
     );
     let mut peer = Peer::new();
     peer.talk(&script, &node.store).await;
-    // A digest ends with the fingerprint, followed by one byte for an unset clock.
+    // Capture a digest frame, so that we can corrupt its fingerprint. The frame ends with the
+    // fingerprint, followed by one byte for an unset clock.
     let digest = soon(async {
         loop {
             match peer.next_frame() {

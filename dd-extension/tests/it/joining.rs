@@ -75,7 +75,8 @@ async fn joining_nodes_do_not_bootstrap_together() {
         let config = config(name, all[at], &all).join_timeout(Duration::from_secs(3));
         soon(Cluster::join(config))
     };
-    // With `join_or_bootstrap`, they would form a cluster after one second.
+    // Both joins must time out. With `join_or_bootstrap`, the two nodes would form a cluster after
+    // one second.
     let (a, b) = tokio::join!(join(0, "a"), join(1, "b"));
     for error in [a.unwrap_err(), b.unwrap_err()] {
         assert!(matches!(error, JoinError::NoAnswer { .. }), "{error}");

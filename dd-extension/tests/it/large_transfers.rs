@@ -44,8 +44,8 @@ fn fill(node: &Node, keys: usize, word: &str) {
 async fn the_backup_of_a_full_store_fits_into_a_node_of_the_same_size() {
     let place = tempfile::tempdir().unwrap();
     let source = Node::alone().await;
-    // Fill the store a little over the memory limit, as in a full cluster, whose nodes learn late
-    // that the limit has been reached.
+    // Fill the store to slightly above the memory limit. This happens in a real cluster, because
+    // nodes learn with a delay that the limit has been reached.
     let mut keys = 0;
     while source.store.status().unwrap().memory_in_use < Some(ROOMY.bytes() * 105 / 100) {
         (keys..keys + 10).for_each(|n| set(&source, n, "x").unwrap());
@@ -105,7 +105,8 @@ async fn restores_and_stalled_backups_are_cancelled_near_the_ceiling() {
     let node = alone_in(data.path(), within(TIGHT)).await;
     soon(node.store.ready()).await.unwrap();
 
-    // The snapshot of an unchanged store takes no memory.
+    // The backup succeeds despite the memory ceiling, because a snapshot needs no extra memory
+    // while the store is unchanged.
     node.store.backup(backup.path()).await.unwrap();
     assert!(matches!(
         node.store.keys_to_restore(backup.path(), ""),

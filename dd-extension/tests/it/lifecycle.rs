@@ -43,7 +43,8 @@ async fn start_again_and_get_give_the_same_handle() {
     assert!(dd.is_started());
     store.update(&HITS, |hits| hits.add(1)).unwrap();
 
-    // A clone counts as the same cluster, and the settings of the first start stay in effect.
+    // Starting again with a clone of the cluster returns the running store and ignores the new
+    // settings.
     let again = dd
         .start(&cluster.clone(), StoreConfig::wan())
         .await
@@ -131,7 +132,7 @@ async fn start_after_stop_is_a_new_incarnation() {
     let store = node.dd.start(&again, StoreConfig::default()).await.unwrap();
     assert_eq!(store.replica_id().node(), before.node());
     assert_ne!(store.replica_id(), before);
-    // No other node had a copy of the data.
+    // The restarted store is empty, because no other node had a copy of the data.
     assert_eq!(store.read(&HITS, |hits| hits.value()), Ok(0));
     // The old handle stays stopped.
     assert_eq!(node.store.read(&HITS, |_| ()), Err(StoreError::Stopped));

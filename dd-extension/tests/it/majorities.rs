@@ -59,8 +59,8 @@ async fn new_nodes_do_not_make_a_minority_a_majority() {
             );
         }
     }
-    // Waiting for a fixed number of copies works even if the nodes don't vote (count towards
-    // majorities) yet.
+    // The new nodes don't count towards majorities yet, but waiting for a fixed number of copies
+    // already works.
     let copies = Consistency::nodes(5).unwrap();
     soon(side[0].store.confirmed(copies)).await.unwrap();
     soon(b.store.refreshed(MAJORITY)).await.unwrap();

@@ -239,7 +239,7 @@ async fn slow_subscriber_receives_member_changes() {
     until(|| state(&a, "c") == Some(MemberState::Down)).await;
     let c = Node::start(swim(&network, "c", 2, Some("a")), StoreConfig::default()).await;
     until(|| up(&a) == 3 && up(&c) == 3).await;
-    // The member is up both before and after, but with a new generation.
+    // The restart is reported as a change from `Up` to `Up` with a higher generation.
     let change = soon(changes.next()).await.unwrap();
     let (before, after) = (change.before.unwrap(), change.after.unwrap());
     assert_eq!(
@@ -301,7 +301,8 @@ async fn agreement_considers_down_members_but_not_removed_ones() {
         told.collect::<Vec<_>>(),
         [("a", up), ("b", removed), ("c", up)]
     );
-    // A node that has left no longer counts, even before its connection closes.
+    // A node that has left is excluded from the agreement status, even before its connection
+    // closes.
     c.cluster.leave().await;
     a.store.update(&HITS, |hits| hits.add(1)).unwrap();
     until(|| state(&a, "c") == Some(MemberState::Left)).await;
@@ -318,7 +319,8 @@ async fn leave_returns_when_the_store_stops() {
     soon(c.cluster.leave()).await;
 }
 
-/// A node is disconnected once it has left, even if it has unsent data.
+/// Checks that `leave` first hands over all data. A node is disconnected once it has left, even if
+/// it still has unsent data.
 #[tokio::test]
 async fn peers_have_all_data_before_leave_returns() {
     const TEXT: Key<LwwRegister<String>> = Key::new("text");
@@ -532,8 +534,8 @@ async fn advertised_address_is_dialable() {
     let own = a.members().into_iter().find(|m| m.node == id("a")).unwrap();
     let own: SocketAddr = own.address.parse().unwrap();
     assert!(!own.ip().is_unspecified() && own.port() == port, "{own}");
-    // The route to a local seed is loopback. If the machine has an external route, that address is
-    // advertised instead.
+    // The local seed is reached over loopback, but the node advertises the machine's external
+    // address if it has one. Find out whether there is an external route.
     let way_out = UdpSocket::bind("0.0.0.0:0").unwrap();
     let outside = way_out.connect("192.0.2.1:9").is_ok();
     assert_eq!(own.ip().is_loopback(), !outside);

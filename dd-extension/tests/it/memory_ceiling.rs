@@ -182,8 +182,8 @@ async fn reservations_end_at_80_percent_of_the_ceiling() {
         assert_eq!(limited.reserve(30 * MB + 1), refused);
         assert_eq!(limited.reserve(u64::MAX), refused);
         assert_eq!(limited.reserve(20 * MB), Ok(()));
-        // No time passes, so the store only measures its resident memory again because of the
-        // previous reservation.
+        // The clock is paused, so the store's cached reading of its resident memory does not
+        // expire. Only the previous reservation makes the store measure again.
         RESIDENT.store(70 * MB, Relaxed);
         assert_eq!(limited.reserve(20 * MB), refused);
         assert_eq!(limited.reserve(10 * MB), Ok(()));

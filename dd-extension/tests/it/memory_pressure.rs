@@ -111,7 +111,8 @@ async fn a_minority_reports_its_expired_values_until_they_are_deleted() {
 async fn an_evicting_store_refuses_writes_only_when_nothing_is_left_to_evict() {
     let node = Node::alone_with(limited(&["cache/"])).await;
     node.store.ready().await.unwrap();
-    // The driver gets no chance to run during this loop.
+    // This loop never yields, so the writes must succeed without help from the store's background
+    // task.
     for n in 0..300 {
         assert_eq!(set(&node, n, 2_000, Some(HOUR)), Ok(()));
     }

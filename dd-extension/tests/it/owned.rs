@@ -63,8 +63,8 @@ async fn node_failure_deletes_only_its_owned_keys() {
         )
     };
     until(|| agree(&[&a, &b])).await;
-    // Each node registered the prefix, not yet knowing of the other's registration, and wrote its
-    // session.
+    // Each node made two writes: it registered the key prefix, unaware of the other's registration,
+    // and wrote its session. The other two events of node a come from the delete.
     assert_eq!(minted(&a), (2 + 2, 2));
 
     let first = a.store.keys_of(SESSIONS.all(), None, 1).unwrap();
@@ -140,7 +140,8 @@ async fn owned_keys_with_one_suffix_are_read_watched_and_deleted_across_nodes() 
     enter(&b, "bar", "bea");
     assert_eq!(a.store.delete_all(&lobby), Ok(3));
     assert_eq!(present(&a), [""; 0]);
-    // An owner only rewrites keys that were deleted because it was presumed dead.
+    // The keys stay deleted. An owner only rewrites keys that were deleted because its peers
+    // presumed it dead.
     until(|| agree(&[&a, &b, &c]) && present(&b).is_empty()).await;
     tokio::time::sleep(std::time::Duration::from_secs(60)).await;
     assert!(present(&a).is_empty() && present(&c).is_empty());

@@ -1,4 +1,5 @@
-//! How payloads are displayed and stored, and which concurrent write wins without a store.
+//! How payloads are displayed and stored, and how concurrent writes are resolved when the data
+//! types are used without a store.
 
 use dd_extension::types::{Causal, Json, LwwRegister, PnCounter, ReplicaId, Timestamp, record};
 use serde::{Deserialize, Serialize};
@@ -17,7 +18,7 @@ record! {
     }
 }
 
-/// The stored text of [`ann`]. The nested `Json` is a string in it.
+/// The stored form of [`ann`]. The nested `Json` value is encoded as a string.
 const STORED: &str = r#"{"name":"Ann","tags":"[1,2]"}"#;
 
 fn ann() -> Json<User> {

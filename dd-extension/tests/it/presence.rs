@@ -96,7 +96,8 @@ async fn a_partition_affects_only_the_users_on_the_other_side() {
     );
     assert_eq!(lobby(&c), ["cid:1", "cleo:1"]);
     drop(cleo);
-    // Node a learns that c has removed bob before b does, so bob is missing on a for a moment.
+    // While partitioned, c removed bob. Delay that news on its way to b, which has to restore bob,
+    // so that bob is briefly missing on a. This must not be reported as a leave.
     cluster.heal();
     cluster.cut("b", "c");
     assert_eq!(drain(&mut changes).await, [Joined("cid".into())]);
@@ -119,7 +120,8 @@ async fn guards_and_streams_end_with_their_store() {
         StoreError::Stopped
     );
 
-    // The new connection has the same name and number as the stale one.
+    // After the restart, the new connection gets the same user name and connection number as
+    // `stale`. Dropping `stale` must not remove the new connection.
     cluster.restart("c").await;
     let _cid = ONLINE.track(&cluster.store("c"), "lobby", "cid").unwrap();
     drop(stale);

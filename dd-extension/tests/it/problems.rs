@@ -84,7 +84,8 @@ async fn a_member_that_fails_is_a_problem_until_it_is_back() {
 #[tokio::test(start_paused = true)]
 async fn removal_is_not_advised_during_a_likely_partition() {
     let (eu, us) = (Some("eu"), Some("us"));
-    // A region becomes unreachable, one member at a time.
+    // The `us` region is becoming unreachable: one member is down, and the other is only suspect so
+    // far.
     let region = beside(&[
         ("b", Up, eu),
         ("c", Up, eu),
@@ -230,7 +231,7 @@ async fn cluster_one_failure_from_losing_its_majority_is_reported() {
             .remedy
             .starts_with("One more failure would lose the majority")
     );
-    // Four nodes can tolerate one failure.
+    // Four of five expected nodes can still tolerate one failure, so no problem is reported.
     let mut four = beside(&[("b", Up, None), ("c", Up, None), ("d", Up, None)]).await;
     four.expected_nodes = Some(5);
     assert_eq!(kinds(&four), []);
@@ -283,7 +284,8 @@ async fn process_detects_its_own_stall() {
     until(|| agree(&[&nodes[0], &nodes[1]]) && nodes[0].store.is_ready()).await;
     let standstill = || nodes[0].store.status().unwrap().standstill;
     assert_eq!(standstill(), None);
-    // Timers that expire during the jump only fire at its end, as in a stall.
+    // Simulate a stall by advancing the clock in one jump. Timers that expire during the jump only
+    // fire at its end.
     tokio::time::advance(Duration::from_secs(30)).await;
     until(|| standstill().is_some()).await;
     let (_, lasted) = standstill().unwrap();

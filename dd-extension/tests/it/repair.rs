@@ -107,7 +107,8 @@ async fn replica_that_differs_from_all_peers_is_reset() {
 
     a.store.update(&TITLE, |title| title.set("right")).unwrap();
     until(|| title(c) == "wrong").await;
-    // The event is corrupted again each time it is resent, so only a new write fixes the value.
+    // Wait until c has detected the damage and rebuilt itself. The transport corrupts the resent
+    // value too, so the value stays wrong until it is overwritten below.
     until(|| !c.store.status().unwrap().repairs.is_empty()).await;
     let repair = c.store.status().unwrap().repairs[0];
     assert_eq!((repair.damage, repair.unshared), (Damage::Others, 0));

@@ -274,8 +274,8 @@ async fn restore_skips_the_keys_of_budgets() {
     let tickets = node.store.budgets(&TICKETS).unwrap();
     soon(tickets.create("gala", 10)).await.unwrap();
     node.store.update(&NOTE, |it| it.add(1)).unwrap();
-    // Rate limits are stored as counters with a TTL too, and are not restored. Only its sign
-    // distinguishes this ordinary counter from them.
+    // Make this ordinary counter resemble those of rate limits, which have a TTL and are not
+    // restored. It must still be restored, because it is positive and theirs never are.
     let next_year = SystemTime::now() + Duration::from_secs(365 * 24 * 3600);
     assert!(node.store.expire_at(&NOTE, Some(next_year)).unwrap());
     soon(node.store.backup(backup.path())).await.unwrap();

@@ -69,7 +69,8 @@ async fn after_a_reset(network: &MemoryNetwork, data: &Path) -> [Node; 3] {
     }
     insert(&a, "apple");
     insert(&c, "pear");
-    // The last write that the cluster gets from c. It must not come back after a has deleted it.
+    // This is the last write from c that reaches the cluster. The key must not reappear after node
+    // a has deleted it.
     set(&c, "deleted by a", "old");
     sleep(Duration::from_secs(30)).await;
     until(|| agree(&[&a, &b, &c])).await;
@@ -125,8 +126,9 @@ async fn set_aside_writes_are_a_problem_across_restarts_until_they_are_merged() 
     let command = problem(&c).unwrap().command;
     assert_eq!(command.as_deref(), Some("dd-node merge-aside"));
 
-    // The restart replaces c's seal (the context entry for its departed incarnations). With the
-    // last increment, c takes over the counter totals of those incarnations.
+    // Check that the merge still works after c's old incarnations have been compacted. The restart
+    // replaces their entry in the causal context, and the increment after the restart makes c take
+    // over their counter totals.
     add(&c, "both", 10_000);
     until(|| agree(&[&a, &b, &c])).await;
     c.dd.stop().await.unwrap();
@@ -176,7 +178,7 @@ async fn a_repeated_merge_counts_nothing_twice_and_deleting_the_file_clears_the_
     let bytes = fs::read(&file).unwrap();
     c.store.merge_aside().await.unwrap();
 
-    // As if the node had crashed before it renamed the file.
+    // Put the file back, as if the node had crashed after the merge but before renaming the file.
     fs::write(&file, &bytes).unwrap();
     assert!(c.store.merge_aside().await.unwrap().keys.is_empty());
     assert_eq!(count(&c, "both"), 1111);

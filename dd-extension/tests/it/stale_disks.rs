@@ -108,8 +108,9 @@ async fn stocks_stay_counted_after_a_power_failure_garbles_every_last_commit() {
     for (mut bytes, file) in files {
         let at = bytes.windows(7).rposition(|it| it == b"garbled").unwrap();
         bytes[at] ^= 1;
-        // Cut the file after that commit's vote record, which marks the file as having all
-        // acknowledged writes. The record is a length of 1, a checksum and kind 6.
+        // Truncate the file after the record that follows the garbled commit and marks the file as
+        // having all acknowledged writes. That record consists of a length of 1, a checksum and
+        // kind 6.
         let is_vote = |it: &[u8]| it[..4] == [1, 0, 0, 0] && it[12] == 6;
         let vote = bytes[at..].windows(13).position(is_vote).unwrap();
         fs::write(file, &bytes[..at + vote + 13]).unwrap();

@@ -85,8 +85,9 @@ async fn each_node_shows_the_profiles_of_the_others() {
     assert_eq!((shown.redis_clients, shown.history_since), (None, None));
     assert_eq!(nodes[1].store.status().unwrap().replica.keys, 0);
     assert!(nodes[1].store.keys("", None, 9).unwrap().is_empty());
-    // The profile is checked 60 times in an hour, but only published when it has changed. Tests
-    // that run in parallel change the memory use of this process, so allow a few publications.
+    // A node checks its profile 60 times per hour, but only publishes it when it has changed. The
+    // profile includes this process's memory usage, which parallel tests affect, so allow a few
+    // updates.
     let events = || nodes[1].store.status().unwrap().replica.context.len();
     let before = events();
     tokio::time::sleep(std::time::Duration::from_secs(3600)).await;
@@ -96,7 +97,8 @@ async fn each_node_shows_the_profiles_of_the_others() {
     );
 }
 
-/// Keys without a common prefix, and prefixes over the limit, are not listed.
+/// Checks the key counts per prefix. The status lists at most 32 prefixes, and omits keys that
+/// share their prefix with no other key.
 #[tokio::test(start_paused = true)]
 async fn keys_are_counted_by_prefix() {
     let nodes = mesh(&MemoryNetwork::new(), ["a", "b"]).await;

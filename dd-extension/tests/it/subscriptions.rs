@@ -224,8 +224,8 @@ async fn pending_key_overflow_delivers_all_keys() {
             let key = numbers.key(format_args!("{n:05}"));
             store.update(&key, |count| count.add(1)).unwrap();
         }
-        // Let the store mark the keys as pending, so that the subscriber's queue overflows and not
-        // the replica's.
+        // Let the store pass the changed keys on to the subscriber, so that the subscriber's queue
+        // overflows instead of the replica's.
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     for n in 0..many {
@@ -336,7 +336,7 @@ async fn two_types_under_one_key_are_kept_apart_and_reported() {
     assert!(store.shapes("k").unwrap().is_empty());
 }
 
-/// Resolved type conflicts free their slots in the report for new ones.
+/// Checks that resolved type conflicts don't count towards the limit on reported conflicts.
 #[tokio::test(start_paused = true)]
 async fn type_conflict_is_reported_after_many_resolved_ones() {
     let node = Node::alone().await;

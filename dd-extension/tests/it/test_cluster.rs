@@ -34,7 +34,7 @@ async fn each_side_of_a_partition_converges_and_then_the_whole_cluster() {
     assert_eq!(cluster.store("b").refreshed(majority).await, Ok(()));
     assert!(cluster.store("c").confirmed(majority).await.is_err());
 
-    // A write crosses the remaining links.
+    // With only the link between a and c cut, writes still reach every node through b.
     cluster.heal();
     cluster.cut("a", "c");
     cluster.converged().await;

@@ -41,7 +41,7 @@ async fn a_joining_node_is_ready_only_with_the_data_of_the_cluster() {
     a.store.update(&HITS, |hits| hits.add(10)).unwrap();
     network.cut(&id("a"), &id("b"));
     network.cut(&id("a"), &id("c"));
-    // Two newcomers that meet are not a cluster either.
+    // Nodes b and c reach each other but not the cluster, so neither may become ready.
     let b = start(&network, "b", Some("a")).await;
     let c = start(&network, "c", Some("b")).await;
     sleep(Duration::from_secs(30)).await;

@@ -206,7 +206,8 @@ async fn keys_have_1_to_1024_bytes() {
 async fn oversized_value_rejects_the_whole_update() {
     let mut config = StoreConfig::default();
     config.limits.payload = 100;
-    // One level for the key, one for the shape, and two for the value.
+    // Allow four levels of nesting: one for the key, one for the value's type, and two for its
+    // contents.
     config.limits.depth = 4;
     let node = Node::alone_with(config).await;
     let store = &node.store;

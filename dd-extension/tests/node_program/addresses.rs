@@ -41,7 +41,8 @@ fn localhost_works_if_another_program_has_the_ipv6_port() {
     assert_eq!(node.line(), format!("redis 127.0.0.1:{port}"));
 }
 
-/// A node on `0.0.0.0` cannot reach its peers on an IPv6-only host.
+/// Checks that the packaged listen addresses include IPv6, because a node that listens on `0.0.0.0`
+/// cannot reach its peers on an IPv6-only host.
 #[test]
 fn packaged_addresses_include_ipv6() {
     let image = read("dd-extension/packaging/Dockerfile");

@@ -245,7 +245,8 @@ fn a_time_between_a_crash_and_the_restart_is_refused() {
     let data = folder.path().join("a");
     let history = ["--bootstrap", "--history", "7d", "--data"];
     let start = || fast("a", &[&history[..], &[data.to_str().unwrap()]].concat());
-    // `--at` counts back from when the command starts, so leave room around each moment.
+    // Returns the current time, with a pause before and after it. The margin is needed because a
+    // relative `--at` counts back from whenever the command starts.
     let moment = || {
         std::thread::sleep(Duration::from_secs(2));
         let moment = Instant::now();
@@ -685,7 +686,8 @@ fn binary_keys_can_be_passed_as_arguments() {
     };
     let key = b"id/\xff\x00 \n1";
     assert_eq!(command(&[b"SET", key, b"one"]), "+OK\r\n");
-    // A key that a client accidentally built by converting bytes to their string representation.
+    // Also store a key that only looks escaped, as when a client accidentally converts bytes to
+    // their string representation.
     assert_eq!(command(&[b"SET", b"id/b'\\xff'", b"two"]), "+OK\r\n");
     let name = r"id/\xff\x00 \x0a1";
     let listed = format!("'id/b'\\''\\x5cxff'\\'''\n'{name}'\n");
@@ -713,7 +715,8 @@ fn binary_keys_can_be_passed_as_arguments() {
     assert_eq!(text(&data, &["get", name]), "counted_register one\n");
 }
 
-/// The token is passed in a URL, so it must not contain reserved characters.
+/// Checks that the documented command generates valid change feed tokens. A token is passed in a
+/// URL, so it must not contain reserved characters.
 #[test]
 fn a_token_generated_as_documented_is_accepted() {
     let page = include_str!("../../../docs/changes.md");

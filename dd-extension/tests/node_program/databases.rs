@@ -20,7 +20,7 @@ fn admin_commands_address_databases_and_long_keys() {
         assert!(output.status.success(), "{output:?}");
         String::from_utf8(output.stdout).unwrap()
     };
-    // The listing of these names takes two pages.
+    // Use key names so long that listing them takes two pages.
     let longs = ["a", "b", "c"].map(|end| format!("c:{}{end}", "x".repeat(40_000)));
     let long = &longs[0];
     for (database, value) in [(0, "zero"), (1, "one")] {

@@ -68,8 +68,8 @@ fn pods_with_random_names_join_with_a_token_and_an_address() {
     assert_eq!(one.ask("add hits 3"), "ok 3");
     other.ask_until("get hits", |hits| hits == "ok pn_counter 3");
 
-    // A running node can renew its certificate, but not by token, because its name belongs to a
-    // live member.
+    // A node that holds the certificate authority can renew its own certificate. An enrolled node
+    // can't renew with its token, because the service refuses the name of a live member.
     let renewed = a.ask("renew");
     assert!(renewed.starts_with("ok valid for "), "{renewed}");
     let refused = other.ask("renew");

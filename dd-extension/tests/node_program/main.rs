@@ -330,7 +330,8 @@ fn members_leave_and_are_removed() {
     b.kill();
     a.ask_until("members", |members| members.contains("; b down "));
     assert_eq!(a.ask("add hits 1"), "ok 1");
-    // A node also writes its profile after a few seconds, so b may be two events behind.
+    // Node b misses the increment. Node a also publishes its profile after a few seconds, so b may
+    // be one or two events behind.
     a.ask_until("status", |status| {
         let lacks = |n| format!("b:down:away-behind-{n},c:left ");
         status.contains(&lacks(1)) || status.contains(&lacks(2))

@@ -85,13 +85,14 @@ fn a_node_that_loses_the_majority_disconnects_blocked_clients() {
 
 #[test]
 fn a_long_script_is_atomic_and_keeps_its_node_in_the_cluster() {
-    // A script can delay probes. Slow probing keeps its time limit well below failure detection,
-    // also on a busy machine.
+    // A running script can delay probes. Use a long probe interval, so that the script's time limit
+    // is well below the failure detection time, even on a busy machine.
     let (mut a, at_a) = start("a", &["--bootstrap", "--probe", "3000"]);
     let (mut b, at_b) = start("b", &["--seed", a.address(), "--probe", "3000"]);
     let mut writer = Client::connect(&at_a).unwrap();
     let mut readers = [&at_a, &at_b].map(|address| Client::connect(address).unwrap());
-    // Peers delete an owned key when they consider its owner down.
+    // Use an owned key to detect a false failure report: peers delete the key if they consider its
+    // owner down.
     assert_eq!(a.ask("own session/ web"), "ok session/a/web");
     assert_eq!(a.ask("insert session/a/web ann"), "ok new");
     b.ask_until("get session/a/web", |key| key == "ok or_set<str> {ann}");

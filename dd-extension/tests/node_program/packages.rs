@@ -182,7 +182,8 @@ fn probes_use_endpoints_that_a_node_serves() {
     }
 }
 
-/// Kubernetes accepts dangling references, and the pods then wait for them.
+/// Checks that the manifests only refer to objects that they define. Kubernetes accepts a dangling
+/// reference, and the pods then wait for the missing object.
 #[test]
 fn references_in_the_manifests_resolve() {
     let [nodes, service, kustomization] = ["nodes", "service", "kustomization"]

@@ -108,7 +108,8 @@ fn feed_clients_leave_file_descriptors_for_the_disk_and_probes() {
     assert!((50..100).contains(&told.len()), "{}", told.len());
     let busy = "HTTP/1.1 503 Service Unavailable\r\n";
     assert!(refused.iter().all(|(line, _)| line == busy), "{refused:?}");
-    // An `EventSource` would give up after a 503, so it is told to retry instead.
+    // A browser's `EventSource` would give up after a 503, so the server sends it a 200 with a
+    // retry delay instead.
     let (line, rest) = follow_with("Accept: text/event-stream\r\n");
     assert_eq!(line, "HTTP/1.1 200 OK\r\n");
     let rest = std::io::read_to_string(rest).unwrap();

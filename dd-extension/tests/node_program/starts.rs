@@ -52,7 +52,8 @@ fn a_start_that_fails_leaves_no_member_behind() {
     }
     assert_eq!(a.ask("members"), format!("ok 1 members: a up {seed}"));
 
-    // A data directory that belongs to another node is only detected after joining.
+    // A node only detects after joining that its data directory belongs to another node, so it has
+    // to leave the cluster again.
     let data = place.path().join("x");
     let data = data.to_str().unwrap();
     let mut x = Program::start(&dev("x", &["--bootstrap", "--data", data]));

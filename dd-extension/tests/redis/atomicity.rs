@@ -1,4 +1,5 @@
-//! Which writes replicate as one atomic group. The limit applies to the distinct keys written.
+//! Checks which Redis writes replicate atomically. An atomic group of writes can cover at most 256
+//! distinct keys.
 
 use crate::pair::Pair;
 

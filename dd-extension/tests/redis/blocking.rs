@@ -206,7 +206,8 @@ async fn disconnected_client_consumes_no_element() {
     client.ask("RPUSH q 1 2");
     assert_eq!(stays.reply(), r#"*["q", "1"]"#);
     assert_eq!(client.ask("LRANGE q 0 -1"), r#"*["2"]"#);
-    // A client that timed out takes no element either, and continues with its pipelined commands.
+    // A client whose `BLPOP` timed out does not consume a later element, and continues with its
+    // pipelined commands.
     client.send(b"BLPOP other 0.01\r\nRPUSH other 3\r\nLLEN other\r\n");
     assert_eq!(
         [client.reply(), client.reply(), client.reply()],
@@ -292,7 +293,7 @@ async fn number_of_blocked_keys_is_limited() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reply_does_not_wait_for_the_end_of_a_long_pipeline() {
-    // Few enough that the server receives them in a single read.
+    // The pipeline is short enough for the server to receive it in a single read.
     const COMMANDS: usize = 100;
     let served = Served::alone().await;
     let [mut client, mut other] = [(); 2].map(|()| served.connect());

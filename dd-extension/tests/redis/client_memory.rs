@@ -30,7 +30,7 @@ const NO_ROOM: &str = "-OOM this node has too little free memory";
 const TOO_MUCH_DATA: &str = "-OOM command not allowed when it would take used memory past";
 const MESSAGES_FULL: &str = "-OOM the messages of the last 15 seconds";
 
-/// The real host, except for the resident memory.
+/// A `Host` that behaves like the real machine, but reports a simulated resident memory size.
 #[derive(Default)]
 struct FakeMemory(AtomicU64);
 
@@ -106,7 +106,8 @@ impl Node {
         let store = dd.start(&cluster, config).await.unwrap();
         let (incoming, streams) = channel(16);
         tokio::spawn(inherit(serve_in_memory(store.clone(), streams)));
-        // Only the in-memory server runs on a simulated host, so forward sockets to it.
+        // Only the in-memory Redis server sees the simulated memory, so proxy TCP connections to
+        // it.
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (address, server) = (listener.local_addr().unwrap(), incoming.clone());
         tokio::spawn(async move {
@@ -243,7 +244,7 @@ async fn large_commands_fail_without_effect_and_small_ones_succeed() {
     }
     assert_eq!(node.store.status().unwrap().replica.fingerprint, before);
 
-    // A pipeline is large in total, but each of its commands is small.
+    // A large pipeline is accepted as long as each of its commands is small.
     let small = request(&[b"SET", b"small", &[b'x'; 10 * KB]]);
     client.send(&[&small.repeat(100)[..], b"GET string\r\nDEL set hash\r\n"].concat());
     (0..100).for_each(|_| assert_eq!(client.reply(), "+OK"));
@@ -266,7 +267,8 @@ async fn a_write_reserves_nine_times_its_size() {
     node.leave_room(10 * MB).await;
     assert_eq!(set(&mut client, "a", 950 * KB), "+OK");
     assert_starts(&set(&mut client, "b", 1050 * KB), NO_ROOM);
-    // The writes of a transaction add up, even if they replace each other.
+    // All writes of a transaction count towards its memory needs, even if they overwrite each
+    // other.
     client.ask("MULTI");
     (0..15).for_each(|_| assert_eq!(set(&mut client, "b", 100 * KB), "+QUEUED"));
     assert_starts(&client.ask("EXEC"), NO_ROOM);
@@ -557,7 +559,7 @@ async fn a_large_sorted_set_can_be_drained_until_memory_is_critical() {
     assert_starts(&client.ask("ZPOPMIN zset"), "*[");
 }
 
-/// A cache that accounts for all of the resident memory.
+/// Acts as a cache that takes up all of the simulated resident memory, and frees it on demand.
 impl Reclaimable for FakeMemory {
     fn reclaim(&self) -> bool {
         self.0.swap(0, Relaxed) > 0

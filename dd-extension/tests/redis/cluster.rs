@@ -139,8 +139,8 @@ async fn messages_reach_subscribers_on_all_nodes() {
             format!(r#"*["pmessage", "n*", "news", "{text}"]"#)
         );
     }
-    // Messages published in a transaction count like keys towards the size limit of an atomic
-    // group.
+    // Each message published in a transaction counts as one key towards the limit on how many keys
+    // replicate atomically.
     a.send(b"MULTI\r\n");
     for at in 0..300 {
         a.send(format!("SET key{at} 1\r\nPUBLISH news {at}\r\n").as_bytes());

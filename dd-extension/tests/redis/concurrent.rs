@@ -2,7 +2,8 @@
 
 use crate::pair::Pair;
 
-/// Runs `before` on both nodes' common state, then `on_a` and `on_b` during a partition.
+/// Runs `before` while the nodes are connected, then `on_a` and `on_b` on the respective node
+/// during a partition. Returns the nodes after the partition has healed.
 async fn merged(before: &[&str], on_a: &[&str], on_b: &[&str]) -> Pair {
     let mut pair = Pair::start().await;
     for command in before {
@@ -112,7 +113,8 @@ async fn a_plain_set_does_not_inherit_the_ttl_of_a_concurrent_set() {
     let mut pair = Pair::start().await;
     pair.a.ask("SET unrelated 1 EX 1000");
     assert_eq!(pair.a.ask("WAIT 1 50000"), ":1");
-    // Holding back the task that replicates for `a` keeps its write from reaching `b`.
+    // Take the exclusive permit to pause `a`'s replication task, so that `a`'s write does not reach
+    // `b` yet.
     let store = pair.nodes[0].store.by_bytes();
     let permit = store.exclusive_permit().await;
     let wall = dd_extension::by_bytes::wall();

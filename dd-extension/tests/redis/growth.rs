@@ -198,9 +198,9 @@ async fn indexes_use_only_the_memory_that_the_data_leaves_free() {
     assert!(bytes <= free.max(LIMIT / 4) + 1000, "{bytes} of {free}");
 }
 
-/// Checks that commands on large values move off the runtime thread. The node has only one such
-/// thread, so a second client gets no reply until they do. The test occupies the only blocking
-/// thread, which keeps a moved command waiting for as long as needed.
+/// Checks that commands on large values run on a blocking thread. The runtime has only one worker
+/// thread, so a second client would get no reply while such a command ran there. The test occupies
+/// the only blocking thread, to keep the command waiting for as long as needed.
 #[test]
 fn commands_on_large_values_leave_the_runtime_thread_to_readers() {
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
@@ -219,8 +219,8 @@ fn commands_on_large_values_leave_the_runtime_thread_to_readers() {
         let (release, released) = std::sync::mpsc::channel::<()>();
         runtime.spawn_blocking(move || released.recv());
         client.send(format!("{command}\r\n").as_bytes());
-        // Wait until the command has been handed to the blocking thread. A read then has an empty
-        // index in the cache, and a write holds the exclusive write permit.
+        // Wait until the command has been handed to the blocking thread. By then, `ZRANK` has added
+        // an empty index to the cache, and the other commands hold the exclusive write permit.
         wait_until(command, || match command.starts_with("ZRANK") {
             true => index_bytes(&mut reader) > 0,
             false => served.store.by_bytes().try_write_permit().is_err(),

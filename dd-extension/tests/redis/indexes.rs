@@ -156,8 +156,8 @@ fn a_slow_command_is_not_a_script() {
             served.store.by_bytes().try_write_permit().is_err()
         });
         writer.send(b"SET k v\r\n");
-        // Give the writer time to get `BUSY`, as it would after 5 ms if the slow command were
-        // treated as a script.
+        // Wait long enough to catch a wrong `BUSY` reply. The writer would get one after 5 ms if
+        // the slow command were treated as a script.
         sleep(Duration::from_millis(50));
         let killed = other.ask("SCRIPT KILL");
         drop(release);

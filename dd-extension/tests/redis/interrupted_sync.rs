@@ -14,7 +14,7 @@ use crate::client::Client;
 use crate::served::Served;
 use crate::streams::ids;
 
-/// Number of writes during the partition, which is too many for a push.
+/// Number of writes during the partition. It is too large for a push, so catching up needs a sync.
 const BACKLOG: u64 = 5000;
 const READ_GROUP: &str = "XREADGROUP GROUP g c NOACK STREAMS s >";
 
@@ -54,7 +54,7 @@ impl Connection {
         self.run(move |client| client.ask(&line)).await
     }
 
-    /// Returns the first part of each entry ID in the reply to `line`.
+    /// Sends the command `line`, and returns the millisecond part of each entry ID in the reply.
     async fn entries(&mut self, line: &str) -> Vec<u64> {
         ids(&self.ask(line).await).iter().map(|id| id.0).collect()
     }
@@ -213,7 +213,8 @@ async fn a_blocked_consumer_wakes_when_entries_are_released() {
     nodes.interrupt_sync(add).await;
     let [mut consumer, mut admin] = [(); 2].map(|()| Connection::to(&nodes.b));
     consumer.ask(READ_GROUP).await;
-    // A node disconnects its blocked clients when it notices the partition.
+    // Wait until the node has noticed the partition, because it disconnects blocked clients at that
+    // point.
     sleep(Duration::from_secs(15)).await;
     consumer.send("XREADGROUP GROUP g c BLOCK 15000 STREAMS s >");
     admin.ask("PING").await;

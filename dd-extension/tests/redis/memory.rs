@@ -50,7 +50,7 @@ fn check(client: &mut Client) {
         let reply_text = client.ask(command);
         assert!(reply_text.starts_with(reply), "{command}: {reply_text}");
     }
-    // Flags in a script's shebang line can allow it to run anyway.
+    // A script with a shebang line is rejected unless it has the flag `no-writes` or `allow-oom`.
     let run = |client: &mut Client, script: &[u8]| client.ask_bytes(&[b"EVAL", script, b"0"]);
     assert_eq!(run(client, b"#!lua\nreturn 1"), REFUSED);
     assert_eq!(run(client, b"#!lua flags=no-writes\nreturn 1"), ":1");

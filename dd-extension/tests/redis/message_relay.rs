@@ -109,7 +109,8 @@ async fn messages_are_not_repeated_when_their_expired_key_reappears() {
     let first = subscriber.run(Client::reply).await;
     assert!(first.contains("m1"), "{first}");
 
-    // The key expires on the subscriber's node, which learns of its new deadline after the heal.
+    // Publish during a partition. The key that carries the messages expires on the subscriber's
+    // node, which only learns of the extended deadline after the partition heals.
     network.cut(node.store.node(), peer.store.node());
     publish(2, 600_000);
     sleep(Duration::from_secs(10)).await;

@@ -96,7 +96,7 @@ async fn restarted_long_script_takes_effect_once() {
     assert_eq!(replies, [":6", ":7", ":8", ":9"]);
 }
 
-// A single worker thread checks that a waiting client does not block the runtime.
+// Use a single worker thread, so that the test fails if a waiting client blocks the runtime.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn long_script_can_be_killed_and_does_not_block_reads() {
     let nodes = Served::three().await;
@@ -140,7 +140,7 @@ async fn script_can_be_killed_while_it_starts() {
     }
 }
 
-// A single worker thread checks that a waiting client does not block the runtime.
+// Use a single worker thread, so that the test fails if a waiting client blocks the runtime.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn script_that_pushes_to_a_blocked_key_does_not_stall_other_clients() {
     let served = Served::alone().await;
@@ -171,7 +171,7 @@ async fn script_that_pushes_to_a_blocked_key_does_not_stall_other_clients() {
     assert_eq!(blocked.reply(), r#"*["q", "b"]"#);
 }
 
-// A single worker thread checks that a waiting client does not block the runtime.
+// Use a single worker thread, so that the test fails if a waiting client blocks the runtime.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn long_script_does_not_block_the_runtime_through_status_requests_or_barriers() {
     let served = Served::alone().await;
@@ -224,7 +224,7 @@ async fn exec_that_is_refused_as_busy_discards_its_transaction() {
     let served = Served::alone_with(config).await;
     let (mut looping, mut other) = (served.connect(), served.connect());
     begin(&mut looping, "while true do end");
-    // Some transactions may run before the script starts.
+    // Retry until `EXEC` is refused, because some transactions may run before the script starts.
     let is_refused = |_: &u32| {
         other.ask("MULTI");
         other.ask("INCR n");

@@ -16,7 +16,7 @@ use crate::served::Served;
 use crate::streams::ids;
 
 const READ_GROUP: &str = "XREADGROUP GROUP g c NOACK STREAMS s >";
-/// Number of writes that makes a sync a long one.
+/// Number of writes during the partition, enough for the sync afterwards to take many frames.
 const BACKLOG: usize = 5000;
 
 fn id(name: &str) -> NodeId {

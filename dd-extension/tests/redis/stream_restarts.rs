@@ -16,8 +16,8 @@ use crate::streams::ids;
 #[tokio::test(start_paused = true)]
 async fn bookkeeping_stays_bounded_over_1000_restarts() {
     const RESTARTS: usize = 1000;
-    /// Maximum number of bookkeeping records. Leaves room for past incarnations that are not sealed
-    /// (known to write no more events) yet.
+    /// Maximum number of bookkeeping records in the stream and its group. Allows for recently
+    /// stopped processes, whose records are kept until they are known to write no more events.
     const MAX_RECORDS: usize = 20;
     let mut config = StoreConfig::default();
     config.timing.seal = Duration::from_secs(1);

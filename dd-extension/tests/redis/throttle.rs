@@ -100,7 +100,8 @@ async fn limit_is_shared_by_all_nodes() {
     });
     let granted: usize = calls.map(|calls| calls.join().unwrap()).iter().sum();
     assert!(granted <= 60, "{granted}");
-    // Two nodes that run short at the same time may both be refused, so use up any leftovers.
+    // Two nodes that run out of quota at the same time may both refuse a call although quota
+    // remains, so use up any leftovers.
     let mut last = nodes[0].connect();
     let mut call = || ask(&mut last, "CL.THROTTLE ann 59 60 1000000000");
     let rest = (granted..70).filter(|_| call().starts_with('0')).count();
@@ -175,8 +176,8 @@ async fn pipelined_calls_claim_ahead() {
     const CALLS: Budgets = Budgets::every(Duration::from_secs(1_000_000_000), 5, "b").forgiving();
     let nodes = Served::three().await;
     let mut client = nodes[0].connect();
-    // The second `CL.THROTTLE` cannot run while `BLPOP` blocks, but the node must already claim
-    // (reserve) its units from the shared limit.
+    // The second `CL.THROTTLE` cannot run while `BLPOP` blocks, but the node must already reserve
+    // its three units from the shared limit.
     let sent = format!("CL.THROTTLE ann {LIMIT}\r\nBLPOP jobs 0\r\nCL.THROTTLE bob {LIMIT} 3\r\n");
     client.send(sent.as_bytes());
     assert_eq!(without_times(&client.reply()), "0 5 4 -1");

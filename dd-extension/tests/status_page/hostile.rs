@@ -149,7 +149,8 @@ async fn idle_connections_do_not_block_other_clients() {
         200,
         "idle connections should not delay a request"
     );
-    // Browsers open connections speculatively, so only a request counts towards the limit.
+    // Idle connections don't count towards the connection limit until they send a request, because
+    // browsers open connections speculatively.
     for _ in 0..3 * MAX_CONNECTIONS {
         silent.push(TcpStream::connect(served.address()).await.unwrap());
     }

@@ -160,7 +160,7 @@ async fn an_unreachable_member_and_its_backlog_are_reported() {
         a.metric("dd_peer_awaited_tombstones{peer=\"b\"}").await,
         "1"
     );
-    // A cancelled barrier also counts as missed.
+    // A `confirmed` call that is cancelled is also counted under `result="missed"`.
     let hopeless = a.store.confirmed(Consistency::All);
     let short = Duration::from_millis(50);
     assert!(timeout(short, hopeless).await.is_err());

@@ -16,8 +16,8 @@ const NODES: usize = 3;
 /// At a checkpoint, all nodes have converged and persisted everything.
 #[derive(Default)]
 pub(super) struct Ledger {
-    /// Deliberate bug: count a write as acknowledged on its own response, without waiting for
-    /// `persist`.
+    /// Enables a deliberate bug: a write counts as acknowledged as soon as the node responds to it,
+    /// without waiting for `persist`.
     too_early: bool,
     next: u64,
     /// Keys that were on every disk at the checkpoint.
@@ -103,7 +103,7 @@ impl Ledger {
     pub(super) fn check_disk(&self, at: usize, keys: &BTreeSet<u64>) -> Findings {
         let needed = self.settled.difference(&self.deleting);
         Findings {
-            // `settle` counts the checked writes once the nodes have converged.
+            // Leave this at zero, because `settle` counts the checked writes after convergence.
             checked: 0,
             lost: needed
                 .chain(&self.kept[at])

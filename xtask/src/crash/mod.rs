@@ -126,7 +126,8 @@ impl Run {
         let victims = order[..1 + self.random.below(order.len())].to_vec();
         let previous = data_files(&self.cluster.data(victims[0]))?;
         let loads = self.load(moment, &victims)?;
-        // Writing a snapshot file is faster than a few commands, so it needs a shorter delay.
+        // Use a shorter delay when the kill should interrupt a snapshot, because writing the file
+        // takes less time than running a few commands.
         let max = match moment {
             KillPhase::Base => self.await_snapshot(victims[0], &previous)?,
             _ => MAX_LOAD_DELAY,

@@ -374,8 +374,8 @@ mod tests {
         assert_eq!(values["my motd"], "lww_register two  blanks");
     }
 
-    /// Each of these commands would take minutes if every write were compared with all earlier
-    /// ones.
+    /// Checks that repeated writes to one key are fast. Each command here would take minutes if the
+    /// model compared every write with all earlier ones.
     #[test]
     fn many_writes_to_one_key_are_not_quadratic() {
         let mut implied = ExpectedState::default();

@@ -15,7 +15,8 @@ use super::{MB, Run};
 
 /// Minimum share of the intended write rate. A slower run would not put pressure on memory.
 const MIN_RATE_SHARE: f64 = 0.8;
-/// Time that a node gets to delete expired keys by mistake.
+/// How long to wait for a node to wrongly delete keys that it considers expired, before checking
+/// that it has not.
 const TIME_TO_ERR: Duration = Duration::from_secs(20);
 
 fn check_rate(run: &Run, share: f64) {
@@ -80,7 +81,8 @@ pub(super) fn full_store(run: &Run) -> Result<()> {
     Ok(())
 }
 
-/// Starts one node of an almost full cluster alone, with a clock by which all keys have expired.
+/// Checks that a wrong clock loses no keys. Restarts one node of an almost full cluster on its own,
+/// with its clock so far ahead that all keys appear expired.
 pub(super) fn wrong_clock(run: &Run) -> Result<()> {
     const SESSIONS: u64 = 750_000;
     let folders = fs::read_dir("/usr/lib")?.flatten();

@@ -33,7 +33,8 @@ pub(super) struct Replies {
 pub(super) struct Load {
     client: Client,
     pipeline: Vec<u8>,
-    /// The size in bytes, the number of commands and the placeholder offsets of one key's commands.
+    /// Size in bytes of the encoded commands for one key. The next two fields hold the number of
+    /// those commands and the offsets of their placeholders.
     key_bytes: usize,
     key_commands: usize,
     offsets: Vec<usize>,

@@ -20,7 +20,7 @@ use xtask::cluster::{NODES, Node, Settings, is_connected, make_certificates};
 use super::cgroup::Cgroup;
 use super::{LIMIT, MB, Run};
 
-/// Timeout for anything that has no required duration.
+/// Timeout for waits whose duration the scenario does not check.
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// Delay between two polls of a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -45,7 +45,7 @@ pub(super) struct Setup {
     pub(super) limit: u64,
     pub(super) options: &'static [&'static str],
     pub(super) variables: Vec<(&'static str, String)>,
-    /// Replaces the binary under test.
+    /// A `dd-node` binary to run instead of the one under test.
     pub(super) program: Option<PathBuf>,
     /// Whether the nodes have data directories.
     pub(super) has_disks: bool,
@@ -175,7 +175,7 @@ impl<'r> Nodes<'r> {
             return;
         };
         let (name, child) = (NODES[at], &mut running.node.process.child);
-        // A process that is exiting has already lost its memory statistics.
+        // If the memory statistics are gone, the process has died or is already exiting.
         let Ok(peak) = memory_of(child.id(), "VmHWM:") else {
             let status = child
                 .wait()

@@ -37,7 +37,8 @@ fn start(run: &Run, program: Option<PathBuf>) -> Result<Nodes<'_>> {
 
 /// Sends pipelined `MSET` commands to the first node, and samples the lag of `peers`.
 ///
-/// A peer's lag is the time since the first node had more events than the peer has now.
+/// A peer's lag is the age of the oldest sample in which the first node had more events than the
+/// peer has now.
 fn benchmark(nodes: &mut Nodes<'_>, peers: &[usize]) -> Result<Measured> {
     let mut client = nodes.client(0)?;
     let address: SocketAddr = nodes.node(0)?.redis()?.parse()?;

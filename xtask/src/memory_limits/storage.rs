@@ -141,7 +141,8 @@ pub(super) fn replace_node(run: &Run) -> Result<()> {
     load.fill_to(95 * MB)?;
     Load::new(nodes.client(0)?, "DEL k#").send_all(0..1)?;
     nodes.await_equal()?;
-    // Once the tombstone is gone, a new node needs a reconciliation instead of a plain sync.
+    // Wait until the tombstone is collected, which forces the new node to use a reconciliation
+    // instead of a plain sync.
     for at in nodes.alive() {
         wait_until("the tombstone is collected", || {
             Ok(nodes.node(at)?.number("records")? == 0)

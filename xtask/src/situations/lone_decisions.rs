@@ -50,7 +50,8 @@ pub(super) fn lose_nothing(env: &Environment) -> Result<String> {
         )?;
     }
 
-    // While a is suspended, its peers keep writing a key that would look idle from a's state.
+    // Suspend node a for longer than the cart's idle timeout, while its peers keep writing the
+    // cart. Node a must not expire the cart based on its stale state.
     let process = cluster.node(A)?.process.child.id();
     signal(process, "STOP")?;
     let paused = written.fill(&mut cluster, 18);

@@ -31,7 +31,7 @@ fn serve(listener: &TcpListener) -> io::Result<()> {
         let (mut stream, _) = listener.accept()?;
         let lines = BufReader::new(&stream).lines().map_while(Result::ok);
         let head: String = lines.take_while(|line| !line.is_empty()).collect();
-        // Browsers open spare connections, and close them unused.
+        // Skip the spare connections that browsers open and then close without a request.
         if head.is_empty() {
             continue;
         }

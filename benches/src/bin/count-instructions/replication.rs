@@ -54,7 +54,7 @@ pub(crate) fn overwrites(keys: u64, phase: Phase) -> usize {
 }
 
 /// Increments one counter repeatedly, with a push and a disk commit each time. The store's causal
-/// context has a permanent entry (a seal) for each of `gone` departed nodes.
+/// context has a permanent entry for each of `gone` nodes that have left the cluster.
 pub(crate) fn increments_with_sealed_nodes(gone: u64, phase: Phase) -> usize {
     let seen = || {
         let mut seen = Context::new();

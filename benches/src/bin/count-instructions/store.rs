@@ -168,7 +168,8 @@ pub(crate) fn contains(size: u64) -> usize {
     })
 }
 
-/// Counts the receiver's frame handling for new counters, per new event.
+/// Counts the instructions that a receiving replica spends on merging a batch of new counters. Each
+/// new event counts as one operation.
 pub(crate) fn merge_new(size: u64) -> usize {
     merge(size, size..size + BATCH, add)
 }

@@ -109,7 +109,8 @@ impl SecretFile {
     /// Renews the certificate if it is due for renewal at `now`. Returns true if it was renewed.
     fn renew_if_due(&self, cluster: &Cluster, now: SystemTime) -> Result<bool, Failure> {
         let mut loaded = self.loaded.lock();
-        // If the clock was set back, peers may consider the certificate not valid yet.
+        // Also renew if the clock was set back to before the issue time, because peers may then
+        // consider the certificate not valid yet.
         let age = now.duration_since(loaded.issued_at);
         if age.is_ok_and(|age| age < RENEWAL_AGE) {
             return Ok(false);

@@ -102,7 +102,8 @@ impl Line<'_> {
 
 /// Reads the passwords from `path`. They need not be valid UTF-8.
 ///
-/// If all lines start with `#`, the most plausible ones are used, because a password may do so too.
+/// Lines that start with `#` are normally ignored as comments. A password may start with `#` too,
+/// so if the file has no other lines, the ones that look most like passwords are used.
 pub(crate) fn passwords(path: &Path) -> Result<Passwords, Failure> {
     let name = path.display();
     let bytes = std::fs::read(path).map_err(|error| format!("{name}: {error}"))?;
@@ -200,7 +201,7 @@ fn is_wrapped_tail(previous: &[u8], line: &[u8]) -> bool {
         text.iter()
             .all(|byte| byte.is_ascii_alphanumeric() || b"+/".contains(byte))
     };
-    // `openssl rand -hex 32` also prints 64 characters, but never wraps.
+    // Exclude hex lines: `openssl rand -hex 32` also prints 64 characters, but never wraps.
     let is_full = WRAP_COLUMNS.contains(&previous.len())
         && is_base64(previous)
         && !previous.iter().all(u8::is_ascii_hexdigit);

@@ -121,7 +121,7 @@ impl ControlServer {
 
     /// Routes all further requests to `node`.
     pub(crate) fn attach(&self, node: &Arc<Running>) {
-        // The node only starts once.
+        // The node only starts once, so this can't fail.
         let _ = self.node.set(Arc::clone(node));
     }
 }

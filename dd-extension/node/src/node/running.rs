@@ -65,8 +65,8 @@ impl Running {
         }
     }
 
-    /// Stops the Redis server. Its clients move to other nodes, so all their writes to this node
-    /// can be handed over.
+    /// Stops the Redis server. Its clients then move to other nodes, so that this node gets no new
+    /// writes while it hands over its data.
     pub(crate) fn stop_redis(&self) {
         self.servers.lock().redis.take();
     }

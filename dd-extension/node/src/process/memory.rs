@@ -52,9 +52,9 @@ fn exceeds_half(limit: u64, available: u64) -> bool {
 
 /// Returns the memory settings for a process that can use `available` bytes.
 ///
-/// The default limit is half of that, because the process needs up to 1.75 times the size of its
-/// data. A node that starts with more data than that may use 80% instead, so that starting it does
-/// not make the cluster reject writes.
+/// The default limit is half of `available`, because the process needs up to 1.75 times the size of
+/// its data. If a node's data already exceeds that limit at startup, the limit is 80% of
+/// `available` instead, so that starting the node does not make the cluster reject writes.
 fn within(configured: Option<u64>, available: Option<u64>) -> Option<MaxMemory> {
     let max = match configured {
         Some(limit) => MaxMemory::new(limit),

@@ -48,7 +48,8 @@ impl Shutdown {
                         let mut is_stopping = false;
                         loop {
                             match signals.next().await {
-                                // Closing a terminal sends several SIGHUPs.
+                                // Ignore SIGHUP during shutdown, because closing a terminal sends
+                                // several.
                                 Signal::Hangup if is_stopping => continue,
                                 Signal::Hangup if !has_terminal => {
                                     reload.notify_one();
@@ -75,7 +76,7 @@ impl Shutdown {
     /// Waits until a shutdown is requested. Cancel-safe.
     pub(crate) async fn requested(&mut self) {
         if self.stopped.wait_for(|stop| *stop).await.is_err() {
-            // The signal thread runs until the process exits.
+            // This should not happen, because the signal thread runs until the process exits.
             std::future::pending().await
         }
     }

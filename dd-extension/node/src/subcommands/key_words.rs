@@ -19,7 +19,8 @@ pub(super) fn parse_key(argument: &str) -> String {
 }
 
 /// Replaces a trailing `*` with `\x2a`, because commands that take a prefix ignore a trailing `*`.
-/// If `text` already ends like such an escape, its last backslash is escaped instead.
+/// If `text` already ends with `\x2a` or an escaped form of it, replaces the last backslash with
+/// `\x5c` instead, so that the result is unambiguous.
 fn escape_star(text: &str) -> String {
     match (text.strip_suffix('*'), split_at_star_escape(text)) {
         (Some(head), _) => format!(r"{head}\x2a"),

@@ -146,7 +146,7 @@ fn format_duration_ms(millis: f64) -> String {
 }
 
 /// Writes one line per problem reported by the store. An `OK` line comes first if the node has
-/// caught up and has nothing worse than notes.
+/// caught up and all of its problems are merely informational.
 fn problems(json: &Value, out: &mut String) -> Result<(), Failure> {
     if json["caught_up"] == true && list(&json["problems"]).iter().all(is_note) {
         writeln!(out, "OK       no problems")?;

@@ -29,7 +29,7 @@ const CALLS: u64 = 1000;
 /// Number of concurrent buyers on each node of a [`Sale`].
 const BUYERS: u64 = 4;
 
-/// A sale whose records are a file that all nodes append to, one byte per ticket.
+/// A ticket sale. All nodes record their sales in one shared file, by appending a byte per ticket.
 struct Sale {
     tickets: OpenBudgets,
     total: u64,
@@ -70,7 +70,7 @@ impl Sale {
                 Err(ReserveError::Store(_)) => return Ok(()),
                 Err(_) => continue,
             };
-            // Taking the payment takes a while, and sometimes fails.
+            // Simulate a payment, which takes a while and sometimes fails.
             sleep(Duration::from_millis(random_below(50))).await;
             if random_below(10) == 0 {
                 permit.cancel()?;

@@ -88,9 +88,9 @@ impl Majority {
     }
 }
 
-/// Measures the time from sending a frame to `peers` peers until the first reply, as seen by a task
-/// that goes through the transport's task. This is the lower bound for a write that waits for one
-/// peer.
+/// Measures the time from sending a frame to `peers` peers until the first reply, including the hop
+/// to and from the task that drives the transport. This is the lower bound for a write that waits
+/// for one peer.
 fn round_trips(peers: usize, count: usize) -> Result<Times> {
     let addresses = threads::addresses(peers + 1)?;
     let bind = |at: usize| -> Result<QuicTransport> {

@@ -281,7 +281,7 @@ impl RedisServer {
         })
     }
 
-    /// Measures by how much each kind of item grows a new process.
+    /// Measures the resident memory per item for each kind of item, using a newly started server.
     fn memory<'a>(&self, output: &'a Output, programs: &[PathBuf]) -> Result<Report<'a>> {
         let mut report = output.begin(About {
             title: "Resident memory per item".to_owned(),

@@ -32,7 +32,7 @@ pub(super) struct Setup {
     _directory: TempDir,
 }
 
-/// The CPU time of each thread of a setup in nanoseconds, by its directory in `/proc`.
+/// The CPU time of each server thread in nanoseconds, keyed by the thread's directory in `/proc`.
 pub(super) struct CpuTimes(BTreeMap<PathBuf, u64>);
 
 impl Setup {

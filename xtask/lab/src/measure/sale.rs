@@ -92,7 +92,7 @@ impl Sale {
             disturb(&mut shop, EVENTS[index].0, rng.below(NODES), &open)?;
             counts[index] += 1;
         }
-        // Neither a deploy nor a count may bring back tickets that are sold.
+        // Check that neither a redeploy nor a recount makes sold tickets available again.
         disturb(&mut shop, Event::Redeploy, 0, &open)?;
         disturb(&mut shop, Event::Recount, 1, &open)?;
         sleep(AFTERMATH);

@@ -17,7 +17,7 @@ use crate::measure::times::Times;
 const VALUES: Keys<LwwRegister<String>> = Keys::with_prefix("value/");
 /// Size of a value in bytes.
 const VALUE: usize = 100;
-/// Number of commits over which one write per key is spread.
+/// Each commit that grows the write-ahead log makes `keys / COMMITS` writes.
 const COMMITS: usize = 50;
 /// Duration of the baseline measurement of `persisted` latency.
 const BASELINE_DURATION: Duration = Duration::from_secs(2);
@@ -32,7 +32,8 @@ pub(super) fn measure(keys: usize, row: Row<'_>) -> Result<()> {
         set(&node, at, 0)?;
     }
     node.persist()?;
-    // The first commit was much larger than the empty store's snapshot, so this one compacts.
+    // Trigger a compaction with one more commit. It is due because the first commit was much larger
+    // than the empty store's snapshot.
     set(&node, 0, 1)?;
     node.persist()?;
     let base = size(folder)?;
@@ -75,7 +76,7 @@ pub(super) fn measure(keys: usize, row: Row<'_>) -> Result<()> {
             for at in 0..keys.div_ceil(10) {
                 set(&node, at, at)?;
             }
-            // This takes two more commits, and the second one writes the snapshot.
+            // Keep committing until a new snapshot file appears, which takes two more commits.
             let before = newest(folder)?;
             waits(&node, |_| Ok(newest(folder)? > before))
         })();
