@@ -62,7 +62,8 @@ struct File {
     synced: usize,
     /// Disk contents before an unsynced truncation. A power failure may restore them.
     before_truncation: Option<Vec<u8>>,
-    /// Name before a half-failed rename. A power failure may restore it until the file is synced.
+    /// The file's old name, if a rename took effect but returned an error. A power failure may
+    /// restore that name until the file is synced.
     previous_name: Option<String>,
 }
 

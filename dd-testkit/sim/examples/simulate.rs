@@ -45,7 +45,8 @@ fn main() -> ExitCode {
                 two_majorities += outcome.as_ref().map_or(0, |tally| tally.two_majorities);
             });
             let mut counts = count(outcomes, stop);
-            // Budgets give no guarantees in runs with two majorities.
+            // Report the runs in which removing members left two disjoint majorities. A budget may
+            // oversell in such a run.
             counts["two_majorities"] = json!(two_majorities);
             println!("{counts}");
             return ExitCode::SUCCESS;

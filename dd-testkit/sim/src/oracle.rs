@@ -154,8 +154,8 @@ struct Run {
     cuts: Vec<(u64, Dot)>,
     /// The counter runs that this run's first event took over.
     inherited: Vec<RunId>,
-    /// The counter run that took over this one, and this run's newest sequence number at that time.
-    /// Later events were lost.
+    /// The counter run that took over this run's total, and the last sequence number included in
+    /// that total. Any later increments of this run were lost.
     heir: Option<(RunId, u64)>,
 }
 
@@ -339,7 +339,8 @@ impl Oracle {
         }
     }
 
-    /// Returns true if every event in `context` that `dot` voids is already void there.
+    /// Returns true if the removal `dot` would change nothing on a replica with `context`, because
+    /// everything that it removes is either unknown there or already removed.
     fn is_removal_reflected(&self, dot: Dot, path: &Path, context: &Context) -> bool {
         let below = |at: &Path| at.starts_with(path);
         let leaves = self.leaves.range(path.clone()..);

@@ -31,8 +31,8 @@ struct Shared {
 /// Forwarding state for one dialler.
 #[derive(Debug)]
 struct Route {
-    /// Forwards this dialler's datagrams. A socket per dialler identifies the recipient of each
-    /// reply.
+    /// The socket that forwards this dialler's datagrams to the node. Each dialler has its own, so
+    /// that we know which dialler a reply is for.
     outbound: UdpSocket,
     dialler: Mutex<Option<SocketAddr>>,
     cut: AtomicBool,

@@ -244,7 +244,7 @@ impl VectorType for LwwRegister<String> {
     }
 }
 
-/// Reads as a pair of the value and the amount added to it.
+/// A read returns the pair `[value, amount added to the value]`.
 impl VectorType for CountedRegister<String> {
     fn apply(edit: &mut Self::Edit<'_>, op: &Op<'_>) -> Result<(), CaseError> {
         match op.name {

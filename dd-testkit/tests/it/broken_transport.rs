@@ -24,7 +24,7 @@ pub(crate) enum Fault {
     KeepsReasonsToItself,
     ForgetsWritable,
     RepeatsWritable,
-    /// Injected by the underlying network instead of this wrapper.
+    /// The send queue has no limit. The underlying network injects this fault, not the wrapper.
     Unbounded,
     LosesAtClose,
     NeverCloses,

@@ -23,7 +23,7 @@ pub(super) struct Replicas {
     nodes: Vec<Replica>,
     skew: i64,
     now: Time,
-    /// The virtual time at which the steps executed so far end.
+    /// The virtual time that the history has reached, at `STEP_DURATION` per step.
     due: Time,
     partitioned: Option<usize>,
     /// Counter for generating unique set elements.
@@ -65,7 +65,8 @@ impl Replicas {
             elements: 0,
         };
         all.cut(None);
-        // A store only starts tracking key lifetimes once some key has had a deadline.
+        // Set a TTL on an unrelated key, because a store only starts to track key lifetimes once
+        // some key has had one.
         let (now, wall) = (all.now, all.wall(0));
         let ends = |tx: &mut Transaction<'_>| {
             tx.edit::<Value>(b"other").insert(&0);

@@ -49,11 +49,11 @@ pub enum Step {
 pub(super) struct State {
     /// The node's causal context.
     pub(super) seen: Context,
-    /// The value's live events, including expired ones.
+    /// The events that make up the stored value, even if the value has expired.
     pub(super) values: BTreeSet<Dot>,
     /// Whether the key has an expiry record.
     pub(super) has_expiry_record: bool,
-    /// Whether that record holds a deadline.
+    /// Whether the key's expiry record holds a deadline, as opposed to "no TTL".
     pub(super) has_deadline: bool,
     /// Whether clients can see a value.
     pub(super) is_visible: bool,
@@ -71,13 +71,14 @@ impl fmt::Display for State {
     }
 }
 
-/// An expiry decision as the client intended it, regardless of how the store handled it.
+/// A client's decision that the key should or should not expire, regardless of how the store
+/// handled the command.
 struct ExpiryIntent {
     time: u64,
     expires_at: bool,
     seen: Context,
     values: BTreeSet<Dot>,
-    /// Whether a removal that had seen this decision left the key empty.
+    /// Whether a later command that had seen this decision deleted the key or its last element.
     is_deleted: bool,
 }
 
@@ -100,7 +101,7 @@ pub(super) struct World {
     intents: Vec<ExpiryIntent>,
     /// The value's events that were removed by commands.
     removed: BTreeSet<Dot>,
-    /// The writer's context for each event.
+    /// For each write, the causal context of the node that made it.
     writer_contexts: BTreeMap<Dot, Context>,
     trace: Vec<String>,
 }
@@ -268,8 +269,9 @@ impl World {
                 return Some("the latest decision was 'no deadline', but a value expired");
             }
         }
-        // If a "no TTL" decision was later deleted, it only keeps alive the writes that had seen
-        // it, unless that decision replaced this deadline.
+        // The latest TTL must take effect, unless a "no TTL" decision overrides it. A decision made
+        // without seeing the TTL stops overriding it once the key is deleted. Only the writes that
+        // had seen such a decision may then remain.
         if let Some(expires_at) = expires_at
             && !self
                 .of(false)

@@ -101,7 +101,8 @@ impl fmt::Display for Fault {
 struct Visit {
     state: State,
     steps: std::vec::IntoIter<Step>,
-    /// True until a step that sends or delivers a frame is found.
+    /// Whether the state is quiescent so far: none of the steps explored from it has sent or
+    /// delivered a frame.
     at_rest: bool,
     /// The step that led to this state.
     by: Option<Step>,

@@ -17,7 +17,8 @@ use crate::exhaust::Bounds;
 use crate::oracle::{self, Oracle};
 use crate::sim::op::{Call, Op};
 
-/// Duration of a wait step. It outlasts every timer except the context comparisons.
+/// Duration of a wait step. The replicas' relay, hold and anti-entropy timers are set to the same
+/// value.
 const WAIT_DURATION: Duration = Duration::from_millis(300);
 /// Maximum number of waits before the replicas must have converged.
 const MAX_CONVERGENCE_WAITS: usize = 100;
@@ -175,7 +176,8 @@ impl State {
             peers: names.collect::<Result<_, _>>()?,
             bootstrap: true,
             timing: Timing {
-                // Time only advances in wait steps, and tombstones are not kept for absent peers.
+                // Push writes immediately, because time only advances in wait steps. Do not keep
+                // tombstones for absent peers.
                 flush: Duration::ZERO,
                 relay: WAIT_DURATION,
                 hold: WAIT_DURATION,
@@ -280,8 +282,8 @@ impl State {
         hash(&bytes)
     }
 
-    /// Runs `change` on a copy of replica `at`. The copy replaces the replica, unless it reports
-    /// divergence or its context shrank.
+    /// Runs `change` on a copy of replica `at`, then replaces the replica with the copy. Fails if
+    /// the copy reports a diverged peer or its causal context has shrunk.
     fn change<R>(
         &mut self,
         at: usize,

@@ -97,7 +97,7 @@ impl WanNetwork {
         Ok(at)
     }
 
-    /// Returns the source node of the read replica `at`.
+    /// Returns the node that the read replica `at` replicates from.
     pub(crate) fn source(&self, at: usize) -> Option<usize> {
         let members = self.nodes[at].membership.members();
         let mut others = members.iter().filter(|other| other.node != self.names[at]);
@@ -270,7 +270,8 @@ impl WanNetwork {
         let due = timer.map_or(node.replica.poll_timeout(), |timer| {
             timer.min(node.replica.poll_timeout())
         });
-        // A replica only releases a due frame once time advances, so always move the clock forward.
+        // Set the timer strictly in the future, because a replica does not send a frame that is due
+        // until time has advanced.
         let due = due.max(now + Duration::from_micros(10));
         let is_earlier = node.due.is_none_or(|set| due < set);
         if is_earlier {

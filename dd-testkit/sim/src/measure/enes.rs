@@ -133,8 +133,8 @@ pub struct Sent {
     pub element_bytes: f64,
 }
 
-/// An update of one element, identified by its key, its name within the key and the value's
-/// version.
+/// An update of one element: a set insertion (`Add`), a versioned register write (`Put`) or a map
+/// insertion (`PutIn`).
 #[derive(Clone, Debug)]
 enum Update {
     Add(String, String),
@@ -332,8 +332,9 @@ impl Update {
 
 type Elements = BTreeMap<(String, String), (usize, u64)>;
 
-/// Computes the traffic of the paper's delta protocol with BP and RR, with one round per second and
-/// instant delivery.
+/// Computes the traffic of the paper's delta protocol, with one round per second and instant
+/// delivery. Both of its optimizations apply: deltas are not sent back to their origin (BP), and
+/// elements that a node already has are not forwarded (RR).
 pub fn bp_rr(topology: &Topology, workload: Workload) -> Sent {
     let mut script = Script::new(topology.nodes, workload);
     let neighbours: Vec<_> = (0..topology.nodes)
@@ -416,8 +417,8 @@ fn join(into: &mut Elements, from: &Elements) -> Elements {
 mod tests {
     use super::*;
 
-    /// Closed form for sets: each element crosses every edge in both directions, except back the
-    /// way it came.
+    /// With the set workload, the traffic can be computed by hand: every node forwards each element
+    /// once to all of its neighbours, except the one that it received the element from.
     #[test]
     fn bp_rr_traffic_matches_its_closed_form() {
         let (mesh, tree) = (Topology::mesh(), Topology::tree());

@@ -17,7 +17,7 @@ pub struct MergeCost {
     pub events: usize,
     /// Total time spent handling frames, including acknowledgements on the sender.
     pub receiving: Duration,
-    /// The longest of these calls, which is how long a reader may be blocked.
+    /// The longest time spent handling one frame, which is how long a read may be blocked.
     pub longest: Duration,
     /// Total time spent building frames, including acknowledgements on the receiver.
     pub sending: Duration,

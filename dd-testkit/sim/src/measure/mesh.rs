@@ -78,8 +78,8 @@ impl Mesh {
             if next > end {
                 break;
             }
-            // A replica only releases a due frame once time advances, so always move the clock
-            // forward.
+            // Always advance the clock a little, because a replica does not send a frame that is
+            // due until time has advanced.
             self.now = self.now.max(next) + Duration::from_micros(1);
             for replica in &mut self.replicas {
                 if replica.poll_timeout() <= self.now {

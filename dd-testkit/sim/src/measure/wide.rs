@@ -70,7 +70,7 @@ pub fn write(nodes: usize, writers: usize, seconds: usize) -> Result<Costs, Stri
     let (before, mut confirm) = (query_bytes(&all), None);
     for tick in to..end {
         let now = Time::ZERO + TICK * tick as u32;
-        // The other nodes keep writing until one write is confirmed.
+        // Keep the regular writes going until a majority has confirmed node 0's write.
         let is_confirmed = costs.confirmed > 0;
         frames = step(&mut all, &names, now, frames, |at| {
             let writes = at < writers && (tick + at * TICKS / nodes).is_multiple_of(TICKS);

@@ -86,8 +86,8 @@ pub fn run(seed: u64, broken: Option<DisabledRule>) -> Result<bool, Failure> {
                 None if nodes[a].has => {
                     acknowledged.insert(a, nodes[a].nonce);
                     if acknowledged.len() + 1 >= majority {
-                        // If only one other node is needed, both hold the write at the moment that
-                        // the other node acknowledges it.
+                        // A majority of two needs no second round: the writer and the other node
+                        // both hold the write at the moment of the acknowledgement.
                         if majority <= 2 || broken == Some(DisabledRule::OneRound) {
                             confirmed = true;
                         } else {
@@ -99,8 +99,8 @@ pub fn run(seed: u64, broken: Option<DisabledRule>) -> Result<bool, Failure> {
                 Some((asked, answered)) => {
                     match asked.remove(&a) {
                         Some(nonce) if nonce == nodes[a].nonce => *answered += 1,
-                        // The node has restarted, and the remaining acknowledgements are not
-                        // enough.
+                        // The node has restarted since it acknowledged the write. Discard its
+                        // acknowledgement and return to the first round.
                         Some(_) => {
                             acknowledged.remove(&a);
                             again = None;

@@ -114,7 +114,8 @@ pub fn run(seed: u64, broken: Option<DisabledRule>) -> Result<bool, Failure> {
                 let event = rng.range(1, EVENT_COUNT.into()) as u8;
                 members[a].take(&[event].into());
             }
-            // A connection only closes after everything received on it has been processed.
+            // The member's connection to the dead process closes. No more events can arrive on it,
+            // because everything received is processed first.
             1 | 2 => members[a].connected = false,
             3..=8 => {
                 let holds = members[a].holds.clone();
@@ -195,8 +196,8 @@ impl Member {
     fn restart(&mut self, nonce: u64, empty: bool) {
         self.nonce = nonce;
         if empty {
-            // Old backups are not restored after a disk loss. Events that only they held are void
-            // by definition, like those of a removed node.
+            // The disk is lost, and no older backup is restored. Events that existed only in such a
+            // backup are considered lost, like those held only by a removed node.
             self.kept = Events::new();
         }
         self.holds = self.kept.clone();
@@ -222,7 +223,8 @@ fn check(seed: u64, members: &[Member]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A rule that can be disabled, among those for replicas that the sealing member did not ask.
+/// A rule that `run_split` can disable. These rules handle replicas that were not consulted when
+/// a dead process's events were declared final (sealed).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DisabledSplitRule {
     /// A replica with extra events reconciles instead of being reset.
@@ -278,8 +280,8 @@ struct SplitRun {
     split: Split,
 }
 
-/// Runs one history in which some replicas remove and seal R while others are still connected to
-/// it.
+/// Runs one history in which some replicas remove the process R from the cluster and declare its
+/// events final, while other replicas are still connected to R.
 ///
 /// # Errors
 ///
@@ -307,8 +309,8 @@ pub fn run_split(seed: u64, broken: Option<DisabledSplitRule>) -> Result<Split, 
             1 if parted && gone => run.seal(sealers..r),
             1 => gone |= parted,
             2..=4 if a != r || !gone => run.write(a, a == r, &mut rng),
-            // If the process R learned that it was sealed, it would always be reset, and continue
-            // under a new id.
+            // Do not sync with the process R once it is dead or sealed. If R learned of its seal,
+            // it would be reset and continue under a new id.
             _ if (a == r || b == r) && (gone || knows(a) || knows(b)) => {}
             _ if a == b => {}
             _ if !parted || healed || side(a) == side(b) => run.sync(a, b),
@@ -338,8 +340,8 @@ impl SplitRun {
         self.take(at, number, writes);
     }
 
-    /// Applies an event that node `at` has not seen. `lives` is false if it wrote nothing or has
-    /// been overwritten.
+    /// Applies the new event `number` on node `at`. `lives` is false if the event is a pure removal
+    /// or has already been overwritten.
     fn take(&mut self, at: usize, number: usize, lives: bool) {
         let (made, node) = (&self.made, &mut self.nodes[at]);
         let event = &made[number];
@@ -367,8 +369,8 @@ impl SplitRun {
         seen.filter(|number| self.made[*number].by_r).collect()
     }
 
-    /// Has the first of `nodes` seal the dead process R if they have all seen the same events from
-    /// R. They consider the other nodes gone.
+    /// Seals the dead process R (declares its events final) on the first of `nodes`, if all of
+    /// `nodes` have seen the same events from R. The other nodes are not consulted.
     fn seal(&mut self, mut nodes: Range<usize>) {
         let first = nodes.start;
         let seen = self.of_r(first);
@@ -382,7 +384,7 @@ impl SplitRun {
     fn adopt_seal(&mut self, at: usize, sealed: Numbers) {
         let (made, node) = (&self.made, &mut self.nodes[at]);
         node.seen.retain(|number| !made[*number].by_r);
-        // All remaining members have seen these removals.
+        // Drop the dead process's tombstones, because all remaining members have seen them.
         node.tombstones.retain(|number| !made[*number].by_r);
         node.sealed = Some(sealed);
     }
@@ -426,7 +428,7 @@ impl SplitRun {
             .into_iter()
             .filter(|number| !has_seen(number))
             .collect();
-        // Events that the sender has seen but no longer holds also count as seen.
+        // The receiver also marks as seen the events that the sender has seen but no longer stores.
         let void: Vec<usize> = theirs
             .seen
             .iter()

@@ -58,11 +58,10 @@ impl World {
         Ok(())
     }
 
-    /// Records and checks seals that appear for the first time in this run.
+    /// Records and checks the seals in node `at`'s `context` that are new in this run.
     ///
-    /// A seal declares the events of a departed incarnation final. A new one claims that node `at`
-    /// had seen all of those events. No running process may have seen more, unless that process is
-    /// out of date and will be notified.
+    /// A seal declares the events of a dead incarnation final, and covers the events that node `at`
+    /// has seen. Fails if another running member has seen more of them.
     pub(super) fn record_seals(&mut self, at: usize, context: &Context) -> Result<(), String> {
         for (last, digest) in context.seals().iter() {
             if self.sealed.contains_key(&(last, digest)) {
@@ -80,7 +79,8 @@ impl World {
             let seen = of_it(&self.nodes[at].full);
             for (other, node) in self.nodes.iter().enumerate() {
                 let members = self.members.as_ref();
-                // Skip removed and newly joined nodes, which will learn that they are out of date.
+                // Only check the nodes that `at` regards as members. Removed and newly joined nodes
+                // will learn later that they are out of date.
                 let counts = members.is_none_or(|members| members.of(at).contains(&other));
                 if counts && node.replica.is_some() && !of_it(&node.full).is_subset(&seen) {
                     return Err(format!(
@@ -95,8 +95,8 @@ impl World {
         Ok(())
     }
 
-    /// Returns `context` with each seal (entry for departed incarnations) expanded into the events
-    /// it replaced.
+    /// Returns `context` with the events of dead incarnations listed explicitly, instead of
+    /// summarized by seals.
     pub(super) fn unsealed(&self, context: &Context) -> Result<Context, String> {
         let mut full: Context = Context::new();
         for (origin, seqs) in context.iter() {
@@ -127,8 +127,8 @@ impl World {
         self.await_convergence()?;
         self.check_equal()?;
         self.await_reader()?;
-        // Wait until every dead incarnation has been sealed (replaced in the contexts by a compact
-        // entry).
+        // Wait until the entries of all dead incarnations have been compacted out of the causal
+        // contexts.
         if self.members.is_some() {
             self.await_condition(
                 "the sealing of dead incarnations",

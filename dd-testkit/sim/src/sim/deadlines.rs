@@ -42,8 +42,8 @@ impl Deadlines {
 }
 
 impl World {
-    /// Records the events that replica `at` created since `before`. Returns whether there are any,
-    /// and all of them set an expiry record.
+    /// Records the events that replica `at` created since `before`. Returns true if there is at
+    /// least one, and they all modify expiry records.
     pub(super) fn only_wrote_deadlines(
         &mut self,
         at: usize,
@@ -99,7 +99,7 @@ impl World {
             return Ok(());
         };
         if self.owned.is_some() {
-            // The caller records these events, as it does after incoming frames.
+            // In runs with owned keys, the caller records the events that the timers create.
             replica.handle_timeout(now);
             return Ok(());
         }
@@ -136,8 +136,8 @@ impl World {
         let expiry = LwwRegister::<u64>::view(key.children().get(EXPIRY_SHAPE));
         let ends = expiry.get().map_err(|error| error.to_string())?;
         let ends = ends.ok_or("a key without a deadline expired")?;
-        // A minority of the nodes may delete an expired value that no absent member has, but never
-        // the whole key with its deadline.
+        // Nodes in a minority partition may delete an expired value that no absent member has. They
+        // must not delete the whole key, which includes its expiry record.
         let is_whole = path.len() == 1;
         let peers = self.nodes[at].replica.as_mut().map(|r| r.status().peers);
         let connected = 1 + peers.iter().flatten().filter(|peer| peer.up).count();
@@ -148,11 +148,14 @@ impl World {
             .deadlines
             .iter()
             .flat_map(|deadlines| &deadlines.latest);
-        // Clocks also advance between the updates that a node receives.
+        // Use each clock's current reading too, because it may have advanced past the highest
+        // recorded one.
         let clocks = latest.enumerate();
         let clocks = clocks.map(|(at, latest)| self.wall(at).max(*latest));
         let passed = clocks.filter(|wall| *wall + SLACK >= ends).count();
-        // A partitioned node uses its own clock for the writes it made during the partition.
+        // Deleting a whole key requires a majority of clocks to have passed the deadline. One clock
+        // is enough for a value, because a partitioned node expires the writes that it made during
+        // the partition by its own clock.
         if passed * 2 > self.nodes.len() || !is_whole && passed > 0 {
             Ok(())
         } else {
@@ -192,9 +195,11 @@ impl World {
             return Ok(());
         }
         self.pass(Duration::from_millis(MAX_TTL_MILLIS as u64 * 2))?;
-        // An absent node may still hold events for a key.
+        // Expiry records only have to be gone if all nodes are running, because an absent node may
+        // still hold events for the key.
         let is_whole = self.nodes.iter().all(|node| node.replica.is_some());
-        // A process only expires other nodes' writes once it knows a majority of the clocks.
+        // Keys only have to expire if a majority is running, because a node needs a majority of the
+        // clocks to expire other nodes' writes.
         let up = self.nodes.iter().filter(|node| node.replica.is_some());
         let are_most = up.count() * 2 > self.nodes.len();
         let right = 1_700_000_000_000 + self.now.since_start().as_millis() as u64;
@@ -210,8 +215,8 @@ impl World {
                 };
                 let expiry = LwwRegister::<u64>::view(Some(place)).get();
                 let expiry = expiry.map_err(|error| error.to_string())?;
-                // An isolated node sets deadlines by its own clock, which may have been far ahead.
-                // Such a key expires later, or has only just expired.
+                // Skip deadlines that are still in the future or have only just passed. An isolated
+                // node may have set them while its clock was far ahead.
                 let is_later =
                     expiry.is_some_and(|expiry| expiry + SLACK > right && expiry < NEVER);
                 let is_shown = replica.deadline(key.as_bytes()).is_some();

@@ -15,7 +15,8 @@ use crate::sim::Tally;
 /// frequent.
 const COMPACTION_THRESHOLD: u64 = 2000;
 
-/// The disks of a run. They use a separate RNG so that they do not affect other runs.
+/// The simulated disks of all nodes. They use a separate RNG, so that runs without disks are
+/// unaffected.
 pub(super) struct Disks {
     rng: Rng,
     disks: Vec<Disk>,
@@ -30,10 +31,12 @@ pub(super) struct Disks {
 struct Disk {
     files: FaultyDisk,
     log: Option<DiskLog<FaultyDisk>>,
-    /// The last confirmed state, followed by the states of later commit attempts.
+    /// The states that a restart may recover: that of the last successful commit, followed by those
+    /// of later commit attempts.
     written: Vec<DotStore>,
     is_confirmed: bool,
-    /// A snapshot whose commit is delayed until the next commit.
+    /// A snapshot that is held back to simulate a slow write. The next commit writes it instead of
+    /// the current state.
     slow: Option<(DiskSnapshot, DotStore)>,
     /// An earlier copy of the files, and the state they contain.
     backup: Option<(BTreeMap<String, Vec<u8>>, DotStore)>,
@@ -125,7 +128,8 @@ impl Disks {
         let disk = &mut self.disks[at];
         disk.slow = None;
         disk.files.set_room(None);
-        // If only the process crashed, unsynced data survives in the page cache.
+        // Usually simulate a power failure. Otherwise only the process has crashed, and unsynced
+        // data survives in the page cache.
         if self.rng.chance(70) {
             disk.files.crash(&mut self.rng);
         }
@@ -141,7 +145,8 @@ impl Disks {
         let cluster = "sim".parse().map_err(|error| format!("{error}"))?;
         let seed = self.rng.next_u64();
         let open = |files: &FaultyDisk| DiskLog::open(files.clone(), &cluster, node, seed);
-        // A previously scheduled failure may hit this call.
+        // An injected I/O error may still be pending. If opening fails, cancel such errors and
+        // retry.
         let opened = open(&disk.files).or_else(|_| {
             disk.files.repair();
             open(&disk.files)

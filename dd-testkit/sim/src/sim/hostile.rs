@@ -21,8 +21,8 @@ use crate::sim::op::{Call, Op};
 /// Number of frames per attack in each direction, excluding the flood.
 const FRAMES: usize = 40;
 const FLOOD: usize = 200;
-/// Allowed growth of the victim's `Debug` output: a factor per received byte, and a fixed allowance
-/// per attack.
+/// Limit on the growth of the victim's memory use, as (bytes per received byte, extra bytes per
+/// attack). Memory use is estimated from the length of the `Debug` output.
 const GROWTH: (usize, usize) = (64, 64 * 1024);
 
 /// Attack statistics.
@@ -92,7 +92,7 @@ impl<'r> Attack<'r> {
                 // Sometimes use a timestamp in the far future.
                 wall: [1_700_000_000_000, u64::MAX, u64::MAX >> 16][rng.below(3)],
             };
-            // The fabricated state may leave no room for further writes.
+            // Ignore errors: the fabricated state may already be at a limit that rejects writes.
             let _ = Op::random(rng).run(&mut call);
         }
         let mut attack = Self {
@@ -176,7 +176,7 @@ impl<'r> Attack<'r> {
             now,
             wall: 1_700_000_000_000,
         };
-        // This may fail, for example if fabricated events leave a counter no room.
+        // Ignore errors: fabricated events may, for example, have pushed a counter to its limit.
         let _ = Op::random(self.rng).run(&mut call);
         self.victim.handle_timeout(now);
         let kept = self.victim.status().fingerprint;
@@ -212,8 +212,8 @@ fn rejects(victim: &mut Replica, now: Time, from: &NodeId, frame: &Bytes) -> Res
     Ok(true)
 }
 
-/// Builds a state with fabricated events, seals (entries for departed incarnations) and garbage
-/// collection floors.
+/// Builds a replica state with made-up events, seals of dead incarnations, and garbage collection
+/// floors.
 fn fabricated_state(victim: &Replica, rng: &mut Rng) -> DotStore {
     let mut state = match rng.below(2) {
         0 => DotStore::new(),

@@ -6,11 +6,11 @@
 //! incarnation. Nodes that left permanently or were lost do not return.
 //!
 //! A removed node never removes others. If both sides of a partition removed each other, they would
-//! also seal each other (declare each other's events final), and one side would lose its writes.
+//! also declare each other's events final, and one side would lose its writes.
 //!
-//! Occasionally the cluster is partitioned for longer than a removed member may return. No member
-//! may be reset, and so no write lost, unless a node was removed explicitly or the other side had
-//! never heard of that member. Half of the runs have no explicit removals.
+//! Occasionally a partition outlasts the grace period in which a removed member can rejoin. Even
+//! then, a member may only be reset, and lose writes, if a node was removed explicitly or the other
+//! side had never heard of that member. Half of the runs have no explicit removals.
 
 mod agreement;
 
@@ -31,15 +31,15 @@ use crate::sim::world::{Node, World, name};
 
 /// Maximum link delay. On slower links, responses would miss the probe timeouts.
 pub(super) const MAX_LINK_DELAY: Duration = Duration::from_millis(20);
-/// How long a removed member may return. A real cluster uses one day.
+/// Grace period in which a removed member can rejoin. A real cluster uses one day.
 const DAY: Duration = Duration::from_secs(5);
-/// Replaces `DAY` in runs where replaced nodes are removed automatically, so that they all return
-/// in time.
+/// A longer grace period for rejoining, used instead of `DAY` in runs that remove down nodes
+/// automatically. It is long enough for every removed node to return in time.
 const LONG_DAY: Duration = Duration::from_secs(200);
 /// Maximum time by which a partition outlasts [`DAY`], in milliseconds.
 const MAX_PARTITION_EXCESS: usize = 10_000;
-/// Maximum time that a node keeps running after it leaves, in milliseconds. Others may delete its
-/// owned keys in the meantime.
+/// Maximum time that a node keeps running after it leaves, in milliseconds. Other nodes may delete
+/// its ephemeral (owned) keys in the meantime.
 const MAX_EXIT_DELAY: usize = 3_000;
 
 pub(super) struct Members {
@@ -48,7 +48,7 @@ pub(super) struct Members {
     /// The configured cluster size, if any.
     configured_size: Option<usize>,
     lives: Vec<NodeMembership>,
-    /// The most recently assigned generation.
+    /// The highest SWIM generation number assigned to a process so far.
     generations: u64,
     /// Number of member list changes across all replicas.
     changes: u64,
@@ -71,7 +71,8 @@ struct NodeMembership {
     version: Option<u64>,
     states: BTreeMap<usize, MemberState>,
     generation: u64,
-    /// The members known to the replica, including itself. `changes` counts their changes.
+    /// The members known to the replica, including itself. `changes` counts the updates to this
+    /// set.
     members: BTreeSet<usize>,
     changes: u64,
     /// Reliable messages that have not been sent yet.
@@ -83,7 +84,8 @@ struct NodeMembership {
     left_permanently: bool,
     /// Whether the node was removed while running and does not know it yet.
     removed: bool,
-    /// Whether a node that had not heard of this process has sealed an incarnation.
+    /// Whether another node declared a dead incarnation's events final (sealed it) without knowing
+    /// about this process, and so without consulting it.
     was_unknown_at_seal: bool,
 }
 
@@ -124,8 +126,8 @@ impl Members {
         at == 0 || self.rng.chance(60)
     }
 
-    /// Picks the interval between sealing attempts. Every choice allows time for both rounds of the
-    /// protocol, which declares the events of dead incarnations final.
+    /// Picks the interval between attempts to declare the events of dead incarnations final. Each
+    /// choice is long enough for both rounds of that protocol.
     pub(super) fn seal(&mut self) -> Duration {
         Duration::from_millis([300, 2_000, 10_000][self.rng.below(3)])
     }
@@ -138,13 +140,15 @@ impl Members {
         self.lives[at].left_permanently
     }
 
-    /// Returns true if a seal may have been made without asking the process of node `at`, although
-    /// no node was removed: it has left, or the coordinator had not heard of it.
+    /// Returns true if a dead incarnation's events may have been declared final without consulting
+    /// node `at`, even in a run without removals. That happens if `at` has left the cluster, or was
+    /// unknown to the coordinating node.
     pub(super) fn may_contradict_seal(&self, at: usize) -> bool {
         self.lives[at].ends.is_some() || self.lives[at].was_unknown_at_seal
     }
 
-    /// Records that node `at` has sealed an incarnation without the nodes that it does not know.
+    /// Flags the running nodes that `at` does not know about. Called when `at` has declared a dead
+    /// incarnation's events final, which it did without consulting them.
     pub(super) fn record_seal(&mut self, at: usize) {
         for other in 0..self.lives.len() {
             let is_unknown = self.runs(other) && !self.lives[at].states.contains_key(&other);
@@ -176,8 +180,8 @@ impl Members {
     /// seed to join.
     fn would_connect(&self, a: usize, b: usize) -> bool {
         let joins = !self.has_joined(a) || !self.has_joined(b);
-        // If any node remembers a removal, the removed node must learn of it before it meets other
-        // nodes.
+        // As long as some node remembers a removal, only let the removed node connect to nodes that
+        // remember it, so that it learns of its removal first.
         let all = 0..self.lives.len();
         let remembers = |at: usize, b: usize| {
             let state = self.lives[at].states.get(&b);
@@ -254,8 +258,8 @@ impl World {
 
     // -- process lifecycle ------------------------------------------------------------------------
 
-    /// Starts a process that tries to join the cluster. Its replica starts empty once it has
-    /// joined, as on every node.
+    /// Starts a process that tries to join the cluster. Once it has joined, it starts an empty
+    /// replica.
     pub(super) fn join(&mut self, at: usize) -> Result<(), String> {
         let region = self.region(at);
         let Some(members) = &mut self.members else {
@@ -488,7 +492,8 @@ impl World {
         }
     }
 
-    /// Re-evaluates the guarantees of confirmed writes after a membership change.
+    /// Re-evaluates, after a membership change, which confirmed writes are still guaranteed to be
+    /// visible to majority reads.
     fn reevaluate_guarantees(&mut self) {
         let Some(members) = &self.members else {
             return;
@@ -497,7 +502,7 @@ impl World {
         self.tally.promises_withdrawn += quorum.members_changed(&views);
     }
 
-    /// Evaluates the guarantees of newly confirmed writes.
+    /// Determines which newly confirmed writes are guaranteed to be visible to majority reads.
     pub(super) fn evaluate_new_guarantees(&mut self) -> Result<(), String> {
         match &self.members {
             None => Ok(()),
@@ -544,7 +549,8 @@ impl World {
         Ok(())
     }
 
-    /// Splits the cluster in two for longer than a removed member may return.
+    /// Partitions the cluster for longer than the grace period in which a removed member can
+    /// rejoin.
     fn split_cluster(&mut self) {
         let now = self.now;
         let Some(members) = self.members.as_mut().filter(|m| m.apart.is_none()) else {

@@ -49,8 +49,8 @@ use world::World;
 /// Selects the size of a run and the features it may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// Scales the number of steps (local calls and faults). A run has between a quarter and five
-    /// quarters of this number.
+    /// Nominal number of steps (local calls and faults). A run has between 25% and 125% of this
+    /// number.
     pub steps: usize,
     /// Maximum number of nodes. A run has at least two.
     pub nodes: usize,
@@ -67,7 +67,8 @@ pub struct Options {
     pub deadlines: bool,
     /// Whether members join, leave, fail and return, in every eighth run.
     pub members: bool,
-    /// Whether those runs also use owned keys, which disappear with their owners.
+    /// Whether runs with changing membership also use owned keys, which are deleted when their node
+    /// goes away.
     pub owned: bool,
     /// Whether some processes run a newer version, in every fifth run.
     pub versions: bool,

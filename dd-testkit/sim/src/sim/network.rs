@@ -43,7 +43,8 @@ type Scheduled = (Time, u64, usize, u64);
 pub(super) struct Link {
     /// The current connection number, or 0 if disconnected. Numbers increase with each connection.
     pub(super) connection: u64,
-    /// The connection that the sender will be notified of, or 0 if there is none.
+    /// The number of the connection that is open or being opened, or 0 if there is none. It is
+    /// copied to `connection` when the sender is notified.
     pending: u64,
     /// Whether frames are dropped silently.
     pub(super) silent: bool,

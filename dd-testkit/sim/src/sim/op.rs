@@ -15,7 +15,7 @@ type Nested = OrMap<String, OrMap<String, PnCounter>>;
 type Carts = OrMap<String, OrSet<String>>;
 
 const KEYS: [&str; 2] = ["k", "l"];
-/// Keys used by transactions. The extra key is rarely written by anything else.
+/// Keys used by transactions. Other operations rarely write `m`.
 const TRANSACTION_KEYS: [&str; 3] = ["k", "l", "m"];
 const ELEMENTS: [&str; 3] = ["x", "y", "a longer element that is not inline"];
 
@@ -44,14 +44,14 @@ enum What {
 /// The oracle's view of an operation.
 pub(crate) struct Footprint {
     pub(crate) path: Path,
-    /// `None` for an increment, whose counter run (the series of increments that it joins) is only
-    /// known after it executes.
+    /// The kind of event. `None` for a counter increment, because the series of increments that it
+    /// belongs to is only known after it executes.
     pub(crate) kind: Option<Kind>,
     pub(crate) n: i128,
 }
 
-/// Returns the counter runs (per-replica totals) at `place` from all incarnations of `node`, as
-/// (replica, first sequence number).
+/// Returns the counter entries that any incarnation of `node` has at `place`, each as (replica,
+/// sequence number of its first increment).
 pub(crate) fn runs_of(node: u64, place: Option<NodeRef<'_>>) -> Vec<(ReplicaId, u64)> {
     let entries = place.into_iter().flat_map(NodeRef::entries);
     let runs = entries.filter_map(|entry| match entry.value {
@@ -61,8 +61,8 @@ pub(crate) fn runs_of(node: u64, place: Option<NodeRef<'_>>) -> Vec<(ReplicaId, 
     runs.filter(|(replica, _)| replica.node() == node).collect()
 }
 
-/// Number of sequence numbers consumed by an increment that takes over the counter runs of earlier
-/// incarnations.
+/// Number of sequence numbers consumed by an increment that also takes over the counter totals of
+/// the node's earlier incarnations.
 pub(crate) const HEIR_SEQUENCE_NUMBERS: u64 = 3;
 
 impl Footprint {

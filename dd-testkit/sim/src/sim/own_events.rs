@@ -115,7 +115,7 @@ impl World {
         (node.checked, node.full) = (Context::new(), Context::new());
         (node.timer, node.forgotten, node.damaged) = (None, 0, false);
         self.process_ended();
-        // The reset replica starts with the keys that its process owns.
+        // Record the events of the new replica, which starts by rewriting its process's owned keys.
         self.tally.owned_put_right += self.record_new_events(at, &DotStore::new())?.len() as u64;
         self.restore_after_reset(at)?;
         self.assign_regions(at);

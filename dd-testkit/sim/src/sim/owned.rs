@@ -147,7 +147,8 @@ impl World {
             return Ok(());
         }
         let at = rng.below(self.nodes.len());
-        // Writes by other nodes are either reverted by the owner or deleted along with its keys.
+        // Sometimes write a key that belongs to another node. The owner reverts such a write, or it
+        // is deleted along with the owner's keys.
         let other = rng.below(self.nodes.len());
         let members = self.members.as_ref();
         let lives = members.is_some_and(|members| members.considers_alive(at, other));

@@ -1,7 +1,7 @@
 //! Memory pressure, enabled in some runs. Nodes become short of memory and recover at random.
 //!
-//! They then drop tombstones, transactions and expired keys without waiting for absent members. All
-//! checks of the oracle still apply, and so do those on key expiry.
+//! A node under pressure drops tombstones, transactions and expired keys without waiting for absent
+//! members. The oracle checks and the key expiry checks all still apply.
 
 use dd_testkit::Rng;
 

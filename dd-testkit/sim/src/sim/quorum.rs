@@ -33,19 +33,21 @@ struct Barrier<B> {
 struct Confirmed {
     events: Context,
     promise: Guarantee,
-    /// The confirming node, and whether all member lists were unchanged since the write. `None`
-    /// once the guarantee has been evaluated.
+    /// The node that confirmed the write, and whether all member lists stayed unchanged while it
+    /// did. `None` once `promise` has been determined.
     fresh: Option<(usize, bool)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Guarantee {
-    /// The guarantee holds. A restarted node receives the write before it counts towards a quorum.
+    /// Every majority read must include the write, even after restarts: a restarted node receives
+    /// the write before it counts towards a quorum.
     Holds,
-    /// The nodes missing the write are too many for `Holds` but not a majority. The guarantee
-    /// holds until a process exits.
+    /// Every majority read must include the write, but only until a process exits. The nodes that
+    /// lack the write are too many for `Holds`, although they are not a majority.
     UntilNextExit,
-    /// At some point no process had the write, or the membership changed too quickly.
+    /// Majority reads may miss the write, because at some point no process had it, or the
+    /// membership changed too quickly.
     Withdrawn,
 }
 
@@ -235,8 +237,8 @@ pub(super) fn majority(nodes: usize) -> usize {
     nodes / 2 + 1
 }
 
-/// Determines the guarantee for a write from now on. It is already known to hold for the member set
-/// `sure`.
+/// Determines whether future majority reads must include the write `events`. `sure` is a member set
+/// for which this is already known to hold.
 fn evaluate(events: &Context, views: &[View<'_>], sure: Option<&BTreeSet<usize>>) -> Guarantee {
     let find = |node: &usize| views.iter().find(|view| view.node == *node);
     let has = |view: &View<'_>| view.replica.has_seen(events);

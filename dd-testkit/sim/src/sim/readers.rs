@@ -14,8 +14,8 @@ use crate::sim::world::World;
 
 /// Maximum number of frames in flight per direction.
 const WINDOW: usize = 8;
-/// Time allowed for the read replica to catch up after faults stop. A read replica that is ahead of
-/// its source first waits for a minute.
+/// Time allowed for the read replica to catch up after faults stop. If it has events that its
+/// source lacks, it waits for a minute before it resets itself.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(200);
 
 pub(super) struct Reader {
@@ -23,7 +23,7 @@ pub(super) struct Reader {
     node: NodeId,
     replica: Replica,
     incarnation: u64,
-    /// The source node and its incarnation.
+    /// The node that the read replica replicates from, and that node's incarnation.
     source: Option<(usize, ReplicaId)>,
     to_reader: VecDeque<Bytes>,
     to_source: VecDeque<Bytes>,

@@ -41,9 +41,10 @@ pub(super) struct World {
     pub(super) transactions: Vec<Vec<Dot>>,
     pub(super) quorum: Quorum,
     pub(super) tally: Tally,
-    /// The events that each seal (context entry for departed incarnations) covers, keyed by its
-    /// last incarnation and digest. The digest is needed because, if all nodes lose a seal and only
-    /// an older snapshot remains, a different seal is created from that snapshot.
+    /// The events covered by each seal, which is a compact context entry that stands for a node's
+    /// dead incarnations. The key is the last such incarnation and the seal's digest. The digest is
+    /// needed because the same incarnation can be sealed differently if all nodes lose the first
+    /// seal and only an older snapshot remains.
     pub(super) sealed: BTreeMap<(ReplicaId, u64), Context>,
     /// The hostile peer's RNG, if this run has one. Like the other optional features, it uses a
     /// separate RNG so that it does not affect the rest of the run.
@@ -82,7 +83,8 @@ pub(super) struct Node {
     /// The state recovered from disk for the next process.
     pub(super) restored: Option<Restored>,
     pub(super) checked: Context,
-    /// The context `checked`, with each seal expanded into the events that it replaced.
+    /// The causal context at the last check (`checked`), with the events of dead incarnations
+    /// listed explicitly instead of summarized by seals.
     pub(super) full: Context,
     pub(super) wall_offset: i64,
     pub(super) wall_drift: i64,
@@ -373,7 +375,7 @@ impl World {
                     seen.insert_range(id, seen.max(id) + 1, dot.seq);
                 }
             }
-            // Any error aborts the transaction.
+            // Abort the transaction by returning an arbitrary error.
             if gives_up {
                 Err(UpdateError::Key(0))
             } else {
@@ -381,7 +383,8 @@ impl World {
             }
         });
         if gives_up || outcome.is_err() {
-            // After a clock step, a replica corrects its deadlines before it starts a transaction.
+            // An aborted transaction must change nothing. Deadlines are the exception, because
+            // after a clock jump the replica corrects them before it starts the transaction.
             let is_unchanged =
                 replica.state() == before || self.only_wrote_deadlines(at, &before)?;
             if outcome != Err(UpdateError::Key(0)) || !is_unchanged {
@@ -563,8 +566,8 @@ impl World {
         self.pump(at, "start")
     }
 
-    /// Returns the replica id of an incarnation. Membership and regions use it to identify the
-    /// node.
+    /// Returns the replica id for `incarnation` of node `at`. With dynamic membership or regions,
+    /// the id is derived from the node's name, because both features use it to identify the node.
     pub(super) fn id(&self, at: usize, incarnation: u64) -> ReplicaId {
         match self.members.is_some() || self.regions.is_some() {
             true => self.nodes[at].id.incarnation(incarnation, 0),
@@ -648,9 +651,11 @@ impl World {
 
     fn timing(&mut self) -> Timing {
         let standard = Timing::default();
-        // Sometimes short enough to stop waiting for absent peers, which forces reconciliations.
+        // Pick how long tombstones are kept for absent peers. The short values force
+        // reconciliations.
         let away = Duration::from_secs([1, 5, 3600][self.rng.below(3)]);
-        // Frequent enough that sealing rounds overlap with disconnects, restarts and writes.
+        // Pick how often to try sealing dead incarnations. The short values make the protocol's
+        // rounds overlap with disconnects, restarts and writes.
         let seal = Duration::from_millis([200, 500, 10_000, 60_000][self.rng.below(4)]);
         let (members, owned) = (&mut self.members, &mut self.owned);
         Timing {

@@ -1,4 +1,4 @@
-//! Runs histories in which a node could act too early.
+//! Tests that nodes do not expire keys, remove members or discard records too early.
 
 use dd_sim::sim::machines::{HISTORIES, play, run, run_sale};
 

@@ -8,8 +8,8 @@ use dd_sim::readers;
 fn write_latency_is_bounded_by_network_delay() {
     let delays = (Duration::from_millis(20), Duration::from_millis(150));
     let spread = readers::spread(4, 20, 4, delays).unwrap();
-    // One hop to another member and one to its read replica. A push may also wait for an earlier
-    // push that it depends on.
+    // Allow three hops: one to another member, one from there to its read replica, and one spent
+    // waiting for an earlier push that this one depends on.
     let slowest = spread.times.last().unwrap();
     assert!(*slowest <= 3 * delays.1, "{slowest:?}");
     assert_eq!(spread.copies, 1.0);

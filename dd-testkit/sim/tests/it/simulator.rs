@@ -71,21 +71,21 @@ fn seeds_exercise_every_optional_feature() {
     assert!(all.later_frames_passed_over > 2, "{all:?}");
     assert!(all.joins > 20 && all.leaves > 2, "{all:?}");
     assert!(all.members_down > 5 && all.removals > 0, "{all:?}");
-    // Partitions that last longer than a removed member may return.
+    // Some partitions must outlast the grace period in which a removed member can rejoin.
     assert!(all.long_cuts > 3, "{all:?}");
     assert!(all.owned_writes > 20 && all.owned_deleted > 5, "{all:?}");
     assert!(all.owned_put_right > 5, "{all:?}");
     assert!(all.gateways > 10, "{all:?}");
-    // New incarnations inherit the counter runs of earlier ones.
+    // Some restarted nodes must take over the counter totals of their earlier incarnations.
     assert!(all.inherited > 5, "{all:?}");
     // Frames from the hostile peer are rejected without changing any state.
     let (refused, frames) = (all.hostile_frames_refused, all.hostile_frames);
     assert!(refused > 200 && frames > refused, "{refused} of {frames}");
 }
 
-/// With these seeds, a node is removed and sealed while another node on its side of the partition
-/// has seen more of its events. This is rare. If the traces change, search for new seeds with `seed
-/// % 8 == 6`.
+/// With these seeds, the cluster removes a partitioned node and declares its events final, while
+/// another node on the same side of the partition has seen more of those events. This is rare. If
+/// the traces change, search for new seeds with `seed % 8 == 6`.
 #[test]
 fn replica_with_events_beyond_a_seal_is_reset() {
     let made_anew = run_all(&[8_270, 8_310]).into_iter();
@@ -94,7 +94,7 @@ fn replica_with_events_beyond_a_seal_is_reset() {
 
 #[test]
 fn replicas_match_the_oracle_under_memory_pressure() {
-    // The first seed has key expiry, and so has every fourth after it.
+    // Every fourth of these seeds, starting with the first, also enables key expiry.
     let seeds: Vec<u64> = (0..16).map(|n| 11 + 13 * n).collect();
     let tallies = run_all(&seeds).into_iter();
     let pressures: u64 = tallies.map(|(_, tally)| tally.memory_pressures).sum();

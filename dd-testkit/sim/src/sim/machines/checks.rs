@@ -84,7 +84,8 @@ impl World {
         } else {
             SHORT_SYNC_TIMEOUT
         })?;
-        // Clients keep writing, so the replicas are only equal intermittently.
+        // Poll until the replicas are equal. Clients keep writing, so they are only equal
+        // intermittently.
         let deadline = self.now + SYNC_TIMEOUT;
         while let Err(differs) = self.check_equal() {
             if self.now > deadline {
@@ -201,8 +202,8 @@ impl World {
         self.check_owned()
     }
 
-    /// Checks that the owned keys (keys deleted when their node goes away) of all running members
-    /// exist, and no others.
+    /// Checks that the only ephemeral (owned) keys are those of the running members, and that none
+    /// of these is missing.
     fn check_owned(&self) -> Result<(), String> {
         let Some(first) = self.replicas().next() else {
             return Ok(());
@@ -227,7 +228,8 @@ impl World {
         Ok(())
     }
 
-    /// Checks that no read replica is being served under a member's name.
+    /// Checks that no read replica has managed to catch up while using the name of a cluster
+    /// member.
     pub(super) fn check_readers(&self) -> Result<(), String> {
         let readers = self.replicas().filter(|replica| replica.is_reader());
         for reader in readers.filter(|reader| reader.is_caught_up()) {

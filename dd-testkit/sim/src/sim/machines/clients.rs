@@ -27,9 +27,10 @@ const SLACK: Duration = Duration::from_secs(5);
 pub(super) struct Clients {
     keys: BTreeMap<String, Key>,
     writes: u64,
-    /// The first deadline set on any key. A node that has not seen it assumes that no key expires.
+    /// The event that set the first TTL on any key. A node that has not seen this event assumes
+    /// that no key expires.
     first_expiry: Option<Dot>,
-    /// When each node first took a command while no other member was awake to receive it.
+    /// For each node, when it first executed a command while all other members were down or paused.
     pub(super) first_lone_command: BTreeMap<usize, Time>,
     pub(super) regular: Vec<PeriodicCommand>,
 }
@@ -58,8 +59,8 @@ struct Write {
     number: u64,
     /// The nodes on which this write has been observed.
     seen_at: BTreeSet<usize>,
-    /// When one of those nodes last wrote the key, which renews this write's idle timeout if the
-    /// key is a cart (has an idle timeout).
+    /// When the key was last written through a node in `seen_at`. If the key has an idle timeout,
+    /// this write's timer restarts at that time.
     kept: Time,
     is_deleted: bool,
     /// Whether this write must be present until the key expires.
@@ -70,7 +71,8 @@ struct ExpiryRecord {
     dot: Dot,
     at: Time,
     expires_at: Option<Time>,
-    /// Whether this record and all earlier ones were written with correct clocks.
+    /// Whether this expiry record and all earlier ones for the key were written with correct
+    /// clocks.
     is_timely: bool,
 }
 
@@ -80,8 +82,8 @@ impl Key {
         self.expiry.as_ref()?.expires_at
     }
 
-    /// Returns the numbers that must be present and the numbers that may be, or `None` if this is
-    /// indeterminate.
+    /// Returns the writes that the key must contain and the writes that it may contain, as sets of
+    /// write numbers. Returns `None` if the model cannot predict the value.
     pub(super) fn expected(
         &self,
         name: &str,
@@ -94,7 +96,8 @@ impl Key {
             None => (true, false),
         };
         let is_cart = name.starts_with(CART);
-        // An absent member may still be renewing the idle timeout of this cart key.
+        // Only expect an idle key to expire if all members are present, because an absent member
+        // may still be renewing it.
         is_over |= is_cart && !any_member_absent && now.since(last) > IDLE + SLACK * 6;
         let stands = |write: &&Write| !write.is_deleted && !is_over;
         let is_due = |write: &&Write| {
@@ -110,7 +113,7 @@ impl Key {
     }
 }
 
-/// Returns the write numbers that `replica` has under `key`.
+/// Returns the numbers that identify the writes visible under `key` on `replica`.
 pub(super) fn shown(replica: &Replica, wall: u64, key: &str) -> BTreeSet<u64> {
     let values = replica.values(wall);
     if key.starts_with(COUNT) {
@@ -179,7 +182,7 @@ impl World {
             number = known.writes.len() as u64;
         }
         let before = shown(&store.replica, wall, &name);
-        // At time 0, no value has expired.
+        // Read with a wall clock of 0 to include expired values.
         let stored = shown(&store.replica, 0, &name);
         let key = name.as_bytes();
         let has_end = store.replica.deadline(key).is_some();
@@ -205,14 +208,15 @@ impl World {
         done.map_err(|error| format!("{command:?} was rejected: {error}"))?;
         let (id, context) = (store.replica.replica_id(), store.replica.context());
         let dot = Dot::new(id, context.max(id));
-        // A node that has just started knows only its own clock. Its write adds to a value that it
-        // hides from clients, and that value may have expired.
+        // A node that has just started knows only its own clock, so it may hide a value as expired
+        // without deleting it. A write then adds to that value, which may really have expired.
         let is_hidden = store.replica.is_expired(key, wall) && now.since(store.began) < SLACK * 3;
 
         let removes = matches!(command, Replace(..) | Delete(_));
         let writes = matches!(command, Add(_) | Replace(..) | Count(_));
-        // A process that has not compared clocks yet rewrites the deadline that it knows, although
-        // a newer expiry record may have been deleted.
+        // A process that has not yet compared clocks with a peer rewrites the deadline that it
+        // knows, which may be outdated. The result is unpredictable if it has not seen the latest
+        // expiry record, because that record may have been deleted since.
         let has_compared = !process.wires.is_empty() && now.since(store.began) >= SLACK * 3;
         let knows_word = known
             .expiry
@@ -240,7 +244,8 @@ impl World {
             Add(_) | Count(_) if begins => Some(None),
             _ => None,
         };
-        // A value that is not visible on this node may have expired already.
+        // If the previous deadline has passed or is close, values that this node cannot see may
+        // have expired already, so they are no longer required.
         let expires_at = known.expires_at().filter(|_| says.is_some());
         let had_ended = expires_at.is_some_and(|expires_at| expires_at < now + SLACK);
         if let Some(duration) = says {
@@ -285,7 +290,7 @@ impl World {
             if before.contains(&write.number) {
                 write.seen_at.insert(at);
             }
-            // A write counts as seen on this node even if the node has since lost it.
+            // Use `seen_at`, which includes this node even if it has since lost the write.
             let is_seen = write.seen_at.contains(&at);
             if writes && is_seen {
                 write.counts &= !name.starts_with(CART) || now.since(write.kept) + SLACK < IDLE;

@@ -77,7 +77,8 @@ pub enum Step {
     Resume(Node),
     /// Sets a machine's clock this many seconds ahead of true time.
     Clock(Node, i64),
-    /// Partitions a node, so that it only reaches other nodes partitioned this way.
+    /// Moves a node to the far side of a partition, where it can only reach other nodes that were
+    /// cut off.
     Cut(Node),
     /// Breaks the link between two nodes.
     Part(Node, Node),
@@ -90,7 +91,7 @@ pub enum Step {
 /// A named sequence of steps.
 #[derive(Clone, Copy, Debug)]
 pub struct History {
-    /// Describes the failure that would occur if the store acted too early.
+    /// The history's name, which describes what would go wrong if the store acted too early.
     pub name: &'static str,
     /// The configured cluster size, if any.
     pub nodes: Option<usize>,

@@ -39,8 +39,7 @@ pub(super) struct Machine {
     pub(super) belongs: bool,
     /// The highest wall clock reading at any process start.
     started: u64,
-    /// Whether the data directory has recorded the process start with the highest wall clock
-    /// reading (`started`).
+    /// Whether the start time in `started` has been persisted to the data directory.
     pub(super) keeps_start: bool,
     /// Whether the node has ever had a store.
     pub(super) has_run: bool,
@@ -62,11 +61,11 @@ pub(super) struct Process {
     began: Time,
     /// Total time that the monotonic clock missed while suspended.
     pub(super) uncounted: Duration,
-    /// When the driver loop last ran, in process time.
+    /// When the driver loop last ran, on the process's monotonic clock.
     last_tick: Time,
     pub(super) membership: Box<dyn Membership>,
     pub(super) store: Option<Store>,
-    /// When the store's next timer fires, in process time.
+    /// When the store's next timer fires, on the process's monotonic clock.
     store_due: Option<Time>,
     /// The connection number for each connected node.
     pub(super) wires: BTreeMap<usize, u64>,
@@ -216,8 +215,8 @@ impl World {
         last.before(WRITE_DELAY * 2)
     }
 
-    /// Stops checking keys written by an isolated process with a wrong clock. Its deadlines are
-    /// never corrected if it exits before reaching a peer.
+    /// Stops checking the keys that the process on `at` wrote, if it is isolated and its clock is
+    /// wrong. The deadlines that it set are never corrected if it exits before reaching a peer.
     pub(super) fn exempt_deadlines(&mut self, at: usize) {
         let machine = &self.machines[at];
         let is_wrong = machine.ahead.abs() >= 1_000;
@@ -249,8 +248,8 @@ impl World {
         self.tick_after_input(at, true)
     }
 
-    /// Like `tick`, after an input. `was_for_store` is false if the input only concerned
-    /// membership.
+    /// Runs one iteration of the driver loop after handling an input. `was_for_store` is false if
+    /// the input only concerned membership.
     pub(super) fn tick_after_input(
         &mut self,
         at: usize,

@@ -62,8 +62,8 @@ struct Plan<'r> {
     duration: [u64; FAULT_DURATIONS.len()],
     nodes: usize,
     uses: Vec<Workload>,
-    /// Whether nodes lose their data directories. If so, clocks stay correct, because a node that
-    /// loses both would start with an earlier incarnation.
+    /// Whether nodes may lose their data directories. If so, all clocks stay correct, because a
+    /// node with no data directory and a wrong clock could restart with a lower incarnation number.
     loses_data_directories: bool,
     has_wrong_clock: bool,
     steps: Vec<(u64, Step)>,

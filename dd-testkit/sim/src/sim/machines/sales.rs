@@ -21,9 +21,9 @@ const SELL_OUT_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 /// Timeout for recounting the unsold tickets. A recount waits for removed nodes, so the timeout
 /// exceeds the time within which those nodes may return.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(90);
-/// Number of attempts within which all tickets must sell, if buying is possible at all. Each
-/// attempt recounts the unsold tickets or waits for a new time window. Both replenish the budget,
-/// so more attempts would hide lost tickets.
+/// Maximum number of attempts to sell all tickets at the end of a history. Each attempt first
+/// replenishes the budget, so allowing more attempts would hide lost tickets. Attempts during which
+/// buying is impossible do not count.
 const TRIES: usize = 2;
 /// Number of rounds in which buyers request tickets on every node. All rounds fit in one window.
 const ROUNDS: usize = 16;
@@ -42,10 +42,9 @@ pub(super) struct Counter {
     hand: Lease,
     count: Option<Count>,
     buyers: u64,
-    /// The number of the claim (request for tickets from the budget) that the buyers are waiting
-    /// for.
+    /// The sequence number of the pending request for more tickets, if buyers are waiting for one.
     claim: Option<u64>,
-    /// Number of claims (requests for tickets from the budget) that had finished at the last check.
+    /// Number of requests for more tickets that had finished at the last check.
     ended: u64,
 }
 
@@ -83,8 +82,8 @@ fn budget(supply: Supply) -> Budget {
     Budget { key, supply }
 }
 
-/// Returns a variant of the budget that does not grant tickets again after most nodes have
-/// forgotten them.
+/// Returns the budget for `supply` with `forgives` turned off, so that it does not grant tickets a
+/// second time after a majority of the nodes lose their state.
 fn strict(supply: Supply) -> Budget {
     budget(match supply {
         Supply::Every { millis, limit, .. } => Supply::Every {
@@ -96,8 +95,8 @@ fn strict(supply: Supply) -> Budget {
     })
 }
 
-/// Returns the window in which `replica` is selling, or `None` if it may resell tickets that most
-/// nodes have forgotten.
+/// Returns the number of the time window in which `replica` is selling. Returns `None` if the
+/// cluster may have lost track of that window's sales, in which case tickets may be resold.
 fn window(replica: &Replica, time: Time, supply: Supply) -> Option<u64> {
     let Supply::Every { millis, .. } = supply else {
         return Some(0);
@@ -134,12 +133,11 @@ impl World {
         self.tick(at)
     }
 
-    /// Records whether the removal that node `at` has just made creates a second majority, which
-    /// voids the budget's guarantees.
+    /// Records whether the cluster can form two disjoint majorities, now that node `at` has removed
+    /// a member. A budget gives no guarantees in that case.
     ///
-    /// That takes so many removals that a majority of the members that `at` knows need not overlap
-    /// with a majority of the members that a node out of its reach knows. Removing one member is
-    /// never enough.
+    /// This happens when `at` has removed so many members that a majority of its member list need
+    /// not overlap with a majority of an unreachable node's list. One removal is never enough.
     pub(super) fn record_removal(&mut self, at: usize) {
         let listed = |of: usize, is_member: bool| -> BTreeSet<usize> {
             let process = self.machines[of].process.iter();
@@ -206,7 +204,8 @@ impl World {
                 break;
             }
         }
-        // New tickets only arrive when a claim on the budget finishes.
+        // Skip the check if nothing was sold and no request for more tickets has finished, because
+        // the ticket counts cannot have grown.
         let (ended, _) = sale.hand.ended();
         if sold == 0 && std::mem::replace(&mut sale.ended, ended) == ended {
             return Ok(());
@@ -285,7 +284,8 @@ impl World {
     fn start_selling(&mut self) -> Result<u64, String> {
         if self.setting.tickets != Some(Supply::Stock) {
             let rest = WINDOW - self.wall(0) % WINDOW;
-            // The window starts slightly later on some clocks.
+            // Wait one extra round, because the next time window starts slightly later on some
+            // clocks.
             self.pass(Duration::from_millis(rest) + ROUND)?;
             return Ok(self.wall(0) / WINDOW);
         }

@@ -25,7 +25,7 @@ pub(super) struct Store {
 }
 
 impl Store {
-    /// Returns when the next timer fires, in process time.
+    /// Returns when the next timer fires, on the process's monotonic clock.
     pub(super) fn due(&self) -> Time {
         let dues = [self.write_at, self.tickets.due()];
         let dues = dues.into_iter().flatten();

@@ -17,9 +17,9 @@ use crate::trace::Trace;
 /// The length of a simulated day: how long a removed member has to return, and how long tombstones
 /// are kept for an absent member. A real cluster waits 24 hours.
 pub(super) const DAY: Duration = Duration::from_secs(5 * 60);
-/// Runs that simulate a ticket sale divide the length of days, faults and quiet periods by this
-/// factor. A node's request for tickets from the shared budget can only go wrong in the few
-/// milliseconds that it takes, so longer periods would find no more bugs.
+/// Factor by which days, faults and quiet periods are shortened when simulating a ticket sale. A
+/// request for tickets can only go wrong during the few milliseconds that it takes, so longer
+/// periods would find no more bugs.
 pub(super) const SALE_SPEEDUP: u32 = 8;
 /// Interval between reachability checks.
 const REACHABILITY_INTERVAL: Duration = Duration::from_secs(1);
@@ -46,7 +46,7 @@ pub(super) struct RunConfig {
 }
 
 impl RunConfig {
-    /// Scales a day or a quiet period to its length in this run.
+    /// Returns `time`, divided by `SALE_SPEEDUP` if this run simulates a ticket sale.
     pub(super) fn shorten(&self, time: Duration) -> Duration {
         time / self.tickets.map_or(1, |_| SALE_SPEEDUP)
     }
@@ -198,8 +198,9 @@ impl World {
             Step::Kill(node) | Step::Wipe(node) => {
                 let (at, is_wiped) = (node as usize, matches!(step, Step::Wipe(_)));
                 self.tally.crashes += 1;
-                // The last second of writes is not on disk yet. A wipe also loses all writes made
-                // while partitioned, or while no other member was awake.
+                // Work out which writes may be lost. A kill loses the last second of writes, which
+                // are not on disk yet. A wipe also loses those made during a partition, or while
+                // all other members were down or paused.
                 let is_alone = !self.partitioned.is_empty() || !self.broken_links.is_empty();
                 let since = if is_wiped && is_alone {
                     Time::ZERO

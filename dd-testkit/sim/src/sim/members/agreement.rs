@@ -18,7 +18,7 @@ impl World {
             Some(members) => members.healing = true,
             None => return Ok(()),
         }
-        // This also ends partitions whose two sides still consider each other alive.
+        // Reconnecting also heals any partition whose two sides still consider each other alive.
         self.restore_connections();
         self.await_condition("liveness", World::disagreement)?;
         let gone = (0..self.nodes.len()).filter(|at| !self.runs(*at));
@@ -85,8 +85,8 @@ impl World {
         })
     }
 
-    /// Describes a dead incarnation that has not been sealed (replaced in the contexts by a compact
-    /// entry), if there is one.
+    /// Describes a dead incarnation whose entry has not yet been compacted out of the causal
+    /// contexts, if there is one.
     pub(in crate::sim) fn unsealed_incarnation(&self) -> Option<String> {
         self.members.as_ref()?;
         let replicas = self.nodes.iter().filter_map(|node| node.replica.as_ref());
