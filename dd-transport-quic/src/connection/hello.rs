@@ -1,5 +1,5 @@
-//! The hello, which is the first message on each stream. It carries the sender's claimed identity
-//! and the last confirmation that it received from the other node.
+//! The hello, which is the first message on each stream. It carries the sender's claimed identity,
+//! and identifies the last connection that the receiver confirmed to the sender.
 //!
 //! The header is `"ddqt"`, the version (1 byte) and the body length (2 bytes, big-endian). The body
 //! holds the node and cluster names, each with a 1-byte length prefix, followed by three 8-byte
@@ -15,12 +15,14 @@ const VERSION: u8 = 1;
 /// Maximum body size in bytes, which leaves room for future fields.
 const MAX_BODY: usize = 512;
 
-/// Identifies a connection that the deciding node (the one with the smaller name) has confirmed.
+/// Identifies the connection that two nodes keep. The node with the smaller name chooses it, and
+/// confirms the choice to its peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Confirmation {
-    /// The deciding node's process id.
+    /// The random process id of the node that chose the connection.
     pub(crate) process: u64,
-    /// The increasing sequence number that the deciding node assigned to the connection.
+    /// The connection's sequence number, which increases with each connection that the node
+    /// chooses.
     pub(crate) number: u64,
 }
 
@@ -31,7 +33,7 @@ pub(crate) struct Hello {
     pub(crate) cluster: ClusterId,
     /// The sender's random process id. Never 0.
     pub(crate) process: u64,
-    /// The last confirmation that the sender had from the receiver before dialling.
+    /// The last connection that the receiver had confirmed to the sender before the sender dialled.
     pub(crate) known: Confirmation,
 }
 

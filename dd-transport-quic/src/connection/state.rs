@@ -24,7 +24,8 @@ pub(crate) struct LinkState {
     pub(crate) peer: NodeId,
     /// The peer's process id.
     pub(crate) process: u64,
-    /// The sequence number that the deciding node assigned to this connection.
+    /// The connection's sequence number, assigned by whichever of the two nodes has the smaller
+    /// name.
     pub(crate) number: u64,
     pub(crate) connection: Connection,
     /// When the connection was established.

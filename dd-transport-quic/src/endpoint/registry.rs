@@ -90,8 +90,8 @@ pub(crate) enum DialState {
     Connected,
     /// This transport is shutting down.
     Closed,
-    /// Not connected. The dialler should dial, and include the peer's last confirmation in the
-    /// hello.
+    /// Not connected, so the dialler should dial. Holds the last connection that the peer
+    /// confirmed, to be sent in the hello.
     Disconnected(Confirmation),
 }
 
@@ -176,10 +176,11 @@ impl Registry {
         links.any(|link| remote(&link.connection) == canonical(address))
     }
 
-    /// Checks whether `peer` needs dialling and reads its last confirmation in the same step.
+    /// Checks whether `peer` needs dialling. If so, also returns the last connection that it
+    /// confirmed, to be sent in our hello.
     ///
-    /// Because this is atomic, a peer that receives the confirmation can conclude that the
-    /// confirmed connection is dead.
+    /// Both are read atomically, so a peer that receives the hello can conclude that we have lost
+    /// that connection.
     pub(crate) fn begin_dial(&self, peer: &NodeId) -> DialState {
         if self.closed {
             DialState::Closed
@@ -241,7 +242,8 @@ impl Registry {
         self.admit(peer, process, self.next_number, connection)
     }
 
-    /// Applies a confirmation received from the node with the smaller name.
+    /// Adopts `connection`, which the peer has chosen to keep, unless its `confirmation` is stale.
+    /// Runs on the node with the larger name.
     pub(crate) fn apply_confirmation(
         &mut self,
         peer: &NodeId,
@@ -564,8 +566,8 @@ impl Registry {
                     return Some(TransportEvent::Frame { peer, frame });
                 }
                 Event::Writable(link, peer) => {
-                    // Skip stale events. If the queue filled up again, another `Writable` will
-                    // follow. If the connection is gone, its `Disconnected` will.
+                    // Skip a stale `Writable`. If the send queue has filled up again, another one
+                    // will follow. If the connection is gone, a `Disconnected` will follow.
                     let Some(state) = self.links.get_mut(&link) else {
                         continue;
                     };

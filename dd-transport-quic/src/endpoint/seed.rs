@@ -76,7 +76,7 @@ async fn attempt(shared: &Arc<Shared>, address: &Address) -> Result<(), DialErro
     let mut last = Ok(());
     while let Some(result) = attempts.join_next().await {
         match result {
-            // `NotNeeded` may mean that we are already connected to that node.
+            // Count `NotNeeded` as success, because we may already be connected to the node there.
             Ok(Ok(()) | Err(DialError::NotNeeded)) => answered = true,
             Ok(Err(error)) => last = Err(error),
             Err(error) => last = Err(DialError::Refused(error.to_string())),

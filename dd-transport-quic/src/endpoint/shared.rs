@@ -110,7 +110,7 @@ impl Shared {
         self.changes.subscribe()
     }
 
-    /// Builds our hello. `known` is the last confirmation that we received from the peer.
+    /// Builds our hello. `known` identifies the last connection that the peer confirmed to us.
     pub(crate) fn hello(&self, known: Confirmation) -> Hello {
         Hello {
             node: self.name.node.clone(),

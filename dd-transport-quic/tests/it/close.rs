@@ -122,9 +122,10 @@ async fn an_aborted_dial_does_not_delay_a_close() {
         patient.close_timeout = std::time::Duration::from_secs(3600);
         let mut a = Node::with(issued(&authority, "a"), patient.clone());
         patient.listen = a.address();
-        // Start a connection that is closed by its first packet.
+        // Abandon a connection at once, so that its first packet also closes it.
         drop(rogue.endpoint.connect(a.address(), "a.shop.dd").unwrap());
-        // That is not a refusal, so the first one reported is for this later connection.
+        // The abandoned connection must not be reported as refused, so the first `Refused` event is
+        // for this one, whose hello claims the wrong name.
         let greeting = crate::rogue::hello("c", "shop", 1, (0, 0));
         let _link = rogue.greet(a.address(), "a.shop.dd", &greeting).await;
         let (_, reason) = a.refused().await;

@@ -99,7 +99,7 @@ async fn expired_and_modified_tokens_are_refused() {
     let error = refused(&address, &expired, None).await;
     assert!(matches!(error, EnrolError::Expired), "{error}");
 
-    // A token starts with the version and authority, and ends with the MAC.
+    // Change one character of the MAC, which is at the end of the token.
     let good = token(&authority, "pod-*");
     let text = good.as_str();
     let at = text.len() - 20;

@@ -37,8 +37,9 @@ async fn frames_are_counted_as_well_as_bytes() {
 async fn buffering_for_a_slow_peer_is_limited_to_what_the_path_needs() {
     const FRAME: usize = 8 * 1024;
     const FRAMES: usize = 768;
-    /// Allows for twice the data in flight, half of that again in the queue, one write in progress,
-    /// the relay's buffer and retransmissions. The total is about a tenth of the windows.
+    /// Maximum number of bytes sent but not yet received. Allows for a send window of twice the
+    /// data in flight, a send queue of half that size, one write in progress, the relay's buffer
+    /// and retransmissions. This is about a tenth of the configured windows.
     const AHEAD: usize = 2 * 1024 * 1024;
     let (mut a, mut b) = (Node::dev("a"), Node::dev("b"));
     let relay = Relay::new(1).unwrap();

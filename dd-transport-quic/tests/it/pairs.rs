@@ -83,7 +83,7 @@ async fn a_second_connection_of_the_same_process_is_a_duplicate() {
     a.connected("b").await;
     let second = rogue.greet(a.address(), "a.shop.dd", &hello).await;
     assert_eq!(second.closed().await.0, DUPLICATE);
-    // The duplicate produced no events.
+    // The duplicate connection produced no events, so the next event is this frame.
     first.send.write_all(b"\0\0\0\x05first").await.unwrap();
     assert_eq!(a.frame("b").await, "first");
 }
@@ -120,7 +120,7 @@ async fn the_larger_node_follows_confirmations_and_ignores_stale_ones() {
     let mut late = rogue.greet(b.address(), "b.shop.dd", &hello).await;
     early.answer(HELLO).await;
     late.answer(HELLO).await;
-    // The second confirmation arrives first.
+    // Confirm the two connections out of order: number 2 first, then number 1.
     late.send.write_all(&2u64.to_be_bytes()).await.unwrap();
     b.connected("a").await;
     early.send.write_all(&1u64.to_be_bytes()).await.unwrap();

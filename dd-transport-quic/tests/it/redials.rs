@@ -38,8 +38,8 @@ async fn repeatedly_refused_connections_back_off() {
             a.dial("b", b.address());
             b.dial("a", a.address());
         }
-        // Each side waits at least 10, 20, 40, 80, 160 and 320 ms, so it dials at most 7 times in
-        // that period.
+        // The backoff delays are at least 10, 20, 40, 80, 160 and 320 ms, so each side dials at
+        // most 7 times in 630 ms. Making 15 connections must therefore take at least that long.
         let taken = time_for(15, &mut a).await;
         assert!(taken >= Duration::from_millis(630), "{seeds} {taken:?}");
     }

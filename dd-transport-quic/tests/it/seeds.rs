@@ -63,7 +63,8 @@ async fn a_seed_with_the_local_address_is_skipped() {
     let own = a.address().to_string();
     a.transport.seed(&own).unwrap();
     a.transport.seed(&b.address().to_string()).unwrap();
-    // This must be the first event, with no refusal before it.
+    // Connecting to b must be the first event. The seed with a's own address must not cause a
+    // `Refused` event.
     a.connected("b").await;
     b.connected("a").await;
 }

@@ -29,7 +29,8 @@ impl TransportFactory for OverQuic {
     }
 
     fn in_flight(&self) -> usize {
-        // The four buffers, plus one write in progress and the reader's current chunk.
+        // The four 128 KiB buffers configured in `make`, plus 64 KiB each for a write and a read in
+        // progress.
         (4 * 128 + 2 * 64) * 1024
     }
 

@@ -249,7 +249,8 @@ async fn two_processes_with_the_same_name_refuse_each_other() {
 #[tokio::test]
 async fn a_peer_distinguishes_duplicate_names_from_a_restart_and_settles_on_one_process() {
     for own in ["a", "c"] {
-        // Cover both roles: "a" is the deciding node, and "c" follows the peer's decision.
+        // The node with the smaller name chooses which connection to keep. Cover both roles: "a"
+        // chooses, and "c" follows the choice of its peer "b".
         let authority = Authority::new(&cluster()).unwrap();
         let mut node = Node::with(issued(&authority, own), config());
         let rogue = Rogue::issued(&authority, "b");
@@ -261,7 +262,8 @@ async fn a_peer_distinguishes_duplicate_names_from_a_restart_and_settles_on_one_
             let name = format!("{own}.shop.dd");
             let mut link = rogue.greet(address, &name, &hello).await;
             if own > "b" {
-                // The node may reject the connection before reading this.
+                // Confirm the connection. Ignore errors, because the node may have rejected it
+                // already.
                 let _ = link.send.write_all(&u64::to_be_bytes(number)).await;
             }
             link

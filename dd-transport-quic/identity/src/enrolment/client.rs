@@ -278,7 +278,8 @@ impl Client {
                     answered => return answered,
                 },
             };
-            // Reaching the wrong server is a more informative error than reaching none.
+            // Prefer to report that we reached the wrong server, which is more informative than an
+            // unreachable address.
             if matches!(failed, None | Some(EnrolError::Unreachable { .. })) {
                 failed = Some(error);
             }
@@ -431,7 +432,8 @@ mod tests {
             .await
             .unwrap();
         assert_eq!(enrolled.unwrap().node().as_str(), "b");
-        // The error reports the wrong server, not the unreachable ones.
+        // Without the real service, the error must name the wrong authority rather than the
+        // unreachable addresses.
         let none = timeout(ENROLMENT_TIMEOUT, client.try_all(with(&[])))
             .await
             .unwrap();

@@ -245,7 +245,8 @@ async fn accept(endpoint: Endpoint, server: Arc<Server>) {
         };
         let loaded = slots.available_permits() < MAX_CONNECTIONS / 2;
         if loaded && !incoming.remote_address_validated() && incoming.may_retry() {
-            // If the retry cannot be sent, the client tries again on its own.
+            // Ask the client to validate its address. If the QUIC Retry packet cannot be sent, the
+            // client tries again on its own.
             let _ = incoming.retry();
             continue;
         }

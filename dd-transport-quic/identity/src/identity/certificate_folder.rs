@@ -274,7 +274,7 @@ mod tests {
         let path = dir.path().join("certs");
         let folder = CertificateFolder::new(&path);
         let shop = "shop".parse().unwrap();
-        // The name is rejected before the directory is created.
+        // The reserved node name `ca` is rejected before the directory is created.
         let error = folder.issue(&shop, &ids(&["a", "ca"])).unwrap_err();
         assert!(error.to_string().contains("can't be called ca"), "{error}");
         assert!(!path.exists());

@@ -206,7 +206,8 @@ mod tests {
         }
         assert!(!secrets[0].overlaps(&secret("mall", &[OLD]).unwrap()));
 
-        // The public certificates of a rotation are of no use to a holder of the old secret.
+        // A node that has only the old secret cannot get accepted by borrowing the intermediate
+        // certificates of a node that has both secrets.
         let [old, both, _, new] = secrets.each_ref().map(identity);
         let borrowed = [old.chain(), &both.chain()[1..]].concat();
         assert!(!new.trust().has_issued(&borrowed));

@@ -87,7 +87,8 @@ impl Trust {
         let out_of_date =
             out_of_date_period.map(|period| TrustError::Authority(OutOfDate { now, period }));
         let verified = match verify(&self.all) {
-            // No authority is valid, so report that: a new certificate would not help.
+            // If every authority is out of date, report that instead of the certificate's dates,
+            // because a new certificate would not help.
             Err(error) if is_out_of_date(&error) && !self.periods().any(|p| is_valid(&p)) => {
                 return Err(out_of_date.unwrap_or(TrustError::Certificate(error)));
             }
