@@ -188,7 +188,8 @@ pub struct Counts {
     pub events_known: u64,
     /// Number of incoming syncs completed.
     pub exchanges_received: u64,
-    /// Always 0, because a joining node syncs from a single peer.
+    /// Always 0, because a joining node syncs from a single peer instead of fetching a share of the
+    /// data from each of several peers.
     pub shares_received: u64,
     /// Number of incoming pushes applied.
     pub flushes_received: u64,
@@ -292,8 +293,9 @@ impl Replica {
         replica
     }
 
-    /// Accepts values from peers up to `limits`, where these exceed the limits for local writes in
-    /// [`Config`]. A larger value is rejected, along with everything sent with it.
+    /// Raises the size limits for values received from peers to `limits`. They are never lower than
+    /// the limits for local writes in [`Config`]. A larger value is rejected, along with everything
+    /// sent with it.
     pub fn accept_values(&mut self, limits: Limits) {
         self.accepted = self.config.limits.max(limits);
     }

@@ -39,10 +39,11 @@ pub(crate) struct Peers {
     are_all_touched: bool,
     /// The most recently touched peer, cached because handling a frame looks it up many times.
     last: Option<NodeId>,
-    /// The earliest timer of each untouched peer that has one.
+    /// The earliest timer deadline of each peer that is not in `touched`.
     dues: BTreeMap<NodeId, Time>,
     by_due: BTreeSet<(Time, NodeId)>,
-    /// Counts joins and departures. A multi-step protocol is void if this changes while it runs.
+    /// Incremented when a node joins or leaves. A multi-step protocol must start over if this
+    /// changes while it runs.
     membership_epoch: u64,
     /// Whether we tell peers that we read packed HyperLogLog sketches.
     pub(crate) advertises_packed_sketches: bool,
@@ -98,7 +99,7 @@ impl Peers {
     }
 
     pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut Peer> {
-        // This runs on every write, so avoid repeating the work.
+        // This runs on every write, so skip the marking if all peers are already marked as touched.
         if !std::mem::replace(&mut self.are_all_touched, true) {
             let connected = self.all.values().filter(|peer| peer.connected);
             self.touched.extend(connected.map(|peer| peer.node.clone()));
@@ -129,8 +130,8 @@ impl Peers {
         self.membership_epoch
     }
 
-    /// Records that `nodes` nodes joined, left or became responsive again. Only nodes that [must
-    /// answer](Peer::must_answer) count.
+    /// Advances the membership epoch after `nodes` nodes joined, left or became responsive again.
+    /// Only count nodes that [irreversible decisions must wait for](Peer::must_answer).
     pub(crate) fn advance_membership_epoch(&mut self, nodes: u64) {
         self.membership_epoch += nodes;
     }
@@ -143,7 +144,8 @@ impl Peers {
         self.values_mut().filter_map(|peer| peer.process.as_mut())
     }
 
-    /// Iterates without marking peers as touched. Only for changes that cause no timers or frames.
+    /// Iterates mutably over the peer processes without marking them as dirty. Only use this for
+    /// changes that schedule no timers or frames.
     pub(crate) fn untouched_mut(&mut self) -> impl Iterator<Item = &mut Process> {
         let peers = self.all.values_mut();
         peers.filter_map(|peer| peer.process.as_mut())
@@ -182,7 +184,8 @@ impl Peers {
         gone.iter().for_each(|node| self.remove(node));
     }
 
-    /// Marks `node` as untouched: there is nothing to send to it until it changes, or until `due`.
+    /// Marks `node` as idle: there is nothing to send to it until its state changes, or until
+    /// `due`.
     pub(crate) fn settle(&mut self, node: &NodeId, due: Option<Time>) {
         self.touched.remove(node);
         (self.last, self.are_all_touched) = (None, false);
@@ -199,7 +202,7 @@ impl Peers {
         self.touched.iter().filter_map(|node| self.all.get(node))
     }
 
-    /// Returns the earliest timer among untouched peers.
+    /// Returns the earliest timer deadline among the peers that are not marked as dirty.
     pub(crate) fn first_due(&self) -> Option<Time> {
         self.by_due.first().map(|(due, _)| *due)
     }

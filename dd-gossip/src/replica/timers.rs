@@ -28,8 +28,8 @@ enum Timer {
     Push,
     /// The peer may be missing events that we received from other nodes.
     Relay,
-    /// The peer has not reported its context, or may have gained its vote in quorum reads since its
-    /// last report.
+    /// The peer has not responded to our context query, or may have started to count in quorum
+    /// reads since its last response.
     Query,
     /// Events that the peer reported, and that should be in flight, have not arrived.
     Missing,
@@ -166,7 +166,8 @@ impl Replica {
     }
 
     fn handle_peer_timeout(&mut self, now: Time, node: &NodeId) {
-        // Mutable access marks the peer as touched, so its timers are recomputed afterwards.
+        // Borrow the peer mutably to mark it as dirty, so that its timers are recomputed
+        // afterwards.
         self.peers.get_mut(node);
         let Some(peer) = self.peers.get(node).filter(|peer| peer.connected) else {
             return self.settle_peer(node);
@@ -195,7 +196,7 @@ impl Replica {
             Timer::Confirm => {
                 let request = process.comparison.confirm;
                 if process.control.confirms().is_some() {
-                    // A queued request replaces the unanswered one.
+                    // A newer confirmation request is already queued, so drop the unanswered one.
                     process.comparison.confirm = None;
                 } else if let Some(ConfirmRequest { number, newest, .. }) = request {
                     process

@@ -8,7 +8,7 @@ use std::ops::Bound;
 
 /// Maximum number of entries in a chunk. An insertion moves half of them on average.
 const MAX_CHUNK: usize = 64;
-/// A chunk with fewer entries is merged with a neighbour.
+/// Minimum number of entries in a chunk. A smaller chunk is merged with a neighbour.
 const MIN_CHUNK: usize = MAX_CHUNK / 4;
 /// Number of entries by which the capacity of a chunk grows.
 const GROWTH: usize = 8;

@@ -13,7 +13,7 @@ use crate::replica::topology::read_replicas::Role;
 use crate::time::Time;
 use crate::wire::node_state::ClockState;
 
-/// Log filters refer to this name, so it does not follow the module path.
+/// The log target. It differs from the module path so that existing log filters keep working.
 const LOG_TARGET: &str = "dd_gossip::replica::clock_exchange";
 
 impl Peers {
@@ -40,7 +40,8 @@ impl Peers {
 impl Process {
     /// Handles the clock fields of a features frame.
     pub(crate) fn handle_clock_state(&mut self, state: ClockState, role: Role) {
-        // The readings that a read replica receives are already in cluster time.
+        // A read replica ignores the offset, because the clock readings that it receives are
+        // already in cluster time.
         let offset = state.confirmed_offset.filter(|_| !role.is_reader());
 
         self.clock.handle_offset(offset);
@@ -50,10 +51,10 @@ impl Process {
 }
 
 impl Replica {
-    /// Sets the wall clock, in milliseconds since 1970. Call it whenever the clock may have been
-    /// stepped, ideally with every input. Without it no deadline passes.
+    /// Sets the wall clock, in milliseconds since 1970. Call this whenever the system clock may
+    /// have jumped, ideally with every input. No key expires until the wall clock has been set.
     ///
-    /// Read `now` and `wall` together: any delay between the two looks like a step.
+    /// Read `now` and `wall` together, because any delay between the two looks like a clock jump.
     pub fn set_wall(&mut self, now: Time, wall: u64) {
         let step = self.cluster_clock.set_wall(now, wall);
         if step != 0 {
@@ -66,8 +67,9 @@ impl Replica {
             if !agree(step, 0) {
                 self.peers.queue_for_all(&ControlFrame::Clock);
                 if step < 0 {
-                    // Without resetting the hybrid clock, the replica's timestamps would stay in
-                    // the future, and later writes from other nodes would lose.
+                    // The wall clock jumped back, so reset the hybrid clock. Otherwise our
+                    // timestamps would stay in the future and win over later writes from other
+                    // nodes.
                     self.clock = HybridClock::default();
                 }
             }
@@ -81,8 +83,8 @@ impl Replica {
         self.cluster_clock.cluster_time(now, &self.peers)
     }
 
-    /// Chooses the cluster clock from the current readings. `step` is how far the local clock has
-    /// just stepped.
+    /// Recomputes the cluster clock from the members' latest clock readings. `step` is how far the
+    /// local wall clock has just jumped, in milliseconds.
     pub(crate) fn update_cluster_clock(&mut self, now: Time, step: i64) {
         let reading = |peer: &Peer| {
             let process = peer.process.as_ref().filter(|_| peer.member)?;
@@ -112,7 +114,8 @@ impl Replica {
             );
         }
         if moved != 0 {
-            // Every deadline now falls at a different time on the local clock.
+            // Mark all keys as changed, because every deadline now falls at a different time on the
+            // local clock.
             self.keys.versions().bump_all();
         }
         if clock.is_disputed() && !before.is_disputed() {
@@ -130,7 +133,7 @@ impl Replica {
                 .announce_clock_offset(before.confirmed_offset().is_none(), self.role);
         }
         self.deadlines.local_mut().record_clock_shift(moved);
-        // After a step back, keys that had expired may be live again.
+        // Re-evaluate all deadlines. If the clock moved back, expired keys may be live again.
         if moved != 0 || step < 0 && !agree(step, 0) {
             self.reindex_all_expiry(now);
         }

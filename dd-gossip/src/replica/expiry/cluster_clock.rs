@@ -22,17 +22,19 @@ use crate::replica::peers::Peers;
 use crate::replica::topology::read_replicas::Role;
 use crate::time::Time;
 
-/// Clocks that differ by fewer milliseconds agree: frames take time, and clocks drift.
+/// Two clocks agree if they differ by less than this many milliseconds. The tolerance allows for
+/// network delay and clock drift.
 const TOLERANCE: u64 = 1_000;
 /// Skews are clamped to this many milliseconds, whatever a peer reports.
 const MAX_SKEW: i128 = 1 << 62;
 /// How long a new process waits for other clocks before it expires keys by its own clock.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long after the first comparison the remaining members' clocks are expected to be known.
+/// Time allowed for the remaining members to report their clocks, after our clock was first
+/// compared with a majority.
 const SETTLING_DELAY: Duration = Duration::from_secs(10);
-/// Delay before asking a peer for another clock reading, after its last one looked too slow to
-/// accept. Each reading causes at most one request, so a peer that ignores requests is not asked
-/// repeatedly.
+/// Delay before asking a peer for another clock reading, when its last one was behind and may just
+/// have been delayed in transit. Each reading causes at most one request, so a peer that ignores
+/// requests is not asked repeatedly.
 const RECHECK_DELAY: Duration = Duration::from_millis(1_500);
 
 #[derive(Clone, Debug, Default)]
@@ -45,13 +47,14 @@ pub(crate) struct ClusterClock {
     /// When the clock was first compared with a majority, or adopted from a peer.
     compared: Option<Time>,
     is_confirmed: bool,
-    /// Whether the clocks of a majority of all members have agreed with the cluster clock since it
-    /// last jumped. This is stricter than `is_confirmed`, for which a median is enough.
+    /// Whether a majority of all members have had clocks that match the cluster clock since it last
+    /// jumped. This is stricter than `is_confirmed`, which only needs an undisputed median of a
+    /// majority's clocks.
     has_majority_agreed: bool,
     is_disputed: bool,
-    /// When keys begin to expire even without a comparison.
+    /// When we stop waiting for other members' clocks and start expiring keys by the local clock.
     comparison_deadline: Time,
-    /// When to ask again for the clock readings that were held back because they looked slow.
+    /// When to request new clock readings from peers whose last reading may have been delayed.
     recheck_at: Option<Time>,
 }
 
@@ -61,13 +64,13 @@ pub(crate) struct ClockReadings {
     pub(crate) readings: Vec<Reading>,
     /// The number of members, including this node.
     pub(crate) nodes: usize,
-    /// Whether this node is a read replica. A read replica has no vote, and follows the cluster
-    /// clock that its source reports.
+    /// Whether this node is a read replica. A read replica leaves its own clock out of the median,
+    /// and follows the cluster clock reported by the node that it replicates from.
     pub(crate) is_reader: bool,
 }
 
 impl ClusterClock {
-    /// Starts the wait for other clocks.
+    /// Starts the timeout after which keys expire even if no other member has reported its clock.
     pub(crate) fn start(&mut self, now: Time) {
         self.comparison_deadline = now + COMPARISON_TIMEOUT;
     }
@@ -87,7 +90,8 @@ impl ClusterClock {
         self.offset
     }
 
-    /// Returns the moment at which values are read, given the local wall clock.
+    /// Converts the local wall clock `wall` to the cluster time that reads use to hide expired
+    /// keys.
     pub(crate) fn read_time(&self, wall: u64) -> ReadTime {
         ReadTime {
             wall: self.offset.to_cluster_time(wall).max(1),
@@ -96,7 +100,8 @@ impl ClusterClock {
         }
     }
 
-    /// Returns the offset to pass on to peers, if the clock is confirmed.
+    /// Returns how far the cluster clock is ahead of the local clock, if a majority has confirmed
+    /// it.
     pub(crate) fn confirmed_offset(&self) -> Option<i64> {
         self.is_confirmed.then_some(self.offset.ahead)
     }
@@ -108,7 +113,8 @@ impl ClusterClock {
         Some(Time::from_start(Duration::from_millis(since)))
     }
 
-    /// Returns when keys begin to expire even without a comparison.
+    /// Returns when we stop waiting for other members' clocks and start expiring keys by the local
+    /// clock.
     pub(crate) fn comparison_deadline(&self) -> Time {
         self.comparison_deadline
     }
@@ -125,19 +131,21 @@ impl ClusterClock {
         self.has_majority_agreed
     }
 
-    /// Returns whether the clock is confirmed and undisputed.
+    /// Returns whether a majority has confirmed the cluster clock, and the members' clocks
+    /// currently have an unambiguous median.
     pub(crate) fn is_trusted(&self) -> bool {
         self.is_confirmed && !self.is_disputed
     }
 
-    /// Returns whether the local clock is right, and no correction is expected any more.
+    /// Returns whether the local clock matches the cluster clock, and no further correction is
+    /// expected.
     pub(crate) fn is_settled(&self, now: Time) -> bool {
         let has_waited = self.compared.is_some_and(|at| now >= at + SETTLING_DELAY);
         has_waited && self.is_trusted() && self.offset.ahead == 0
     }
 
-    /// Sets the local wall clock, and returns by how many milliseconds it stepped. A step must be
-    /// followed by [`update`](Self::update).
+    /// Sets the local wall clock, and returns by how many milliseconds it jumped. After a jump, the
+    /// caller must call [`update`](Self::update).
     pub(crate) fn set_wall(&mut self, now: Time, wall: u64) -> i64 {
         let origin = i128::from(wall) - now.since_start().as_millis() as i128;
         self.latest = wall;
@@ -145,7 +153,8 @@ impl ClusterClock {
         previous.map_or(0, |previous| clamped(origin - previous))
     }
 
-    /// Recomputes the cluster clock. `step` is how far the local clock has just stepped.
+    /// Recomputes the cluster clock from the readings in `poll`. `step` is how far the local wall
+    /// clock has just jumped, in milliseconds.
     pub(crate) fn update(&mut self, now: Time, poll: &ClockReadings, step: i64) {
         let step = if agree(step, 0) { 0 } else { step };
         // The offset that cancels out the local clock's step, so that the cluster clock does not
@@ -154,8 +163,8 @@ impl ClusterClock {
         let chosen = if !poll.readings.is_empty() {
             self.compare(now, poll, steady)
         } else if self.is_compared() && poll.nodes > 1 {
-            // No peer's clock is available any more. That ends a dispute only if a majority had
-            // confirmed our cluster clock earlier.
+            // No peer's clock is available any more. Stop treating the clocks as disagreeing only
+            // if a majority had confirmed our cluster clock earlier.
             self.is_disputed &= !self.is_confirmed;
             steady
         } else {
@@ -172,7 +181,8 @@ impl ClusterClock {
         }
     }
 
-    /// Returns the median offset, and records how well it is supported.
+    /// Returns the median of the clocks in `poll`, as an offset from the local clock. Also records
+    /// whether a majority confirms that median or the clocks disagree.
     fn compare(&mut self, now: Time, poll: &ClockReadings, steady: i64) -> i64 {
         let skews = poll.readings.iter().map(|reading| reading.skew);
         let own = (!poll.is_reader || !holds!("read-replica-follows-cluster-clock")).then_some(0);
@@ -206,18 +216,20 @@ impl ClusterClock {
         chosen
     }
 
-    /// Returns whether the cluster clock is known. A new process may start with a wrong clock.
+    /// Returns whether the cluster time is known, because we have compared clocks with other
+    /// members or are the only member. Until then, the local clock may be wrong.
     pub(crate) fn is_known(&self, peers: &Peers) -> bool {
         self.is_compared() || needs_no_comparison(peers)
     }
 
-    /// Returns whether any deadline may pass, and not only those that this process wrote.
+    /// Returns whether we trust the time enough to expire any key. Until then, only keys whose
+    /// deadlines this process wrote can expire.
     pub(crate) fn knows_time(&self, now: Time, peers: &Peers) -> bool {
         self.is_known(peers)
             || now >= self.comparison_deadline() && holds!("isolated-node-trusts-own-clock")
     }
 
-    /// Returns whether expired keys may be deleted by the cluster clock.
+    /// Returns whether the cluster clock is reliable enough to delete expired keys.
     pub(crate) fn allows_deletion(&self, peers: &Peers) -> bool {
         self.is_trusted() || needs_no_comparison(peers)
     }
@@ -234,8 +246,8 @@ impl ClusterClock {
         self.is_known(peers).then_some(time)
     }
 
-    /// Schedules a request for new clock readings to check those that were held back as
-    /// suspiciously slow, unless one is scheduled.
+    /// Schedules a request for new clock readings from peers whose last reading may have been
+    /// delayed. Does nothing if one is already scheduled.
     pub(crate) fn schedule_recheck(&mut self, now: Time) {
         self.recheck_at.get_or_insert(now + RECHECK_DELAY);
     }
@@ -244,8 +256,8 @@ impl ClusterClock {
         self.recheck_at
     }
 
-    /// Asks for another clock reading from each peer whose last one was held back as suspiciously
-    /// slow.
+    /// Requests a new clock reading from each peer whose last one may have been delayed, if the
+    /// recheck is due.
     pub(crate) fn handle_timeout(&mut self, now: Time, peers: &mut Peers) {
         if self.recheck_at.take_if(|at| now >= *at).is_some() {
             for process in peers.processes_mut() {

@@ -43,7 +43,8 @@ fn to_nanos(time: Time) -> u64 {
     u64::try_from(time.since_start().as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// Indexes every key that has an expiry record. A key is either in `by_deadline` or in `waiting`.
+/// An index of all keys that have an expiry record. Each key is either in `by_deadline` or in
+/// `waiting`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Deadlines {
     /// Visible keys, ordered by their deadline.
@@ -122,7 +123,8 @@ impl Deadlines {
         entries.map(|(_, key)| key)
     }
 
-    /// Returns the deadlines that this process wrote while a clock may have been wrong.
+    /// Returns the deadlines that this process wrote and may have to rewrite if the clock is
+    /// corrected.
     pub(crate) fn local(&self) -> &LocalDeadlines {
         &self.local
     }
@@ -179,7 +181,8 @@ impl Deadlines {
         was_visible
     }
 
-    /// Returns the moment at which values are read, given the local wall clock `wall`.
+    /// Returns the cluster time and key counts that reads need to hide expired keys, given the
+    /// local wall clock `wall`.
     pub(crate) fn read_time(&self, clock: &ClusterClock, wall: u64) -> ReadTime {
         if !self.is_used {
             return ReadTime::default();
@@ -209,8 +212,9 @@ impl Deadlines {
         wall.is_some_and(|wall| at <= clock.offset().to_cluster_time(wall))
     }
 
-    /// Returns whether an expired value may be deleted without a trusted clock. A deadline that
-    /// this process wrote moves with every correction of the clock, so it cannot pass early.
+    /// Returns whether this process wrote the deadline `at` of `key`, and the members' clocks don't
+    /// disagree. The expired value may then be deleted before a majority has confirmed the cluster
+    /// clock: our own deadlines are adjusted with every clock correction, so they can't pass early.
     pub(crate) fn is_local_and_undisputed(
         &self,
         key: &Name,

@@ -34,8 +34,9 @@ pub(crate) struct Evictable {
 }
 
 impl Evictable {
-    /// Returns whether `key` is under one of the prefixes, which apply within every database.
-    /// Other keys that start with the byte 0 or 1 belong to the store and its servers.
+    /// Returns whether `key` starts with one of the eviction prefixes, ignoring its database
+    /// prefix. Internal keys of the store and its servers, which start with byte 0 or 1, never
+    /// match.
     pub(super) fn covers(&self, key: &[u8]) -> bool {
         let key = Database::split(key).map_or(key, |(.., name)| name);
         let mut prefixes = self.prefixes.iter();
@@ -118,7 +119,8 @@ impl Replica {
             if !self.must_evict() {
                 return;
             }
-            // An exempt key stays out of the index until it changes, so it is examined only once.
+            // A key that is exempt from eviction stays out of the index until it changes, so it is
+            // examined only once.
             if let Some(key) = self.deadlines.evictable.pop_nearest()
                 && !self.is_exempt_from_eviction(&key)
             {
@@ -133,8 +135,8 @@ impl Replica {
 
     fn evict_key(&mut self, now: Time, key: &Name) {
         let was_visible = !self.deadlines.is_hidden(key);
-        // Keep the deadline while there is room for it, so that a concurrent write to the key
-        // expires too.
+        // If memory allows, delete the value but keep its deadline, so that a concurrent write to
+        // the key expires too.
         let room = self.deadlines.evictable.percent(DEADLINES_PERCENT);
         let has_room = (self.deadlines.hidden_bytes() as u64) < room;
         let removed = match has_room && holds!("eviction-keeps-deadline") {

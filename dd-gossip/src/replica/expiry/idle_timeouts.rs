@@ -96,7 +96,7 @@ impl IdleTimeouts {
         let all = StoredTimeouts::view(keys.value(IDLE, &Shape::of::<StoredTimeouts>()));
         let usable = |(prefix, timeout): (Vec<u8>, Result<u64, _>)| {
             let prefix = Some(prefix).filter(|p| (1..=MAX_FAMILY).contains(&p.len()))?;
-            // Other nodes may have written an out-of-range value.
+            // Clamp the timeout, because another node may have stored one that is out of range.
             let timeout = Duration::from_millis(timeout.ok()?).clamp(MIN_IDLE, MAX_IDLE);
             Some((Name::new(prefix.as_slice()), timeout))
         };
@@ -139,7 +139,8 @@ impl Replica {
         if let Some(timeout) = timeout.filter(|timeout| *timeout < MIN_IDLE) {
             return Err(UpdateError::Idle(timeout));
         }
-        // Normalize to the stored form before comparing.
+        // Cap and round the timeout as it would be stored, so that it can be compared with the
+        // current one.
         let timeout = timeout.map(|timeout| timeout.min(MAX_IDLE).as_nanos().div_ceil(1_000_000));
         let timeout = timeout.map(|millis| Duration::from_millis(millis as u64));
         let known = self.idle.by_prefix.get(prefix).copied();

@@ -51,8 +51,8 @@ impl LocalDeadlines {
         if self.by_key.get(key).copied() == stored {
             return;
         }
-        // Don't copy the map if a transaction shares it: the transaction compares again when it
-        // ends.
+        // Skip the removal if a running transaction shares the map, to avoid copying it. The
+        // transaction repeats this check when it ends.
         let by_key = Arc::get_mut(&mut self.by_key);
         if let Some(previous) = by_key.and_then(|by_key| by_key.remove(key)) {
             self.by_time.remove(&(previous, key.clone()));
@@ -71,7 +71,7 @@ impl LocalDeadlines {
         }
     }
 
-    /// Returns whether the deadlines are off by at least the clock tolerance.
+    /// Returns whether the clock has shifted so far that the deadlines must be rewritten.
     pub(crate) fn need_rewrite(&self) -> bool {
         !agree(self.shift, 0)
     }

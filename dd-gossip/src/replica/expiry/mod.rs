@@ -53,7 +53,7 @@ use crate::replica::expiry::local_deadlines::LocalDeadlines;
 use crate::replica::local::update_error::{UpdateError, check_key};
 use crate::time::Time;
 
-/// Log filters refer to this name, so it does not follow the module path.
+/// The log target. It differs from the module path so that existing log filters keep working.
 const LOG_TARGET: &str = "dd_gossip::replica::expiry";
 
 impl Replica {
@@ -68,13 +68,14 @@ impl Replica {
         self.deadlines.expiring_count_in(database)
     }
 
-    /// Returns the keys whose expired values or obsolete expiry records await deletion. The expired
-    /// ones are hidden, although no event records their expiry.
+    /// Returns the keys whose expired values or obsolete expiry records await deletion. Expired
+    /// keys are already hidden from reads, although no delete has been written for them yet.
     pub fn ended_keys(&self) -> impl Iterator<Item = &Name> {
         self.deadlines.waiting_after(None).map(|(_, key)| key)
     }
 
-    /// Returns the moment at which values are read, using the wall clock as it was last set.
+    /// Returns the time that reads use to hide expired keys, based on the last wall clock that was
+    /// set.
     pub(crate) fn latest_moment(&self) -> ReadTime {
         let clock = &self.cluster_clock;
         self.deadlines.read_time(clock, clock.latest())
@@ -203,7 +204,8 @@ impl Replica {
         if self.poll_expiry().is_none_or(|due| now < due) {
             return;
         }
-        // Members may have come or gone since the last reading.
+        // Recompute the cluster clock, because members may have joined or left since the last clock
+        // reading.
         self.update_cluster_clock(now, 0);
         if self.deadlines.local().need_rewrite() {
             self.rewrite_deadlines(now);

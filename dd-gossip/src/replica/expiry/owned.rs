@@ -32,7 +32,7 @@ use crate::replica::topology::members::DELETION_STAGGER;
 use crate::time::Time;
 use crate::{MAX_NAME, NodeId};
 
-/// Log filters refer to this name, so it does not follow the module path.
+/// The log target. It differs from the module path so that existing log filters keep working.
 const LOG_TARGET: &str = "dd_gossip::replica::owned";
 
 /// Maximum number of owned key prefixes in a store. Prefixes are never removed.
@@ -49,7 +49,7 @@ pub(crate) struct Owned {
     local_values: BTreeMap<Name, Node>,
     /// Dead nodes whose keys are to be deleted.
     dead: BTreeMap<NodeId, DeadNode>,
-    /// Members that are down for this node, but that other members still reach.
+    /// Members that this node considers down, but that other members can still reach.
     reachable_indirectly: BTreeSet<NodeId>,
     next_check: Option<Time>,
 }
@@ -226,7 +226,8 @@ impl Replica {
         }
         let grace = self.config.timing.orphaned;
         let is_due = |dead: &DeadNode| now.since(dead.since) >= grace;
-        // Without this, a dead node's keys would never be deleted.
+        // Select the nodes that have been dead for the whole grace period. Nothing else would ever
+        // delete their keys.
         let goes =
             |(_, dead): &(&NodeId, &DeadNode)| holds!("orphaned-keys-are-deleted") && is_due(dead);
         let mut keys = Vec::new();
@@ -238,16 +239,17 @@ impl Replica {
         }
         let more = keys.len() >= DELETE_BATCH;
         for key in &keys {
-            // The key exists, and the only limit that a removal can exceed is the number of counter
-            // shares, which a single key does not reach in practice. If it does, we retry later.
+            // This can only fail if the key has more per-replica counter totals than one tombstone
+            // can list, which does not happen in practice. If it does, we retry later.
             if let Err(error) = self.remove_key(now, key) {
                 tracing::warn!(target: LOG_TARGET, %error, "failed to delete a key owned by a dead node");
             }
         }
         let turn = self.peers.deletion_delay(&self.config);
         let dead = &mut self.owned.dead;
-        // Forget a removed node once no more keys are found and no more of its writes can arrive.
-        // They can until its incarnations are sealed, which takes them out of the context.
+        // Stop tracking a removed node once it has no keys left and none of its writes can still
+        // arrive. Writes can arrive for as long as the causal context has an entry for one of the
+        // node's incarnations, that is, until they are sealed.
         let context = self.keys.context();
         let is_unsealed = |node: &NodeId| context.iter().any(|(id, _)| id.node() == node.hashed());
         dead.retain(|node, dead| {
@@ -304,7 +306,8 @@ impl Replica {
                 let keys = self.keys.keys(&begin, None, usize::MAX);
                 keys.into_iter().for_each(&mut mark);
             }
-            // Keys under a prefix that we only just learned of may have been deleted earlier.
+            // Also check every key that we wrote. Another node may have deleted one before we
+            // learned that its prefix is owned.
             self.owned.local_values.keys().cloned().for_each(mark);
         }
         for (key, replaced) in marked {
@@ -336,8 +339,8 @@ impl Replica {
             }
         }
         self.owned.local_values.clone_from(&previous.local_values);
-        // Write our owned keys into the new replica now. Otherwise the next write to one of them
-        // would be mistaken for that key's entire contents.
+        // Write our owned keys into the new replica now. Otherwise the next write to such a key
+        // would start from an empty key, and the result would be recorded as its full contents.
         for key in previous
             .local_values
             .keys()
@@ -357,8 +360,8 @@ impl Replica {
         let wanted = self.owned.local_values.get(key);
         let is_taken = record == Some(DELETED_BY_PEER) && stored.as_ref() != wanted;
         if wanted.is_some() && is_taken && holds!("owner-accepts-explicit-delete") {
-            // Remove only the marker that another node left when it deleted the key, so that our
-            // concurrent writes survive.
+            // Another node deleted the key on purpose, so don't restore it. Remove only that node's
+            // deletion marker, so that our concurrent writes survive.
             let record = [key.clone(), Name::new(DEADLINE)];
             return self.write_owned(now, |tx| _ = tx.at(&record).remove());
         }

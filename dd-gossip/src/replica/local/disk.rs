@@ -15,9 +15,10 @@ use crate::time::Time;
 /// The events that have been persisted.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Disk {
-    /// Events in the established files, which limit tombstone collection. `None` without a disk.
+    /// The persisted events, excluding commits logged while a new snapshot file is being written.
+    /// Only their tombstones may be collected. `None` if the node has no disk.
     kept: Option<Context>,
-    /// `kept`, plus the commits logged while a new snapshot file is being written.
+    /// All persisted events, including commits logged while a new snapshot file is being written.
     written: Context,
     /// Whether a write must be on a node's disk to count as confirmed by that node.
     acknowledges: bool,
@@ -32,8 +33,8 @@ impl Disk {
         self.acknowledges
     }
 
-    /// Returns `true` if this node counts as holding `events`: they are on disk, or memory is
-    /// sufficient.
+    /// Returns `true` if this node's copy of `events` counts towards a write quorum, because the
+    /// events are on disk or the quorum does not require persistence.
     pub(crate) fn confirms(&self, events: &Context) -> bool {
         !self.acknowledges || events.is_subset(&self.written)
     }
@@ -76,8 +77,9 @@ impl Replica {
             fingerprint: self.keys.fingerprint(),
             rewrite_epoch: RewriteEpoch {
                 nonce: self.config.nonce,
-                // No event in the file records the removals made by a reconciliation. Without this
-                // count, a restart would load the removed values again.
+                // A reconciliation removes values without creating events, so the log can't record
+                // those removals. A change in this count forces a new snapshot file. Otherwise a
+                // restart would load the removed values again.
                 count: if holds!("reconciliation-forces-snapshot") {
                     self.keys.rewrites()
                 } else {
@@ -114,8 +116,9 @@ impl Replica {
         self.handle_written(kept);
     }
 
-    /// Records that `kept` has been persisted while a new snapshot file is being written. This
-    /// confirms writes, but tombstones are still retained for the snapshot file.
+    /// Records that `kept` has been persisted while a new snapshot file is being written. Its
+    /// writes now count towards write quorums, but their tombstones are still retained for the
+    /// snapshot file.
     pub fn handle_written(&mut self, kept: &PersistedState) {
         if predates_reset(kept, self.config.nonce) {
             return;
@@ -167,17 +170,20 @@ impl Replica {
         let seen = context.iter().map(|(origin, _)| origin);
         let sealed = context.seals().iter().map(|(last, _)| last);
         let previous = seen.chain(sealed).filter(|previous| previous.node() == own);
-        // If the clock was set back, new events could otherwise reuse the dots of old ones.
+        // Make the new incarnation number higher than all previous ones. If the clock was set back,
+        // new events could otherwise reuse the IDs of old ones.
         if let Some(last) = previous.map(ReplicaId::incarnation).max()
             && last >= config.replica.incarnation()
             && holds!("resumed-incarnation-is-later")
         {
-            // Advance by one millisecond and keep the random low bits.
+            // The incarnation number is a timestamp followed by 16 random bits. Advance the
+            // timestamp by one millisecond and keep the random bits.
             let tail = config.replica.incarnation() & 0xffff;
             let later = ((last >> 16).saturating_add(1) << 16) | tail;
             config.replica = ReplicaId::new(own, later);
         }
-        // The restored state includes the writes that this node acknowledged earlier.
+        // If the restored state includes every write that this node acknowledged, the node can take
+        // part in quorum reads without catching up first.
         config.bootstrap |= restored.votes;
         let mut replica =
             Self::from_key_space(config, restored.keys, Role::Member, has_joined, now);

@@ -42,9 +42,10 @@ pub(crate) struct ExpiryContext {
     pub(crate) wall: u64,
     /// Whether our clock has been compared with the clocks of most members.
     pub(crate) is_clock_known: bool,
-    /// The cluster clock is confirmed and undisputed.
+    /// Whether the cluster clock is reliable enough to delete expired keys.
     pub(crate) trusts_clock: bool,
-    /// Whether any deadline may expire, rather than only those written by this process.
+    /// Whether we trust the time enough to expire any key. If not, only keys whose deadlines this
+    /// process wrote can expire.
     pub(crate) knows_time: bool,
     pub(crate) clock: ClockOffset,
     /// Number of keys with no visible value.
@@ -60,17 +61,17 @@ pub(crate) struct ExpiryContext {
 /// A transaction's bookkeeping, apart from its writes.
 #[derive(Debug)]
 struct Bookkeeping {
-    /// `None` if deadlines are ignored.
+    /// The clock and expiry state, or `None` if the transaction ignores deadlines.
     expiry: Option<ExpiryContext>,
-    /// The most recent edit, until we have checked its outcome.
+    /// The most recent edit, if its key's expiry record has yet to be updated.
     open: Option<OpenEdit>,
     /// Caches the result of [`is_plain`] for the most recently edited key. If `true`, clearing that
     /// key's deadline can skip the expiry lookup. `false` may also mean unknown.
     is_last_key_plain: bool,
     /// The modified keys that have an expiry record, and whether each was hidden beforehand.
     touched: BTreeMap<Name, bool>,
-    /// Deadlines that this process wrote based on its local clock. `new_deadlines` holds the ones
-    /// added by this transaction.
+    /// Deadlines that this process wrote earlier and may have to rewrite if the clock is corrected.
+    /// `new_deadlines` holds the ones added by this transaction.
     local_deadlines: ByKey,
     new_deadlines: Vec<(Name, u64)>,
     /// The error for the first invalid key.
@@ -80,7 +81,7 @@ struct Bookkeeping {
     sketch_support: SketchSupport,
 }
 
-/// The edit most recently handed to the caller.
+/// The state of a key before an edit, used to update its expiry record once the edit is finished.
 #[derive(Debug)]
 struct OpenEdit {
     key: Name,
@@ -294,8 +295,8 @@ impl Transaction<'_> {
         let exists = self.check(key) && state.is_visible();
         match deadline {
             _ if !exists => {}
-            // Always write a new record. One that predates the value could lose to a record that
-            // has not arrived yet.
+            // Write a new expiry record even if the deadline is unchanged. The existing record is
+            // older than the value, and could be overridden by one that has not arrived yet.
             Some(at) => {
                 let at = self.cluster_deadline(key, at);
                 self.write_record(key, None, at);
@@ -370,7 +371,8 @@ impl Transaction<'_> {
         }
     }
 
-    /// Records whether a key with an expiry record is hidden, before the transaction changes that.
+    /// Remembers whether `key` is currently hidden (has an expiry record but no visible value).
+    /// Must be called before the transaction changes the key.
     fn touch(&mut self, key: &[u8]) {
         self.bookkeeping.is_last_key_plain = false;
         if !self.bookkeeping.touched.contains_key(&Name::new(key)) {
@@ -446,8 +448,8 @@ impl Transaction<'_> {
 
     fn close(&mut self, open: OpenEdit, recorded: Option<&[u8]>) {
         if self.inner.events() == open.events {
-            // Nothing was written, so restore the expired values. Another node may extend their
-            // deadline.
+            // The edit wrote nothing, so restore the expired values that were cleared for it.
+            // Another node may still extend their deadline.
             if let Some(before) = &open.cleared {
                 self.inner.go_back(before);
             }
@@ -471,14 +473,14 @@ impl Transaction<'_> {
         if begins && (had_record || any_member_absent) && recorded != Some(&open.key) {
             self.write_record(&open.key, None, NEVER);
         } else if let (false, None, Some(at)) = (state.has_value, state.record, deadline) {
-            // The edit left no value, so restore the deadline.
+            // The key has no value after the edit, so write back the deadline that was cleared.
             self.write_record(&open.key, None, at);
         } else if repeats
             && recorded != Some(&open.key)
             && state.record.is_some_and(|at| at < NEVER)
         {
-            // The key may already have expired and been cleared on another node. Without a
-            // deadline, this write would stay there forever.
+            // Write the deadline again, because another node may already have expired the key and
+            // removed its deadline. Our write would otherwise never expire there.
             rewrite_expiry(&mut self.inner, &open.key);
         } else if !state.has_value && state.record.is_some_and(|record| record >= NEVER) {
             let record = [open.key, Name::new(DEADLINE)];
@@ -673,7 +675,8 @@ impl Replica {
         is_atomic: bool,
         run: impl FnOnce(&mut Transaction<'_>) -> Result<R, E>,
     ) -> Result<R, E> {
-        // Correct old deadlines first, because the ones this transaction writes need no correction.
+        // Apply any pending clock correction to earlier deadlines first, so that it does not also
+        // shift the deadlines that this transaction writes.
         if self.deadlines.local().need_rewrite() {
             self.rewrite_deadlines(now);
         }

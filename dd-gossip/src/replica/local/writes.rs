@@ -208,7 +208,8 @@ impl Replica {
         Values::new(Some(root), self.latest_moment()).page(prefix, after, limit)
     }
 
-    /// Returns the handle through which readers get the previous state during a slow operation.
+    /// Returns the handle through which other threads can read a snapshot of the previous state
+    /// while a slow operation blocks the replica.
     pub fn stale_views(&self) -> &StaleViews {
         self.keys.stale_views()
     }

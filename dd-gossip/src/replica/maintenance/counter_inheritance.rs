@@ -19,33 +19,34 @@ use crate::replica::maintenance::tombstone_gc::MAX_TOMBSTONES;
 use crate::replica::peer::CARRIES_CUTS;
 use crate::replica::peers::Peers;
 
-/// Tombstone count at which inheritance pauses, because inheriting temporarily adds a tombstone.
+/// Number of tombstones at which we stop taking over the counts of previous incarnations, because
+/// each takeover temporarily adds a tombstone.
 const TOMBSTONE_THRESHOLD: usize = MAX_TOMBSTONES / 2;
 
-/// Tracks whether this process may take over the counter runs (increment totals) of its node's
-/// previous incarnations.
+/// Tracks whether this process may take over the counter totals of its node's previous
+/// incarnations.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Inheritance {
-    /// The newest previous incarnation of this node whose counter runs (increment totals) may be
-    /// inherited.
+    /// The newest previous incarnation of this node whose counter totals we may take over.
     up_to: Option<ReplicaId>,
 }
 
 impl Inheritance {
-    /// Disables inheritance until [`update`](Self::update) finds that all members are ready for it.
+    /// Stops taking over the counter totals of previous incarnations until [`update`](Self::update)
+    /// finds that all members are ready for it.
     pub(crate) fn suspend(&mut self) {
         self.up_to = None;
     }
 
-    /// Returns this node's newest previous incarnation whose counter runs (increment totals) may be
-    /// inherited now.
+    /// Returns this node's newest previous incarnation whose counter totals we may take over now.
     pub(crate) fn inheritable(&self, keys: &KeySpace) -> Option<ReplicaId> {
         let has_room = keys.store().tombstone_count() < TOMBSTONE_THRESHOLD;
         self.up_to.filter(|_| has_room)
     }
 
-    /// Enables inheritance once every member knows that our previous incarnations are sealed (can
-    /// add no more events), and we have all the events each member had at that point.
+    /// Allows taking over the counter totals of our previous incarnations once that is safe. Every
+    /// member must know that those incarnations can add no more events, and we must have all the
+    /// events that each member had when it learned this.
     pub(crate) fn update(&mut self, config: &Config, here: &Context, peers: &mut Peers) {
         let last = last_sealed_incarnation(config.replica, here).filter(|_| self.up_to.is_none());
         let Some(last) = last else { return };
@@ -63,7 +64,8 @@ impl Inheritance {
 }
 
 impl Peers {
-    /// Marks each peer's last reported context as settled if we have all of its events.
+    /// Copies each peer's reported context to its `settled` field, if we have received all events
+    /// in that context.
     pub(crate) fn settle_reported_contexts(&mut self, here: &Context) {
         for process in self.untouched_mut() {
             // Without all of the peer's events, we could inherit increments whose removal is still

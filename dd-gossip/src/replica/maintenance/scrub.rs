@@ -32,7 +32,7 @@ use crate::replica::{Event, Replica};
 use crate::rng::Rng;
 use crate::time::Time;
 
-/// Log filters refer to this name, so it does not follow the module path.
+/// The log target. It differs from the module path so that existing log filters keep working.
 const LOG_TARGET: &str = "dd_gossip::replica::scrub";
 
 /// Number of live events hashed per step. A step blocks readers for a few tenths of a millisecond.
@@ -63,8 +63,9 @@ pub enum Damage {
     /// rolled back, for example by restoring a virtual machine snapshot. Writes made since then
     /// reuse dots that peers hold for other writes, and are lost.
     SetBack,
-    /// This read replica has had events that its source lacks for a minute, or has seen a removal
-    /// that the cluster lost. The last member that had those events is gone.
+    /// This read replica is ahead of the node that it replicates from: it has had events that the
+    /// node lacks for a minute, or has seen a removal that the cluster lost. The last member that
+    /// had those events is gone.
     Ahead,
 }
 
@@ -78,11 +79,11 @@ pub(crate) struct Scrub {
     /// The latest incarnation of this node that a peer has sealed, that is, declared ended with no
     /// more events to come.
     sealed: Option<ReplicaId>,
-    /// The peer whose seal (its final record of an ended incarnation's events) conflicted with the
-    /// events we have seen.
+    /// The peer that forced us to reset, because its final record of an ended incarnation conflicts
+    /// with the events that we have seen.
     sealed_by: Option<NodeId>,
-    /// After a reset caused by a conflicting seal (a peer's final record of an ended incarnation):
-    /// the only peer to resync from, and when that restriction expires.
+    /// The only peer to resync from after a reset, and when that restriction expires. This is the
+    /// peer that forced the reset (see `sealed_by`).
     resync_source: Option<(NodeId, Time)>,
     /// Whether we detected that this process was rolled back.
     rolled_back: bool,
@@ -129,7 +130,8 @@ impl Scrub {
         self.stopped
     }
 
-    /// Records which of our events `node` has, before the disconnect discards that knowledge.
+    /// Records which of our own events `node` has. Called before a disconnect discards the peer's
+    /// state.
     pub(crate) fn record_shared(&mut self, node: &NodeId, config: &Config, peers: &Peers) {
         let process = peers.process(node);
         if let Some(process) = process.filter(|process| !process.is_reader()) {
@@ -238,8 +240,8 @@ impl Replica {
         } else {
             Self::joining(config, None, now)
         };
-        // Resync from the peer that reported the seal. Other peers may need a reset too, and would
-        // give us our old state back.
+        // Resync only from the peer that forced this reset. Other peers may need a reset too, and
+        // would give us our old state back.
         let until = now + self.config.timing.retry;
         let resync_source = self
             .scrub
@@ -289,14 +291,15 @@ impl Replica {
         }
     }
 
-    /// Compares our seals (final records of ended incarnations) with those in `node`'s `context`.
-    /// Returns `true` if we must not accept its data, because one of us has to be reset.
+    /// Checks whether our context and `node`'s `context` disagree about the events of a sealed
+    /// (ended) incarnation. Returns `true` if we must not accept the peer's data, because one of
+    /// the two replicas has to be reset.
     ///
     /// If both sides of a partition sealed each other's processes, only one side is reset.
     /// Otherwise there might be no replica left to catch up from.
     ///
-    /// A read replica is reconciled instead, which is cheaper than a full transfer. If it has
-    /// removed a value that its source still has, their fingerprints differ afterwards.
+    /// A read replica is reconciled instead of reset, which is cheaper than a full transfer. If it
+    /// has removed a value that its source still has, their fingerprints differ afterwards.
     pub(crate) fn is_sealed_by(&mut self, node: &NodeId, context: &Context) -> bool {
         if self.is_reader() {
             return self.scrub.stopped;
@@ -326,7 +329,8 @@ impl Replica {
     /// Handles a rollback: a peer has seen events with our ID that we never created.
     pub(crate) fn handle_rollback(&mut self) {
         self.scrub.rolled_back = true;
-        // Peers that have not seen those events yet would mistake our newer writes for them.
+        // Stop replicating, because our new writes reuse the IDs of events from before the
+        // rollback. Peers that have not seen those events yet would confuse the two.
         self.stop_replicating(Damage::SetBack);
     }
 

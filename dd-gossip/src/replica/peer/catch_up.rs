@@ -7,13 +7,14 @@ use crate::time::Time;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CatchUp {
-    /// When the peer last responded with events that we were missing, and those events.
+    /// When the peer reported a context with events that we were missing, and that context.
     pub(crate) missing: Option<(Time, Context)>,
     /// When we requested missing events from the peer. Cleared once they arrive.
     pub(crate) asked: Option<Time>,
-    /// The peer has events we are missing, but we already requested them from another peer.
+    /// Whether the peer has events that we are missing, but we postponed the request because we are
+    /// already fetching from another peer.
     pub(crate) deferred: bool,
-    /// We ignored data frames from the peer, and must request their events again.
+    /// Whether we ignored data frames from the peer, and must request their events again.
     pub(crate) has_dropped_frames: bool,
     pub(crate) incoming: IncomingSync,
     /// Number of events received in syncs and reconciliations, including duplicates.
@@ -21,7 +22,8 @@ pub(crate) struct CatchUp {
 }
 
 impl CatchUp {
-    /// Returns whether a request or an incoming catch-up has been active since `then`.
+    /// Returns whether we have requested missing events from the peer, or have been receiving them,
+    /// at any time since `then`.
     pub(crate) fn is_under_way(&self, then: Time) -> bool {
         self.asked.is_some_and(|asked| asked >= then) || self.incoming.is_catching_up(then)
     }

@@ -11,21 +11,23 @@ use crdt_core::holds;
 use crate::replica::expiry::cluster_clock::{agree, clamped};
 use crate::time::Time;
 
-/// Number of slower readings that must agree before they are accepted.
+/// Number of consistent readings needed before we accept that a peer's clock is further behind than
+/// expected. A single such reading may just have been delayed in transit.
 const CONFIRMATIONS: u8 = 3;
-/// Minimum time between the arrival of the first and the last of the slower clock readings that
-/// must agree.
+/// Minimum time between the first and the last of the readings that show a peer's clock to be
+/// further behind than expected.
 const CONFIRMATION_SPAN: Duration = Duration::from_secs(3);
 
-/// All values are in milliseconds.
+/// The estimate of one peer's clock. All values are in milliseconds.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PeerClock {
     accepted: Option<Reading>,
     suspect: Option<Suspect>,
-    /// The offset that the peer announced last. It applies to the readings that follow, so that a
-    /// new offset is never combined with a reading from before a clock step.
+    /// The peer's last announced offset between its wall clock and the cluster clock. It only
+    /// applies to later readings, so that a new offset is never combined with a reading from before
+    /// a clock jump.
     announced: Option<i64>,
-    /// Whether the next features frame asks the peer for a reading.
+    /// Whether our next features frame should ask the peer for a new clock reading.
     wants_reading: bool,
 }
 
@@ -38,7 +40,8 @@ pub(crate) struct Reading {
     pub(crate) confirmed: Option<i64>,
 }
 
-/// Consecutive slower readings that agree with each other.
+/// A series of consistent readings that show the peer's clock further behind than expected. They
+/// are not accepted yet, because they may have been delayed in transit.
 #[derive(Clone, Copy, Debug)]
 struct Suspect {
     skew: i64,
@@ -57,10 +60,11 @@ impl PeerClock {
         self.announced = offset;
     }
 
-    /// Handles a reading, and returns whether it was accepted.
+    /// Handles a reading of the peer's clock, and returns whether it was accepted.
     ///
-    /// `expected` is the skew of a correct clock. No frame can have been delayed for longer than
-    /// `connection_age`, which lets a wrong clock be recognized from its first reading.
+    /// `expected` is the skew that a correct clock would have. No frame can have been delayed for
+    /// longer than `connection_age`, so a first reading that is behind by more than that comes from
+    /// a wrong clock and is accepted at once.
     pub(crate) fn handle_reading(
         &mut self,
         now: Time,
@@ -85,7 +89,7 @@ impl PeerClock {
         true
     }
 
-    /// Compensates for a step of the local wall clock.
+    /// Adjusts the stored skews after the local wall clock has jumped by `step` milliseconds.
     pub(crate) fn handle_local_step(&mut self, step: i64) {
         let shift = |value: i64| clamped(i128::from(value) - i128::from(step));
         if let Some(reading) = &mut self.accepted {
@@ -97,19 +101,20 @@ impl PeerClock {
         }
     }
 
-    /// Requests another reading if the last one was held back as suspiciously slow. Returns whether
-    /// a reading was held back.
+    /// Requests another clock reading if the last one was not accepted because it may have been
+    /// delayed. Returns whether a reading was requested.
     pub(crate) fn request_if_suspect(&mut self) -> bool {
         self.wants_reading = self.suspect.is_some();
         self.wants_reading
     }
 
-    /// Returns whether a request is waiting to be sent, and clears it.
+    /// Returns whether we should ask the peer for a clock reading, and clears that flag.
     pub(crate) fn take_request(&mut self) -> bool {
         std::mem::take(&mut self.wants_reading)
     }
 
-    /// Counts a slower reading, and returns whether enough of them agree.
+    /// Counts a reading that is further behind than expected. Returns whether enough consistent
+    /// readings have arrived, over a long enough time, to accept it.
     fn confirm(&mut self, now: Time, skew: i64) -> bool {
         self.suspect.take_if(|suspect| !agree(suspect.skew, skew));
         let suspect = self.suspect.get_or_insert(Suspect {

@@ -8,16 +8,17 @@ use crate::time::Time;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ContextComparison {
-    /// The part of our context that we last reported to the peer. The next report builds on it.
+    /// The part of our context that we last reported to the peer. The next report only contains
+    /// what has changed since.
     pub(crate) reported: Context,
-    /// The unsent parts of the report in progress.
+    /// The parts of the current context report that have not been sent yet.
     pub(crate) unreported: VecDeque<Context>,
-    /// The last hash that we sent, with its context.
+    /// The last context hash that we sent to the peer, and the context that it was computed from.
     pub(crate) digest: Option<(u128, Context)>,
     /// Our latest query for the peer's context. `request_count` counts the queries.
     pub(crate) request: Option<ContextRequest>,
     pub(crate) request_count: u64,
-    /// The context in the peer's last response, which its next response may build on.
+    /// The context in the peer's last response. Its next response may be a delta against this one.
     pub(crate) heard: Option<Context>,
     /// The last context that the peer is known to have received from us in a response.
     /// `latest_response` holds our latest response, which may have been lost, with its query
@@ -56,7 +57,8 @@ impl ContextComparison {
 #[derive(Clone, Debug)]
 pub(crate) struct ContextRequest {
     pub(crate) number: u64,
-    /// The newest refresh (quorum read) at the time of the query.
+    /// The number of the newest quorum read when the query was sent. The response counts for all
+    /// reads up to that one.
     pub(crate) covers: u64,
     /// Our context at the time of the query. `hash` is its hash.
     pub(crate) context: Context,

@@ -5,11 +5,11 @@ use std::mem::discriminant;
 /// A control frame queued for a peer. Variants are listed in sending order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ControlFrame {
-    /// Acknowledges all syncs up to this one.
+    /// Acknowledges all syncs up to and including the one with this number.
     Ack(u64),
     /// The features that this process supports.
     Features,
-    /// This replica's clock.
+    /// A reading of this replica's wall clock.
     Clock,
     /// Reports which of the peer's events are on our disk.
     Kept,
@@ -21,7 +21,7 @@ pub(crate) enum ControlFrame {
     Has(u64),
     /// Responds to the peer's [`ControlFrame::Query`].
     Answer { number: u64, hash: u128 },
-    /// Responds to a query within a sync, listing the ranges that differ.
+    /// Responds to a range query during a reconciliation, listing the ranges that differ.
     Differs {
         sync: u64,
         number: u64,
@@ -32,8 +32,8 @@ pub(crate) enum ControlFrame {
         number: u64,
         digests: Vec<Option<u64>>,
     },
-    /// Requests the peer's digests of the events of the dead incarnations that this round proposes
-    /// to seal (compact).
+    /// Asks the peer for a digest of the events that it has seen from each dead incarnation that we
+    /// propose to compact. Contains the number of the sealing round.
     SealRequest(u64),
     /// Asks the peer to confirm that it has our events up to `newest`.
     Confirm { number: u64, newest: u64 },
@@ -88,7 +88,8 @@ impl ControlQueue {
         self.contains(&ControlFrame::Context { asks: true })
     }
 
-    /// Returns the newest event of the queued confirmation request, if any.
+    /// If a confirmation request is queued, returns the newest event that it asks the peer to
+    /// confirm.
     pub(crate) fn confirms(&self) -> Option<u64> {
         self.0.iter().find_map(|frame| match frame {
             ControlFrame::Confirm { newest, .. } => Some(*newest),

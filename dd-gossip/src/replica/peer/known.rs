@@ -66,7 +66,8 @@ impl Known {
 
     /// Returns whether the peer has all events of `group`.
     pub(crate) fn has_group(&self, group: &AtomicGroup) -> bool {
-        // Avoid a union, which would copy every gap. A long sync has tens of thousands.
+        // Check the two contexts separately. Their union would copy every gap in the sequence
+        // numbers, and there are tens of thousands of gaps during a long sync.
         let next_missing = |context: &Context, from: u64| {
             let seqs = context.get(group.replica);
             seqs.map_or(from, |seqs| seqs.next_missing(from))

@@ -51,8 +51,8 @@ impl Push {
 }
 
 impl Process {
-    /// Returns whether the peer pushed within the last `within`. A push identifies all the events
-    /// that its sender has.
+    /// Returns whether we received a push from the peer in the last `within`. A push tells us which
+    /// events its sender has, so a separate comparison is unnecessary.
     pub(crate) fn has_pushed(&self, now: Time, within: Duration) -> bool {
         let heard = self.push.heard;
         // If pushes did not defer anti-entropy, nodes that write continuously would keep exchanging
@@ -60,9 +60,9 @@ impl Process {
         holds!("pushes-defer-anti-entropy") && heard.is_some_and(|heard| now < heard + within)
     }
 
-    /// Schedules a push if the peer has not been sent our events up to `newest`, or all of `here`
-    /// if we forward events to it. The push is due immediately if `interval` has elapsed since the
-    /// last one.
+    /// Schedules a push if the peer has not been sent all our own events up to `newest`. If we also
+    /// forward other nodes' events to the peer, it must have been sent everything in our context
+    /// `here`. The push is due immediately if `interval` has elapsed since the last one.
     pub(crate) fn schedule_push(
         &mut self,
         now: Time,

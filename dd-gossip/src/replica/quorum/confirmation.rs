@@ -34,14 +34,16 @@ pub(super) struct Confirmation {
 /// Maps each node to the nonce of its process.
 type Processes = BTreeMap<NodeId, u64>;
 
-/// The second round of a confirmation, sent to the nodes that acknowledged.
+/// The second round of a write quorum, which asks the nodes that acknowledged whether they still
+/// have the writes.
 #[derive(Clone, Debug)]
 struct SecondRound {
     /// The processes we asked, except any that went away before responding.
     asked: Processes,
     answered: BTreeSet<NodeId>,
     number: u64,
-    /// Fallback query for all members' contexts, used if too few support the short request.
+    /// A query for all members' full contexts, used instead of confirmation requests if too few
+    /// peers support those.
     refresh: Option<Refresh>,
 }
 
@@ -63,8 +65,7 @@ impl Confirmation {
         local.into_iter().chain(others.keys())
     }
 
-    /// Returns whether the second round has fallen back to a refresh, which queries all members for
-    /// their contexts.
+    /// Returns whether the second round has fallen back to querying all members for their contexts.
     pub(super) fn uses_refresh(&self) -> bool {
         self.second_round
             .as_ref()
@@ -197,8 +198,9 @@ impl Quorum {
         self.poll_voters(lacks_voters, peers);
     }
 
-    /// Asks the holders of `confirmation` whether they still have its writes. They need not have
-    /// later ones. If too few support that question, asks all members for their contexts.
+    /// Asks the nodes that acknowledged the writes of `confirmation` whether they still have them.
+    /// Later writes are not required. If too few of these nodes support such a request, asks all
+    /// members for their contexts instead.
     fn start_second_round(
         &mut self,
         confirmation: Confirmation,
@@ -246,13 +248,15 @@ impl Quorum {
         }
     }
 
-    /// Counts the response of process `nonce` of `node` to request `number` in all second rounds.
+    /// Records that the process `nonce` of `node` has confirmed request `number`, in every pending
+    /// second round that asked this process.
     fn record_reconfirmation(&mut self, node: &NodeId, nonce: u64, number: u64) {
         let confirmations = self.confirmations.values_mut();
         for second_round in
             confirmations.filter_map(|confirmation| confirmation.second_round.as_mut())
         {
-            // A response to an earlier request predates at least one of the acknowledgements.
+            // Ignore a response to an earlier request, because it predates at least one of the
+            // acknowledgements that this round is checking.
             let is_asked =
                 second_round.number <= number || !holds!("confirmation-matches-its-request");
             if is_asked && second_round.asked.get(node) == Some(&nonce) {
@@ -261,8 +265,8 @@ impl Quorum {
         }
     }
 
-    /// Returns the nodes that hold the writes of `confirmation`, whether or not they have a vote
-    /// (count towards read quorums).
+    /// Returns the nodes that hold the writes of `confirmation`, including nodes that don't count
+    /// towards read quorums.
     fn acknowledged_by(
         &self,
         confirmation: &Confirmation,
@@ -342,7 +346,8 @@ impl Peers {
     /// Returns the nonce of `node`'s process if it is a member and reported having `events`.
     fn holder_nonce(&self, node: &NodeId, events: &Context, disk: &Disk) -> Option<u64> {
         let peer = self.get(node).filter(|peer| peer.is_counted())?;
-        // A read replica may be using the name of a past member that was never removed.
+        // Never count a read replica. It may be using the name of a past member that was never
+        // removed.
         let counts =
             |process: &&Process| !process.is_reader() || !holds!("read-replica-never-confirms");
         let process = peer.process.as_ref().filter(counts)?;

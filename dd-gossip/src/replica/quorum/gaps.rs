@@ -11,22 +11,22 @@ use crate::keyspace::key_names::GAPS;
 use crate::replica::{Replica, UpdateError};
 use crate::time::Time;
 
-/// Log filters refer to this name, so it does not follow the module path.
+/// The log target. It differs from the module path so that existing log filters keep working.
 const LOG_TARGET: &str = "dd_gossip::replica::gaps";
 
-/// The number of gaps (possible losses of confirmed writes) and the cluster time of the latest one.
+/// How often confirmed writes may have been lost, and the cluster time at which that last happened.
 type Gaps = MaxRegister<(u64, u64)>;
 
 impl Replica {
-    /// Returns the number of gaps (possible losses of confirmed writes) and the cluster time of the
-    /// latest one, or `None` if gaps are not tracked.
+    /// Returns how often confirmed writes may have been lost, and the cluster time at which that
+    /// last happened. Returns `None` if this is not tracked.
     pub(crate) fn gaps(&self) -> Option<(u64, u64)> {
         // Cached, because this runs for every budget unit spent.
         static SHAPE: LazyLock<Shape> = LazyLock::new(Shape::of::<Gaps>);
         Gaps::view(self.value(GAPS, &SHAPE)).get()
     }
 
-    /// Starts tracking gaps (possible losses of confirmed writes), unless they are tracked already.
+    /// Starts tracking possible losses of confirmed writes, unless they are tracked already.
     pub(crate) fn track_gaps(&mut self, now: Time) -> Result<(), UpdateError> {
         if self.gaps().is_some() {
             return Ok(());
@@ -34,9 +34,9 @@ impl Replica {
         self.raise_gaps(now, (0, 0))
     }
 
-    /// Records a gap (a possible loss of confirmed writes), because this process gained its vote in
-    /// quorum reads although too few other nodes had kept their state. This must happen in the same
-    /// step, so that no peer relies on the vote before the gap is recorded.
+    /// Records that confirmed writes may have been lost, because this process started counting in
+    /// quorum reads although too few other nodes had kept their state. Call this in the same step
+    /// that grants the vote, so that no peer relies on the vote before the loss is recorded.
     pub(crate) fn record_gap(&mut self, now: Time) {
         let Some((count, _)) = self.gaps().filter(|_| holds!("memory-gap-closes-period")) else {
             return;

@@ -91,12 +91,12 @@ impl Missing {
     }
 }
 
-/// This process's voting status (whether it counts in quorum reads) and its pending quorum reads
-/// and writes.
+/// The pending quorum reads and writes, and whether this process counts in quorum reads.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Quorum {
     votes: bool,
-    /// We restarted from a disk that has everything we acknowledged, except perhaps one commit.
+    /// Whether the disk that we restarted from may have lost its last commit. It has every other
+    /// write that we acknowledged.
     is_in_doubt: bool,
     voters: Voters,
     /// The responses received since each refresh (quorum read) began. A query covers the newest
@@ -104,18 +104,18 @@ pub(crate) struct Quorum {
     refreshes: BTreeMap<Refresh, Responses>,
     confirmations: BTreeMap<Confirm, Confirmation>,
     last: u64,
-    /// Responses that include events or seals (context entries for ended incarnations) we are still
-    /// missing.
+    /// The responses whose reported context we have not fully received yet, by quorum read and
+    /// node.
     incomplete: Vec<(Refresh, NodeId)>,
-    /// Minimum number of responses that must arrive or become complete before this process could
-    /// gain its vote in quorum reads. Avoids tallying the responses needlessly.
+    /// Minimum number of responses that must still arrive or become complete before this process
+    /// could count in quorum reads. Until this is zero, there is no need to tally the responses.
     pending: usize,
 }
 
 const UNSOLICITED: &str = "response to a request that was not sent";
 
-/// The refresh (query for the peers' contexts) through which a new process gains its vote, so that
-/// it counts in quorum reads.
+/// The internal quorum read that a new process must complete before it counts in other quorum
+/// reads.
 const RECOVERY: Refresh = Refresh(0);
 
 impl Quorum {
@@ -153,7 +153,7 @@ impl Quorum {
         !self.confirmations.is_empty()
     }
 
-    /// Returns `true` if any refresh (quorum read) other than `RECOVERY` is pending.
+    /// Returns `true` if any quorum read other than `RECOVERY` is pending.
     pub(crate) fn has_refreshes(&self) -> bool {
         self.refresh_count() > 0
     }
@@ -162,8 +162,8 @@ impl Quorum {
         self.refreshes.len() - usize::from(!self.votes)
     }
 
-    /// Returns `true` if some refresh (quorum read) still lacks a response from `node` that counts
-    /// towards the quorum.
+    /// Returns `true` if some quorum read still lacks a response from `node` that counts towards
+    /// the quorum.
     pub(crate) fn waits_for(&self, node: &NodeId) -> bool {
         let votes = |responses: &Responses| responses.get(node).is_some_and(|of| of.votes);
         !self.refreshes.values().all(votes)
@@ -178,7 +178,7 @@ impl Quorum {
         self.refreshes.remove(&refresh);
     }
 
-    /// Records the response of `node` for all refreshes up to number `covers`.
+    /// Records the response of `node` for all quorum reads up to number `covers`.
     fn record_response(&mut self, node: &NodeId, covers: u64, response: &Response) {
         for (refresh, responses) in self.refreshes.range_mut(..=Refresh(covers)) {
             if responses.get(node).is_some_and(|earlier| earlier.votes) {
@@ -210,8 +210,8 @@ impl Quorum {
         Some(&responses.get(node)?.context)
     }
 
-    /// Returns the nodes whose events reported for `refresh` have all arrived, and whether each one
-    /// votes (counts towards read quorums).
+    /// Returns the members that responded to `refresh` and whose reported events we have all
+    /// received. Each is paired with whether it counts towards read quorums.
     fn caught_up_with<'a>(
         &'a self,
         refresh: Refresh,
@@ -229,8 +229,8 @@ impl Quorum {
         })
     }
 
-    /// Returns when to query `peer` again, in case a frame was lost or the peer has since gained
-    /// its vote in quorum reads.
+    /// Returns when to query `peer` again, in case a frame was lost or the peer has since started
+    /// to count in quorum reads.
     pub(crate) fn next_query_at(&self, peer: &Peer, config: &Config) -> Option<Time> {
         let timing = config.timing;
         let process = peer.process.as_ref()?;
@@ -244,8 +244,8 @@ impl Quorum {
         (!due).then_some(asked.at + wait)
     }
 
-    /// Rechecks incomplete responses after events have arrived. Returns `true` if this process may
-    /// now qualify for its vote in quorum reads.
+    /// Rechecks the responses whose reported events we were missing, after new events have arrived.
+    /// Returns `true` if this process may now qualify to count in quorum reads.
     pub(crate) fn recheck_incomplete(&mut self, here: &Context) -> bool {
         let Self {
             incomplete,
@@ -273,13 +273,16 @@ impl Quorum {
         *pending == 0
     }
 
-    /// Grants this process its vote in quorum reads if it has the events that a majority of the
-    /// other members had after it started, provided that those members vote. Having the events of
-    /// all members is also enough, because a write that none of them has is lost anyway. Returns
-    /// true if the vote was granted although confirmed writes may have been lost.
+    /// Lets this process vote in quorum reads if it has caught up far enough. Returns true if the
+    /// vote was granted although confirmed writes may have been lost.
     ///
-    /// A process that only doubts its last commit also counts members without a vote. One power
-    /// failure can put all nodes in doubt, and must not be recorded as a loss of confirmed writes.
+    /// The process needs the events that a majority of the other members had after it started, and
+    /// those members must have a vote themselves. Having the events of all members is also enough,
+    /// because a write that none of them has is lost anyway.
+    ///
+    /// If the process may only have lost the last commit on its disk, members without a vote count
+    /// too. One power failure can put all nodes in that state, and must not be recorded as a loss
+    /// of confirmed writes.
     fn update_vote(&mut self, peers: &Peers) -> bool {
         if self.votes {
             return false;
@@ -290,8 +293,8 @@ impl Quorum {
             .fold((0, 0), |(all, voters), (_, votes)| {
                 (all + 1, voters + usize::from(votes || self.is_in_doubt))
             });
-        // Without this threshold, a majority read could count a process that lost a confirmed write
-        // when it restarted.
+        // Require a majority of the other members. Otherwise a majority read could count a process
+        // that lost a confirmed write when it restarted.
         let enough = if holds!("vote-needs-majority-state") {
             others / 2
         } else {

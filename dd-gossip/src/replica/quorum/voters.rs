@@ -25,8 +25,8 @@ pub(crate) struct Voters {
     /// Members that have reported having a vote in quorum reads, in their current process or an
     /// earlier one.
     known: BTreeSet<NodeId>,
-    /// The pending request that asks all members whether they vote (count in quorum reads), while
-    /// too few holders of a write are known to vote.
+    /// The pending query that asks all members whether they count in quorum reads. It runs while
+    /// too few of the nodes that hold a write are known to count.
     poll: Option<Refresh>,
     /// Whether membership is a fixed list, so that all nodes know all members.
     is_fixed: bool,
@@ -47,8 +47,8 @@ impl Voters {
 }
 
 impl Quorum {
-    /// Starts or stops asking the members whether they vote (count in quorum reads), which
-    /// acknowledgements don't report.
+    /// Starts or stops asking the members whether they count in quorum reads. Write
+    /// acknowledgements don't carry that information.
     pub(crate) fn poll_voters(&mut self, is_needed: bool, peers: &mut Peers) {
         if is_needed && !self.voters.is_polling() {
             self.voters.poll = Some(self.query_all(peers));
@@ -65,8 +65,8 @@ impl Quorum {
     }
 
     /// Returns true if every read quorum must include one of `holders`, the nodes that have a
-    /// write. This must hold even for members that only know those holders that have counted in
-    /// quorum reads.
+    /// write. Some members may not know about holders that have never voted in quorum reads, so the
+    /// holders that have voted must be at least as many as the members that lack the write.
     pub(crate) fn has_enough_voters<'a>(
         &self,
         holders: impl Iterator<Item = &'a NodeId> + Clone,
@@ -86,12 +86,12 @@ impl Quorum {
         }
     }
 
-    /// Forgets that nodes had a vote in quorum reads once they are no longer members.
+    /// Removes the nodes that are no longer members from the set of known voters.
     pub(crate) fn remove_departed_voters(&mut self, peers: &mut Peers) {
         let is_member = |node: &NodeId| peers.get(node).is_some_and(|peer| peer.member);
         self.voters.known.retain(is_member);
-        // End any pending query for the members' voting status, because a query never asks a voter
-        // twice, even one that rejoins.
+        // End any pending query for the members' voting status. A query never asks a known voter
+        // again, so it would miss one that leaves and rejoins.
         self.poll_voters(false, peers);
     }
 }

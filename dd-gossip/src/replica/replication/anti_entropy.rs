@@ -91,7 +91,8 @@ impl Replica {
     ) -> bool {
         let then = now.before(self.config.timing.retry);
         let is_idle = |peer: &&Peer| {
-            // A read replica only compares with its source, and starts the comparison itself.
+            // A read replica only compares with the node that it replicates from, and that node
+            // never starts the comparison.
             (peer.member || !self.is_reader())
                 && peer.process.as_ref().is_some_and(|process| {
                     process.outgoing.sync.is_none()

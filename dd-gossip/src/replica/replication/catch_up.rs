@@ -69,8 +69,8 @@ impl Startup {
             let compared = peer.process.as_ref().is_some_and(compared);
             peer.member && peer.alive && !compared && Some(&peer.node) != besides
         };
-        // The wait is bounded, because a member may run without a store or be unreachable from this
-        // node only.
+        // Only wait until the deadline, because a member may never respond. It may run no store, or
+        // be unreachable from just this node.
         let waits = self.catch_up_deadline.is_some() && here.is_empty();
         waits && peers.values().any(unheard)
     }
@@ -90,7 +90,8 @@ impl Replica {
     /// Records that we have all the events that `node` had. If we have no vote in quorum reads yet,
     /// also requests the peer's context.
     pub(crate) fn handle_caught_up_with(&mut self, node: &NodeId) {
-        // A read replica only has what its source sent, so matching it proves nothing.
+        // Having all events of a read replica does not mean that we have caught up, because it only
+        // has what another node sent it.
         if self.peers.get(node).is_some_and(Peer::is_reader) {
             return;
         }
@@ -104,8 +105,9 @@ impl Replica {
         if self.startup.is_caught_up {
             return;
         }
-        // Matching an equally empty peer proves nothing while we are fetching events from another
-        // peer, or a live member has not responded.
+        // We have not caught up while we are still fetching events from another peer. Neither have
+        // we if we are empty and a live member has not responded, because `node` may just be empty
+        // too.
         let waits = holds!("empty-replica-waits-for-live-members")
             && self
                 .startup
@@ -127,7 +129,8 @@ impl Replica {
     /// Marks an empty replica, or one restored from disk, as caught up if no live member is left to
     /// wait for.
     pub(crate) fn give_up_waiting_for_peers(&mut self) {
-        // A read replica is only caught up once its source says so.
+        // A read replica never stops waiting. It is only caught up once the node that it replicates
+        // from says so.
         if self.startup.is_caught_up
             || self.is_reader() && holds!("read-replica-needs-caught-up-source")
         {

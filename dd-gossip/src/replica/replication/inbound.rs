@@ -19,7 +19,7 @@ use crate::replica::{Event, Replica};
 use crate::time::Time;
 use crate::wire::frame::{Body, Frame, FrameError, SyncKind, WantKind};
 
-/// Log filters refer to this name, so it does not follow the module path.
+/// The log target. It differs from the module path so that existing log filters keep working.
 const LOG_TARGET: &str = "dd_gossip::replica::inbound";
 
 impl Process {
@@ -34,7 +34,8 @@ impl Process {
         let (chunk, is_reader) = (frame_sizes(config).chunk, role.is_reader());
 
         match ask {
-            // A source never accepts events from its read replica.
+            // A read replica ignores this request, because the node that it replicates from never
+            // accepts events from it.
             WantKind::Everything if !is_reader => self.begin_sync(snapshot, chunk),
             WantKind::Stop => {
                 self.outgoing.sync = None;
@@ -65,8 +66,8 @@ impl Replica {
             return;
         };
         self.scrub.remove_peer_fingerprint(node);
-        // If its timer kept running, a read replica could reset because it was ahead of its
-        // previous source.
+        // A read replica resets if it stays ahead of the node that it replicates from. Stop that
+        // timer when the node disconnects, because the next one may not be behind.
         if peer.member && holds!("read-replica-resets-only-for-current-source") {
             self.role.clear_ahead_timer();
         }
@@ -193,7 +194,8 @@ impl Replica {
             }
             return Ok(());
         }
-        // A process that reads packed sketches says so before it sends any other frame.
+        // A peer that supports packed HyperLogLog sketches advertises that before sending any other
+        // frame, so this peer does not support them.
         if is_bound && is_silent_on_sketches {
             self.peers
                 .record_sketch_support(node, SketchSupport::Unsupported);
@@ -203,15 +205,17 @@ impl Replica {
         }
         let process = self.peers.process_mut(node)?;
         match body {
-            // The sender used to be our source, but we have switched to another one.
+            // Ignore data from a read replica that we used to replicate from before switching to
+            // another node.
             Body::Data(_) if is_reader && is_local_reader => {}
             Body::Data(_) if is_reader => {
                 let why = "events sent by a read replica";
                 return Err(FrameError::Untrue(why));
             }
-            // We queried the peer before it identified itself as a read replica.
+            // Ignore a response to a query that we sent before we knew that the peer is a read
+            // replica.
             Body::Answer { .. } if is_reader => {}
-            // Sent by or addressed to another incarnation.
+            // Ignore frames that were sent by or addressed to another incarnation.
             _ if !is_bound => {}
             Body::Features(..) => {}
             Body::Digest {
@@ -242,7 +246,8 @@ impl Replica {
                     ));
                 }
                 process.acknowledge(sync);
-                // A waiting writer does not have to wait for the push interval as well.
+                // If a writer is waiting for a quorum, send the next push without waiting for the
+                // push interval.
                 if self.quorum.has_confirmations() {
                     process.expedite_push();
                 }
@@ -282,8 +287,8 @@ impl Replica {
             }
             Body::Kept(context) => {
                 let context = context.restrict([self.config.replica]);
-                // If the peer has sealed this replica (declared its incarnation ended), we also
-                // learn that from its context.
+                // Ignore the report if the peer has declared our incarnation ended. We detect that
+                // case when the peer reports its context.
                 if !context.is_sealed(self.config.replica) {
                     self.validator().check_context(&context)?;
                     self.peers.process_mut(node)?.kept.union(&context);
@@ -388,7 +393,8 @@ impl Replica {
         if is_reader && !caught_up && holds!("read-replica-needs-caught-up-source") {
             return Ok(()); // The read replica would mistake our partial state as complete.
         }
-        // Our digest gives the read replica the cluster time and lets it verify its state.
+        // Reply to a read replica with our own digest, which gives it the cluster time and lets it
+        // verify its state.
         process
             .control
             .add_if(is_reader && process.is_fed(), ControlFrame::Digest);
@@ -405,8 +411,8 @@ impl Replica {
             self.role
                 .compare_with_source(now, node, self.keys.context(), &self.peers);
             if is_local_reader && holds!("read-replica-needs-caught-up-source") {
-                // The source may match us only because it has just started and is empty too. Wait
-                // for its reply, which it sends only after catching up.
+                // The node that we replicate from may match us only because it has just started and
+                // is empty too. Wait for its reply, which it sends only after catching up.
                 self.peers
                     .process_mut(node)?
                     .control
@@ -449,8 +455,9 @@ impl Replica {
         let process = self.peers.process_mut(node)?;
         process.record_reported(&context);
         process.comparison.digest = None;
-        // The peer reports each seal (final record of an ended incarnation) only once. Check all
-        // its seals again, because we may have seen more events since.
+        // Check for conflicts against everything that the peer has reported so far. It reports each
+        // ended incarnation only once, and we may have seen more events from that incarnation
+        // since.
         let known = process.known.whole();
         if self.is_sealed_by(node, &known) {
             return Ok(());

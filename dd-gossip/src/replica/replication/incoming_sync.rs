@@ -13,21 +13,23 @@ use crate::sync::receiver::{BufferedPush, End, IncomingSync, Step};
 use crate::time::Time;
 use crate::wire::frame::{Data, FrameError, SyncKind};
 
-/// Maximum number of peers checked at a time for missing events that we received. Checking every
-/// peer uses ten times the bandwidth in a full mesh of 40 nodes.
+/// Maximum number of peers that we check at a time for whether they are missing events that we just
+/// received. Checking every peer uses ten times the bandwidth in a full mesh of 40 nodes.
 const MAX_RELAYED: usize = 4;
 
-/// A peer that is missing more events than this has to request them instead of getting a push.
+/// Maximum number of missing events that are pushed to a peer unasked. A peer that is missing more
+/// has to request them.
 pub(crate) const SMALL_BACKLOG: u64 = 256;
 
-/// Maximum number of consecutive attempts to receive a sync in one step. An interrupted attempt is
-/// discarded, so a link that keeps breaking would otherwise never deliver anything.
+/// Maximum number of consecutive attempts to buffer a whole sync and apply it atomically. An
+/// interrupted attempt is discarded, so without this limit a link that keeps breaking would never
+/// deliver anything.
 const MAX_ATOMIC_ATTEMPTS: u8 = 3;
 
 impl Peers {
-    /// Removes and returns the buffered pushes that depend only on each other. Such cycles arise
-    /// when two nodes write and their frames reach a third late: each push depends on part of a
-    /// push from the other node.
+    /// Removes and returns the buffered pushes that can only be applied together, because they
+    /// depend on each other. Such cycles arise when two nodes write and their frames reach a third
+    /// node late: each push depends on part of a push from the other node.
     fn take_entangled_pushes(
         &mut self,
         nodes: &[NodeId],
@@ -84,7 +86,8 @@ impl Peers {
         self.process_mut(node).ok()?.catch_up.incoming.take_due()
     }
 
-    /// Returns true if the units of the open sync from `node` should stay queued.
+    /// Returns true if the data of the current sync from `node` should stay buffered, so that the
+    /// whole sync can be applied at once when it ends.
     fn awaits_end_of_sync(&self, node: &NodeId) -> bool {
         self.get(node).is_some_and(|peer| {
             let process = peer.process.as_ref();
@@ -174,8 +177,9 @@ impl Replica {
                 self.keys.take_over(&Context::new(), &floor);
             }
             Step::Apply(unit) => {
-                // A tombstone covers every event of a sealed (ended and compacted) incarnation,
-                // even events that the incarnation never created.
+                // Check whether a tombstone shows that our incarnation was declared ended. Such a
+                // tombstone covers all our events, even ones that we never created, so it would
+                // fail validation.
                 let mut removals = unit.tombstones.iter().map(|(_, tombstone)| &tombstone.seen);
                 let sealed = removals.find(|seen| seen.is_sealed(self.config.replica));
                 if sealed.is_some_and(|seen| self.is_sealed_by(node, seen)) {
@@ -191,7 +195,8 @@ impl Replica {
             Step::Stage { unit, message } => {
                 let events = self.validator().check_unit(&unit);
                 let incoming = &mut self.peers.process_mut(node)?.catch_up.incoming;
-                // Only stage the part, or reads would see some of the changes from a long period.
+                // Keep this part aside until the reconciliation is complete. Otherwise reads would
+                // see only some of the changes from a long period.
                 if !holds!("reconciliation-commits-atomically") {
                     incoming.defer(unit.clone(), unit.events());
                 }
@@ -248,7 +253,7 @@ impl Replica {
         self.apply_due_pushes(now)
     }
 
-    /// Applies the queued units of a sync from `node` in one step.
+    /// Applies the buffered data of a sync from `node` in one step.
     fn apply_deferred(&mut self, now: Time, node: &NodeId) -> Result<(), FrameError> {
         let units = self
             .peers
@@ -256,7 +261,8 @@ impl Replica {
             .catch_up
             .incoming
             .take_deferred();
-        // One large unit would otherwise show readers the state between two units.
+        // Publish a snapshot for readers before applying several units. Otherwise a large unit
+        // would publish its own snapshot, exposing a partly applied sync.
         let _shown = (units.len() > 1).then(|| self.keys.publish_stale_view());
         for (unit, events) in &units {
             self.syncing.add(events, self.keys.context());
@@ -399,8 +405,8 @@ impl Replica {
     ) -> Result<(), FrameError> {
         let _shown = match pushes {
             [(_, only)] if only.units.len() == 1 => self.keys.publish_stale_view_for(only.bytes),
-            // With several units, any one may be slow, and publishing a view at that point would
-            // expose a partly applied push.
+            // Publish a snapshot for readers before applying several units. Any unit may be slow,
+            // and a snapshot taken at that point would expose a partly applied push.
             _ => Some(self.keys.publish_stale_view()),
         };
         // A push's context may cover events of the other pushes, so apply all events first.

@@ -49,8 +49,8 @@ impl Replica {
         }
     }
 
-    /// Returns the sender of the largest incomplete reconciliation, and the bytes that it has
-    /// staged here. They don't count as [data](Self::data_bytes).
+    /// Returns the sender of the largest incomplete reconciliation, and the number of bytes
+    /// buffered for it. These bytes are not included in [`data_bytes`](Self::data_bytes).
     pub fn staged_bytes(&self) -> Option<(&NodeId, u64)> {
         let staged = self.peers.values().filter_map(|peer| {
             let staged = peer.process.as_ref()?.catch_up.incoming.staged()?;
@@ -66,11 +66,12 @@ impl Replica {
         process.is_some_and(|process| process.known.has_all(self.keys.context()))
     }
 
-    /// Returns true if there is memory for a stale view during the commit of `staged`. The view
-    /// keeps the old version of every block that changes, which may be all of them.
+    /// Returns true if there is enough memory to keep a snapshot for readers while `staged` is
+    /// committed. The snapshot keeps the old version of every block that changes, which may be all
+    /// of them.
     pub(super) fn has_room_for_stale_view(&self, staged: &Staged) -> bool {
         let needed = 2 * self.data_bytes() + staged.bytes() as u64;
-        // A quarter is left for buffers and allocator overhead.
+        // Leave a quarter of the memory for buffers and allocator overhead.
         let ceiling = self.intake.ceiling;
         ceiling.is_none_or(|ceiling| needed <= ceiling / 4 * 3)
     }

@@ -11,7 +11,8 @@ use crate::replica::Replica;
 use crate::replica::peer::control_queue::ControlFrame;
 use crate::time::Time;
 
-/// Resolution of a peer's lag. It keeps the lag of a healthy peer constant, at zero.
+/// A peer's lag is rounded down to a multiple of this many milliseconds, so that the lag of a
+/// healthy peer stays at zero.
 const LAG_RESOLUTION_MS: u64 = 100;
 
 /// A peer's progress through this replica's own events. See [`Replica::peer_progress`].
@@ -20,9 +21,10 @@ const LAG_RESOLUTION_MS: u64 = 100;
 pub struct PushProgress {
     /// When the peer's current process identified itself on this connection.
     pub since: Time,
-    /// The newest own event that has been sent, or is part of the transfer in progress.
+    /// The sequence number of our newest event that has been sent to the peer, or is part of the
+    /// transfer in progress.
     pub sent: u64,
-    /// The newest own event that the peer is known to have.
+    /// The sequence number of our newest event that the peer is known to have.
     pub acknowledged: u64,
     /// Whether the peer is a member that is past its first sync on this connection.
     pub is_synced_member: bool,
@@ -58,14 +60,15 @@ impl Replica {
         })
     }
 
-    /// Records the age of the oldest own event that `node` has not acknowledged, for the status of
-    /// both nodes. The peer is told whenever the number of whole seconds changes.
+    /// Records `lag`, the age of our oldest event that `node` has not acknowledged. Both nodes show
+    /// it in their status, so the peer is told whenever the number of whole seconds changes.
     ///
     /// Returns `true` if a frame for the peer is now due.
     pub fn set_peer_lag(&mut self, node: &NodeId, lag: Duration) -> bool {
         let millis = u64::try_from(lag.as_millis()).unwrap_or(u64::MAX);
         let lag = Duration::from_millis(millis - millis % LAG_RESOLUTION_MS);
-        // Check first, because mutable access makes the driver poll the peer.
+        // Check for a change before borrowing the peer mutably, because a mutable borrow makes the
+        // driver poll the peer.
         let process = self.peers.process(node);
         if process.is_none_or(|process| process.push.lag == lag) {
             return false;

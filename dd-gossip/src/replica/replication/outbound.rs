@@ -193,7 +193,7 @@ impl Replica {
             ControlFrame::Query => self.quorum.waits_for(node),
             // Keep only one request outstanding to a peer in another region. If writes outpace
             // responses, each request would otherwise supersede the previous one. A peer in our
-            // region already has the events in question.
+            // region needs no such limit, because it already has the events that we ask about.
             ControlFrame::Confirm { number, .. } => {
                 !in_remote_region || open.is_none_or(|of| of.number == *number)
             }
@@ -228,7 +228,8 @@ impl Replica {
                 wall => Body::Clock(wall),
             },
             ControlFrame::Kept => {
-                // A peer only needs to know about its own events.
+                // Only report the persisted events that the peer itself created. It does not need
+                // to know about the others.
                 let replica = self.peers.process_mut(node).ok()?.replica;
                 let context = self.disk.events_of(replica)?;
                 Body::Kept(context)
@@ -307,7 +308,7 @@ impl Replica {
             &mut self.counts,
         );
         // Encoding a large value may be slow. No writes happen meanwhile, so readers can use a
-        // view.
+        // snapshot instead of waiting.
         let is_encoded = self
             .peers
             .process_mut(node)

@@ -17,7 +17,8 @@ use crate::time::Time;
 /// Maximum number of new local events in one push. Larger backlogs are sent as a chunked sync.
 pub const MAX_PUSH_EVENTS: u64 = 4096;
 
-/// The latest push for ordinary peers and for peers that we forward to, cached for reuse.
+/// Caches recently built pushes, so that they can be reused for other peers. There is one slot for
+/// ordinary peers, and one for peers to which we also forward other nodes' events.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PushCache {
     slots: [Option<SharedPush>; 2],
@@ -136,11 +137,13 @@ impl Replica {
             self.peers.process_mut(node).ok()?.push.due_at = Some(later);
             return None;
         }
-        // Computed this late because, when we also forward events, it compares whole contexts.
+        // Do this after the cheaper checks, because it compares whole contexts if we also forward
+        // other nodes' events.
         let news = self.events_to_push(now, node);
         let process = self.peers.process_mut(node).ok()?;
-        // A sync starts from what the peer has acknowledged. Starting it now would link and send
-        // everything that is in flight a second time.
+        // If the backlog is too large for a push, wait for outstanding acknowledgements before
+        // starting a sync. A sync starts from what the peer has acknowledged, so it would resend
+        // everything that is in flight.
         let needs_sync = matches!(news, Some((_, missing)) if missing > MAX_PUSH_EVENTS);
         if needs_sync && made.is_none() && process.push.expects_ack(now, self.config.timing.retry) {
             return None;

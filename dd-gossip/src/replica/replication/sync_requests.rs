@@ -44,8 +44,8 @@ impl Replica {
         let others = self.peers.values().filter(|peer| peer.node != *node);
         let mut others = others.filter_map(|peer| Some((peer, peer.process.as_ref()?)));
         !others.any(|(peer, process)| {
-            // Queued requests count too, because several digests can arrive together. Ignore those
-            // queued for an unresponsive peer.
+            // Count requests that are queued but not sent yet, because several digests can arrive
+            // together and each could trigger one. Ignore requests queued for an unresponsive peer.
             let will_be = process.control.asks() && peer.seen >= then;
             will_be || process.catch_up.is_under_way(then)
         })

@@ -1,4 +1,7 @@
-//! The `syncing` flag, which is on while reads may see an effect without its cause.
+//! Maintains the `syncing` flag, which is set while reads may see an effect without its cause.
+//!
+//! The events of a sync do not arrive in causal order. An event is *unsettled* while events that it
+//! depends on may still be missing, and the flag is set while there are any unsettled events.
 
 use crdt_core::{Context, Dot};
 
@@ -12,11 +15,11 @@ use crate::wire::unsettled::Unsettled;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Syncing {
-    /// Updated while a frame is handled.
+    /// The events whose causal dependencies may still be missing. Updated while a frame is handled.
     unsettled: Unsettled,
     /// `unsettled` as of the end of the last frame or timeout.
     published: Unsettled,
-    /// How often the flag has turned on.
+    /// Number of times that the `syncing` flag has been set.
     started: u64,
 }
 
@@ -29,37 +32,37 @@ impl Syncing {
         &self.unsettled
     }
 
-    /// Continues the count of `previous`, the state before a reset.
+    /// Carries over the `started` count from `previous`, the state before a reset.
     pub(crate) fn continue_from(&mut self, previous: &Self) {
         self.started = previous.started;
     }
 
-    /// Tells a process that has just connected which of our events are unsettled, meaning that
-    /// their causes may still be missing.
+    /// Tells a peer that has just connected which of our events may still be missing their causal
+    /// dependencies.
     pub(crate) fn announce_to(&self, process: &mut Process) {
         process.outgoing.unsettled = self.published.clone();
         process.control.add_if(self.is_on(), ControlFrame::Features);
     }
 
-    /// Records `events` of an unfinished sync, before they are applied to the context `here`.
+    /// Records that `events`, which come from an unfinished sync, may be missing their causal
+    /// dependencies. Call this before adding them to our context `here`.
     pub(crate) fn add(&mut self, events: &[Dot], here: &Context) {
         self.unsettled.add(events, here);
     }
 
-    /// Adopts the events that are unsettled (may lack their causes) on the sender, before the
-    /// sender's data is applied to `here`.
+    /// Records that the events in `theirs` may be missing their causal dependencies here too, as
+    /// they are on the sender. Call this before applying the sender's data to our context `here`.
     pub(crate) fn inherit(&mut self, theirs: &Unsettled, here: &Context) {
         self.unsettled.inherit(theirs, here);
     }
 
-    /// Marks the events in `context` as settled (no causes missing), except those that are
-    /// unsettled on its sender.
+    /// Marks the events in a peer's `context` as having all their causal dependencies, except those
+    /// in `theirs`, whose dependencies the peer may lack too.
     pub(crate) fn settle(&mut self, context: &Context, theirs: &Unsettled) {
         self.unsettled.settle(context, theirs);
     }
 
-    /// Marks events as settled (no causes missing), given that all of `context`, which `node` just
-    /// reported, is present.
+    /// Like `settle`, for a `context` that `node` has just reported and whose events we all have.
     pub(crate) fn settle_reported(&mut self, node: &NodeId, context: &Context, peers: &Peers) {
         if let Some(process) = peers.process(node) {
             let theirs = &process.catch_up.incoming.unsettled;
@@ -67,7 +70,8 @@ impl Syncing {
         }
     }
 
-    /// Updates the flag after a frame or timeout, and warns peers before they are sent more data.
+    /// Updates the `syncing` flag after a frame or timeout. Before peers are sent more data, tells
+    /// them which events may be missing their causal dependencies.
     pub(crate) fn publish(&mut self, config: &Config, here: &Context, peers: &mut Peers) {
         self.unsettled.prune(here, config.replica);
         if self.unsettled == self.published {
@@ -83,14 +87,14 @@ impl Syncing {
         }
     }
 
-    /// Turns the flag on if the state that was loaded from disk shows an unfinished sync.
+    /// Sets the `syncing` flag if the state that was loaded from disk shows an unfinished sync.
     pub(crate) fn resume(&mut self, config: &Config, here: &Context, peers: &mut Peers) {
         self.unsettled = Unsettled::with_gaps(here);
         self.publish(config, here, peers);
     }
 
-    /// Tells `node` that events have settled (their causes have arrived), unless an older state is
-    /// still being sent to it.
+    /// Tells `node` that the missing causal dependencies of some events have arrived. Does nothing
+    /// while an older state is still being sent to `node`.
     pub(crate) fn announce_settled(&self, node: &NodeId, peers: &mut Peers) {
         let peer = peers.get_mut(node);
         if let Some(process) = peer.and_then(|peer| peer.process.as_mut())
@@ -103,8 +107,8 @@ impl Syncing {
         }
     }
 
-    /// Records which events of `node` are unsettled (may lack their causes). If none are left, a
-    /// digest may settle our own unsettled events.
+    /// Records which events on `node` may be missing their causal dependencies. Once there are
+    /// none, sends it a digest, because a matching context would show that ours are complete too.
     pub(crate) fn handle_peer_report(&self, node: &NodeId, theirs: Unsettled, peers: &mut Peers) {
         if let Ok(process) = peers.process_mut(node) {
             let known = &mut process.catch_up.incoming.unsettled;

@@ -10,7 +10,7 @@ use crate::sync::receiver::BufferedPush;
 use crate::sync::staged::Staged;
 use crate::wire::frame::FrameError;
 
-/// Errors for a peer that refers to events from this replica that this replica has no record of.
+/// Errors for a peer that refers to events with our replica ID that we never created.
 pub(crate) mod unknown_local {
     use crate::wire::frame::FrameError;
 
@@ -48,8 +48,8 @@ impl Validator<'_> {
         let minted = self.keys.context().max(own);
         let made_up = |replica, seq| replica == own && seq > minted;
         let is = events.iter().any(|dot| made_up(dot.replica, dot.seq));
-        // A tombstone that covers a future event of this replica would kill that event on other
-        // nodes.
+        // Reject a tombstone that covers an event we have not created yet. It would delete that
+        // future write on other nodes.
         let saw = unit.tombstones.iter().any(|(_, tombstone)| {
             let mut cuts = tombstone.cuts.iter();
             tombstone.seen.max(own) > minted

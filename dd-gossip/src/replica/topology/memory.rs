@@ -14,8 +14,8 @@ use crate::replica::Replica;
 use crate::replica::local::update_error::UpdateError;
 use crate::time::Time;
 
-/// Lists processes instead of nodes, so that a member that stopped while out of memory does not
-/// block writes after it restarts.
+/// The replica IDs of the processes that are out of memory. Processes are listed instead of nodes,
+/// so that a member that stopped while out of memory does not block writes after it restarts.
 type Processes = OrSet<[u8; ReplicaId::LEN]>;
 
 impl Replica {
@@ -42,8 +42,8 @@ impl Replica {
             let mut peers = self.peers.processes();
             peers.any(|peer| peer.replica.to_bytes() == *process)
         };
-        // Also remove processes that are gone. One that is only partitioned will announce itself
-        // again.
+        // Also remove the entries of processes that are not connected. A process that is only
+        // partitioned will add itself again.
         let gone: Vec<_> = reported.iter().filter(|one| !is_of_peer(one)).collect();
         self.write_at::<Processes, _, _>(now, Timestamp::ZERO, OUT_OF_MEMORY, |reported| {
             for process in &gone {

@@ -50,8 +50,9 @@ pub(crate) enum Role {
 impl Role {
     const READER: Self = Self::Reader { ahead: None };
 
-    /// Clears the `ahead` timer when the source disconnects or changes. The next source may have
-    /// the events that the previous one lacked.
+    /// Stops the timer that resets a read replica for being ahead of the node that it replicates
+    /// from. Called when that node disconnects or changes, because the next one may have the
+    /// missing events.
     pub(crate) fn clear_ahead_timer(&mut self) {
         if let Self::Reader { ahead } = self {
             *ahead = None;
@@ -62,8 +63,8 @@ impl Role {
         matches!(self, Self::Reader { .. })
     }
 
-    /// Returns the feature bits to advertise to `node`. Read replicas and gateways set `FED` for
-    /// their source.
+    /// Returns the feature bits to advertise to `node`. Read replicas and region gateways set `FED`
+    /// for the node that they replicate from, to ask it to forward other nodes' events.
     pub(crate) fn features_for(self, node: &NodeId, peers: &Peers, regions: &Regions) -> u64 {
         let is_source = match self.is_reader() {
             true => peers.get(node).is_some_and(|peer| peer.member),
@@ -103,7 +104,8 @@ impl Role {
         (!is_told).then_some(Body::Features(features, NodeState::default()))
     }
 
-    /// Returns when this read replica must reset if its source is still behind.
+    /// Returns when this read replica must reset if it is still ahead of the node that it
+    /// replicates from.
     pub(crate) fn reset_at(self) -> Option<Time> {
         match self {
             Self::Member => None,
@@ -174,8 +176,8 @@ impl Replica {
         self.role.is_reader()
     }
 
-    /// Returns `true` if this replica can serve as a source: it has caught up and is still
-    /// replicating.
+    /// Returns `true` if a read replica can replicate from this replica: it has caught up and has
+    /// not stopped replicating.
     pub fn is_current(&self) -> bool {
         self.is_caught_up() && !self.scrub.has_stopped_replicating()
     }
@@ -219,7 +221,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Starts the requested sync for each waiting read replica whose events we all have.
+    /// Starts the syncs that read replicas have requested. A read replica has to wait until we have
+    /// every event that it has.
     fn start_read_replica_syncs(&mut self, now: Time) {
         let waits = |node: &&NodeId| {
             let process = self.peers.process(node);
@@ -258,7 +261,7 @@ impl Replica {
         self.is_caught_up() && !comes
     }
 
-    /// Forwards newly received events to the peers that we feed.
+    /// Forwards newly received events to read replicas and to the gateways of other regions.
     pub(crate) fn feed(&mut self, now: Time) {
         if self.peers.marked(Mark::Fed).is_empty() {
             return;

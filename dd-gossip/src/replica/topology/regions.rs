@@ -36,7 +36,8 @@ use crate::sync::sender::PushOrigins;
 use crate::time::Time;
 use crate::{NodeId, Region};
 
-/// Delay before choosing sources, to batch peers that connect or disconnect together.
+/// Delay before choosing which remote members to replicate from, so that peers that connect or
+/// disconnect together are handled in one batch.
 const SOURCE_SELECTION_DELAY: Duration = Duration::from_millis(50);
 
 /// Age at which an event is assumed to have reached the members of a remote region, provided that
@@ -57,6 +58,7 @@ pub(crate) struct Regions {
     /// Our view of the remote regions.
     others: BTreeMap<Region, RemoteRegion>,
     /// Whether this node is the gateway for the first remote region that has a responsive member.
+    /// Only that gateway fetches large backlogs.
     is_first: bool,
     /// When the region timer fires next.
     next_check: Time,
@@ -83,13 +85,14 @@ struct RemoteRegion {
     /// rank ahead of this node for that role.
     gateway: Option<NodeId>,
     before: u32,
-    /// If we are the gateway: the remote member that pushes to us, and when we chose it.
+    /// If we are the gateway for this region: the remote member that pushes to us, and when we
+    /// chose it.
     source: Option<(NodeId, Time)>,
     /// The pending request for a remote member to confirm that it has our writes.
     request: Option<LagRequest>,
-    /// How long the last confirmation took.
+    /// How long the region took to confirm our writes the last time that we asked.
     took: Option<Duration>,
-    /// Since when the region has confirmed our writes without a long delay.
+    /// The time since which the region has been confirming our writes without a long delay.
     current_since: Option<Time>,
     /// Whether we act as a backup gateway because the gateway stopped delivering. This ends when it
     /// resumes or another member takes over.
@@ -144,21 +147,24 @@ impl Regions {
         self.own.is_some()
     }
 
-    /// Returns whether `node` is our source for the events of its region.
+    /// Returns whether we are the gateway for the region of `node`, and `node` is the member that
+    /// pushes that region's events to us.
     pub(crate) fn is_gateway_for(&self, node: &NodeId) -> bool {
         let others = self.others.values();
         let mut sources = others.filter_map(|other| other.source.as_ref());
         sources.any(|(source, _)| source == node)
     }
 
-    /// Returns whether we, as gateway, should fetch the events in `theirs` that we are missing.
+    /// Returns whether we should fetch the events in `theirs` that we are missing from the remote
+    /// member `node`. Only the gateway that replicates from `node` does so.
     ///
-    /// Every source has the events of all regions. When our region reconnects, only its first
-    /// gateway fetches a large backlog, and the other members get it from that gateway.
+    /// Every remote member has the events of all regions. When our region reconnects, only the
+    /// gateway for the first remote region fetches a large backlog, and the other local members get
+    /// it from that gateway.
     pub(crate) fn should_fetch(&self, node: &NodeId, theirs: &Context, here: &Context) -> bool {
         let missing = || theirs.difference(here).len();
-        // If this were not limited to the first gateway, every gateway would fetch the events of
-        // all regions.
+        // Only one gateway fetches a large backlog. Otherwise each would fetch the events of all
+        // regions.
         let is_first = self.is_first || !holds!("one-gateway-fetches-backlog");
         self.is_gateway_for(node) && (is_first || missing() <= SMALL_BACKLOG)
     }
@@ -168,8 +174,8 @@ impl Regions {
         self.next_check = self.next_check.min(at);
     }
 
-    /// Schedules source selection after a short delay, because peers tend to connect and disconnect
-    /// in groups.
+    /// Schedules choosing the remote members to replicate from. The delay batches peers that
+    /// connect or disconnect together.
     pub(crate) fn choose_sources_soon(&mut self, now: Time) {
         self.check_by(now + SOURCE_SELECTION_DELAY);
     }
@@ -201,7 +207,8 @@ impl Regions {
                 .filter(|of| in_remote_region(&Some(of.clone())))
             {
                 let other = previous.remove(&region).unwrap_or_default();
-                // Keep the first entry, since a region is visited once per member.
+                // This runs once for each member of a region, so don't overwrite the entry made for
+                // its first member.
                 self.others.entry(region).or_insert(other);
             }
         }
@@ -224,7 +231,7 @@ impl Regions {
         self.choose_sources_soon(now);
     }
 
-    /// Replaces our source in `region`, and tells the previous and the new source about it.
+    /// Changes the member of `region` that pushes to us, and notifies the previous and the new one.
     fn set_source(
         &mut self,
         now: Time,
@@ -249,7 +256,8 @@ impl Regions {
         }
     }
 
-    /// Determines the regions for which this node is the gateway, and picks a source in each.
+    /// Determines the remote regions for which this node is the gateway, and picks a member of each
+    /// to replicate from.
     fn choose_sources(&mut self, now: Time, config: &Config, startup: &Startup, peers: &mut Peers) {
         let Some(own) = self.own.clone() else {
             return;
@@ -258,7 +266,8 @@ impl Regions {
         let running = peers.values().filter(runs);
         let running = running.filter_map(|peer| Some((peer, peer.process.as_ref()?)));
         let running: Vec<_> = running.collect();
-        // A member that has just started has nothing to forward yet.
+        // Members that have just started can't be gateways, because they have nothing to forward
+        // yet.
         let near = running.iter().filter(|(peer, process)| {
             peer.region.as_ref() == Some(&own) && process.outgoing.base.is_some()
         });
@@ -296,7 +305,8 @@ impl Regions {
             if previous.is_some_and(feeds) {
                 continue;
             }
-            // Pick the previous source again only if there is no alternative.
+            // The current source is not delivering, so only pick it again if there is no
+            // alternative.
             let rank = |node: &&NodeId| {
                 let is_previous = previous.is_some_and(|(previous, _)| previous == *node);
                 let hash = mix(node.hashed() ^ config.node.hashed());
@@ -322,7 +332,8 @@ impl Regions {
         self.of_nodes.get(&origin.node()) == self.own.as_ref()
     }
 
-    /// Schedules pushes to local peers after receiving events from `from`, if it is our source.
+    /// Schedules pushes to the peers in our region after receiving events from `from`, if we are
+    /// the gateway that replicates from that node.
     pub(crate) fn schedule_forwarding(
         &self,
         now: Time,
@@ -382,7 +393,7 @@ impl Regions {
         let region = peers.get(node).and_then(|peer| peer.region.as_ref());
         let other = region.and_then(|region| self.others.get_mut(region));
         let Some(other) = other else { return };
-        // A response to an earlier request does not measure the current one.
+        // Ignore a response to an earlier request, which says nothing about the current lag.
         let is_asked = |request: &mut LagRequest| {
             let asked = request.asked.as_ref();
             asked.is_some_and(|(asked, first)| asked == node && *first <= number)
@@ -516,10 +527,10 @@ impl Replica {
         }
     }
 
-    /// Returns whether we forward remote events to the local peer `node`.
+    /// Returns whether we forward events from other regions to `node`, a peer in our region.
     ///
     /// A gateway does not forward while it is catching up, because peers could then expose an
-    /// effect before its cause. They only learn the ids of those events.
+    /// effect before its cause. In the meantime, peers only learn the IDs of the new events.
     fn forwards_to(&self, now: Time, node: &NodeId) -> bool {
         let mut others = self.regions.others.values();
         let is_gateway = others.any(|other| other.source.is_some());
@@ -527,7 +538,8 @@ impl Replica {
         is_gateway && region == self.regions.own.as_ref() && self.may_feed(now)
     }
 
-    /// Requests overdue events directly, in case only the gateway is partitioned from their region.
+    /// Requests overdue events directly from the remote region, in case our gateway is the only
+    /// node that is partitioned from it.
     fn request_overdue_events(&mut self, now: Time) {
         let Some(mut expected) = self.regions.expected.take() else {
             return;

@@ -1,4 +1,5 @@
-//! Applies a [`Salvage`] key by key, so that no key is merged twice.
+//! Merges the writes recovered from a set-aside data file (a [`Salvage`]) into the store. Progress
+//! is recorded key by key, so that no key is merged twice.
 
 use crdt_core::{Crdt, LwwMap, Name, Shape};
 
@@ -51,8 +52,8 @@ impl Transaction<'_> {
         let live = self.inner.node(&[Name::new(key)]).filter(|_| existed);
         let mut steps = salvage.plan(key, live).steps;
         let is_deadline = |path: &[Name]| path.get(1).is_some_and(|name| **name == *DEADLINE);
-        // If the key does not exist in the store, skip the planned writes to its deadline. It gets
-        // the deadline from the file below, whichever node had set that.
+        // If the key does not exist in the store, skip the planned writes to its deadline.
+        // `begin_life` below copies the deadline from the file, no matter which node set it.
         steps.retain(|(path, _)| existed || !is_deadline(path));
         if steps.is_empty() {
             return false;
