@@ -69,7 +69,7 @@ fn reading_a_field_does_not_allocate() {
     for _ in 0..READS {
         assert_eq!(page.view().visits_since_the_last_release().value(), 1);
     }
-    // The test harness may allocate on another thread.
+    // Tolerate a few allocations, because the test harness may allocate on another thread.
     let allocations = ALLOCATOR.stats().allocations - before;
     assert!(allocations < READS / 2, "{allocations}");
 }

@@ -13,7 +13,7 @@ const FILL_BYTES: u64 = 1_500_000;
 /// Writes the item with the given number under the given key.
 type Write = fn(&mut Transaction<'_>, &[u8], u64);
 
-/// Each case's name, the number of items under one key, and its write.
+/// The test cases: a name, the number of items per key, and the function that writes one item.
 const CASES: [(&str, u64, Write); 8] = [
     ("counters", 1, |tx, key, _| {
         tx.edit::<PnCounter>(key).add(1);

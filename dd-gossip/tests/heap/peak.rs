@@ -13,8 +13,8 @@ use crate::{WALL, config, exclusive, live, node};
 
 const KEYS: usize = 30_000;
 
-/// Returns the result of `work`, and the most bytes that it had allocated at once. The heap is
-/// sampled, so a short peak can be missed.
+/// Runs `work`, and returns its result and its peak heap usage in bytes. The heap is sampled, so a
+/// short peak can be missed.
 fn peak_during<T>(work: impl FnOnce() -> T) -> (T, u64) {
     let (before, is_done) = (live(), AtomicBool::new(false));
     /// Stops the sampler even if `work` panics.
@@ -76,7 +76,8 @@ fn fill(replica: &mut Replica, step: usize) {
     replica.forget_changes();
 }
 
-/// Deletes a key on `a` and collects the tombstone, then lets `b` catch up. Returns the peak.
+/// Deletes a key on `a` and collects the tombstone, then lets `b` catch up. Returns the peak heap
+/// usage during the catch-up.
 fn reconcile(a: &mut Replica, b: &mut Replica) -> u64 {
     let mut now = Time::ZERO;
     assert_eq!(a.delete(now, b"key:00000000"), Ok(true));

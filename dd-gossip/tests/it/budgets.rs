@@ -320,7 +320,7 @@ fn order_that_cannot_fit_writes_nothing() {
     let before = shop.net["a"].context().clone();
     assert!(!shop.order("a", 48));
     assert_eq!(*shop.net["a"].context(), before);
-    // An order for one unit fewer succeeds, but needs the units that b has leased for itself.
+    // An order for the 47 remaining units succeeds, although it needs the units that b has leased.
     assert!(shop.left("a") < Some(47));
     assert!(shop.order("a", 47));
 }
@@ -369,8 +369,8 @@ fn concurrent_creates_merge_into_one_stock() {
     assert_eq!(NAMES.map(|name| shop.buy(name, 20)), [20, 10, 0]);
 }
 
-/// A seller that reads and writes budgets as the first release did. It neither records the units
-/// that it holds nor returns them on request. It spells out the stored names and types, which must
+/// A budget client that behaves like the first release: it neither records the units that it holds
+/// nor returns them on request. The key names and value types are hard-coded, because they must
 /// never change.
 struct FirstReleaseSeller(&'static str);
 
@@ -392,7 +392,8 @@ impl FirstReleaseSeller {
         added.expect("write succeeds");
     }
 
-    /// Subtracts `units`, waits for the other nodes, and keeps what fits.
+    /// Subtracts `units` from the budget, waits for the other nodes, and gives back any amount by
+    /// which the budget is overdrawn. Returns the number of units bought.
     fn buy(&self, shop: &mut Shop, units: i64) -> u64 {
         self.add(shop, -units);
         shop.run(Duration::from_millis(500));

@@ -176,7 +176,7 @@ fn a_minority_with_wrong_clocks_deletes_nothing() {
         restart(&mut net, name, &names, 0);
     }
     net.connect("a", "b");
-    // The first expired key makes the nodes record which events the absent members may have.
+    // Let one key expire first, so that the nodes record which events the absent members may have.
     set_with_ttl(&mut net, "a", 0, "first", SECOND);
     net.run_millis(MINUTE);
     set_with_ttl(&mut net, "b", 0, "session", DAY);
@@ -267,7 +267,8 @@ fn a_clock_that_jumps_in_a_minority_is_no_longer_confirmed() {
     let names = ["a", "b", "c", "d", "e"];
     let mut net = cluster(&names);
     names[2..].iter().for_each(|name| drop(net.take(name)));
-    // The first expired key makes the nodes record which events the absent members may have.
+    // Expire two keys. The first makes the nodes record which events the absent members may have.
+    // The second is written after that, so it can be deleted without them.
     for key in ["first", "second"] {
         set_with_ttl(&mut net, "a", 0, key, SECOND);
         net.run_millis(MINUTE);

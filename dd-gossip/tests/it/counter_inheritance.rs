@@ -12,7 +12,8 @@ use crate::support::net::Net;
 use crate::support::restarted;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
-/// Milliseconds until all dead incarnations are sealed and every node knows it.
+/// Milliseconds to wait until every node knows that the dead incarnations are sealed (closed to
+/// further events).
 const SEALED: u64 = 200_000;
 
 fn count(net: &mut Net, name: &str, n: i64) {
@@ -23,8 +24,7 @@ fn value(net: &Net, name: &str) -> i128 {
     net[name].view::<PnCounter>(b"hits").value()
 }
 
-/// Returns the total number of runs (totals of one incarnation's increments) in a replica's
-/// counters.
+/// Returns the number of per-incarnation totals stored in all of a replica's counters.
 fn runs(net: &Net, name: &str) -> usize {
     let mut runs = 0;
     let state = net[name].state();
@@ -40,7 +40,8 @@ fn restart(net: &mut Net, name: &str, n: u64) {
     net.run_millis(3_000);
 }
 
-/// Creates a cluster in which c counted 10, restarted, and is now allowed to inherit that count.
+/// Creates a cluster in which c added 10 to a counter and restarted. Its new incarnation is now
+/// allowed to take over that count.
 fn with_inheritance() -> Net {
     let mut net = Net::mesh(&NAMES);
     count(&mut net, "a", 100);
@@ -59,7 +60,8 @@ fn counter_keeps_one_run_per_node_across_restarts() {
             count(&mut net, name, 1);
         }
         net.run_millis(1_000);
-        // Count both before and after the previous incarnation is sealed.
+        // Increment the counter both before and after the cluster seals (finalizes) c's previous
+        // incarnation.
         restart(&mut net, "c", n);
         count(&mut net, "c", 1);
         net.run_millis(SEALED);
@@ -91,7 +93,8 @@ fn single_node_inherits_its_counts() {
     assert_eq!((runs(&net, "a"), value(&net, "a")), (1, 12));
 }
 
-/// The removing node has seen the previous incarnation's count, but not the inheritance.
+/// Checks that a counter stays deleted if b deletes it while c concurrently takes over the count of
+/// its previous incarnation. Node b has seen that count, but not the takeover.
 #[test]
 fn removal_concurrent_with_inheritance_stays_effective() {
     for first in ["a", "b"] {
@@ -101,7 +104,7 @@ fn removal_concurrent_with_inheritance_stays_effective() {
         count(&mut net, "c", 3);
         assert_eq!(runs(&net, "c"), 2, "c has inherited the count");
         assert!(net.delete("b", "hits"));
-        // The inheritance reaches a either before or after the removal.
+        // Node a learns of c's takeover of the old count either before or after b's delete.
         let other = if first == "a" { "c" } else { "a" };
         net.connect("b", other);
         net.run_millis(5_000);
@@ -135,8 +138,8 @@ fn removal_of_an_inherited_local_run_subtracts_only_the_observed_amount() {
     assert_eq!(NAMES.map(|name| value(&net, name)), [7; 3]);
 }
 
-/// The first release with frame version 1 ignores the frame that advertises capabilities, and never
-/// sends one.
+/// Checks that a node does not take over its old counts until every peer has advertised support for
+/// that. The first release with frame version 1 neither sends nor reads the features frame.
 #[test]
 fn inheritance_waits_for_peers_that_lack_support() {
     let mut net = Net::mesh(&NAMES);
@@ -171,8 +174,9 @@ fn run_without(net: &mut Net, millis: u64, is_lost: fn(&[u8]) -> bool) -> usize 
     lost
 }
 
-/// Creates two nodes: c, whose previous incarnation is sealed, and b, whose data no longer reaches
-/// c. Any event that c is missing from b could be a partial removal of that incarnation's count.
+/// Creates two disconnected nodes, b and c, after c's previous incarnation has been sealed (closed
+/// to further events). Any event from b that c then misses could be a partial removal of that
+/// incarnation's count.
 fn cut_off_from_data() -> Net {
     let two = &NAMES[1..];
     let mut net = Net::mesh(two);
@@ -201,7 +205,8 @@ fn inheritance_waits_for_missing_events() {
     }
 }
 
-/// Acknowledgements overtake data from the same sender.
+/// Checks that a counter's tombstone is kept until c's concurrent takeover of its old count has
+/// arrived, even if c's acknowledgement of the delete overtakes that data.
 #[test]
 fn tombstone_is_kept_until_a_concurrent_inheritance_arrives() {
     let mut net = with_inheritance();
@@ -240,8 +245,7 @@ fn removal_by_a_long_absent_node_subtracts_the_observed_amount() {
 }
 
 /// Checks that a node restored from an old disk deletes only the increments that it has seen. That
-/// disk has the original runs (each incarnation's total of increments), but not the tombstone that
-/// refers to them.
+/// disk has the original per-incarnation totals, but not the tombstone that refers to them.
 #[test]
 fn removal_after_restoring_an_old_disk_subtracts_the_observed_amount() {
     let mut net = with_inheritance();

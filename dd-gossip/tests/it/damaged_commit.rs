@@ -1,5 +1,5 @@
-//! Whether a node still votes (counts in quorum reads) after a restart that dropped the last commit
-//! of the data file.
+//! Tests whether a node still counts in quorum reads after a restart that dropped the last commit
+//! of its data file.
 #![expect(
     clippy::unwrap_used,
     reason = "a panic in a helper fails the calling test"
@@ -120,7 +120,7 @@ fn a_torn_commit_keeps_the_vote() {
     for length in b.last..b.bytes.len() - VOTE {
         assert!(votes_at_once(&b.cut(length)), "cut at {length}");
     }
-    // The disk wrote the sectors out of order, and one of them is missing.
+    // Simulate a torn write: the disk wrote the sectors out of order, and one of them is missing.
     for sector in (0..b.bytes.len() - VOTE - 512).step_by(512) {
         let mut torn = b.clone();
         torn.bytes[sector.max(b.last)..(sector + 512).max(b.last)].fill(0);

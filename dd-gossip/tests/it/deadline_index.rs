@@ -19,7 +19,7 @@ const KEYS: [&str; 5] = [
 /// Makes a random change to a random key.
 fn change(tx: &mut Transaction<'_>, wall: u64, rng: &mut Rng) {
     let key = KEYS[rng.below(KEYS.len())].as_bytes();
-    // Some deadlines have already passed, and none falls exactly on a check.
+    // Some deadlines have already passed. None equals a time at which the test checks the index.
     let deadline = wall - 295 + 100 * rng.below(40) as u64;
     match rng.below(9) {
         0 => tx.edit::<PnCounter>(key).add(1),

@@ -264,7 +264,8 @@ fn file_of_a_newer_format_is_not_modified() {
     assert_eq!(disk.files(), before);
 }
 
-/// The replica was reset because it had more events from an incarnation than the others had sealed.
+/// Checks that the old data file is set aside after a reset if it has more events from an ended
+/// incarnation than the rest of the cluster recorded for it.
 #[test]
 fn a_file_with_events_that_a_seal_does_not_cover_is_kept() {
     for is_same in [true, false] {

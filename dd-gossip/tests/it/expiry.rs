@@ -165,7 +165,8 @@ fn delayed_deadline_does_not_expire_a_recreated_key() {
     }
 }
 
-/// The node is partitioned, so the expired keys are not deleted in the background.
+/// Checks that a transaction sees expired keys as empty while they are still stored. The node is
+/// partitioned, so that they are not deleted in the background.
 #[test]
 fn transaction_treats_expired_keys_as_empty() {
     let mut net = with_clocks([0, 0, 0]);
@@ -271,7 +272,8 @@ fn one_fast_clock_expires_nothing_early() {
     assert!(NAMES.iter().all(|name| !has(&net, name, "hits")));
 }
 
-/// Changing the local clock does not shift our estimates of the peers' clocks.
+/// Checks that keys don't expire early when one node's clock jumps forward. The jump must not shift
+/// that node's estimates of its peers' clocks.
 #[test]
 fn one_clock_jumping_forward_expires_nothing_early() {
     let mut net = with_clocks([0, 0, 0]);
@@ -592,7 +594,8 @@ fn key_that_expires_after_the_delete_barrier_waits_for_the_next() {
         expire(&mut net, "a", key, Some(ends));
     }
     net.run_millis(20 * SECOND + SECOND);
-    // The peers are polled about the first key two seconds after it expires.
+    // Delay b's response to the poll that a sends two seconds after the first key expires, before
+    // deleting it.
     net.pause_link("b", "a");
     net.run_millis(2 * SECOND);
     for other in ["a", "b"] {
@@ -803,7 +806,7 @@ fn session_survives_when_the_only_peer_has_a_wrong_clock() {
     net.run_millis(MINUTE);
     begin_session(&mut net, "session", 0);
     net.run_millis(SECOND);
-    // After the restart, the process that wrote the deadline is no longer there to rewrite it.
+    // Restart a, so that the process that wrote the deadline can no longer correct it.
     restart(&mut net, "a", 0);
     net.connect_all();
     assert_lasts_half_an_hour(&mut net, "one wrong clock");
@@ -943,7 +946,8 @@ fn session_that_a_wrong_clock_hides_can_be_deleted() {
 #[test]
 fn session_started_right_after_suspend_survives() {
     let mut net = with_clocks([0, 0, 0]);
-    // The monotonic clock stopped during the sleep, but the hour has passed on the other nodes too.
+    // Simulate a one-hour suspend: the wall clock advances on all nodes, but the monotonic clock
+    // does not.
     let slept = 60 * MINUTE;
     let (now, wall) = (net.now, wall(&net) + slept);
     for name in NAMES {
@@ -960,7 +964,7 @@ fn session_started_right_after_suspend_survives() {
 fn key_written_without_a_majority_leaves_only_its_deadline() {
     let mut net = with_clocks([0, 0, 0]);
     restart(&mut net, "a", 0);
-    // When the first session expires, a determines which events the absent nodes may have.
+    // Let a first session expire, so that a records which events the absent nodes may have.
     begin_session(&mut net, "first", 0);
     net.run_millis(31 * MINUTE);
     begin_session(&mut net, "second", 0);
@@ -983,7 +987,7 @@ fn transient_read_replicas_do_not_delay_expiry() {
     net["a"].expire_idle(now, START, b"cart", lasts).unwrap();
     net.disconnect("a", "c");
     net.disconnect("b", "c");
-    // When this key is due to expire, the nodes determine which events c may have.
+    // Let this key's idle timeout pass first, so that the nodes record which events c may have.
     net.write::<PnCounter>("b", "cart 1", |cart| cart.add(1));
     net.run_millis(30 * SECOND);
     net.write::<PnCounter>("b", "cart 2", |cart| cart.add(1));

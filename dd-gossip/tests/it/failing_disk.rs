@@ -7,8 +7,8 @@ use dd_testkit::{FaultyDisk, Rng};
 use crate::disk::{assert_same, on_disk, open};
 use crate::support::net::Net;
 
-/// Data that a killed process wrote without an fsync stays readable, but only until a power
-/// failure.
+/// Checks that the state restored at startup survives a later power failure. Data that a killed
+/// process wrote without an fsync is readable at startup, but is not durable yet.
 #[test]
 fn restored_state_survives_power_loss() {
     for seed in 0..10 {
@@ -110,7 +110,8 @@ fn full_disk_keeps_its_data_and_resumes_when_space_is_freed() {
     }
 }
 
-/// A file with an oversized record would be unreadable, and the previous file would be gone.
+/// Checks that a key that is too large for one record does not cause the data file to be replaced.
+/// The new file would be unreadable, and the previous one would be gone.
 #[test]
 fn oversized_key_leaves_the_previous_file_intact() {
     let (mut net, disk) = (Net::mesh(&["a", "b"]), FaultyDisk::new());
@@ -121,7 +122,8 @@ fn oversized_key_leaves_the_previous_file_intact() {
     log.commit(&net["a"].disk_snapshot()).unwrap();
     let before: Vec<_> = disk.files().into_keys().collect();
 
-    // Commits write the key in pieces. A new snapshot can't, so the current file stays in use.
+    // Each commit writes only part of the key, which fits. A new snapshot would have to write the
+    // whole key, so the current file stays in use.
     for part in 0..4 {
         net.write::<LwwMap<u64, String>>("a", "large", |map| {
             (0..60).for_each(|n| map.insert(&(60 * part + n), &"x".repeat(1000)));
@@ -131,7 +133,7 @@ fn oversized_key_leaves_the_previous_file_intact() {
     }
     assert_eq!(disk.files().into_keys().collect::<Vec<_>>(), before);
 
-    // A single payload can't be split.
+    // A single oversized value can't be split, so its commit fails.
     let last = net["a"].state();
     net.write::<LwwRegister<String>>("a", "text", |text| text.set(&"x".repeat(100_000)));
     let error = log.commit(&net["a"].disk_snapshot()).unwrap_err();

@@ -99,7 +99,8 @@ const SEALS: &[(&str, &str)] = &[
     ),
 ];
 
-/// The frames from a replica that splits every piece and writes while it is sending.
+/// The frames of a sync whose sender splits its data into the smallest possible parts, and writes
+/// another key midway.
 const PARTS: &[(&str, &str)] = &[
     (
         "part of a unit",
@@ -179,8 +180,8 @@ fn bytes_of_a_reconciliation() {
     assert_golden(&comparison(), COMPARISON);
 }
 
-/// Covers a range request for keys of which every third was overwritten, and the response from a
-/// replica that has missed the deletion of two of them.
+/// Checks the encoding of a reconciliation's range query and its response. Every third key was
+/// overwritten, and the responding replica has missed the deletion of two keys.
 #[test]
 fn bytes_of_ranges() {
     let small = |name, peer| Config {
@@ -230,7 +231,8 @@ fn bytes_of_ranges() {
     carry(&mut a, &mut c, Time::ZERO);
     a.handle_disconnected(Time::ZERO, &node("c"));
     c.handle_disconnected(Time::ZERO, &node("a"));
-    // A fingerprint can identify one or two differing events, but not three.
+    // Delete a set with three events and a key with one. A range's fingerprint can identify one or
+    // two differing events, but not three.
     for key in ["set", "87"] {
         a.delete(Time::ZERO, key.as_bytes()).expect("valid key");
     }

@@ -209,7 +209,7 @@ fn impossible_length_is_rejected() {
             assert_eq!(result, Err(DecodeError::Truncated.into()));
         }
     }
-    // A context that claims more origins than it has bytes.
+    // Send a context whose entry count is larger than the number of bytes that follow.
     let mut w = Writer::new();
     w.byte(1);
     w.varint(u64::MAX);
@@ -286,7 +286,7 @@ fn frame_before_the_handshake_gets_a_hello() {
         assert_eq!(recording.deliver(&mut b, at, frame), Ok(()));
     }
     assert_eq!(visible(&mut b), before);
-    // The hello appears to have been lost, so it is resent.
+    // Node b sends its hello again, because the first one appears to have been lost.
     assert_eq!(b.poll_transmit(Time::ZERO, &node("a")), Some(hello));
     assert_eq!(b.poll_transmit(Time::ZERO, &node("a")), None);
 }
@@ -324,11 +324,13 @@ fn frames_bound_to_another_process_are_ignored() {
     assert_eq!(b.poll_event(), None);
 }
 
-/// Returns the frames of a sync with `padding` empty units, three real units and an end.
+/// Returns the frames of a sync: `padding` empty messages, three messages with data, and the end
+/// marker.
 fn exchange(scripted: &mut ScriptedPeer, padding: usize) -> Vec<Bytes> {
     let a = scripted.replica;
     let set = crdt_core::Shape::of::<OrSet<String>>();
-    // Enough leading empty units make the sync long, so that it is applied piece by piece.
+    // With enough empty messages at the start, the sync is too long to be buffered, and is applied
+    // message by message.
     let mut messages = vec![craft::unit(&Default::default()); padding];
     for n in 1..=3 {
         let path = craft::path(&[b"key", set.name().as_bytes(), &[b'0' + n as u8]]);
@@ -400,7 +402,8 @@ fn lost_frame_aborts_the_sync_without_adopting_its_context() {
         }
         assert_eq!(b.counts().sessions_broken, 1);
         assert_eq!(b.counts().exchanges_received, 0);
-        // Only a long sync applies the events before the gap. No other events are marked as seen.
+        // A long sync applies the events before the lost frame, and a short one applies nothing. No
+        // other events are marked as seen.
         let applied = if padding > 0 { lost } else { 0 };
         assert_eq!(b.view::<OrSet<String>>(b"key").len(), applied);
         assert_eq!(b.state().context().len(), applied as u64);

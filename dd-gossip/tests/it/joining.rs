@@ -30,8 +30,8 @@ fn small_frames(name: &str, away: Duration) -> Config {
     }
 }
 
-/// Creates three replicas with the same state: keys with every second event dead, sets, counters,
-/// removals and a transaction. The fourth member is absent.
+/// Creates three replicas with the same state: registers in which every second write has been
+/// overwritten, sets, counters, removals and a transaction. The fourth member is absent.
 fn full(keys: usize, away: Duration) -> Net {
     let mut net = Net::with(FULL.map(|name| small_frames(name, away)).to_vec());
     net.connect_all();
@@ -272,7 +272,8 @@ fn another_member_restarts_a_reconciliation_when_the_source_fails() {
     }
 }
 
-/// Two joining nodes see that their states are equal, but both are empty.
+/// Checks that two empty joining nodes don't consider themselves caught up just because their
+/// states are equal.
 #[test]
 fn two_joining_nodes_do_not_count_as_caught_up() {
     let names = ["a", "b", "c", "d", "e"];
@@ -377,7 +378,8 @@ fn two_empty_nodes_do_not_mistake_each_other_for_the_cluster() {
     net.connect("a", "b");
     net.run_millis(5_000);
     assert!(!net["a"].is_caught_up() && !net["b"].is_caught_up());
-    // If the third node is down, the two have everything that is available.
+    // If the third node is down, a and b count as caught up, because no reachable node has more
+    // data.
     let mut without = Net::of(&all);
     tell(&mut without, MemberState::Up);
     without.connect("a", "b");

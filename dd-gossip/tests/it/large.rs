@@ -145,7 +145,7 @@ fn incomplete_split_unit_is_not_applied() {
         let frame = scripted.data(1, 0, kind | ENDS_MESSAGE, &first);
         assert_eq!(scripted.send(&mut b, &frame), Ok(()));
         assert!(b.state().context().is_empty());
-        // A part cannot end a sync, regardless of its flags.
+        // A partial unit of data cannot end a sync, even if its frame has the end flag set.
         let frame = scripted.data(1, 1, kind | ENDS_SYNC, &first);
         let error = FrameError::Untrue("unexpected message for this kind of sync");
         assert_eq!(scripted.send(&mut b, &frame), Err(error));

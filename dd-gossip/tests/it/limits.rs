@@ -104,7 +104,8 @@ fn context_larger_than_a_frame_is_sent_in_chunks() {
     assert!(wants.len() > 2, "{}", wants.len());
     assert!(wants.iter().all(|want| want.frame.len() <= MAX_FRAME));
     for want in wants {
-        // The sender's own events are never omitted, because its peer relies on them.
+        // Every request lists the sender's own events, because the peer relies on knowing all of
+        // them.
         let own = net[want.from.as_str()].replica_id().to_bytes();
         assert!(want.frame.windows(16).any(|bytes| bytes == own));
     }
@@ -401,7 +402,7 @@ fn tombstones_are_collected_in_batches_using_new_acknowledgements() {
     let nonce = config.nonce;
     let mut b = Replica::restore(config, store, Time::ZERO);
     let scripted = ScriptedPeer::connect_as("a", incarnation("a", 2), &mut b, nonce);
-    // The first event is not yet known to have reached all members.
+    // The peer reports every event except the first, so that one tombstone must be kept.
     let mut others = all.clone();
     others.set(theirs(1).replica, Seqs::default());
     (2..=3_000).for_each(|n| others.insert(theirs(n)));

@@ -74,13 +74,13 @@ fn newcomers_do_not_join_through_each_other() {
         "they see each other"
     );
     assert_eq!(joined(&mut members), [false; 3]);
-    // When one of them reaches the cluster, the other has joined as well.
+    // When one of the two connected nodes reaches the cluster, both count as joined.
     members.start(0, true);
     members.connect(0, 2);
     members.pass(SECOND);
     assert_eq!(joined(&mut members), [true; 3]);
     assert_eq!(members.members(1).len(), 3);
-    // The same applies when one of them bootstraps the cluster.
+    // Both also count as joined when one of them bootstraps the cluster.
     let mut members = Members::new(3, SwimTiming::default(), 1);
     members.start(1, false);
     members.start(2, false);
@@ -119,7 +119,8 @@ fn resumed_process_knows_its_members() {
     assert_eq!(again.members()[1].state, MemberState::Left);
 }
 
-/// The new node has to delete the departed node's owned keys if no other node that knew it remains.
+/// Checks that a joining node learns of members that have left. It has to delete their owned keys
+/// if no node that knew them remains.
 #[test]
 fn joining_node_learns_of_departed_members() {
     let mut members = Members::new(4, SwimTiming::default(), 4);
@@ -264,8 +265,8 @@ fn removed_running_node_rejoins_with_a_new_generation() {
     );
 }
 
-/// The removal also spreads through the roster, which uses the reliable connection, and not only
-/// through SWIM.
+/// Checks that a removed node learns of its removal even if all SWIM packets are lost. The removal
+/// also spreads through the roster, which is sent over the reliable connection.
 #[test]
 fn removed_node_is_notified_despite_total_packet_loss() {
     let mut members = cluster(3, 0, 6);
@@ -668,14 +669,15 @@ fn nodes_with_new_names_replace_lost_members() {
         members.pass(SECOND);
         members.connect_known();
         members.pass(20 * SECOND);
-        // The member is not removed yet, because a node that has just started may fail again.
+        // The down member is not removed yet, because its replacement has only just started and may
+        // fail too.
         assert_eq!(members.state(new, new - 3), Some(MemberState::Down));
         members.pass(50 * SECOND);
         let counted = members.members(new).into_iter();
         let counted = counted.filter(|member| member.state.is_member());
         assert_eq!(counted.count(), 3, "{new}");
     }
-    // The cluster still waits for their writes, in case they are only partitioned.
+    // The cluster still waits for the replaced members' writes, in case they are only partitioned.
     let gone = members.members(7).into_iter();
     let gone: Vec<Member> = gone.filter(|member| !member.state.is_member()).collect();
     assert!(gone.len() == 5 && gone.iter().all(|member| member.may_return));
@@ -711,7 +713,8 @@ fn members_of_an_unreachable_region_are_not_replaced() {
     let state = |members: &Members, of| members.state(0, of);
     assert_eq!(state(&members, 3), Some(MemberState::Down));
     assert_eq!(state(&members, 4), Some(MemberState::Down));
-    // One node of the region responds again, so the other is considered lost.
+    // One node of the unreachable region responds again, so the other one is considered lost and is
+    // removed.
     members.kill(4);
     [0, 1, 2, 5].iter().for_each(|a| members.connect(*a, 3));
     members.pass(60 * SECOND);
@@ -766,7 +769,8 @@ fn new_nodes_on_one_side_of_a_partition_do_not_remove_the_other_side() {
     assert_eq!(members.state(0, 2), Some(MemberState::Down));
 }
 
-/// Uses a cluster whose roster spans several messages.
+/// Checks that a new node only counts as joined once it has the whole roster, even if that spans
+/// several messages.
 #[test]
 fn newcomer_joins_only_with_the_full_roster() {
     const COUNT: usize = 150;

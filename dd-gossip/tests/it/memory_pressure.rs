@@ -109,7 +109,8 @@ fn the_last_member_deletes_within_seconds_if_only_it_is_short() {
     assert_eq!(net["e"].status().records, 0);
 }
 
-/// A driver runs one step each time that clients have written about 500 keys.
+/// Checks that one step deletes 1000 expired keys. Clients write about 500 keys between two steps,
+/// so deletion keeps up with them.
 #[test]
 fn one_step_deletes_more_keys_than_clients_write_between_steps() {
     let mut net = cluster(&["a", "b"]);

@@ -77,8 +77,8 @@ fn owned_keys_are_deleted_even_after_the_owner_is_forgotten() {
     assert!(net["b"].keys(KEY.as_bytes(), None, 1).is_empty());
 }
 
-/// An explicit delete differs from orphan cleanup. If other nodes delete a key because they believe
-/// its owner is dead, the owner has to write it again.
+/// Checks that an owner does not restore a key that another node deleted explicitly. It only
+/// restores keys that were deleted because it was believed to be dead.
 #[test]
 fn owner_releases_a_key_that_another_node_deletes_explicitly() {
     let mut net = owning();

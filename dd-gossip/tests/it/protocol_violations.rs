@@ -136,7 +136,8 @@ fn rejects_local_events_that_were_never_created() {
 
 #[test]
 fn rejects_a_removal_of_local_events_that_were_never_created() {
-    // Such a removal would delete this replica's next write on all other replicas.
+    // Removing an event that this replica has not created yet would delete its next write on all
+    // other replicas.
     let error = FrameError::Untrue("an event that this replica never created");
     let saw = craft::dots(&[own(1), own(2)]);
     assert_unit_rejected(&craft::removal(&element(), theirs(1), saw), &error);
@@ -363,7 +364,8 @@ fn rejects_values_beyond_the_limits() {
         })
     };
     let within = [at(&[b"x", b"y"], 0), at(&[&[b'x'; 40]], 0), at(&[], 50)];
-    // The end claims no events, so only an applied unit adds one to the context.
+    // The end marker carries an empty context, so the receiver's context only grows if the data is
+    // applied.
     let end = craft::end(&VersionVector::new(), &Context::new());
     for message in within {
         let (mut b, mut scripted) = setup_with(config.clone());
@@ -428,7 +430,8 @@ fn rejects_contexts_with_too_many_ranges() {
     // Any number of ranges that fits in one frame is accepted.
     let frame = scripted.bound(craft::WANT, &want(32_000));
     assert_eq!(scripted.send(&mut b, &frame), Ok(()));
-    // A message that spans several frames can exceed the limit.
+    // A message that spans several frames can hold more ranges than the limit allows, and is
+    // rejected.
     let mut context = want(crdt_core::MAX_RANGES + 1).split_off(1);
     let mut end = vec![2, 0];
     end.append(&mut context);
@@ -461,8 +464,9 @@ fn rejects_invalid_want_requests() {
     }
 }
 
-/// Older versions request one part from each of several peers, and the rest from one. A request for
-/// a part gets everything, and the other requests get no response.
+/// Checks how the sync requests of older versions are handled. Those versions request one share of
+/// the data from each of several peers, and the rest from one. We answer a request for a share with
+/// all data, and ignore the other kinds of request.
 #[test]
 fn handles_want_requests_of_older_versions() {
     for (ask, answers) in [
@@ -519,7 +523,8 @@ fn push_on_a_different_base_triggers_a_sync() {
     let (mut b, mut scripted) = setup();
     let news = craft::dots(&[theirs(1)]);
     let unit = craft::add(&element(), theirs(1));
-    // The hashed context omits the receiver's event, which is in the agreed base context.
+    // Send a push whose context hash does not match, because it omits the receiver's event, which
+    // is in the agreed base context.
     let frames = scripted.sync(PUSH, &[craft::push(&news, &news, &unit)]);
     let before = visible(&mut b);
     scripted.receive(&mut b);
@@ -590,13 +595,15 @@ fn rejects_seal_responses_that_match_no_request() {
         scripted.send(&mut a, &many),
         Err(FrameError::Limit(_))
     ));
-    // Nothing is sealed by an unsolicited response, a mismatched digest or an abstention.
+    // An unsolicited response, a mismatched digest or an abstention does not seal (finalize) the
+    // previous incarnation.
     for (number, digest) in [(9, Some(1)), (1, Some(1)), (1, None)] {
         let answer = scripted.seal_response(number, &[digest]);
         assert_eq!(scripted.send(&mut a, &answer), Ok(()));
     }
     assert_eq!(visible(&mut a), before);
-    // Nor by the correct digest, if it comes from a different process than the one asked.
+    // The correct digest is ignored too if it comes from a different process than the one that was
+    // asked.
     let digest = Some(a.context().digest_up_to(gone));
     ask(&mut a, 4);
     a.handle_disconnected(Time::ZERO, &scripted.node);

@@ -280,7 +280,8 @@ fn events_are_relayed_along_a_line() {
         net.settle();
         assert!(has(&net, "b", from));
         assert!(!has(&net, to, from), "they are not connected");
-        // A hop takes the `relay` delay, no matter how far anti-entropy has backed off.
+        // Forwarding through b takes only the `relay` delay, no matter how far anti-entropy has
+        // backed off.
         net.run_millis(510);
         assert!(has(&net, to, from), "from {from} to {to}");
     }
@@ -359,7 +360,7 @@ fn changes_are_reported_once_per_unit() {
     let changed = Event::Changed(Changed::Keys(expected.into_iter().collect()));
     assert_eq!(net["b"].poll_event(), Some(changed));
     assert_eq!(net["b"].poll_event(), None);
-    // The writer counts each update separately.
+    // The writing node reports three changes to "key", whereas b saw them as one.
     let expected = [("key".into(), 3), ("other".into(), 1)];
     let told = std::iter::from_fn(|| net["a"].poll_event()).find_map(|event| match event {
         Event::Changed(changed) => Some(changed),
@@ -446,7 +447,8 @@ fn frames_are_counted_by_kind() {
     assert_eq!(net["b"].counts().received, b.received);
 }
 
-/// Every push lists all writers, using one byte for each instead of the full ID.
+/// Checks that a push lists every node that has written, using one byte for each instead of its
+/// full ID.
 #[test]
 fn push_lists_each_writer_in_one_byte() {
     let names: Vec<String> = ('a'..='t').map(String::from).collect();
@@ -542,7 +544,8 @@ fn burst(net: &mut Net, from: usize, keys: usize) {
     (from..from + keys).for_each(|n| insert(net, "a", &format!("key-{n}"), "x"));
 }
 
-/// Builds the push from `a` to `peer` the way a store does outside its lock.
+/// Builds the push from `a` to `peer` in a separate step, as a store does to avoid holding its
+/// lock.
 fn made_for(net: &Net, peer: &str) -> Option<MadePush> {
     Some(net["a"].large_push(net.now, &node(peer))?.make())
 }

@@ -118,8 +118,8 @@ fn awaited_write_is_pushed_once_the_previous_one_is_acknowledged() {
 }
 
 /// Checks that two acknowledgements don't add up if the nodes never held the write at the same
-/// time. One of five nodes acknowledges a write, restarts and votes (counts in quorum reads) again
-/// before a second node acknowledges the write.
+/// time. One of five nodes acknowledges a write, restarts, and rejoins read quorums before a second
+/// node acknowledges the write.
 #[test]
 fn acknowledgements_from_non_overlapping_processes_do_not_add_up() {
     const FIVE: [&str; 5] = ["a", "b", "c", "d", "e"];
@@ -187,7 +187,7 @@ fn single_or_bootstrapping_node_votes_immediately() {
 
 /// Checks that a majority read sees a write that a and b confirmed, even if b restarts with no
 /// state and the read then queries b and c. This case is why a restarted node must catch up before
-/// it votes (counts in quorum reads).
+/// it counts in quorum reads.
 #[test]
 fn s26_majority_read_sees_a_majority_write_after_a_restart() {
     let mut net = Net::mesh(&NAMES);
@@ -215,7 +215,8 @@ fn s26_majority_read_sees_a_majority_write_after_a_restart() {
     assert_eq!(elements(&net, "c"), ["x"]);
 }
 
-/// The events that a peer had when it was queried must have arrived, not just be in flight.
+/// Checks that a quorum read counts a peer only once the events that the peer reported have
+/// arrived.
 #[test]
 fn read_waits_until_the_events_of_peers_have_arrived() {
     let mut net = Net::mesh(&["a", "b"]);
@@ -238,7 +239,7 @@ fn read_waits_until_the_events_of_peers_have_arrived() {
     }
     assert_eq!(counted_at.as_deref(), Some(["x".to_owned()].as_slice()));
 
-    // This refresh does not wait for later events, but the next one does.
+    // This quorum read does not wait for writes made after it began, but the next one does.
     insert(&mut net, "a", "y");
     assert_eq!(names(&net["b"].refreshed_by(refresh)), "ba");
     let next = net["b"].begin_refresh().expect("few");
@@ -323,7 +324,8 @@ fn pending_reads_are_limited() {
     assert!(net["a"].begin_refresh().is_ok());
 }
 
-/// A member that never returns causes only occasional queries, not a flood.
+/// Checks that a process that can't join read quorums, because a member never returns, only queries
+/// its peers occasionally.
 #[test]
 fn non_voting_process_sends_few_queries() {
     let mut net = Net::of(&NAMES);
@@ -419,7 +421,7 @@ fn query_response_carries_a_context_delta() {
     let answers = net.frames(since, "b", "c");
     let kinds: Vec<u8> = answers.iter().map(|frame| craft::kind(frame)).collect();
     assert_eq!(kinds, [craft::REPLY]);
-    // The full context alone would take 200 bytes.
+    // The response is a delta. The full context alone would take 200 bytes.
     assert!(answers[0].len() < 60, "{}", answers[0].len());
     assert_eq!(
         names(&net["c"].refreshed_by(barrier)),

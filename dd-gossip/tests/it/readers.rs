@@ -415,8 +415,8 @@ fn damaged_replica_recovers_only_from_members() {
     assert!(!net["a"].can_catch_up());
 }
 
-/// The read replica claims events from the member that the member never created. The same claim
-/// from another member would force a reset.
+/// Checks that a member is not reset when a read replica claims to have events that the member
+/// never created. The same claim from another member would force a reset.
 #[test]
 fn read_replica_cannot_force_a_member_to_reset() {
     let mut net = with_reader(&["a"]);
@@ -431,7 +431,7 @@ fn read_replica_cannot_force_a_member_to_reset() {
             net.deliver("a", "r", &frame);
         }
         while let Some(frame) = net.poll("r", "a") {
-            // Some frames are rejected.
+            // Ignore errors, because the member rejects some of the read replica's frames.
             let _ = net["a"].handle_frame(now, &node("r"), &frame);
         }
     }

@@ -152,7 +152,7 @@ fn writes_of_other_nodes_overtake_the_backlog() {
     let mut net = catching_up_in(&["a", "b", "c"]);
     net.now = net.now + Duration::from_millis(1);
     net.write::<PnCounter>("c", "hits", |hits| hits.add(1));
-    // `c` also has to catch up with `a`.
+    // The write reaches `b` through `a`, while `c` is also catching up with `a`.
     let frames = deliver_until(&mut net, 1);
     assert_eq!(large(&net), None, "after {frames} frames");
     net.settle();
@@ -227,7 +227,7 @@ fn sync_ends_under_continuous_writes() {
 #[test]
 fn longer_syncs_are_rebased_less_often() {
     let mut net = catching_up();
-    // After 1024 s of syncing, rebases must be at least one second apart.
+    // After 1024 s of syncing, the sync switches to a newer snapshot at most once per second.
     count(&mut net);
     net.deliver_one();
     net.now = net.now + Duration::from_secs(1024);

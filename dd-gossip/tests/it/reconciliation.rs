@@ -13,8 +13,8 @@ use crate::support::{config, node, replica_id, visible, write};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
-/// Returns a configuration that soon stops waiting for absent peers, and sends little unrequested
-/// state.
+/// Returns a configuration that stops waiting for absent peers after a minute. Its small chunk size
+/// limits how much data is sent unrequested.
 fn short_absence_config(name: &str) -> Config {
     let timing = Timing {
         away: Duration::from_secs(60),
@@ -31,8 +31,8 @@ fn put(net: &mut Net, name: &str, key: &str, value: &str) {
     net.write::<LwwRegister<String>>(name, key, |register| register.set(value));
 }
 
-/// Creates two replicas with `keys` keys whose live events have gaps throughout. They are then
-/// disconnected, and a changes a few keys and collects the tombstones.
+/// Creates two replicas with `keys` keys, many of them overwritten so that the live events are not
+/// contiguous. Then disconnects them, changes a few keys on a, and collects the tombstones.
 fn apart(keys: usize) -> Net {
     let mut net = Net::with(["a", "c"].map(short_absence_config).to_vec());
     net.connect("a", "c");
@@ -102,15 +102,16 @@ fn reconciliation_cost_depends_on_the_difference() {
     );
 }
 
-/// If two events in a range are live only on the peer, the fingerprint identifies them and the
-/// range does not need to be split.
+/// Checks that a range does not have to be split if only two of its events differ. The range's
+/// fingerprint is enough to identify the two events that are live only on the peer.
 #[test]
 fn one_fingerprint_identifies_two_removed_events() {
     let mut net = Net::with(["a", "c"].map(short_absence_config).to_vec());
     net.connect("a", "c");
     for n in 0..1_000 {
         put(&mut net, "a", &format!("key {n}"), "once");
-        // Leave a gap after each key, so that listing the live events takes a range per key.
+        // Overwrite another key in between, so that the live events are not contiguous and listing
+        // them takes one range per key.
         put(&mut net, "a", "again", &format!("{n}"));
     }
     net.converge();
@@ -206,8 +207,9 @@ fn stalled_reconciliation_is_abandoned() {
     assert_eq!(a.counts().comparisons_cut, 1);
 }
 
-/// An event from a third replica that arrives during the range comparison was not part of any
-/// range. It stays live only if the sender includes it.
+/// Checks that a removed event does not survive if it arrives from a third replica during a
+/// reconciliation. The event was in none of the compared ranges, so it may stay live only if the
+/// reconciliation's sender includes it.
 #[test]
 fn removed_event_arriving_during_a_reconciliation_does_not_survive() {
     let mut net = Net::with(NAMES.map(short_absence_config).to_vec());
@@ -270,7 +272,7 @@ fn asked() -> (Replica, ScriptedPeer) {
     a.delete(Time::ZERO, b"gone").expect("valid key");
     let later = Time::ZERO + Duration::from_secs(120);
     write::<LwwRegister<u64>>(&mut a, later, "key 11", |r| r.set(&2));
-    // Tombstones are collected in batches.
+    // Fire the timer repeatedly, because tombstones are collected in batches.
     for n in 0..20 {
         a.handle_timeout(later + Duration::from_millis(1_000 + n));
     }
@@ -338,8 +340,8 @@ fn invalid_range_request_is_rejected_and_changes_nothing() {
     assert_eq!(scripted.send(&mut a, &frames[0]), untrue);
     assert_eq!(visible(&mut a), before);
 
-    // Two different end contexts. The receiver would treat its events as dead based on a context
-    // other than the one it responded to.
+    // A reconciliation must not end with a different context than its range query had. The receiver
+    // would otherwise remove events based on a context that it never compared.
     let mut a = Replica::new(config("a", &["c"]), Time::ZERO);
     let mut scripted = ScriptedPeer::connect("c", &mut a, nonce);
     let mut other = Context::new();

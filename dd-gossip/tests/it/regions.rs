@@ -160,7 +160,8 @@ fn gateway_push_waits_for_dependencies_from_other_nodes() {
     let to_west = crossing.iter().find(|(from, _)| region(from) == "east");
     let ((far, gateway), (source, _)) = (*to_east.unwrap(), *to_west.unwrap());
     let mut others = ALL[..3].iter().filter(|name| **name != gateway);
-    // The "question" write leaves the region through the source, so the source has to receive it.
+    // The "question" write is withheld from `reader`. That node must therefore not be `source`,
+    // which has to pass the write on to the other region.
     let reader = *others.find(|name| **name != source).unwrap();
     let asker = ALL[..3]
         .iter()
@@ -288,7 +289,8 @@ fn contributor_to_a_removed_counter_is_queried_promptly() {
     assert_eq!(net["a"].status().records, 0);
 }
 
-/// The node's whole region may shut down with it, before any node there has forwarded its writes.
+/// Checks that a stopping node waits until another region has its writes. Its whole region may shut
+/// down with it, before any node there has forwarded them.
 #[test]
 fn stopping_node_waits_until_another_region_has_its_writes() {
     let mut net = two_regions();
@@ -349,7 +351,7 @@ fn region_lag_grows_while_the_region_is_unreachable() {
     };
     assert_eq!(lag(&mut net), (3, 0));
     cut(&mut net, &pairs(&ALL[..3], &ALL[3..]));
-    // The member list is set repeatedly.
+    // Setting the same member list again must not restart the lag measurement.
     for _ in 0..6 {
         set_members(&mut net, &ALL);
         net.run_millis(10_000);
@@ -365,7 +367,8 @@ fn region_lag_grows_while_the_region_is_unreachable() {
     assert_eq!(net["a"].regions(now), []);
 }
 
-/// Each remote region has all the events, and each is served by a different local gateway.
+/// Checks that a reconnecting region fetches its backlog only once, although every remote region
+/// has all the events and each has a different local gateway.
 #[test]
 fn backlog_from_several_regions_crosses_once() {
     let (away, others) = (["a", "b", "c", "d"], ["g", "h", "i", "x", "y", "z"]);
@@ -523,8 +526,8 @@ fn hello_with_another_node_id_does_not_change_its_region() {
     net.assert_equal();
 }
 
-/// Sets up x and y to rejoin a cluster that had removed their region. They hold a removal made by
-/// z, which is gone and was sealed without that removal.
+/// Sets up x and y to rejoin a cluster that had removed their region. They have seen z remove an
+/// element, but the cluster has since declared z ended without having seen that removal.
 fn after_a_removal() -> (Net, Vec<Member>) {
     let mut net = two_regions();
     insert(&mut net, "z", "set", "kept");

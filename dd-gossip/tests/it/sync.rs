@@ -185,8 +185,8 @@ fn sync_interrupted_at_any_frame_resumes() {
         net.settle();
         net.assert_equal();
         assert_eq!(net["a"].state().root(), state.root(), "cut after {after}");
-        // Received events are not sent again: at most one unit, which is about a frame, and the
-        // end.
+        // Events that were already applied are not sent again. The allowance covers one repeated
+        // unit of data, which is about a frame, and the end marker.
         let bytes = craft::data_bytes(&net.frames(0, "a", "b"));
         assert!(
             bytes < bytes_whole + discarded + 1_200,
@@ -398,7 +398,8 @@ fn full_context_is_sent_once() {
     assert!(again > first, "{again}");
 }
 
-/// Events in flight from one peer are not requested from the other.
+/// Checks that an empty node does not request events from one peer while they are in flight from
+/// another.
 #[test]
 fn empty_node_syncs_from_only_one_of_two_peers() {
     let mut net = Net::of(&["a", "b", "c"]);
@@ -450,7 +451,8 @@ fn replica_whose_floor_is_ahead_of_its_context_can_still_send() {
     let configs = ["b", "c"].map(|name| config(name, &names));
     let nonce = configs[0].nonce;
     let mut net = Net::with(configs.to_vec());
-    // A sync from `a` delivers its floor, and breaks off before the first event.
+    // A sync from `a` breaks off before its first event, after delivering only the floor (the
+    // newest collected tombstone of each replica).
     let mut a = ScriptedPeer::connect("a", &mut net["b"], nonce);
     let mut floor = VersionVector::new();
     floor.raise(replica_id("a"), 5);

@@ -307,8 +307,8 @@ fn counter_tombstone_waits_for_peers_with_increments_of_a_dead_process() {
     }
 }
 
-/// Counter tombstones are kept for c, which incremented the counters and is absent. Node b already
-/// has them. However many there are, a reconciliation must still send the data that follows them.
+/// Checks that a reconciliation makes progress past any number of tombstones that the peer already
+/// has. Here, a keeps counter tombstones for the absent node c, and b already has all of them.
 #[test]
 fn reconciliation_skips_removals_that_the_peer_has() {
     let small = |name| Config {
@@ -350,7 +350,7 @@ fn reconciliation_skips_removals_that_the_peer_has() {
 }
 
 /// Checks that a reconciliation sends c a counter reset whose tombstone has been collected. Node c
-/// has a's run (the total of a's increments), but not the cut (the part of it that was reset).
+/// has the total of a's increments, but does not know that part of that total was reset.
 #[test]
 fn reconciliation_sends_cuts_of_runs_that_the_peer_has() {
     let mut net = Net::with(NAMES.map(short_absence_config).to_vec());
@@ -377,9 +377,9 @@ fn reconciliation_sends_cuts_of_runs_that_the_peer_has() {
     assert_eq!(net["c"].view::<PnCounter>(b"hits").value(), 3);
 }
 
-/// Checks that a sync sends the floor (the newest collected tombstone of each origin) before the
-/// first piece of data. A replica that received the piece first could forward it without knowing
-/// the floor under which it was built.
+/// Checks that a sync tells the receiver which tombstones were already collected (the floor) before
+/// it sends any data. Otherwise the receiver could forward the data without knowing the floor that
+/// it was built with.
 #[test]
 fn the_floor_comes_before_the_first_piece() {
     let mut net = Net::mesh(&NAMES);
@@ -417,10 +417,10 @@ fn local_increments_do_not_delay_collection() {
     assert_eq!(net["a"].status().records, 0, "b has acknowledged");
 }
 
-/// Checks that an acknowledgement is not enough to discard a cut (the record of which counter
-/// increments were removed). It shows that the removal arrived, but not which increments the
-/// acknowledging node had made before. Those may still be in flight, without the cut, from a node
-/// that received them earlier.
+/// Checks that the record of which counter increments were removed is kept even after a peer has
+/// acknowledged the removal. The acknowledgement does not show which increments that peer had made
+/// before. Those may still be in flight, without the record, from a node that received them
+/// earlier.
 #[test]
 fn acknowledgement_alone_does_not_release_a_cut() {
     let mut net = Net::mesh(&NAMES);
@@ -488,12 +488,12 @@ fn a_restart_does_not_hold_tombstones_back() {
     assert!(net["c"].keys(b"", None, 1).is_empty());
 }
 
-/// A removal only refers to events that were live or had a tombstone on the removing replica. The
-/// removals that this replica had already collected must therefore reach every recipient of the new
-/// one, whichever route it takes.
+/// Checks that a node that receives a removal also learns of the earlier removals whose tombstones
+/// the removing node had already collected, whichever route the removal takes. A removal only
+/// refers to events that were live or had a tombstone on the removing node.
 #[test]
 fn removal_arrives_with_the_floor_of_its_origin() {
-    // Use small frames, so that each piece is sent separately.
+    // Use small frames, so that the data of each path is sent separately.
     let small = |name| Config {
         chunk: MIN_CHUNK,
         ..short_absence_config(name)

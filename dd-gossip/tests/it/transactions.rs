@@ -305,7 +305,8 @@ fn transactions_sharing_a_key_are_linked() {
         .windows(2)
         .map(|w| [w[0].as_str(), w[1].as_str()])
         .collect();
-    // Shuffle the transactions, so that checking adjacent ones is not enough to link them.
+    // Shuffle the transactions, so that those that share a key are not adjacent and can't be
+    // grouped by comparing neighbours alone.
     atomic_groups.sort_by_key(|pair| pair[0].as_bytes()[2] % 4);
     for pair in atomic_groups {
         at(&mut net, "a", |tx| set_all(tx, &pair, &"x".repeat(40)));

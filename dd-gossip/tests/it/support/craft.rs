@@ -27,7 +27,7 @@ pub(crate) const FEATURES: u8 = 13;
 pub(crate) const CONFIRM: u8 = 17;
 pub(crate) const REPLY: u8 = 18;
 
-/// Maximum number of frames of a sync that is applied in one step.
+/// Maximum number of frames in a sync that the receiver buffers and applies atomically.
 pub(crate) const SHORT_SYNC_FRAMES: usize = 16;
 
 pub(crate) const SYNC: u8 = 0;
@@ -136,7 +136,7 @@ pub(crate) fn unit(unit: &Unit) -> Vec<u8> {
     w.finish()
 }
 
-/// Encodes a staged part of the next unit.
+/// Encodes `unit` as a partial message, which the receiver buffers until the last part arrives.
 pub(crate) fn staged(unit: &Unit) -> Vec<u8> {
     let mut w = Writer::new();
     w.byte(7);
@@ -177,8 +177,8 @@ pub(crate) fn begin(floor: &VersionVector) -> Vec<u8> {
     w.finish()
 }
 
-/// Encodes a query about ranges of the lowest possible origin. `numbers` holds the start and end of
-/// each range.
+/// Encodes a reconciliation's range query for events of the lowest possible replica ID. `numbers`
+/// holds the first and the end sequence number of each range.
 pub(crate) fn ranges(context: &Context, numbers: &[(u64, u64)]) -> Vec<u8> {
     let mut w = Writer::new();
     w.byte(5);
@@ -279,14 +279,15 @@ impl ScriptedPeer {
         heard
     }
 
-    /// Builds a frame of `kind`, bound to both processes.
+    /// Builds a frame of `kind` with the body `rest`, prefixed with the tag that identifies the
+    /// sending and the receiving process.
     pub(crate) fn bound(&self, kind: u8, rest: &[u8]) -> Bytes {
         frame(kind, &[&self.bind.to_be_bytes(), rest].concat())
     }
 
     pub(crate) fn digest(&self, context: &Context, fingerprint: u64) -> Bytes {
         let hash = context_hash(context).to_be_bytes();
-        // A wall time of 0 means no clock.
+        // The trailing 0 is the wall time, and means that the sender has no clock.
         self.bound(
             DIGEST,
             &[&hash[..], &fingerprint.to_be_bytes(), &[0]].concat(),

@@ -122,7 +122,8 @@ pub(crate) fn comparison() -> Recording {
     net.take("c");
     let away = net["a"].state();
     let now = net.now;
-    // While c is absent, a keeps only the counter tombstones for it.
+    // Shorten the time that a waits for absent peers, so that it collects all tombstones except
+    // those of counters while c is away.
     let mut former = restarted("a", 2, &["b", "c"]);
     former.timing.away = Duration::from_secs(5);
     net.put(Replica::restore(former, away, now));
