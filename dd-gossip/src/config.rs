@@ -10,10 +10,10 @@ use crate::{ClusterId, NodeId};
 /// Maximum key length in bytes. The minimum is 1.
 pub const MAX_KEY: usize = 1024;
 
-/// Default value of the `shared` field of `Config`, which is ignored.
+/// Default value of `Config::shared`, a setting that has no effect.
 pub const MIN_SHARED: usize = 4096;
 
-/// Approximate maximum number of bytes of a piece (the events at one path) in a single message.
+/// Approximate maximum number of bytes that one message carries for the events at a single path.
 pub const MAX_PART: usize = 8 * 1024 * 1024;
 
 /// Maximum chunk size in bytes, chosen so that the frame fits in [`MAX_FRAME`].
@@ -102,12 +102,12 @@ pub struct Config {
     /// Maximum bytes of data per frame, from [`MIN_CHUNK`] to [`MAX_CHUNK`] (the default). Smaller
     /// frames let small updates overtake large ones sooner, but add overhead.
     pub chunk: usize,
-    /// Ignored: a joining node syncs from a single peer.
+    /// This setting has no effect, because a joining node syncs from a single peer.
     #[doc(hidden)]
     pub shared: usize,
-    /// Approximate size in bytes at which a piece is split across several messages. Each side holds
-    /// only one encoded message at a time, and the piece is still applied atomically. Defaults to
-    /// [`MAX_PART`].
+    /// Approximate size in bytes above which the events at one path are split across several
+    /// messages. Each side holds only one encoded message at a time, and the events are still
+    /// applied atomically. Defaults to [`MAX_PART`].
     pub part: usize,
 }
 

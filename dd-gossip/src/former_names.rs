@@ -8,7 +8,7 @@ use crate::{
     TombstonesAwaited,
 };
 
-// A re-export can't be deprecated. It is needed because traits have no aliases.
+// Traits can't have aliases, so this is a re-export, which can't be marked as deprecated.
 pub use crate::Storage as Files;
 
 #[deprecated(note = "renamed to `Lease`")]

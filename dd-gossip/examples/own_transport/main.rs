@@ -213,7 +213,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     timeout(limit, converge(&mut ann, &mut bob)).await?;
     println!("both have {:?}\n", bob.fruit());
 
-    // The nodes are not driven between these writes, so Ann's and Bob's are concurrent.
+    // Neither node syncs between these writes, so Ann's and Bob's writes are concurrent.
     ann.remove("apple")?;
     ann.insert("cherry")?;
     bob.insert("apple")?;

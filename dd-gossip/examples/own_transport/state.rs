@@ -69,8 +69,8 @@ impl State {
         }
     }
 
-    /// Admits a connection that `peer` has chosen. Any existing connection must be dead, so it is
-    /// replaced.
+    /// Admits a connection that `peer` has decided to keep. Any existing connection to `peer` must
+    /// therefore be dead, and is replaced.
     pub(crate) fn follow(&mut self, peer: &NodeId) -> Option<Slot> {
         self.disconnect(peer, "the peer has made another connection");
         self.admit(peer)

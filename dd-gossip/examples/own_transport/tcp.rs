@@ -206,7 +206,7 @@ async fn accept(shared: Arc<Shared>, listener: TcpListener) {
             return;
         };
         let Ok((stream, from)) = listener.accept().await else {
-            // Most likely out of file descriptors.
+            // `accept` most likely failed because we ran out of file descriptors, so back off.
             tokio::time::sleep(BACKOFF_MAX).await;
             continue;
         };
@@ -249,7 +249,7 @@ async fn dial(shared: Arc<Shared>, node: NodeId, mut address: watch::Receiver<So
             () = tokio::time::sleep(pause) => {}
             changed = address.changed() => match changed {
                 Ok(()) => backoff = BACKOFF_MIN,
-                // The node was forgotten or the transport was dropped.
+                // Stop dialling: `forget` was called for this node, or the transport was dropped.
                 Err(_) => return,
             }
         }

@@ -183,8 +183,8 @@ impl Count {
             return Ok(false);
         };
         let remaining = self.budget.remaining(replica, Period::Stock(closed));
-        // Nodes can only return their leased or reserved units to the previous period's counter, so
-        // those units are written off in the new period.
+        // Units that nodes have leased or reserved can only be returned to the previous period's
+        // counter. They can't be sold in the new period, so record them as lost.
         let holders = self.budget.holders(replica).into_iter();
         let held = holders.filter_map(|(_, holding)| holding.filter(|holding| holding.0 == closed));
         let held: i128 = held

@@ -53,7 +53,8 @@ impl Budget {
             return Ok(false);
         }
         replica.track_gaps(now)?;
-        // Inventory recounts are numbered from 1, so any recount supersedes this period, number 0.
+        // Use period number 0. Inventory recounts are numbered from 1, so any recount supersedes
+        // it.
         let period = (gap_count(replica), 0, NOBODY, true);
         let counter = self.counter(Period::Stock(period));
         let mut initial = Causal::<CounterTree>::new(replica.replica_id());

@@ -14,18 +14,18 @@ use crate::keyspace::key_names::{HOLDINGS, STOCKS};
 use crate::replica::{Liveness, Replica, UpdateError};
 use crate::time::Time;
 
-/// Maximum number of stocks (inventories) that [`Budget::stocks`] lists, which bounds the cost of a
-/// status.
+/// Maximum number of inventory budgets that [`Budget::stocks`] lists. This bounds the cost of a
+/// status report.
 const MAX_LISTED_STOCKS: usize = 4096;
 
-/// The replica ID that stands for no process.
+/// A placeholder replica ID that does not belong to any process.
 pub(super) const NOBODY: [u8; ReplicaId::LEN] = [0; ReplicaId::LEN];
 
-/// What one process holds of a stock: the stock's period, the units that the process has leased or
-/// is acquiring, and the units in its unfinished permits (reservations).
+/// One process's share of an inventory budget: the budget's period, the units that the process has
+/// leased or is acquiring, and the units in its unfinished reservations.
 pub(super) type Holding = (StockPeriod, u64, u64);
 
-/// The units that each replica holds of each stock (inventory).
+/// Maps the key of each inventory budget to the units that each replica holds.
 type Table = OrMap<Vec<u8>, LwwMap<[u8; ReplicaId::LEN], Holding>>;
 type Stocks = OrSet<Vec<u8>>;
 
@@ -42,13 +42,13 @@ pub struct Holdings {
     pub unreachable: u64,
     /// The nodes that hold the `unreachable` units.
     pub unreachable_nodes: Vec<NodeId>,
-    /// Units that processes held when they ended. Only a recount of the inventory recovers the
-    /// unsold ones.
+    /// Units that were held by processes that have since exited. The unsold ones can only be
+    /// recovered by recounting the inventory.
     pub written_off: u64,
 }
 
 impl Budget {
-    /// Lists the first 4096 stocks (budgets that are inventories) in the store.
+    /// Lists the first 4096 inventory budgets in the store.
     pub fn stocks(replica: &Replica) -> impl Iterator<Item = Self> {
         let keys = Stocks::view(replica.value(STOCKS, &STOCKS_SHAPE)).iter();
         keys.take(MAX_LISTED_STOCKS).map(|key| Self {

@@ -22,8 +22,8 @@ pub(super) static PERIOD_SHAPE: LazyLock<Shape> =
 pub(super) static COUNTER_SHAPE: LazyLock<Shape> = LazyLock::new(Shape::of::<PnCounter>);
 
 const RECALL_SUFFIX: &str = ".recall";
-/// Maximum number of keys to examine for each leading digit when looking for a budget's counters.
-/// It only matters if an application has that many keys that start with the budget's key and `#`.
+/// Maximum number of keys to scan per prefix `<budget>#<digit>` when looking for a budget's
+/// counters. The limit is only reached if the application has that many keys with such a prefix.
 const MAX_EXAMINED_KEYS: usize = 1024;
 
 /// The kind of period that a budget's counter belongs to: a stock's period or a rate limit's
@@ -35,8 +35,8 @@ pub(super) enum CounterKind {
 }
 
 impl Budget {
-    /// Returns the key of the counter for `period`. Eviction recognizes a window's counter by its
-    /// name.
+    /// Returns the key of the counter for `period`. Eviction relies on this key format to recognize
+    /// the counters of rate limits.
     pub(super) fn counter(&self, period: Period) -> Vec<u8> {
         let name = match period {
             Period::Stock((gaps, count, replica_id, _)) => {
@@ -47,7 +47,8 @@ impl Budget {
         [&self.key, name.as_bytes()].concat()
     }
 
-    /// Returns the key that counts the requests to return the leases of `period`.
+    /// Returns the key of the counter that a node increments to ask all nodes to return the units
+    /// they leased in `period`.
     pub(super) fn recall_counter(&self, period: Period) -> Vec<u8> {
         [&self.counter(period), RECALL_SUFFIX.as_bytes()].concat()
     }

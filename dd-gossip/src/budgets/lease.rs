@@ -13,20 +13,21 @@ use crate::replica::{Confirm, Refresh, Replica, UpdateError};
 use crate::rng::mix;
 use crate::time::Time;
 
-/// How long a claim (an attempt to lease units) that found too few units waits before rechecking,
-/// so that other nodes can return their units.
+/// Delay before rechecking the budget after finding too few units to lease. This gives other nodes
+/// time to return theirs.
 const RECHECK_DELAY: Duration = Duration::from_millis(50);
 /// The base of the randomised backoff between claim attempts. The first delay is up to twice this
 /// long, and the bound doubles with each retry.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
-/// Maximum number of retries per claim, that is, per request to lease units from the budget.
+/// Maximum number of times to retry a request to lease units from the budget.
 const MAX_RETRIES: u32 = 5;
 /// A lease that is unused for this long is returned to the budget.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// An attempt to lease units from the budget is withdrawn if a majority has not responded within
 /// this time.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long after the last spend the replicated record of a stock's lease is brought up to date.
+/// Delay after the last spend before we update the replicated record of how many inventory units
+/// this process holds.
 const RECORD_DELAY: Duration = Duration::from_millis(100);
 
 /// A lease: the units of one budget that this process may spend without contacting other nodes.
@@ -38,15 +39,14 @@ pub struct Lease {
     claimed_under: Option<(ReplicaId, Period)>,
     units: u64,
     claim: Option<Claim>,
-    /// The number of finished claims (requests to lease units), and the outcome of the last one.
+    /// The number of finished requests to lease units, and the outcome of the last one.
     finished: (u64, Option<ClaimOutcome>),
     shortage: Option<Shortage>,
     rate: SpendRate,
-    /// The `needed` and `wanted` units of a claim (a request to lease units) that the next poll
-    /// will start.
+    /// The `needed` and `wanted` numbers of units that the next poll will try to lease.
     request: Option<(u64, u64)>,
-    /// The number of recalls (requests that all nodes return their leases) when this lease last
-    /// acted on one.
+    /// The last seen value of the replicated counter that nodes increment to ask for leased units
+    /// back. When the counter changes, we return our units.
     recalls: i128,
     reserved: Arc<Reserved>,
     /// The units that the replicated store currently lists as held by this process, and the replica
@@ -54,8 +54,8 @@ pub struct Lease {
     recorded: Option<(ReplicaId, Holding)>,
 }
 
-/// Records a failure to lease units because too few were left. Orders of at least the failed size
-/// are refused locally.
+/// Records a failure to lease units because too few were left. While it is in effect, requests for
+/// at least `needed` units are refused without contacting other nodes.
 #[derive(Clone, Copy, Debug)]
 struct Shortage {
     at: Time,
@@ -63,7 +63,7 @@ struct Shortage {
     needed: u64,
     /// The units that were in the shared counter or in this lease when the shortage occurred.
     available: i128,
-    /// When an order was last refused.
+    /// When we last refused a request because of this shortage.
     last_refusal: Time,
 }
 
@@ -99,14 +99,13 @@ enum Stage {
     Confirm(Confirm),
     /// Waiting to receive everything that a majority has, including competing claims.
     Refresh(Refresh, Check),
-    /// Too few units were left. Refresh and recheck at this time.
+    /// The budget had too few units. Waiting until this time to read it from a majority again.
     Recheck(Time),
-    /// The local counter does not cover the order, and nothing is subtracted. Waiting for a
-    /// majority read to show whether the order can fit.
+    /// Our copy of the counter has too few units, so we have not subtracted any. Waiting for a
+    /// majority read to find out whether the request can be met.
     Survey(Refresh),
-    /// Waiting to start an attempt at this time. If competing claims left too few units, this claim
-    /// gives all its units back and returns to this state. It retries only if enough units are left
-    /// by then.
+    /// Waiting until this time to start an attempt. If competing requests leave too few units, we
+    /// give all our units back and return to this state, then retry only if enough are available.
     Backoff(Time),
 }
 
@@ -238,8 +237,9 @@ impl Lease {
         earlier.is_none()
     }
 
-    /// Returns whether an order for `units` can be refused without asking other nodes: it exceeds a
-    /// whole window, or an order of at most that size was refused and no units have appeared since.
+    /// Returns whether a request for `units` can be refused without asking other nodes. This is the
+    /// case if it exceeds the rate limit for a whole window, or if a request of at most that size
+    /// failed and no units have become available since.
     pub fn refuses(&mut self, replica: &Replica, now: Time, units: u64) -> bool {
         let Some(period) = self.budget.period(replica, now) else {
             return false;
@@ -267,7 +267,8 @@ impl Lease {
             return;
         };
         let expires_at = match self.budget.supply {
-            // Any node can add units at any time, so ask again soon.
+            // Any node can add units to an inventory at any time, so remember the shortage only
+            // briefly.
             Supply::Stock => shortage.at + RETRY_BACKOFF,
             Supply::Every { .. } => shortage.last_refusal + IDLE_TIMEOUT,
         };
@@ -285,19 +286,18 @@ impl Lease {
         self.claim.is_none() && self.units < self.rate.units(now) / 2
     }
 
-    /// Returns the number of finished claims (requests to lease units), and the outcome of the last
-    /// one.
+    /// Returns the number of finished requests to lease units, and the outcome of the last one.
     pub fn ended(&self) -> (u64, Option<ClaimOutcome>) {
         self.finished
     }
 
-    /// Returns whether a claim (a request to lease more units) is in progress.
+    /// Returns whether a request to lease more units is in progress.
     pub fn is_claiming(&self) -> bool {
         self.claim.is_some()
     }
 
-    /// Returns the size of the order that the lease is currently claiming (acquiring) units for. If
-    /// the claim ends [short](ClaimOutcome::Short), smaller orders may still fit.
+    /// Returns the minimum number of units that the lease is currently trying to obtain. If the
+    /// budget has [too few](ClaimOutcome::Short), a smaller request may still succeed.
     pub fn claimed_for(&self) -> Option<u64> {
         self.claim.as_ref().map(|claim| claim.needed)
     }
@@ -438,8 +438,8 @@ impl Lease {
         advanced.and(self.record(replica, now))
     }
 
-    /// Updates the replicated record of what this process holds of a stock. A recount of the
-    /// stock's inventory waits until the record is removed.
+    /// Updates the replicated record of how many inventory units this process holds. A recount of
+    /// the inventory waits until the record is removed.
     fn record(&mut self, replica: &mut Replica, now: Time) -> Result<(), UpdateError> {
         let period = match (self.claimed_under, self.recorded) {
             (Some((_, Period::Stock(period))), _) | (None, Some((_, (period, ..)))) => period,
@@ -571,8 +571,9 @@ impl Lease {
         if self.units > 0 && (is_idle || is_wanted()) {
             return self.release(replica, now, wall);
         }
-        // Leave the last units for callers that are waiting. Otherwise, nodes that are only topping
-        // up would keep taking them from each other.
+        // Top up in advance only while our fair share is nonzero, to leave the last units for
+        // waiting callers. Otherwise, nodes that are only topping up would keep taking those units
+        // from each other.
         let fair_share = self.fair_share(replica, period);
         if fair_share > 0 && self.runs_low(now) {
             self.begin(now, self.rate.units(now).min(fair_share), 1);
@@ -581,7 +582,8 @@ impl Lease {
         Ok(())
     }
 
-    /// Returns whether the order that the claim is for may fit if other nodes return their leases.
+    /// Returns whether the current request for units could succeed if other nodes returned their
+    /// leases.
     fn may_fit(&self, replica: &Replica, now: Time, period: Period) -> bool {
         let Some(claim) = self.claim.as_ref().filter(|_| replica.nodes() > 1) else {
             return false;
@@ -656,8 +658,9 @@ impl Lease {
         self.return_units(replica, now, wall, claimed_under, units)
     }
 
-    /// Adds `units` back to the counter that they were claimed from. The units are dropped if the
-    /// record of their claim may be gone, because the replica was reset or the counter deleted.
+    /// Adds `units` back to the counter that they were leased from. Discards them instead if the
+    /// replica was reset or the counter deleted, because the original subtraction may have been
+    /// lost.
     fn return_units(
         &self,
         replica: &mut Replica,
@@ -675,8 +678,8 @@ impl Lease {
         self.budget.add(replica, now, wall, period, signed(units))
     }
 
-    /// Ends the claim, keeping the lease and returning the claimed units that were not granted.
-    /// Those units either don't exist or are contested by other nodes.
+    /// Ends the current attempt to lease units. Keeps the granted units and adds the rest back to
+    /// the counter, because they either don't exist or other nodes are competing for them.
     fn finish_claim(
         &mut self,
         replica: &mut Replica,
@@ -724,8 +727,9 @@ impl Lease {
         Ok(())
     }
 
-    /// Ends the claim, if there is one, and gives the units that it was acquiring back to the
-    /// budget. The lease is kept: it can be spent without a majority, and on smaller orders.
+    /// Aborts the current attempt to lease units, if any, and returns the units that it subtracted.
+    /// Units that are already leased are kept, because they can still serve smaller requests
+    /// without a majority.
     fn abort_claim(
         &mut self,
         replica: &mut Replica,
@@ -775,9 +779,9 @@ impl Lease {
         is_same && (is_current() || !holds!("lease-ends-with-period")) && !was_reset()
     }
 
-    /// Empties a lease that is no longer valid. The units of a stock go back to their period's
-    /// counter, from which an inventory recount that fails [reopens](crate::Count::reopen) the
-    /// stock.
+    /// Empties a lease that is no longer valid. Inventory units go back to the counter of their
+    /// period, so that they are available again if a recount fails and
+    /// [reopens](crate::Count::reopen) the inventory.
     fn invalidate(
         &mut self,
         replica: &mut Replica,

@@ -48,8 +48,8 @@ pub const MAX_UNITS: u64 = 1 << 62;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[doc(alias("quota", "rate limit"))]
 pub enum Supply {
-    /// An inventory in which each unit is spent once. Its units must be set, as by a [count](Count)
-    /// of the inventory, before first use.
+    /// An inventory in which each unit is spent once. The number of units must be set before first
+    /// use, for example by a [count](Count) of the inventory.
     Stock,
     /// A rate limit of `limit` units per fixed window, measured by the cluster clock.
     Every {
@@ -84,11 +84,12 @@ pub struct Budget {
 /// 4. Whether that replica has filled in the units.
 pub(crate) type StockPeriod = (u64, u64, [u8; ReplicaId::LEN], bool);
 
-/// The span in which units are valid. A lease from any other period is void.
+/// The time span in which leased units can be spent. A lease is void once its period has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Period {
     Stock(StockPeriod),
-    /// A window of a rate limit. `gaps` is the number of gaps so far, or 0 if they are forgiven.
+    /// A window of a rate limit. `gaps` counts how often the cluster may have lost confirmed
+    /// writes, and is always 0 if the limit is configured to ignore such losses.
     Window {
         number: u64,
         gaps: u64,
@@ -193,8 +194,8 @@ impl Budget {
         let (Period::Window { number, .. }, Some((gaps @ 1.., at))) = (window, gaps) else {
             return Some(window);
         };
-        // Clocks differ, so some nodes may already have been in the next window at the time of the
-        // gap (the possible loss of confirmed writes).
+        // Grant nothing in the window in which confirmed writes may have been lost, or in the next
+        // one: clocks differ, so some nodes may already have been in the next window.
         let is_void = number <= (at / millis.max(1)).saturating_add(1);
         (!is_void || self.is_reopened(replica, gaps)).then_some(window)
     }
@@ -237,7 +238,7 @@ impl Budget {
         counter.is_some()
     }
 
-    /// Returns how often nodes have been asked to return their leases of `period`.
+    /// Returns how many times nodes have been asked to return the units they leased in `period`.
     fn recalls(&self, replica: &Replica, period: Period) -> i128 {
         PnCounter::view(replica.value(&self.recall_counter(period), &COUNTER_SHAPE)).value()
     }

@@ -10,14 +10,14 @@ use crate::keyspace::key_names::REOPENED;
 use crate::replica::{Replica, UpdateError};
 use crate::time::Time;
 
-/// The prefixes of the counters that were reopened, by the number of the gap (possible loss of
-/// confirmed writes) that stopped them from granting units.
+/// The key prefixes of the rate limits that may grant units again after a possible loss of
+/// confirmed writes, indexed by the sequence number of that loss.
 type Reopened = OrMultiMap<u64, Vec<u8>>;
 
 impl Budget {
-    /// Reopens all rate limits whose keys start with `prefix`, so that they grant units again until
-    /// the next gap (possible loss of confirmed writes). Units whose use was forgotten can be
-    /// granted again.
+    /// Lets all rate limits whose keys start with `prefix` grant units again after a possible loss
+    /// of confirmed writes, until the next such loss. Units whose spending was lost can be granted
+    /// a second time.
     ///
     /// # Errors
     ///
@@ -53,7 +53,7 @@ impl Budget {
         if self.supply == Supply::Stock || self.period(replica, now).is_some() {
             return Ok(());
         }
-        // Subtract first, so that no node sees the limit open with too many units.
+        // Subtract the excess before reopening, so that no node can grant more than `units`.
         if let Some(window) = self.window(replica, now) {
             let excess = self.remaining(replica, window) - i128::from(units);
             if let Ok(excess @ 1..) = u64::try_from(excess) {

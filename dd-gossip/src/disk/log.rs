@@ -33,7 +33,7 @@ pub struct DiskLog<F> {
     cluster: ClusterId,
     node: NodeId,
     rng: Rng,
-    /// The number of the next file.
+    /// The sequence number to use in the name of the next data file.
     next: u64,
     min_log_size: u64,
     max_record: usize,
@@ -60,8 +60,8 @@ struct ActiveFile {
     /// The file length above which we compact.
     compact_at: u64,
     kept: PersistedState,
-    /// The offset of the vote record after the last commit, if any. That record states that the
-    /// file has everything that the node ever acknowledged.
+    /// The offset of the vote record after the last commit, if any. A vote record marks the file as
+    /// containing every write that the node ever acknowledged.
     vote: Option<u64>,
     /// Forces the next commit to write a new file. Set when an append or fsync failed, or other
     /// files need to be set aside.
@@ -86,9 +86,9 @@ impl ActiveFile {
     }
 }
 
-/// Returns true if `context` has all events of `previous`. A seal makes every sequence number of a
-/// departed incarnation count as seen, even those that were never received. So the two contexts
-/// must also agree on which events were sealed.
+/// Returns true if `context` has all events of `previous`. A subset check is not enough: sealing a
+/// departed incarnation marks all its sequence numbers as seen, even those that were never
+/// received. The contexts must therefore also agree on which events were sealed.
 fn has_all(context: &Context, previous: &Context) -> bool {
     previous.is_subset(context)
         && (!previous.contradicts(context) || !holds!("unsealed-events-are-set-aside"))
@@ -378,7 +378,7 @@ impl<F: Storage> DiskLog<F> {
     ///
     /// Returns [`DiskError`] if the file's length can't be determined.
     pub fn check_file(&mut self) -> Result<bool, DiskError> {
-        // Stop using the current file if it is suspect, so that the next commit writes a new one.
+        // Skip the check if there is no file, or if the next commit will replace it anyway.
         let Some(current) = self.current.take_if(|current| !current.needs_rewrite) else {
             return Ok(true);
         };
@@ -489,7 +489,8 @@ impl<F: Storage> DiskLog<F> {
                     let later = self.compact_at(self.size());
                     if let Some(current) = &mut self.current {
                         current.compact_at = later;
-                        // Commits made during the failed compaction are newer than `snapshot`.
+                        // If commits were appended during the failed compaction, the file is
+                        // already newer than `snapshot`, so there is nothing to append.
                         if current.length > length {
                             return Ok(current.kept.clone());
                         }
@@ -603,13 +604,13 @@ impl<F: Storage> DiskLog<F> {
 
     /// Removes the old file, or sets it aside if it has events that `snapshot` is missing.
     fn retire(&mut self, previous: ActiveFile, snapshot: &DiskSnapshot) {
-        // The file may hold the only copy of some writes.
+        // Keep the old file if it may hold the only copy of some writes.
         if holds!("file-is-removed-only-if-superseded") && !previous.is_contained_in(snapshot) {
             self.to_set_aside.push(previous.name);
         } else if let Err(error) = self.files.remove(&previous.name)
             && error.kind() != ErrorKind::NotFound
         {
-            // The next start of the node removes the leftover file.
+            // The leftover file is removed the next time the node starts.
             tracing::warn!(node = %self.node, file = previous.name, %error, "failed to remove an old data file");
         }
     }
@@ -653,9 +654,10 @@ fn append(
         written = synced.map_err(DiskError::of("syncing a file"));
     }
     if let Err(error) = written {
-        // After a failed fsync the data stays in the page cache and the next fsync succeeds, so a
-        // restarted process would consider it durable. Truncate it away. If that fails too, the
-        // next process finds out through `drop_cached`.
+        // After a failed fsync, the data stays in the page cache and the next fsync succeeds, so a
+        // restarted process would consider it durable. Truncate the file to remove that data. If
+        // that fails too, the next process detects the loss by calling `drop_cached` before it
+        // reads.
         let is_intact = matches!(error, DiskError::Full | DiskError::TooLarge { .. });
         let may_truncate = holds!("failed-fsync-is-truncated") || is_intact;
         let is_truncated = may_truncate && files.truncate(&current.name, before).is_ok();

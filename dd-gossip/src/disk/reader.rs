@@ -34,14 +34,14 @@ pub struct Restored {
     pub(crate) keys: KeySpace,
     /// Whether the state includes everything that the node ever acknowledged.
     pub(crate) votes: bool,
-    /// Whether the node lost its quorum vote because the file's last commit was dropped and may
-    /// have been acknowledged.
+    /// Whether the file's last commit was dropped although it may have been acknowledged. If so,
+    /// the node does not count towards quorums until it has caught up.
     pub(crate) is_in_doubt: bool,
 }
 
 impl Restored {
-    /// Returns the same state for a node that may have acknowledged more than it contains. The node
-    /// has to catch up before it counts towards a quorum.
+    /// Marks the state as possibly missing writes that the node acknowledged. The node then has to
+    /// catch up before it counts towards a quorum.
     #[must_use]
     pub fn without_vote(self) -> Self {
         Self {
@@ -66,7 +66,8 @@ impl Restored {
         DiskSnapshot {
             snapshot: self.keys.snapshot(),
             fingerprint: self.keys.fingerprint(),
-            // No process owns this snapshot, so no commit can follow it.
+            // Use an epoch that matches no running process, so that no commit can be appended to a
+            // file written from this snapshot.
             rewrite_epoch: RewriteEpoch { nonce: 0, count: 0 },
             votes: false,
             replaced: Vec::new(),
@@ -104,8 +105,8 @@ pub struct DiskFile {
     pub(crate) mark: FileMarker,
     /// The end offset of the base snapshot.
     pub(crate) base: u64,
-    /// The offset of the vote record after the last commit, if any. That record states that the
-    /// file has everything that the node ever acknowledged.
+    /// The offset of the vote record after the last commit, if any. A vote record marks the file as
+    /// containing every write that the node ever acknowledged.
     pub(crate) vote: Option<u64>,
 }
 
@@ -284,8 +285,8 @@ impl Records<'_> {
                 self.at = here;
                 while let Some(body) = self.next()? {
                     let record = Record::read(&body);
-                    // A vote record is written together with its commit, so it is no evidence of a
-                    // later write.
+                    // Any record after a commit shows a later write, except for a `Vote` marker,
+                    // which is written together with its commit.
                     if has_commit && !matches!(record, Ok(Record::Vote)) {
                         self.at = invalid_at;
                         return Ok(true);
@@ -294,7 +295,7 @@ impl Records<'_> {
                     read_to = self.at;
                 }
             }
-            // Overlap the windows, because a mark may span two of them.
+            // Overlap the read windows, because a record's marker bytes may span two of them.
             at += read.saturating_sub(mark.len() - 1).max(1) as u64;
         }
         self.at = invalid_at;
@@ -440,9 +441,9 @@ pub(super) fn scan(
     };
     let is_in_doubt = !is_damaged && end.vote.is_some() && tail.looks_damaged()?;
     if let Some(at) = end.vote.take_if(|_| is_damaged || is_in_doubt) {
-        // The node may have acknowledged more events since the vote record was written. Truncating
-        // the file here removes that record, so that a second restart does not regain the quorum
-        // vote.
+        // The vote record says that the file has every acknowledged write, but the dropped data may
+        // have been acknowledged too. End the file before that record, so that the node does not
+        // count towards quorums after a second restart either.
         end.at = at;
     }
     Ok(Layout {
@@ -460,8 +461,8 @@ pub(super) fn scan(
 
 /// Loads the state at the commit `end`. Only the keys in `range` are brought up to date.
 ///
-/// `skip` takes the offset of a record. If that is a snapshot part without keys in `range`, it may
-/// return the offset of the next record.
+/// `skip` is called with the offset of each record. To skip a snapshot part that has no keys in
+/// `range`, it returns the offset of the next record.
 pub(super) fn replay(
     records: &mut Records<'_>,
     end: &LastCommit,

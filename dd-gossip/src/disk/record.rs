@@ -66,7 +66,8 @@ pub(crate) enum Record<'b> {
         floor: VersionVector,
         fingerprint: u128,
     },
-    /// Unless a commit follows, the file has everything that the node ever acknowledged.
+    /// Marks the file as containing every write that the node ever acknowledged. The marker only
+    /// applies if no commit follows it.
     Vote,
 }
 
@@ -81,8 +82,8 @@ impl Record<'_> {
 
     /// Encodes the record for file offset `at`.
     ///
-    /// Fails if it exceeds `max`, which is [`MAX_RECORD`] except in tests. Otherwise an unreadable
-    /// file would replace an intact one.
+    /// Fails if the record is larger than `max`, which is [`MAX_RECORD`] except in tests. Without
+    /// this check, an unreadable file could replace an intact one.
     pub(crate) fn to_bytes(
         &self,
         mark: FileMarker,

@@ -64,7 +64,8 @@ struct Samples {
 
 impl Samples {
     fn add_unit(&mut self, unit: &Unit) {
-        // A delta is small compared with a slice, so we can assume that all paths in it are alike.
+        // Use the average size for every path. That is accurate enough, because a delta is much
+        // smaller than the key ranges that we are choosing.
         let paths = unit.adds.len() + unit.tombstones.len();
         let bytes = unit.weight() / paths.max(1) + PATH_OVERHEAD;
         let adds = unit.adds.iter().map(|(path, _)| path);
@@ -187,7 +188,8 @@ impl SlicedFile {
                     if let Some((first, _)) = keys.iter().next() {
                         samples.keys.push((Name::new(first), store.heap_bytes()));
                     }
-                    // A part may end with deleted keys.
+                    // Find the part's last key. Check the tombstones too, because that key may be
+                    // deleted.
                     let mut last = keys.last().map(|(key, _)| Name::new(key));
                     store.for_each_tombstone(|path, _| {
                         if path.first() > last.as_ref() {
@@ -202,7 +204,7 @@ impl SlicedFile {
                 _ => {}
             }
         }
-        // The key range of the last part that has any keys has no upper bound.
+        // Remove the upper bound of the last non-empty part, so that it covers all remaining keys.
         if let Some(part) = parts.values_mut().rfind(|part| part.last.is_some()) {
             part.last = None;
         }

@@ -23,7 +23,7 @@ pub struct DiskSnapshot {
     pub(crate) rewrite_epoch: RewriteEpoch,
     /// Whether the snapshot has everything that the node ever acknowledged.
     pub(crate) votes: bool,
-    /// Writes that another node overwrote before they reached the disk, as key and writer.
+    /// The key and writer of each write that another node overwrote before it reached the disk.
     pub(crate) replaced: Vec<(Name, ReplicaId)>,
 }
 

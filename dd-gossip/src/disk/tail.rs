@@ -30,7 +30,8 @@ impl Tail<'_> {
         if self.start >= self.end {
             return Ok(false);
         }
-        // A damaged length field can make a complete commit appear to stop early.
+        // Also look for the end-of-commit marker (the vote record), because a damaged length field
+        // can make a complete commit appear truncated.
         let is_complete = !self.stops_early()? || self.ends_with_vote()?;
         Ok(is_complete && !self.has_unwritten_sector()?)
     }
@@ -61,7 +62,7 @@ impl Tail<'_> {
         Ok(at >= self.start && head(&header, Some(self.mark)).is_some_and(is_valid))
     }
 
-    /// Returns true if the part of any sector that lies in the tail is all zeros.
+    /// Returns true if any disk sector reads as all zeros, considering only its bytes in the tail.
     fn has_unwritten_sector(&mut self) -> io::Result<bool> {
         let mut buffer = [0; SECTOR as usize];
         let mut at = self.start;

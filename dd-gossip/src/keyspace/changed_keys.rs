@@ -101,7 +101,7 @@ mod tests {
     fn changes_are_counted_per_key() {
         let mut changes = Changes::default();
         assert!(changes.is_empty());
-        // Far more changes than the buffer holds, but only a few distinct keys.
+        // Record far more changes than the buffer holds, but to only a few distinct keys.
         for n in 0..4 * MAX_CHANGED {
             changes.record(key(n % 3));
             assert!(changes.keys.len() <= MAX_CHANGED);

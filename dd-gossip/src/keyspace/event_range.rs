@@ -20,10 +20,12 @@ pub(crate) use codec::{decode, encode};
 /// Maximum number of ranges in one request.
 pub(crate) const MAX_COMPARED: usize = 4096;
 
-/// Maximum number of origins to test for being the source of a single differing event in a range.
+/// Maximum number of origins to try when working out which single event makes two range
+/// fingerprints differ.
 const MAX_CANDIDATE_ORIGINS: usize = 64;
 
-/// Maximum number of live events per request to search for a pair of differing events.
+/// Maximum number of live events to examine per request when searching for two events that explain
+/// a fingerprint difference.
 pub(crate) const MAX_PAIR_SEARCH: u64 = 1 << 18;
 
 /// Threshold for summing events individually instead of by range. We sum individually if the seen
@@ -46,7 +48,7 @@ pub(crate) struct RangeFingerprint(Sums);
 pub(crate) enum RangeDiff {
     /// The peer has the same live events.
     Same,
-    /// The peer has the same live events except for these one or two, given in ascending order.
+    /// The peer lacks one or two of our live events, given in ascending order. The rest match.
     Without(Dot, Option<Dot>),
     /// The peer has the same live events, plus one that is dead locally.
     OneMore,
@@ -150,8 +152,8 @@ impl Range {
             if let Some(dot) = known(differs).filter(is_live) {
                 return RangeDiff::Without(dot, None);
             }
-            // Skip sealed origins (departed incarnations): all their sequence numbers count as
-            // seen, so there would be too many candidates.
+            // Check whether the peer has one extra event. Skip origins that have departed and been
+            // sealed: all their sequence numbers count as seen, so there are too many candidates.
             let one_more = known(fingerprint.0.minus(local.0)).filter(|_| !here.is_sealed(origin));
             if one_more.is_some_and(|dot| !is_live(&dot)) {
                 return RangeDiff::OneMore;
@@ -255,7 +257,8 @@ impl Range {
         })
     }
 
-    /// Adds to `kept` the events of `seen` in this range, for all origins that have live events.
+    /// Adds to `kept` the events in this range that `seen` contains. Skips origins without live
+    /// events.
     pub(crate) fn keep(&self, index: &LiveEvents, seen: &Context, kept: &mut Context) {
         for (origin, _, bounds) in self.live(index) {
             for (from, to) in clipped(seen.get(origin), bounds) {
@@ -491,8 +494,7 @@ mod tests {
                     other.insert(dot, 0);
                 }
             }
-            // The peer's fingerprint omits events that only we have seen, and ours omits events
-            // that we have not seen.
+            // Restrict both sides to the events that both have seen before computing fingerprints.
             let fingerprint = range.fingerprint(&build_index(&other), &both);
             let mut mine = events.clone();
             for dot in live(Range::ALL, &index, &seen) {
@@ -506,7 +508,7 @@ mod tests {
             let expected = match *differ {
                 [] => RangeDiff::Same,
                 [dot] if is_live(&dot) => RangeDiff::Without(dot, None),
-                // Origins without live events are not searched.
+                // `diff` only finds the peer's extra event if we have live events from its origin.
                 [dot] if has_live(&mine, dot.replica) => RangeDiff::OneMore,
                 [a, b] if a.replica == b.replica && differ.iter().all(is_live) => {
                     RangeDiff::Without(a, Some(b))
@@ -550,8 +552,9 @@ mod tests {
         );
     }
 
-    /// The hash of a cut (a partial counter reset) can equal the hash of a valid sequence number,
-    /// and for a sealed (departed) origin every sequence number counts as seen.
+    /// A partial counter reset that only the peer has must not be mistaken for an extra event. The
+    /// reset's hash can equal that of a valid sequence number, and every sequence number of a
+    /// sealed origin counts as seen.
     #[test]
     fn unknown_cut_is_not_mistaken_for_a_dead_event() {
         let replica = ReplicaId::new(1, 7);

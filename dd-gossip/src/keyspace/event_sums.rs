@@ -20,8 +20,8 @@ impl EventSums {
     }
 }
 
-/// A sum of hashes, and a sum of the upper 32 bits of their wrapping squares. The second sum
-/// verifies whether the first one consists of a single hash.
+/// A sum of hashes, and a sum of the upper 32 bits of their wrapping squares. The second sum is a
+/// checksum for testing whether the first consists of a single hash.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Sums {
     pub(crate) hashes: u64,
@@ -38,8 +38,8 @@ impl Sums {
 impl<V> Measure<(Dot, u64), V> for EventSums {
     fn of((dot, cut): &(Dot, u64), _: &V) -> Self {
         let (count, mut sums) = (1, Sums::of(mix(mix(dot.seq) ^ cut)));
-        // Offset the check sum, so that a cut (a partial counter reset) is never mistaken for a
-        // single event.
+        // Add 1 to the checksum, so that the sums of a partial counter reset never look like those
+        // of a single event.
         sums.squares = sums.squares.wrapping_add(1);
         Self { count, sums }
     }

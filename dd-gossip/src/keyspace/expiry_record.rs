@@ -22,14 +22,14 @@ pub(crate) const NEVER: u64 = i64::MAX as u64;
 /// would write the key again.
 pub(crate) const DELETED_BY_PEER: u64 = 0;
 
-/// Minimum gap between the timestamp of an expiry record and that of the record that replaces it.
-/// The timestamps in between are left for concurrent [clock corrections](correct_expiry) of the old
-/// record.
+/// Minimum amount by which a new expiry record's timestamp exceeds that of the record it replaces.
+/// The timestamps in between are reserved for concurrent [clock corrections](correct_expiry) of the
+/// old record.
 const CORRECTION_ROOM: u64 = 64;
 /// Maximum size of an encoded record in bytes: a timestamp and a varint.
 const MAX_RECORD_SIZE: usize = 8 + 10;
 
-/// What a key holds.
+/// A summary of what is stored under a key: its expiry records, and whether it has a value.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct KeyContents<'a> {
     /// The register that holds the key's expiry records.

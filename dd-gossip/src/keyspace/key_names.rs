@@ -18,11 +18,12 @@ pub(crate) const OWNED_PREFIXES: &[u8] = b"\0owned";
 /// The key that counts [gaps](crate::replica): occasions on which the cluster may have lost
 /// confirmed writes.
 pub(crate) const GAPS: &[u8] = b"\0gaps";
-/// The key that lists the stocks of all [budgets](crate::budgets).
+/// The key that lists all inventory [budgets](crate::budgets).
 pub(crate) const STOCKS: &[u8] = b"\0stocks";
-/// The key that records how many units of each stock each process holds.
+/// The key that records how many units of each inventory budget each process holds.
 pub(crate) const HOLDINGS: &[u8] = b"\0holdings";
-/// The key that lists the rate limits that were reopened after the latest gap.
+/// The key that lists the rate limits that may grant units again after the latest possible loss of
+/// confirmed writes.
 pub(crate) const REOPENED: &[u8] = b"\0reopened";
 /// The key that lists the members that are out of memory.
 pub(crate) const OUT_OF_MEMORY: &[u8] = b"\0out-of-memory";

@@ -15,7 +15,7 @@ pub struct KeyRange {
 }
 
 impl KeyRange {
-    /// Returns the smallest key in the range, which may be empty.
+    /// Returns the first key of the range, or an empty slice if the range has no lower bound.
     pub fn start(&self) -> &[u8] {
         self.start.as_deref().unwrap_or_default()
     }

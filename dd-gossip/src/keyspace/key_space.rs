@@ -112,7 +112,8 @@ impl KeySpace {
         &self.changes.versions
     }
 
-    /// Adopts the key `versions` of the replica that this one replaces, and changes all of them.
+    /// Takes over the key version counters of the replica that this one replaces, and increments
+    /// them all.
     pub(crate) fn adopt_versions(&mut self, versions: &KeyVersions) {
         self.changes.versions = versions.clone();
         versions.bump_all();
@@ -246,9 +247,10 @@ impl KeySpace {
     /// Applies the received delta `unit`. `events` must be the events of that delta.
     pub(crate) fn apply(&mut self, unit: &Unit, events: &[Dot]) {
         let root = self.store().root();
-        // Data types write at leaves, so only a removal without a value can delete a large subtree.
-        // For deltas the size of a push, the message size decides whether to publish a view (see
-        // `publish_stale_view_for`).
+        // Publish a snapshot for readers if the delta has very many events or deletes a large
+        // subtree. Data types write only at leaves, so only a removal without a value can delete
+        // one. For deltas the size of a push, `publish_stale_view_for` decides by message size
+        // instead.
         let removes_many = |(path, _): (&Path, _)| is_large(root.get(path));
         let long = events.len() > 4 * LONG_STEP_EVENTS || unit.removals().any(removes_many);
         let _view_guard = long.then(|| self.publish_stale_view());
@@ -268,16 +270,16 @@ impl KeySpace {
         self.context_hash = None;
     }
 
-    /// Returns whether we can adopt the seals (entries for departed incarnations) that only `other`
-    /// has. Each must cover exactly the events that we have seen from those incarnations.
+    /// Returns whether we can adopt all seals that only `other` has. A seal summarizes the events
+    /// of departed incarnations, and must match exactly the events that we have seen from them.
     pub(crate) fn can_adopt_seals(&self, other: &Context) -> bool {
         let local = self.context();
         let same = |(last, digest)| local.is_sealed(last) || local.digest_up_to(last) == digest;
         other.seals().iter().all(same)
     }
 
-    /// Adopts each seal (entry for departed incarnations) of `other` that covers exactly the events
-    /// that we have seen from those incarnations.
+    /// Adopts the seals of `other` that match our state. A seal summarizes the events of departed
+    /// incarnations, and matches if we have seen exactly those events from them.
     pub(crate) fn adopt_seals(&mut self, other: &Context) {
         if self.store.adopt_seals(other) {
             self.context_hash = None;

@@ -17,8 +17,8 @@ const PREFIX_SUM_STRIDE: usize = 64;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LiveEvents {
     origins: BTreeMap<ReplicaId, LiveSeqs>,
-    /// Counter runs (one replica's increments) that have a cut, meaning that a prefix of the run
-    /// was reset. Maps the run's dot and its last reset increment to the counter's path.
+    /// The counter entries whose earliest increments were reset. Each entry holds one replica's
+    /// increments. Maps the entry's dot and its last reset increment to the counter's path.
     cuts: CowMap<(Dot, u64), Path, EventSums>,
 }
 
@@ -65,8 +65,8 @@ impl LiveEvents {
         })
     }
 
-    /// Returns the counter runs (per-replica totals) that were partly reset, as a map from (dot,
-    /// last reset increment) to path.
+    /// Returns the per-replica counter entries that were partly reset, as a map from the entry's
+    /// dot and its last reset increment to the counter's path.
     pub(crate) fn cuts(&self) -> &CowMap<(Dot, u64), Path, EventSums> {
         &self.cuts
     }

@@ -13,8 +13,8 @@ use crate::keyspace::key_names::DEADLINE;
 /// Capacity, in keys, that the key buffer retains.
 const RETAINED_CAPACITY: usize = 64;
 
-/// Maximum number of replaced writes to track between two disk commits. Further ones are not
-/// recorded.
+/// Maximum number of overwritten or removed writes to track between two disk commits. Further ones
+/// are not recorded.
 const MAX_REPLACED: usize = 65_536;
 
 /// Maps each changed key to the deadlines that were overwritten or removed. The deadline index
@@ -68,7 +68,7 @@ impl KeyObserver {
         }
     }
 
-    /// Enables tracking of replaced writes.
+    /// Starts tracking writes that are removed, or overwritten by another replica.
     pub(crate) fn track_replaced(&mut self) {
         self.replaced.get_or_insert_default();
     }
@@ -77,14 +77,14 @@ impl KeyObserver {
         self.replaced.is_some()
     }
 
-    /// Returns the replaced writes that `events` does not contain.
+    /// Returns the key and writer of each overwritten or removed write that is not in `events`.
     pub(crate) fn replaced_beyond(&self, events: &Context) -> Vec<(Name, ReplicaId)> {
         let all = self.replaced.iter().flatten();
         let beyond = all.filter(|((_, by), seq)| !events.contains(Dot::new(*by, **seq)));
         beyond.map(|(write, _)| write.clone()).collect()
     }
 
-    /// Stops tracking the replaced writes that `events` contains.
+    /// Stops tracking the overwritten or removed writes that are in `events`.
     pub(crate) fn prune_replaced(&mut self, events: &Context) {
         if let Some(replaced) = &mut self.replaced {
             replaced.retain(|(_, by), seq| !events.contains(Dot::new(*by, *seq)));

@@ -16,7 +16,8 @@ use crdt_core::{Context, Name, Shape};
 
 use crate::keyspace::values::{ReadTime, Values};
 
-/// Number of affected events above which a step counts as long.
+/// An operation that affects at least this many events is slow enough that readers are given a
+/// snapshot while it runs.
 pub(crate) const LONG_STEP_EVENTS: usize = 1024;
 
 /// Message size in bytes, about a hundred small writes, above which applying a message can take a
@@ -24,10 +25,12 @@ pub(crate) const LONG_STEP_EVENTS: usize = 1024;
 const MEDIUM_MESSAGE: usize = 4 * 1024;
 /// Message size in bytes above which applying a message can take several milliseconds.
 pub(crate) const LARGE_MESSAGE: usize = 256 * 1024;
-/// Number of medium messages for which a view is published after a reader has requested one.
+/// Number of medium-sized messages for which we keep publishing snapshots after a reader has asked
+/// for one.
 const VIEWS_PER_REQUEST: u32 = 4096;
 
-/// The slot in which a replica publishes a view before a long step.
+/// A shared slot in which a replica publishes a snapshot before a slow operation, so that readers
+/// don't have to wait for the replica lock.
 ///
 /// The slot stays valid when the replica is reset. Clones share the same slot.
 #[derive(Clone, Debug, Default)]
@@ -36,9 +39,9 @@ pub struct StaleViews(Arc<Mutex<Slot>>);
 #[derive(Debug, Default)]
 struct Slot {
     view: Option<View>,
-    /// Nesting depth of the long steps in progress. `view` dates from before the outermost one.
+    /// Nesting depth of the slow operations in progress. `view` was taken before the outermost one.
     depth: usize,
-    /// Views that were still being read when their step finished.
+    /// Views that readers were still using when they were withdrawn.
     retired: Vec<View>,
     /// Number of further medium-sized messages for which to publish a view, because a reader asked
     /// for one.
@@ -47,7 +50,8 @@ struct Slot {
     shown: usize,
 }
 
-/// The state from before a long step, which readers see while the step is running.
+/// A snapshot taken before a slow operation on the replica. Readers use it until the operation
+/// finishes.
 #[derive(Clone, Debug)]
 pub struct View {
     root: Arc<Node>,
@@ -56,12 +60,12 @@ pub struct View {
     read_time: ReadTime,
 }
 
-/// Maximum number of retired views that are kept until their readers finish. Beyond this limit, the
-/// last reader of a view has to free its unshared data.
+/// Maximum number of withdrawn views that we keep so that `sweep` can free them. Beyond this limit,
+/// a view's last reader bears the cost of freeing it.
 const MAX_RETIRED: usize = 16;
 
 impl StaleViews {
-    /// Returns the current view, or `None` if no long step is in progress.
+    /// Returns the published snapshot, or `None` if no slow operation is in progress.
     pub fn view(&self) -> Option<View> {
         let mut slot = self.slot();
         slot.wanted = VIEWS_PER_REQUEST;
@@ -81,7 +85,8 @@ impl StaleViews {
         std::mem::replace(wanted, wanted.saturating_sub(1)) > 0
     }
 
-    /// Starts a long step, which lasts until the returned guard is dropped.
+    /// Publishes a snapshot for readers to use during a slow operation, until the returned guard is
+    /// dropped.
     pub(crate) fn publish_stale_view(
         &self,
         store: &DotStore,
@@ -125,7 +130,7 @@ impl StaleViews {
     }
 }
 
-/// A guard that withdraws the view when the outermost long step ends.
+/// A guard that withdraws the published snapshot when the outermost slow operation ends.
 #[derive(Debug)]
 pub(crate) struct StaleViewGuard(StaleViews);
 
@@ -181,7 +186,8 @@ impl View {
         let read_time = ReadTime {
             wall: match self.read_time.wall {
                 0 => 0,
-                // A time of zero means that the store has no deadlines, so use at least 1.
+                // Use at least 1, because a time of 0 is reserved to mean that no key has a
+                // deadline.
                 _ => self.read_time.clock.to_cluster_time(wall).max(1),
             },
             ..self.read_time
@@ -196,8 +202,8 @@ impl View {
     }
 }
 
-/// Returns whether `subtree` has at least [`LONG_STEP_EVENTS`] events, which makes processing all
-/// of them a long step.
+/// Returns whether `subtree` has at least [`LONG_STEP_EVENTS`] events, so that processing it would
+/// block readers for too long.
 pub(crate) fn is_large(subtree: Option<NodeRef<'_>>) -> bool {
     subtree.is_some_and(|node| {
         !node.is_small() && node.count_up_to(LONG_STEP_EVENTS) == LONG_STEP_EVENTS

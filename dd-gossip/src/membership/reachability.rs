@@ -21,8 +21,9 @@ use crate::{FrameError, MAX_NAME, NodeId, Time};
 /// The message type. It differs from those of `Swim`, so each ignores the other's messages.
 pub(super) const REPORT: u8 = 10;
 
-/// Maximum number of links over which a member counts as reachable. After a failure, the survivors
-/// quote each other's routes, one link longer each round, until they exceed this limit.
+/// Maximum number of links over which a member counts as reachable. This bounds counting to
+/// infinity: after a failure, the survivors keep learning stale routes from each other, one link
+/// longer each round.
 const MAX_HOPS: u8 = 4;
 /// Minimum time between two rounds of reports, so that a burst of connection changes costs only a
 /// few messages.
@@ -74,7 +75,8 @@ impl Reachability {
             return;
         }
         self.reports.insert(node.clone(), Distances::new());
-        // Report at once, so that the peer knows who is alive before it receives their keys.
+        // Send our report immediately, so that the peer learns which members are alive before it
+        // receives the keys that they own.
         if !self.unsent.contains(node) {
             self.unsent.push(node.clone());
         }

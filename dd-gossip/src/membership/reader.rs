@@ -250,8 +250,8 @@ impl ReaderMembership {
     /// Looks for a source: asks the connected nodes, and picks more candidates to dial.
     fn search_for_source(&mut self, now: Time) {
         for (node, requested_at) in self.connected.clone() {
-            // A node that does not respond may run a version without read replicas. Such a node
-            // would wait for us as if we were a member.
+            // Drop a node that does not respond. It may run a version that doesn't support read
+            // replicas, and would then wait for us as if we were a member.
             if requested_at.is_some_and(|requested_at| now.since(requested_at) >= SILENCE_TIMEOUT) {
                 self.candidates.retain(|candidates| *candidates != node);
                 self.known.remove(&node);
@@ -521,7 +521,8 @@ mod tests {
         get(&mut nodes, "r").set_current(true);
         connect(&mut nodes, now, "r", "s");
         let now = run(&mut nodes, now);
-        // `n` receives the list of read replicas on connecting, whereas `m` learned of each change.
+        // Connect `n` last, so that it receives the full list of read replicas at once. `m` has
+        // built its list from incremental updates.
         connect(&mut nodes, now, "m", "n");
         let now = run(&mut nodes, now);
         let listed = |nodes: &mut Nodes, at: &str| {

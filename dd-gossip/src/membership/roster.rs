@@ -334,7 +334,8 @@ mod tests {
         assert_eq!(roster.iter().count(), 1);
     }
 
-    /// The first release encodes `removed` without saying whether the node may return.
+    /// The first release has no flag for whether a removed member may return, so its removals must
+    /// decode as "may return".
     #[test]
     fn member_removed_by_the_first_release_may_return() {
         let updates = |gone, is_alive| RosterUpdate {

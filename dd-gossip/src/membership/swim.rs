@@ -71,11 +71,12 @@ pub struct Swim {
     /// `legacy_peers` run the first release, and must be sent every entry.
     hash_peers: BTreeSet<NodeId>,
     legacy_peers: BTreeSet<NodeId>,
-    /// The nodes from which we have requested roster differences and are still awaiting `COMPLETE`.
+    /// The nodes that we have asked for the membership entries we lack, and that have not sent
+    /// `COMPLETE` yet.
     pending_comparisons: BTreeSet<NodeId>,
     next_comparison: Option<Time>,
-    /// Rate limit for comparisons with newly connected nodes: the interval's start, and the count
-    /// so far.
+    /// Rate limiter for comparing membership tables with newly connected nodes: the start of the
+    /// current interval, and the number of comparisons in it.
     recent_comparisons: (Time, usize),
     rng: Rng,
     /// For each connected node, the roster entries that we still have to send it.
@@ -88,8 +89,8 @@ pub struct Swim {
     generation_raised_at: Option<Time>,
     /// A scheduled generation increase: when it is due, and the generation to exceed.
     pending_raise: Option<(Time, u64)>,
-    /// When to announce ourselves to members that are connected but marked down. foca stops doing
-    /// this once it has no live members.
+    /// When to next announce ourselves to members that are connected but marked down. We do this
+    /// ourselves because foca stops announcing once it has no live members.
     next_announcement: Option<Time>,
     joined: bool,
     left: bool,
@@ -630,9 +631,9 @@ impl Membership for Swim {
             let mut states = self.states.iter().filter(|(other, ..)| other == node);
             let is_down = states.any(|(.., state)| *state == MemberState::Down);
             self.update_foca(node, generation, foca::State::Alive);
-            // The node must learn that it was declared down, so that it rejoins with a new
-            // generation. Announce ourselves only if the node is marked down, because the reply is
-            // a packet full of members.
+            // If the node is marked down, announce ourselves so that it finds out and rejoins with
+            // a new generation. Skip this for other nodes, because the reply is a whole packet of
+            // member entries.
             if is_down {
                 let node = node.clone();
                 let id = SwimId { node, generation };
@@ -649,8 +650,8 @@ impl Membership for Swim {
         self.connected_since.remove(node);
         self.region_pending.remove(node);
         self.clear_comparison(node);
-        // Track only nodes that are in the membership table. Read replicas come and go under
-        // arbitrary names.
+        // Record the current members, but only if `node` is in the membership table. Read replicas
+        // come and go under arbitrary names.
         if self.roster.get(node).is_some() {
             let members = self.states.iter().filter(|(.., state)| state.is_member());
             let members = members.map(|(node, ..)| node.clone()).collect();

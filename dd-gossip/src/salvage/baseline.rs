@@ -10,8 +10,8 @@ use crate::NodeId;
 
 /// Version of the encoding.
 const FORMAT: u8 = 1;
-/// Maximum number of candidate event counts to try when searching for the one that matches a seal's
-/// digest. Trying this many takes a few seconds.
+/// Maximum number of candidates to try when recovering an ended incarnation's event count from the
+/// digest in its seal. Trying this many takes a few seconds.
 const MAX_DIGEST_SEARCH: usize = 1 << 25;
 
 /// The writes of one node that had reached the cluster, recorded right after that node was reset.
@@ -21,7 +21,7 @@ const MAX_DIGEST_SEARCH: usize = 1 << 25;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Baseline {
     pub(super) context: Context,
-    /// For each incarnation of the node, the prefix of events up to its newest live one.
+    /// For each incarnation of the node, all its events up to the newest one that is still live.
     live: Context,
     /// The newest known total of the node's increments to each counter.
     pub(super) runs: BTreeMap<CutKey, Cut>,
@@ -47,8 +47,8 @@ impl Baseline {
                 runs.push((run_key(path, replica, run.start), cut));
             }
         });
-        // Increments that were reset, or taken over by a later incarnation, have left their total
-        // in a tombstone.
+        // Also collect counter totals from tombstones. They are recorded there when increments are
+        // reset, or taken over by a later incarnation.
         for (_, tombstone) in state.tombstones() {
             let cuts = tombstone.cuts.iter();
             let cuts = cuts.filter(|(key, _)| key.replica.node() == node_hash);
@@ -156,7 +156,7 @@ pub(super) fn run_key(path: &[Name], replica: ReplicaId, start: u64) -> CutKey {
     }
 }
 
-/// Keeps only the newest cut (removed prefix of increments) of each counter run.
+/// Deduplicates `cuts`, keeping only the newest reset of each replica's run of counter increments.
 pub(super) fn newest_cuts(mut cuts: Vec<(CutKey, Cut)>) -> BTreeMap<CutKey, Cut> {
     cuts.sort_by_key(|(_, cut)| cut.newest);
     let mut newest = BTreeMap::new();

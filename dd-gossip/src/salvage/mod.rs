@@ -28,14 +28,15 @@ use baseline::{Baseline, newest_cuts, run_key};
 pub struct Salvage {
     pub(crate) file: Restored,
     baseline: Baseline,
-    /// Identifies the file by its node's events.
+    /// Identifies the file: a digest of the events in it that its own node created.
     pub(crate) id: u64,
     /// The events in the file that its node created and that never reached the cluster.
     missing: Context,
     /// The counter resets that the `missing` events made.
     cuts: BTreeMap<CutKey, Cut>,
-    /// The nodes for which the file's seals (entries for ended incarnations) can be trusted: the
-    /// file has really seen every sealed event that the cluster has.
+    /// The nodes whose seals in the file can be trusted. A seal marks all events of an ended
+    /// incarnation as seen, and is trusted if the file really saw all of those that the cluster
+    /// has.
     trusted_seals: BTreeSet<u64>,
 }
 
@@ -58,7 +59,7 @@ pub(crate) enum Step {
     Count(i128),
 }
 
-/// The events that merge one key.
+/// The events to create in order to merge one key from the file into the store.
 #[derive(Debug, Default)]
 pub(crate) struct Plan {
     pub(crate) steps: Vec<(Vec<Name>, Step)>,
@@ -78,9 +79,9 @@ impl Salvage {
                 cuts.extend(tombstone.cuts.iter().map(|(key, cut)| (key.clone(), *cut)));
             }
         }
-        // While partitioned, the file's node may have declared a process ended (sealed it) that was
-        // still writing on the other side. Trust a seal only if the cluster has the same one, or
-        // the file has events from a later process of that node.
+        // During a partition, the file's node may have sealed a process as ended while it was still
+        // writing on the other side. Trust a seal only if the cluster has the same one, or the file
+        // has events from a later process of the same node.
         let is_shared =
             |seal: &(ReplicaId, u64)| baseline.context.seals().digest_of(seal.0) == Some(*seal);
         let shared = context.seals().iter().filter(is_shared);
@@ -202,14 +203,15 @@ impl Salvage {
         had_seen && !entries(subtree).any(is_same)
     }
 
-    /// Returns the amount to add to a counter because the file reset part of `run`, one replica's
-    /// increments, and the cluster never received that reset.
+    /// Returns the amount to add to a counter to replay a reset that is in the file but never
+    /// reached the cluster. `run` holds the affected increments of one replica.
     fn missing_reset(&self, path: &[Name], dot: Dot, run: Run) -> Option<i128> {
         let cut = self.cuts.get(&run_key(path, dot.replica, run.start))?;
         (cut.newest > run.cut_seq).then(|| run.cut_total.saturating_sub(cut.total))
     }
 
-    /// Returns the part of the file's `run` that the cluster never received, if it is known.
+    /// Returns the sum of the counter increments in the file's `run` that never reached the
+    /// cluster, or `None` if that can't be determined.
     fn missing_increments(&self, path: &[Name], dot: Dot, run: Run) -> Option<i128> {
         if self.missing.contains(Dot::new(dot.replica, run.start)) {
             return Some(run.amount());

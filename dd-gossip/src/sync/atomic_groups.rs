@@ -6,17 +6,17 @@ use std::collections::BTreeMap;
 use crdt_core::kernel::{AtomicGroup, DotStore, Unit, UnitBuilder};
 use crdt_core::{Context, Path, holds};
 
-/// Approximate maximum number of bytes that a sync may have to send atomically because transactions
-/// link them together, directly or by overlapping.
+/// Approximate maximum size in bytes of a set of overlapping transactions, which a sync must send
+/// atomically.
 ///
-/// Beyond this the peer gets a reconciliation, which is applied atomically whatever its size. Such
-/// linked data forms one message, which both sides hold in full and the receiver decodes and
-/// applies in one step. The limit is low enough to also stay within
+/// Such a set forms one message, which both sides hold in full and the receiver decodes and applies
+/// in one step. Beyond this size, the peer gets a reconciliation instead, which is applied
+/// atomically whatever its size. The limit is low enough to also stay within
 /// [`MAX_ITEMS`](crdt_core::kernel::MAX_ITEMS) paths.
 pub const MAX_LINKED: usize = 8 * 1024 * 1024;
 
-/// Minimum number of transactions in a part (a set of overlapping transactions) for which we keep
-/// the delta that was built to check the part's size.
+/// Checking the size of a set of overlapping transactions builds its delta. If the set has at least
+/// this many transactions, we keep that delta for sending.
 const LARGE_PART: usize = 256;
 
 /// The data that must be sent atomically exceeds [`MAX_LINKED`], or the search for that data
@@ -24,8 +24,7 @@ const LARGE_PART: usize = 256;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TooLarge;
 
-/// A work budget for finding the data that transactions link together, and that must therefore be
-/// sent atomically.
+/// Limits the work spent searching for overlapping transactions, which must be sent together.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SearchBudget {
     /// Maximum combined number of atomic groups and their paths.
@@ -149,13 +148,14 @@ impl ConnectedGroups {
         }
         match part.built.take() {
             Some(built) => unit.append(built),
-            // The size was checked on construction.
+            // No size limit is needed, because the constructor has already checked the size.
             None => _ = part.collect(unit, usize::MAX),
         }
     }
 
-    /// Drains the atomic groups of the unsent parts, whose events have all been superseded. The
-    /// receiver needs these groups before it adopts a context that contains their events.
+    /// Drains the transaction records that were never sent because all their events have been
+    /// superseded. The receiver still needs them before it adopts a context that contains those
+    /// events.
     pub(crate) fn rest(&mut self) -> impl Iterator<Item = AtomicGroup> + '_ {
         let rest = self.parts.iter_mut().filter(|part| !part.sent);
         rest.flat_map(|part| {

@@ -17,15 +17,17 @@ use crate::sync::atomic_groups::ConnectedGroups;
 /// missing events, a walk could otherwise block the replica for millions of nodes and find nothing.
 const MAX_VISITED: usize = 1024;
 
-/// Bounds on the target number of paths listed per pass. If more have missing events, another pass
-/// follows.
+/// Lower and upper bounds on the target number of paths to collect in one pass over the tree. If
+/// more paths have missing events, another pass follows.
 const MIN_LISTED: usize = 32 * 1024;
 const MAX_LISTED: usize = 256 * 1024;
-/// Bytes of stored data per listed path. A path takes about 130 bytes, and the list can reach twice
-/// its target, so it adds at most a quarter to the size of the store.
+/// A pass over the tree aims to collect one path per this many bytes of stored data. A path takes
+/// about 130 bytes and the list can reach twice its target, so it adds at most a quarter to the
+/// size of the store.
 const BYTES_PER_LISTED: usize = 1024;
 
-/// Number of discarded paths to free for each path taken from the list.
+/// Number of discarded paths to free each time a path is returned, which spreads out the cost of
+/// freeing them.
 const FREED_PER_PATH: usize = 4;
 
 /// Yields each path at which a context is missing events, once. Paths are ordered by their first
@@ -36,7 +38,7 @@ struct MissingPaths {
     from: Dot,
     listed: SortedPaths,
     pass: Option<TreePass>,
-    /// Paths that are known without a tree pass, in reverse order.
+    /// The paths of recent events, in reverse order. They are known without walking the tree.
     recent: Vec<(Dot, Path)>,
 }
 
@@ -45,7 +47,8 @@ struct MissingPaths {
 struct TreePass {
     /// The path after which the pass resumes.
     resume_after: Option<Path>,
-    /// Exclusive upper bound on the events in this pass, if there are too many for one.
+    /// Exclusive upper bound on the events that this pass covers. Set if there are too many missing
+    /// events for a single pass.
     before: Option<Dot>,
 }
 
@@ -151,7 +154,8 @@ fn end_of_pass(store: &DotStore, seen: &Context, from: Dot) -> Option<Dot> {
     let missing = missing.fold(0_u64, |all, (_, first, last)| {
         all.saturating_add(last - first + 1)
     });
-    // Dead events have no path, so scale by the number of missing events per live dot.
+    // Overwritten and removed events add no path to the list, so scale the limit by the number of
+    // missing events per live one.
     let per_live_dot = (missing / (store.dot_count() as u64).max(1)).max(1);
     let mut left = (max_listed(store) as u64 * 3 / 2).saturating_mul(per_live_dot);
     if missing <= left {
@@ -375,8 +379,8 @@ impl MissingEvents {
                 if self.is_searching {
                     break;
                 }
-                // Send the new events before the remaining groups, which may consist only of new
-                // events.
+                // Send the events from the newer snapshot first, because the remaining transaction
+                // records may refer only to those events.
                 if self.news.is_some() {
                     break;
                 }
@@ -479,8 +483,8 @@ impl LiveListing {
             self.next = Some(Dot::new(dot.replica, dot.seq + 1));
             done += 8;
             part.kept.insert(dot);
-            // If the dot is a counter run (one replica's total) that was partly reset, resend it:
-            // the peer may not know about the reset.
+            // Resend a counter entry that was partly reset, because the peer may not know about the
+            // reset.
             let mut cuts = snapshot.live().cuts().iter_from(Bound::Included(&(dot, 0)));
             let cut = cuts.next().filter(|((cut, _), _)| *cut == dot);
             if let Some((_, path)) = cut
@@ -606,7 +610,8 @@ mod tests {
         while let Some(unit) = walk.pieces(&snapshot, &peer, 4096) {
             calls.push(unit.events());
         }
-        // Half of the events are live, and each takes two tree nodes: the key and the value.
+        // The walk should take about six calls: half of the events are live, and each of those
+        // costs two tree nodes, the key and the value.
         assert_eq!(calls.concat(), [last]);
         assert!((6..=8).contains(&calls.len()), "{calls:?}");
         let mut walk = MissingEvents::atomic(VecDeque::new());
@@ -643,7 +648,8 @@ mod tests {
         write(&mut keys, "here", false);
         let snapshot = keys.snapshot();
         assert_eq!(snapshot.store.tombstone_count(), 100);
-        // With a size limit this low, the tombstones alone would fill a part if they were counted.
+        // Use a size limit so low that the tombstones alone would fill the message if they counted
+        // towards it.
         let mut walk = MissingEvents::atomic(VecDeque::new());
         let mut part = ComparisonPart::default();
         while walk.add_missing(&snapshot, &peer, 48, &mut part) > 0 {}

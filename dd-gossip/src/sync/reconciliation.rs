@@ -20,7 +20,8 @@ use crate::time::Time;
 /// use `FEW_PARTS`.
 const PARTS: u64 = 16;
 const FEW_PARTS: u64 = 4;
-/// Number of sequence numbers that take about as many bytes as one fingerprint.
+/// The encoded size of a fingerprint, expressed as the number of sequence numbers that would take
+/// as many bytes.
 const SEQS_PER_FINGERPRINT: u64 = 6;
 /// Maximum number of initial ranges.
 const MAX_INITIAL_RANGES: u64 = 4 * MAX_COMPARED as u64;
@@ -34,9 +35,10 @@ pub(crate) struct Reconciliation {
     /// The number of the most recent request.
     number: u64,
     pending: Option<(Time, Vec<Range>)>,
-    /// Bytes sent since that request.
+    /// Bytes sent since the most recent request.
     in_flight: usize,
-    /// A range that can be listed in at most this many numbers is listed without being compared.
+    /// If listing a range's live events takes at most this many sequence numbers, we send the list
+    /// instead of comparing fingerprints.
     list_threshold: u64,
     listing: LiveListing,
 }
@@ -54,8 +56,8 @@ impl Reconciliation {
             list_threshold,
             ..Self::default()
         };
-        // Comparing usually costs about two fingerprints per missing event. List all if that is
-        // cheaper.
+        // Comparing usually costs about two fingerprints per missing event. If it is cheaper to
+        // list all live events, do that instead.
         if all.weight(index, seen)
             <= list_threshold.max(missing.saturating_mul(2 * SEQS_PER_FINGERPRINT))
         {
@@ -98,8 +100,8 @@ impl Reconciliation {
         }
         let next = self.to_compare.len().min(MAX_COMPARED);
         let mut ranges: Vec<Range> = self.to_compare.drain(..next).collect();
-        // If one round of splitting spans several requests, the subranges of that round's first
-        // ranges are queued after its last ranges, so the queue is out of order.
+        // Sort the ranges. The queue can be out of order when one round of splitting spans several
+        // requests, because the subranges of its first ranges are queued behind its last ranges.
         ranges.sort_unstable_by_key(Range::first);
         let fingerprint = |range: &Range| (*range, range.fingerprint(index, seen));
         let request = ranges.iter().map(fingerprint).collect();

@@ -33,8 +33,8 @@ const REBASE_BUDGET: SearchBudget = SearchBudget {
     events: 1024,
 };
 
-/// The interval between rebases (switches to a newer snapshot) is at least 1/1024 of the sync's
-/// age, because each rebase may leave a gap in the peer's context.
+/// The minimum interval between two switches to a newer snapshot is the age of the sync divided by
+/// this value. Switches are limited because each may leave a gap in the peer's context.
 const REBASE_AGE_DIVISOR: u32 = 1024;
 
 /// Maximum size in bytes of a push that is cached for other peers.
@@ -44,8 +44,8 @@ const MAX_SHARED: usize = 2 * PUSH_WEIGHT;
 /// one message serves all peers. Later deltas are built under the replica lock and are kept small.
 const PUSH_WEIGHT: usize = 512 * 1024;
 
-/// Number of events from which a push is worth building outside the replica lock, and worth sending
-/// even if newer events exist.
+/// A push with at least this many events is built outside the replica lock, and is sent even if
+/// newer events have been written since.
 pub(crate) const LARGE_PUSH: u64 = 64;
 
 /// Size limits for splitting outgoing data.
@@ -168,8 +168,8 @@ impl PushOrigins {
         }
     }
 
-    /// Converts to the wire representation, relative to the origins in `news`, the events that we
-    /// have seen since the previous sync.
+    /// Converts to the wire representation. `news` holds the events that we have seen since the
+    /// previous sync, and a list of origins is encoded as one flag per origin in `news`.
     fn of(&self, news: &Context) -> CarriedOrigins {
         let is_one = |(origin, _): (ReplicaId, _)| self.origins().binary_search(&origin).is_ok();
         match self {
@@ -187,9 +187,9 @@ pub(crate) struct Base {
     /// equal to ours.
     pub(crate) context: Context,
     pub(crate) floor: VersionVector,
-    /// Our context at the end of the previous sync, if the peer supports [`SeenEvents::Delta`]. A
-    /// later point of equality cannot serve as the baseline, because the two sides learn of it at
-    /// different times.
+    /// Our context at the end of the previous sync, if the peer supports [`SeenEvents::Delta`].
+    /// Unlike `context`, this does not advance when the contexts are found equal, because the two
+    /// sides find that out at different times.
     pub(crate) last_end: Option<Context>,
     /// Whether the peer supports context hashes that cover one digest of all seals (the entries for
     /// departed incarnations) instead of each seal.
@@ -204,7 +204,8 @@ impl SharedPush {
         is_small.then(|| self.clone())
     }
 
-    /// Returns true if this push suits a peer that needs the origins `brings` on top of `base`.
+    /// Returns true if this push can be reused for a peer that has the state `base` and needs the
+    /// events of the origins `brings`.
     pub(crate) fn fits(&self, brings: &PushOrigins, base: &Base) -> bool {
         self.brings == *brings && self.base == *base
     }
@@ -458,8 +459,8 @@ impl OutgoingSync {
             self.message = self.next_message(now, sizes)?.encode();
         }
         let chunk = self.message.split_to(self.message.len().min(sizes.chunk));
-        // A message that spans several frames counts as carrying old events, so that newer events
-        // can be interleaved with it.
+        // Give newer events the next turn after a chunk of old events, or after any chunk of an
+        // unfinished message, so that they can be interleaved with large messages.
         self.rebasing.new_goes_next = !self.rebasing.is_news || !self.message.is_empty();
         if let Plan::Reconciliation(ranges) = &mut self.plan {
             ranges.record_sent(now, chunk.len());
@@ -574,7 +575,8 @@ impl OutgoingSync {
         }
         let last = self.next_new_events(sizes);
         self.rebasing.is_news = last.is_some();
-        // Try again: atomic groups whose events are all dead are sent last, after the new events.
+        // If no new events are left, ask for a delta once more: the records of transactions whose
+        // events were all superseded are held back until then.
         last.or_else(|| self.next_unit(sizes))
     }
 
@@ -638,8 +640,8 @@ impl OutgoingSync {
                 _ => sizes.weight(),
             };
             let unit = self.walk.pieces(snapshot, peer_context, weight);
-            // Stop switching to newer snapshots. Otherwise the sync would never end under
-            // continuous writes.
+            // Once the original events have been sent, stop switching to newer snapshots. Otherwise
+            // the sync would never end under continuous writes.
             self.rebasing.is_stopped |=
                 holds!("rebase-needs-remaining-old-events") && unit.is_none();
             let unit = unit?;

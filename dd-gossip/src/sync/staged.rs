@@ -12,8 +12,9 @@ use crate::keyspace::key_space::KeySpace;
 use crate::wire::frame::FrameError;
 use crate::wire::message::Message;
 
-/// Size of a buffer of messages, in bytes. An allocator can reuse a buffer this large for anything,
-/// whereas the space of a single message would only serve allocations of a similar size.
+/// Size in bytes of the buffers that messages are packed into. Once freed, a buffer this large can
+/// serve any allocation, whereas the memory of a single message could only be reused for
+/// allocations of a similar size.
 const SEGMENT_SIZE: usize = 1024 * 1024;
 /// Maximum size of the length that precedes a message, in bytes.
 const LENGTH_SIZE: usize = 10;
@@ -21,19 +22,19 @@ const LENGTH_SIZE: usize = 10;
 /// The received parts of a reconciliation.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Staged {
-    /// Those of our events that are live on the sender.
+    /// Our events that are still live on the sender.
     kept: Context,
     segments: Vec<Segment>,
     /// The total size of the messages in `segments`.
     bytes: usize,
-    /// The events in the parts.
+    /// All events in the messages received so far.
     events: DotSet,
     /// Those of `events` that came with a value. The others came only as tombstones.
     values: DotSet,
     atomic_groups: usize,
-    /// The first validation error. It is reported at the end, once we have the sender's context.
-    /// Only that context shows whether a seal (which counts all of an incarnation's events as seen)
-    /// explains events of ours that we never created.
+    /// The first validation error. It is only reported at the end, when we have the sender's
+    /// context. If the sender has events under our ID that we never created, that context shows
+    /// whether it has sealed our incarnation, which marks all its sequence numbers as seen.
     error: Option<FrameError>,
 }
 
@@ -139,7 +140,8 @@ impl Staged {
     }
 
     fn add_events(&mut self, events: &[Dot]) -> Result<(), FrameError> {
-        // A sender puts everything at one path into the same part.
+        // Reject an event that we have already received. It can't be a legitimate repeat, because
+        // the sender puts all events at one path into the same message.
         match events.iter().all(|dot| self.events.insert(*dot)) {
             true => Ok(()),
             false => Err(FrameError::Untrue("the same event at two paths")),
@@ -160,9 +162,9 @@ impl Staged {
         keys.commit(is_dead, units, context, floor);
     }
 
-    /// Returns the counter runs (per-replica totals) in `store` of which the sender has a later
-    /// version. They are merged with that version instead of being removed, because our copy may
-    /// record a later reset.
+    /// Returns the per-replica counter entries in `store` for which the sender has a later version.
+    /// We merge them with that version instead of removing them, because our copy may record a
+    /// later reset.
     fn continued_runs(&self, store: &DotStore) -> DotSet {
         let mut continued = DotSet::default();
         for segment in self.segments.iter().filter(|segment| segment.has_counters) {

@@ -27,8 +27,8 @@ pub(crate) fn parts(context: &Context, sent: &Context) -> VecDeque<Context> {
         return VecDeque::from([unsent]);
     }
     let (mut parts, mut part, mut left) = (VecDeque::new(), Context::new(), MAX_CONTEXT);
-    // Send all seals (the entries for departed incarnations) first. Without them, the receiver
-    // cannot tell that the rest is a subset.
+    // Send the seals, which summarize departed incarnations, first. The receiver needs them to
+    // recognize that the remaining entries are a subset.
     for (last, digest) in unsent.seals().iter() {
         if left < SEAL_SIZE {
             parts.push_back(std::mem::take(&mut part));

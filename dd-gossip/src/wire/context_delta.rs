@@ -13,8 +13,8 @@
 use crdt_core::codec::{DecodeError, Reader, Writer};
 use crdt_core::{Context, MAX_SEQ, Seqs};
 
-/// Maximum number of new events that fit in the first varint of a step, the encoded increment for
-/// one origin.
+/// Largest per-origin increment that fits in the first varint of an entry. Larger ones need a
+/// second varint.
 const MAX_INLINE: u64 = 7;
 
 /// Maximum number of steps (per-origin increments) in a push, far more than a cluster has nodes.
@@ -163,7 +163,8 @@ mod tests {
             (6, &[4, 5]),
         ]);
         let moved = ContextDelta::of(&added, &previous).unwrap();
-        // The new origin, and origins with a gap before or after, are encoded in full.
+        // Origin 4 is new, and origins 3 and 5 have gaps, so those three are encoded in full. Only
+        // the other two are encoded as increments.
         assert_eq!(moved.steps, [(0, 1), (3, 2)]);
         assert_eq!(moved.rest.origins(), 3);
         let mut w = Writer::new();

@@ -81,8 +81,8 @@ const CONFIRM: u8 = 17;
 const REPLY: u8 = 18;
 const CLOCK: u8 = 19;
 
-/// The lowest frame kind above all kinds that this version understands. The simulator sends such
-/// frames on behalf of future versions.
+/// The first frame kind number above all that this version understands. The simulator uses it to
+/// imitate frames from future versions.
 #[doc(hidden)]
 pub const FIRST_UNKNOWN_FRAME: u8 = CLOCK + 1;
 
@@ -185,8 +185,8 @@ pub(crate) enum Body {
         number: u64,
         hash: u128,
     },
-    /// `votes` is true if the sender has everything that its node acknowledged before this process
-    /// started, except for events that no node has any more.
+    /// The response to a `Query` or `Confirm`. `votes` is true if the sender has every event that
+    /// its node acknowledged before this process started, except those that no node has any more.
     Answer {
         number: u64,
         votes: bool,
@@ -319,7 +319,8 @@ impl Frame {
             r.finish()?;
             return Ok(hello);
         }
-        // Defer this error, because an unknown kind need not have a `bind`.
+        // Report a read error only once the frame kind is known to be supported, because an unknown
+        // kind may not have a `bind` field.
         let bind = r.array().map(u64::from_be_bytes);
         match Body::decode(kind, r, bytes)? {
             Some(body) => Ok(Frame::Bound { bind: bind?, body }),
@@ -688,7 +689,7 @@ mod tests {
             let frame = want.encode();
             let kind = frame.len() - 2;
             let mut asked = [&frame[..kind], golden, &frame[kind + 1..]].concat();
-            // The length of the body.
+            // Adjust the frame's length field for the replaced bytes.
             asked[2] += golden.len() as u8 - 1;
             assert_eq!(Frame::decode(&asked.into()), Ok(want));
         }

@@ -5,14 +5,14 @@ use crdt_core::codec::{DecodeError, Reader, Writer};
 
 use crate::wire::unsettled::Unsettled;
 
-/// Feature bit: a list of unsettled origins follows. Some events from these origins may have
-/// arrived ahead of their causes.
+/// Feature bit: the frame lists the origins whose events the sender may have received before their
+/// causal dependencies.
 const UNSETTLED: u64 = 1 << 16;
-/// Feature bit: the offset of a confirmed cluster clock follows.
+/// Feature bit: the frame includes the offset of the sender's majority-confirmed cluster clock.
 const CLOCK_OFFSET: u64 = 1 << 17;
 /// Feature bit: the sender asks for a clock frame.
 const WANTS_READING: u64 = 1 << 18;
-/// Feature bit: the receiver's replication lag follows.
+/// Feature bit: the frame includes the receiver's replication lag.
 const LAG: u64 = 1 << 19;
 /// Maximum number of unsettled origins that are sent, so that they fit in a frame. An origin is
 /// unsettled if some of its events may have arrived ahead of their causes.
@@ -21,8 +21,8 @@ const MAX_UNSETTLED: usize = 2048;
 /// The sender's current state. Each features frame replaces the previous one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct NodeState {
-    /// The sender's events that may have arrived ahead of their causes. This applies to the data
-    /// and digests that follow.
+    /// The events that the sender may have received before their causal dependencies. This applies
+    /// to the data and digest frames that follow.
     pub(crate) unsettled: Unsettled,
     pub(crate) clock: ClockState,
     /// The age, in seconds, of the sender's oldest event that the receiver has not acknowledged.
@@ -32,8 +32,9 @@ pub(crate) struct NodeState {
 /// The sender's state in the cluster clock protocol.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ClockState {
-    /// How many milliseconds the sender's cluster clock is ahead of the readings that follow.
-    /// `None` unless a majority has confirmed that clock.
+    /// The offset in milliseconds from the clock readings that the sender sends next to its cluster
+    /// clock. Positive if the cluster clock is ahead, and `None` unless a majority has confirmed
+    /// it.
     pub(crate) confirmed_offset: Option<i64>,
     pub(crate) wants_reading: bool,
 }

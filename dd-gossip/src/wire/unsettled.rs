@@ -9,13 +9,14 @@ use std::collections::BTreeMap;
 
 use crdt_core::{Context, Dot, ReplicaId};
 
-/// The origins that have unsettled events (which may have arrived ahead of their causes), each with
-/// the end of its settled prefix.
+/// The origins whose events may have arrived before their causal dependencies. Maps each origin to
+/// the sequence number up to which all dependencies are known to be present.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Unsettled(pub(crate) BTreeMap<ReplicaId, u64>);
 
 impl Unsettled {
-    /// Marks the origins that have gaps in `context`, which only an unfinished sync leaves behind.
+    /// Treats all events of each origin that has gaps in `context` as possibly lacking their causal
+    /// dependencies. Only an unfinished sync leaves such gaps.
     pub(crate) fn with_gaps(context: &Context) -> Self {
         let gapped = context
             .iter()
@@ -38,7 +39,8 @@ impl Unsettled {
         }
     }
 
-    /// Prepares for adopting a peer's state, whose unsettled events are `theirs`.
+    /// Prepares to apply data from a peer. For each origin in `theirs`, marks the events beyond our
+    /// context `here` as possibly lacking their causal dependencies, as they may on the peer.
     pub(crate) fn inherit(&mut self, theirs: &Self, here: &Context) {
         for origin in theirs.0.keys() {
             self.lower(*origin, here.max(*origin));
@@ -52,8 +54,8 @@ impl Unsettled {
         }
     }
 
-    /// Marks events as settled (all their causes are present) if they were settled on a peer, now
-    /// that we have that peer's whole `context`.
+    /// Records that we now have a peer's whole `context`. Its events then have all their causal
+    /// dependencies here, except for those in `theirs`, which may lack them on the peer too.
     pub(crate) fn settle(&mut self, context: &Context, theirs: &Self) {
         for (origin, settled) in &mut self.0 {
             let limit = theirs.0.get(origin).copied().unwrap_or(u64::MAX);

@@ -45,12 +45,12 @@ impl Swim {
         let members = || self.states.iter().filter(|(.., state)| state.is_member());
         let up = members().filter(|(.., state)| state.is_alive()).count();
         let nodes = self.nodes.filter(|nodes| *nodes > 1);
-        // Require a full set of live members. Otherwise, a member that is merely partitioned would
-        // be removed and lose the writes that it is still accepting.
+        // Remove no member unless the configured number of members is up. Otherwise, a member that
+        // is merely partitioned would be removed and lose the writes that it is still accepting.
         if nodes.map_or(holds!("silence-never-removes-member"), |nodes| up < nodes) {
             return Vec::new();
         }
-        // The monotonic clock starts at zero when this process starts.
+        // The local node has been up since time zero, because the clock starts with this process.
         let since = |node: &NodeId| match *node == self.local {
             true => Some(Time::ZERO),
             false => self.connected_since.get(node).copied(),
@@ -67,8 +67,8 @@ impl Swim {
         let all = members().count();
         let first = members().map(|(node, ..)| node).min();
         let has_first = first.is_some_and(|first| !self.down_members.contains_key(first));
-        // New nodes may have joined the minority side of a partition, so count only the nodes that
-        // were members when this one disconnected.
+        // Require a majority of the nodes that were members when `node` disconnected. Newer members
+        // don't count, because they may have joined the minority side of a partition.
         let majority_remains = |node: &&NodeId| {
             self.members_at_disconnect.get(*node).is_some_and(|before| {
                 // Check connections, because an unresponsive node still appears to be up for a

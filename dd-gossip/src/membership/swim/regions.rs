@@ -61,7 +61,8 @@ impl Swim {
     /// Returns `None` if the whole region is down.
     pub(super) fn replaced_at(&self, node: &NodeId) -> Option<Time> {
         let since = self.down_members.get(node)?.since;
-        // Without the delay, a fully partitioned region would lose its members one by one.
+        // If the node has a region, delay its replacement. Otherwise, the members of a partitioned
+        // region would be replaced one by one before all of them are declared down.
         let Some(region) = self
             .regions
             .get(node)

@@ -255,10 +255,10 @@ impl Swim {
         Ok(())
     }
 
-    /// Returns whether any roster entries from `from` are enough to join the cluster.
+    /// Returns whether we count as joined as soon as `from` sends us any membership entries.
     ///
-    /// If the peer compares rosters, we wait for its `COMPLETE` message instead, because a partial
-    /// roster would make our majorities too small.
+    /// If the peer supports hash comparison, we wait for its `COMPLETE` message instead, because a
+    /// partial member list would make our majorities too small.
     pub(super) fn joins_by_entries(&self, from: &NodeId) -> bool {
         !self.hash_peers.contains(from) || !holds!("join-needs-full-roster")
     }

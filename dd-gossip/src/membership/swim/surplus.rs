@@ -16,8 +16,8 @@ const MIN_SURPLUS_FACTOR: u32 = 3;
 
 #[derive(Debug, Default)]
 pub(super) struct Surplus {
-    /// For each member, since when it has been up in a cluster with more members up than
-    /// configured.
+    /// For each member, the time since which it has been up while the number of live members
+    /// exceeded the configured cluster size.
     since: BTreeMap<NodeId, Time>,
     /// The members that only an operator may remove.
     pub(super) exempt: BTreeSet<NodeId>,
