@@ -6,10 +6,12 @@ use std::task::{Context, Poll, Waker};
 
 use std::time::Duration;
 
+use dd_extension::by_bytes::{WriteOptions, Writing};
 use dd_extension::types::PnCounter;
 use dd_extension::{
     BarrierError, Cluster, ClusterConfig, Consistency, DistributedData, Identity, JoinError, Key,
     Keys, MemberState, NotStarted, StartError, StopError, StoreConfig, StoreError, SwimTiming,
+    UpdateError,
 };
 use dd_testkit::MemoryNetwork;
 
@@ -415,4 +417,19 @@ async fn an_update_that_waits_for_the_lock_during_a_stop_fails() {
     assert_eq!(slow.join().unwrap(), Ok(()));
     assert_eq!(waiting.join().unwrap(), Err(StoreError::Stopped));
     stop.await.unwrap();
+}
+
+/// The Redis server checks for a stop before it waits for the lock, so the write has to check again.
+#[tokio::test]
+async fn a_raw_write_after_a_stop_fails() {
+    let node = Node::alone().await;
+    let store = node.store.by_bytes();
+    let write = |writing: Writing<'_, '_>| {
+        writing.transaction.edit::<PnCounter>(b"hits").add(1);
+        Ok::<_, UpdateError>(())
+    };
+    assert_eq!(store.write(WriteOptions::default(), write, |_| {}), Ok(()));
+    node.dd.stop().await.unwrap();
+    let written = store.write(WriteOptions::default(), write, |_| {});
+    assert_eq!(written, Err(UpdateError::Stopped));
 }

@@ -129,6 +129,7 @@ impl From<UpdateError> for ErrorReply {
         let code = match error {
             // The `READONLY` code makes clients look for another node.
             UpdateError::ReadOnly => "READONLY",
+            UpdateError::Stopped => return Self::STOPPING,
             _ => "ERR",
         };
         Self::new(format!("{code} {error}"))

@@ -267,7 +267,11 @@ impl ByteStore {
     ) -> Result<R, E> {
         let store = &self.0.inner;
         let (now, wall) = (store.now(), wall());
-        let mut replica = store.replica.write();
+        let Ok(mut replica) = store.lock_for_update() else {
+            let result = Err(UpdateError::Stopped.into());
+            then(&result);
+            return result;
+        };
         let shown = options.long.then(|| replica.show());
         let is_alone = replica.is_alone();
         let run = |transaction: &mut Transaction<'_>| {

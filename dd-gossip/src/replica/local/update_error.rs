@@ -40,6 +40,9 @@ pub enum UpdateError {
     /// This node is a read replica.
     #[error("this node is a read replica; write to a member of the cluster instead")]
     ReadOnly,
+    /// The store that runs this replica has stopped. The replica itself never returns this.
+    #[error("the store was stopped")]
+    Stopped,
     /// A value limit was exceeded.
     #[error(transparent)]
     Edit(#[from] EditError),
