@@ -80,9 +80,9 @@ fn expired_key_is_hidden_and_then_deleted_everywhere() {
         assert_eq!(net[name].deadline(b"hits"), None);
     }
     // Only one node deleted the key, and later writes to it survive.
-    let tombstones: u64 = NAMES.map(|name| net[name].context().len()).iter().sum();
+    let events: u64 = NAMES.map(|name| net[name].context().len()).iter().sum();
     assert_eq!(
-        tombstones,
+        events,
         3 * 5,
         "two additions, a deadline with its marker key, and a delete"
     );

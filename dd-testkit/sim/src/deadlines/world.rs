@@ -75,7 +75,7 @@ impl fmt::Display for State {
 /// handled the command.
 struct ExpiryIntent {
     time: u64,
-    expires_at: bool,
+    has_ttl: bool,
     seen: Context,
     values: BTreeSet<Dot>,
     /// Whether a later command that had seen this decision deleted the key or its last element.
@@ -202,7 +202,7 @@ impl World {
         for dot in after.values.difference(&before.values) {
             self.writer_contexts.insert(*dot, after.seen.clone());
         }
-        let expires_at = match command {
+        let has_ttl = match command {
             Command::Add | Command::Incr => (!before.is_visible).then_some(false),
             Command::Set => Some(false),
             Command::SetFor(_) => Some(true),
@@ -217,10 +217,10 @@ impl World {
                 intents.is_deleted |= intents.seen.is_subset(&after.seen);
             }
         }
-        if let Some(expires_at) = expires_at {
+        if let Some(has_ttl) = has_ttl {
             self.intents.push(ExpiryIntent {
                 time: self.now,
-                expires_at,
+                has_ttl,
                 seen: after.seen,
                 values: after.values,
                 is_deleted: false,
@@ -259,12 +259,12 @@ impl World {
         if first.has_expiry_record && (!first.has_deadline || first.values.is_empty()) {
             return Some("an obsolete expiry record is never collected");
         }
-        let stays = self.intents.iter().rfind(|intents| !intents.expires_at);
-        let expires_at = self.intents.iter().rfind(|intents| intents.expires_at);
-        if let Some(stays) = stays
-            && !self.of(true).any(|other| other.supersedes(stays))
+        let without_ttl = self.intents.iter().rfind(|intent| !intent.has_ttl);
+        let with_ttl = self.intents.iter().rfind(|intent| intent.has_ttl);
+        if let Some(without_ttl) = without_ttl
+            && !self.of(true).any(|other| other.supersedes(without_ttl))
         {
-            let lost = stays.values.difference(&self.removed);
+            let lost = without_ttl.values.difference(&self.removed);
             if lost.into_iter().any(|dot| !first.values.contains(dot)) {
                 return Some("the latest decision was 'no deadline', but a value expired");
             }
@@ -272,17 +272,17 @@ impl World {
         // The latest TTL must take effect, unless a "no TTL" decision overrides it. A decision made
         // without seeing the TTL stops overriding it once the key is deleted. Only the writes that
         // had seen such a decision may then remain.
-        if let Some(expires_at) = expires_at
+        if let Some(with_ttl) = with_ttl
             && !self
                 .of(false)
-                .any(|other| !other.is_deleted && other.supersedes(expires_at))
+                .any(|other| !other.is_deleted && other.supersedes(with_ttl))
             && !self
                 .of(false)
-                .any(|other| expires_at.seen.is_subset(&other.seen))
+                .any(|other| with_ttl.seen.is_subset(&other.seen))
         {
             let newer: Vec<&ExpiryIntent> = self
                 .of(false)
-                .filter(|other| other.time > expires_at.time)
+                .filter(|other| other.time > with_ttl.time)
                 .collect();
             let is_free = |dot: &&Dot| {
                 let writer_contexts = &self.writer_contexts[*dot];
@@ -297,10 +297,10 @@ impl World {
         None
     }
 
-    fn of(&self, expires_at: bool) -> impl Iterator<Item = &ExpiryIntent> {
+    fn of(&self, has_ttl: bool) -> impl Iterator<Item = &ExpiryIntent> {
         self.intents
             .iter()
-            .filter(move |intents| intents.expires_at == expires_at)
+            .filter(move |intent| intent.has_ttl == has_ttl)
     }
 }
 

@@ -91,7 +91,7 @@ impl Key {
         any_member_absent: bool,
     ) -> Option<[BTreeSet<u64>; 2]> {
         let last = self.writes.iter().map(|write| write.kept).max()?;
-        let (duration, mut is_over) = match self.expires_at() {
+        let (is_live, mut is_over) = match self.expires_at() {
             Some(expires_at) => (now + SLACK < expires_at, expires_at + SLACK < now),
             None => (true, false),
         };
@@ -101,7 +101,7 @@ impl Key {
         is_over |= is_cart && !any_member_absent && now.since(last) > IDLE + SLACK * 6;
         let stands = |write: &&Write| !write.is_deleted && !is_over;
         let is_due = |write: &&Write| {
-            write.counts && duration && (!is_cart || now.since(write.kept) + SLACK < IDLE)
+            write.counts && is_live && (!is_cart || now.since(write.kept) + SLACK < IDLE)
         };
         let all = self.writes.iter().filter(stands);
         let due = all.clone().filter(is_due);

@@ -196,8 +196,8 @@ impl World {
                 (sale.buyers, sale.claim) = (0, None);
                 break;
             }
-            let continues_after_convergence = sale.hand.claim(replica, time, wall, 1);
-            if !continues_after_convergence.map_err(refused)? {
+            let has_started = sale.hand.claim(replica, time, wall, 1);
+            if !has_started.map_err(refused)? {
                 (sale.buyers, sale.claim) = (0, None);
             } else if sale.hand.units(replica, time) == 0 {
                 sale.claim = sale.claim.or(Some(ended + 1));
