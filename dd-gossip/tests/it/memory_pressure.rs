@@ -1,10 +1,10 @@
 //! What a replica that is short of memory deletes while members are absent, and what it keeps.
 
 use crdt_core::{LwwRegister, Name, PnCounter};
-use dd_gossip::{ExpiredValuesKept, Replica, Transaction, UpdateError};
+use dd_gossip::{ExpiredValuesKept, Member, MemberState, Replica, Transaction, UpdateError};
 
 use crate::support::net::Net;
-use crate::support::restarted;
+use crate::support::{node, restarted};
 
 const START: u64 = 1_700_000_000_000;
 pub(crate) const SECOND: u64 = 1_000;
@@ -174,6 +174,67 @@ fn a_connected_member_must_still_answer_under_pressure() {
     net.release("b", "a");
     net.run_millis(30 * SECOND);
     assert!(stores(&net, "a", "session"));
+}
+
+/// Tells `name` that the members in `suspects` have missed a probe, and that the others are up.
+fn suspect(net: &mut Net, name: &str, suspects: &[&str]) {
+    let members = THREE.map(|member| {
+        let state = match suspects.contains(&member) {
+            true => MemberState::Suspect,
+            false => MemberState::Up,
+        };
+        Member::new(node(member), String::new(), 1, state)
+    });
+    let now = net.now;
+    net[name].set_members(now, &members);
+}
+
+/// Stops all frames between `name` and the other nodes, without closing its connections.
+fn silence(net: &mut Net, name: &str) {
+    for other in THREE {
+        net.pause_link(name, other);
+        net.pause_link(other, name);
+    }
+}
+
+#[test]
+fn pressure_skips_a_suspected_member_before_its_connection_times_out() {
+    let mut net = cluster(&THREE);
+    set(&mut net, "a", "session", 1, Some(2 * SECOND));
+    net.run_millis(SECOND);
+    silence(&mut net, "c");
+    press(&mut net, "a");
+    net.run_millis(5 * SECOND);
+    assert!(stores(&net, "a", "session"), "c may only be busy");
+
+    suspect(&mut net, "a", &["c"]);
+    net.run_millis(SECOND);
+    assert!(!stores(&net, "a", "session"));
+    assert_eq!(net["a"].status().records, 0);
+    for other in THREE {
+        net.release("c", other);
+        net.release(other, "c");
+    }
+    suspect(&mut net, "a", &[]);
+    net.converge();
+    assert!(!stores(&net, "c", "session"));
+}
+
+#[test]
+fn a_node_that_suspects_the_majority_keeps_values_that_they_extend() {
+    let mut net = cluster(&THREE);
+    set(&mut net, "a", "session", 1, Some(2 * SECOND));
+    net.run_millis(SECOND);
+    silence(&mut net, "a");
+    run(&mut net, "b", |tx, wall| {
+        assert!(tx.expire_at(b"session", Some(wall + DAY)));
+    });
+    press(&mut net, "a");
+    suspect(&mut net, "a", &["b", "c"]);
+    net.run_millis(8 * SECOND);
+    assert!(stores(&net, "a", "session"));
+    let reason = net["a"].expired_values_kept();
+    assert_eq!(reason, Some(ExpiredValuesKept::Minority));
 }
 
 #[test]

@@ -14,6 +14,9 @@
 //! After that, no event older than the request can still arrive, so keys that have not changed
 //! since may be deleted. While a node is absent, only data that absent nodes have never seen may be
 //! deleted.
+//!
+//! Under [memory pressure](super::pressure), the barrier does not wait for a member that is
+//! [unresponsive](Peer::is_unresponsive), and assumes that it may have seen everything.
 
 use std::time::Duration;
 
@@ -92,6 +95,7 @@ impl DeleteBarrier {
         &mut self,
         now: Time,
         here: &Context,
+        is_under_pressure: bool,
         peers: &mut Peers,
         quorum: &mut Quorum,
     ) -> Option<Clearance> {
@@ -107,10 +111,11 @@ impl DeleteBarrier {
             self.send_request(now, now, here.clone(), peers, quorum);
             return None;
         };
+        let is_skipped = |peer: &Peer| is_under_pressure && peer.is_unresponsive(now);
         let present = peers.values();
         // Wait for every response, because any member may have extended a key's lifetime.
         let responses = present
-            .filter(|peer| peer.must_answer() && !peer.is_absent())
+            .filter(|peer| peer.must_answer() && !peer.is_absent() && !is_skipped(peer))
             .map(|peer| quorum.reported_context(request.refresh, &peer.node))
             .filter(|response| response.is_some() || holds!("clearing-waits-for-all-members"));
         let responses: Vec<&Context> = responses.collect::<Option<_>>()?;
@@ -122,18 +127,21 @@ impl DeleteBarrier {
         if !responses.iter().all(|has| has.is_subset(here)) {
             return None;
         }
-        let absent = peers.values();
-        let mut absent = absent.filter(|peer| peer.is_absent());
+        let unasked = peers.values();
+        let mut unasked = unasked.filter(|peer| peer.is_absent() || is_skipped(peer));
         // An absent node that is still alive gets new events from other nodes, unless it runs no
         // store.
         let runs_no_store = |peer: &Peer| peer.connected && now >= peer.seen + HELLO_TIMEOUT;
-        if absent
-            .clone()
-            .any(|peer| peer.alive && !runs_no_store(peer))
-        {
-            return None;
+        let gets_events =
+            |peer: &&Peer| !peer.is_absent() || peer.is_alive() && !runs_no_store(peer);
+        let mut receivers = unasked.clone().filter(gets_events).peekable();
+        if receivers.peek().is_some() {
+            return receivers.all(is_skipped).then(|| Clearance {
+                since: request.since,
+                may_have: Some(here.clone()),
+            });
         }
-        let is_anybody_absent = absent.next().is_some();
+        let is_anybody_absent = unasked.next().is_some();
         let may_have = is_anybody_absent.then(|| {
             let known = self.may_have.take();
             let known =

@@ -150,10 +150,13 @@ impl Replica {
             self.delete_barrier.cancel(&mut self.quorum);
             return false;
         }
-        let here = self.keys.context();
-        let clearance = self
-            .delete_barrier
-            .poll(now, here, &mut self.peers, &mut self.quorum);
+        let clearance = self.delete_barrier.poll(
+            now,
+            self.keys.context(),
+            self.is_under_pressure(),
+            &mut self.peers,
+            &mut self.quorum,
+        );
         let Some(clearance) = clearance else {
             return false;
         };

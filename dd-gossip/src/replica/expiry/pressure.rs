@@ -2,8 +2,9 @@
 //!
 //! Tombstones, atomic groups and expired keys normally wait for a member that is down. Under
 //! pressure, they only wait for the connected members, and the absent one catches up by
-//! reconciliation. Deleting an expired *value* can lose a key that an absent member has extended,
-//! so it needs [further conditions](ExpiredValuesKept).
+//! reconciliation. A member that is [unresponsive](Peer::is_unresponsive) counts as absent, because
+//! memory can run out before its connection times out. Deleting an expired *value* can lose a key
+//! that an absent member has extended, so it needs [further conditions](ExpiredValuesKept).
 //!
 //! Pressure is local. The replica that is short of memory deletes by itself, on a faster schedule
 //! than any replica without pressure, so it does not depend on the limits or versions of its peers.
@@ -13,6 +14,7 @@ use std::time::Duration;
 use crdt_core::holds;
 
 use crate::replica::Replica;
+use crate::replica::peer::Peer;
 use crate::replica::topology::members::DELETION_STAGGER;
 use crate::time::Time;
 
@@ -60,7 +62,8 @@ const UNDER_PRESSURE: Pace = Pace {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ExpiredValuesKept {
-    /// Fewer than half of the members are connected. The others may be extending the keys.
+    /// Fewer than half of the members are connected and responding. The others may be extending the
+    /// keys.
     Minority,
     /// The members' clocks disagree, and no majority decides between them.
     ClockDisputed,
@@ -89,8 +92,8 @@ impl Replica {
         let is_affected =
             self.is_under_pressure() && !self.is_reader() && self.deadlines.hidden_count() > 0;
         // With all members present, the usual rules delete expired values.
-        let is_stuck =
-            self.peers.any_member_absent() || !self.cluster_clock.allows_deletion(&self.peers);
+        let is_stuck = self.peers.values().any(is_unreachable)
+            || !self.cluster_clock.allows_deletion(&self.peers);
         self.reason_to_keep_expired_values()
             .filter(|_| is_affected && is_stuck)
     }
@@ -105,7 +108,9 @@ impl Replica {
     pub(crate) fn reason_to_keep_expired_values(&self) -> Option<ExpiredValuesKept> {
         let members = self.peers.member_count();
         let others = self.peers.values();
-        let connected = 1 + others.filter(|p| p.is_counted() && !p.is_absent()).count();
+        let connected = 1 + others
+            .filter(|p| p.is_counted() && !is_unreachable(p))
+            .count();
         let clock = &self.cluster_clock;
         if members == 1 {
             None
@@ -134,4 +139,9 @@ impl Replica {
         let turns = self.peers.deletion_turn(&self.config);
         pace.grace_period + pace.stagger * turns.min(pace.max_turns)
     }
+}
+
+/// Returns `true` if `peer` is absent, or may be unresponsive.
+fn is_unreachable(peer: &Peer) -> bool {
+    peer.is_absent() || peer.is_suspected() && holds!("pressure-counts-only-responsive-members")
 }

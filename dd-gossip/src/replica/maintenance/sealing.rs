@@ -27,6 +27,9 @@
 //! [may still return](crate::Member::may_return). A partitioned node therefore keeps its writes,
 //! unless it is removed and then stays away for too long.
 //!
+//! A node that has left is not asked, but its last frames may still be on their way to a member.
+//! Sealing therefore pauses for [`PAUSE_AFTER_LEAVE`] whenever a node leaves.
+//!
 //! # Replicas that were not asked
 //!
 //! A replica that the coordinator did not know as a member may disagree with a seal:
@@ -41,11 +44,13 @@
 //! that holds the greatest seal unknown to the other keeps its state.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use crdt_core::{ReplicaId, holds};
 
 use crate::NodeId;
 use crate::config::Config;
+use crate::membership::{Member, MemberState};
 use crate::replica::Replica;
 use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peers::Peers;
@@ -55,6 +60,10 @@ use crate::wire::frame::{FrameError, MAX_SEALS};
 /// Log filters refer to this name, so it does not follow the module path.
 const LOG_TARGET: &str = "dd_gossip::replica::sealing";
 
+/// Time for every member to close its connection to a node that has left. It exceeds the default
+/// idle timeout of a connection.
+const PAUSE_AFTER_LEAVE: Duration = Duration::from_secs(15);
+
 /// The state of the member that coordinates sealing, which compacts the context entries of dead
 /// incarnations. On other members only the timer runs.
 #[derive(Clone, Debug, Default)]
@@ -62,6 +71,8 @@ pub(crate) struct Sealing {
     next_check: Time,
     round_count: u64,
     round: Option<SealRound>,
+    /// The nodes that had left in the latest member list.
+    left: BTreeSet<NodeId>,
 }
 
 /// One round of requests to all peers, and the responses so far.
@@ -89,6 +100,17 @@ impl Sealing {
 
     pub(crate) fn poll_timeout(&self) -> Time {
         self.next_check
+    }
+
+    /// Pauses sealing if `members` shows that another node has left.
+    pub(crate) fn handle_members(&mut self, now: Time, members: &[Member]) {
+        let left = members.iter().filter(|it| it.state == MemberState::Left);
+        let left: BTreeSet<NodeId> = left.map(|member| member.node.clone()).collect();
+        if !left.is_subset(&self.left) && holds!("seal-waits-after-leave") {
+            self.next_check = self.next_check.max(now + PAUSE_AFTER_LEAVE);
+            self.round = None;
+        }
+        self.left = left;
     }
 
     /// Returns the incarnations whose context entries we propose to seal (compact), or `None` if

@@ -313,8 +313,8 @@ impl Replica {
 #[non_exhaustive]
 pub struct TombstonesAwaited {
     /// The number of tombstones that each peer is not known to have. Excludes peers that have been
-    /// away for longer than [`Timing::away`](crate::Timing::away), and all absent peers under
-    /// [memory pressure](Replica::set_memory_pressure).
+    /// away for longer than [`Timing::away`](crate::Timing::away), and all absent or unresponsive
+    /// peers under [memory pressure](Replica::set_memory_pressure).
     pub by_peer: BTreeMap<NodeId, u64>,
     /// The number of counter tombstones that are waiting for all peers to learn of them, or for an
     /// absent node that may hold more increments.
@@ -351,6 +351,9 @@ impl PeerProgress {
             };
             if let Some(process) = process.filter(|process| !process.is_reader()) {
                 settled.push((process.replica, process.settled.clone()));
+            }
+            if !waits_for_absent && peer.is_unresponsive(now) {
+                continue;
             }
             match process {
                 Some(process) if replica.regions.is_current(now, peer) => {

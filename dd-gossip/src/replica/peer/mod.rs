@@ -8,10 +8,13 @@ pub(crate) mod known;
 pub(crate) mod push;
 mod reply;
 
+use std::time::Duration;
+
 use crdt_core::{Context, ReplicaId, VersionVector, holds};
 
 use crate::keyspace::fingerprint::Hashes;
 use crate::keyspace::snapshot::Snapshot;
+use crate::membership::MemberState;
 use crate::replica::peer::catch_up::CatchUp;
 use crate::replica::peer::clock::PeerClock;
 use crate::replica::peer::comparison::ContextComparison;
@@ -50,6 +53,9 @@ pub(crate) const FEATURES: u64 = CARRIES_CUTS | COUNTS_FROM_LAST | REPLIES | SUM
 /// and up belong to [`NodeState`](crate::wire::node_state::NodeState).
 pub(crate) const PACKED_SKETCHES: u64 = 1 << 13;
 
+/// A suspected peer that sent us a frame within this time is still considered responsive.
+const MAX_SILENCE: Duration = Duration::from_secs(1);
+
 /// Selects which events are pushed to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PushScope {
@@ -69,10 +75,8 @@ pub(crate) struct Peer {
     pub(crate) member: bool,
     /// Whether the peer was removed recently and may still return with its writes.
     pub(crate) may_return: bool,
-    /// Whether the membership protocol considers the peer alive.
-    pub(crate) alive: bool,
-    /// Whether the peer responds to the membership protocol and is not suspected.
-    pub(crate) answers: bool,
+    /// The peer's state in the membership protocol, if it is in the member list.
+    pub(crate) state: Option<MemberState>,
     pub(crate) connected: bool,
     /// When the current connection was established. No frame on it is older.
     pub(crate) connected_at: Time,
@@ -151,8 +155,7 @@ impl Peer {
             node,
             member,
             may_return: false,
-            alive: false,
-            answers: false,
+            state: None,
             connected: false,
             connected_at: now,
             region: None,
@@ -169,6 +172,27 @@ impl Peer {
 
     pub(crate) fn is_reader(&self) -> bool {
         self.process.as_ref().is_some_and(Process::is_reader)
+    }
+
+    /// Returns `true` if the membership protocol presumes that the peer is running.
+    pub(crate) fn is_alive(&self) -> bool {
+        self.state.is_some_and(MemberState::is_alive)
+    }
+
+    /// Returns `true` if the peer responds to the membership protocol.
+    pub(crate) fn answers_probes(&self) -> bool {
+        self.state == Some(MemberState::Up)
+    }
+
+    /// Returns `true` if the peer is a member that has missed a probe or is down.
+    pub(crate) fn is_suspected(&self) -> bool {
+        matches!(self.state, Some(MemberState::Suspect | MemberState::Down))
+    }
+
+    /// Returns `true` if the peer has probably crashed or been cut off, even if its connection has
+    /// not timed out yet. A peer that is merely busy still answers probes.
+    pub(crate) fn is_unresponsive(&self, now: Time) -> bool {
+        self.is_suspected() && now.since(self.seen) >= MAX_SILENCE
     }
 
     /// Returns `true` if irreversible decisions must wait for this peer, because it may hold writes

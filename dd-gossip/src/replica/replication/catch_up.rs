@@ -67,7 +67,7 @@ impl Startup {
         let compared = |process: &Process| process.outgoing.base.is_some();
         let unheard = |peer: &Peer| {
             let compared = peer.process.as_ref().is_some_and(compared);
-            peer.member && peer.alive && !compared && Some(&peer.node) != besides
+            peer.member && peer.is_alive() && !compared && Some(&peer.node) != besides
         };
         // Only wait until the deadline, because a member may never respond. It may run no store, or
         // be unreachable from just this node.
@@ -136,7 +136,10 @@ impl Replica {
         {
             return;
         }
-        let is_alone = !self.peers.values().any(|peer| peer.member && peer.alive);
+        let is_alone = !self
+            .peers
+            .values()
+            .any(|peer| peer.member && peer.is_alive());
         if self.startup.has_resumed && self.startup.catch_up_deadline.is_none() && is_alone {
             return self.finish_catch_up();
         }

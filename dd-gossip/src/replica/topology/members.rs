@@ -81,6 +81,7 @@ impl Replica {
     pub fn set_members(&mut self, now: Time, members: &[Member]) {
         self.owned
             .handle_members(now, members, &self.config, &self.peers);
+        self.sealing.handle_members(now, members);
         let is_reader = self.is_reader();
         // A read replica tries several nodes, but only one of them is its source.
         let counts = |member: &Member| match is_reader {
@@ -118,10 +119,16 @@ impl Replica {
                 process.control.add_if(is, ControlFrame::Digest);
                 peer.update_features(true);
             }
-            let was = (peer.alive, peer.must_answer());
-            peer.alive = member.is_some_and(|member| member.state.is_alive());
+            let was = (peer.is_alive(), peer.must_answer());
+            let was_suspected = peer.is_suspected();
+            peer.state = member.map(|member| member.state);
             peer.may_return = member.is_some_and(returns);
-            changed += u64::from(was != (peer.alive, peer.must_answer()));
+            changed += u64::from(was != (peer.is_alive(), peer.must_answer()));
+            // Under memory pressure, we may have kept keys because the peer was unresponsive.
+            if was_suspected && peer.answers_probes() {
+                self.expired_keys.rescan_expired();
+                self.expired_keys.rescan_idle();
+            }
         }
         self.peers.advance_membership_epoch(changed);
         self.peers

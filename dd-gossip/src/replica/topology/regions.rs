@@ -22,7 +22,7 @@ use std::time::Duration;
 use crdt_core::{Context, Dot, ReplicaId, holds};
 
 use crate::config::Config;
-use crate::membership::{Member, MemberState};
+use crate::membership::Member;
 use crate::replica::Replica;
 use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peer::{Peer, PushScope};
@@ -221,8 +221,6 @@ impl Regions {
         for peer in peers.values_mut() {
             peer.region = region(&peer.node);
             peer.in_remote_region = in_remote_region(&peer.region);
-            let state = members.get(&peer.node).map(|member| member.state);
-            peer.answers = state == Some(MemberState::Up);
             if let Some(process) = &mut peer.process {
                 process.in_remote_region = peer.in_remote_region;
             }
@@ -262,7 +260,7 @@ impl Regions {
         let Some(own) = self.own.clone() else {
             return;
         };
-        let runs = |peer: &&Peer| peer.member && peer.answers && !peer.is_reader();
+        let runs = |peer: &&Peer| peer.member && peer.answers_probes() && !peer.is_reader();
         let running = peers.values().filter(runs);
         let running = running.filter_map(|peer| Some((peer, peer.process.as_ref()?)));
         let running: Vec<_> = running.collect();
@@ -578,7 +576,7 @@ impl Replica {
         let status = |(region, other): (&Region, &RemoteRegion)| {
             let is_there = |peer: &&Peer| peer.region.as_ref() == Some(region);
             let there = self.peers.values().filter(is_there);
-            let is_up = |peer: &&Peer| peer.process.is_some() && peer.answers;
+            let is_up = |peer: &&Peer| peer.process.is_some() && peer.answers_probes();
             let up = there.clone().filter(is_up).count();
             let waits = other.request.as_ref();
             let waits = waits.map(|request| now.since(request.since));

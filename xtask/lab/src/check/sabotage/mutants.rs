@@ -25,7 +25,7 @@ pub(super) enum FoundBy {
     Disks,
     /// The key expiry simulator.
     Deadlines,
-    /// The named histories of the faulty-machine simulator.
+    /// The scripted scenarios of the simulator of faulty machines.
     Machines,
     /// The faulty-machine simulator, with clients that buy tickets.
     Budgets,
@@ -104,6 +104,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("absent-member-keeps-its-expired-values", "expired values that an absent member has are kept", Machines),
     rule("pressure-skips-absent-members", "a node that is short of memory keeps no garbage for absent members", Test("dd-gossip", "expired_keys_stop_waiting_for_an_absent_member")),
     rule("pressure-needs-half-of-members", "it deletes expired values only if at least half of the members are connected", Test("dd-gossip", "a_minority_under_pressure_keeps_values_that_the_majority_extends")),
+    rule("pressure-counts-only-responsive-members", "a suspected member does not count as connected", Test("dd-gossip", "a_node_that_suspects_the_majority_keeps_values_that_they_extend")),
     rule("pressure-needs-undisputed-clock", "it deletes no expired values during a clock dispute", Test("dd-gossip", "a_clock_dispute_stops_deletion_under_pressure")),
     rule("pressure-needs-agreed-clocks", "it deletes expired values only after a majority of clocks have agreed", Test("dd-gossip", "two_wrong_clocks_of_five_delete_nothing_under_pressure")),
     rule("pressure-keeps-persist-records", "it keeps the record that says a live key never expires", Test("dd-gossip", "a_persistent_key_survives_a_late_deadline_under_pressure")),
@@ -143,6 +144,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("replacement-needs-uptime", "a node replaces another only after running for a minute", Machines),
     rule("read-replica-needs-distinct-name", "a read replica may not use a member's name", Machines),
     rule("removed-node-blocks-seal", "nothing is sealed while a removed node may return", Machines),
+    rule("seal-waits-after-leave", "nothing is sealed while frames of a node that left may still arrive", Test("dd-gossip", "sealing_waits_for_the_last_frames_of_a_node_that_left")),
     rule("removed-node-blocks-seal-response", "a node that knows that a removed node may return does not respond to seal requests", Test("dd-gossip", "writes_of_a_removed_node_are_merged_while_it_may_return")),
     rule("seal-covers-requested-events", "a seal covers the events that had been seen when the request was sent", Test("dd-gossip", "event_received_after_the_seal_request_prevents_sealing")),
     rule("adopting-seal-needs-its-events", "a node adopts a seal only if it has seen the sealed events", Test("crdt-core", "a_seal_is_adopted_only_if_the_same_events_were_seen")),
