@@ -425,6 +425,27 @@ fn atomic_groups_beyond_the_limit_are_collected_without_waiting() {
 }
 
 #[test]
+fn groups_that_overflow_for_an_absent_member_force_no_reconciliation_on_the_others() {
+    let mut net = Net::of(&["a", "b", "c"]);
+    net.connect("a", "b");
+    net.run_millis(100);
+    for round in 0..2 * MAX_TRANSACTIONS / 512 {
+        for name in ["a", "b"] {
+            for n in 0..256 {
+                let keys = ["k", "l"].map(|key| format!("{name}{key}{round}:{n}"));
+                at(&mut net, name, |tx| set_all(tx, &[&keys[0], &keys[1]], "x"));
+            }
+        }
+        net.run_millis(10);
+    }
+    net.run_millis(1_000);
+    for name in ["a", "b"] {
+        assert_eq!(net[name].status().transactions, MAX_TRANSACTIONS);
+        assert_eq!(net[name].counts().comparisons_received, 0, "{name}");
+    }
+}
+
+#[test]
 fn replicated_atomic_groups_are_collected_in_batches() {
     let mut net = Net::mesh(&["a", "b"]);
     let before = net.now;

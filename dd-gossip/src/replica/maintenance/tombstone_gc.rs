@@ -53,8 +53,8 @@ pub const MAX_TOMBSTONES: usize = 640 * 1024;
 /// Maximum number of transactions kept while waiting for peers. At about 100 bytes each, this is 2
 /// MiB, or about 300 MiB if each has the maximum number of paths.
 ///
-/// Above the limit, transactions whose events this replica has in full are collected without
-/// waiting, in event order.
+/// Above the limit, the oldest transactions that all responsive peers have are collected first. If
+/// there are none, any whose events this replica has in full are collected without waiting.
 pub const MAX_TRANSACTIONS: usize = 16 * 1024;
 
 /// The schedule and progress of garbage collection.
@@ -136,6 +136,10 @@ impl Replica {
         if self.tombstone_gc.at.take_if(|at| *at <= now).is_none() {
             return;
         }
+        if self.intake.is_paused() {
+            self.tombstone_gc.at = Some(now + GC_DELAY);
+            return;
+        }
         if self.tombstone_gc.pass.is_none() {
             self.collect_transactions(now, GROUPS_PER_STEP);
             if self.tombstone_gc.atomic_groups.is_some() {
@@ -164,11 +168,17 @@ impl Replica {
     /// peers that have been away too long, for absent peers under memory pressure, nor for any peer
     /// while there are too many groups.
     fn collect_transactions(&mut self, now: Time, max: usize) {
-        let mut excess = (self.keys.store().atomic_group_count()).saturating_sub(MAX_TRANSACTIONS);
         self.tombstone_gc
             .remote_age
             .rotate(now, self.keys.context(), REMOTE_PROPAGATION_DELAY);
-        let progress = PeerProgress::new(self, now);
+        let mut excess = (self.keys.store().atomic_group_count()).saturating_sub(MAX_TRANSACTIONS);
+        if excess > 0
+            && holds!("overflow-spares-transactions-in-flight")
+            && self.collect_oldest_transactions(now, excess, max)
+        {
+            excess = 0;
+        }
+        let progress = PeerProgress::new(self, now, !self.is_under_pressure());
         // No need to wait for the disk: a commit holds all events up to one point in time, with or
         // without their groups.
         let may_collect = |group: &AtomicGroup| {
@@ -182,6 +192,28 @@ impl Replica {
         let (collected, next) = self.keys.collect_atomic_groups(from, max, may_collect);
         self.tombstone_gc.atomic_groups = next;
         self.counts.transactions_forgotten += collected as u64;
+    }
+
+    /// Collects up to `excess` groups that only absent or unresponsive peers are missing, from
+    /// among the `max` oldest of one origin. Returns whether it found any.
+    ///
+    /// Collecting a group that is still in flight would force a reconciliation on a healthy peer.
+    fn collect_oldest_transactions(&mut self, now: Time, mut excess: usize, max: usize) -> bool {
+        let progress = PeerProgress::new(self, now, false);
+        let mut from = None;
+        loop {
+            let may_collect = |group: &AtomicGroup| {
+                let collects = excess > 0 && progress.all_have(group);
+                excess -= usize::from(collects);
+                collects
+            };
+            let (collected, next) = self.keys.collect_atomic_groups(from, max, may_collect);
+            self.counts.transactions_forgotten += collected as u64;
+            match next {
+                Some(next) if collected == 0 => from = Some(Dot::new(next.replica, u64::MAX)),
+                _ => return collected > 0,
+            }
+        }
     }
 
     /// Starts or continues a pass, collecting the tombstones that every peer has.
@@ -208,7 +240,7 @@ impl Replica {
             .inheritance_age
             .rotate(now, context, INHERITANCE_RETENTION);
         let old = &self.tombstone_gc.inheritance_age.old;
-        let progress = PeerProgress::new(self, now);
+        let progress = PeerProgress::new(self, now, !self.is_under_pressure());
         let (disk, needs_snapshot) = (self.disk.kept(), Cell::new(false));
         let is_reader = self.is_reader();
         // Returns whether the tombstone of `event` may be collected.
@@ -293,7 +325,7 @@ impl Replica {
         &self,
         now: Time,
     ) -> impl FnOnce() -> TombstonesAwaited + use<> {
-        let progress = PeerProgress::new(self, now);
+        let progress = PeerProgress::new(self, now, !self.is_under_pressure());
         let store = self.state();
         move || {
             let mut awaited = TombstonesAwaited::default();
@@ -336,9 +368,10 @@ struct PeerProgress {
 
 impl PeerProgress {
     /// Gathers the peers to wait for. O(peers), because clones of a context share its memory.
-    fn new(replica: &Replica, now: Time) -> Self {
+    ///
+    /// Absent and unresponsive peers are left out unless `waits_for_absent` is set.
+    fn new(replica: &Replica, now: Time, waits_for_absent: bool) -> Self {
         let (config, peers) = (&replica.config, &replica.peers);
-        let waits_for_absent = !replica.is_under_pressure();
         let (mut known, mut far, mut settled) = (Vec::new(), Vec::new(), Vec::new());
         for peer in peers.values() {
             let process = match &peer.process {
