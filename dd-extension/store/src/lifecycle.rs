@@ -1,6 +1,7 @@
 //! Starting and stopping the store. It is started once per process, and all callers share it.
 
 use std::sync::Arc;
+use std::thread;
 
 use dd_gossip::{
     Config, ConfigError, DiskLog, DiskNotice, NodeId, OpenError, Opened, Replica, Storage, Time,
@@ -403,9 +404,12 @@ async fn open(
     let opened = if host.is_some() {
         read()?
     } else {
+        // Load on a thread that exits right away. Allocators such as mimalloc only let other
+        // threads reuse a thread's memory once it has exited, and a pool thread lingers for 10 s.
+        let load = move || thread::spawn(read).join().ok();
         // The blocking task is only cancelled when the runtime shuts down.
-        let opened = runtime.spawn_blocking(read).await;
-        opened.map_err(|_| StartError::NoRuntime)??
+        let opened = runtime.spawn_blocking(load).await.ok().flatten();
+        opened.ok_or(StartError::NoRuntime)??
     };
     let damage = opened.notices.iter().find_map(|notice| match notice {
         DiskNotice::SetAside { file, reason } => Some((file.clone(), reason.clone())),

@@ -2,6 +2,7 @@
 
 use crdt_core::PnCounter;
 
+use crate::memory_pressure::{SECOND, THREE, cluster, set, stores};
 use crate::support::net::Net;
 use crate::support::node;
 
@@ -25,4 +26,25 @@ fn ignored_events_are_requested_when_the_pause_ends() {
     net.settle();
     assert_eq!(hits(&net, "b"), 3);
     net.converge();
+}
+
+#[test]
+fn expired_keys_and_tombstones_stay_during_a_pause() {
+    let mut net = cluster(&THREE);
+    set(&mut net, "a", "expired", 100, Some(SECOND));
+    set(&mut net, "a", "deleted", 100, None);
+    net.run_millis(100);
+    net.delete("a", "deleted");
+    let now = net.now;
+    net["a"].pause_intake(now, true);
+    // The other members would delete the expired key after a few more seconds.
+    net.run_millis(5 * SECOND);
+    assert!(stores(&net, "a", "expired"));
+    assert_eq!(net["a"].status().records, 1);
+
+    let now = net.now;
+    net["a"].pause_intake(now, false);
+    net.run_millis(2 * SECOND);
+    assert!(!stores(&net, "a", "expired"));
+    assert_eq!(net["a"].status().records, 0);
 }

@@ -4,7 +4,7 @@
 //! add to the store. If the process is then close to its ceiling, it ignores them for a while:
 //!
 //! * A snapshot that is being written to disk keeps the values that they overwrite. We request the
-//!   writes again when the snapshot is done.
+//!   writes again when the snapshot is done. The replica postpones its own deletions too.
 //! * A reconciliation stages the new data next to the old. Once its sender has all our events, we
 //!   drop the old data and catch up from an empty store.
 
@@ -18,6 +18,8 @@ use crate::host;
 /// The replica is only reset to free memory if its old data and the incoming data each take at
 /// least the memory ceiling divided by this number. Otherwise something else is using the memory.
 const MIN_SHARE_DIVISOR: u64 = 8;
+/// Bytes that a reconciliation takes in the store, per byte received.
+const COMMIT_GROWTH: u64 = 2;
 
 impl Driver {
     /// Pauses or resumes incoming data. Returns true if it reset `replica`.
@@ -31,7 +33,12 @@ impl Driver {
         let is_writing = disk.is_some_and(|disk| disk.is_writing_snapshot.load(Ordering::Relaxed));
         let sender = sender_of_second_copy(replica, ceiling);
         let must_pause = (is_writing || sender.is_some()) && memory.is_critical(now);
-        replica.pause_intake(now, must_pause);
+        // A commit is a single step, and can't reuse the memory of data that the snapshot keeps.
+        let commit_may_not_fit = || {
+            let staged = replica.staged_bytes().map_or(0, |(_, bytes)| bytes);
+            is_writing && sender.is_some() && staged * COMMIT_GROWTH > memory.reservable(now)
+        };
+        replica.pause_intake(now, must_pause || commit_may_not_fit());
         // We can only drop our data once the sending peer has all our events. That happens soon,
         // because this node already rejects client writes that would grow the store.
         let Some(peer) = sender.filter(|peer| must_pause && replica.is_contained_in(peer)) else {

@@ -215,7 +215,7 @@ impl Replica {
             *self.deadlines.local_mut() = LocalDeadlines::default();
         }
         if now >= self.expired_keys.next_check() {
-            let more = self.delete_due_keys(now);
+            let more = !self.intake.is_paused() && self.delete_due_keys(now);
             let later = now + self.expiry_pace().check_interval;
             self.expired_keys
                 .schedule_check(if more { now } else { later });

@@ -30,6 +30,9 @@ impl Replica {
 
     /// Starts or stops ignoring the frames that carry events. Peers treat them as lost, and their
     /// events are requested again when the pause ends. All other frames are handled as usual.
+    ///
+    /// Expired keys and tombstones are not removed during the pause either. While a snapshot of the
+    /// store exists, removing them copies the blocks that hold them and frees nothing.
     pub fn pause_intake(&mut self, now: Time, is_paused: bool) {
         let was_paused = std::mem::replace(&mut self.intake.is_paused, is_paused);
         if is_paused || !was_paused {
