@@ -75,12 +75,19 @@ impl<'a> ChildrenRef<'a> {
     }
 
     /// Returns the live child `name`, in O(log n).
+    #[inline(always)]
     pub fn get(self, name: &[u8]) -> Option<NodeRef<'a>> {
         let cell = match self.below {
             ChildStorage::OutOfLine(subtree) => subtree.below.cell(name)?,
             ChildStorage::Packed(below) => {
+                // Written as a loop because the compiler does not inline `find` here.
                 let mut all = PackedChildren::new(self.tables, below);
-                Cell::Packed(all.find(|(other, _)| *other == name)?.1)
+                loop {
+                    let (other, child) = all.next()?;
+                    if other == name {
+                        break Cell::Packed(child);
+                    }
+                }
             }
         };
         cell.is_live()
@@ -89,6 +96,7 @@ impl<'a> ChildrenRef<'a> {
 
     /// Like [`get`](Self::get), but takes O(1) if `name` is the last name that was looked up with
     /// `finger`.
+    #[inline]
     pub fn get_with(self, name: &[u8], finger: &Finger) -> Option<NodeRef<'a>> {
         let ChildStorage::OutOfLine(subtree) = self.below else {
             return self.get(name);

@@ -195,7 +195,15 @@ impl<'a> Iterator for Events<'a> {
 
     #[inline]
     fn next(&mut self) -> Option<Event<'a>> {
-        let (kind, mut rest) = self.0.split_first()?;
+        let (kind, rest) = self.0.split_first()?;
+        self.decode(*kind, rest)
+    }
+}
+
+impl<'a> Events<'a> {
+    /// Decodes the event of `kind` at the front of `rest`, and advances past it. Kept out of `next`
+    /// so that reaching the end costs no call.
+    fn decode(&mut self, kind: u8, mut rest: &'a [u8]) -> Option<Event<'a>> {
         let origin = read_varint(&mut rest)?;
         let seq = read_varint(&mut rest)?;
         let removal = match kind & (REMOVES | REMOVES_OWN | HEIR) {
@@ -402,7 +410,7 @@ pub(in crate::kernel) fn bytes<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     Some(bytes)
 }
 
-#[inline]
+#[inline(always)]
 fn signed(rest: &mut &[u8]) -> Option<i128> {
     // Fast path: most totals take one byte, and nearly all fit in 63 bits.
     let is_last = |byte: &u8| byte & 0x80 == 0;
@@ -410,6 +418,11 @@ fn signed(rest: &mut &[u8]) -> Option<i128> {
         let n = read_varint(rest)?;
         return Some(i128::from((n >> 1) as i64 ^ -((n & 1) as i64)));
     }
+    wide_signed(rest)
+}
+
+#[cold]
+fn wide_signed(rest: &mut &[u8]) -> Option<i128> {
     let mut r = Reader::new(rest);
     let n = r.signed().ok()?;
     *rest = r.rest();

@@ -60,6 +60,27 @@ fn head(bytes: &[u8]) -> u32 {
     })
 }
 
+/// Returns how many of the sorted `heads` are less than `wanted`.
+///
+/// Compares the last head of every group of eight, and then the heads of one group. The CPU can do
+/// the loads of each step in parallel, whereas each load in a binary search depends on the previous
+/// one.
+#[inline]
+fn count_smaller(heads: &[u32], wanted: u32) -> usize {
+    const GROUP: usize = 8;
+    let count = |heads: &[u32]| {
+        let smaller = heads.iter().map(|head| u32::from(*head < wanted));
+        smaller.sum::<u32>() as usize
+    };
+    let Some(last_start) = heads.len().checked_sub(GROUP) else {
+        return count(heads);
+    };
+    let groups = heads.as_chunks::<GROUP>().0.iter();
+    let skipped = groups.filter(|group| group[GROUP - 1] < wanted).count();
+    let start = (skipped * GROUP).min(last_start);
+    start + count(&heads[start..start + GROUP])
+}
+
 /// A list of concatenated names. Offsets take four bytes per name, and are only stored if the names
 /// differ in length.
 #[derive(Clone, Debug, Default)]
@@ -128,11 +149,7 @@ impl Names {
         }
         let shared = self.shared as usize;
         let wanted = head(name.get(shared..).unwrap_or_default());
-        // Count the smaller four-byte prefixes instead of using a binary search. The CPU can load
-        // all of them in parallel, whereas each load in a binary search depends on the previous
-        // one.
-        let before = self.heads.iter().map(|head| u32::from(*head < wanted));
-        let mut at = before.sum::<u32>() as usize;
+        let mut at = count_smaller(&self.heads, wanted);
         if self.heads.get(at) == Some(&wanted) {
             // Binary-search the names that have this four-byte prefix. Usually there is only one,
             // but there can be many if the block spans several key prefixes, such as `cart:…` and

@@ -71,7 +71,8 @@ impl<'a> PackedChildren<'a> {
 impl<'a> Iterator for PackedChildren<'a> {
     type Item = (&'a [u8], &'a [u8]);
 
-    #[inline]
+    // Most nodes have one child or none, so a call would cost more than the decoding.
+    #[inline(always)]
     fn next(&mut self) -> Option<Self::Item> {
         let head = read_varint(&mut self.rest)?;
         let name = if head & 1 == 1 {

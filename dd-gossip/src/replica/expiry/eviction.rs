@@ -114,7 +114,14 @@ impl Replica {
     }
 
     /// Evicts a batch of keys if the data exceeds the target.
+    #[inline]
     pub(crate) fn evict(&mut self, now: Time) {
+        if self.can_evict() {
+            self.evict_batch(now);
+        }
+    }
+
+    fn evict_batch(&mut self, now: Time) {
         for _ in 0..EVICTION_BATCH {
             if !self.must_evict() {
                 return;
