@@ -145,9 +145,10 @@ impl<T: Crdt> Delta<T> {
         let claimed = claims(&unit);
         let left = brings.difference(&claimed);
         if !left.is_empty() {
-            // The final piece marks the superseded events as seen, so it must be applied after the
-            // pieces with the events that superseded them. Otherwise, a value that a superseded
-            // event replaced would remain visible.
+            // The final piece marks the superseded events as seen, without carrying their data, so
+            // it must be applied after the other pieces. Suppose that write B overwrote A, and C
+            // then overwrote B. A replica that marked B as seen before it applied C would still
+            // show A.
             let mut needs = needs.clone();
             needs.union(&claimed);
             pieces.push(Self::from_parts(Parts {

@@ -36,7 +36,7 @@
 //! | a set where removed elements must stay removed | [`RemoveWinsSet`] | removal wins over insertion |
 //! | a flag that favors on | [`EwFlag`] | enabling wins |
 //! | a flag that favors off | [`DwFlag`] | disabling wins |
-//! | a single value, where the latest is good enough | [`LwwRegister`] | the latest timestamp wins, which under plain [`Causal::update`] is that of the [busier replica](#timestamps); the losing values can be inspected |
+//! | a single value, where the latest is good enough | [`LwwRegister`] | the write with the latest timestamp wins, and the losing values can be inspected. With plain [`Causal::update`], timestamps count updates, so the [busier replica](#timestamps) wins |
 //! | a single value, where the application resolves conflicts | [`MvRegister`] | all values are kept until overwritten |
 //! | a single value that is both set and incremented | [`CountedRegister`] | the latest value, plus all increments since |
 //! | values by key, where the latest is good enough | [`LwwMap`] | like `LwwRegister`, per key |
@@ -54,9 +54,9 @@
 //! 2. *Do parts of the value change independently?* Use a map or a [`record!`]. A register replaces
 //!    its whole value, so if two replicas change different fields of a struct in it, one change is
 //!    lost.
-//! 3. *If an insertion and a removal conflict, which mistake is worse?* A shopping cart should
-//!    rather show a removed item ([`OrSet`]). An access list should rather lock a user out
-//!    ([`RemoveWinsSet`]).
+//! 3. *If an insertion and a removal conflict, which mistake is worse?* In a shopping cart, showing
+//!    a removed item is better than losing an added one, so use [`OrSet`]. In an access list,
+//!    locking a user out is better than restoring revoked access, so use [`RemoveWinsSet`].
 //!
 //! # Concurrent operations
 //!
@@ -159,8 +159,8 @@
 //! A *new* id is one that no replica has ever used. Clients should use 16 random bytes
 //! ([`ReplicaId::from_bytes`]). Server nodes can use a fixed node number and a durable incarnation
 //! counter that they increment on every start ([`ReplicaId::new`]). Every id that has written to a
-//! value permanently adds about 38 bytes to it, so applications that start often should use
-//! `resume`.
+//! value permanently adds about 38 bytes to it in total, including the id's entry in the context.
+//! Applications that start often should therefore use `resume`.
 //!
 //! The *latest* saved state must include every change that another replica has seen, so always save
 //! before sending. A restored backup does not qualify, and neither does a browser's storage after a
@@ -171,13 +171,14 @@
 //!
 //! If [`Causal::merge`] or [`Causal::apply`] finds evidence that two replicas wrote with the same
 //! id, it returns [`DuplicateReplicaId`] and changes nothing. Any replica can detect this,
-//! including a server that merges the data from both:
+//! including a server that merges the data from both. When two replicas resume from the same state,
+//! detection depends on what happens next:
 //!
-//! | two replicas resume from the same state, and | this is detected |
+//! | what happens | who detects the duplicate id |
 //! | --- | --- |
-//! | they write or remove different things | by any replica that receives both changes. Deltas of removals do not reveal it, but the next merge of whole values does |
-//! | one of them overwrites its own write, or increments again, before the changes are merged | only by the replica that generated fewer events, at its next merge |
-//! | a tombstone that one of them is missing has been [collected](Causal::forget) | as in the previous row |
+//! | the two replicas write or remove different things | any replica that receives both changes. Removals reveal the duplicate only at the next merge of whole values, not when they arrive as deltas |
+//! | one of the two overwrites its own write, or increments again, before the changes are merged | only the replica that generated fewer events, at its next merge |
+//! | a tombstone is [collected](Causal::forget) before one of the two has received it | only the replica that generated fewer events, at its next merge |
 //!
 //! To recover, the replica that gets the error must switch to a new id: [`Causal::load`] the other
 //! side's value, then redo the changes that exist only locally. The `offline_list` example in

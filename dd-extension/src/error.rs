@@ -39,8 +39,8 @@ impl Error {
 
     /// Returns the original error if it is an `E`.
     ///
-    /// A [`TryUpdateError`] is unwrapped on conversion, so ask for the closure's error or for a
-    /// [`StoreError`](crate::StoreError).
+    /// Converting a [`TryUpdateError`] into this type keeps only its inner error. In that case,
+    /// downcast to the closure's error type or to [`StoreError`](crate::StoreError).
     pub fn downcast_ref<E: StdError + 'static>(&self) -> Option<&E> {
         self.0.downcast_ref()
     }

@@ -129,9 +129,9 @@ impl DotStore {
     /// A group is collected if we have seen all its events and `stable` returns `true`, meaning
     /// that every other replica has seen them too.
     ///
-    /// Collecting a group raises the floor, which records the newest collected event of each
-    /// origin. If a replica turns out to be missing one of the group's events after all, it is
-    /// behind the floor and receives the whole state atomically.
+    /// Collecting a group raises the *floor*, which records the newest collected event of each
+    /// origin. This keeps the group atomic even if `stable` was wrong: a replica that is missing
+    /// one of the group's events is behind the floor, so it receives the whole state atomically.
     pub fn collect_atomic_groups(&mut self, stable: impl FnMut(&AtomicGroup) -> bool) -> usize {
         self.collect_some_atomic_groups(None, usize::MAX, stable).0
     }

@@ -62,7 +62,8 @@ pub(super) struct State {
     /// The next sequence number to assign.
     pub(super) next: u64,
     pub(super) undo: Undo,
-    /// Whether the last overwritten path is the only branch of the tree under its top-level key.
+    /// Whether the most recently overwritten path is known to have no siblings at any level below
+    /// its top-level key.
     pub(super) is_only: bool,
     pub(super) error: Option<EditError>,
     pub(super) atomic_groups: Atomic,

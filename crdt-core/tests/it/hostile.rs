@@ -595,7 +595,9 @@ fn a_removal_with_an_entry_has_one_encoding() {
         .n(8);
     assert_eq!(first.refused(), DecodeError::Invalid("kind of an entry"));
 
-    // A standalone tombstone is not canonical if the same event also has an entry in a leaf.
+    // If an event both removes and writes at a path, its tombstone must be encoded as part of its
+    // entry in the leaf (the list of values at that path). Encoding the tombstone separately from
+    // that entry is not canonical.
     let stands = |by: i128| {
         let alone = tombstone().n(1).ns([1, 8, 0]).n(0);
         let leaf = alone.n(1).path(0, &["k"]).n(1);

@@ -472,8 +472,9 @@ fn foreign_events_with_the_local_id_are_rejected() {
     assert_eq!(a.apply(&deltas[1]), Err(taken.into()));
     assert_eq!(a.encode(), before);
 
-    // The duplicate id is also detected if it only appears in a tombstone. Here, the delta of
-    // `fourth`'s insert includes the tombstone from `old`, which has the same id as `a`.
+    // The duplicate id is also detected if it only appears in a tombstone. `old` has the same id as
+    // `a`, and leaves a tombstone by removing 7. `fourth` is forked from `old` and inserts 7 again.
+    // The resulting delta includes that tombstone, so `a` rejects it.
     let mut old = empty::<OrSet<u8>>(1);
     update(&mut old, |s| s.insert(&7));
     update(&mut old, |s| s.remove(&7));

@@ -325,7 +325,8 @@ async fn a_script_gets_only_the_memory_that_the_node_can_spare() {
 /// Returns a `DUMP` payload of a compressed list with about `runs * 132` elements. Each run of 132
 /// elements takes three bytes.
 fn compressed_list(runs: usize) -> Vec<u8> {
-    // The listpack header and one element, copies of that element, and the end marker.
+    // Build the compressed listpack in three parts. The first holds the header and one element, the
+    // second repeats that element 132 times per run, and the third holds the end marker.
     let mut packed = vec![7, 0, 0, 0, 0, 0, 0, 1, 1];
     packed.extend([0xe0, 0xff, 1].repeat(runs));
     packed.extend([0, 0xff]);

@@ -2,8 +2,10 @@
 //! live events, at a cost that depends on the size of the difference.
 //!
 //! This is range-based set reconciliation (Meyer, *Range-Based Set Reconciliation*, 2022), ordered
-//! by event instead of by key. For a dot that both replicas have seen, they only need to compare
-//! whether it is live, and the index already provides sums over ranges of sequence numbers.
+//! by event instead of by key. That order is sufficient because, for a dot that both replicas have
+//! seen, they only need to compare whether it is live. It also makes fingerprints cheap: a
+//! fingerprint is a sum of event hashes, and the `LiveEvents` index already provides these sums
+//! for ranges of sequence numbers.
 
 mod codec;
 

@@ -17,9 +17,9 @@ pub struct Member {
     pub generation: u64,
     /// The member's current state.
     pub state: MemberState,
-    /// Whether the member was removed recently and may only be partitioned. No incarnation is
-    /// sealed (has its events declared final) until [`SwimTiming::remove_after`] has elapsed, so
-    /// the member's writes are merged if it returns.
+    /// Whether the member was removed recently and might still be running behind a network
+    /// partition. To allow its writes to be merged if it returns, no incarnation is sealed until
+    /// [`SwimTiming::remove_after`] has elapsed. Sealing an incarnation declares its events final.
     ///
     /// [`SwimTiming::remove_after`]: crate::SwimTiming::remove_after
     pub may_return: bool,

@@ -174,9 +174,12 @@ fn run_without(net: &mut Net, millis: u64, is_lost: fn(&[u8]) -> bool) -> usize 
     lost
 }
 
-/// Creates two disconnected nodes, b and c, after c's previous incarnation has been sealed (closed
-/// to further events). Any event from b that c then misses could be a partial removal of that
-/// incarnation's count.
+/// Creates nodes b and c, increments a counter on c, and restarts c. Disconnects the nodes once c's
+/// previous incarnation has been sealed (closed to further events).
+///
+/// If c then learns that it is missing an event from b, it cannot tell what that event does. It
+/// could be a counter removal that saw only some of the previous incarnation's increments, so c
+/// must receive it before inheriting that incarnation's count.
 fn cut_off_from_data() -> Net {
     let two = &NAMES[1..];
     let mut net = Net::mesh(two);

@@ -79,7 +79,9 @@ impl History {
         writes
     }
 
-    /// Returns the durable writes of `kind` that every later command on the same node has seen.
+    /// Returns the durable writes of `kind` that were visible to all subsequent commands on their
+    /// node. Excludes writes that a crash may have hidden temporarily, because the node could serve
+    /// clients again before it had recovered them.
     pub(crate) fn always_visible(&self, kind: &str) -> Vec<Write> {
         let mut writes = self.durable(kind);
         for loss in self

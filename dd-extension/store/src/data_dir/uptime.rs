@@ -1,14 +1,19 @@
 //! Records when, and for how long, a node has run with point-in-time history enabled.
 //!
-//! Commit times alone can't tell an idle node from one that was down, and their clock may be wrong.
-//! So `history/uptime` holds the total running time by the monotonic clock, which limits pruning.
-//! It also holds the *spans*: periods of wall-clock time in which the store had caught up and was
+//! Commit timestamps cannot distinguish an idle node from one that was down, and they come from the
+//! wall clock, which may be wrong. The file `history/uptime` therefore records two things. The
+//! first is the node's total running time, measured by the monotonic clock. A history file only
+//! expires once the node has run for the whole retention period since that file was replaced. The
+//! second is a list of *spans*: periods of wall-clock time in which the store had caught up and was
 //! being written to disk.
 //!
-//! The first line is `running slack from to`, where the last two describe the newest span. It has a
-//! fixed width and is overwritten in place. Each further line is an earlier span, oldest first. All
-//! numbers are milliseconds. A crash can lose the last updates. The node then only keeps history
-//! for longer, and refuses to restore to the times that were lost.
+//! The first line is `running slack from to`. `running` is the total running time, `from` and `to`
+//! are the bounds of the newest span, and `slack` is how long after `to` the history still counts
+//! as complete. This line has a fixed width and is overwritten in place. Each further line is an
+//! earlier span, oldest first. All numbers are milliseconds.
+//!
+//! A crash can lose the last updates to the file. The only effects are that the node keeps its
+//! history for longer, and refuses to restore to the times whose record was lost.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind, Write};

@@ -140,9 +140,10 @@ impl Inner {
             let mut lease = lease.lock();
             let (now, replica) = (self.now(), self.replica.read());
             let missing = units.saturating_sub(lease.units(&replica, now));
-            // Only lease more if enough unleased units are left, so that other nodes are not asked
-            // to return theirs. This call does not wait for the units, so nodes would otherwise
-            // keep taking the last ones from each other before anyone spends them.
+            // Request more units only if the unleased units cover the shortfall, so that other
+            // nodes are not asked to return leased units. This call does not wait for the units
+            // that it requests. Without this check, nodes would keep taking the budget's last units
+            // from each other before any node could spend them.
             let fits = budget
                 .left(&replica, now)
                 .is_none_or(|left| left >= missing);

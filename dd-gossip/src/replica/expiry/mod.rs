@@ -74,8 +74,8 @@ impl Replica {
         self.deadlines.waiting_after(None).map(|(_, key)| key)
     }
 
-    /// Returns the time that reads use to hide expired keys, based on the last wall clock that was
-    /// set.
+    /// Returns the time against which reads check whether a key has expired. It is based on the
+    /// most recent wall-clock reading passed to `set_wall`.
     pub(crate) fn latest_moment(&self) -> ReadTime {
         let clock = &self.cluster_clock;
         self.deadlines.read_time(clock, clock.latest())

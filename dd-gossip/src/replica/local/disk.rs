@@ -196,8 +196,9 @@ impl Replica {
     }
 }
 
-/// Returns `true` if `kept` comes from a disk write that started before a reset, and so describes
-/// a process other than the one with `nonce`.
+/// Returns `true` if `kept` comes from a disk write that started before the replica was reset. A
+/// reset gives the replica a new process nonce, so such a write carries a nonce that differs from
+/// the current `nonce`.
 fn predates_reset(kept: &PersistedState, nonce: u64) -> bool {
     kept.rewrite_epoch
         .is_some_and(|rewrite_epoch| rewrite_epoch.nonce != nonce)

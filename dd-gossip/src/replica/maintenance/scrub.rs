@@ -73,7 +73,8 @@ pub enum Damage {
 pub(crate) struct Scrub {
     due: Time,
     pass: Option<ScrubPass>,
-    /// For each peer, the last context hash that matched ours and its fingerprint at that point.
+    /// For each peer, the context hash and the fingerprint that the peer had the last time its
+    /// context matched ours.
     peer_fingerprints: BTreeMap<NodeId, (u128, u64)>,
     damaged: bool,
     /// The latest incarnation of this node that a peer has sealed, that is, declared ended with no

@@ -156,8 +156,9 @@ impl Replica {
         self.collect_tombstones(now);
     }
 
-    /// Called after each new transaction. If there are too many, collects a few immediately so that
-    /// collection keeps up.
+    /// Runs a short garbage collection step if more than `MAX_TRANSACTIONS` atomic groups
+    /// (transaction records) are stored. Called after each new transaction, so that collection
+    /// keeps up with writes.
     pub(crate) fn make_room_for_transactions(&mut self, now: Time) {
         if has_many_transactions(&self.keys) {
             self.collect_transactions(now, GROUPS_PER_TRANSACTION);

@@ -109,7 +109,7 @@ impl Replica {
         let keeps = self.disk.acknowledges();
         if let Ok(process) = self.peers.process_mut(&chosen) {
             process.control.add(ControlFrame::Digest);
-            // Repeat which events are on our disk, in case the last report was lost.
+            // Resend the report of which events we have persisted, in case the last one was lost.
             process.control.add_if(keeps, ControlFrame::Kept);
         }
         true

@@ -405,8 +405,9 @@ impl Replica {
     ) -> Result<(), FrameError> {
         let _shown = match pushes {
             [(_, only)] if only.units.len() == 1 => self.keys.publish_stale_view_for(only.bytes),
-            // Publish a snapshot for readers before applying several units. Any unit may be slow,
-            // and a snapshot taken at that point would expose a partly applied push.
+            // Readers use a snapshot while a slow unit is being applied, and any of these units may
+            // be slow. Publish the snapshot before the first unit, because one taken between units
+            // would expose a partly applied push.
             _ => Some(self.keys.publish_stale_view()),
         };
         // A push's context may cover events of the other pushes, so apply all events first.

@@ -11,7 +11,7 @@ const BATCH: u64 = 16;
 
 pub(super) struct HyperLogLog;
 
-/// Returns the elements that write number `item` adds, each preceded by a space.
+/// Returns the elements to add in the write identified by `item`, each preceded by a space.
 fn batch(item: u64) -> String {
     (0..BATCH).map(|n| format!(" {item}.{n}")).collect()
 }

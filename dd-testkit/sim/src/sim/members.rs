@@ -595,7 +595,8 @@ impl World {
         self.tick(at)
     }
 
-    /// Counts the nodes that are neither lost nor permanently gone.
+    /// Counts the nodes that have neither crashed permanently (`lost`) nor left the cluster
+    /// permanently (`left_permanently`).
     pub(super) fn remaining_node_count(&self) -> usize {
         let gone = |at: usize| {
             self.members

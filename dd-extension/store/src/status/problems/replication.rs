@@ -6,7 +6,8 @@ use std::time::Duration;
 use super::{Diagnosis, ProblemKind, format_duration};
 use crate::Agreement;
 
-/// Replication lag from which a peer is reported. Backpressure keeps it far below this.
+/// Minimum replication lag at which a node is reported as lagging. Backpressure keeps the lag far
+/// below this threshold.
 const LAG_THRESHOLD: Duration = Duration::from_secs(3);
 
 impl Diagnosis<'_> {

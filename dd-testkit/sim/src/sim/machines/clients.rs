@@ -244,8 +244,9 @@ impl World {
             Add(_) | Count(_) if begins => Some(None),
             _ => None,
         };
-        // If the previous deadline has passed or is close, values that this node cannot see may
-        // have expired already, so they are no longer required.
+        // If this command writes an expiry record, check whether the previous deadline has passed
+        // or is within `SLACK`. If so, values that this node cannot see may have expired already,
+        // and the model stops requiring the key to contain them (see `had_ended` below).
         let expires_at = known.expires_at().filter(|_| says.is_some());
         let had_ended = expires_at.is_some_and(|expires_at| expires_at < now + SLACK);
         if let Some(duration) = says {
