@@ -47,6 +47,8 @@ pub struct DiskLog<F> {
     to_set_aside: Vec<String>,
     /// Whether the next commit compacts the file regardless of its size.
     is_compaction_requested: bool,
+    /// Whether the size of the log is ignored when deciding to compact.
+    is_compaction_postponed: bool,
     /// The number of files that this log has completed.
     files_written: u64,
 }
@@ -183,6 +185,7 @@ impl<F: Storage> DiskLog<F> {
             maybe_renamed: None,
             to_set_aside: Vec::new(),
             is_compaction_requested: false,
+            is_compaction_postponed: false,
             files_written: 0,
         };
         let mut restored: Option<Restored> = None;
@@ -415,6 +418,12 @@ impl<F: Storage> DiskLog<F> {
         self.is_compaction_requested = true;
     }
 
+    /// Sets whether commits are appended even if the log has outgrown its snapshot. A
+    /// [requested](Self::request_compaction) compaction still runs.
+    pub fn postpone_compaction(&mut self, is_postponed: bool) {
+        self.is_compaction_postponed = is_postponed;
+    }
+
     /// Returns how many new files have been completed since the log was opened.
     pub fn files_written(&self) -> u64 {
         self.files_written
@@ -477,7 +486,8 @@ impl<F: Storage> DiskLog<F> {
             return Ok(self.kept());
         }
         let length = self.size();
-        if is_requested || current.is_some_and(|current| current.length > current.compact_at) {
+        let is_too_long = current.is_some_and(|current| current.length > current.compact_at);
+        if is_requested || is_too_long && !self.is_compaction_postponed {
             match self.write_snapshot_file(snapshot, hook) {
                 Err(error)
                     if self

@@ -288,6 +288,26 @@ fn a_file_with_events_that_a_seal_does_not_cover_is_kept() {
     }
 }
 
+#[test]
+fn a_postponed_compaction_runs_later() {
+    let (mut net, mut rng) = (Net::mesh(&["a", "b"]), Rng::new(1));
+    let mut log = open(&FaultyDisk::new()).log;
+    log.compact_from(200);
+    let mut commit = |log: &mut DiskLog<FaultyDisk>| {
+        let n = rng.next_u64();
+        net.write::<OrSet<u64>>("a", "set", |set| {
+            set.insert(&n);
+        });
+        log.commit(&net["a"].disk_snapshot()).unwrap();
+        log.files_written()
+    };
+    assert_eq!(commit(&mut log), 1);
+    log.postpone_compaction(true);
+    assert!((0..50).all(|_| commit(&mut log) == 1));
+    log.postpone_compaction(false);
+    assert_eq!(commit(&mut log), 2);
+}
+
 /// Once a commit returns, its state is durable, even if writing the snapshot fails. The new file
 /// also includes removals made while the snapshot was being written.
 #[test]

@@ -44,7 +44,7 @@ fn expired_keys_and_tombstones_stay_during_a_pause() {
 
     let now = net.now;
     net["a"].pause_intake(now, false);
-    net.run_millis(2 * SECOND);
+    net.run_millis(3 * SECOND);
     assert!(!stores(&net, "a", "expired"));
     assert_eq!(net["a"].status().records, 0);
 }

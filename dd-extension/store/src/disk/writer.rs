@@ -243,6 +243,8 @@ impl DiskWriter {
         {
             self.log.request_compaction();
         }
+        let is_staging = self.disk.is_staging_copy.load(Ordering::Relaxed);
+        self.log.postpone_compaction(is_staging);
         let files_written = self.log.files_written();
         let committed = self.write(snapshot, votes, interval);
         if self.log.files_written() > files_written {

@@ -32,6 +32,10 @@ impl Driver {
         let disk = self.store.disk.as_ref();
         let is_writing = disk.is_some_and(|disk| disk.is_writing_snapshot.load(Ordering::Relaxed));
         let sender = sender_of_second_copy(replica, ceiling);
+        if let Some(disk) = disk {
+            disk.is_staging_copy
+                .store(sender.is_some(), Ordering::Relaxed);
+        }
         let must_pause = (is_writing || sender.is_some()) && memory.is_critical(now);
         // A commit is a single step, and can't reuse the memory of data that the snapshot keeps.
         let commit_may_not_fit = || {

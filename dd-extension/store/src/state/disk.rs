@@ -78,6 +78,9 @@ pub(crate) struct Disk {
     pub(crate) is_compaction_requested: AtomicBool,
     /// Whether the writer is writing a new data file from a snapshot.
     pub(crate) is_writing_snapshot: AtomicBool,
+    /// Whether a large reconciliation is being received. Compaction waits for it, because a
+    /// snapshot would keep all the data that the reconciliation replaces.
+    pub(crate) is_staging_copy: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -138,6 +141,7 @@ impl Disk {
             status: Mutex::default(),
             is_compaction_requested: AtomicBool::new(false),
             is_writing_snapshot: AtomicBool::new(false),
+            is_staging_copy: AtomicBool::new(false),
         }
     }
 

@@ -27,8 +27,9 @@
 //! [may still return](crate::Member::may_return). A partitioned node therefore keeps its writes,
 //! unless it is removed and then stays away for too long.
 //!
-//! A node that has left is not asked, but its last frames may still be on their way to a member.
-//! Sealing therefore pauses for [`PAUSE_AFTER_LEAVE`] whenever a node leaves.
+//! The coordinator may not ask a node that has left, although that node's last frames are still on
+//! their way to a member. A member therefore abstains while it is connected to such a node. The
+//! coordinator also pauses for [`PAUSE_AFTER_LEAVE`], so that every member learns of the departure.
 //!
 //! # Replicas that were not asked
 //!
@@ -60,9 +61,8 @@ use crate::wire::frame::{FrameError, MAX_SEALS};
 /// Log filters refer to this name, so it does not follow the module path.
 const LOG_TARGET: &str = "dd_gossip::replica::sealing";
 
-/// Time for every member to close its connection to a node that has left. It exceeds the default
-/// idle timeout of a connection.
-const PAUSE_AFTER_LEAVE: Duration = Duration::from_secs(15);
+/// Time for every member to learn that a node has left. Gossip normally takes less than a second.
+const PAUSE_AFTER_LEAVE: Duration = Duration::from_secs(5);
 
 /// The state of the member that coordinates sealing, which compacts the context entries of dead
 /// incarnations. On other members only the timer runs.
@@ -176,6 +176,14 @@ impl Sealing {
 }
 
 impl Peers {
+    /// Returns `true` if a node that has left the cluster can still send us events.
+    fn is_connected_to_leaver(&self) -> bool {
+        let mut left = self
+            .values()
+            .filter(|peer| peer.state == Some(MemberState::Left));
+        left.any(|peer| peer.process.is_some() && !peer.is_reader())
+    }
+
     /// Maps this node and each connected node to its oldest running incarnation.
     fn running_incarnations(&self, config: &Config) -> BTreeMap<u64, ReplicaId> {
         let processes = self.processes();
@@ -254,6 +262,8 @@ impl Replica {
         // Abstain while a removed node can still return. The coordinator may not know about that
         // node yet, or may run an older version that does not check.
         let waits = holds!("removed-node-blocks-seal-response") && self.may_anybody_return();
+        let waits =
+            waits || self.peers.is_connected_to_leaver() && holds!("leaver-blocks-seal-response");
         let digest = |last: &ReplicaId| {
             let newest = running.get(&last.node());
             // Sealing a live process would mark its future events as seen, so they would never be

@@ -203,17 +203,23 @@ impl Replica {
         let progress = PeerProgress::new(self, now, false);
         let mut from = None;
         loop {
+            let mut origin = None;
             let may_collect = |group: &AtomicGroup| {
+                origin = Some(group.end().replica);
                 let collects = excess > 0 && progress.all_have(group);
                 excess -= usize::from(collects);
                 collects
             };
             let (collected, next) = self.keys.collect_atomic_groups(from, max, may_collect);
             self.counts.transactions_forgotten += collected as u64;
-            match next {
-                Some(next) if collected == 0 => from = Some(Dot::new(next.replica, u64::MAX)),
-                _ => return collected > 0,
-            }
+            let Some(next) = next.filter(|_| collected == 0) else {
+                return collected > 0;
+            };
+            // Skip the newer groups of the origin that we just examined.
+            from = Some(match origin == Some(next.replica) {
+                true => Dot::new(next.replica, u64::MAX),
+                false => next,
+            });
         }
     }
 
@@ -374,7 +380,8 @@ impl PeerProgress {
     fn new(replica: &Replica, now: Time, waits_for_absent: bool) -> Self {
         let (config, peers) = (&replica.config, &replica.peers);
         let (mut known, mut far, mut settled) = (Vec::new(), Vec::new(), Vec::new());
-        for peer in peers.values() {
+        let is_skipped = |peer: &Peer| !waits_for_absent && peer.is_unresponsive(now);
+        for peer in peers.values().filter(|peer| !is_skipped(peer)) {
             let process = match &peer.process {
                 Some(process) if process.is_reader() && holds!("tombstones-skip-read-replicas") => {
                     continue;
@@ -385,9 +392,6 @@ impl PeerProgress {
             };
             if let Some(process) = process.filter(|process| !process.is_reader()) {
                 settled.push((process.replica, process.settled.clone()));
-            }
-            if !waits_for_absent && peer.is_unresponsive(now) {
-                continue;
             }
             match process {
                 Some(process) if replica.regions.is_current(now, peer) => {
@@ -405,7 +409,9 @@ impl PeerProgress {
             far,
             old: replica.tombstone_gc.remote_age.old.clone(),
             settled,
-            any_member_absent: peers.values().any(Peer::is_absent),
+            any_member_absent: peers
+                .values()
+                .any(|peer| peer.is_absent() || is_skipped(peer)),
         }
     }
 
