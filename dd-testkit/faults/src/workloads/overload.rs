@@ -91,10 +91,18 @@ fn context(world: &World, node: usize) -> Step<Context> {
     Ok(token.map_err(|_| Interrupted::Disconnected)?.into())
 }
 
+/// Returns the total size of the pushes that node 0 has sent.
+fn pushed_bytes(world: &World) -> Step<u64> {
+    let status = store(world, 0)?.status();
+    let status = status.map_err(|_| Interrupted::Disconnected)?;
+    Ok(status.replica.counts.sent.flush.bytes)
+}
+
 async fn lag_stays_bounded(client: &mut Client) -> Step {
     let world = Rc::clone(&client.history.world);
     world.log("n0 writes faster than its links");
     let end = world.now() + OVERLOAD_TIME;
+    let pushed_before = pushed_bytes(&world)?;
     // The time and the writer's context after each batch.
     let mut batches: Vec<(Duration, Context)> = Vec::new();
     while world.now() < end {
@@ -109,10 +117,14 @@ async fn lag_stays_bounded(client: &mut Client) -> Step {
         }
         sleep(BATCH_INTERVAL).await;
     }
-    // Each write takes a little more than its 100 bytes.
-    let capacity = SLOW_LINK * OVERLOAD_TIME.as_secs() / 140;
-    let writes = batches.len() as u64 * BATCH_SIZE;
-    client.expect(writes > capacity * 3 / 4, "the link was underused", writes);
+    // Compare bytes, because the size of a write depends on whether another workload uses TTLs.
+    let capacity = SLOW_LINK * OVERLOAD_TIME.as_secs();
+    let per_link = (pushed_bytes(&world)? - pushed_before) / (world.size as u64 - 1);
+    client.expect(
+        per_link > capacity * 3 / 4,
+        "the link was underused",
+        per_link,
+    );
     Ok(())
 }
 
