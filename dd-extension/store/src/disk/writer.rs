@@ -300,10 +300,12 @@ impl DiskWriter {
                 disk.defer_interim(&between);
             }
         };
+        disk.is_committing.store(is_new, Ordering::Relaxed);
         let committed = self.log.commit_with(&snapshot, &mut between);
         drop(snapshot);
+        disk.is_committing.store(false, Ordering::Relaxed);
         let wrote_snapshot = disk.is_writing_snapshot.swap(false, Ordering::Relaxed);
-        if wrote_snapshot {
+        if wrote_snapshot || is_new && committed.is_err() {
             // Wake the driver, which may have paused replication until the snapshot was freed.
             store.driver.wake();
         }

@@ -3,8 +3,8 @@
 //! Replicated writes are never rejected, but in two situations they take far more memory than they
 //! add to the store. If the process is then close to its ceiling, it ignores them for a while:
 //!
-//! * A snapshot that is being written to disk keeps the values that they overwrite. We request the
-//!   writes again when the snapshot is done. The replica postpones its own deletions too.
+//! * A disk commit works on a snapshot, which keeps the values that they overwrite. We request the
+//!   writes again when the commit is done. The replica postpones its own deletions too.
 //! * A reconciliation stages the new data next to the old. Once its sender has all our events, we
 //!   drop the old data and catch up from an empty store.
 
@@ -36,7 +36,9 @@ impl Driver {
             disk.is_staging_copy
                 .store(sender.is_some(), Ordering::Relaxed);
         }
-        let must_pause = (is_writing || sender.is_some()) && memory.is_critical(now);
+        let is_committing = disk.is_some_and(|disk| disk.is_committing.load(Ordering::Relaxed));
+        let must_pause =
+            (is_committing || is_writing || sender.is_some()) && memory.is_critical(now);
         // A commit is a single step, and can't reuse the memory of data that the snapshot keeps.
         let commit_may_not_fit = || {
             let staged = replica.staged_bytes().map_or(0, |(_, bytes)| bytes);

@@ -76,6 +76,8 @@ pub(crate) struct Disk {
     history_start: Arc<HistoryStart>,
     /// Set when a caller wants a new data file, and cleared when the writer starts on it.
     pub(crate) is_compaction_requested: AtomicBool,
+    /// Whether the writer holds a snapshot of the store, to append it or to write a new file.
+    pub(crate) is_committing: AtomicBool,
     /// Whether the writer is writing a new data file from a snapshot.
     pub(crate) is_writing_snapshot: AtomicBool,
     /// Whether a large reconciliation is being received. Compaction waits for it, because a
@@ -140,6 +142,7 @@ impl Disk {
             outcome: watch::Sender::default(),
             status: Mutex::default(),
             is_compaction_requested: AtomicBool::new(false),
+            is_committing: AtomicBool::new(false),
             is_writing_snapshot: AtomicBool::new(false),
             is_staging_copy: AtomicBool::new(false),
         }
