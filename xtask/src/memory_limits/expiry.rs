@@ -67,6 +67,26 @@ pub(super) fn churn(run: &Run, size: usize, count: usize) -> Result<()> {
     Ok(())
 }
 
+/// Like [`churn`], with all nodes up and key names in random order. Every disk commit then keeps a
+/// copy of much of the store, so a node may reject some writes, but it must not be killed.
+pub(super) fn random_keys(run: &Run) -> Result<()> {
+    const KEYS_PER_SECOND: u64 = 25_000;
+    const BATCH: u64 = 500;
+    const KEYS: u64 = 60 * KEYS_PER_SECOND;
+    let mut nodes = Nodes::start(run, Setup::default())?;
+    let mut load = Load::set(nodes.client(0)?, "k", 100, "EX 10");
+    let (began, mut rejected) = (Instant::now(), 0);
+    for first in (0..KEYS).step_by(BATCH as usize) {
+        let scattered = (first..first + BATCH).map(|n| n * 61_803_399 % 100_000_000);
+        rejected += load.send(scattered)?.errors;
+        let due = Duration::from_secs_f64(first as f64 / KEYS_PER_SECOND as f64);
+        sleep(due.saturating_sub(began.elapsed()));
+    }
+    let figure = format!("{rejected} of {KEYS} writes were rejected");
+    run.check(rejected < KEYS / 10, figure);
+    nodes.await_equal().map(drop)
+}
+
 /// Fills the store with keys that expire, and kills a member.
 pub(super) fn full_store(run: &Run) -> Result<()> {
     let mut nodes = Nodes::start(run, Setup::default())?;

@@ -66,6 +66,7 @@ const ALL: &[Scenario] = &[
     ("ttl-small-of-two", |run| expiry::churn(run, 100, 2)),
     ("ttl-large-of-three", |run| expiry::churn(run, 10_000, 3)),
     ("ttl-large-of-two", |run| expiry::churn(run, 10_000, 2)),
+    ("ttl-random-keys", expiry::random_keys),
     ("full-store-expires", expiry::full_store),
     ("wrong-clock", expiry::wrong_clock),
     ("isolated-node", expiry::isolated_node),
