@@ -401,7 +401,7 @@ fn a_read_replica_reports_its_source_and_the_writers_of_a_key() {
     });
     let listed = text(&own, &["members"]);
     let (address, last) = (r.address(), listed.lines().last().unwrap());
-    assert_eq!(last, format!("r  reader  {address}  replicating from a"));
+    assert_eq!(last, format!("r  reader  {address}  fed by a"));
     let reader = json!({ "node": "r", "state": "reader", "address": address, "source": "a" });
     assert_eq!(as_json(&own, &["members"])[2], reader);
     assert_eq!(as_json(&own, &["status"])["all_readers"][0]["source"], "a");

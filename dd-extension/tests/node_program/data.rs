@@ -126,7 +126,7 @@ fn a_live_data_directory_is_verified_and_restored_for_another_node() {
     assert_eq!(code, Some(0));
     for line in [
         "node: a in cluster dev",
-        "intact: yes",
+        "whole: yes",
         "keys: 1",
         "members: a up",
     ] {

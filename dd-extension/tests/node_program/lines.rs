@@ -84,7 +84,7 @@ fn adding_a_second_type_to_a_key_warns_once() {
     // No type warning for a TTL, or for a type that the same command deletes.
     for (line, answer) in [
         ("add cart 3", "ok 3"),
-        ("expire cart 600", "ok expires in 600 s"),
+        ("expire cart 600", "ok ends in 600 s"),
         ("together delete cart ; insert cart fig", "ok done; new"),
     ] {
         assert_eq!(node.ask(line), answer, "{line}");

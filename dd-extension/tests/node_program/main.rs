@@ -148,7 +148,7 @@ fn line_commands_set_and_show_ttls() {
     let cases = [
         ("insert cart apple", "ok new"),
         ("deadline cart", "ok none"),
-        ("expire cart 600", "ok expires in 600 s"),
+        ("expire cart 600", "ok ends in 600 s"),
     ];
     node.answers(&cases);
     let printed = node.ask("deadline cart");
@@ -158,12 +158,12 @@ fn line_commands_set_and_show_ttls() {
     let left: f64 = left.expect(&printed).parse().unwrap();
     assert!((0.0..=600.0).contains(&left), "{printed}");
     let cases = [
-        ("expire cart never", "ok does not expire"),
+        ("expire cart never", "ok does not end"),
         ("deadline cart", "ok none"),
         ("expire nothing 5", "ok there was nothing"),
         (
             "together set token secret ; expire token 0",
-            "ok written; expires in 0 s",
+            "ok written; ends in 0 s",
         ),
         ("expire-idle session/ 60", "ok done"),
         ("expire-idle session/ never", "ok done"),
@@ -294,7 +294,7 @@ fn watch_prints_changes_from_another_node() {
     let mut b = Program::start(&["--dev", "secret", "--node", "b", "--seed", &seed]);
     assert_eq!(b.ask("ready"), "ok ready");
     assert_eq!(b.ask("watch cart"), "ok watching cart");
-    assert_eq!(b.ask("watch cart"), "ok already watching");
+    assert_eq!(b.ask("watch cart"), "ok watched already");
     assert_eq!(a.ask("insert cart apple"), "ok new");
     assert_eq!(b.line(), "change cart or_set<str> {apple}");
     assert_eq!(a.ask("delete cart"), "ok done");

@@ -59,7 +59,7 @@ const EXPECTED_OUTPUT: [&str; 20] = [
     "b: mv_register {",
     "b: done; new",
     "b: session/b/web",
-    "b: expires in 600 s",
+    "b: ends in 600 s",
     "a b c are equal",
     "a: or_set<str> {apple}",
     "a: or_set<str> {ann}",

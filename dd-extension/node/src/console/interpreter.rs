@@ -238,21 +238,22 @@ impl Interpreter {
         Ok(Response { text, warning })
     }
 
-    /// Formats the time remaining until `key` expires.
+    /// Formats the time remaining until `key` expires. Scripts rely on the wording of replies to
+    /// line commands, so it must not change.
     fn deadline(&self, key: &str) -> Result<String, StoreError> {
         let Some(at) = self.running.store.deadline(&Key::<Tags>::of(key))? else {
             return Ok("none".to_owned());
         };
         Ok(match at.duration_since(SystemTime::now()) {
             Ok(left) => format!("in {:.1} s", left.as_secs_f64()),
-            Err(_) => "expired".to_owned(),
+            Err(_) => "it is over".to_owned(),
         })
     }
 
     /// Subscribes to `key` for every type that commands can write.
     fn watch(&mut self, key: String) -> Result<String, Failure> {
         if self.watched.contains_key(&key) {
-            return Ok("already watching".to_owned());
+            return Ok("watched already".to_owned());
         }
         let tasks = vec![
             self.watch_as::<PnCounter>(&key)?,
@@ -280,7 +281,7 @@ impl Interpreter {
                 };
                 let missed = match change.missed() {
                     0 => String::new(),
-                    n => format!(" ({n} intermediate changes skipped)"),
+                    n => format!(" ({n} changes in between)"),
                 };
                 let gone = values.is_empty();
                 let now = if gone {

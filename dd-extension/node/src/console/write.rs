@@ -116,8 +116,8 @@ fn write_to(to: &mut impl WriteTarget, command: &Command) -> Result<String, Stor
             let changed = to.expire(key, seconds.map(after))?;
             Ok(match seconds {
                 _ if !changed => describe_removal(changed),
-                Some(seconds) => format!("expires in {seconds} s"),
-                None => "does not expire".to_owned(),
+                Some(seconds) => format!("ends in {seconds} s"),
+                None => "does not end".to_owned(),
             })
         }
         other => Ok(format!("{other:?} is not a write command")),

@@ -570,7 +570,7 @@ fn members(reply: &Value) -> Result<String, Failure> {
     let (addresses, address) = column("address");
     let more = members.iter().map(|member| {
         let source = member["source"].as_str();
-        let source = source.map(|source| format!("replicating from {source}"));
+        let source = source.map(|source| format!("fed by {source}"));
         source.or(member["region"].as_str().map(str::to_owned))
     });
     let mut out = String::new();

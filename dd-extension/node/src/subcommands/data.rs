@@ -53,7 +53,7 @@ fn describe(report: &DataReport) -> Result<String, Failure> {
             report.whole_to
         ),
     };
-    writeln!(text, "intact: {end}")?;
+    writeln!(text, "whole: {end}")?;
     writeln!(text, "bytes: {}", report.bytes)?;
     writeln!(text, "keys: {}", report.keys)?;
     writeln!(text, "tombstones: {}", report.tombstones)?;
