@@ -4,7 +4,8 @@
 //! add to the store. If the process is then close to its ceiling, it ignores them for a while:
 //!
 //! * A disk commit works on a snapshot, which keeps the values that they overwrite. We request the
-//!   writes again when the commit is done. The replica postpones its own deletions too.
+//!   writes again when the commit is done. The replica postpones its own deletions too, and
+//!   backpressure slows down local writers.
 //! * A reconciliation stages the new data next to the old. Once its sender has all our events, we
 //!   drop the old data and catch up from an empty store.
 
@@ -22,6 +23,16 @@ const MIN_SHARE_DIVISOR: u64 = 8;
 const COMMIT_GROWTH: u64 = 2;
 
 impl Driver {
+    /// Returns true if a disk commit is running and the process is so large that changes to the
+    /// store should wait for it. This starts before the node would reject its clients' writes.
+    pub(super) fn must_wait_for_commit(&self, now: Time) -> bool {
+        let is_busy = self.store.disk.as_ref().is_some_and(|disk| {
+            disk.is_committing.load(Ordering::Relaxed)
+                || disk.is_writing_snapshot.load(Ordering::Relaxed)
+        });
+        is_busy && self.store.memory.reservable(now) == 0
+    }
+
     /// Pauses or resumes incoming data. Returns true if it reset `replica`.
     pub(super) fn limit_intake(&self, now: Time, replica: &mut Replica) -> bool {
         let (memory, node) = (&self.store.memory, &self.store.node);
@@ -36,18 +47,19 @@ impl Driver {
             disk.is_staging_copy
                 .store(sender.is_some(), Ordering::Relaxed);
         }
-        let is_committing = disk.is_some_and(|disk| disk.is_committing.load(Ordering::Relaxed));
-        let must_pause =
-            (is_committing || is_writing || sender.is_some()) && memory.is_critical(now);
-        // A commit is a single step, and can't reuse the memory of data that the snapshot keeps.
-        let commit_may_not_fit = || {
+        let lacks_room = sender.is_some() && memory.is_critical(now);
+        // A reconciliation is applied in one step, which can't reuse memory that a snapshot keeps.
+        let may_not_fit = || {
             let staged = replica.staged_bytes().map_or(0, |(_, bytes)| bytes);
             is_writing && sender.is_some() && staged * COMMIT_GROWTH > memory.reservable(now)
         };
-        replica.pause_intake(now, must_pause || commit_may_not_fit());
+        replica.pause_intake(
+            now,
+            lacks_room || self.must_wait_for_commit(now) || may_not_fit(),
+        );
         // We can only drop our data once the sending peer has all our events. That happens soon,
         // because this node already rejects client writes that would grow the store.
-        let Some(peer) = sender.filter(|peer| must_pause && replica.is_contained_in(peer)) else {
+        let Some(peer) = sender.filter(|peer| lacks_room && replica.is_contained_in(peer)) else {
             return false;
         };
         match host::random() {

@@ -229,10 +229,13 @@ impl Driver {
             self.pacer.pulse();
             gate.pulse();
         }
-        match self.peers.is_empty() {
-            true => gate.set_limit(u64::MAX),
-            false => gate.set_limit(self.pacer.limit()),
-        }
+        gate.set_limit(if self.must_wait_for_commit(now) {
+            self.pacer.minimum_limit()
+        } else if self.peers.is_empty() {
+            u64::MAX
+        } else {
+            self.pacer.limit()
+        });
     }
 
     /// Wakes the calls that wait for other nodes, if input has arrived or a deadline has passed.

@@ -93,6 +93,11 @@ impl Pacer {
         for_peers.min(self.written + MAX_EVENTS_PER_TICK)
     }
 
+    /// Like [`limit`](Self::limit), but only allows the guaranteed minimum rate.
+    pub(super) fn minimum_limit(&self) -> u64 {
+        self.limit().min(self.guaranteed)
+    }
+
     /// Processes new writes and acknowledgements, and stores each peer's lag in `replica`. Returns
     /// `true` if the replica now has a frame to send.
     pub(super) fn update(&mut self, now: Time, replica: &mut Replica) -> bool {
