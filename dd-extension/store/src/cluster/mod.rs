@@ -277,6 +277,8 @@ impl Cluster {
     /// deleted. Its latest writes are replicated before the announcement, for up to the [stop
     /// timeout](crate::StoreConfig::stop_timeout).
     ///
+    /// Finish the node's [permits](crate::Permit) first, because a recount no longer waits for them.
+    ///
     /// A node that is only restarting should not leave. It then still counts towards majorities
     /// while it is down.
     pub async fn leave(&self) {
