@@ -221,6 +221,20 @@ fn pressure_skips_a_suspected_member_before_its_connection_times_out() {
 }
 
 #[test]
+fn a_full_member_stops_blocking_writes_once_it_is_down() {
+    let mut net = cluster(&THREE);
+    let now = net.now;
+    assert_eq!(net["c"].tell_out_of_memory(now, true), Ok(()));
+    net.run_millis(SECOND);
+    silence(&mut net, "c");
+    for (state, full) in [(MemberState::Suspect, 1), (MemberState::Down, 0)] {
+        let (now, member) = (net.now, Member::new(node("c"), String::new(), 1, state));
+        net["a"].set_members(now, &[member]);
+        assert_eq!(net["a"].out_of_memory().count(), full, "{state}");
+    }
+}
+
+#[test]
 fn a_node_that_suspects_the_majority_keeps_values_that_they_extend() {
     let mut net = cluster(&THREE);
     set(&mut net, "a", "session", 1, Some(2 * SECOND));

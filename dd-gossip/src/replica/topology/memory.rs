@@ -6,10 +6,11 @@
 
 use std::iter::once;
 
-use crdt_core::{OrSet, ReplicaId, Timestamp};
+use crdt_core::{OrSet, ReplicaId, Timestamp, holds};
 
 use crate::NodeId;
 use crate::keyspace::key_names::OUT_OF_MEMORY;
+use crate::membership::MemberState;
 use crate::replica::Replica;
 use crate::replica::local::update_error::UpdateError;
 use crate::time::Time;
@@ -57,10 +58,14 @@ impl Replica {
     }
 
     /// Returns the members that report being out of memory, among this node and connected peers.
+    /// A member that is down does not count, even if its connection has not timed out yet.
     pub fn out_of_memory(&self) -> impl Iterator<Item = &NodeId> {
         let reported = self.view::<Processes>(OUT_OF_MEMORY);
         let is_any = !reported.is_empty();
         let peers = self.peers.values();
+        let peers = peers.filter(|peer| {
+            peer.state != Some(MemberState::Down) || !holds!("down-member-is-not-full")
+        });
         let peers = peers.filter_map(|peer| Some((&peer.node, peer.process.as_ref()?.replica)));
         let all = once((&self.config.node, self.config.replica)).chain(peers);
         let out = all.take_while(move |_| is_any);
