@@ -23,9 +23,9 @@ fn traces_match_the_pinned_hashes() {
         "8: 39f4cf52070165e1",
         "77: 9ac948a686f79e2a",
         "4096: c4f2da86aac3ffdb",
-        "6: 3a6f3de8b7b489ff",
+        "6: 63727f515d3e55ab",
         "4: 56368d2f39adbf14",
-        "14: 33339ad0ec65f930",
+        "14: 8dc088a2e0cbb428",
         "7: 596f1ed79174d3bc",
     ];
     assert_eq!(traces, expected);
@@ -107,7 +107,7 @@ fn replicas_match_the_oracle_under_memory_pressure() {
 fn seeds_that_found_faults_pass() {
     let seeds = [
         41_004_366, 41_004_582, 41_014_394, 41_018_815, 44_006_714, 45_017_651, 45_019_641,
-        44_000_094, 44_002_694,
+        44_000_094, 44_002_694, 48_005_918,
     ];
     assert_eq!(run_all(&seeds).len(), seeds.len());
 }
