@@ -127,6 +127,8 @@ fn the_shared_secret_is_rotated_one_node_at_a_time() {
     }
 
     // A node that missed the rotation is refused until it has the new secret.
+    // It needs its member list on disk, or it could not start without joining first.
+    assert!(nodes[2].program().ask("persist").starts_with("ok"));
     nodes[2].program().kill();
     nodes[2].write(OLD);
     nodes[2].start(&join);
