@@ -338,3 +338,23 @@ fn a_corrected_deadline_loses_to_a_concurrent_extension_but_not_to_other_writes(
         assert_eq!(survivors_of_a_correction(roles, increment), 0, "{roles:?}");
     }
 }
+
+/// During a suspension, the machine's monotonic clock stands still while all wall clocks go on.
+#[test]
+fn a_suspension_does_not_extend_the_deadlines_of_a_node_with_a_wrong_clock() {
+    let mut net = cluster(&["a", "b", "c"]);
+    set_clock(&mut net, "c", BEHIND);
+    net.run_millis(20 * SECOND);
+    set_with_ttl(&mut net, "c", BEHIND, "session", 5 * MINUTE);
+    net.run_millis(SECOND);
+    let deadline = net["a"].deadline(b"session");
+    assert!(deadline.is_some());
+
+    let slept = MINUTE as i64;
+    for (name, offset) in [("c", BEHIND + slept), ("a", slept), ("b", slept)] {
+        set_clock(&mut net, name, offset);
+    }
+    net.run_millis(20 * SECOND);
+    assert_eq!(error(&net, "a"), Some(slept));
+    assert_eq!(net["a"].deadline(b"session"), deadline);
+}

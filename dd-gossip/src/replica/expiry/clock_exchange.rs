@@ -5,6 +5,7 @@ use crdt_core::{HybridClock, holds};
 use crate::NodeId;
 use crate::replica::Replica;
 use crate::replica::expiry::cluster_clock::{ClockReadings, agree, clamped};
+use crate::replica::expiry::local_deadlines::LocalDeadlines;
 use crate::replica::peer::clock::Reading;
 use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peer::{Peer, Process};
@@ -58,6 +59,14 @@ impl Replica {
     pub fn set_wall(&mut self, now: Time, wall: u64) {
         let step = self.cluster_clock.set_wall(now, wall);
         if step != 0 {
+            // A jump may be a suspension of the machine. The cluster clock then seems to move, but
+            // the deadlines that we derived from it earlier were right.
+            if !agree(step, 0)
+                && self.cluster_clock.is_established(now)
+                && holds!("suspension-keeps-deadlines")
+            {
+                *self.deadlines.local_mut() = LocalDeadlines::default();
+            }
             self.deadlines.local_mut().record_clock_shift(step);
             // Adjusting the peers' clock readings creates no timers or frames, so the peers need
             // not be marked as dirty.

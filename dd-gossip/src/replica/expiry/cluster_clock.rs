@@ -137,11 +137,16 @@ impl ClusterClock {
         self.is_confirmed && !self.is_disputed
     }
 
+    /// Returns whether the cluster clock is trusted, and all members have had time to report theirs.
+    pub(crate) fn is_established(&self, now: Time) -> bool {
+        let has_waited = self.compared.is_some_and(|at| now >= at + SETTLING_DELAY);
+        has_waited && self.is_trusted()
+    }
+
     /// Returns whether the local clock matches the cluster clock, and no further correction is
     /// expected.
     pub(crate) fn is_settled(&self, now: Time) -> bool {
-        let has_waited = self.compared.is_some_and(|at| now >= at + SETTLING_DELAY);
-        has_waited && self.is_trusted() && self.offset.ahead == 0
+        self.is_established(now) && self.offset.ahead == 0
     }
 
     /// Sets the local wall clock, and returns by how many milliseconds it jumped. After a jump, the

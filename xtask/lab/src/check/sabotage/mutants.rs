@@ -106,6 +106,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("pressure-needs-half-of-members", "it deletes expired values only if at least half of the members are connected", Test("dd-gossip", "a_minority_under_pressure_keeps_values_that_the_majority_extends")),
     rule("overflow-spares-transactions-in-flight", "above their limit, transactions that responsive peers have are collected first", Test("dd-gossip", "groups_that_overflow_for_an_absent_member_force_no_reconciliation_on_the_others")),
     rule("down-member-is-not-full", "a full member that is down does not block writes", Test("dd-gossip", "a_full_member_stops_blocking_writes_once_it_is_down")),
+    rule("suspension-keeps-deadlines", "a suspension does not shift the deadlines that a node with a wrong clock has set", Test("dd-gossip", "a_suspension_does_not_extend_the_deadlines_of_a_node_with_a_wrong_clock")),
     rule("pressure-counts-only-responsive-members", "a suspected member does not count as connected", Test("dd-gossip", "a_node_that_suspects_the_majority_keeps_values_that_they_extend")),
     rule("pressure-needs-undisputed-clock", "it deletes no expired values during a clock dispute", Test("dd-gossip", "a_clock_dispute_stops_deletion_under_pressure")),
     rule("pressure-needs-agreed-clocks", "it deletes expired values only after a majority of clocks have agreed", Test("dd-gossip", "two_wrong_clocks_of_five_delete_nothing_under_pressure")),
