@@ -4,7 +4,7 @@
 use std::fs::{read_dir, read_to_string};
 use std::path::Path;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use dd_extension::types::PnCounter;
 use dd_extension::{Keys, Store};
 
@@ -15,8 +15,8 @@ use crate::measure::threads::Node;
 const COUNTERS: Keys<PnCounter> = Keys::with_prefix("counter/");
 /// Number of rounds, alternating between the two stores. The median is reported.
 const ROUNDS: usize = 5;
-/// The name of tokio's blocking threads. With a single node, only the disk writer uses them.
-const DISK: &str = "tokio-rt-worker";
+/// The name of the store's disk writer thread.
+const DISK: &str = "disk";
 
 pub(super) fn measure(keys: usize, row: Row<'_>) -> Result<()> {
     let folder = tempfile::tempdir()?;
@@ -102,5 +102,6 @@ fn disk_cpu() -> Result<f64> {
             sum += cpu(&thread)?;
         }
     }
+    ensure!(sum > 0.0, "found no running thread named {DISK:?}");
     Ok(sum)
 }
