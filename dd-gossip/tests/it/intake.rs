@@ -35,16 +35,30 @@ fn expired_keys_and_tombstones_stay_during_a_pause() {
     set(&mut net, "a", "deleted", 100, None);
     net.run_millis(100);
     net.delete("a", "deleted");
-    let now = net.now;
-    net["a"].pause_intake(now, true);
+    net["a"].pause_removals(true);
     // The other members would delete the expired key after a few more seconds.
     net.run_millis(5 * SECOND);
     assert!(stores(&net, "a", "expired"));
     assert_eq!(net["a"].status().records, 1);
 
-    let now = net.now;
-    net["a"].pause_intake(now, false);
+    net["a"].pause_removals(false);
     net.run_millis(3 * SECOND);
     assert!(!stores(&net, "a", "expired"));
     assert_eq!(net["a"].status().records, 0);
+}
+
+#[test]
+fn replica_is_sending_until_the_last_frame_of_a_transfer() {
+    let mut net = Net::mesh(&["a", "b"]);
+    net.pause_link("a", "b");
+    set(&mut net, "a", "large", 1_000_000, None);
+    net.run_millis(100);
+    assert!(!net["a"].is_sending());
+    while !net["a"].is_sending() {
+        let frame = net.poll("a", "b").expect("the value needs several frames");
+        net.deliver("a", "b", &frame);
+    }
+    net.release("a", "b");
+    net.settle();
+    assert!(stores(&net, "b", "large") && !net["a"].is_sending());
 }

@@ -62,6 +62,7 @@ const ALL: &[Scenario] = &[
     ("delete-all-up", |run| storage::delete_half(run, false)),
     ("delete-one-down", |run| storage::delete_half(run, true)),
     ("stalled-backup", storage::stalled_backup),
+    ("stalled-peer", storage::stalled_peer),
     ("ttl-small-of-three", |run| expiry::churn(run, 100, 3)),
     ("ttl-small-of-two", |run| expiry::churn(run, 100, 2)),
     ("ttl-large-of-three", |run| expiry::churn(run, 10_000, 3)),

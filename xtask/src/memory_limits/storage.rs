@@ -7,7 +7,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use dd_testkit::process::Process;
+use dd_testkit::process::{Process, signal};
 
 use super::load::{Load, missing};
 use super::nodes::{Nodes, Setup, wait_until};
@@ -132,6 +132,28 @@ pub(super) fn stalled_backup(run: &Run) -> Result<()> {
     let figure = format!("the backup ended with {status}: {}", errors.trim());
     run.check(!status.success(), figure);
     Ok(())
+}
+
+/// Overwrites all data three times on two nodes, whose transfers to the third node are stalled.
+pub(super) fn stalled_peer(run: &Run) -> Result<()> {
+    let mut nodes = Nodes::start(run, Setup::default())?;
+    let mut loads = [
+        Load::set(nodes.client(0)?, "k", 1000, ""),
+        Load::set(nodes.client(1)?, "k", 1000, ""),
+    ];
+    loads[0].fill_to(90 * MB)?;
+    nodes.await_equal()?;
+    let (keys, stopped) = (loads[0].next, nodes.node(2)?.process.child.id());
+    signal(stopped, "STOP")?;
+    // A node may reject its own clients, but it must survive the writes of the other one.
+    let mut rejected = 0;
+    for turn in [0, 1, 0] {
+        rejected += loads[turn].send(0..keys)?.errors;
+    }
+    run.note(format!("{rejected} of {} writes were rejected", 3 * keys));
+    signal(stopped, "CONT")?;
+    run.note(format!("equal after {:.1?}", nodes.await_equal()?));
+    await_writable(&mut nodes).map(drop)
 }
 
 /// Replaces a node of an almost full cluster by an empty one.

@@ -234,7 +234,9 @@ impl DiskWriter {
         };
         let saved = saved.map_err(DiskError::of("writing the member list"));
         let has_history = self.disk.history_since().is_some();
-        let has_shrunk = shrink.is_due(self.store.now(), usage, self.log.size(), has_history);
+        let is_staging = self.disk.is_staging_copy.load(Ordering::Relaxed);
+        let has_shrunk =
+            !is_staging && shrink.is_due(self.store.now(), usage, self.log.size(), has_history);
         if self
             .disk
             .is_compaction_requested
@@ -243,7 +245,6 @@ impl DiskWriter {
         {
             self.log.request_compaction();
         }
-        let is_staging = self.disk.is_staging_copy.load(Ordering::Relaxed);
         self.log.postpone_compaction(is_staging);
         let files_written = self.log.files_written();
         let committed = self.write(snapshot, votes, interval);
@@ -303,7 +304,9 @@ impl DiskWriter {
         disk.is_committing.store(is_new, Ordering::Relaxed);
         let committed = self.log.commit_with(&snapshot, &mut between);
         drop(snapshot);
-        disk.is_committing.store(false, Ordering::Relaxed);
+        if disk.is_committing.swap(false, Ordering::Relaxed) {
+            *disk.committed_at.lock() = store.now();
+        }
         let wrote_snapshot = disk.is_writing_snapshot.swap(false, Ordering::Relaxed);
         if wrote_snapshot || is_new && committed.is_err() {
             // Wake the driver, which may have paused replication until the snapshot was freed.

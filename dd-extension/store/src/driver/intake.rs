@@ -3,9 +3,8 @@
 //! Replicated writes are never rejected, but in two situations they take far more memory than they
 //! add to the store. If the process is then close to its ceiling, it ignores them for a while:
 //!
-//! * A disk commit works on a snapshot, which keeps the values that they overwrite. We request the
-//!   writes again when the commit is done. The replica postpones its own deletions too, and
-//!   backpressure slows down local writers.
+//! * A snapshot keeps the values that they overwrite. We request the writes again when the snapshot
+//!   is gone. See [`snapshots`](super::snapshots).
 //! * A reconciliation stages the new data next to the old. Once its sender has all our events, we
 //!   drop the old data and catch up from an empty store.
 
@@ -14,6 +13,7 @@ use std::sync::atomic::Ordering;
 use dd_gossip::{NodeId, Replica, Time};
 
 use crate::driver::Driver;
+use crate::driver::snapshots::Shortage;
 use crate::host;
 
 /// The replica is only reset to free memory if its old data and the incoming data each take at
@@ -23,17 +23,23 @@ const MIN_SHARE_DIVISOR: u64 = 8;
 const COMMIT_GROWTH: u64 = 2;
 
 impl Driver {
-    /// Returns true if a disk commit is running and the process is so large that changes to the
-    /// store should wait for it. This starts before the node would reject its clients' writes.
-    pub(super) fn must_wait_for_commit(&self, now: Time) -> bool {
-        let is_busy = self.store.disk.as_ref().is_some_and(|disk| {
-            disk.is_committing.load(Ordering::Relaxed)
-                || disk.is_writing_snapshot.load(Ordering::Relaxed)
-        });
-        is_busy && self.store.memory.reservable(now) == 0
+    /// Returns the snapshots in use if the process is short of memory. A shortage begins before the
+    /// node would reject its clients' writes.
+    pub(super) fn shortage(&self, now: Time, replica: &Replica) -> Option<Shortage> {
+        let (memory, disk) = (&self.store.memory, self.store.disk.as_deref());
+        let is_short = memory.ceiling().is_some() && memory.reservable(now) == 0;
+        is_short.then(|| Shortage {
+            is_critical: memory.is_critical(now),
+            is_compacting: disk
+                .is_some_and(|disk| disk.is_writing_snapshot.load(Ordering::Relaxed)),
+            is_appending: disk.is_some_and(|disk| disk.is_committing.load(Ordering::Relaxed)),
+            committed_at: disk.map_or(Time::ZERO, |disk| *disk.committed_at.lock()),
+            is_sending: replica.is_sending(),
+            is_staging: replica.staged_bytes().is_some(),
+        })
     }
 
-    /// Pauses or resumes incoming data. Returns true if it reset `replica`.
+    /// Pauses or resumes incoming data and removals. Returns true if it reset `replica`.
     pub(super) fn limit_intake(&self, now: Time, replica: &mut Replica) -> bool {
         let (memory, node) = (&self.store.memory, &self.store.node);
         let Some(ceiling) = memory.ceiling() else {
@@ -53,10 +59,9 @@ impl Driver {
             let staged = replica.staged_bytes().map_or(0, |(_, bytes)| bytes);
             is_writing && sender.is_some() && staged * COMMIT_GROWTH > memory.reservable(now)
         };
-        replica.pause_intake(
-            now,
-            lacks_room || self.must_wait_for_commit(now) || may_not_fit(),
-        );
+        let pauses_intake = self.pause.intake || lacks_room || may_not_fit();
+        replica.pause_intake(now, pauses_intake);
+        replica.pause_removals(pauses_intake || self.pause.local);
         // We can only drop our data once the sending peer has all our events. That happens soon,
         // because this node already rejects client writes that would grow the store.
         let Some(peer) = sender.filter(|peer| lacks_room && replica.is_contained_in(peer)) else {

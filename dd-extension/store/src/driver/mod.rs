@@ -3,6 +3,7 @@
 mod intake;
 mod pacing;
 mod repair;
+mod snapshots;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::{Future, poll_fn};
@@ -23,6 +24,7 @@ use crate::cluster::network::{NetworkEvent, NetworkHandle};
 use crate::config::CHUNK_SIZE;
 use crate::driver::pacing::{MAX_EVENTS_PER_TICK, PULSE_INTERVAL, Pacer};
 use crate::driver::repair::Repairs;
+use crate::driver::snapshots::{Pause, SnapshotWait};
 use crate::error::StopError;
 use crate::key::text::key_text;
 use crate::state::conflicts::has_type_conflict;
@@ -78,6 +80,9 @@ pub(crate) struct Driver {
     pulse_at: Time,
     /// The number of events that this replica had created when frames were last sent.
     transmitted: u64,
+    snapshot_wait: SnapshotWait,
+    /// The changes that wait for a snapshot, as of this tick.
+    pause: Pause,
 }
 
 /// Why the driver woke up.
@@ -139,6 +144,8 @@ impl Driver {
             pacer: Pacer::default(),
             pulse_at: Time::ZERO,
             transmitted: 0,
+            snapshot_wait: SnapshotWait::default(),
+            pause: Pause::default(),
         }
     }
 
@@ -184,6 +191,7 @@ impl Driver {
         if replica.poll_timeout() <= now {
             replica.handle_timeout(now);
         }
+        self.pause = self.snapshot_wait.update(now, self.shortage(now, &replica));
         let was_reset = self.limit_intake(now, &mut replica);
         self.store.publish_memory_state(now, &mut replica);
         self.store.membership.log.lock().warn(now);
@@ -229,7 +237,7 @@ impl Driver {
             self.pacer.pulse();
             gate.pulse();
         }
-        gate.set_limit(if self.must_wait_for_commit(now) {
+        gate.set_limit(if self.pause.local {
             self.pacer.minimum_limit()
         } else if self.peers.is_empty() {
             u64::MAX

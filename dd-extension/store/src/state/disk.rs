@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use dd_gossip::Replica;
+use dd_gossip::{Replica, Time};
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
@@ -78,6 +78,8 @@ pub(crate) struct Disk {
     pub(crate) is_compaction_requested: AtomicBool,
     /// Whether the writer holds a snapshot of the store, to append it or to write a new file.
     pub(crate) is_committing: AtomicBool,
+    /// When the last commit with new data ended.
+    pub(crate) committed_at: Mutex<Time>,
     /// Whether the writer is writing a new data file from a snapshot.
     pub(crate) is_writing_snapshot: AtomicBool,
     /// Whether a large reconciliation is being received. Compaction waits for it, because a
@@ -143,6 +145,7 @@ impl Disk {
             status: Mutex::default(),
             is_compaction_requested: AtomicBool::new(false),
             is_committing: AtomicBool::new(false),
+            committed_at: Mutex::default(),
             is_writing_snapshot: AtomicBool::new(false),
             is_staging_copy: AtomicBool::new(false),
         }

@@ -51,6 +51,7 @@ use crate::keyspace::values::ReadTime;
 use crate::replica::Replica;
 use crate::replica::expiry::local_deadlines::LocalDeadlines;
 use crate::replica::local::update_error::{UpdateError, check_key};
+use crate::replica::replication::intake::REMOVAL_RETRY_INTERVAL;
 use crate::time::Time;
 
 /// The log target. It differs from the module path so that existing log filters keep working.
@@ -215,10 +216,14 @@ impl Replica {
             *self.deadlines.local_mut() = LocalDeadlines::default();
         }
         if now >= self.expired_keys.next_check() {
-            let more = !self.intake.is_paused() && self.delete_due_keys(now);
-            let later = now + self.expiry_pace().check_interval;
-            self.expired_keys
-                .schedule_check(if more { now } else { later });
+            let next = if self.intake.are_removals_paused() {
+                now + REMOVAL_RETRY_INTERVAL
+            } else if self.delete_due_keys(now) {
+                now
+            } else {
+                now + self.expiry_pace().check_interval
+            };
+            self.expired_keys.schedule_check(next);
         }
         self.evict(now);
     }

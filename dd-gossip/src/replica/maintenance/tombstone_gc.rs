@@ -17,6 +17,7 @@ use crate::replica::peer::Peer;
 use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peer::known::Known;
 use crate::replica::peers::Peers;
+use crate::replica::replication::intake::REMOVAL_RETRY_INTERVAL;
 use crate::replica::topology::regions::REMOTE_PROPAGATION_DELAY;
 use crate::time::Time;
 
@@ -136,8 +137,8 @@ impl Replica {
         if self.tombstone_gc.at.take_if(|at| *at <= now).is_none() {
             return;
         }
-        if self.intake.is_paused() {
-            self.tombstone_gc.at = Some(now + GC_DELAY);
+        if self.intake.are_removals_paused() {
+            self.tombstone_gc.at = Some(now + REMOVAL_RETRY_INTERVAL);
             return;
         }
         if self.tombstone_gc.pass.is_none() {

@@ -1,16 +1,23 @@
-//! Lets the driver limit the memory that incoming data takes.
+//! Lets the driver limit the memory that incoming data and snapshots take.
 //!
 //! The replica can't measure the process, so the driver decides when to act.
+
+use std::time::Duration;
 
 use crate::NodeId;
 use crate::replica::Replica;
 use crate::sync::staged::Staged;
 use crate::time::Time;
 
-/// The driver's restrictions on incoming data.
+/// Interval at which a postponed removal is retried. It is short, because so are the gaps between
+/// two pauses.
+pub(crate) const REMOVAL_RETRY_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The driver's restrictions on incoming data and on removals.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Intake {
     is_paused: bool,
+    are_removals_paused: bool,
     /// The memory that the process must stay below, in bytes.
     ceiling: Option<u64>,
 }
@@ -18,6 +25,10 @@ pub(crate) struct Intake {
 impl Intake {
     pub(crate) fn is_paused(&self) -> bool {
         self.is_paused
+    }
+
+    pub(crate) fn are_removals_paused(&self) -> bool {
+        self.are_removals_paused
     }
 }
 
@@ -30,9 +41,6 @@ impl Replica {
 
     /// Starts or stops ignoring the frames that carry events. Peers treat them as lost, and their
     /// events are requested again when the pause ends. All other frames are handled as usual.
-    ///
-    /// Expired keys and tombstones are not removed during the pause either. While a snapshot of the
-    /// store exists, removing them copies the blocks that hold them and frees nothing.
     pub fn pause_intake(&mut self, now: Time, is_paused: bool) {
         let was_paused = std::mem::replace(&mut self.intake.is_paused, is_paused);
         if is_paused || !was_paused {
@@ -50,6 +58,18 @@ impl Replica {
             // The peer is up, so this can't fail.
             let _ = self.restart_sync(now, node);
         }
+    }
+
+    /// Stops or resumes the removal of expired keys and tombstones. While a snapshot of the store
+    /// exists, removing them copies the blocks that hold them and frees nothing.
+    pub fn pause_removals(&mut self, is_paused: bool) {
+        self.intake.are_removals_paused = is_paused;
+    }
+
+    /// Returns true if a transfer to some peer is in progress, and so keeps a snapshot of the store.
+    pub fn is_sending(&self) -> bool {
+        let mut processes = self.peers.processes();
+        processes.any(|process| process.outgoing.sync.is_some())
     }
 
     /// Returns the sender of the largest incomplete reconciliation, and the number of bytes
