@@ -113,6 +113,13 @@ impl Sealing {
         self.left = left;
     }
 
+    /// Returns `true` if a node that has left the cluster can still send us events.
+    fn is_connected_to_leaver(&self, peers: &Peers) -> bool {
+        // Don't use the peer's own state, which is lost if the node reconnects after it has left.
+        let mut left = peers.values().filter(|peer| self.left.contains(&peer.node));
+        left.any(|peer| peer.process.is_some() && !peer.is_reader())
+    }
+
     /// Returns the incarnations whose context entries we propose to seal (compact), or `None` if
     /// round `number` is over.
     pub(crate) fn requested_incarnations(&self, number: u64) -> Option<Vec<ReplicaId>> {
@@ -176,14 +183,6 @@ impl Sealing {
 }
 
 impl Peers {
-    /// Returns `true` if a node that has left the cluster can still send us events.
-    fn is_connected_to_leaver(&self) -> bool {
-        let mut left = self
-            .values()
-            .filter(|peer| peer.state == Some(MemberState::Left));
-        left.any(|peer| peer.process.is_some() && !peer.is_reader())
-    }
-
     /// Maps this node and each connected node to its oldest running incarnation.
     fn running_incarnations(&self, config: &Config) -> BTreeMap<u64, ReplicaId> {
         let processes = self.processes();
@@ -262,8 +261,8 @@ impl Replica {
         // Abstain while a removed node can still return. The coordinator may not know about that
         // node yet, or may run an older version that does not check.
         let waits = holds!("removed-node-blocks-seal-response") && self.may_anybody_return();
-        let waits =
-            waits || self.peers.is_connected_to_leaver() && holds!("leaver-blocks-seal-response");
+        let has_leaver = self.sealing.is_connected_to_leaver(&self.peers);
+        let waits = waits || has_leaver && holds!("leaver-blocks-seal-response");
         let digest = |last: &ReplicaId| {
             let newest = running.get(&last.node());
             // Sealing a live process would mark its future events as seen, so they would never be
