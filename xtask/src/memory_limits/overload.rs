@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use dd_testkit::process::{Process, signal};
+use dd_testkit::redis::Client;
 
 use super::load::info;
 use super::nodes::{Nodes, Setup};
@@ -35,54 +36,58 @@ fn start(run: &Run, program: Option<PathBuf>) -> Result<Nodes<'_>> {
     )
 }
 
-/// Sends pipelined `MSET` commands to the first node, and samples the lag of `peers`.
+/// A `redis-benchmark` process that sends pipelined `MSET` commands to the first node.
+struct Benchmark {
+    process: Process,
+    client: Client,
+    began: Instant,
+}
+
+impl Benchmark {
+    fn start(nodes: &mut Nodes<'_>) -> Result<Self> {
+        let client = nodes.client(0)?;
+        let address: SocketAddr = nodes.node(0)?.redis()?.parse()?;
+        let mut command = Command::new("redis-benchmark");
+        command.args(["-h", &address.ip().to_string()]);
+        command.args(["-p", &address.port().to_string()]);
+        command.args("-t mset -P 16 -r 100000 -n 2000000000 -q".split(' '));
+        let process = Process::start(command.stdout(Stdio::null()).stderr(Stdio::null()), Some);
+        Ok(Self {
+            process: process.context("starting redis-benchmark: `apt-get install redis-tools`")?,
+            client,
+            began: Instant::now(),
+        })
+    }
+
+    /// Stops the load, and returns the number of calls per second.
+    fn finish(mut self) -> Result<f64> {
+        let is_running = self.process.child.try_wait()?.is_none();
+        ensure!(is_running, "redis-benchmark failed");
+        self.process.kill()?;
+        let seconds = self.began.elapsed().as_secs_f64();
+        Ok(info(&mut self.client, "stats", "total_commands_processed")? as f64 / seconds)
+    }
+}
+
+/// Runs a [`Benchmark`], and samples the lag of the other two nodes.
 ///
 /// A peer's lag is the age of the oldest sample in which the first node had more events than the
 /// peer has now.
-fn benchmark(nodes: &mut Nodes<'_>, peers: &[usize]) -> Result<Measured> {
-    let mut client = nodes.client(0)?;
-    let address: SocketAddr = nodes.node(0)?.redis()?.parse()?;
-    let mut command = Command::new("redis-benchmark");
-    command.args([
-        "-h",
-        &address.ip().to_string(),
-        "-p",
-        &address.port().to_string(),
-    ]);
-    command.args([
-        "-t",
-        "mset",
-        "-P",
-        "16",
-        "-r",
-        "100000",
-        "-n",
-        "2000000000",
-        "-q",
-    ]);
-    let benchmark = Process::start(command.stdout(Stdio::null()).stderr(Stdio::null()), Some);
-    let mut benchmark =
-        benchmark.context("starting redis-benchmark: `apt-get install redis-tools`")?;
-    let (began, mut written, mut max_lag) = (Instant::now(), Vec::new(), Duration::ZERO);
-    while began.elapsed() < DURATION {
+fn measure(nodes: &mut Nodes<'_>) -> Result<Measured> {
+    let benchmark = Benchmark::start(nodes)?;
+    let (mut written, mut max_lag) = (Vec::new(), Duration::ZERO);
+    while benchmark.began.elapsed() < DURATION {
         sleep(SAMPLE_INTERVAL);
-        ensure!(
-            benchmark.child.try_wait()?.is_none(),
-            "redis-benchmark failed"
-        );
         written.push((nodes.node(0)?.number("events")?, Instant::now()));
-        for &peer in peers {
+        for peer in [1, 2] {
             let received = nodes.node(peer)?.number("events")?;
             if let Some((_, at)) = written.iter().find(|(events, _)| *events > received) {
                 max_lag = max_lag.max(at.elapsed());
             }
         }
     }
-    benchmark.kill()?;
-    let seconds = began.elapsed().as_secs_f64();
-    let calls = info(&mut client, "stats", "total_commands_processed")?;
     Ok(Measured {
-        calls_per_second: calls as f64 / seconds,
+        calls_per_second: benchmark.finish()?,
         max_lag,
     })
 }
@@ -93,7 +98,7 @@ pub(super) fn lag(run: &Run) -> Result<()> {
     let Measured {
         calls_per_second,
         max_lag,
-    } = benchmark(&mut nodes, &[1, 2])?;
+    } = measure(&mut nodes)?;
     run.note(format!("{calls_per_second:.0} calls per second"));
     run.check(max_lag <= MAX_LAG, format!("highest lag: {max_lag:.1?}"));
     let took = nodes.await_equal()?;
@@ -103,7 +108,7 @@ pub(super) fn lag(run: &Run) -> Result<()> {
         run.note("throughput was not compared, because --before is missing".to_owned());
         return Ok(());
     }
-    let before = benchmark(&mut start(run, run.before.clone())?, &[1, 2])?;
+    let before = measure(&mut start(run, run.before.clone())?)?;
     let figure = format!(
         "before: {:.0} calls per second, highest lag {:.1?}",
         before.calls_per_second, before.max_lag
@@ -113,17 +118,19 @@ pub(super) fn lag(run: &Run) -> Result<()> {
 }
 
 /// Checks that a peer that is suspended slows writers no more than a dead one.
+///
+/// Both clusters run at the same time, because the speed of a shared machine can change by more
+/// than the permitted difference from one minute to the next.
 pub(super) fn stopped_peer(run: &Run) -> Result<()> {
-    let mut nodes = start(run, None)?;
-    nodes.client(0)?;
-    nodes.kill(2);
-    let killed = benchmark(&mut nodes, &[1])?.calls_per_second;
-    drop(nodes);
-
-    let mut nodes = start(run, None)?;
-    nodes.client(0)?;
-    signal(nodes.node(2)?.process.child.id(), "STOP")?;
-    let stopped = benchmark(&mut nodes, &[1])?.calls_per_second;
+    let (mut with_killed, mut with_stopped) = (start(run, None)?, start(run, None)?);
+    with_killed.client(0)?;
+    with_stopped.client(0)?;
+    with_killed.kill(2);
+    signal(with_stopped.node(2)?.process.child.id(), "STOP")?;
+    let killed = Benchmark::start(&mut with_killed)?;
+    let stopped = Benchmark::start(&mut with_stopped)?;
+    sleep(DURATION);
+    let (killed, stopped) = (killed.finish()?, stopped.finish()?);
     let figure = format!(
         "calls per second: {stopped:.0} with a stopped peer, {killed:.0} with a killed one"
     );
