@@ -3,8 +3,10 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::thread;
 
 use dd_fault_test::{Report, run, run_workload, workload_names};
+use parking_lot::Mutex;
 
 fn seeds() -> Range<u64> {
     let Ok(range) = std::env::var("FAULT_SEEDS") else {
@@ -20,15 +22,32 @@ fn run_named(seed: u64, workload: &str) -> Result<Report, Report> {
     run_workload(seed, index.expect("there is a workload of that name"))
 }
 
+/// Runs all seeds, on all cores.
+fn run_seeds() -> Vec<Result<Report, Report>> {
+    let seeds = Mutex::new(seeds());
+    let run_next = || {
+        let seed = seeds.lock().next()?;
+        Some(match std::env::var("FAULT_WORKLOAD") {
+            Ok(workload) => run_named(seed, &workload),
+            Err(_) => run(seed),
+        })
+    };
+    thread::scope(|scope| {
+        let cores = thread::available_parallelism().map_or(1, usize::from);
+        let spawn = |_| scope.spawn(|| Vec::from_iter(std::iter::from_fn(run_next)));
+        let threads: Vec<_> = (0..cores).map(spawn).collect();
+        let outcomes = threads.into_iter().map(|thread| thread.join());
+        outcomes
+            .flat_map(|of| of.expect("no seed panics"))
+            .collect()
+    })
+}
+
 #[test]
 fn promises_hold_under_faults() {
     let mut counts = BTreeMap::<String, u64>::new();
     let mut failures = Vec::new();
-    for seed in seeds() {
-        let outcome = match std::env::var("FAULT_WORKLOAD") {
-            Ok(workload) => run_named(seed, &workload),
-            Err(_) => run(seed),
-        };
+    for outcome in run_seeds() {
         let report = outcome.unwrap_or_else(|report| {
             failures.push(report.to_string());
             report

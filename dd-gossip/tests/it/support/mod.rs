@@ -59,11 +59,15 @@ pub(crate) fn write<T: Crdt>(
     key: &str,
     change: impl FnOnce(&mut T::Edit<'_>),
 ) {
+    // Boxing compiles the write path once per type instead of once per call site.
+    type Change<'a, T> =
+        Box<dyn FnOnce(&mut <T as Crdt>::Edit<'_>) -> Result<(), UpdateError> + 'a>;
+    let change: Change<'_, T> = Box::new(|edit| {
+        change(edit);
+        Ok(())
+    });
     replica
-        .update::<T, (), UpdateError>(now, WALL, key.as_bytes(), |edit| {
-            change(edit);
-            Ok(())
-        })
+        .update::<T, (), UpdateError>(now, WALL, key.as_bytes(), change)
         .expect("within the limits");
 }
 
