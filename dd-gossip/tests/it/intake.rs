@@ -1,10 +1,11 @@
 //! A replica that ignores incoming data for a while.
 
 use crdt_core::PnCounter;
+use dd_gossip::{Member, MemberState, Replica};
 
 use crate::memory_pressure::{SECOND, THREE, cluster, set, stores};
 use crate::support::net::Net;
-use crate::support::node;
+use crate::support::{config, node};
 
 #[test]
 fn ignored_events_are_requested_when_the_pause_ends() {
@@ -61,4 +62,30 @@ fn replica_is_sending_until_the_last_frame_of_a_transfer() {
     net.release("a", "b");
     net.settle();
     assert!(stores(&net, "b", "large") && !net["a"].is_sending());
+}
+
+#[test]
+fn empty_replica_is_not_caught_up_while_a_peer_has_events() {
+    let mut net = Net::of(&["a", "b"]);
+    net.write::<PnCounter>("a", "hits", |hits| hits.add(1));
+    let now = net.now;
+    net.put(Replica::joining(config("b", &["a", "b"]), None, now));
+    net["b"].pause_intake(now, true);
+    net.connect_all();
+    net.settle();
+    net["b"].handle_joined(now);
+    // Each change to the member list makes b check whether there is anything left to wait for.
+    let members = ["a", "b"].map(|name| Member::new(node(name), String::new(), 1, MemberState::Up));
+    for _ in 0..30 {
+        net.run_millis(1000);
+        let now = net.now;
+        net["b"].set_members(now, &members);
+        assert!(!net["b"].is_caught_up());
+    }
+
+    let now = net.now;
+    net["b"].pause_intake(now, false);
+    net.run_millis(10_000);
+    assert!(net["b"].is_caught_up());
+    assert_eq!(net["b"].view::<PnCounter>(b"hits").value(), 1);
 }

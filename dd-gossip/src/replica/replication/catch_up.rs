@@ -145,7 +145,12 @@ impl Replica {
         }
         let compared = |of: &Process| !of.is_reader() && of.outgoing.base.is_some();
         let nothing = self.keys.context().is_empty() && self.peers.processes().any(compared);
+        // Our side of a comparison can be complete before any of the peer's events have arrived.
+        let has_events = |of: &Process| !of.is_reader() && !of.known.whole().is_empty();
+        let is_behind = self.peers.processes().any(has_events)
+            && holds!("empty-replica-waits-for-known-events");
         if nothing
+            && !is_behind
             && !self
                 .startup
                 .awaits_members(None, self.keys.context(), &self.peers)
