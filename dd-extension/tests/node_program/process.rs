@@ -113,6 +113,8 @@ fn closing_the_terminal_stops_the_node_gracefully() {
     let mut a = Program::start(&dev("a", &["--bootstrap"]));
     let arguments = dev("b", &["--serve", "--seed", a.address()]);
     let mut b = Program::spawn(command(&arguments).stdin(input));
+    // A node only hands its writes to the peers that it has reached.
+    a.ask_until("status", |status| status.contains(" peers=b:up:equal "));
     writeln!(keys, "add hits 5").unwrap();
     assert_eq!(b.line(), "ok 5");
     // Closing a terminal sends two SIGHUPs: one from the shell and one from the kernel.
