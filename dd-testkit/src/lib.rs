@@ -10,6 +10,9 @@
 //! | check another implementation of the data types | [`vectors`] |
 
 mod faulty_disk;
+// Only for this workspace's tests and experiments, which run membership in virtual time.
+#[doc(hidden)]
+pub mod members;
 // Only for this workspace's tests, which spawn `dd-node` processes.
 #[doc(hidden)]
 pub mod process;

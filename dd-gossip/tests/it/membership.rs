@@ -5,7 +5,7 @@ use std::time::Duration;
 use dd_gossip::{
     FrameError, Member, MemberState, Membership, NodeId, StaticMembers, Swim, SwimTiming, Time,
 };
-use dd_sim::members::Members;
+use dd_testkit::members::Members;
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dd_gossip::{MemberState, SwimTiming};
-use dd_sim::members::Members;
+use dd_testkit::members::Members;
 
 #[test]
 fn a_member_of_an_oversized_cluster_is_not_removed_when_it_fails() {

@@ -10,7 +10,7 @@
 //! | [`exhaust`] | Explores every interleaving of a few events |
 //! | [`deadlines`] | Checks the expiry of a single key against what clients intended |
 //! | [`model`] | Abstract models of quorums and sealing, for properties that tests of the code cannot show |
-//! | [`enes`], [`members`], [`merging`], [`partition`], [`readers`], [`regions`], [`wide`] | Workloads for experiments |
+//! | [`enes`], [`merging`], [`partition`], [`readers`], [`regions`], [`wide`] | Workloads for experiments |
 
 pub mod deadlines;
 pub mod exhaust;
@@ -20,4 +20,4 @@ pub mod oracle;
 pub mod sim;
 mod trace;
 
-pub use measure::{enes, members, merging, partition, readers, regions, wide};
+pub use measure::{enes, merging, partition, readers, regions, wide};

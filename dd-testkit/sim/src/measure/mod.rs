@@ -2,7 +2,6 @@
 
 pub(crate) mod distant;
 pub mod enes;
-pub mod members;
 pub mod merging;
 pub(crate) mod mesh;
 pub mod partition;

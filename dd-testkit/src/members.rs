@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dd_gossip::{Member, MemberState, Membership, Message, NodeId, Region, Swim, SwimTiming, Time};
-use dd_testkit::Rng;
+
+use crate::Rng;
 
 /// A set of [`Swim`] nodes and the connections between them.
 #[derive(Debug)]
