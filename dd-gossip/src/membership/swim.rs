@@ -678,12 +678,9 @@ impl Membership for Swim {
             Some((&ROSTER, updates)) => self.handle_roster(now, from, updates, true),
             // Don't join through a newcomer (a node that has not joined yet), or two newcomers
             // would each mistake the other for the cluster.
-            Some((&NEWCOMER, updates)) => self.handle_roster(
-                now,
-                from,
-                updates,
-                !holds!("newcomers-do-not-join-each-other"),
-            ),
+            Some((&NEWCOMER, updates)) => {
+                self.handle_roster(now, from, updates, !holds!("newcomer-roster-does-not-join"))
+            }
             Some((&SOURCE_REQUEST, address)) => self.handle_source_request(now, from, address),
             Some((&SUMMARY, summary)) => self.handle_summary(now, from, summary),
             Some((&HASHES, hashes)) => self.handle_hashes(now, from, hashes),

@@ -90,6 +90,25 @@ fn newcomers_do_not_join_through_each_other() {
     assert_eq!(joined(&mut members), [false, true, true]);
 }
 
+/// The first release sends its roster without a summary, and says in the message type whether it
+/// has joined.
+#[test]
+fn a_newcomer_of_the_first_release_is_not_the_cluster() {
+    const EMPTY_ROSTER_OF_MEMBER: [u8; 2] = [1, 0];
+    const EMPTY_ROSTER_OF_NEWCOMER: [u8; 2] = [2, 0];
+    let (timing, address) = (SwimTiming::default(), "host0:7400".to_owned());
+    let mut swim = Swim::new(Members::name(0), address, 1, false, timing, 1);
+    let peer = Members::name(1);
+    swim.handle_connected(Time::ZERO, &peer);
+    for (message, joins) in [
+        (EMPTY_ROSTER_OF_NEWCOMER, false),
+        (EMPTY_ROSTER_OF_MEMBER, true),
+    ] {
+        swim.handle_message(Time::ZERO, &peer, &message).unwrap();
+        assert_eq!(swim.has_joined(), joins);
+    }
+}
+
 #[test]
 fn resumed_process_knows_its_members() {
     let members = cluster(3, 0, 8);

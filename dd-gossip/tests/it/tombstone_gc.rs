@@ -393,13 +393,19 @@ fn the_floor_comes_before_the_first_piece() {
     let floor = net["a"].state().floor().clone();
     assert!(!floor.is_empty());
     net.take("c");
-    insert(&mut net, "a", "other", "y");
+    // A short sync is applied in one step, together with the floor in its last frame.
+    const KEYS: usize = 2000;
+    for n in 0..KEYS {
+        insert(&mut net, "a", &format!("other:{n}"), &"y".repeat(1000));
+    }
     let again = restarted("c", 2, &NAMES);
     net.put(Replica::restore(again, image, net.now));
     net.connect("a", "c");
-    while !net["c"].view::<OrSet<String>>(b"other").contains("y") {
+    let arrived = |net: &Net| net["c"].keys(b"other:", None, KEYS).len();
+    while arrived(&net) == 0 {
         assert!(net.deliver_one().is_some(), "it is not sent");
     }
+    assert!(arrived(&net) < KEYS, "the sync is applied in pieces");
     assert_eq!(*net["c"].state().floor(), floor);
     assert_eq!(net["a"].counts().comparisons_sent, 0);
 }

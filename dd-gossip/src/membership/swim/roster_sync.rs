@@ -249,7 +249,7 @@ impl Swim {
         let joined = r.byte()? != 0;
         r.finish()?;
         let was_requested = self.pending_comparisons.remove(from);
-        if joined && was_requested {
+        if was_requested && (joined || !holds!("newcomers-do-not-join-each-other")) {
             self.set_joined();
         }
         Ok(())
