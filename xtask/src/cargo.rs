@@ -1,5 +1,6 @@
 //! Helpers for invoking cargo from a program that was itself started by cargo.
 
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -10,12 +11,16 @@ use serde_json::Value;
 /// rebuilds.
 pub const FEATURES: [&str; 2] = ["--features", "dd-extension/node"];
 
-/// Returns a cargo command without the package variables that cargo set for this process.
+/// Returns a cargo [`command`].
+pub fn cargo() -> Command {
+    command(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
+}
+
+/// Returns a command without the package variables that cargo set for this process.
 ///
 /// The build script of `ring` reads some of them. If they were inherited, alternating between
 /// manual builds and xtask would rebuild everything that depends on `ring`.
-pub fn cargo() -> Command {
-    let program = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
+pub fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
@@ -37,11 +42,16 @@ pub fn root() -> &'static Path {
 pub enum Profile {
     /// The configuration that the tests use, so that their artifacts are reused.
     Tests,
+    /// Like `Tests`, but `DD_LEFT_OUT` can disable a rule. Only the workspace's own crates differ.
+    Rules,
     /// An optimized build.
     Release,
     /// An optimized, statically linked build that runs on any Linux distribution.
     Static,
 }
+
+/// The variable through which [`Profile::Rules`] passes `--cfg dd_rules` to the compiler.
+pub const WRAPPER: &str = "RUSTC_WORKSPACE_WRAPPER";
 
 /// The target triple for static builds.
 pub const STATIC_TARGET: &str = "x86_64-unknown-linux-musl";
@@ -55,6 +65,21 @@ impl Profile {
             Self::Release
         }
     }
+
+    /// Returns a cargo command with `args` that builds the workspace with this profile.
+    pub fn cargo(self, args: &[&str]) -> Command {
+        let mut cargo = cargo();
+        cargo.current_dir(root()).args(args).args(FEATURES);
+        match self {
+            Self::Tests => &mut cargo,
+            // The environment already selects such a build, which we can reuse.
+            Self::Rules if cfg!(dd_rules) && std::env::var_os(WRAPPER).is_some() => &mut cargo,
+            Self::Rules => cargo.env(WRAPPER, root().join(".cargo/rustc-with-rules")),
+            Self::Release => cargo.arg("--release"),
+            Self::Static => cargo.args(["--release", "--target", STATIC_TARGET]),
+        };
+        cargo
+    }
 }
 
 /// Builds the workspace binary `program` and returns its path.
@@ -65,33 +90,39 @@ impl Profile {
 /// diagnostics go to stderr.
 pub fn build(program: &str, profile: Profile) -> Result<PathBuf> {
     eprintln!("Building {program}.");
-    let release: &[&str] = match profile {
-        Profile::Tests => &[],
-        Profile::Release => &["--release"],
-        Profile::Static => &["--release", "--target", STATIC_TARGET],
-    };
     // `xtask/lab/Cargo.toml` explains why `lab` is declared as an example.
     let kind = match program {
         "lab" => "--example",
         _ => "--bin",
     };
-    let output = cargo()
-        .current_dir(root())
-        .args(["build", "--quiet", kind, program])
-        .args(FEATURES)
-        .args(release)
+    let built = artifacts(&mut profile.cargo(&["build", "--quiet", kind, program]));
+    let built = built.with_context(|| format!("building {program}"))?;
+    let path = built.iter().rev().find_map(|artifact| {
+        let is_it = artifact["target"]["name"] == program && artifact["profile"]["test"] == false;
+        Some(PathBuf::from(artifact["executable"].as_str()?)).filter(|_| is_it)
+    });
+    path.with_context(|| format!("cargo did not report the path of {program}"))
+}
+
+/// Runs the cargo command `build`, and returns cargo's description of each executable.
+///
+/// # Errors
+///
+/// Fails if cargo cannot be run or the build fails. Compiler diagnostics go to stderr.
+pub fn artifacts(build: &mut Command) -> Result<Vec<Value>> {
+    let output = build
         .args(["--message-format", "json-render-diagnostics"])
         .stderr(Stdio::inherit())
         .output()
         .context("running cargo")?;
-    ensure!(output.status.success(), "failed to build {program}");
+    ensure!(output.status.success(), "cargo failed: {}", output.status);
     let messages = String::from_utf8_lossy(&output.stdout);
-    let path = messages.lines().rev().find_map(|line| {
-        let message: Value = serde_json::from_str(line).ok()?;
-        let is_it = message["target"]["name"] == program && message["profile"]["test"] == false;
-        Some(PathBuf::from(message["executable"].as_str()?)).filter(|_| is_it)
-    });
-    path.with_context(|| format!("cargo did not report the path of {program}"))
+    let messages = messages
+        .lines()
+        .filter_map(|line| serde_json::from_str::<Value>(line).ok());
+    Ok(messages
+        .filter(|message| message["executable"].is_string())
+        .collect())
 }
 
 /// Returns the output of `cargo metadata` for the workspace members, without their dependencies.

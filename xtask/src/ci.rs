@@ -68,12 +68,18 @@ impl Ci {
             "--no-default-features",
         ];
         cargo(&[&own[..], &["--", "--deny", "warnings"]].concat())?;
-        xtask(&["check-packages"])?;
-        let no_std = ["no-std"];
-        run(
-            Command::new(build("lab", Profile::current())?).args(no_std),
-            &no_std,
-        )
+        // These two check what is published, which has no switchable rules.
+        let this = std::env::current_exe().context("locating the xtask binary")?;
+        for (program, check) in [
+            (this, "check-packages"),
+            (build("lab", Profile::current())?, "no-std"),
+        ] {
+            run(
+                Command::new(program).arg(check).env_remove(cargo::WRAPPER),
+                &[check],
+            )?;
+        }
+        Ok(())
     }
 }
 
@@ -83,6 +89,7 @@ fn programs() -> Result<()> {
     // Start at seed 100, because the test suite covers the lower seeds.
     lab(&["sim", "--seeds", "100..150"])?;
     lab(&["faults", "--seeds", "100..106"])?;
+    xtask(&["sabotage", "--no-simulators"])?;
     lab(&["exhaust", "--events", "1"])?;
     lab(&["conformance", "dd-testkit/tests/data/vectors.jsonl"])?;
     xtask(&["demo"])?;
@@ -108,7 +115,6 @@ fn programs() -> Result<()> {
         "--changed",
         "1,100",
     ])?;
-    lab(&["experiment", "enes", "tree"])?;
     lab(&["experiment", "latency", "--rates", "200", "--seconds", "1"])?;
     lab(&["experiment", "scale", "--nodes", "20", "--hours", "1"])?;
     lab(&["experiment", "budget", "--tickets", "1000"])?;
@@ -126,11 +132,17 @@ fn programs() -> Result<()> {
 }
 
 fn cargo(args: &[&str]) -> Result<()> {
-    run(cargo::cargo().args(args), args)
+    run(cargo::cargo().env_remove(cargo::WRAPPER).args(args), args)
 }
 
 fn with_env(name: &str, value: &str, args: &[&str]) -> Result<()> {
-    run(cargo::cargo().env(name, value).args(args), args)
+    run(
+        cargo::cargo()
+            .env_remove(cargo::WRAPPER)
+            .env(name, value)
+            .args(args),
+        args,
+    )
 }
 
 /// Runs this binary with `args` in a subprocess, as a user would.

@@ -4,5 +4,6 @@
 pub mod cargo;
 pub mod cluster;
 mod memory;
+pub mod suites;
 
 pub use memory::resident;

@@ -1,4 +1,4 @@
-//! `cargo xtask`: demos, checks and other project tasks that go beyond `cargo test`.
+//! `cargo xtask`: the demo, the tests, and other project tasks.
 //!
 //! This binary contains the commands that newcomers need. Long-running checks and benchmarks are in
 //! the `lab` binary, which is built on first use so that it does not delay the demo.
@@ -16,6 +16,7 @@ mod redis_clients;
 mod semver;
 mod situations;
 mod status_page;
+mod test;
 
 use std::ffi::OsString;
 use std::process::{ExitCode, Stdio};
@@ -35,6 +36,7 @@ struct Args {
 #[derive(Debug, Subcommand)]
 enum Command {
     Demo(demo::Demo),
+    Test(test::Test),
     Play(play::Play),
     StatusPage(status_page::StatusPage),
     OfflineList(offline_list::OfflineList),
@@ -58,12 +60,13 @@ enum Command {
 }
 
 const LAB: &str = "\
-Long-running checks and benchmarks, built in release mode on first use (see `cargo xtask lab --help`):
+Long-running checks and benchmarks, built on first use (see `cargo xtask lab --help`):
   sim, faults, sabotage, exhaust, laws, mutants, conformance, no-std, experiment, bench";
 
 fn main() -> ExitCode {
     let result = match Args::parse().command {
         Command::Demo(demo) => demo.run(),
+        Command::Test(test) => test.run(),
         Command::Play(play) => play.run(),
         Command::StatusPage(page) => page.run(),
         Command::OfflineList(list) => list.run(),
@@ -89,7 +92,11 @@ fn lab(mut args: Vec<OsString>) -> Result<ExitCode> {
     if args.first().is_some_and(|first| first == "lab") {
         args.remove(0);
     }
-    run("lab", Profile::Release, &args)
+    let profile = match args.first().is_some_and(|first| first == "sabotage") {
+        true => Profile::Rules,
+        false => Profile::Release,
+    };
+    run("lab", profile, &args)
 }
 
 /// Builds and runs the workspace binary `program`, and returns its exit code.

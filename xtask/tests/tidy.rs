@@ -185,9 +185,9 @@ fn top_level_modules_have_no_cycles() {
     }
 }
 
-/// Lists every crate in the workspace's dependency tree, with its enabled features.
-fn features(edges: &str) -> BTreeSet<String> {
-    let tree = ["tree", "--workspace", "--offline", "--prefix", "none"];
+/// Lists every crate in the dependency tree of `packages`, with its enabled features.
+fn features(packages: &str, edges: &str) -> BTreeSet<String> {
+    let tree = ["tree", packages, "--offline", "--prefix", "none"];
     let output = xtask::cargo::cargo()
         .current_dir(root())
         .args(tree)
@@ -209,7 +209,10 @@ fn features(edges: &str) -> BTreeSet<String> {
 /// Checks that tests and binaries enable the same features. Otherwise dependencies are built twice.
 #[test]
 fn tests_and_programs_share_one_build_of_dependencies() {
-    let (programs, all) = (features("normal,build"), features("normal,build,dev"));
+    let mut programs = features("--workspace", "normal,build");
+    // `cargo xtask test` selects xtask and some other packages.
+    programs.extend(features("--package=xtask", "normal,build"));
+    let all = features("--workspace", "normal,build,dev");
     let differ: Vec<_> = programs.difference(&all).collect();
     assert!(
         differ.is_empty(),

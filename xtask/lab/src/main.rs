@@ -26,6 +26,8 @@ enum Command {
     Faults(check::faults::Faults),
     Exhaust(check::exhaust::Exhaust),
     Sabotage(check::sabotage::Sabotage),
+    #[command(hide = true)]
+    SabotageSearch(check::sabotage::Search),
     Conformance(check::conformance::Conformance),
     Laws(check::laws::Laws),
     Mutants(check::mutants::Mutants),
@@ -41,6 +43,7 @@ fn main() -> ExitCode {
         Command::Faults(faults) => faults.run(),
         Command::Exhaust(exhaust) => exhaust.run(),
         Command::Sabotage(sabotage) => sabotage.run(),
+        Command::SabotageSearch(search) => search.run(),
         Command::Conformance(conformance) => conformance.run(),
         Command::Laws(laws) => laws.run(),
         Command::Mutants(mutants) => mutants.run(),

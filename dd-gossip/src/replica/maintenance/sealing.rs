@@ -19,8 +19,6 @@
 //!    none of them can receive new ones. The coordinator seals, and the other replicas adopt the
 //!    seal during anti-entropy.
 //!
-//! `dd_sim::model::sealing` is a model of this protocol.
-//!
 //! # Absent members
 //!
 //! Nothing is sealed while a member is down, or while a removed member

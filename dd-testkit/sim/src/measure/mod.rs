@@ -1,8 +1,6 @@
 //! Workloads for experiments.
 
 pub(crate) mod distant;
-pub mod enes;
-pub mod merging;
 pub(crate) mod mesh;
 pub mod partition;
 pub mod readers;

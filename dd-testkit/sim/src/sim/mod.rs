@@ -42,8 +42,6 @@ mod readers;
 mod versions;
 mod world;
 
-use std::ops::Range;
-
 use world::World;
 
 /// Selects the size of a run and the features it may use.
@@ -232,39 +230,4 @@ pub fn run_on_disks(seed: u64, options: Options) -> Result<Tally, Failure> {
 
 fn run_world(seed: u64, world: World) -> Result<Tally, Failure> {
     world.run().map_err(|what| Failure { seed, what })
-}
-
-/// Runs all `seeds`, stopping after `stop` failures.
-pub fn campaign(seeds: Range<u64>, options: Options, stop: usize) -> (Tally, Vec<Failure>) {
-    run_all(seeds.map(|seed| run(seed, options)), stop)
-}
-
-/// Runs all `seeds` [with faulty disks](run_on_disks), stopping after `stop` failures.
-pub fn campaign_on_disks(
-    seeds: Range<u64>,
-    options: Options,
-    stop: usize,
-) -> (Tally, Vec<Failure>) {
-    run_all(seeds.map(|seed| run_on_disks(seed, options)), stop)
-}
-
-fn run_all(
-    runs: impl Iterator<Item = Result<Tally, Failure>>,
-    stop: usize,
-) -> (Tally, Vec<Failure>) {
-    let mut tally = Tally::default();
-    let mut failures = Vec::new();
-    for outcome in runs {
-        match outcome {
-            Ok(one) => tally.add(&one),
-            Err(failure) => {
-                tally.runs += 1;
-                failures.push(failure);
-                if failures.len() >= stop {
-                    break;
-                }
-            }
-        }
-    }
-    (tally, failures)
 }

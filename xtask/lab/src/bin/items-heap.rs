@@ -1,8 +1,8 @@
 //! Measures the exact heap usage of each kind of key and element in a store.
 //!
 //! Prints a JSON array of rows, each with the kind, the bytes per item, and the length of the
-//! item's name. Run by `cargo xtask experiment memory` and `cargo xtask experiment redis`. This is
-//! a separate binary because the counting allocator slows down every allocation.
+//! item's name. Run by `cargo xtask experiment memory`. This is a separate binary because the
+//! counting allocator slows down every allocation.
 
 use std::alloc::System;
 use std::time::Duration;

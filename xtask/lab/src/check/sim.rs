@@ -32,6 +32,9 @@ pub(crate) struct Sim {
     /// return
     #[arg(long, conflicts_with_all = ["disks", "deadlines"])]
     machines: bool,
+    /// Simulate ticket sales from a budget on such machines
+    #[arg(long, conflicts_with_all = ["disks", "deadlines", "machines"])]
+    budgets: bool,
     /// Print a JSON object instead of text
     #[arg(long)]
     json: bool,
@@ -45,11 +48,13 @@ impl Sim {
         let began = Instant::now();
         let run = |seed| match self {
             Self { machines: true, .. } => sim::machines::run(seed),
+            Self { budgets: true, .. } => sim::machines::run_sale(seed),
             Self { disks: true, .. } => sim::run_on_disks(seed, Options::default()),
             _ => sim::run(seed, Options::default()),
         };
         let option = match self {
             Self { machines: true, .. } => " --machines",
+            Self { budgets: true, .. } => " --budgets",
             Self { disks: true, .. } => " --disks",
             _ => "",
         };

@@ -4,11 +4,8 @@ mod bootstrap;
 mod budget;
 mod chart;
 mod chitchat;
-mod churn;
 mod cluster;
 mod disk;
-mod ending;
-mod enes;
 mod feeds;
 mod hosts;
 mod idle;
@@ -19,18 +16,15 @@ mod memory;
 mod original;
 mod partition;
 mod pekko;
-mod redis;
 mod redis_client;
 mod redis_server;
 mod redis_setup;
-mod redis_waits;
 mod report;
 mod sale;
 mod scale;
 mod small_writes;
 mod threads;
 mod throttle;
-mod throughput;
 mod times;
 
 use anyhow::Result;
@@ -52,19 +46,14 @@ enum Which {
     /// Measure the traffic between converged nodes, while idle and for one changed key
     Idle(idle::Idle),
     Chitchat(chitchat::Chitchat),
-    Redis(redis::Redis),
     RedisServer(redis_server::RedisServer),
-    RedisWaits(redis_waits::RedisWaits),
     Pekko(pekko::Pekko),
     /// Write 10,000 sets of 10 elements on one of three nodes: time to converge, and latency of a
     /// later change
     Original(original::Original),
     Memory(memory::Memory),
-    Throughput(throughput::Throughput),
     /// Measure majority writes on three nodes, compared with the bare transport's round trip
     Majority(majority::Majority),
-    /// Run the experiments of Enes et al.: elements and metadata sent per node
-    Enes(enes::Enes),
     Feeds(feeds::Feeds),
     Hosts(hosts::Hosts),
     /// Measure the latency from a write on one of three nodes to subscribers on the others
@@ -74,14 +63,10 @@ enum Which {
     Large(large::Large),
     /// Measure the traffic and time for two replicas with many keys to converge after a partition
     Partition(partition::Partition),
-    /// Measure the memory of three node processes before, during and after creating and deleting
-    /// keys
-    Churn(churn::Churn),
     Disk(disk::Disk),
     Budget(budget::Budget),
     Sale(sale::Sale),
     Throttle(throttle::Throttle),
-    Ending(ending::Ending),
     Scale(scale::Scale),
 }
 
@@ -91,27 +76,21 @@ impl Experiment {
         let (name, report) = match &self.which {
             Which::Idle(idle) => ("idle", idle.run(output)),
             Which::Chitchat(chitchat) => ("chitchat", chitchat.run(output)),
-            Which::Redis(redis) => ("redis", redis.run(output)),
             Which::RedisServer(server) => ("redis-server", server.run(output)),
-            Which::RedisWaits(waits) => ("redis-waits", waits.run(output)),
             Which::Pekko(pekko) => ("pekko", pekko.run(output)),
             Which::Original(original) => ("original", original.run(output)),
             Which::Memory(memory) => ("memory", memory.run(output)),
-            Which::Throughput(throughput) => ("throughput", throughput.run(output)),
             Which::Majority(majority) => ("majority", majority.run(output)),
-            Which::Enes(enes) => ("enes", enes.run(output)),
             Which::Feeds(feeds) => ("feeds", feeds.run(output)),
             Which::Hosts(hosts) => ("hosts", hosts.run(output)),
             Which::Latency(latency) => ("latency", latency.run(output)),
             Which::Bootstrap(bootstrap) => ("bootstrap", bootstrap.run(output)),
             Which::Large(large) => ("large", large.run(output)),
             Which::Partition(partition) => ("partition", partition.run(output)),
-            Which::Churn(churn) => ("churn", churn.run(output)),
             Which::Disk(disk) => ("disk", disk.run(output)),
             Which::Budget(budget) => ("budget", budget.run(output)),
             Which::Sale(sale) => ("sale", sale.run(output)),
             Which::Throttle(throttle) => ("throttle", throttle.run(output)),
-            Which::Ending(ending) => ("ending", ending.run(output)),
             Which::Scale(scale) => ("scale", scale.run(output)),
         };
         report?.finish(name)

@@ -1,35 +1,48 @@
-//! `cargo xtask sabotage`: disables rules in the real code, one at a time. The simulator must
-//! detect each missing rule, or a test must where the simulator cannot.
+//! `cargo xtask sabotage`: disables rules in the real code, one at a time, and expects a named
+//! test, a simulator or the fault test to fail.
 //!
 //! The code guards each rule by name, as in `holds!("adopt-context-after-last-piece")`. A single
 //! special build covers all rules: at run time it disables the one that `DD_LEFT_OUT` names. Other
 //! builds always follow every rule, with no overhead.
 
+mod detections;
 mod mutants;
+mod named_tests;
+mod search;
 
-use std::ops::Range;
-use std::process::{Command, Stdio};
-use std::time::Instant;
+use std::io::{Read, Seek};
+use std::process::Command;
+use std::sync::Mutex;
+use std::thread::{available_parallelism, scope, sleep};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
-use serde_json::Value;
 
-use xtask::cargo::root;
-
-use crate::check::seeds;
+use detections::Detections;
 use mutants::{FoundBy, MUTANTS, Mutant};
+use named_tests::NamedTests;
+pub(crate) use search::Search;
 
-/// Disable replication rules one at a time, and check that the simulator or a test detects each
+/// The variable that names the disabled rule.
+const LEFT_OUT: &str = "DD_LEFT_OUT";
+/// How long a test or a seed may run. Without its rule, the code may never finish.
+const TIMEOUT: Duration = Duration::from_secs(600);
+/// Delay between two checks for the exit of a child process.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Disable replication rules one at a time, and check that a test or a simulator detects each
 #[derive(Debug, Args)]
 pub(crate) struct Sabotage {
-    /// Range of seeds to try for each rule, as FROM..TO
-    #[arg(long, default_value = "0..10000", value_parser = seeds::parse)]
-    seeds: Range<u64>,
-    /// Move on to the next rule after this many failing seeds. Use 1 to check only that it is
-    /// detected
-    #[arg(long, default_value_t = 20)]
-    enough: usize,
+    /// Number of simulator seeds to search if the recorded one no longer detects a rule
+    #[arg(long, value_name = "N", default_value_t = 10_000)]
+    search: u64,
+    /// Save the seeds that a search finds, so that the next run tries them first
+    #[arg(long)]
+    record: bool,
+    /// Leave out the rules that only a simulator detects, because a search can take long
+    #[arg(long)]
+    no_simulators: bool,
     /// Rules to disable [default: all]
     #[arg(value_name = "NAME")]
     names: Vec<String>,
@@ -37,117 +50,108 @@ pub(crate) struct Sabotage {
 
 impl Sabotage {
     pub(crate) fn run(&self) -> Result<()> {
+        if !cfg!(dd_rules) {
+            bail!("this build cannot disable rules: run `cargo xtask sabotage`");
+        }
         let chosen = self.chosen()?;
-        let mut survivors = Vec::new();
-        println!(
-            "{:<44} {:>10} {:>10}  disabled rule",
-            "name", "found in", "runs"
-        );
-        for mutant in chosen {
+        let tests = NamedTests::build(&chosen)?;
+        let recorded = Detections::load()?;
+        let (mut found, mut failures) = (recorded.clone(), Vec::new());
+        let check = |mutant: &Mutant| {
             let began = Instant::now();
-            let (failed, runs) = self.try_one(mutant)?;
-            println!(
-                "{:<44} {failed:>10} {runs:>10}  {}{} ({:.0} s)",
-                mutant.name,
-                mutant.what,
-                mutant.found_by,
-                began.elapsed().as_secs_f64()
-            );
-            if failed == 0 {
-                survivors.push(mutant.name);
+            let outcome = match mutant.found_by {
+                FoundBy::Test(..) | FoundBy::UnitTest(..) => tests.detect(mutant),
+                _ => search::detect(mutant, recorded.get(mutant), self.search),
+            };
+            let (name, seconds) = (mutant.name, began.elapsed().as_secs_f64());
+            match &outcome {
+                Ok(case) => println!("{name:<44} {seconds:>6.1} s  {}: {case}", mutant.found_by),
+                Err(error) => println!("{name:<44} {seconds:>6.1} s  FAILED: {error:#}"),
+            }
+            outcome
+        };
+        for (mutant, outcome) in on_all_cores(&chosen, check) {
+            match outcome {
+                Ok(case) => found.set(mutant, case),
+                Err(_) => failures.push(format!("{} ({})", mutant.name, mutant.what)),
             }
         }
+        if self.record {
+            found.save()?;
+        } else if found != recorded {
+            println!("Some seeds had to be searched for. Pass --record to save them.");
+        }
         ensure!(
-            survivors.is_empty(),
-            "not detected: {}",
-            survivors.join(", ")
+            failures.is_empty(),
+            "not detected:\n{}",
+            failures.join("\n")
         );
+        println!("All {} mutants were detected.", chosen.len());
         Ok(())
     }
 
     fn chosen(&self) -> Result<Vec<&'static Mutant>> {
-        if self.names.is_empty() {
-            let mut all: Vec<_> = MUTANTS.iter().collect();
-            all.sort_by_key(|mutant| mutant.found_by);
-            return Ok(all);
+        for name in &self.names {
+            ensure!(
+                MUTANTS.iter().any(|mutant| mutant.name == name),
+                "unknown rule {name:?}: see xtask/lab/src/check/sabotage/mutants.rs"
+            );
         }
-        let find = |name: &String| {
-            let known = MUTANTS
-                .iter()
-                .map(|m| m.name)
-                .collect::<Vec<_>>()
-                .join(", ");
-            let mutant = MUTANTS.iter().find(|mutant| mutant.name == name);
-            mutant.with_context(|| format!("unknown rule {name:?}; expected one of {known}"))
-        };
-        self.names.iter().map(find).collect()
-    }
-
-    /// Runs the check for `mutant`. Returns the number of runs that detected it and the total
-    /// number of runs.
-    fn try_one(&self, mutant: &Mutant) -> Result<(usize, u64)> {
-        let outcome = match mutant.found_by {
-            FoundBy::Simulator => self.simulate(mutant, &[]),
-            FoundBy::Disks => self.simulate(mutant, &["disks"]),
-            FoundBy::Deadlines => self.simulate(mutant, &["deadlines"]),
-            FoundBy::Budgets => self.simulate(mutant, &["budgets"]),
-            FoundBy::Machines => self.simulate(mutant, &["machines"]),
-            FoundBy::Test(package, name) => test(mutant, package, &["--test", "it"], name),
-            FoundBy::UnitTest(package, name) => test(mutant, package, &["--lib"], name),
-        };
-        outcome.with_context(|| format!("disabling the rule {}", mutant.name))
-    }
-
-    fn simulate(&self, mutant: &Mutant, more: &[&str]) -> Result<(usize, u64)> {
-        let output = cargo_without(mutant)
-            .env("CARGO_PROFILE_RELEASE_LTO", "off")
-            .env("CARGO_PROFILE_RELEASE_CODEGEN_UNITS", "16")
-            .args(["run", "--release", "--quiet", "--package", "dd-sim"])
-            .args(["--example", "simulate", "--"])
-            .arg(format!("{}..{}", self.seeds.start, self.seeds.end))
-            .arg(self.enough.to_string())
-            .args(more)
-            .stderr(Stdio::piped())
-            .output()
-            .context("running the simulator")?;
-        let answer: Option<Value> = serde_json::from_slice(&output.stdout).ok();
-        let count = |name: &str| answer.as_ref().and_then(|answer| answer[name].as_u64());
-        match (count("failed"), count("runs")) {
-            (Some(failed), Some(runs)) => Ok((usize::try_from(failed)?, runs)),
-            _ => bail!("no result:\n{}", String::from_utf8_lossy(&output.stderr)),
-        }
+        let mut chosen: Vec<_> = MUTANTS.iter().collect();
+        chosen
+            .retain(|mutant| self.names.is_empty() || self.names.iter().any(|n| n == mutant.name));
+        chosen.retain(|mutant| !(self.no_simulators && mutant.found_by.is_simulator()));
+        // Searches come first, so that no long one is left running alone at the end.
+        chosen.sort_by_key(|mutant| mutant.found_by);
+        Ok(chosen)
     }
 }
 
-/// Returns a cargo command that builds with switchable rules, in a separate target directory, and
-/// disables the rule of `mutant`.
-fn cargo_without(mutant: &Mutant) -> Command {
-    let mut cargo = xtask::cargo::cargo();
-    cargo
-        .current_dir(root())
-        .env("CARGO_TARGET_DIR", root().join("target/sabotage"))
-        .env("RUSTFLAGS", "--cfg dd_rules")
-        .env("DD_LEFT_OUT", mutant.name);
-    cargo
+/// Calls `check` for each of `mutants`, with one thread per core.
+fn on_all_cores<T: Send>(
+    mutants: &[&'static Mutant],
+    check: impl Fn(&Mutant) -> T + Sync,
+) -> Vec<(&'static Mutant, T)> {
+    let queue = Mutex::new(mutants.iter().copied());
+    let next = || queue.lock().ok()?.next();
+    let work = || Vec::from_iter(std::iter::from_fn(next).map(|mutant| (mutant, check(mutant))));
+    scope(|scope| {
+        let cores = available_parallelism().map_or(1, usize::from);
+        let threads: Vec<_> = (0..cores).map(|_| scope.spawn(work)).collect();
+        let outcomes = threads.into_iter().map(|thread| thread.join());
+        outcomes
+            .flat_map(|of| of.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+            .collect()
+    })
 }
 
-/// Runs the test `name` and reports it as a single run, which counts as a detection if the test
-/// fails. `target` selects the test binary, to avoid compiling the package's other tests.
-fn test(mutant: &Mutant, package: &str, target: &[&str], name: &str) -> Result<(usize, u64)> {
-    let output = cargo_without(mutant)
-        .args(["test", "--quiet", "--no-fail-fast", "--package", package])
-        .args(target)
-        .args(["--", name])
-        .output()
-        .context("running the test")?;
-    let output_text = String::from_utf8_lossy(&output.stdout);
-    if output_text.contains("test result: FAILED") {
-        return Ok((1, 1));
-    }
-    ensure!(
-        output.status.success() && output_text.contains("1 passed"),
-        "the test {name} was not run:\n{output_text}{}",
-        String::from_utf8_lossy(&output.stderr)
-    );
-    Ok((0, 1))
+/// Runs `command`, and returns whether it succeeded and its standard output. Fails if it prints
+/// nothing for [`TIMEOUT`].
+fn run(command: &mut Command) -> Result<(bool, String)> {
+    let mut output = tempfile::tempfile().context("creating a file for the output")?;
+    command.stdout(output.try_clone()?);
+    command.stderr(std::process::Stdio::null());
+    let mut child = command.spawn().context("starting the check")?;
+    let (mut printed, mut printed_at) = (0, Instant::now());
+    let status = loop {
+        if let Some(status) = child.try_wait()? {
+            break status;
+        }
+        let length = output.metadata()?.len();
+        if length != printed {
+            (printed, printed_at) = (length, Instant::now());
+        } else if printed_at.elapsed() > TIMEOUT {
+            child.kill()?;
+            child.wait()?;
+            bail!("the check hangs: {command:?}");
+        }
+        sleep(POLL_INTERVAL);
+    };
+    let mut bytes = Vec::new();
+    output.rewind()?;
+    output.read_to_end(&mut bytes)?;
+    Ok((
+        status.success(),
+        String::from_utf8_lossy(&bytes).into_owned(),
+    ))
 }

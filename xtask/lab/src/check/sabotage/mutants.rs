@@ -1,11 +1,12 @@
 //! The replication rules that can be disabled, each with the check that detects its absence.
 //!
 //! The code refers to a rule by name at the place that implements it:
-//! `holds!("adopt-context-after-last-piece")`.
+//! `holds!("adopt-context-after-last-piece")`. A rule that several checks must detect has an entry
+//! for each.
 
 use std::fmt;
 
-use FoundBy::{Budgets, Deadlines, Disks, Machines, Simulator, Test, UnitTest};
+use FoundBy::{Budgets, Deadlines, Disks, Faults, Machines, Simulator, Test, UnitTest};
 
 /// A rule to disable.
 #[derive(Debug)]
@@ -25,27 +26,45 @@ pub(super) enum FoundBy {
     Disks,
     /// The key expiry simulator.
     Deadlines,
-    /// The scripted scenarios of the simulator of faulty machines.
+    /// The simulator of faulty machines, starting with its scripted histories.
     Machines,
     /// The faulty-machine simulator, with clients that buy tickets.
     Budgets,
-    /// An integration test, given as package and test name. Used for rules that the simulator
-    /// rarely or never exercises.
+    /// The end-to-end fault test, on its default seeds.
+    Faults,
+    /// An integration test in any suite, given as the crate's directory and the test's name. Used
+    /// for rules that the simulators rarely or never exercise.
     Test(&'static str, &'static str),
-    /// A unit test, given as package and test name.
+    /// A unit test, given as the crate's directory, such as `dd-extension/store`, and its name.
     UnitTest(&'static str, &'static str),
+}
+
+impl FoundBy {
+    pub(super) fn is_simulator(self) -> bool {
+        matches!(self, Simulator | Disks | Deadlines | Machines | Budgets)
+    }
+
+    /// Returns the directory and the name of a named test.
+    pub(super) fn test(self) -> Option<(String, &'static str)> {
+        match self {
+            Test(package, name) => Some((format!("{package}/tests"), name)),
+            UnitTest(package, name) => Some((format!("{package}/src"), name)),
+            _ => None,
+        }
+    }
 }
 
 impl fmt::Display for FoundBy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Simulator => Ok(()),
-            Disks => f.write_str("; with disks"),
-            Deadlines => f.write_str("; with key expiry"),
-            Machines => f.write_str("; with faulty machines"),
-            Budgets => f.write_str("; with ticket sales"),
-            Test(_, name) | UnitTest(_, name) => write!(f, "; detected by the test {name}"),
-        }
+        f.write_str(match self {
+            Simulator => "sim",
+            Disks => "sim --disks",
+            Deadlines => "sim --deadlines",
+            Machines => "sim --machines",
+            Budgets => "sim --budgets",
+            Faults => "faults",
+            Test(..) | UnitTest(..) => "test",
+        })
     }
 }
 
@@ -90,6 +109,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("reconciliation-sends-transactions", "a reconciliation sends the transactions", Simulator),
     rule("push-sends-transactions-first", "a push sends its transactions before its events", Simulator),
     rule("push-waits-for-dependencies", "a push waits for its causal dependencies", Simulator),
+    rule("push-waits-for-dependencies", "a push waits for its causal dependencies", Faults),
     rule("gateway-push-waits-for-named-events", "a push from a gateway waits for the events that it names but does not contain", Test("dd-gossip", "gateway_push_waits_for_dependencies_from_other_nodes")),
     rule("void-events-are-not-claimed-early", "a void event is not marked as seen just because a later one arrived", Simulator),
     rule("reconciliation-removes-dropped-events", "a reconciliation removes events that the sender has seen and no longer has", Simulator),
@@ -180,6 +200,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("silent-region-is-not-replaced", "no member is replaced while its whole region is silent", Test("dd-gossip", "members_of_an_unreachable_region_are_not_replaced")),
     rule("join-needs-full-roster", "a new node has joined once it knows all members that another node knows", Test("dd-gossip", "newcomer_joins_only_with_the_full_roster")),
     rule("newcomers-do-not-join-each-other", "nodes that are still looking for a cluster do not join each other", Test("dd-gossip", "newcomers_do_not_join_through_each_other")),
+    rule("newcomer-roster-does-not-join", "nor does a node join through such a node that runs the first release", Test("dd-gossip", "a_newcomer_of_the_first_release_is_not_the_cluster")),
     rule("reset-syncs-from-reporting-peer", "a reset replica syncs from the peer that caused the reset", Test("dd-gossip", "reset_replica_resyncs_from_the_node_that_revealed_the_conflict")),
     rule("hello-survives-reset", "a hello from before a reset remains valid", Test("dd-gossip", "late_hello_from_before_a_reset_is_tolerated")),
     rule("orphaned-keys-are-deleted", "keys owned by dead nodes are deleted", Simulator),
@@ -221,46 +242,34 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-
-    /// Concatenates all Rust source files under `folder` in `package`.
-    fn read(package: &str, folder: &str) -> String {
-        let mut folders = vec![xtask::cargo::root().join(package).join(folder)];
-        let mut all = String::new();
-        while let Some(folder) = folders.pop() {
-            for entry in std::fs::read_dir(&folder).unwrap() {
-                let path = entry.unwrap().path();
-                if path.is_dir() {
-                    folders.push(path);
-                } else if path.extension() == Some("rs".as_ref()) {
-                    all += &std::fs::read_to_string(&path).unwrap();
-                }
-            }
-        }
-        all
-    }
+    use crate::check::sabotage::named_tests::{locate, sources};
 
     #[test]
     fn listed_rules_match_those_in_the_code() {
-        let code =
-            ["crdt-core", "dd-gossip", "dd-extension/store"].map(|package| read(package, "src"));
-        let asked = code.iter().flat_map(|code| code.split("holds!(").skip(1));
+        let folders = [
+            "crdt-core",
+            "dd-gossip",
+            "dd-transport-quic",
+            "dd-extension",
+        ];
+        let files = folders.map(|folder| sources(&xtask::cargo::root().join(folder)).unwrap());
+        let files = files.iter().flatten();
+        let asked = files.flat_map(|(_, code)| code.split("holds!(").skip(1));
         let asked =
             asked.filter_map(|rest| Some(rest.trim_start().strip_prefix('"')?.split_once('"')?.0));
+        let asked: BTreeSet<&str> = asked.collect();
         let listed: BTreeSet<&str> = MUTANTS.iter().map(|mutant| mutant.name).collect();
-        assert_eq!(listed.len(), MUTANTS.len(), "duplicate rule name");
-        assert_eq!(asked.collect::<BTreeSet<&str>>(), listed);
+        let differ: Vec<_> = asked.symmetric_difference(&listed).collect();
+        assert!(
+            differ.is_empty(),
+            "only listed, or only in the code: {differ:?}"
+        );
+        let entries = BTreeSet::from_iter(MUTANTS.iter().map(|m| (m.name, m.found_by)));
+        assert_eq!(entries.len(), MUTANTS.len(), "duplicate entry");
     }
 
     #[test]
     fn referenced_tests_exist() {
-        for mutant in MUTANTS {
-            let (package, folder, name) = match mutant.found_by {
-                Test(package, name) => (package, "tests/it", name),
-                UnitTest(package, name) => (package, "src", name),
-                Simulator | Disks | Deadlines | Machines | Budgets => continue,
-            };
-            let is_there = read(package, folder).contains(&format!("fn {name}()"));
-            assert!(is_there, "{name} is not in {package}/{folder}");
-        }
+        locate(&Vec::from_iter(MUTANTS)).unwrap();
     }
 }
