@@ -9,7 +9,7 @@
 
 use std::cell::RefCell;
 use std::future::poll_fn;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::SystemTime;
@@ -27,6 +27,12 @@ pub trait Host: Send + Sync {
     /// Returns the snapshot and log files. The lock file and the member list stay in the data
     /// directory.
     fn files(&self) -> Box<dyn Storage>;
+
+    /// Waits for as long as a commit takes on this host's disk. The writer holds its snapshot in
+    /// the meantime, and then accesses the [files](Self::files), which never block.
+    fn wait_for_disk(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+        Box::pin(async {})
+    }
 
     /// Returns the resident memory of the process, in bytes.
     fn resident_memory(&self) -> u64 {

@@ -2,8 +2,10 @@
 //! changes to the files in the data directory.
 
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::{Context, Waker};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -92,7 +94,7 @@ impl DiskThread {
             // On a simulated host, run the writer as a task, because a thread would not follow
             // virtual time.
             tokio::spawn(host::inherit(async move {
-                writer.run_as_task().await;
+                writer.run().await;
                 // The receiver is gone if the store was dropped.
                 let _ = ends.send(());
             }));
@@ -103,7 +105,11 @@ impl DiskThread {
             });
         }
         let run = move || {
-            writer.run();
+            let ended = pin!(writer.run()).poll(&mut Context::from_waker(Waker::noop()));
+            debug_assert!(
+                ended.is_ready(),
+                "the writer only yields on a simulated host"
+            );
             // The receiver is gone if the runtime has shut down.
             let _ = ends.send(());
         };
@@ -137,7 +143,10 @@ impl Drop for DiskThread {
 
 impl DiskWriter {
     /// Commits until the store stops, then makes a final commit.
-    fn run(mut self) {
+    ///
+    /// This yields only on a simulated host. Otherwise it blocks its thread, and finishes in one
+    /// poll.
+    async fn run(mut self) {
         let _exit_guard = ExitGuard(Arc::clone(&self.disk));
         let mut schedule = Schedule::new(self.durability);
         let mut shrink = self.shrink_policy();
@@ -147,22 +156,11 @@ impl DiskWriter {
             self.log.note_current(schedule.interval);
         }
         loop {
-            let attempt = self.disk.wait(schedule.delay);
-            self.attempt(&attempt, &mut schedule, &mut shrink);
-            if attempt.is_last {
-                return;
-            }
-        }
-    }
-
-    /// Like [`run`](Self::run), for a simulated host whose files never block.
-    async fn run_as_task(mut self) {
-        let _exit_guard = ExitGuard(Arc::clone(&self.disk));
-        let mut schedule = Schedule::new(self.durability);
-        let mut shrink = self.shrink_policy();
-        loop {
-            let attempt = self.disk.wait_async(schedule.delay).await;
-            self.attempt(&attempt, &mut schedule, &mut shrink);
+            let attempt = match host::current() {
+                Some(_) => self.disk.wait_async(schedule.delay).await,
+                None => self.disk.wait(schedule.delay),
+            };
+            self.attempt(&attempt, &mut schedule, &mut shrink).await;
             if attempt.is_last {
                 return;
             }
@@ -175,13 +173,18 @@ impl DiskWriter {
     }
 
     /// Tries one commit, reports its outcome to waiting callers and schedules the next one.
-    fn attempt(&mut self, attempt: &Attempt, schedule: &mut Schedule, shrink: &mut ShrinkPolicy) {
+    async fn attempt(
+        &mut self,
+        attempt: &Attempt,
+        schedule: &mut Schedule,
+        shrink: &mut ShrinkPolicy,
+    ) {
         let votes = attempt.is_clean || self.durability == Durability::Acknowledged;
         let number = match attempt.is_last {
             true => u64::MAX,
             false => attempt.number,
         };
-        let Some(result) = self.commit(votes, schedule.interval, shrink) else {
+        let Some(result) = self.commit(votes, schedule.interval, shrink).await else {
             self.disk.status.lock().error = Some(NOT_CAUGHT_UP.to_owned());
             self.disk.finish(number, Some(NOT_CAUGHT_UP.to_owned()));
             return;
@@ -200,7 +203,7 @@ impl DiskWriter {
     ///
     /// Returns `None` if the replica was reset and is still missing events that are on disk. The
     /// files are left untouched until it has caught up.
-    fn commit(
+    async fn commit(
         &mut self,
         votes: bool,
         interval: Duration,
@@ -247,7 +250,7 @@ impl DiskWriter {
         }
         self.log.postpone_compaction(is_staging);
         let files_written = self.log.files_written();
-        let committed = self.write(snapshot, votes, interval);
+        let committed = self.write(snapshot, votes, interval).await;
         if self.log.files_written() > files_written {
             *shrink = ShrinkPolicy::new(self.store.now(), usage);
         }
@@ -271,7 +274,7 @@ impl DiskWriter {
 impl DiskWriter {
     /// Writes `snapshot` to disk and reports that to the replica. If this requires a new file,
     /// newer changes are committed to the old file every `interval` until the new one is complete.
-    fn write(
+    async fn write(
         &mut self,
         snapshot: DiskSnapshot,
         votes: bool,
@@ -302,6 +305,9 @@ impl DiskWriter {
             }
         };
         disk.is_committing.store(is_new, Ordering::Relaxed);
+        if let Some(host) = host::current().filter(|_| is_new) {
+            host.wait_for_disk().await;
+        }
         let committed = self.log.commit_with(&snapshot, &mut between);
         drop(snapshot);
         if disk.is_committing.swap(false, Ordering::Relaxed) {
