@@ -1,6 +1,6 @@
 //! The client of one workload on one node.
 
-use std::fmt::{Debug, Display};
+use std::fmt::Debug;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -8,6 +8,7 @@ use dd_store::Store;
 use dd_testkit::Rng;
 use tokio::time::timeout;
 
+use crate::checks::{Check, Excuse};
 use crate::history::{History, Write};
 use crate::process::Process;
 use crate::resp::{Connection, Value};
@@ -19,6 +20,13 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const TIME_PER_COMMAND: Duration = Duration::from_millis(5);
 /// Number of latest writes from which [`Client::recent`] picks.
 const RECENT_WRITES: usize = 100;
+
+/// The code of the error with which a node turns clients away while it starts or stops.
+pub(crate) const LOADING: &str = "LOADING";
+const NOT_SERVED: &str = "a ready node did not serve a command";
+const WAIT_FAILED: &str = "connected nodes did not confirm a write";
+/// The checks that clients make in every workload.
+pub(crate) const CHECKS: &[&str] = &[NOT_SERVED, WAIT_FAILED];
 
 /// The reason why a step ended early.
 #[derive(Debug)]
@@ -65,26 +73,36 @@ impl Client {
         picked.filter(|write| write.kind == kind).cloned()
     }
 
-    /// Records a violation of `promise` unless `holds`.
-    pub(crate) fn expect(&self, holds: bool, promise: &str, example: impl Debug) {
-        if !holds {
-            self.violation(promise, format!("{example:?}"));
-        }
+    /// Reports `failure` unless `holds`. The workload must list `failure` in its `CHECKS`.
+    pub(crate) fn expect(&self, holds: bool, failure: &'static str, example: impl Debug) {
+        self.expect_unless(None, holds, failure, example);
     }
 
-    /// Records a violation of `promise` if there are any `offenders`.
-    pub(crate) fn expect_none(&self, promise: &str, offenders: impl IntoIterator<Item: Debug>) {
-        let mut offenders = offenders.into_iter();
-        if let Some(first) = offenders.next() {
-            let more = offenders.count();
-            self.violation(promise, format!("{first:?} and {more} more"));
-        }
-    }
-
-    fn violation(&self, promise: &str, example: impl Display) {
-        let promise = format!("{}: {promise}", self.history.name);
+    /// Like [`expect`](Self::expect), but only counts the `excuse` if there is one. Use this
+    /// instead of skipping a check, so that campaigns show how much each excuse covers.
+    pub(crate) fn expect_unless(
+        &self,
+        excuse: Option<Excuse>,
+        holds: bool,
+        failure: &'static str,
+        example: impl Debug,
+    ) {
+        let scope = self.history.name;
+        let example = format_args!("n{}: {example:?}", self.node);
         self.world()
-            .violation(&promise, format!("n{}: {example}", self.node));
+            .check(Check { scope, failure }, excuse, holds, example);
+    }
+
+    /// Reports `failure` if there are any `offenders`.
+    pub(crate) fn expect_none(
+        &self,
+        failure: &'static str,
+        offenders: impl IntoIterator<Item: Debug>,
+    ) {
+        let mut offenders = offenders.into_iter();
+        let (first, more) = (offenders.next(), offenders.count());
+        let example = format_args!("{first:?} and {more} more");
+        self.expect(first.is_none(), failure, example);
     }
 
     /// Opens another connection to the client's node.
@@ -108,11 +126,15 @@ impl Client {
         // units, and then for a request of its own.
         let waits = 1 + u32::from(commands.starts_with("CL.THROTTLE"));
         let limit = TIMEOUT * waits + TIME_PER_COMMAND * commands.lines().count() as u32;
+        let start = self.world().now();
         let outcome = timeout(limit, connection.pipeline(commands)).await;
+        let is_loading = |reply: &Value| matches!(reply, Value::Error(e) if e.starts_with(LOADING));
+        let is_served = matches!(&outcome, Ok(Ok(replies)) if !replies.iter().any(is_loading));
+        let example = (self.node, commands.lines().next(), &outcome);
+        let excuse = process.disturbance(start);
+        self.world()
+            .expect_unless(excuse, is_served, NOT_SERVED, example);
         let Ok(Ok(replies)) = outcome else {
-            let is_excused = process.was_disturbed.get();
-            let example = (commands.lines().next(), outcome);
-            self.expect(is_excused, "a running node did not reply", example);
             return Err(Interrupted::Disconnected);
         };
         self.world().count("commands", replies.len() as u64);
@@ -173,6 +195,11 @@ impl Client {
         if self.rng.chance(20) {
             let peers = history.world.size / 2;
             let confirmed = self.call(&format!("WAIT {peers} 200")).await?.item();
+            let world = self.world();
+            let is_cut_off = world.connected_peers(self.node, start).len() < peers;
+            let excuse = is_cut_off.then_some("the node is not connected to a majority");
+            let example = (self.node, start, confirmed);
+            world.expect_unless(excuse, confirmed >= peers as u64, WAIT_FAILED, example);
             update(&|write| write.is_replicated = confirmed >= peers as u64);
         } else if self.rng.chance(2) {
             let command = ["SAVE", "WAITAOF 1 0 0"][index % 2];

@@ -13,10 +13,14 @@
 //! | `workloads` | what clients do and check; **add one for every new feature** |
 //! | `client`, `resp` | a Redis client that records its writes |
 //! | `history` | which acknowledged writes must have survived |
+//! | `health` | which nodes are undisturbed, and which are connected |
+//! | `checks` | how often each check ran or was excused |
 //! | `nemesis` | picks and injects the faults |
 //! | `world`, `process`, `host`, `network` | the simulated cluster |
 
+mod checks;
 mod client;
+mod health;
 mod history;
 mod host;
 mod nemesis;
@@ -40,6 +44,8 @@ use crate::nemesis::Nemesis;
 use crate::workloads::WORKLOADS;
 use crate::world::{Phase, World};
 
+pub use crate::checks::{Campaign, Check, Tally};
+
 /// Number of workloads that run together in one seed. A few per seed keep a seed cheap, so a
 /// campaign covers more combinations of faults.
 const WORKLOADS_PER_SEED: usize = 2;
@@ -55,6 +61,8 @@ pub struct Report {
     pub trace: u64,
     /// Number of faults, workloads and operations, by name.
     pub counts: BTreeMap<String, u64>,
+    /// How often each declared check ran or was excused.
+    pub checks: BTreeMap<Check, Tally>,
     /// The setup and the faults, in order.
     pub log: Vec<String>,
     /// The first violation of each promise. Empty if the run passed.

@@ -371,16 +371,9 @@ impl Nemesis {
     }
 
     async fn pause(&self, node: usize, duration: Duration) {
-        let Some(process) = self.world.process(node) else {
-            return;
-        };
-        let name = &self.world.machines[node].name;
-        process.was_disturbed.set(true);
-        process.host.freeze();
-        self.world.network.set_awake(name, false);
+        self.world.pause(node);
         sleep(duration).await;
-        self.world.network.set_awake(name, true);
-        process.host.resume();
+        self.world.resume(node);
     }
 
     async fn wrong_clock(&mut self, node: usize, is_network_faulty: bool) {
@@ -412,13 +405,10 @@ impl Nemesis {
     pub(crate) async fn converge(&mut self) {
         let start = self.world.now();
         let converged = timeout(CONVERGENCE_TIMEOUT, self.wait_for_convergence()).await;
-        match converged {
-            Ok(()) => self.converged_at = start,
-            Err(_) => {
-                let example = format!("since {start:?}");
-                self.world
-                    .violation("the cluster did not converge", example);
-            }
+        let failure = "the cluster did not converge";
+        self.world.expect(converged.is_ok(), failure, start);
+        if converged.is_ok() {
+            self.converged_at = start;
         }
     }
 

@@ -18,6 +18,9 @@ use dd_testkit::{MemoryNetwork, MemoryTransport, Rng};
 use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep, sleep_until};
 
+use crate::checks::Excuse;
+use crate::health::Trouble;
+
 const LATENCY: Duration = Duration::from_millis(1);
 /// Delay before a lost or blocked frame is sent again.
 const RETRANSMIT_DELAY: Duration = Duration::from_millis(100);
@@ -25,6 +28,9 @@ const RETRANSMIT_DELAY: Duration = Duration::from_millis(100);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of bytes queued for one peer.
 const SEND_WINDOW: usize = 64 * 1024;
+
+/// A link counts as busy while a frame waits this long behind others.
+const BUSY_DELAY: Duration = Duration::from_millis(50);
 
 /// The network between all nodes. Clones share it.
 #[derive(Clone)]
@@ -45,6 +51,10 @@ struct State {
     awake: BTreeSet<NodeId>,
     /// The time at which each silent pair loses its connection; `None` once it has.
     silent: BTreeMap<(NodeId, NodeId), Option<Instant>>,
+    /// The latest fault of each direction, as (sender, receiver).
+    faults: BTreeMap<(NodeId, NodeId), Trouble>,
+    /// The latest backlog of each direction.
+    backlogs: BTreeMap<(NodeId, NodeId), Trouble>,
     /// Number of datagrams delivered so far.
     datagrams: u64,
     trace: DefaultHasher,
@@ -77,6 +87,8 @@ impl Network {
             blocked: BTreeSet::new(),
             awake: BTreeSet::new(),
             silent: BTreeMap::new(),
+            faults: BTreeMap::new(),
+            backlogs: BTreeMap::new(),
             datagrams: 0,
             trace: DefaultHasher::new(),
         };
@@ -88,7 +100,11 @@ impl Network {
 
     /// Drops every packet from `from` to `to`.
     pub(crate) fn block(&self, from: &NodeId, to: &NodeId) {
-        self.state.lock().blocked.insert((from.clone(), to.clone()));
+        let mut state = self.state.lock();
+        let link = (from.clone(), to.clone());
+        state.blocked.insert(link.clone());
+        let trouble = Trouble::ongoing("the link is cut");
+        state.faults.insert(link, trouble);
     }
 
     pub(crate) fn set_bandwidth(&self, bytes_per_sec: u64) {
@@ -96,13 +112,33 @@ impl Network {
     }
 
     pub(crate) fn set_loss(&self, percent: usize) {
-        self.state.lock().loss_percent = percent;
+        let state = &mut *self.state.lock();
+        state.loss_percent = percent;
+        for from in &state.nodes {
+            for to in &state.nodes {
+                let trouble = Trouble::ongoing("the link loses packets");
+                state.faults.insert((from.clone(), to.clone()), trouble);
+            }
+        }
     }
 
     pub(crate) fn heal(&self) {
         let mut state = self.state.lock();
         state.blocked.clear();
         state.loss_percent = 0;
+        let now = state.epoch.elapsed();
+        for trouble in state.faults.values_mut() {
+            *trouble = trouble.ended(now);
+        }
+    }
+
+    /// Returns why the link between `a` and `b` has not been prompt ever since `since`, if so.
+    pub(crate) fn trouble(&self, a: &NodeId, b: &NodeId, since: Duration) -> Option<Excuse> {
+        let state = self.state.lock();
+        let directions = [(a.clone(), b.clone()), (b.clone(), a.clone())];
+        let faults = directions.iter().filter_map(|of| state.faults.get(of));
+        let backlogs = directions.iter().filter_map(|of| state.backlogs.get(of));
+        faults.chain(backlogs).find_map(|of| of.since(since))
     }
 
     pub(crate) fn set_awake(&self, node: &NodeId, is_awake: bool) {
@@ -253,7 +289,8 @@ impl Transport for SlowTransport {
             queue.was_full = true;
             return Err(SendError::Full);
         }
-        let micros = frame.len() as u64 * 1_000_000 / self.state.lock().bytes_per_sec;
+        let mut state = self.state.lock();
+        let micros = frame.len() as u64 * 1_000_000 / state.bytes_per_sec;
         let earliest = Instant::now() + LATENCY;
         let start = queue
             .frames
@@ -262,6 +299,11 @@ impl Transport for SlowTransport {
         queue.bytes += frame.len();
         let due = start + Duration::from_micros(micros);
         queue.frames.push_back((due, frame));
+        if due > earliest + BUSY_DELAY {
+            let backlog = Trouble::until("the link is busy", due - state.epoch);
+            let link = (self.inner.node().clone(), peer.clone());
+            state.backlogs.insert(link, backlog);
+        }
         Ok(())
     }
 

@@ -14,6 +14,8 @@ use tokio::io::{DuplexStream, duplex};
 use tokio::sync::mpsc::{Sender, channel};
 use tokio::time::sleep;
 
+use crate::checks::Excuse;
+use crate::health::Trouble;
 use crate::host::SimHost;
 
 /// Maximum number of connections that the server has not accepted yet.
@@ -23,12 +25,14 @@ const LISTEN_BACKLOG: usize = 64;
 const SOCKET_BUFFER: usize = 16 * 1024 * 1024;
 /// Time for the commands that were already sent to finish before a node leaves.
 const DRAIN_TIME: Duration = Duration::from_millis(250);
+const STOPPING: Excuse = "the node is stopping";
 
 pub(crate) struct Process {
     pub(crate) host: Arc<SimHost>,
-    /// Set once the nemesis has paused, stopped or killed the process. Until then, every command
-    /// must get a reply.
-    pub(crate) was_disturbed: Cell<bool>,
+    /// When the store first reported that it was ready.
+    pub(crate) ready_at: Cell<Option<Duration>>,
+    /// The latest time that the process was paused, or told to stop or leave.
+    pub(crate) trouble: Cell<Trouble>,
     /// Set once the process takes no more commands, because it is about to leave the cluster.
     pub(crate) is_draining: Cell<bool>,
     /// A callback that runs just before a graceful stop. It is skipped if the process is not
@@ -49,12 +53,36 @@ impl Process {
     pub(crate) fn new(host: Arc<SimHost>) -> Self {
         Self {
             host,
-            was_disturbed: Cell::new(false),
+            ready_at: Cell::new(None),
+            trouble: Cell::default(),
             is_draining: Cell::new(false),
             before_stop: Cell::new(None),
             data: DistributedData::new(),
             started: OnceCell::new(),
         }
+    }
+
+    /// Returns `None` if the process has been ready and undisturbed ever since `since`.
+    pub(crate) fn disturbance(&self, since: Duration) -> Option<Excuse> {
+        let was_ready = self.ready_at.get().is_some_and(|at| at <= since);
+        let loading = (!was_ready).then_some("the node is starting");
+        let resetting = || {
+            self.is_resetting()
+                .then_some("the node has reset its replica")
+        };
+        self.trouble
+            .get()
+            .since(since)
+            .or(loading)
+            .or_else(resetting)
+    }
+
+    /// Returns `true` while the store catches up after a reset. A separate check decides whether
+    /// the reset was justified.
+    fn is_resetting(&self) -> bool {
+        let loading = self.store().filter(|store| !store.is_ready());
+        let status = loading.and_then(|store| store.status().ok());
+        status.is_some_and(|status| !status.repairs.is_empty())
     }
 
     /// Runs `future` as part of this process. It makes no progress while the process is frozen.
@@ -110,6 +138,7 @@ impl Process {
     /// Leaves while clients keep writing. The manual promises nothing for writes that the peers
     /// have not received when the stop timeout ends, so this needs a healthy network.
     pub(crate) async fn force_leave(&self) {
+        self.trouble.set(Trouble::ongoing(STOPPING));
         if let Some(started) = self.started.get() {
             self.run(started.cluster.leave()).await;
         }
@@ -121,6 +150,7 @@ impl Process {
         let Some(Started { cluster, store, .. }) = self.started.get() else {
             return false;
         };
+        self.trouble.set(Trouble::ongoing(STOPPING));
         self.is_draining.set(true);
         sleep(DRAIN_TIME).await;
         self.run(cluster.try_leave(store)).await.is_ok()
@@ -128,7 +158,7 @@ impl Process {
 
     /// Shuts down gracefully. Returns `true` if the peers and the disk received everything.
     pub(crate) async fn stop(&self) -> bool {
-        self.was_disturbed.set(true);
+        self.trouble.set(Trouble::ongoing(STOPPING));
         let is_serving = self.store().is_some_and(Store::is_ready) && !self.is_draining.get();
         let stop = async {
             if let Some(action) = self.before_stop.take().filter(|_| is_serving) {

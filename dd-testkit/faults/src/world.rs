@@ -2,10 +2,10 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
-use std::fmt::Display;
+use std::fmt::{Debug, Display};
 use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
@@ -18,6 +18,8 @@ use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep};
 
 use crate::Report;
+use crate::checks::{Check, Excuse};
+use crate::health::Trouble;
 use crate::history::Loss;
 use crate::host::SimHost;
 use crate::network::Network;
@@ -33,6 +35,15 @@ const CONNECTION_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum number of membership datagrams per second, averaged over a run. A healthy cluster sends
 /// two per node and probe.
 const MAX_DATAGRAM_RATE: u64 = 60;
+
+/// The scope of the checks that belong to no workload.
+pub(crate) const CLUSTER: &str = "cluster";
+const CHECKS: &[&str] = &[
+    "a replica was damaged",
+    "membership flooded the network",
+    "the cluster did not converge",
+    "the replicas differ",
+];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Phase {
@@ -152,6 +163,7 @@ impl World {
             }),
             _directory: directory,
         });
+        world.declare(CLUSTER, CHECKS);
         let durability = config.durability;
         world.log(format!("{size} nodes, {bytes_per_sec} B/s, {durability:?}"));
         let network = world.network.clone();
@@ -201,6 +213,11 @@ impl World {
             if let Err(error) = boot.await {
                 world.violation("a node failed to start", format!("n{node}: {error}"));
             }
+            if let Some(store) = process.store()
+                && process.run(store.ready()).await.is_ok()
+            {
+                process.ready_at.set(Some(world.now()));
+            }
         });
     }
 
@@ -210,13 +227,30 @@ impl World {
         let Some(process) = machine.process.take() else {
             return;
         };
-        process.was_disturbed.set(true);
+        process.trouble.set(Trouble::ongoing("the node is down"));
         process.host.freeze();
         self.network.set_awake(&machine.name, false);
         machine.disk.crash(&mut self.rng.borrow_mut());
         machine.disk.repair();
         // The frozen tasks still hold the file lock, which a real crash would release.
         fs::remove_file(machine.directory.join("lock")).expect("failed to remove the lock file");
+    }
+
+    /// Suspends the process of `node`, as `SIGSTOP` does.
+    pub(crate) fn pause(&self, node: usize) {
+        if let Some(process) = self.process(node) {
+            process.trouble.set(Trouble::ongoing("the node is paused"));
+            process.host.freeze();
+            self.network.set_awake(&self.machines[node].name, false);
+        }
+    }
+
+    pub(crate) fn resume(&self, node: usize) {
+        if let Some(process) = self.process(node) {
+            process.trouble.update(|pause| pause.ended(self.now()));
+            self.network.set_awake(&self.machines[node].name, true);
+            process.host.resume();
+        }
     }
 
     /// Deletes the data directory of a node that is not running.
@@ -229,10 +263,11 @@ impl World {
         fs::remove_dir_all(&machine.directory).expect("failed to remove the data directory");
     }
 
-    /// Returns `true` if every node had the right time, or knew its error, since `since`.
-    pub(crate) fn clocks_agree_since(&self, since: Duration) -> bool {
-        let periods = self.wrong_clocks.borrow();
-        periods.iter().all(|period| period.end < since)
+    /// Returns an excuse if a node may have used a wrong clock at some time in `during`.
+    pub(crate) fn wrong_clock(&self, during: &RangeInclusive<Duration>) -> Option<Excuse> {
+        let overlaps = |of: &Range<_>| of.start <= *during.end() && *during.start() <= of.end;
+        let is_wrong = self.wrong_clocks.borrow().iter().any(overlaps);
+        is_wrong.then_some("a clock is wrong")
     }
 
     /// Checks that all running nodes hold the same data and never had to reset a replica.
@@ -251,15 +286,12 @@ impl World {
                     machine.has_forgotten_incarnation.get() || machine.has_left.get();
                 may_be_sealed && repair.damage == Damage::Sealed && repair.unshared == 0
             };
-            if !status.repairs.iter().all(is_expected) || !status.diverged.is_empty() {
-                let example = format!("n{node}: {:?} {:?}", status.repairs, status.diverged);
-                self.violation("a replica was damaged", example);
-            }
+            let is_intact = status.repairs.iter().all(is_expected) && status.diverged.is_empty();
+            let example = (node, &status.repairs, &status.diverged);
+            self.expect(is_intact, "a replica was damaged", example);
             states.insert((status.replica.context_hash, status.replica.fingerprint));
         }
-        if states.len() != 1 {
-            self.violation("the replicas differ", format!("{states:x?}"));
-        }
+        self.expect(states.len() == 1, "the replicas differ", states);
     }
 
     pub(crate) fn log(&self, line: impl Display) {
@@ -273,6 +305,52 @@ impl World {
             Some(count) => *count += amount,
             None => drop(counts.insert(name.to_owned(), amount)),
         }
+    }
+
+    /// Announces the checks of `scope`, so that a campaign notices those that never run.
+    pub(crate) fn declare(&self, scope: &'static str, failures: &[&'static str]) {
+        let checks = &mut self.report.borrow_mut().checks;
+        for failure in failures {
+            checks.entry(Check { scope, failure }).or_default();
+        }
+    }
+
+    /// Counts `check`, and records a violation unless it `holds` or there is an `excuse`.
+    pub(crate) fn check(
+        &self,
+        check: Check,
+        excuse: Option<Excuse>,
+        holds: bool,
+        example: impl Display,
+    ) {
+        let mut report = self.report.borrow_mut();
+        let tally = report.checks.get_mut(&check);
+        let is_declared = tally.map(|tally| tally.record(excuse, holds)).is_some();
+        drop(report);
+        if !is_declared {
+            self.violation("a check is missing from `CHECKS`", check);
+        }
+        if !holds && excuse.is_none() {
+            self.violation(&check.to_string(), example);
+        }
+    }
+
+    /// Makes a check that belongs to no workload.
+    pub(crate) fn expect(&self, holds: bool, failure: &'static str, example: impl Debug) {
+        self.expect_unless(None, holds, failure, example);
+    }
+
+    /// Like [`expect`](Self::expect), but only counts the `excuse` if there is one.
+    pub(crate) fn expect_unless(
+        &self,
+        excuse: Option<Excuse>,
+        holds: bool,
+        failure: &'static str,
+        example: impl Debug,
+    ) {
+        let scope = CLUSTER;
+        let example = format_args!("{example:?}");
+        self.check(Check { scope, failure }, excuse, holds, example);
     }
 
     /// Records that `promise` was violated. Only the first example is kept.
@@ -291,9 +369,8 @@ impl World {
         self.count("virtual seconds", self.now().as_secs());
         let datagrams = self.network.datagrams();
         self.count("membership datagrams", datagrams);
-        if datagrams > MAX_DATAGRAM_RATE * self.now().as_secs() {
-            self.violation("membership flooded the network", datagrams);
-        }
+        let is_quiet = datagrams <= MAX_DATAGRAM_RATE * self.now().as_secs();
+        self.expect(is_quiet, "membership flooded the network", datagrams);
         self.trace(self.network.trace());
         Report {
             trace: self.trace.borrow().finish(),

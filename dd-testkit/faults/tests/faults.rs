@@ -1,11 +1,10 @@
 //! A short campaign. `FAULT_SEEDS=17..18` runs other seeds without a release build, and
 //! `FAULT_WORKLOAD=stream` adds that workload to every seed.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::thread;
 
-use dd_fault_test::{Report, run, run_workload, workload_names};
+use dd_fault_test::{Campaign, Report, run, run_workload, workload_names};
 use parking_lot::Mutex;
 
 fn seeds() -> Range<u64> {
@@ -45,7 +44,7 @@ fn run_seeds() -> Vec<Result<Report, Report>> {
 
 #[test]
 fn promises_hold_under_faults() {
-    let mut counts = BTreeMap::<String, u64>::new();
+    let mut campaign = Campaign::default();
     let mut failures = Vec::new();
     for outcome in run_seeds() {
         let report = outcome.unwrap_or_else(|report| {
@@ -58,14 +57,14 @@ fn promises_hold_under_faults() {
             .filter(|(name, _)| name.starts_with("fault"));
         assert!(faults.map(|(_, count)| count).sum::<u64>() >= 3, "{report}");
         assert!(report.counts["virtual seconds"] >= 60, "{report}");
-        for (name, count) in report.counts {
-            *counts.entry(name).or_default() += count;
-        }
+        campaign.add(&report);
     }
-    println!("{counts:#?}");
+    println!("{campaign}");
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 
     if std::env::var_os("FAULT_SEEDS").is_none() {
+        let never_ran = campaign.never_ran();
+        assert!(never_ran.is_empty(), "checks never ran: {never_ran:#?}");
         // These checks would pass trivially if the operations never succeeded.
         for name in [
             "writes",
@@ -79,9 +78,9 @@ fn promises_hold_under_faults() {
             "throttle grants",
             "tickets sold",
         ] {
-            assert!(counts.get(name) > Some(&50), "too few {name}");
+            assert!(campaign.count(name) > 50, "too few {name}");
         }
-        assert!(counts.contains_key("wiped nodes reconciled"));
+        assert!(campaign.count("wiped nodes reconciled") > 0);
     }
 }
 

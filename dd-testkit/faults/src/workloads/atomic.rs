@@ -20,6 +20,8 @@ fn group() -> impl Iterator<Item = String> {
 impl Workload for Atomic {
     type Session = ();
 
+    const CHECKS: &[&str] = &["half a transfer", "half an MSET"];
+
     async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
         let item = client.new_item();
         if client.rng.chance(2) {

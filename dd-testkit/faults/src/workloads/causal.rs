@@ -12,6 +12,8 @@ pub(super) struct Causal;
 impl Workload for Causal {
     type Session = ();
 
+    const CHECKS: &[&str] = &["effect before its cause"];
+
     async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
         let node = client.node;
         let nodes = client.world().machines.len();
@@ -34,17 +36,19 @@ impl Workload for Causal {
         let replies = client.pipeline(&reads).await?;
         let causes: Vec<u64> = replies[0].array().iter().map(Value::item).collect();
         client.world().count("causal reads", 1);
-        if replies[2].text().contains("syncing:1") {
-            client.world().count("causal reads during a sync", 1);
-            return Ok(());
-        }
+        let is_syncing = replies[2].text().contains("syncing:1");
+        let excuse = is_syncing.then_some("the node reports that it is syncing");
         for effect in replies[1].array() {
             let needed = effect
                 .text()
                 .split_terminator(',')
                 .flat_map(str::parse::<u64>);
             let is_ordered = needed.zip(&causes).all(|(needed, seen)| needed <= *seen);
-            client.expect(is_ordered, "effect before its cause", (effect, &causes));
+            let example = (effect, &causes);
+            client.expect_unless(excuse, is_ordered, "effect before its cause", example);
+        }
+        if is_syncing {
+            return Ok(());
         }
 
         let seen: String = causes.iter().map(|count| format!("{count},")).collect();

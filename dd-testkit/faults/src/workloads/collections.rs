@@ -60,6 +60,14 @@ impl Workload for Collection {
     /// The items that this connection has removed.
     type Session = BTreeSet<u64>;
 
+    const CHECKS: &[&str] = &[
+        "a removed item came back",
+        "lost",
+        "resurrected",
+        "never written",
+        "duplicated",
+    ];
+
     async fn step(&self, client: &mut Client, removed: &mut BTreeSet<u64>) -> Step {
         let Some(added) = client.recent("add") else {
             let item = client.new_item();

@@ -13,6 +13,8 @@ impl Workload for Counters {
     /// The last value that this connection saw of each counter.
     type Session = [i64; COUNTERS];
 
+    const CHECKS: &[&str] = &["went back", "counted twice", "lost increments"];
+
     async fn step(&self, client: &mut Client, last: &mut Self::Session) -> Step {
         let key = client.rng.below(COUNTERS);
         let is_drained = key % 2 == 1;
@@ -48,11 +50,12 @@ impl Workload for Counters {
             client.expect(total <= most, "counted twice", (key, total, most));
 
             // A drain without a reply may have taken any amount.
-            if of_key(history.attempted("drain")).all(|drain| drain.reply.is_some()) {
-                let least = of_key(history.durable("count")).count() as u64;
-                let total = left + drained(history.attempted("drain"));
-                client.expect(total >= least, "lost increments", (key, total, least));
-            }
+            let is_unknown = of_key(history.attempted("drain")).any(|drain| drain.reply.is_none());
+            let excuse = is_unknown.then_some("a GETDEL got no reply");
+            let least = of_key(history.durable("count")).count() as u64;
+            let total = left + drained(history.attempted("drain"));
+            let example = (key, total, least);
+            client.expect_unless(excuse, total >= least, "lost increments", example);
         }
         Ok(())
     }

@@ -41,6 +41,16 @@ impl Place {
 impl Workload for Databases {
     type Session = ();
 
+    const CHECKS: &[&str] = &[
+        "wrong DBSIZE",
+        "an empty key is listed",
+        "misplaced",
+        "lost",
+        "resurrected",
+        "never written",
+        "duplicated",
+    ];
+
     async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
         let (kind, item) = match client.recent("add") {
             Some(added) => ("remove", added.item),

@@ -208,6 +208,15 @@ pub(super) fn interruption(error: StoreError) -> Interrupted {
 impl Workload for Handles {
     type Session = ();
 
+    const CHECKS: &[&str] = &[
+        "a cached value is outdated",
+        "an increment outlived its removal",
+        "a token lacks an increment",
+        "a read lacks an increment",
+        "counted twice",
+        "lost increments",
+    ];
+
     async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
         // Rarely write the counters that have deadlines. A write refreshes the cached handle, which
         // would hide that the handle had missed an expiry.

@@ -19,6 +19,8 @@ fn batch(item: u64) -> String {
 impl Workload for HyperLogLog {
     type Session = ();
 
+    const CHECKS: &[&str] = &["counts too many", "lost"];
+
     async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
         if client.rng.chance(2) {
             return client.call("PFMERGE hll").await.map(drop);

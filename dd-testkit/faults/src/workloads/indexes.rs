@@ -50,6 +50,8 @@ async fn compare(client: &mut Client) -> Step {
 impl Workload for Indexes {
     type Session = ();
 
+    const CHECKS: &[&str] = &["a stale ranking", "stale pending counts"];
+
     async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
         let mut commands = BEGIN.to_owned();
         for _ in 0..2 {

@@ -88,6 +88,8 @@ impl Cache {
 impl Workload for Cache {
     type Session = ();
 
+    const CHECKS: &[&str] = &["refused with a member down", "lost an extended session"];
+
     async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
         if client.node == OUTAGE_SURVIVOR && client.call("EXISTS ballast:0").await?.item() == 0 {
             let value = "x".repeat(10_000);
@@ -149,6 +151,11 @@ impl FullStore {
 
 impl Workload for FullStore {
     type Session = ();
+
+    const CHECKS: &[&str] = &[
+        "the limit was not enforced",
+        "deleting did not end the refusal",
+    ];
 
     async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
         let is_checked = is_outage_detected(client);
@@ -230,13 +237,19 @@ impl Eviction {
 impl Workload for Eviction {
     type Session = Vec<Watched<CountedRegister<Vec<u8>>>>;
 
+    const CHECKS: &[&str] = &[
+        "a cached value is outdated",
+        "refused a write",
+        "evicted another key",
+        "wrong cache size",
+    ];
+
     async fn step(&self, client: &mut Client, watched: &mut Self::Session) -> Step {
         let may_be_full = Self::has_restarted_alone(client).await?;
-        let outcome = Self::write(client, watched).await;
-        match may_be_full {
-            true => unless_full(outcome).map(drop),
-            false => outcome,
-        }
+        let excuse = may_be_full.then_some("the node has restarted alone");
+        let written = unless_full(Self::write(client, watched).await)?;
+        client.expect_unless(excuse, written.is_some(), "refused a write", ());
+        Ok(())
     }
 
     async fn check(&self, client: &mut Client, _: &mut Self::Session) -> Step {

@@ -44,6 +44,15 @@ fn is_refused<T>(outcome: Step<T>) -> Step<bool> {
 impl Workload for MemoryCeiling {
     type Session = BTreeSet<u64>;
 
+    const CHECKS: &[&str] = &[
+        "a node refuses writes exactly while it is at its ceiling",
+        "a removed item came back",
+        "lost",
+        "resurrected",
+        "never written",
+        "duplicated",
+    ];
+
     async fn step(&self, client: &mut Client, removed: &mut BTreeSet<u64>) -> Step {
         if client.rng.chance(15) {
             let is_at_ceiling = client.rng.chance(40);
@@ -56,10 +65,10 @@ impl Workload for MemoryCeiling {
         let was_refused = is_refused(client.call("INCR probe").await)?;
         let current = client.world().process(client.node);
         if current.is_some_and(|current| Rc::ptr_eq(&current, &process)) {
-            let promise = "a node refuses writes exactly while it is at its ceiling";
+            let failure = "a node refuses writes exactly while it is at its ceiling";
             client.expect(
                 was_refused == is_at_ceiling,
-                promise,
+                failure,
                 (was_refused, is_at_ceiling),
             );
         }

@@ -33,9 +33,9 @@ use dd_testkit::Rng;
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 
-use crate::client::{Client, Interrupted, Step};
+use crate::client::{self, Client, Interrupted, LOADING, Step};
 use crate::history::History;
-use crate::world::{Phase, World};
+use crate::world::{CLUSTER, Phase, World};
 
 pub(crate) use memory::small_memory;
 pub(crate) use overload::overload_a_slow_link;
@@ -45,8 +45,8 @@ pub(crate) use sessions::SESSION_TTL_SECS;
 const BURST_SIZE: u64 = dd_gossip::MAX_PUSH_EVENTS + 900;
 /// Maximum pause between two steps of a client, in milliseconds.
 const MAX_THINK_MILLIS: usize = 500;
-/// Prefixes of the errors that a node may return during a fault.
-const EXPECTED_ERRORS: [&str; 1] = ["LOADING"];
+/// The checks that [`drive`] makes.
+const DRIVER_CHECKS: &[&str] = &["a command failed", "a final check did not finish"];
 
 /// Name of the workload that runs alone.
 pub(crate) const MEMORY_CEILING: &str = "memory ceiling";
@@ -95,6 +95,10 @@ trait Workload: 'static {
     /// State of one client. It is reset whenever the client loses its connection.
     type Session: Default;
 
+    /// The failures that the workload checks for. A campaign fails if one of these checks never
+    /// ran.
+    const CHECKS: &[&str];
+
     /// Sends a few commands, and checks the replies.
     async fn step(&self, client: &mut Client, session: &mut Self::Session) -> Step;
 
@@ -129,6 +133,9 @@ pub(crate) struct Setup {
 }
 
 fn start<W: Workload>(workload: W, mut setup: Setup) -> Pin<Box<dyn Future<Output = ()>>> {
+    setup.world.declare(CLUSTER, client::CHECKS);
+    setup.world.declare(CLUSTER, DRIVER_CHECKS);
+    setup.world.declare(setup.name, W::CHECKS);
     let workload = Rc::new(workload);
     let history = Rc::new(History {
         name: setup.name,
@@ -160,13 +167,13 @@ async fn drive<W: Workload>(workload: Rc<W>, mut client: Client, writes_bursts: 
             true => workload.burst(&mut client, &mut session).await,
             false => workload.step(&mut client, &mut session).await,
         };
-        match outcome {
-            Ok(()) => {}
-            Err(Interrupted::Disconnected) => session = W::Session::default(),
-            Err(Interrupted::Refused(error)) => {
-                let is_expected = EXPECTED_ERRORS.iter().any(|start| error.starts_with(start));
-                client.expect(is_expected, "unexpected error", error);
-            }
+        // `Client::pipeline` has already checked whether the node may reply `LOADING`.
+        let has_failed =
+            matches!(&outcome, Err(Interrupted::Refused(error)) if !error.starts_with(LOADING));
+        let example = (client.history.name, client.node, &outcome);
+        world.expect(!has_failed, "a command failed", example);
+        if let Err(Interrupted::Disconnected) = outcome {
+            session = W::Session::default();
         }
         let pause = client.rng.range(1, MAX_THINK_MILLIS);
         sleep(Duration::from_millis(pause as u64)).await;
@@ -182,7 +189,8 @@ async fn drive<W: Workload>(workload: Rc<W>, mut client: Client, writes_bursts: 
         session = W::Session::default();
     }
     let outcome = workload.check(&mut client, &mut session).await;
-    client.expect(outcome.is_ok(), "the final check did not finish", outcome);
+    let example = (client.history.name, client.node, &outcome);
+    world.expect(outcome.is_ok(), "a final check did not finish", example);
 }
 
 /// Returns the items that occur more than once.

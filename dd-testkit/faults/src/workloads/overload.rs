@@ -37,6 +37,17 @@ pub(super) struct Overload;
 impl Workload for Overload {
     type Session = ();
 
+    const CHECKS: &[&str] = &[
+        "a writer was stopped",
+        "a read was delayed",
+        "the overload did not finish",
+        "a peer lags",
+        "the link was underused",
+        "a write failed",
+        "lag was misreported",
+        "a silent peer slowed a writer",
+    ];
+
     async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
         let key = client.rng.below(100) as u64;
         write_and_read(client, key, 2).await.map(drop)
@@ -48,17 +59,16 @@ impl Workload for Overload {
 async fn write_and_read(client: &mut Client, first: u64, count: u64) -> Step<Duration> {
     let value = format!("{:0100}", client.rng.next_u64());
     let sets = (first..first + count).map(|key| format!("SET load:{key} {value}\n"));
-    let (process, start) = (client.world().process(client.node), client.world().now());
+    let start = client.world().now();
     client.call(&sets.collect::<String>()).await?;
     let written = client.world().now();
     client.call("GET load:0\nMULTI\nGET load:1\nEXEC").await?;
     let (write_time, read_time) = (written - start, client.world().now() - written);
 
-    if process.is_some_and(|process| !process.was_disturbed.get()) {
-        let is_bounded = write_time <= MAX_WRITE_WAIT;
-        client.expect(is_bounded, "a writer was stopped", write_time);
-        client.expect(read_time.is_zero(), "a read was delayed", read_time);
-    }
+    let excuse = client.world().disturbance(client.node, start);
+    let is_bounded = write_time <= MAX_WRITE_WAIT;
+    client.expect_unless(excuse, is_bounded, "a writer was stopped", write_time);
+    client.expect_unless(excuse, read_time.is_zero(), "a read was delayed", read_time);
     Ok(write_time)
 }
 
@@ -181,9 +191,7 @@ async fn silent_peer_slows_nobody(client: &mut Client) -> Step {
         }
         1 => {
             world.log("n1 is paused");
-            let process = world.process(1).ok_or(Interrupted::Disconnected)?;
-            process.host.freeze();
-            world.network.set_awake(peer, false);
+            world.pause(1);
         }
         _ => {
             world.log("n1 is partitioned from n0");

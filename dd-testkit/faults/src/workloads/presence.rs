@@ -98,6 +98,13 @@ impl Presence {
 impl Workload for Presence {
     type Session = ();
 
+    const CHECKS: &[&str] = &[
+        "a join or leave was repeated",
+        "a local connection is not listed",
+        "the list is wrong",
+        "the stream disagrees with the list",
+    ];
+
     async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
         let user = format!("user{}", client.rng.below(USERS));
         let slot = client.rng.below(MAX_CONNECTIONS);

@@ -37,6 +37,8 @@ async fn publish(client: &mut Client, session: &mut Session, count: u64) -> Step
 impl Workload for PubSub {
     type Session = Session;
 
+    const CHECKS: &[&str] = &["out of order"];
+
     async fn step(&self, client: &mut Client, session: &mut Session) -> Step {
         publish(client, session, 1).await?;
         let Some(subscription) = &mut session.subscription else {

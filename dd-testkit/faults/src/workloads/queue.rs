@@ -20,6 +20,8 @@ fn jobs(takes: &[Write]) -> impl Iterator<Item = u64> {
 impl Workload for Queue {
     type Session = ();
 
+    const CHECKS: &[&str] = &["lost", "taken twice"];
+
     async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
         let item = client.new_item();
         client

@@ -66,6 +66,11 @@ impl Quorum {
 impl Workload for Quorum {
     type Session = ();
 
+    const CHECKS: &[&str] = &[
+        "a majority read missed a confirmed write",
+        "a healthy cluster has no majority",
+    ];
+
     async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
         if client.rng.chance(50) {
             return self.read(client, CHECKED_WRITES).await.map(drop);

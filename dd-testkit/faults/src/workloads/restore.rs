@@ -19,6 +19,8 @@ pub(super) struct Restore;
 impl Workload for Restore {
     type Session = ();
 
+    const CHECKS: &[&str] = &["lost entries", "lost the group's progress"];
+
     async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
         let item = client.new_item();
         let commands = format!(

@@ -91,13 +91,11 @@ impl Sale {
                 self.order(client, store, order, Duration::ZERO, false)
                     .await
             };
-            if let Err(error) = client.with_store(buy).await? {
-                let example = (STOCKS[stock].0, order.1, left, error);
-                client.expect(
-                    false,
-                    "a healthy cluster refused an order that fits",
-                    example,
-                );
+            let outcome = client.with_store(buy).await?;
+            let failure = "a healthy cluster refused an order that fits";
+            let example = (STOCKS[stock].0, order.1, left, &outcome);
+            client.expect(outcome.is_ok(), failure, example);
+            if outcome.is_err() {
                 break;
             }
         }
@@ -108,6 +106,14 @@ impl Sale {
 impl Workload for Sale {
     /// Whether the client's process has created the stocks.
     type Session = bool;
+
+    const CHECKS: &[&str] = &[
+        "oversold",
+        "a healthy cluster refused an order that fits",
+        "units are unreachable in a healthy cluster",
+        "a healthy cluster failed to count",
+        "an empty stock is not sold out",
+    ];
 
     async fn step(&self, client: &mut Client, has_created: &mut bool) -> Step {
         if !*has_created {

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use super::Workload;
 use crate::client::{Client, Step};
-use crate::history::items;
 
 pub(crate) const SESSION_TTL_SECS: u64 = 10;
 /// Nodes only correct a clock that is off by more than a second.
@@ -15,6 +14,8 @@ pub(super) struct Sessions;
 
 impl Workload for Sessions {
     type Session = ();
+
+    const CHECKS: &[&str] = &["expired early", "lost", "did not expire"];
 
     async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
         let Some(added) = client.recent("add").filter(|_| client.rng.chance(70)) else {
@@ -31,8 +32,9 @@ impl Workload for Sessions {
         let created = *added.during.start();
         let age = client.world().now() - created;
         let is_fresh = age + CLOCK_TOLERANCE < Duration::from_secs(SESSION_TTL_SECS);
-        if is_fresh && client.world().clocks_agree_since(created) {
-            client.expect(found[0] == found[1], "expired early", (&added, age));
+        if is_fresh {
+            let excuse = client.world().wrong_clock(&(created..=created + age));
+            client.expect_unless(excuse, found[0] == found[1], "expired early", (&added, age));
         }
         if client.rng.chance(20) {
             client
@@ -52,16 +54,16 @@ impl Workload for Sessions {
         let history = client.history.clone();
         client.expect_none("lost", &history.surely_changed("extend") - &present);
 
-        // A TTL that was set by an uncorrected clock may be too long.
-        let wrong_clocks = client.world().wrong_clocks.borrow().clone();
-        let mut added = history.attempted("add");
-        added.retain(|add| {
-            !wrong_clocks
-                .iter()
-                .any(|period| period.contains(add.during.start()))
-        });
-        let expired = &items(added) - &history.maybe_changed("extend");
-        client.expect_none("did not expire", &expired & &present);
+        let extended = history.maybe_changed("extend");
+        for add in history.attempted("add") {
+            if !extended.contains(&add.item) {
+                // A TTL that was set by an uncorrected clock may be too long.
+                let sent = *add.during.start();
+                let excuse = client.world().wrong_clock(&(sent..=sent));
+                let has_expired = !present.contains(&add.item);
+                client.expect_unless(excuse, has_expired, "did not expire", &add);
+            }
+        }
         Ok(())
     }
 }

@@ -95,6 +95,14 @@ async fn consume(client: &mut Client, follower: &mut Follower) -> Step {
 impl Workload for Stream {
     type Session = Follower;
 
+    const CHECKS: &[&str] = &[
+        "lost",
+        "XREAD skipped",
+        "XREAD repeated",
+        "the group skipped",
+        "the group repeated",
+    ];
+
     async fn step(&self, client: &mut Client, follower: &mut Follower) -> Step {
         if client.node == 0 {
             consume(client, follower).await?;

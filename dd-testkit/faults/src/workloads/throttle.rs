@@ -16,6 +16,8 @@ pub(super) struct Throttle;
 impl Workload for Throttle {
     type Session = ();
 
+    const CHECKS: &[&str] = &["granted too many"];
+
     async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
         let user = client.world().now().as_secs() / USER_INTERVAL_SECS;
         let command = format!("CL.THROTTLE limit:{user} {} {LIMIT} 3600", LIMIT - 1);

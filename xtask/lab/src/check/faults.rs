@@ -1,13 +1,12 @@
 //! `cargo xtask faults`: the end-to-end fault test over many seeds.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Instant;
 
 use anyhow::{Result, bail};
 use clap::Args;
 use clap::builder::PossibleValuesParser;
-use dd_fault_test::{run, run_workload, workload_names};
+use dd_fault_test::{Campaign, run, run_workload, workload_names};
 
 use crate::check::seeds;
 
@@ -32,28 +31,30 @@ impl Faults {
         let index = workload_names().position(|name| Some(name) == workload);
         let run = |seed| index.map_or_else(|| run(seed), |index| run_workload(seed, index));
         let outcomes = seeds::run(self.seeds.clone(), self.max_failures, run);
-        let mut counts = BTreeMap::<&str, u64>::new();
+        let mut campaign = Campaign::default();
         let mut failed = Vec::new();
         for (seed, outcome) in &outcomes {
             let (Ok(report) | Err(report)) = outcome;
-            for (name, count) in &report.counts {
-                *counts.entry(name).or_default() += count;
-            }
+            campaign.add(report);
             if outcome.is_err() {
                 println!("{report}");
                 failed.push(*seed);
             }
         }
-        for (name, count) in counts {
-            println!("{name:<28} {count:>12}");
-        }
+        println!("{campaign}");
         let seconds = start.elapsed().as_secs_f64();
         println!(
             "{} seeds, {} failures, {seconds:.1} s",
             outcomes.len(),
             failed.len()
         );
+        // A replay of a few seeds, or of one workload, cannot reach every check.
+        let is_complete = workload.is_none() && outcomes.len() >= workload_names().count();
+        let never_ran = campaign.never_ran();
         match failed.first() {
+            None if is_complete && !never_ran.is_empty() => {
+                bail!("these checks never ran:\n{}", never_ran.join("\n"))
+            }
             None => Ok(()),
             Some(seed) => bail!(
                 "replay the first failure with: cargo xtask faults --seeds {seed}..{}{}",

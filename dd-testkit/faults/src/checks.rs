@@ -1,0 +1,115 @@
+//! Counts how often each check ran, and how often and why it was excused.
+//!
+//! A check that never runs, or is nearly always excused, passes whatever the product does. Checks
+//! are therefore declared before they run, and a [`Campaign`] adds up their counts.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use crate::Report;
+
+/// The reason why the manual promises nothing in some situation, such as "the node is paused".
+pub(crate) type Excuse = &'static str;
+
+/// Identifies a check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Check {
+    /// The workload, or the part of the harness, that makes the check.
+    pub scope: &'static str,
+    /// What has gone wrong if the check fails.
+    pub failure: &'static str,
+}
+
+impl fmt::Display for Check {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&format!("{}: {}", self.scope, self.failure))
+    }
+}
+
+/// How often one check ran and was excused.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Tally {
+    ran: u64,
+    excused: BTreeMap<Excuse, Excused>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Excused {
+    times: u64,
+    /// How often the check would have failed. An excuse that is never needed may be too wide.
+    needed: u64,
+}
+
+impl Tally {
+    /// Counts one opportunity to make the check. `holds` is its outcome.
+    pub(crate) fn record(&mut self, excuse: Option<Excuse>, holds: bool) {
+        let Some(excuse) = excuse else {
+            self.ran += 1;
+            return;
+        };
+        let excused = self.excused.entry(excuse).or_default();
+        excused.times += 1;
+        excused.needed += u64::from(!holds);
+    }
+
+    fn add(&mut self, other: &Self) {
+        self.ran += other.ran;
+        for (excuse, other) in &other.excused {
+            let excused = self.excused.entry(excuse).or_default();
+            excused.times += other.times;
+            excused.needed += other.needed;
+        }
+    }
+
+    fn opportunities(&self) -> u64 {
+        self.ran + self.excused.values().map(|of| of.times).sum::<u64>()
+    }
+}
+
+/// The totals of several runs. Displays every count and check, and each excuse with its share.
+#[derive(Debug, Default)]
+pub struct Campaign {
+    counts: BTreeMap<String, u64>,
+    checks: BTreeMap<Check, Tally>,
+}
+
+impl Campaign {
+    /// Adds the counts of one run.
+    pub fn add(&mut self, report: &Report) {
+        for (name, count) in &report.counts {
+            *self.counts.entry(name.clone()).or_default() += count;
+        }
+        for (check, tally) in &report.checks {
+            self.checks.entry(*check).or_default().add(tally);
+        }
+    }
+
+    /// Returns the total of the count `name`.
+    pub fn count(&self, name: &str) -> u64 {
+        self.counts.get(name).copied().unwrap_or_default()
+    }
+
+    /// Returns the checks that were declared, but never reached or always excused.
+    pub fn never_ran(&self) -> Vec<String> {
+        let unused = self.checks.iter().filter(|(_, tally)| tally.ran == 0);
+        unused.map(|(check, _)| check.to_string()).collect()
+    }
+}
+
+impl fmt::Display for Campaign {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (name, count) in &self.counts {
+            writeln!(f, "{name:<72} {count:>10}")?;
+        }
+        writeln!(f, "\n{:<72} {:>10}", "check, and its excuses", "times")?;
+        for (check, tally) in &self.checks {
+            writeln!(f, "{check:<72} {:>10}", tally.ran)?;
+            for (excuse, Excused { times, needed }) in &tally.excused {
+                let share = 100.0 * *times as f64 / tally.opportunities() as f64;
+                write!(f, "    excused: {excuse:<59} {times:>10} {share:6.2} %")?;
+                writeln!(f, ", needed {needed} times")?;
+            }
+        }
+        Ok(())
+    }
+}
