@@ -9,6 +9,7 @@ use dd_testkit::Rng;
 use tokio::time::timeout;
 
 use crate::checks::{Check, Excuse};
+use crate::health::DELIVERY_TIME;
 use crate::history::{History, Write};
 use crate::process::Process;
 use crate::resp::{Connection, Value};
@@ -194,10 +195,12 @@ impl Client {
 
         if self.rng.chance(20) {
             let peers = history.world.size / 2;
-            let confirmed = self.call(&format!("WAIT {peers} 200")).await?.item();
+            let confirmed = self
+                .call(&format!("WAIT {peers} {}", DELIVERY_TIME.as_millis()))
+                .await?
+                .item();
             let world = self.world();
-            let is_cut_off = world.connected_peers(self.node, start).len() < peers;
-            let excuse = is_cut_off.then_some("the node is not connected to a majority");
+            let excuse = world.lack_of_majority(self.node, start);
             let example = (self.node, start, confirmed);
             world.expect_unless(excuse, confirmed >= peers as u64, WAIT_FAILED, example);
             update(&|write| write.is_replicated = confirmed >= peers as u64);

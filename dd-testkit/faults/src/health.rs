@@ -6,9 +6,14 @@
 
 use std::time::Duration;
 
+use dd_store::Durability;
+
 use crate::checks::Excuse;
 use crate::world::World;
 
+/// Time in which a write reaches a connected node. It usually takes a millisecond. If it depends on
+/// writes that a third node could not deliver, the receiver first waits for those, and then syncs.
+pub(crate) const DELIVERY_TIME: Duration = Duration::from_secs(1);
 /// Time in which two nodes reconnect and exchange what they missed, once their link works again.
 const RECOVERY_TIME: Duration = Duration::from_secs(1);
 
@@ -61,11 +66,23 @@ impl World {
         disturbance.or_else(|| self.network.trouble(a, b, since))
     }
 
-    /// Returns the other nodes that have been connected to `node` ever since `since`.
-    pub(crate) fn connected_peers(&self, node: usize, since: Duration) -> Vec<usize> {
-        let others = (0..self.machines.len()).filter(|other| *other != node);
-        others
-            .filter(|other| self.separation(node, *other, since).is_none())
-            .collect()
+    /// Returns `None` if a majority must confirm the writes that `node` has made since `since`.
+    pub(crate) fn lack_of_majority(&self, node: usize, since: Duration) -> Option<Excuse> {
+        let connected = || (0..self.size).filter(|to| self.separation(node, *to, since).is_none());
+        // Spare nodes are members while they run, and so raise the majority.
+        let members = self.size
+            + self
+                .running_nodes()
+                .iter()
+                .filter(|n| **n >= self.size)
+                .count();
+        if connected().count() <= members / 2 {
+            return Some("the node is not connected to a majority");
+        }
+        let needs_disks = self.config.durability == Durability::Acknowledged;
+        let trouble = |node: usize| self.machines[node].disk_trouble.get().since(since);
+        let healthy = connected().filter(|node| trouble(*node).is_none());
+        let lacks_disks = trouble(node).is_some() || healthy.count() <= members / 2;
+        (needs_disks && lacks_disks).then_some("a disk that has to confirm is sick")
     }
 }

@@ -7,6 +7,7 @@ use dd_store::Durability;
 use dd_testkit::Rng;
 use tokio::time::{sleep, timeout};
 
+use crate::health::Trouble;
 use crate::history::Loss;
 use crate::world::{OUTAGE_SURVIVOR, Outage, World};
 
@@ -339,7 +340,9 @@ impl Nemesis {
         let world = &self.world;
         if self.rng.chance(30) {
             world.log("commits are torn");
-            for disk in nodes.iter().map(|node| &world.machines[*node].disk) {
+            for machine in nodes.iter().map(|node| &world.machines[*node]) {
+                let disk = &machine.disk;
+                machine.disk_trouble.set(Trouble::ongoing("a disk fails"));
                 // The next append succeeds. Its fsync and any recovery fail.
                 let first = disk.calls() + 2;
                 (first..first + 100).for_each(|call| disk.fail_at(call));

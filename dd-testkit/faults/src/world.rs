@@ -79,6 +79,8 @@ pub(crate) struct Outage {
 pub(crate) struct Machine {
     pub(crate) name: NodeId,
     pub(crate) disk: FaultyDisk,
+    /// The latest time that the disk was failing or slow.
+    pub(crate) disk_trouble: Cell<Trouble>,
     directory: PathBuf,
     /// Whether a process has started with its clock ahead, and so got an incarnation number from
     /// the future.
@@ -126,6 +128,7 @@ impl World {
         let machine = |index| Machine {
             name: format!("n{index}").parse().expect("the name is valid"),
             disk: FaultyDisk::new(),
+            disk_trouble: Cell::default(),
             directory: directory.path().join(format!("n{index}")),
             has_future_incarnation: Cell::new(false),
             has_forgotten_incarnation: Cell::new(false),
@@ -232,6 +235,7 @@ impl World {
         self.network.set_awake(&machine.name, false);
         machine.disk.crash(&mut self.rng.borrow_mut());
         machine.disk.repair();
+        machine.disk_trouble.update(|of| of.ended(self.now()));
         // The frozen tasks still hold the file lock, which a real crash would release.
         fs::remove_file(machine.directory.join("lock")).expect("failed to remove the lock file");
     }
