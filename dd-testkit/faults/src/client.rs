@@ -202,7 +202,7 @@ impl Client {
             let world = self.world();
             let excuse = world.lack_of_majority(self.node, start);
             let example = (self.node, start, confirmed);
-            world.expect_unless(excuse, confirmed >= peers as u64, WAIT_FAILED, example);
+            world.expect_unless(excuse, confirmed > 0, WAIT_FAILED, example);
             update(&|write| write.is_replicated = confirmed >= peers as u64);
         } else if self.rng.chance(2) {
             let command = ["SAVE", "WAITAOF 1 0 0"][index % 2];

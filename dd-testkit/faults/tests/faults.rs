@@ -84,6 +84,16 @@ fn promises_hold_under_faults() {
     }
 }
 
+/// A few cheap seeds, for the short test run.
+#[test]
+fn quick_seeds_pass() {
+    for (seed, workload) in [(10, "queue"), (18, "sale"), (26, "handles")] {
+        if let Err(report) = run_named(seed, workload) {
+            panic!("{report}");
+        }
+    }
+}
+
 #[test]
 fn a_seed_replays_identically() {
     for (seed, workload) in [
