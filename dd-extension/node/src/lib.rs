@@ -30,11 +30,12 @@ use config::sources;
 use control::client::{EXIT_UNREACHABLE, Unreachable};
 use error::Failure;
 use process::output::print_error;
-use process::{allocator, logs, output};
+use process::{allocator, huge_pages, logs, output};
 
 /// Runs `dd-node` with the command-line arguments of this process.
 #[tokio::main(flavor = "current_thread")]
 pub async fn main() -> ExitCode {
+    let huge_pages = huge_pages::disable();
     allocator::configure();
     let command = Cli::command();
     let arguments: Vec<_> = std::env::args_os().collect();
@@ -42,6 +43,13 @@ pub async fn main() -> ExitCode {
         .and_then(|matches| Cli::from_arg_matches(&matches))
         .unwrap_or_else(|error| error.exit());
     logs::start();
+    if let (Err(error), None) = (huge_pages, &cli.subcommand) {
+        tracing::warn!(
+            %error,
+            "failed to disable transparent huge pages, so this node may use more memory: set \
+             /sys/kernel/mm/transparent_hugepage/enabled to madvise"
+        );
+    }
     let result = match output::start() {
         Ok(()) => run(cli).await,
         Err(error) => Err(error.into()),

@@ -47,6 +47,15 @@ fn a_limit_above_half_of_the_machine_causes_a_warning() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn a_node_disables_transparent_huge_pages() {
+    let (node, _) = start("100MB");
+    let path = format!("/proc/{}/status", node.process.child.id());
+    let status = std::fs::read_to_string(path).unwrap();
+    assert!(status.contains("THP_enabled:\t0"), "{status}");
+}
+
+#[test]
 fn an_idle_node_returns_freed_memory() {
     let (node, mut client) = start("100MB");
     assert_eq!(info(&mut client, "maxmemory_rss"), 200 * MB);

@@ -64,12 +64,27 @@ fn within(configured: Option<u64>, available: Option<u64>) -> Option<MaxMemory> 
     Some(max.with_ceiling(ceiling))
 }
 
-/// Returns the machine's total memory or the process's cgroup limit, whichever is lower.
+/// Returns the machine's total memory or the limit of the process's container, whichever is lower.
 fn available_memory(root: &Path) -> Option<u64> {
-    total_memory().into_iter().chain(cgroup_limit(root)).min()
+    let bounds = [total_memory(), meminfo_total(root), cgroup_limit(root)];
+    bounds.into_iter().flatten().min()
 }
 
-/// Returns the machine's total memory. Avoids `/proc/meminfo`, which systemd may hide from a
+/// Returns `MemTotal` from `/proc/meminfo`. LXC sets a container's limit on a cgroup that the
+/// container cannot see, and shows it only in this file.
+fn meminfo_total(root: &Path) -> Option<u64> {
+    let kib = read_field(&root.join("proc/meminfo"), "MemTotal:")?;
+    kib.checked_mul(1024)
+}
+
+/// Returns the number after `name` in `file`, which has one name and value per line.
+fn read_field(file: &Path, name: &str) -> Option<u64> {
+    let text = read_to_string(file).ok()?;
+    let mut words = text.split_whitespace().skip_while(|word| *word != name);
+    words.nth(1)?.parse().ok()
+}
+
+/// Returns the machine's total memory. Works without `/proc/meminfo`, which systemd may hide from a
 /// service.
 #[cfg(target_os = "linux")]
 fn total_memory() -> Option<u64> {
@@ -85,29 +100,32 @@ fn total_memory() -> Option<u64> {
 /// Returns the lowest memory limit of the process's cgroup and its ancestors (cgroup v1 or v2).
 fn cgroup_limit(root: &Path) -> Option<u64> {
     let groups = read_to_string(root.join("proc/self/cgroup")).ok()?;
-    let files = groups.lines().filter_map(|line| {
+    let folders = groups.lines().filter_map(|line| {
         // For example `0::/system.slice/dd-node.service` (v2) or `4:memory:/docker/0123` (v1).
         let (_, rest) = line.split_once(':')?;
         let (controllers, group) = rest.split_once(':')?;
-        let (folder, names): (_, &[&str]) = match controllers {
-            "" => ("sys/fs/cgroup", &["memory.max", "memory.high"]),
-            _ if controllers.split(',').any(|name| name == "memory") => {
-                ("sys/fs/cgroup/memory", &["memory.limit_in_bytes"])
-            }
+        let mount = match controllers {
+            "" => "sys/fs/cgroup",
+            _ if controllers.split(',').any(|name| name == "memory") => "sys/fs/cgroup/memory",
             _ => return None,
         };
         // Inside a container, this may be the path as the host sees it. Then only the root
         // directory exists, and it is the container's own cgroup.
         let groups = Path::new(group.trim_start_matches('/')).ancestors();
-        let folders = groups.map(move |group| root.join(folder).join(group));
-        Some(folders.flat_map(|folder| names.iter().map(move |name| folder.join(name))))
+        Some(groups.map(move |group| root.join(mount).join(group)))
     });
+    folders.flatten().filter_map(|path| limit_in(&path)).min()
+}
+
+/// Returns the lowest memory limit that the cgroup directory `folder` shows.
+fn limit_in(folder: &Path) -> Option<u64> {
     // An unlimited cgroup contains `max`, or a number larger than any real memory size.
-    let limits = files.flatten().filter_map(|file| {
-        let text = read_to_string(file).ok()?;
-        text.trim().parse().ok()
-    });
-    limits.min()
+    let own = ["memory.max", "memory.high", "memory.limit_in_bytes"]
+        .into_iter()
+        .filter_map(|name| read_to_string(folder.join(name)).ok()?.trim().parse().ok());
+    // Only cgroup v1 has this field. It includes the ancestors that a container cannot see.
+    let inherited = read_field(&folder.join("memory.stat"), "hierarchical_memory_limit");
+    own.chain(inherited).min()
 }
 
 #[cfg(test)]
@@ -116,13 +134,17 @@ mod tests {
 
     /// Returns the cgroup limit found in a file system that contains `files`.
     fn found(files: &[(&str, &str)]) -> Option<u64> {
+        cgroup_limit(file_system(files).path())
+    }
+
+    fn file_system(files: &[(&str, &str)]) -> tempfile::TempDir {
         let root = tempfile::tempdir().unwrap();
         for (name, text) in files {
             let path = root.path().join(name);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, text).unwrap();
         }
-        cgroup_limit(root.path())
+        root
     }
 
     #[test]
@@ -157,6 +179,29 @@ mod tests {
         let none = "9223372036854771712\n";
         assert_eq!(found(&[groups, (own, "700\n"), (within, none)]), Some(700));
         assert_eq!(found(&[groups, (within, "800\n")]), Some(800));
+    }
+
+    #[test]
+    fn the_limit_of_a_hidden_v1_parent_applies() {
+        let groups = ("proc/self/cgroup", "4:memory:/ecs/task/container\n");
+        let own = "sys/fs/cgroup/memory/memory.limit_in_bytes";
+        let stat = (
+            "sys/fs/cgroup/memory/memory.stat",
+            "rss 12\nhierarchical_memory_limit 900\nhierarchical_memsw_limit 1800\n",
+        );
+        let none = "9223372036854771712\n";
+        assert_eq!(found(&[groups, (own, none), stat]), Some(900));
+    }
+
+    #[test]
+    fn the_limit_that_lxc_shows_in_meminfo_applies() {
+        let available = |files: &[_]| available_memory(file_system(files).path());
+        let group = ("proc/self/cgroup", "0::/\n");
+        let own = "sys/fs/cgroup/memory.max";
+        let meminfo = ("proc/meminfo", "MemTotal:    2048 kB\nMemFree:  512 kB\n");
+        assert_eq!(available(&[group, (own, "max\n"), meminfo]), Some(2 << 20));
+        assert_eq!(available(&[group, (own, "600\n"), meminfo]), Some(600));
+        assert_eq!(available(&[group, (own, "max\n")]), total_memory());
     }
 
     const MB: u64 = 1_000_000;
