@@ -14,6 +14,10 @@ const CLOCK_OFFSET: u64 = 1 << 17;
 const WANTS_READING: u64 = 1 << 18;
 /// Feature bit: the frame includes the receiver's replication lag.
 const LAG: u64 = 1 << 19;
+/// Feature bit: the frame includes the time of the sender's request for a clock reading.
+const ASKED_AT: u64 = 1 << 20;
+/// Feature bit: the frame includes the response to a request for a clock reading.
+const CLOCK_RESPONSE: u64 = 1 << 21;
 /// Maximum number of unsettled origins that are sent, so that they fit in a frame. An origin is
 /// unsettled if some of its events may have arrived ahead of their causes.
 const MAX_UNSETTLED: usize = 2048;
@@ -37,6 +41,18 @@ pub(crate) struct ClockState {
     /// it.
     pub(crate) confirmed_offset: Option<i64>,
     pub(crate) wants_reading: bool,
+    /// The sender's wall clock, if it wants a reading. Older versions omit and ignore this, and
+    /// respond with a clock frame instead of a [`ClockResponse`].
+    pub(crate) asked_at: Option<u64>,
+    pub(crate) response: Option<ClockResponse>,
+}
+
+/// A clock reading that was taken after a request arrived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ClockResponse {
+    /// The request's [`ClockState::asked_at`].
+    pub(crate) asked_at: u64,
+    pub(crate) reading: u64,
 }
 
 impl NodeState {
@@ -54,6 +70,12 @@ impl NodeState {
         if self.lag_secs > 0 {
             features |= LAG;
         }
+        if self.clock.asked_at.is_some() {
+            features |= ASKED_AT;
+        }
+        if self.clock.response.is_some() {
+            features |= CLOCK_RESPONSE;
+        }
         w.varint(features);
         if !self.unsettled.is_empty() {
             let origins = self.unsettled.0.iter().take(MAX_UNSETTLED);
@@ -68,6 +90,13 @@ impl NodeState {
         }
         if self.lag_secs > 0 {
             w.varint(self.lag_secs);
+        }
+        if let Some(asked_at) = self.clock.asked_at {
+            w.varint(asked_at);
+        }
+        if let Some(response) = self.clock.response {
+            w.varint(response.asked_at);
+            w.varint(response.reading);
         }
     }
 
@@ -87,6 +116,15 @@ impl NodeState {
         }
         if features & LAG != 0 {
             state.lag_secs = r.varint()?;
+        }
+        if features & ASKED_AT != 0 {
+            state.clock.asked_at = Some(r.varint()?);
+        }
+        if features & CLOCK_RESPONSE != 0 {
+            state.clock.response = Some(ClockResponse {
+                asked_at: r.varint()?,
+                reading: r.varint()?,
+            });
         }
         state.clock.wants_reading = features & WANTS_READING != 0;
         Ok(state)

@@ -1,9 +1,11 @@
 //! Agreement on the cluster clock, and what may be deleted without it.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
+use bytes::Bytes;
 use crdt_core::PnCounter;
-use dd_gossip::{MAX_WAITING, Replica, Transaction, UpdateError};
+use dd_gossip::{MAX_WAITING, Replica, Time, Transaction, UpdateError};
 
 use crate::support::net::Net;
 use crate::support::{craft, restarted};
@@ -223,6 +225,90 @@ fn a_first_reading_that_waited_does_not_move_the_clock() {
         net.deliver(from, "a", &frame);
         assert_eq!(error(&net, "a"), Some(0));
     }
+}
+
+/// The links from b and c to a, which delay every frame.
+#[derive(Default)]
+struct SlowLinks(VecDeque<(Time, &'static str, Bytes)>);
+
+impl SlowLinks {
+    /// Runs for a tenth of a second. Frames that are sent meanwhile take `delay` milliseconds.
+    fn step(&mut self, net: &mut Net, delay: u64) {
+        for from in ["b", "c"] {
+            net.pause_link(from, "a");
+            let due = net.now + Duration::from_millis(delay);
+            let frames = std::iter::from_fn(|| net.poll(from, "a"));
+            self.0.extend(frames.map(|frame| (due, from, frame)));
+        }
+        while let Some((_, from, frame)) = self.0.pop_front_if(|(due, ..)| *due <= net.now) {
+            net.deliver(from, "a", &frame);
+        }
+        net.run_millis(100);
+    }
+}
+
+#[test]
+fn links_that_delay_every_frame_do_not_move_the_clock() {
+    // Constant delays, and a queue that grows too slowly for any two readings to disagree.
+    let delays: [fn(u64) -> u64; 3] = [|_| 1_500, |_| 8 * SECOND, |step| 4 * step];
+    for (case, delay) in delays.into_iter().enumerate() {
+        for reconnects in [false, true] {
+            let mut net = cluster(&["a", "b", "c"]);
+            for peer in ["b", "c"].into_iter().filter(|_| reconnects) {
+                net.disconnect("a", peer);
+                net.connect("a", peer);
+            }
+            let mut links = SlowLinks::default();
+            for step in 0..1200 {
+                links.step(&mut net, delay(step));
+                assert_eq!(error(&net, "a"), Some(0), "case {case}, step {step}");
+            }
+            set_with_ttl(&mut net, "a", 0, "session", MINUTE);
+            let deadline = wall(&net, 0) + MINUTE;
+            (0..200).for_each(|_| links.step(&mut net, 0));
+            assert_eq!(net["b"].deadline(b"session"), Some(deadline));
+        }
+    }
+}
+
+#[test]
+fn a_wrong_clock_behind_slow_links_is_corrected_to_within_the_round_trip() {
+    let names = ["a", "b", "c"];
+    for offset in [BEHIND, -BEHIND] {
+        let mut net = cluster(&names);
+        restart(&mut net, "a", &names, offset);
+        net.connect("a", "b");
+        net.connect("a", "c");
+        let mut links = SlowLinks::default();
+        (0..300).for_each(|_| links.step(&mut net, 3 * SECOND));
+        let error_while_slow = error(&net, "a").expect("the clocks were compared");
+        assert!(error_while_slow.abs() <= 3_200, "{error_while_slow}");
+        (0..600).for_each(|_| links.step(&mut net, 0));
+        let error = error(&net, "a").expect("the clocks were compared");
+        assert!(error.abs() < 1_000, "{error}");
+    }
+}
+
+#[test]
+fn an_older_version_whose_clock_was_set_back_is_believed_after_half_a_minute() {
+    let mut net = cluster(&["a", "b", "c"]);
+    for name in ["b", "c"] {
+        set_clock(&mut net, name, BEHIND);
+        net.pause_link(name, "a");
+    }
+    for second in 0..120 {
+        for from in ["b", "c"] {
+            while let Some(frame) = net.poll(from, "a") {
+                // Only a features frame can name the request that a reading responds to.
+                if craft::kind(&frame) != craft::FEATURES {
+                    net.deliver(from, "a", &frame);
+                }
+            }
+        }
+        assert!(second >= 30 || error(&net, "a") == Some(0), "{second}");
+        net.run_millis(SECOND);
+    }
+    assert_eq!(error(&net, "a"), Some(BEHIND));
 }
 
 #[test]

@@ -6,13 +6,13 @@ use crate::NodeId;
 use crate::replica::Replica;
 use crate::replica::expiry::cluster_clock::{ClockReadings, agree, clamped};
 use crate::replica::expiry::local_deadlines::LocalDeadlines;
-use crate::replica::peer::clock::Reading;
+use crate::replica::peer::clock::{Reading, Sample};
 use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peer::{Peer, Process};
 use crate::replica::peers::Peers;
 use crate::replica::topology::read_replicas::Role;
 use crate::time::Time;
-use crate::wire::node_state::ClockState;
+use crate::wire::node_state::{ClockResponse, ClockState};
 
 /// The log target. It differs from the module path so that existing log filters keep working.
 const LOG_TARGET: &str = "dd_gossip::replica::clock_exchange";
@@ -35,19 +35,6 @@ impl Peers {
             process.control.add(ControlFrame::Features);
             process.control.add(ControlFrame::Clock);
         }
-    }
-}
-
-impl Process {
-    /// Handles the clock fields of a features frame.
-    pub(crate) fn handle_clock_state(&mut self, state: ClockState, role: Role) {
-        // A read replica ignores the offset, because the clock readings that it receives are
-        // already in cluster time.
-        let offset = state.confirmed_offset.filter(|_| !role.is_reader());
-
-        self.clock.handle_offset(offset);
-        self.control
-            .add_if(state.wants_reading, ControlFrame::Clock);
     }
 }
 
@@ -148,29 +135,78 @@ impl Replica {
         }
     }
 
-    /// Handles a reading of a peer's clock.
-    pub(crate) fn handle_clock_reading(&mut self, now: Time, node: &NodeId, theirs: u64) {
+    /// Returns the clock fields of the next features frame for `node`.
+    pub(crate) fn take_clock_state(&mut self, now: Time, node: &NodeId) -> Option<ClockState> {
+        let reading = self.cluster_clock.reading_for(now, node, &self.peers);
+        let clock = &mut self.peers.process_mut(node).ok()?.clock;
+        let wants_reading = clock.take_request();
+        let peer_request = clock.take_peer_request();
+        Some(ClockState {
+            confirmed_offset: self.cluster_clock.offset_to_announce(self.role),
+            wants_reading,
+            asked_at: self.cluster_clock.wall(now).filter(|_| wants_reading),
+            response: peer_request.map(|asked_at| ClockResponse { asked_at, reading }),
+        })
+    }
+
+    /// Handles the clock fields of a features frame.
+    pub(crate) fn handle_clock_state(&mut self, now: Time, node: &NodeId, state: ClockState) {
+        // A read replica ignores the offset, because the clock readings that it receives are
+        // already in cluster time.
+        let offset = state.confirmed_offset.filter(|_| !self.is_reader());
+        let Ok(process) = self.peers.process_mut(node) else {
+            return;
+        };
+        process.clock.handle_offset(offset);
+        if let Some(asked_at) = state.asked_at {
+            process.clock.handle_peer_request(asked_at);
+            process.control.add(ControlFrame::Features);
+        } else if state.wants_reading {
+            process.control.add(ControlFrame::Clock);
+        }
+        if let Some(ClockResponse { asked_at, reading }) = state.response {
+            self.handle_clock_reading(now, node, reading, Some(asked_at));
+        }
+    }
+
+    /// Handles a reading of a peer's clock. `asked_at` is our wall clock at the request that it
+    /// responds to, if any.
+    pub(crate) fn handle_clock_reading(
+        &mut self,
+        now: Time,
+        node: &NodeId,
+        theirs: u64,
+        asked_at: Option<u64>,
+    ) {
         let Some(own) = self.cluster_clock.wall(now).filter(|_| theirs > 0) else {
             return;
         };
-        let skew = clamped(i128::from(theirs) - i128::from(own));
         let expected = self.cluster_clock.offset().ahead;
         let announces = self.cluster_clock.offset_to_announce(self.role).is_some();
         let Some(peer) = self.peers.get_mut(node) else {
             return;
         };
-        let age = now.since(peer.connected_at);
+        let age = now.since(peer.connected_at).as_millis();
+        let sample = Sample {
+            skew: clamped(i128::from(theirs) - i128::from(own)),
+            // Use the wall clock, because the monotonic clock stands still during a suspension. If
+            // ours was set back since the request, the round trip is unknown.
+            round_trip: asked_at.and_then(|asked_at| own.checked_sub(asked_at)),
+            connection_age: u64::try_from(age).unwrap_or(u64::MAX),
+        };
         let Some(process) = &mut peer.process else {
             return;
         };
-        if process.clock.handle_reading(now, skew, expected, age) {
+        let is_accepted = process.clock.handle_reading(now, sample, expected);
+        if process.clock.is_behind() {
+            self.cluster_clock.schedule_recheck(now);
+        }
+        if is_accepted {
             // While the peer's clock differs from ours, keep resending our cluster clock offset in
             // case a frame was lost.
-            let repeats = announces && !agree(skew, 0);
+            let repeats = announces && !agree(sample.skew, 0);
             process.control.add_if(repeats, ControlFrame::Features);
             self.update_cluster_clock(now, 0);
-        } else {
-            self.cluster_clock.schedule_recheck(now);
         }
     }
 }

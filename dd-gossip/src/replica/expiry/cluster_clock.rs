@@ -266,7 +266,7 @@ impl ClusterClock {
     pub(crate) fn handle_timeout(&mut self, now: Time, peers: &mut Peers) {
         if self.recheck_at.take_if(|at| now >= *at).is_some() {
             for process in peers.processes_mut() {
-                let asks = process.clock.request_if_suspect();
+                let asks = process.clock.request_if_behind();
                 process.control.add_if(asks, ControlFrame::Features);
             }
         }

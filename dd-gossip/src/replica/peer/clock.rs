@@ -1,8 +1,9 @@
 //! The estimate of one peer's wall clock.
 //!
-//! A frame that was delayed makes its sender's clock look slow, never fast. Faster readings are
-//! therefore accepted at once, and slower ones only when several agree over some seconds. Frames
-//! that queued up during a pause arrive together, so they never pass that test.
+//! A frame that was delayed makes its sender's clock look slow, never fast, so a reading is only a
+//! lower bound. When a reading is behind our estimate, we request another. The response was sent
+//! after the request, so the round trip gives an upper bound too. The estimate moves only as far as
+//! these bounds force it to, and therefore no delay can lower it below the peer's real clock.
 
 use std::time::Duration;
 
@@ -11,24 +12,29 @@ use crdt_core::holds;
 use crate::replica::expiry::cluster_clock::{agree, clamped};
 use crate::time::Time;
 
-/// Number of consistent readings needed before we accept that a peer's clock is further behind than
-/// expected. A single such reading may just have been delayed in transit.
-const CONFIRMATIONS: u8 = 3;
-/// Minimum time between the first and the last of the readings that show a peer's clock to be
-/// further behind than expected.
-const CONFIRMATION_SPAN: Duration = Duration::from_secs(3);
+/// We request another reading if the last one is at least this many milliseconds behind the
+/// estimate. This is half the tolerance between clocks, and more than the delay of a healthy link.
+const MAX_UNEXPLAINED: u64 = 500;
+/// Older versions don't say which request a reading responds to. We believe their slower readings
+/// after this long, which is three times as long as a connection survives a stall by default.
+const UNBOUNDED_READING_DELAY: Duration = Duration::from_secs(30);
 
 /// The estimate of one peer's clock. All values are in milliseconds.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PeerClock {
     accepted: Option<Reading>,
-    suspect: Option<Suspect>,
+    /// Since when all readings have been behind the estimate.
+    behind_since: Option<Time>,
+    /// Whether the peer has ever responded to a request in a way that bounds the delay.
+    has_responded: bool,
     /// The peer's last announced offset between its wall clock and the cluster clock. It only
     /// applies to later readings, so that a new offset is never combined with a reading from before
     /// a clock jump.
     announced: Option<i64>,
     /// Whether our next features frame should ask the peer for a new clock reading.
     wants_reading: bool,
+    /// The peer's wall clock at its latest request, until we have responded.
+    peer_asked_at: Option<u64>,
 }
 
 /// A peer's clocks, relative to the local wall clock.
@@ -40,13 +46,15 @@ pub(crate) struct Reading {
     pub(crate) confirmed: Option<i64>,
 }
 
-/// A series of consistent readings that show the peer's clock further behind than expected. They
-/// are not accepted yet, because they may have been delayed in transit.
+/// A reading as it arrived from the peer.
 #[derive(Clone, Copy, Debug)]
-struct Suspect {
-    skew: i64,
-    since: Time,
-    count: u8,
+pub(crate) struct Sample {
+    /// How far the peer's wall clock is ahead, if the frame was not delayed.
+    pub(crate) skew: i64,
+    /// The time since our request, if the reading responds to one.
+    pub(crate) round_trip: Option<u64>,
+    /// The age of the connection. No frame on it is older.
+    pub(crate) connection_age: u64,
 }
 
 impl PeerClock {
@@ -60,32 +68,32 @@ impl PeerClock {
         self.announced = offset;
     }
 
-    /// Handles a reading of the peer's clock, and returns whether it was accepted.
-    ///
-    /// `expected` is the skew that a correct clock would have. No frame can have been delayed for
-    /// longer than `connection_age`, so a first reading that is behind by more than that comes from
-    /// a wrong clock and is accepted at once.
-    pub(crate) fn handle_reading(
-        &mut self,
-        now: Time,
-        skew: i64,
-        expected: i64,
-        connection_age: Duration,
-    ) -> bool {
-        let is_slower = |skew: i64, other: i64| skew < other && !agree(skew, other);
-        let may_be_delayed = match self.accepted {
-            Some(previous) => is_slower(skew, previous.skew),
-            None => {
-                let max_delay = i64::try_from(connection_age.as_millis()).unwrap_or(i64::MAX);
-                is_slower(skew, expected) && !is_slower(skew.saturating_add(max_delay), expected)
-            }
+    /// Handles a reading of the peer's clock, and returns whether it updated the estimate.
+    /// `expected` is the skew that a correct clock would have.
+    pub(crate) fn handle_reading(&mut self, now: Time, sample: Sample, expected: i64) -> bool {
+        let is_response = sample.round_trip.is_some();
+        self.has_responded |= is_response;
+        let has_waited = |since: Time| now >= since + UNBOUNDED_READING_DELAY;
+        let max_delay = match sample.round_trip {
+            _ if !holds!("delayed-clock-reading-is-ignored") => 0,
+            Some(round_trip) if holds!("round-trip-bounds-clock-reading") => round_trip,
+            Some(_) => 0,
+            None if !self.has_responded && self.behind_since.is_some_and(has_waited) => 0,
+            None if self.accepted.is_none() => sample.connection_age,
+            None => u64::MAX,
         };
-        if may_be_delayed && holds!("delayed-clock-reading-is-ignored") && !self.confirm(now, skew)
-        {
+        let assumed = self.accepted.map_or(expected, |reading| reading.skew);
+        let skew = assumed.clamp(sample.skew, sample.skew.saturating_add_unsigned(max_delay));
+
+        let is_behind = skew.abs_diff(sample.skew) >= MAX_UNEXPLAINED;
+        self.behind_since = is_behind.then(|| self.behind_since.unwrap_or(now));
+        // A reading that fits both a delay and a slower clock tells us nothing. A response is the
+        // best that the link allows, so we go on with it until a faster one arrives.
+        if !is_response && !agree(skew, sample.skew) && agree(skew, assumed) {
             return false;
         }
         let confirmed = self.announced.map(|offset| skew.saturating_add(offset));
-        (self.accepted, self.suspect) = (Some(Reading { skew, confirmed }), None);
+        self.accepted = Some(Reading { skew, confirmed });
         true
     }
 
@@ -96,15 +104,17 @@ impl PeerClock {
             reading.skew = shift(reading.skew);
             reading.confirmed = reading.confirmed.map(shift);
         }
-        if let Some(suspect) = &mut self.suspect {
-            suspect.skew = shift(suspect.skew);
-        }
     }
 
-    /// Requests another clock reading if the last one was not accepted because it may have been
-    /// delayed. Returns whether a reading was requested.
-    pub(crate) fn request_if_suspect(&mut self) -> bool {
-        self.wants_reading = self.suspect.is_some();
+    /// Returns whether the last reading was behind the estimate.
+    pub(crate) fn is_behind(&self) -> bool {
+        self.behind_since.is_some()
+    }
+
+    /// Requests another clock reading if the last one was behind the estimate. Returns whether a
+    /// reading was requested.
+    pub(crate) fn request_if_behind(&mut self) -> bool {
+        self.wants_reading = self.is_behind();
         self.wants_reading
     }
 
@@ -113,16 +123,13 @@ impl PeerClock {
         std::mem::take(&mut self.wants_reading)
     }
 
-    /// Counts a reading that is further behind than expected. Returns whether enough consistent
-    /// readings have arrived, over a long enough time, to accept it.
-    fn confirm(&mut self, now: Time, skew: i64) -> bool {
-        self.suspect.take_if(|suspect| !agree(suspect.skew, skew));
-        let suspect = self.suspect.get_or_insert(Suspect {
-            skew,
-            since: now,
-            count: 0,
-        });
-        suspect.count = suspect.count.saturating_add(1);
-        suspect.count >= CONFIRMATIONS && now >= suspect.since + CONFIRMATION_SPAN
+    /// Records that the peer requested a reading when its wall clock showed `asked_at`.
+    pub(crate) fn handle_peer_request(&mut self, asked_at: u64) {
+        self.peer_asked_at = Some(asked_at);
+    }
+
+    /// Returns the time of the peer's request that we have to respond to, and clears it.
+    pub(crate) fn take_peer_request(&mut self) -> Option<u64> {
+        self.peer_asked_at.take()
     }
 }

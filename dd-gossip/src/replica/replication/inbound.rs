@@ -189,8 +189,8 @@ impl Replica {
                 self.syncing
                     .handle_peer_report(node, state.unsettled, &mut self.peers);
                 let process = self.peers.process_mut(node)?;
-                process.handle_clock_state(state.clock, self.role);
                 process.push.reported_lag = Duration::from_secs(state.lag_secs);
+                self.handle_clock_state(now, node, state.clock);
             }
             return Ok(());
         }
@@ -223,10 +223,10 @@ impl Replica {
                 fingerprint,
                 wall,
             } => {
-                self.handle_clock_reading(now, node, wall);
+                self.handle_clock_reading(now, node, wall, None);
                 self.handle_digest(now, node, hash, fingerprint)?;
             }
-            Body::Clock(wall) => self.handle_clock_reading(now, node, wall),
+            Body::Clock(wall) => self.handle_clock_reading(now, node, wall, None),
             Body::Same(hash) => {
                 let digest = process.comparison.digest.take();
                 if let Some((_, context)) = digest.filter(|(of, _)| *of as u64 == hash) {

@@ -15,7 +15,7 @@ use crate::sync::sender::Sizes;
 use crate::time::Time;
 use crate::wire::context_chunks;
 use crate::wire::frame::{Answer, Body, Data, Ends, Frame, MAX_CONTEXT, SyncKind, WantKind};
-use crate::wire::node_state::{ClockState, NodeState};
+use crate::wire::node_state::NodeState;
 
 /// Number of origins or peers above which we advertise our features, which allow shorter pushes and
 /// responses.
@@ -210,10 +210,7 @@ impl Replica {
                 let process = self.peers.process_mut(node).ok()?;
                 let unsettled = process.outgoing.unsettled.clone();
                 let lag_secs = process.push.lag.as_secs();
-                let clock = ClockState {
-                    wants_reading: process.clock.take_request(),
-                    confirmed_offset: self.cluster_clock.offset_to_announce(self.role),
-                };
+                let clock = self.take_clock_state(now, node)?;
                 Body::Features(
                     self.role.features_for(node, &self.peers, &self.regions),
                     NodeState {

@@ -26,7 +26,7 @@ fn traces_match_the_pinned_hashes() {
         "6: 63727f515d3e55ab",
         "4: 56368d2f39adbf14",
         "14: 8dc088a2e0cbb428",
-        "7: 596f1ed79174d3bc",
+        "7: f726d944a15da2cb",
     ];
     assert_eq!(traces, expected);
 }

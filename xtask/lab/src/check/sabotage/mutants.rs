@@ -140,6 +140,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("clock-step-rewrites-deadlines", "deadlines that were written with a wrong clock are rewritten", Machines),
     rule("write-repeats-unconfirmed-deadline", "until they are rewritten, a write to a key repeats its deadline", Test("dd-gossip", "increments_by_a_new_process_expire_with_the_key")),
     rule("delayed-clock-reading-is-ignored", "a delayed clock reading does not slow the cluster clock", Test("dd-gossip", "delayed_clock_reading_does_not_slow_the_cluster_clock")),
+    rule("round-trip-bounds-clock-reading", "a requested clock reading may have been delayed by its whole round trip", Test("dd-gossip", "links_that_delay_every_frame_do_not_move_the_clock")),
     rule("delete-clearance-expires", "clearance to delete is valid for only a few seconds", Machines),
     rule("delete-clearance-needs-stable-membership", "clearance to delete is valid only if the membership has not changed since", Test("dd-gossip", "idle_key_is_kept_for_a_briefly_connected_node")),
     rule("absent-node-keeps-its-idle-keys", "idle keys that an absent node has are kept", Test("dd-gossip", "idle_key_is_kept_while_an_absent_node_may_write_it")),
