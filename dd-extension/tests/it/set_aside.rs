@@ -53,6 +53,26 @@ fn set(node: &Node, key: &str, text: &str) {
     node.store.update(&key, |it| it.set(text)).unwrap();
 }
 
+/// Partitions node c from the others, and removes it.
+async fn cut_off(network: &MemoryNetwork, a: &Node) {
+    network.cut(&id("a"), &id("c"));
+    network.cut(&id("b"), &id("c"));
+    until(|| a.cluster.members()[2].state == MemberState::Down).await;
+    a.cluster.remove(&id("c")).unwrap();
+}
+
+/// Heals the partition after ten minutes, and waits until node c has been reset.
+async fn return_too_late(network: &MemoryNetwork, nodes: [&Node; 3]) {
+    let c = nodes[2];
+    persist(c).await;
+    sleep(Duration::from_secs(600)).await;
+    network.heal(&id("a"), &id("c"));
+    network.heal(&id("b"), &id("c"));
+    until(|| !c.store.status().unwrap().repairs.is_empty()).await;
+    until(|| c.store.is_ready() && agree(&nodes)).await;
+    persist(c).await;
+}
+
 /// Returns nodes a, b and c after both sides of a partition wrote, and c was reset.
 async fn after_a_reset(network: &MemoryNetwork, data: &Path) -> [Node; 3] {
     let a = start(network, "a", 1, None).await;
@@ -76,10 +96,7 @@ async fn after_a_reset(network: &MemoryNetwork, data: &Path) -> [Node; 3] {
     until(|| agree(&[&a, &b, &c])).await;
     persist(&c).await;
 
-    network.cut(&id("a"), &id("c"));
-    network.cut(&id("b"), &id("c"));
-    until(|| a.cluster.members()[2].state == MemberState::Down).await;
-    a.cluster.remove(&id("c")).unwrap();
+    cut_off(network, &a).await;
     set(&c, "a later", "c");
     set(&a, "c later", "a");
     sleep(Duration::from_secs(1)).await;
@@ -103,14 +120,7 @@ async fn after_a_reset(network: &MemoryNetwork, data: &Path) -> [Node; 3] {
     insert(&c, "cherry");
     remove(&a, "apple");
     remove(&c, "pear");
-    persist(&c).await;
-    sleep(Duration::from_secs(600)).await;
-
-    network.heal(&id("a"), &id("c"));
-    network.heal(&id("b"), &id("c"));
-    until(|| !c.store.status().unwrap().repairs.is_empty()).await;
-    until(|| c.store.is_ready() && agree(&[&a, &b, &c])).await;
-    persist(&c).await;
+    return_too_late(network, [&a, &b, &c]).await;
     [a, b, c]
 }
 
@@ -191,4 +201,87 @@ async fn a_repeated_merge_counts_nothing_twice_and_deleting_the_file_clears_the_
     fs::remove_file(&file).unwrap();
     persist(&c).await;
     assert_eq!(problem(&c), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_merge_never_shortens_the_life_of_what_the_cluster_has() {
+    const CARTS: Keys<OrSet<String>> = Keys::with_prefix("cart/");
+    const PASSED: Option<u64> = Some(300);
+    const DAY: Option<u64> = Some(86_400);
+    const WEEK: Option<u64> = Some(7 * 86_400);
+    // The key, its TTL before the partition, the TTL that c sets, the TTL that a sets later, and
+    // the TTL and the items after the merge.
+    let cases = [
+        ("persisted", DAY, PASSED, Some(None), None, "a old"),
+        ("persisted, live", WEEK, DAY, Some(None), None, "a c old"),
+        ("written", None, PASSED, None, None, "a old"),
+        ("written, expiring", DAY, PASSED, None, DAY, "a old"),
+        ("extended by a", DAY, PASSED, Some(WEEK), WEEK, "a c old"),
+        ("extended by c", DAY, WEEK, None, WEEK, "a c old"),
+        ("persisted by c", DAY, None, None, None, "a c old"),
+    ];
+    let (network, data) = (MemoryNetwork::new(), tempfile::tempdir().unwrap());
+    let a = start(&network, "a", 1, None).await;
+    let b = start(&network, "b", 1, None).await;
+    let c = start(&network, "c", 1, Some(data.path())).await;
+    let began = a.store.now();
+    let at = |ttl: Option<u64>| ttl.map(|seconds| began + Duration::from_secs(seconds));
+    let write = |node: &Node, key, item: &str, ttl: Option<Option<u64>>| {
+        let key = CARTS.key(key);
+        node.store.update(&key, |it| it.insert(item)).unwrap();
+        if let Some(ttl) = ttl {
+            node.store.expire_at(&key, at(ttl)).unwrap();
+        }
+    };
+    for (key, before, ..) in cases {
+        write(&a, key, "old", Some(before));
+    }
+    for key in ["overwritten", "replaced", "replaced, expired"] {
+        set(&c, key, "old");
+    }
+    sleep(Duration::from_secs(30)).await;
+    until(|| agree(&[&a, &b, &c])).await;
+
+    cut_off(&network, &a).await;
+    for (key, _, on_c, ..) in cases {
+        write(&c, key, "c", Some(on_c));
+    }
+    for (key, ttl) in [
+        ("overwritten", PASSED),
+        ("replaced", DAY),
+        ("replaced, expired", PASSED),
+    ] {
+        set(&c, key, "c");
+        c.store.expire_at(&TEXTS.key(key), at(ttl)).unwrap();
+    }
+    sleep(Duration::from_secs(1)).await;
+    for (key, _, _, on_a, ..) in cases {
+        write(&a, key, "a", on_a);
+    }
+    set(&a, "overwritten", "a");
+    return_too_late(&network, [&a, &b, &c]).await;
+    c.store.merge_aside().await.unwrap();
+    until(|| agree(&[&a, &b, &c])).await;
+
+    let ttl = |deadline: Option<SystemTime>| {
+        deadline.map(|at| at.duration_since(began).unwrap().as_secs_f64().round() as u64)
+    };
+    for (name, .., expected_ttl, expected_items) in cases {
+        let key = CARTS.key(name);
+        let items = a.store.read(&key, |it| it.iter().collect::<Vec<_>>());
+        let mut items = items.unwrap();
+        items.sort();
+        assert_eq!(items.join(" "), expected_items, "{name}");
+        assert_eq!(ttl(a.store.deadline(&key).unwrap()), expected_ttl, "{name}");
+    }
+    for (name, expected, expected_ttl) in [
+        ("overwritten", Some("a"), None),
+        ("replaced", Some("c"), DAY),
+        ("replaced, expired", None, None),
+    ] {
+        let key = TEXTS.key(name);
+        let text = a.store.read(&key, |it| it.get().unwrap()).unwrap();
+        assert_eq!(text.as_deref(), expected, "{name}");
+        assert_eq!(ttl(a.store.deadline(&key).unwrap()), expected_ttl, "{name}");
+    }
 }

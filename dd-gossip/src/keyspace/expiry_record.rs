@@ -114,6 +114,12 @@ pub(crate) fn deadline_of(children: ChildrenRef<'_>) -> Option<u64> {
     KeyContents::of(children).deadline()
 }
 
+/// Returns the timestamp of the newest expiry record among a key's `children`.
+pub(crate) fn expiry_timestamp(children: ChildrenRef<'_>) -> Option<u64> {
+    let timestamp = newest_record(children.get(DEADLINE))?.first_chunk()?;
+    Some(u64::from_be_bytes(*timestamp))
+}
+
 /// Returns whether a key's `children` include a value, and not just an expiry record.
 pub(crate) fn has_value(children: ChildrenRef<'_>) -> bool {
     KeyContents::of(children).has_value

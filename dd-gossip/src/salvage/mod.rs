@@ -10,15 +10,20 @@
 //!
 //! Only the additions and increments of the file's own node are repeated. Several nodes may have
 //! been cut off together, and their files would otherwise count each other's increments twice.
+//!
+//! Deadlines are the exception. The cluster stopped waiting for the file's node, so it has dropped
+//! the "never" records that would have overridden them. A merge therefore never shortens the life
+//! of a value that it keeps.
 
 pub(crate) mod baseline;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crdt_core::kernel::{Cut, CutKey, DotStore, EntryRef, NodeRef, Run, Value, ValueRef};
-use crdt_core::{Context, Dot, Name, ReplicaId};
+use crdt_core::{Context, Dot, Name, ReplicaId, holds};
 
-use crate::keyspace::key_names::is_reserved;
+use crate::keyspace::expiry_record::{NEVER, expiry_of, expiry_timestamp};
+use crate::keyspace::key_names::{DEADLINE, is_reserved};
 use crate::{KeyRange, NodeId, Restored};
 use baseline::{Baseline, newest_cuts, run_key};
 
@@ -64,6 +69,22 @@ pub(crate) enum Step {
 pub(crate) struct Plan {
     pub(crate) steps: Vec<(Vec<Name>, Step)>,
     is_incomplete: bool,
+    /// Whether any of the store's values survives the merge.
+    keeps_values: bool,
+    /// Whether the file's additions and increments are left out.
+    omits_additions: bool,
+}
+
+impl Plan {
+    /// Leaves the key's expiry record as it is in the store.
+    pub(crate) fn keep_deadline(&mut self) {
+        self.steps.retain(|(path, _)| !is_deadline(path));
+    }
+}
+
+/// Returns whether `path` leads to a key's expiry record.
+pub(crate) fn is_deadline(path: &[Name]) -> bool {
+    path.get(1).is_some_and(|name| **name == *DEADLINE)
 }
 
 impl Salvage {
@@ -118,7 +139,7 @@ impl Salvage {
             if is_reserved(key) {
                 continue;
             }
-            let plan = self.plan(key, live.children().get(key));
+            let plan = self.plan(key, live.children().get(key), false);
             if !plan.steps.is_empty() {
                 keys.changed.push(Name::new(key));
             }
@@ -129,11 +150,35 @@ impl Salvage {
         keys
     }
 
-    /// Plans the merge of `key`, whose current content is `live`.
-    pub(crate) fn plan(&self, key: &[u8], live: Option<NodeRef<'_>>) -> Plan {
-        let mut plan = Plan::default();
+    /// Plans the merge of `key`, whose current content is `live`. `has_expired` says that the key's
+    /// deadline in the file has passed.
+    pub(crate) fn plan(&self, key: &[u8], live: Option<NodeRef<'_>>, has_expired: bool) -> Plan {
         let file = self.file.keys.store().root().children().get(key);
-        self.plan_subtree(&mut plan, &mut vec![Name::new(key)], live, file, false);
+        let plan_key = |omits_additions| {
+            let mut plan = Plan {
+                omits_additions,
+                ..Plan::default()
+            };
+            self.plan_subtree(&mut plan, &mut vec![Name::new(key)], live, file, false);
+            plan
+        };
+        let mut plan = plan_key(false);
+        let end = |key: Option<NodeRef<'_>>| {
+            let record = key.and_then(|key| expiry_of(key.children()));
+            record.unwrap_or(NEVER)
+        };
+        let shortens_life = plan.keeps_values
+            && end(file) < end(live)
+            && plan.steps.iter().any(|(path, _)| is_deadline(path));
+        if shortens_life && holds!("merge-never-shortens-life") {
+            // Expired values must not come back with the longer life, unless the cluster is known
+            // to have replaced their deadline.
+            let set_at = |key: Option<NodeRef<'_>>| expiry_timestamp(key?.children());
+            if has_expired && set_at(live) <= set_at(file) {
+                plan = plan_key(true);
+            }
+            plan.keep_deadline();
+        }
         plan
     }
 
@@ -149,6 +194,7 @@ impl Salvage {
     ) {
         let (removed, kept): (Vec<_>, Vec<_>) =
             entries(live).partition(|entry| self.was_removed(*entry, file));
+        plan.keeps_values |= !kept.is_empty() && !is_deadline(path);
         let mut steps = Vec::new();
         if !is_cleared && !removed.is_empty() {
             steps.push(Step::Remove);
@@ -165,7 +211,8 @@ impl Salvage {
                 _ => {}
             }
         }
-        for entry in entries(file).filter(|entry| self.missing.contains(entry.dot)) {
+        let additions = entries(file.filter(|_| !plan.omits_additions));
+        for entry in additions.filter(|entry| self.missing.contains(entry.dot)) {
             match entry.value {
                 ValueRef::Run(run) => match self.missing_increments(path, entry.dot, run) {
                     Some(amount) => amounts.push(amount),

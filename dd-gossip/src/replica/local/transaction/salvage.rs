@@ -5,8 +5,8 @@ use crdt_core::{Crdt, LwwMap, Name, Shape};
 
 use super::Transaction;
 use crate::keyspace::expiry_record::{NEVER, deadline_of, write_expiry};
-use crate::keyspace::key_names::{DEADLINE, DEADLINES, SALVAGED};
-use crate::salvage::{Salvage, Step};
+use crate::keyspace::key_names::{DEADLINES, SALVAGED};
+use crate::salvage::{Salvage, Step, is_deadline};
 
 /// The progress of merging each set-aside data file: maps the file's ID to the last key that was
 /// merged.
@@ -50,18 +50,18 @@ impl Transaction<'_> {
             return false;
         }
         let live = self.inner.node(&[Name::new(key)]).filter(|_| existed);
-        let mut steps = salvage.plan(key, live).steps;
-        let is_deadline = |path: &[Name]| path.get(1).is_some_and(|name| **name == *DEADLINE);
-        // If the key does not exist in the store, skip the planned writes to its deadline.
-        // `begin_life` below copies the deadline from the file, no matter which node set it.
-        steps.retain(|(path, _)| existed || !is_deadline(path));
-        if steps.is_empty() {
+        let mut plan = salvage.plan(key, live, has_expired);
+        if !existed {
+            // `begin_life` below copies the deadline from the file, no matter which node set it.
+            plan.keep_deadline();
+        }
+        if plan.steps.is_empty() {
             return false;
         }
         if expiry.is_some_and(|expiry| expiry.is_used) {
             self.open(key);
         }
-        for (path, step) in steps {
+        for (path, step) in plan.steps {
             if is_deadline(&path) {
                 self.before_deadline_change(key);
             }

@@ -138,6 +138,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("isolated-node-trusts-own-clock", "a node that hears from no peer for a while after starting trusts its own clock", Test("dd-gossip", "isolated_node_falls_back_to_its_local_clock_after_startup")),
     rule("clock-tie-prefers-previous-time", "of two clocks, the one that agrees with the previous time wins", Test("dd-gossip", "session_survives_when_the_only_peer_has_a_wrong_clock")),
     rule("clock-step-rewrites-deadlines", "deadlines that were written with a wrong clock are rewritten", Machines),
+    rule("merge-never-shortens-life", "a deadline in a set-aside file does not apply to values that the cluster has", Test("dd-extension", "a_merge_never_shortens_the_life_of_what_the_cluster_has")),
     rule("write-repeats-unconfirmed-deadline", "until they are rewritten, a write to a key repeats its deadline", Test("dd-gossip", "increments_by_a_new_process_expire_with_the_key")),
     rule("delayed-clock-reading-is-ignored", "a delayed clock reading does not slow the cluster clock", Test("dd-gossip", "delayed_clock_reading_does_not_slow_the_cluster_clock")),
     rule("round-trip-bounds-clock-reading", "a requested clock reading may have been delayed by its whole round trip", Test("dd-gossip", "links_that_delay_every_frame_do_not_move_the_clock")),
