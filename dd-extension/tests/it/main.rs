@@ -24,6 +24,7 @@ mod hostile;
 mod joining;
 mod keys;
 mod large_transfers;
+mod leaving;
 mod lifecycle;
 mod majorities;
 mod members;

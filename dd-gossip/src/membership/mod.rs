@@ -137,6 +137,12 @@ pub trait Membership: Send + Debug {
     /// nodes to find out.
     fn leave(&mut self, _now: Time) {}
 
+    /// Like [`leave`](Self::leave), for a node that may still complete sales. The other nodes treat
+    /// it as [removed](Self::remove), so that a recount waits until it can no longer return.
+    fn leave_as_removed(&mut self, now: Time) {
+        self.leave(now);
+    }
+
     /// Removes a node from the cluster, and returns whether it was a member.
     ///
     /// If the node is still running, it rejoins as a new member. Its writes are merged as long as

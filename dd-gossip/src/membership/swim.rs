@@ -299,6 +299,23 @@ impl Swim {
         new
     }
 
+    /// Announces this node's `departure`, and stops taking part in the protocol.
+    fn depart(&mut self, now: Time, departure: Departure) {
+        if std::mem::replace(&mut self.left, true) {
+            return;
+        }
+        let (local, entry) = (self.local.clone(), self.roster.get(&self.local).cloned());
+        if let Some(entry) = entry {
+            let gone = Some(departure);
+            self.merge_entry(now, &local, Entry { gone, ..entry }, None);
+        }
+        self.timers.clear();
+        self.pending_raise = None;
+        self.next_announcement = None;
+        self.next_comparison = None;
+        self.refresh_states(now);
+    }
+
     /// Passes the roster's view of another node to foca.
     fn update_foca(&mut self, node: &NodeId, generation: u64, state: foca::State) {
         let node = node.clone();
@@ -780,19 +797,11 @@ impl Membership for Swim {
     }
 
     fn leave(&mut self, now: Time) {
-        if std::mem::replace(&mut self.left, true) {
-            return;
-        }
-        let (local, entry) = (self.local.clone(), self.roster.get(&self.local).cloned());
-        if let Some(entry) = entry {
-            let gone = Some(Departure::Left);
-            self.merge_entry(now, &local, Entry { gone, ..entry }, None);
-        }
-        self.timers.clear();
-        self.pending_raise = None;
-        self.next_announcement = None;
-        self.next_comparison = None;
-        self.refresh_states(now);
+        self.depart(now, Departure::Left);
+    }
+
+    fn leave_as_removed(&mut self, now: Time) {
+        self.depart(now, Departure::Removed);
     }
 
     fn remove(&mut self, now: Time, node: &NodeId) -> bool {

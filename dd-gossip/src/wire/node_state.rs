@@ -18,6 +18,8 @@ const LAG: u64 = 1 << 19;
 const ASKED_AT: u64 = 1 << 20;
 /// Feature bit: the frame includes the response to a request for a clock reading.
 const CLOCK_RESPONSE: u64 = 1 << 21;
+/// Feature bit: the sender is about to leave the cluster.
+const LEAVING: u64 = 1 << 22;
 /// Maximum number of unsettled origins that are sent, so that they fit in a frame. An origin is
 /// unsettled if some of its events may have arrived ahead of their causes.
 const MAX_UNSETTLED: usize = 2048;
@@ -31,6 +33,8 @@ pub(crate) struct NodeState {
     pub(crate) clock: ClockState,
     /// The age, in seconds, of the sender's oldest event that the receiver has not acknowledged.
     pub(crate) lag_secs: u64,
+    /// Whether the sender is about to leave the cluster.
+    pub(crate) is_leaving: bool,
 }
 
 /// The sender's state in the cluster clock protocol.
@@ -75,6 +79,9 @@ impl NodeState {
         }
         if self.clock.response.is_some() {
             features |= CLOCK_RESPONSE;
+        }
+        if self.is_leaving {
+            features |= LEAVING;
         }
         w.varint(features);
         if !self.unsettled.is_empty() {
@@ -127,6 +134,7 @@ impl NodeState {
             });
         }
         state.clock.wants_reading = features & WANTS_READING != 0;
+        state.is_leaving = features & LEAVING != 0;
         Ok(state)
     }
 }

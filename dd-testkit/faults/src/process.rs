@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dd_gossip::{Member, Transport};
+use dd_gossip::Transport;
 use dd_redis::serve_in_memory;
 use dd_store::host::{inherit, run_on};
 use dd_store::{Cluster, DistributedData, NodeId, Store, StoreConfig};
@@ -117,15 +117,6 @@ impl Process {
 
     pub(crate) fn store(&self) -> Option<&Store> {
         self.started.get().map(|started| &started.store)
-    }
-
-    /// Returns `true` once the node has announced that it leaves the cluster.
-    pub(crate) fn has_left(&self) -> bool {
-        self.started.get().is_some_and(|Started { cluster, .. }| {
-            let is_own = |member: &Member| member.node == *cluster.node();
-            let mut own = cluster.members().into_iter().filter(is_own);
-            own.any(|member| !member.state.is_member())
-        })
     }
 
     /// Opens a Redis connection. Returns `None` if the process is not listening.

@@ -86,16 +86,17 @@ impl Running {
         if disk.is_some_and(|disk| !disk.set_aside.is_empty()) {
             return Err(SET_ASIDE.into());
         }
-        // Check before disconnecting Redis clients, so that a refusal leaves the node serving.
-        self.store.handed_over().await.map_err(explain_refusal)?;
-        self.stop_redis();
-        let left = self.cluster.try_leave(&self.store).await;
-        left.map_err(|error| {
-            format!(
-                "{}. Redis clients are refused until the node is restarted",
-                explain_refusal(error)
-            )
-            .into()
+        let mut is_serving = true;
+        let stop_writing = || {
+            is_serving = false;
+            self.stop_redis();
+        };
+        let left = self.cluster.try_leave_with(&self.store, stop_writing).await;
+        left.map_err(|error| match (explain_refusal(error), is_serving) {
+            (why, true) => why.into(),
+            (why, false) => {
+                format!("{why}. Redis clients are refused until the node is restarted").into()
+            }
         })
     }
 

@@ -7,6 +7,7 @@ use dd_gossip::{Budget, Consistency, Lease, Supply};
 use crate::api::Store;
 use crate::api::permit::{Permit, ReserveError};
 use crate::error::{SpendError, StoreError};
+use crate::state::departure::OpenPermit;
 use crate::state::leases::{SharedLease, SpendStep, Take};
 use crate::wall_clock::wall;
 
@@ -156,6 +157,8 @@ impl OpenBudgets {
     pub async fn reserve(&self, name: &str, units: u64) -> Result<Permit, ReserveError> {
         self.store.check()?;
         let budget = self.budget(name);
+        let open = (budget.supply == Supply::Stock).then(|| OpenPermit::new(&self.store.inner));
+        let open = open.transpose()?;
         let lease = self.store.inner.lease(&budget);
         match self.store.obtain(&lease, units, Lease::reserve).await {
             Ok(reservation) => Ok(Permit {
@@ -163,6 +166,7 @@ impl OpenBudgets {
                 budget,
                 lease,
                 reservation,
+                _open: open,
             }),
             Err(error) => Err(self.store.explain(&budget, units, error).await),
         }

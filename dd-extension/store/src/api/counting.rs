@@ -234,7 +234,7 @@ impl OpenBudgets {
 
 impl Store {
     /// Waits until no long operation holds the replica lock, then calls `run` with the replica.
-    async fn with_replica<R>(&self, run: impl FnOnce(&mut Replica) -> R) -> R {
+    pub(crate) async fn with_replica<R>(&self, run: impl FnOnce(&mut Replica) -> R) -> R {
         let _permit = self.inner.write_permits.read().await;
         let mut replica = self.inner.replica.write();
         let result = run(&mut replica);
@@ -298,7 +298,11 @@ impl CountGuard {
         let (handle, Some(count)) = (&self.store, &self.count) else {
             return Ok(());
         };
-        if !handle.wait_until(|replica| count.is_known(replica)).await? {
+        let timeout = handle.inner.barriers.timeout;
+        if !handle
+            .wait_until(timeout, |replica| count.is_known(replica))
+            .await?
+        {
             // Not all members learned of the recount in time. Wait for a confirmation from all of
             // them, so that the resulting error names the missing ones.
             handle.confirmed(Consistency::All).await?;
@@ -311,7 +315,7 @@ impl CountGuard {
             (checked, nodes) = (count.check(replica), count.awaited_nodes(replica));
             checked.is_err() || nodes.is_empty()
         };
-        match handle.wait_until(is_over).await? {
+        match handle.wait_until(timeout, is_over).await? {
             true => Ok(checked?),
             false => Err(CountBudgetError::Permits { nodes }),
         }
@@ -389,13 +393,14 @@ impl Drop for CountGuard {
 }
 
 impl Store {
-    /// Waits until `is_done` holds for the replica. Returns `false` if the barrier timeout passes.
-    async fn wait_until(
+    /// Waits until `is_done` holds for the replica. Returns `false` if `timeout` passes.
+    pub(crate) async fn wait_until(
         &self,
+        timeout: Duration,
         mut is_done: impl FnMut(&Replica) -> bool,
     ) -> Result<bool, BarrierError> {
         let store = &self.inner;
-        let deadline = store.now() + store.barriers.timeout;
+        let deadline = store.now() + timeout;
         loop {
             let mut progress = std::pin::pin!(store.progress.notified());
             progress.as_mut().enable();

@@ -7,20 +7,24 @@ use dd_gossip::{Budget, NodeId, Reservation, StockState};
 
 use crate::api::Store;
 use crate::error::{SpendError, StoreError, listed};
+use crate::state::departure::OpenPermit;
 use crate::state::leases::SharedLease;
 
 /// Units that were [reserved](crate::OpenBudgets::reserve) for a sale.
 ///
 /// Keep the permit until the sale is in your own records: a [recount](crate::OpenBudgets::count) of
-/// the remaining units, on any node, waits for the permit. Dropping the permit leaves the units
-/// spent, like [`commit`](Self::commit), because the sale may have been recorded. Only
-/// [`cancel`](Self::cancel) returns the units.
+/// the remaining units, on any node, waits for the permit, and so does
+/// [`Cluster::leave`](crate::Cluster::leave). Dropping the permit leaves the units spent, like
+/// [`commit`](Self::commit), because the sale may have been recorded. Only [`cancel`](Self::cancel)
+/// returns the units.
 #[must_use = "dropping the permit spends the units, and lets a count go ahead"]
 pub struct Permit {
     pub(super) store: Store,
     pub(super) budget: Budget,
     pub(super) lease: SharedLease,
     pub(super) reservation: Reservation,
+    /// `None` for a rate limit, which no recount waits for.
+    pub(super) _open: Option<OpenPermit>,
 }
 
 impl Permit {
@@ -108,7 +112,7 @@ pub enum ReserveError {
     /// This node has leased too few units and cannot reach a majority.
     #[error("{}", SpendError::CutOff)]
     CutOff,
-    /// The store rejected the write or has stopped.
+    /// The store rejected the write or has stopped, or the node is leaving the cluster.
     #[error(transparent)]
     Store(#[from] StoreError),
 }

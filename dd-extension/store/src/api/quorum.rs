@@ -48,6 +48,13 @@ pub enum BarrierError {
          or writing there, and wait for it here with `caught_up_to`"
     )]
     Reader,
+    /// The node cannot [leave](crate::Cluster::try_leave), because [permits](crate::Permit) were
+    /// not finished within [`StoreConfig::stop_timeout`](crate::StoreConfig::stop_timeout).
+    #[error("{open} permits are still open: commit or cancel them, and leave again")]
+    Permits {
+        /// Number of open permits.
+        open: usize,
+    },
     /// Too many barriers are already waiting.
     #[error(transparent)]
     TooMany(#[from] TooManyBarriers),
@@ -320,8 +327,8 @@ impl Store {
     /// data, including writes from before its last restart. One other member would not be enough,
     /// because two partitioned nodes that leave together would confirm each other.
     ///
-    /// Call this before [`Cluster::leave`](crate::Cluster::leave) to check whether leaving would
-    /// lose data, or use [`Cluster::try_leave`](crate::Cluster::try_leave).
+    /// To leave, call [`Cluster::try_leave`](crate::Cluster::try_leave). Unlike this check followed
+    /// by `leave`, it is safe while other nodes leave too.
     ///
     /// Returns immediately on a read replica, on an empty node, and on the only member of a
     /// cluster. Times out after [`StoreConfig::deadline`](crate::StoreConfig::deadline).
@@ -336,25 +343,54 @@ impl Store {
         let permit = self.inner.write_permits.read().await;
         let events = self.token()?.0;
         drop(permit);
-        let holders = |replica: &Replica| {
-            let is_safe =
-                replica.is_reader() || events.is_empty() || replica.is_held_by_majority(&events);
-            is_safe
-                .then(|| replica.node().clone())
-                .into_iter()
-                .collect()
+        let is_held = |replica: &Replica| {
+            replica.is_reader() || events.is_empty() || replica.is_held_by_majority(&events)
         };
-        let end = self.inner.now() + self.inner.barriers.timeout.min(MAX_DEADLINE);
+        let end = self.hand_over_deadline();
         loop {
-            // Query the peers repeatedly for the events that they have. They don't send us
-            // acknowledgements for events that they receive from other nodes.
-            let begin = |replica: &mut Replica| replica.begin_refresh().map(Barrier::Refresh);
-            let guard = BarrierGuard::begin(&self.inner, begin, HAND_OVER_POLL_INTERVAL).await?;
-            match guard.reached(|_| 1, &holders).await {
+            match self.poll_peers(&is_held).await {
                 Err(BarrierError::TimedOut { .. }) if self.inner.now() < end => {}
                 outcome => return outcome,
             }
         }
+    }
+
+    /// Like [`handed_over`](Self::handed_over), but first announces that this node is leaving. The
+    /// caller must hold a [`LeaveAttempt`](crate::state::departure::LeaveAttempt), which withdraws
+    /// the announcement.
+    pub(crate) async fn handed_over_for_leave(&self) -> Result<(), BarrierError> {
+        self.check()?;
+        let mut events = None;
+        let end = self.hand_over_deadline();
+        loop {
+            // Without an announcement, peers may hand over their data to us. So the events to hand
+            // over are those that we have after the latest announcement.
+            let announce = |replica: &mut Replica| {
+                let is_announced = replica.try_announce_leave();
+                is_announced.then(|| events.unwrap_or_else(|| replica.context().clone()))
+            };
+            events = self.with_replica(announce).await;
+            let is_held =
+                |replica: &Replica| events.as_ref().is_some_and(|it| replica.is_handed_over(it));
+            match self.poll_peers(is_held).await {
+                Err(BarrierError::TimedOut { .. }) if self.inner.now() < end => {}
+                outcome => return outcome,
+            }
+        }
+    }
+
+    fn hand_over_deadline(&self) -> Time {
+        self.inner.now() + self.inner.barriers.timeout.min(MAX_DEADLINE)
+    }
+
+    /// Queries the peers for the events that they have, and waits until `is_done` holds or it is
+    /// time to ask again. Peers don't acknowledge events that they receive from other nodes.
+    async fn poll_peers(&self, is_done: impl Fn(&Replica) -> bool) -> Result<(), BarrierError> {
+        let begin = |replica: &mut Replica| replica.begin_refresh().map(Barrier::Refresh);
+        let guard = BarrierGuard::begin(&self.inner, begin, HAND_OVER_POLL_INTERVAL).await?;
+        let own =
+            |replica: &Replica| Vec::from_iter(is_done(replica).then(|| replica.node().clone()));
+        guard.reached(|_| 1, own).await
     }
 
     /// Returns this node's context, to pass to [`caught_up_to`](Self::caught_up_to) on another

@@ -277,7 +277,9 @@ impl Cluster {
     /// deleted. Its latest writes are replicated before the announcement, for up to the [stop
     /// timeout](crate::StoreConfig::stop_timeout).
     ///
-    /// Finish the node's [permits](crate::Permit) first, because a recount no longer waits for them.
+    /// Before that, the node stops granting [permits](crate::Permit) for stocks, and waits for the
+    /// open ones, also for up to the stop timeout. If any remain, the other nodes treat this one as
+    /// [removed](Self::remove), and refuse recounts for a day.
     ///
     /// A node that is only restarting should not leave. It then still counts towards majorities
     /// while it is down.

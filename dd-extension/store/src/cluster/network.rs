@@ -239,8 +239,11 @@ impl NetworkHandle {
     }
 
     /// Announces that this node is leaving permanently. Peers then stop communicating with it.
-    pub(crate) fn leave(&mut self) {
-        self.membership.leave(self.now());
+    pub(crate) fn leave(&mut self, has_open_permits: bool) {
+        match has_open_permits {
+            true => self.membership.leave_as_removed(self.now()),
+            false => self.membership.leave(self.now()),
+        }
         // Ignore a send error, because the caller of `Cluster::leave` may have stopped waiting.
         let _ = self.leaves.take().map(|leaves| leaves.send(()));
     }
@@ -561,7 +564,7 @@ pub(crate) async fn idle(slot: Slot) {
                     }
                 }
                 // Without a store there are no writes to hand over.
-                Poll::Ready(NetworkEvent::Leave) => network.leave(),
+                Poll::Ready(NetworkEvent::Leave) => network.leave(false),
                 Poll::Ready(_) => {}
                 Poll::Pending => return Poll::Pending,
             }

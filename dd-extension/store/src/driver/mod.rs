@@ -28,6 +28,7 @@ use crate::driver::snapshots::{Pause, SnapshotWait};
 use crate::error::StopError;
 use crate::key::text::key_text;
 use crate::state::conflicts::has_type_conflict;
+use crate::state::departure::LeaveAttempt;
 use crate::state::{DriverCommand, Inner, MAX_CONFLICTS, MAX_REFUSALS};
 use crate::wall_clock::{is_paused, wall};
 
@@ -70,8 +71,10 @@ pub(crate) struct Driver {
     has_more_work: bool,
     /// The peer to serve first in the next tick.
     next: Option<NodeId>,
-    /// The node was asked to leave the cluster.
-    leaves: bool,
+    /// Set once the node has been asked to leave the cluster.
+    leave_attempt: Option<LeaveAttempt>,
+    /// When the node leaves even if permits are still open. `None` unless it is about to leave.
+    leave_by: Option<Time>,
     pub(crate) repairs: Repairs,
     pacer: Pacer,
     /// The replica ID whose events `pacer` counts for write backpressure.
@@ -139,7 +142,8 @@ impl Driver {
             timer: Box::pin(sleep_until(Instant::now())),
             has_more_work: false,
             next: None,
-            leaves: false,
+            leave_attempt: None,
+            leave_by: None,
             repairs: Repairs::default(),
             pacer: Pacer::default(),
             pulse_at: Time::ZERO,
@@ -164,13 +168,18 @@ impl Driver {
                     self.handle_input(event);
                     self.drain().await;
                     drop(permit);
-                    if std::mem::take(&mut self.leaves) {
-                        self.leave().await;
-                    }
                 }
                 WakeReason::Work => {}
                 WakeReason::Stop => break,
             }
+            let is_due =
+                |by: Time| self.store.now() >= by || self.store.departure.open_permits() == 0;
+            if self.leave_by.is_some_and(is_due) {
+                self.leave().await;
+            }
+        }
+        if self.leave_by.is_some() {
+            self.leave().await;
         }
         let result = self.shut_down().await;
         log!(info, node = %self.store.node, clean = result.is_ok(), "store stopped");
@@ -259,7 +268,7 @@ impl Driver {
         let memory = self.store.memory.next_check(self.store.now());
         let warning = self.store.membership.log.lock().next();
         let timeouts = self.store.barriers.deadlines.next().into_iter();
-        let timeouts = timeouts.chain(memory).chain(warning);
+        let timeouts = timeouts.chain(memory).chain(warning).chain(self.leave_by);
         let is_pacing = self.pacer.has_backlog() || self.store.backpressure.has_waiters();
         let timeouts = timeouts.chain(is_pacing.then_some(self.pulse_at));
         let due = timeouts.fold(due, Time::min);
@@ -315,10 +324,7 @@ impl Driver {
         let now = self.store.now();
         let event = match event {
             NetworkEvent::Transport(event) => event,
-            NetworkEvent::Leave => {
-                self.leaves = true;
-                return;
-            }
+            NetworkEvent::Leave => return self.begin_leave(now),
             NetworkEvent::Members => {
                 let members = self
                     .network
@@ -556,6 +562,14 @@ impl Driver {
         }
     }
 
+    /// Stops granting permits, and tells the peers not to rely on this node for their data.
+    fn begin_leave(&mut self, now: Time) {
+        let begin = || LeaveAttempt::begin(&self.store);
+        self.leave_attempt.get_or_insert_with(begin).drain();
+        self.store.replica.write().set_leaving(true);
+        self.leave_by.get_or_insert(now + self.stop_timeout);
+    }
+
     /// Leaves the cluster permanently. Peers accept no data from a node that has left, so they must
     /// receive our writes first.
     async fn leave(&mut self) {
@@ -569,7 +583,12 @@ impl Driver {
         if timeout(limit, hand_over).await.is_err() {
             log!(warn, node = %self.store.node, "leaving although peers are missing some of this node's writes");
         }
-        self.network.leave();
+        let permits = self.store.departure.open_permits();
+        if permits > 0 {
+            log!(warn, node = %self.store.node, permits, "leaving with open permits; the other nodes treat this node as removed");
+        }
+        self.leave_by = None;
+        self.network.leave(permits > 0);
     }
 
     /// Deletes the keys owned by this process. They would otherwise remain until peers notice that

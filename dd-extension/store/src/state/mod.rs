@@ -3,6 +3,7 @@
 pub(crate) mod backpressure;
 pub(crate) mod barriers;
 pub(crate) mod conflicts;
+pub(crate) mod departure;
 pub(crate) mod diagnostics;
 pub(crate) mod disk;
 pub(crate) mod leases;
@@ -28,6 +29,7 @@ use tokio::time::Instant;
 use crate::cluster::certificate::Certificate;
 use crate::state::backpressure::WriteBackpressure;
 use crate::state::barriers::{Barriers, Timer};
+use crate::state::departure::Departure;
 use crate::state::diagnostics::{Contribution, Diagnostics};
 use crate::state::disk::Disk;
 use crate::state::leases::BudgetLeases;
@@ -84,6 +86,7 @@ pub(crate) struct Inner {
     pub(crate) barriers: Barriers,
     pub(crate) subscribers: Subscribers,
     pub(crate) leases: BudgetLeases,
+    pub(crate) departure: Departure,
     pub(crate) backpressure: WriteBackpressure,
     pub(crate) membership: MembershipState,
     pub(crate) presence: PresenceState,
@@ -170,6 +173,7 @@ impl Inner {
             barriers: Barriers::new(deadline),
             subscribers: Subscribers::default(),
             leases: BudgetLeases::default(),
+            departure: Departure::default(),
             backpressure: WriteBackpressure::default(),
             membership: MembershipState {
                 expected_nodes,

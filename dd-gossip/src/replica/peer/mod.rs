@@ -131,6 +131,8 @@ pub(crate) struct Process {
     pub(crate) outgoing: Outgoing,
     /// Whether this is a read replica whose sync is on hold until we have all of its events.
     pub(crate) wants_sync: bool,
+    /// Whether the peer has announced that it is about to leave the cluster.
+    pub(crate) is_leaving: bool,
 }
 
 /// State of the outgoing syncs to a peer, which run one at a time.
@@ -263,6 +265,7 @@ impl Process {
             push: Push::default(),
             outgoing: Outgoing::default(),
             wants_sync: false,
+            is_leaving: false,
         }
     }
 

@@ -24,6 +24,7 @@
 
 mod confirmation;
 pub(super) mod gaps;
+mod hand_over;
 mod voters;
 
 use std::collections::BTreeMap;
@@ -110,6 +111,8 @@ pub(crate) struct Quorum {
     /// Minimum number of responses that must still arrive or become complete before this process
     /// could count in quorum reads. Until this is zero, there is no need to tally the responses.
     pending: usize,
+    /// The value of `last` when this node announced that it is about to leave.
+    leaving_since: Option<u64>,
 }
 
 const UNSOLICITED: &str = "response to a request that was not sent";
@@ -135,12 +138,18 @@ impl Quorum {
         Self {
             last: self.last,
             voters: self.voters.reset(),
+            leaving_since: self.leaving_since,
             ..Self::new(false)
         }
     }
 
     pub(crate) fn votes(&self) -> bool {
         self.votes
+    }
+
+    /// Returns `true` if this node has announced that it is about to leave.
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.leaving_since.is_some()
     }
 
     /// Returns the latest number assigned to a barrier or request.
@@ -427,6 +436,7 @@ impl Replica {
         let nonce = process.nonce;
         process.record_reported(&context);
         process.comparison.heard = Some(context.clone());
+        process.comparison.heard_covers = covers;
         process.control.add_if(uncovered, ControlFrame::Query);
         if missing != Missing::Nothing {
             // The missing events are usually in flight, so wait before requesting them.

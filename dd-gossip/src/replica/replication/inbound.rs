@@ -190,6 +190,7 @@ impl Replica {
                     .handle_peer_report(node, state.unsettled, &mut self.peers);
                 let process = self.peers.process_mut(node)?;
                 process.push.reported_lag = Duration::from_secs(state.lag_secs);
+                process.is_leaving = state.is_leaving;
                 self.handle_clock_state(now, node, state.clock);
             }
             return Ok(());
@@ -313,7 +314,8 @@ impl Replica {
         let (own_nonce, hashes) = (self.config.nonce, self.keys.hashes());
         let is_caught_up = self.is_caught_up();
         let announces_clock = self.cluster_clock.offset_to_announce(self.role).is_some();
-        let advertises = announces_clock || self.peers.advertises_packed_sketches;
+        let advertises =
+            announces_clock || self.peers.advertises_packed_sketches || self.quorum.is_leaving();
         let Some(peer) = self.peers.get_mut(node) else {
             return Err(FrameError::NotConnected);
         };

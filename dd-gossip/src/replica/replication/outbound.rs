@@ -217,6 +217,7 @@ impl Replica {
                         unsettled,
                         clock,
                         lag_secs,
+                        is_leaving: self.quorum.is_leaving(),
                     },
                 )
             }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crdt_core::{Context, ReplicaId, holds};
+use crdt_core::{ReplicaId, holds};
 
 use crate::NodeId;
 use crate::config::Config;
@@ -178,15 +178,5 @@ impl Replica {
             }
         }
         liveness
-    }
-
-    /// Returns true if the connected members that have reported having all of `events` form a
-    /// majority together with this node.
-    pub fn is_held_by_majority(&self, events: &Context) -> bool {
-        let members = self.peers.values().filter(|peer| peer.member);
-        let processes = members.filter_map(|peer| peer.process.as_ref());
-        let holders =
-            processes.filter(|process| !process.is_reader() && process.known.has_all(events));
-        2 * (holders.count() + 1) > self.nodes()
     }
 }

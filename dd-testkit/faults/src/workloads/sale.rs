@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use dd_store::{Budgets, OpenBudgets, ReserveError, Store, StoreError};
+use dd_store::{Budgets, OpenBudgets, ReserveError, Store};
 use tokio::time::sleep;
 
 use super::Workload;
@@ -48,15 +48,11 @@ impl Sale {
         is_cancelled: bool,
     ) -> Result<(), ReserveError> {
         let ((name, size), books) = (STOCKS[stock], &self.books[stock]);
-        let process = client.world().process(client.node);
         let permit = store.budgets(&TICKETS)?.reserve(name, units).await?;
         books.abandoned.update(|abandoned| abandoned + units);
         sleep(delay).await;
         // A service finishes no more sales once its node has stopped or left.
         store.token()?;
-        if process.is_some_and(|process| process.has_left()) {
-            return Err(StoreError::Stopped.into());
-        }
         if is_cancelled {
             permit.cancel()?;
         } else {
