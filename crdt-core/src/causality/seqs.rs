@@ -7,9 +7,10 @@ use core::ops::Deref;
 
 use crate::encoding::codec::{DecodeError, Reader, Writer};
 
-/// Maximum number of ranges after the contiguous prefix, per origin, in a decoded context.
+/// The number of ranges after the contiguous prefix, per origin, that replicas keep their contexts
+/// below.
 ///
-/// Normal catch-up never leaves this many gaps, so more are treated as an attack.
+/// Decoding is bounded by the size of the input instead, because stored contexts can have more.
 pub const MAX_RANGES: usize = 65_536;
 
 /// The highest valid sequence number.
@@ -222,11 +223,9 @@ impl Seqs {
     }
 
     fn union_ranges(&mut self, other: &Self) -> bool {
-        let grows = !other.is_subset(self);
-        for (first, last) in other.ranges() {
-            self.insert_range(first, last);
-        }
-        grows
+        let new: Vec<(u64, u64)> = other.without(self).collect();
+        self.insert_ranges(&new);
+        !new.is_empty()
     }
 
     /// Returns `true` if `other` contains every number in `self`.
@@ -295,7 +294,7 @@ impl Seqs {
     /// # Errors
     ///
     /// Returns a [`DecodeError`] if the input is not a canonical encoding, or if it exceeds
-    /// [`MAX_SEQ`] or [`MAX_RANGES`].
+    /// [`MAX_SEQ`].
     pub fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let seq = |n: u64| {
             if n <= MAX_SEQ {
@@ -306,8 +305,9 @@ impl Seqs {
         };
         let prefix = seq(r.varint()?)?;
         let count = r.count()?;
-        if count > MAX_RANGES {
-            return Err(DecodeError::Limit("ranges of an origin"));
+        // Each range takes at least two bytes.
+        if count > r.remaining() / 2 {
+            return Err(DecodeError::Truncated);
         }
         let mut ranges = Vec::with_capacity(count);
         let mut end = prefix;

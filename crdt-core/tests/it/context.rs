@@ -261,18 +261,20 @@ fn seqs_reject_non_canonical_and_oversized_encodings() {
 }
 
 #[test]
-fn the_number_of_ranges_is_bounded() {
-    let with_ranges = |n: usize| {
+fn the_number_of_ranges_is_bounded_by_the_input() {
+    let with_ranges = |announced: usize, written: usize| {
         bytes(|w| {
             w.varint(0);
-            w.count(n);
-            (0..n).for_each(|_| w.raw(&[0, 0]));
+            w.count(announced);
+            (0..written).for_each(|_| w.raw(&[0, 0]));
         })
     };
-    assert!(decode_seqs(&with_ranges(MAX_RANGES)).is_ok());
+    let many = 4 * MAX_RANGES;
+    let decoded = decode_seqs(&with_ranges(many, many));
+    assert_eq!(decoded.map(|seqs| seqs.gaps()), Ok(many));
     assert_eq!(
-        decode_seqs(&with_ranges(MAX_RANGES + 1)),
-        Err(DecodeError::Limit("ranges of an origin"))
+        decode_seqs(&with_ranges(many, many - 1)),
+        Err(DecodeError::Truncated)
     );
 }
 

@@ -3,6 +3,7 @@
 mod budgets;
 mod cluster_clock;
 mod clusters;
+mod context_gaps;
 mod counter_inheritance;
 mod damaged_commit;
 mod deadline_index;
