@@ -66,7 +66,8 @@ pub use salvage::{Salvage, SalvageKeys};
 pub use sync::sender::{DuePush, MadePush};
 pub use time::Time;
 pub use transport::{
-    AddressError, NOBODY_ANSWERED, SendError, Transport, TransportEvent, TransportStats,
+    AddressError, LOOKUP_FAILED, NOBODY_ANSWERED, SendError, Transport, TransportEvent,
+    TransportStats,
 };
 pub use wire::frame::{
     FIRST_UNKNOWN_FRAME, FRAME_VERSION, FrameError, carries_data, membership_frame,

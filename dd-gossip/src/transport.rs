@@ -123,6 +123,10 @@ pub trait Transport: Send + Debug {
 /// the other node is down or restarting. The store does not report this as a refusal.
 pub const NOBODY_ANSWERED: &str = "nobody answered";
 
+/// Prefix of the reason in a [`TransportEvent::Refused`] when the other node's host name could not
+/// be resolved. The store reports this, but does not conclude that the node is running.
+pub const LOOKUP_FAILED: &str = "failed to resolve";
+
 /// An event produced by a transport.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]

@@ -41,10 +41,15 @@ pub(super) fn ready(store: &Store, query: &str) -> Result<Reply, RequestError> {
     if store.is_ready() {
         return Ok(Reply::line(StatusCode::OK, "the store has caught up"));
     }
-    let peers = store.status()?.replica.peers.into_iter();
+    let replica = store.status()?.replica;
+    let peers = replica.peers.into_iter();
     let up = peers.filter(|peer| peer.up).map(|peer| peer.node);
     let up: Vec<_> = up.collect();
-    let why = if up.is_empty() {
+    let why = if replica.refused {
+        "the other members refuse this node: check its secret or certificate, and see its status \
+         for the reason"
+            .to_owned()
+    } else if up.is_empty() {
         "the store is waiting for a member to respond".to_owned()
     } else {
         format!(

@@ -141,6 +141,39 @@ fn the_shared_secret_is_rotated_one_node_at_a_time() {
 }
 
 #[test]
+fn a_node_with_the_wrong_secret_is_not_ready_while_its_peers_run() {
+    let mut nodes = ["a", "b", "c"].map(|name| Node::new(name, OLD));
+    let seed = nodes[0].address.clone();
+    nodes[0].start(&["--bootstrap"]);
+    nodes[1].start(&["--seed", &seed]);
+    nodes[2].start(&["--seed", &seed]);
+    assert_connected(&mut nodes, "start");
+    let [a, b, mut c] = nodes;
+    assert!(c.program().ask("persist").starts_with("ok"));
+    c.program().kill();
+    c.write(NEW);
+    let probes = free_address().unwrap().to_string();
+    c.start(&["--seed", &seed, "--metrics", &probes]);
+
+    // A node whose peers are down starts alone after 10 s.
+    let begin = Instant::now();
+    while begin.elapsed() < Duration::from_secs(14) {
+        let status = serde_json::from_str::<serde_json::Value>(&c.status());
+        assert!(!status.is_ok_and(|status| status["caught_up"] == true));
+        std::thread::sleep(Duration::from_millis(500));
+    }
+    assert!(c.status().contains("the other members refuse it"));
+    let answer = get(&probes, "/readyz");
+    assert!(answer.contains(" 503 ") && answer.contains("refuse this node"));
+
+    drop((a, b));
+    while !get(&probes, "/readyz").contains(" 200 ") {
+        assert!(begin.elapsed() < Duration::from_secs(120), "{}", c.log());
+        std::thread::sleep(Duration::from_millis(500));
+    }
+}
+
+#[test]
 fn an_unusable_secret_file_is_named_but_not_quoted() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let path = file.path().to_str().unwrap();

@@ -34,6 +34,9 @@ pub struct Status {
     pub transactions: usize,
     /// Whether the initial catch-up is complete.
     pub caught_up: bool,
+    /// Whether the initial catch-up can't begin because the members
+    /// [refuse this node](Replica::set_refused).
+    pub refused: bool,
     /// Whether a long sync has been applied only in part, so that reads may see an effect without
     /// its cause.
     pub syncing: bool,
@@ -114,6 +117,7 @@ impl Replica {
             records: self.keys.store().tombstone_count(),
             transactions: self.keys.store().atomic_group_count(),
             caught_up: self.is_caught_up(),
+            refused: self.startup.is_refused(),
             syncing,
             syncs_started,
             votes: self.votes(),

@@ -102,9 +102,7 @@ impl Replica {
         self.cluster_clock.handle_timeout(now, &mut self.peers);
         self.compare_contexts(now);
         self.handle_region_timeout(now);
-        if self.startup.handle_timeout(now) {
-            self.give_up_waiting_for_peers();
-        }
+        self.handle_startup_timeout(now);
         if self.is_reader() {
             self.hide_expired(now);
             self.reset_if_ahead(now);
@@ -131,6 +129,7 @@ impl Replica {
     /// becomes due.
     pub fn poll_timeout(&self) -> Time {
         let own = [
+            self.startup.poll_timeout(),
             self.tombstone_gc.poll_timeout(),
             self.scrub.poll_timeout(),
             self.regions.poll_timeout(),

@@ -63,6 +63,12 @@ pub(crate) fn parts(context: &Context, sent: &Context) -> VecDeque<Context> {
     parts
 }
 
+/// Returns true if `part` is so large that another chunk of the same context may follow it.
+pub(crate) fn may_continue(part: &Context) -> bool {
+    let half = MAX_CONTEXT / 2;
+    SEAL_SIZE * part.seals().len() > half || part.truncated(half) != *part
+}
+
 /// Returns the size of `n` as a varint, in bytes.
 fn varint_len(n: u64) -> usize {
     (64 - n.leading_zeros() as usize).div_ceil(7).max(1)

@@ -191,7 +191,7 @@ fn join_by_reconciliation_shows_nothing_until_complete() {
         assert!(net.deliver_one().is_some());
         let keys = net["d"].keys(b"", None, 1);
         assert!(
-            keys.is_empty() || net["d"].is_caught_up(),
+            keys.is_empty() || net["d"].context() == net["a"].context(),
             "it shows {keys:?}"
         );
     }

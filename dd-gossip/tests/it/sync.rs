@@ -295,28 +295,22 @@ fn reconciliation_keeps_events_that_only_the_receiver_has() {
 #[test]
 fn lost_sync_request_is_retried() {
     let mut net = Net::of(&["a", "b"]);
-    insert(&mut net, "a", "key", "element");
+    // Too many events to be pushed unasked.
+    (0..300).for_each(|n| insert(&mut net, "a", "key", &n.to_string()));
     net.connect("a", "b");
-    // Drop the `want` frame from `b`.
-    let lost = loop {
-        let mut frames = Vec::new();
-        while let Some(frame) = net.poll("b", "a") {
-            frames.push(frame);
-        }
-        if let Some(want) = frames
-            .iter()
-            .find(|frame| craft::kind(frame) == craft::WANT)
-        {
-            break want.clone();
-        }
-        for frame in frames {
-            net.deliver("b", "a", &frame);
-        }
-        let frame = net.poll("a", "b").expect("a sends a hello and a digest");
-        net.deliver("a", "b", &frame);
-    };
-    assert_eq!(craft::kind(&lost), craft::WANT);
+    // Drop the `want` frames from `b`.
+    let mut lost = 0;
+    net.pause_link("b", "a");
     net.settle();
+    while let Some(frame) = net.poll("b", "a") {
+        match craft::kind(&frame) {
+            craft::WANT => lost += 1,
+            _ => net.deliver("b", "a", &frame),
+        }
+        net.settle();
+    }
+    net.release("b", "a");
+    assert!(lost > 0);
     assert!(net["b"].keys(b"", None, 9).is_empty());
     net.run(Timing::default().retry * 2);
     net.assert_equal();

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use dd_gossip::NodeId;
+use dd_gossip::{LOOKUP_FAILED, NodeId};
 use quinn::{Connecting, Connection, ConnectionError};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -119,8 +119,9 @@ impl Dialler {
 
     async fn attempt(&mut self, known: Confirmation) -> Result<(), DialError> {
         let address = self.address.borrow_and_update().clone();
-        let mut last =
-            DialError::Refused("the host name resolved to no address; check DNS".to_owned());
+        let mut last = DialError::Refused(format!(
+            "{LOOKUP_FAILED} the host name: it has no address; check DNS"
+        ));
         for target in targets(&self.shared, &address, MAX_ADDRESSES).await? {
             debug!(node = %self.node, %target, "dialling");
             match dial(&self.shared, target, Some(&self.node), known).await {
@@ -173,7 +174,7 @@ pub(crate) async fn targets(
 ) -> Result<Vec<SocketAddr>, DialError> {
     let limit = shared.config.handshake_timeout;
     let found = timeout(limit, address.resolve(shared.local, max)).await;
-    let timed_out = |_| Err("name resolution timed out; check DNS".to_owned());
+    let timed_out = |_| Err(format!("{LOOKUP_FAILED} the host name in time; check DNS"));
     found.unwrap_or_else(timed_out).map_err(DialError::Refused)
 }
 

@@ -365,16 +365,17 @@ impl Store {
     ///
     /// * No other members, as after [`Cluster::bootstrap`](crate::Cluster::bootstrap) without
     ///   [peers](crate::ClusterConfig::peer): it returns immediately, with an empty store.
-    /// * Other members, as after [`Cluster::join`](crate::Cluster::join): it returns once one of
-    ///   them has responded and its data, if any, has arrived. With a static peer list this also
-    ///   applies to the very first start, so the first node waits for the second.
-    /// * All other members are down: it waits until one of them returns, even if they are removed
-    ///   in the meantime. This can happen with a static peer list, or when a store is restarted on
+    /// * Other members, as after [`Cluster::join`](crate::Cluster::join): it returns once the
+    ///   data of all that are running has arrived. With a static peer list this also applies to the
+    ///   very first start, so the first node waits for the second.
+    /// * All other members are down: it waits until one of them returns, or all of them have been
+    ///   removed. This can happen with a static peer list, or when a store is restarted on
     ///   the same `Cluster`. A new process that uses seeds does not get this far, because `join`
     ///   fails with [`JoinError::NoAnswer`](crate::JoinError::NoAnswer) and `bootstrap` starts
     ///   empty.
     /// * All other members are down, but this node has its data [on disk](crate::Cluster::data): it
-    ///   returns after a few seconds.
+    ///   returns after ten seconds. It keeps waiting if most of them are running but refuse this
+    ///   node, for example because its secret is wrong.
     /// * The node is still looking for its cluster, as it can be after
     ///   [`Cluster::with_membership`](crate::Cluster::with_membership): it first waits until the
     ///   node has joined.

@@ -14,8 +14,9 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use dd_gossip::{
-    FedReader, Member, MemberState, Membership, NOBODY_ANSWERED, NodeId, Replica, SendError,
-    StaticMembers, Time, Transport, TransportEvent, membership_frame, membership_message,
+    FedReader, LOOKUP_FAILED, Member, MemberState, Membership, NOBODY_ANSWERED, NodeId, Replica,
+    SendError, StaticMembers, Time, Transport, TransportEvent, membership_frame,
+    membership_message,
 };
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
@@ -200,6 +201,8 @@ pub(crate) struct NetworkHandle {
     seeds: Vec<String>,
     tries_seeds: bool,
     connected: BTreeSet<NodeId>,
+    /// The dialled members that answered the last attempt to connect, but with a refusal.
+    refused_by: BTreeSet<NodeId>,
     waiting: BTreeMap<NodeId, VecDeque<Bytes>>,
     /// The membership's version number and `has_joined` flag at the last reported change.
     version: Option<(u64, bool)>,
@@ -230,6 +233,7 @@ impl NetworkHandle {
             seeds,
             tries_seeds: true,
             connected: BTreeSet::new(),
+            refused_by: BTreeSet::new(),
             waiting: BTreeMap::new(),
             version: None,
             timer: None,
@@ -272,10 +276,37 @@ impl NetworkHandle {
         let members = self.members();
         replica.set_reachable_indirectly(self.membership.reachable_indirectly());
         replica.set_members(now, &members);
+        replica.set_refused(now, self.is_refused(&members));
         if self.has_joined() {
             replica.handle_joined(now);
         }
         members
+    }
+
+    /// Returns true if most of the other `members` refuse this node, and none is connected.
+    pub(crate) fn is_refused(&self, members: &[Member]) -> bool {
+        let others = members.iter().filter(|member| member.state.is_member());
+        let others = others.filter(|member| member.node != self.shared.node);
+        let refusing = others
+            .clone()
+            .filter(|it| self.refused_by.contains(&it.node));
+        let is_accepted = others.clone().any(|it| self.connected.contains(&it.node));
+        2 * refusing.count() > others.count() && !is_accepted
+    }
+
+    /// Records the outcome of a failed attempt to connect with `whom`, if that names a member.
+    fn record_failed_attempt(&mut self, whom: &str, reason: &str) {
+        self.refused_by
+            .retain(|node| self.dialled.contains_key(node));
+        let name = whom.split_once(" at ").map_or(whom, |(name, _)| name);
+        let Some(node) = self.dialled.keys().find(|node| node.as_str() == name) else {
+            return;
+        };
+        if reason.starts_with(NOBODY_ANSWERED) || reason.starts_with(LOOKUP_FAILED) {
+            self.refused_by.remove(node);
+        } else {
+            self.refused_by.insert(node.clone());
+        }
     }
 
     /// Returns all known read replicas.
@@ -499,6 +530,7 @@ impl NetworkHandle {
         match &event {
             TransportEvent::Connected { peer } => {
                 self.connected.insert(peer.clone());
+                self.refused_by.remove(peer);
                 self.membership.handle_connected(self.now(), peer);
             }
             TransportEvent::Disconnected { peer, .. } => {
@@ -507,7 +539,10 @@ impl NetworkHandle {
                 self.membership.handle_disconnected(self.now(), peer);
             }
             TransportEvent::Writable { peer } => self.send_queued(peer),
-            TransportEvent::Refused { whom, reason } => self.shared.record_refusal(whom, reason),
+            TransportEvent::Refused { whom, reason } => {
+                self.record_failed_attempt(whom, reason);
+                self.shared.record_refusal(whom, reason);
+            }
             TransportEvent::Frame { peer, frame } => {
                 let Some(message) = membership_message(frame) else {
                     return Some(event);

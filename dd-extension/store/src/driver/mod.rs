@@ -375,6 +375,8 @@ impl Driver {
                     log!(info, node = %self.store.node, whom, reason, "peer is unreachable");
                 }
                 self.record_refusal(whom, reason);
+                let is_refused = self.network.is_refused(&self.network.members());
+                self.store.replica.write().set_refused(now, is_refused);
             }
             other => {
                 log!(debug, ?other, "ignoring an unknown transport event")

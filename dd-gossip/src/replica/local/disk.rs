@@ -187,7 +187,8 @@ impl Replica {
         config.bootstrap |= restored.votes;
         let mut replica =
             Self::from_key_space(config, restored.keys, Role::Member, has_joined, now);
-        replica.startup.set_resumed(true);
+        let has_data = !replica.keys.context().is_empty();
+        replica.startup.set_has_data(has_data);
         replica
             .syncing
             .resume(&replica.config, replica.keys.context(), &mut replica.peers);

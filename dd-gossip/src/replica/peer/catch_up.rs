@@ -7,6 +7,8 @@ use crate::time::Time;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CatchUp {
+    /// The first whole context that the peer reported. A starting replica waits for its events.
+    pub(crate) first_context: Option<Context>,
     /// When the peer reported a context with events that we were missing, and that context.
     pub(crate) missing: Option<(Time, Context)>,
     /// When we requested missing events from the peer. Cleared once they arrive.

@@ -88,8 +88,8 @@ pub(crate) struct Peer {
     pub(crate) hello_due: bool,
     pub(crate) hello_sent: Option<Time>,
     pub(crate) process: Option<Process>,
-    /// The peer's last known context. Used only for status reports, because its next process may
-    /// start empty.
+    /// The peer's context when it last disconnected. Never used to decide what to send, because its
+    /// next process may start empty.
     pub(crate) last_context: Context,
     /// Number of syncs from this peer that began since the last complete one, on any connection.
     pub(crate) sync_attempts: u8,
@@ -294,15 +294,21 @@ impl Process {
         matches!(self.push_scope(), PushScope::All | PushScope::Region)
     }
 
-    /// Records a context that the peer reported.
+    /// Records a context that the peer reported, or the last part of one.
     pub(crate) fn record_reported(&mut self, context: &Context) {
+        self.record_partial_report(context);
+        let first_context = &mut self.catch_up.first_context;
+        first_context.get_or_insert_with(|| self.stated.clone());
+    }
+
+    /// Records that the peer has at least the events in `context`.
+    pub(crate) fn record_partial_report(&mut self, context: &Context) {
         self.known.add_reported(context);
         self.stated.union(context);
     }
 
     /// Records that both replicas had exactly `context` at some point.
     pub(crate) fn set_equal(&mut self, context: &Context) {
-        self.record_reported(context);
         self.catch_up.incoming.set_equal(context);
         let Outgoing { sync, base, .. } = &mut self.outgoing;
         let is_newer = base.as_ref().is_none_or(|base| base.is_subset(context));

@@ -1,12 +1,18 @@
-//! Decides when a newly started replica has caught up with its peers.
+//! Decides when a newly started replica has caught up, and may serve clients.
+//!
+//! A replica has caught up once it has every event in the first context that each live member
+//! reported. [`Replica::has_caught_up`] is the only place that decides this, and it runs after
+//! every input that can change its answer. Catching up is final: a replica that later falls behind
+//! reports its lag, but keeps serving, as it does during a partition.
 
-use crdt_core::{Context, holds};
+use std::time::Duration;
+
+use crdt_core::holds;
 
 use crate::NodeId;
 use crate::config::Config;
 use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peer::{Peer, Process};
-use crate::replica::peers::Peers;
 use crate::replica::{Event, Replica};
 use crate::time::Time;
 
@@ -16,11 +22,14 @@ pub(crate) struct Startup {
     /// Whether the node has joined a cluster, so that it knows all members.
     has_joined: bool,
     is_caught_up: bool,
-    /// Deadline until which an empty replica waits for members that it has not heard from. `None`
-    /// once it has passed.
-    catch_up_deadline: Option<Time>,
-    /// Whether the process started from state on disk.
-    has_resumed: bool,
+    /// Whether the process started with data from its disk.
+    has_data: bool,
+    /// Whether the members [refuse this node](Replica::set_refused).
+    is_refused: bool,
+    /// Whether the wait for silent members is over.
+    has_waited: bool,
+    /// When that wait ends, or afterwards, when to ask for the missing contexts again.
+    check_at: Time,
 }
 
 impl Startup {
@@ -29,8 +38,10 @@ impl Startup {
         Self {
             has_joined,
             is_caught_up: has_joined && is_only_member,
-            catch_up_deadline: Some(catch_up_deadline(now, config)),
-            has_resumed: false,
+            has_data: false,
+            is_refused: false,
+            has_waited: false,
+            check_at: now + member_wait(config),
         }
     }
 
@@ -41,44 +52,33 @@ impl Startup {
     /// Records that the node has joined, and restarts the wait for the members that it now knows.
     pub(crate) fn set_joined(&mut self, now: Time, config: &Config) {
         self.has_joined = true;
-        self.catch_up_deadline = Some(catch_up_deadline(now, config));
+        self.has_waited = false;
+        self.check_at = now + member_wait(config);
     }
 
     pub(crate) fn is_caught_up(&self) -> bool {
         self.is_caught_up
     }
 
-    /// Records whether the process started from state on disk.
-    pub(crate) fn set_resumed(&mut self, has_resumed: bool) {
-        self.has_resumed = has_resumed;
+    /// Returns true if the replica has not caught up, and the members refuse its node.
+    pub(crate) fn is_refused(&self) -> bool {
+        self.is_refused && !self.is_caught_up
     }
 
-    /// Returns true once, when the wait for members that we have not heard from times out.
-    pub(crate) fn handle_timeout(&mut self, now: Time) -> bool {
-        self.catch_up_deadline
-            .take_if(|until| *until <= now)
-            .is_some()
+    /// Records whether the process started with data from its disk.
+    pub(crate) fn set_has_data(&mut self, has_data: bool) {
+        self.has_data = has_data;
     }
 
-    /// Returns whether this replica is empty and still waiting to compare contexts with a live
-    /// member other than `besides`. Without this wait, two new nodes could mistake each other for
-    /// the whole cluster.
-    fn awaits_members(&self, besides: Option<&NodeId>, here: &Context, peers: &Peers) -> bool {
-        let compared = |process: &Process| process.outgoing.base.is_some();
-        let unheard = |peer: &Peer| {
-            let compared = peer.process.as_ref().is_some_and(compared);
-            peer.member && peer.is_alive() && !compared && Some(&peer.node) != besides
-        };
-        // Only wait until the deadline, because a member may never respond. It may run no store, or
-        // be unreachable from just this node.
-        let waits = self.catch_up_deadline.is_some() && here.is_empty();
-        waits && peers.values().any(unheard)
+    pub(crate) fn poll_timeout(&self) -> Option<Time> {
+        (!self.is_caught_up).then_some(self.check_at)
     }
 }
 
-/// Returns when a wait for unresponsive members that begins at `now` ends.
-fn catch_up_deadline(now: Time, config: &Config) -> Time {
-    now + config.timing.retry * 2
+/// Returns how long a starting replica waits for silent members. Such a member may never
+/// respond: it may run no store, or be unreachable from just this node.
+fn member_wait(config: &Config) -> Duration {
+    config.timing.retry * 2
 }
 
 impl Replica {
@@ -87,75 +87,96 @@ impl Replica {
         self.startup.is_caught_up
     }
 
-    /// Records that we have all the events that `node` had. If we have no vote in quorum reads yet,
-    /// also requests the peer's context.
-    pub(crate) fn handle_caught_up_with(&mut self, node: &NodeId) {
-        // Having all events of a read replica does not mean that we have caught up, because it only
-        // has what another node sent it.
-        if self.peers.get(node).is_some_and(Peer::is_reader) {
+    /// Sets whether most other members are running but refuse to connect with this node, for
+    /// example because its secret is wrong.
+    ///
+    /// A replica that restarts with data normally starts alone if no member responds. While it is
+    /// refused, it keeps waiting, because the cluster is still changing that data.
+    pub fn set_refused(&mut self, now: Time, is_refused: bool) {
+        self.startup.is_refused = is_refused;
+        self.update_caught_up(now);
+    }
+
+    /// Marks the replica as caught up if it now is.
+    pub(crate) fn update_caught_up(&mut self, now: Time) {
+        if !self.startup.is_caught_up && self.has_caught_up(now) {
+            self.startup.is_caught_up = true;
+            self.emit(Event::CaughtUp);
+            self.feed(now);
+        }
+    }
+
+    fn has_caught_up(&self, now: Time) -> bool {
+        let startup = &self.startup;
+        let members = || self.peers.values().filter(|peer| peer.member);
+        if !startup.has_joined || members().any(|peer| self.waits_for(now, peer)) {
+            return false;
+        }
+        let mut sources = members().filter_map(source_process);
+        if sources.any(|process| process.catch_up.first_context.is_some()) {
+            return true;
+        }
+        // No member has responded. A read replica can only catch up from its source.
+        if self.is_reader() && holds!("read-replica-needs-caught-up-source") {
+            return false;
+        }
+        let is_only_member = members().next().is_none() && !self.is_reader();
+        let is_refused = startup.is_refused && holds!("refused-node-does-not-start-alone");
+        let are_all_down = startup.has_waited && !is_refused && !members().any(Peer::is_alive);
+        is_only_member || are_all_down && startup.has_data
+    }
+
+    /// Returns true if the member `peer` is live and may have events that we are missing.
+    fn waits_for(&self, now: Time, peer: &Peer) -> bool {
+        let is_missing =
+            |context| !self.has_seen(context) && holds!("empty-replica-waits-for-known-events");
+        if let Some(process) = source_process(peer) {
+            let is_talking = now < peer.seen + self.config.timing.retry;
+            let may_report = is_talking || !self.startup.has_waited;
+            let first_context = process.catch_up.first_context.as_ref();
+            return first_context.map_or(may_report, is_missing);
+        }
+        // Without this wait, two new nodes could mistake each other for the whole cluster.
+        let may_connect = peer.last_context.is_empty()
+            && !self.startup.has_data
+            && !self.startup.has_waited
+            && holds!("empty-replica-waits-for-live-members");
+        peer.is_alive() && (may_connect || is_missing(&peer.last_context))
+    }
+
+    /// Ends the wait for silent members, and asks connected members again if their context has not
+    /// arrived.
+    pub(crate) fn handle_startup_timeout(&mut self, now: Time) {
+        if self.startup.poll_timeout().is_none_or(|at| now < at) {
             return;
         }
-        let unheard = !self.quorum.votes() && self.quorum.waits_for(node);
+        self.startup.has_waited = true;
+        self.startup.check_at = now + member_wait(&self.config);
+        let then = now.before(self.config.timing.retry);
+        let members = self.peers.values_mut().filter(|peer| peer.member);
+        for process in members.filter_map(|peer| peer.process.as_mut()) {
+            let catch_up = &process.catch_up;
+            let is_silent = catch_up.first_context.is_none() && !catch_up.is_under_way(then);
+            process.control.add_if(is_silent, ControlFrame::Digest);
+        }
+        self.update_caught_up(now);
+    }
+
+    /// Requests the context of `node`, whose events we all have, if we have no vote in quorum reads
+    /// yet.
+    pub(crate) fn query_for_vote(&mut self, node: &NodeId) {
+        let needs_vote = !self.quorum.votes() && self.quorum.waits_for(node);
         if let Ok(process) = self.peers.process_mut(node) {
-            let is_new = process.comparison.request.is_none();
+            let is_new = process.comparison.request.is_none() && !process.is_reader();
             process
                 .control
-                .add_if(unheard && is_new, ControlFrame::Query);
-        }
-        if self.startup.is_caught_up {
-            return;
-        }
-        // We have not caught up while we are still fetching events from another peer. Neither have
-        // we if we are empty and a live member has not responded, because `node` may just be empty
-        // too.
-        let waits = holds!("empty-replica-waits-for-live-members")
-            && self
-                .startup
-                .awaits_members(Some(node), self.keys.context(), &self.peers);
-        if !self.peers.is_requesting_events() && !waits {
-            self.finish_catch_up();
+                .add_if(needs_vote && is_new, ControlFrame::Query);
         }
     }
+}
 
-    /// Marks the replica as caught up, unless its node has yet to join a cluster.
-    pub(crate) fn finish_catch_up(&mut self) {
-        if !self.startup.has_joined {
-            return;
-        }
-        self.startup.is_caught_up = true;
-        self.emit(Event::CaughtUp);
-    }
-
-    /// Marks an empty replica, or one restored from disk, as caught up if no live member is left to
-    /// wait for.
-    pub(crate) fn give_up_waiting_for_peers(&mut self) {
-        // A read replica never stops waiting. It is only caught up once the node that it replicates
-        // from says so.
-        if self.startup.is_caught_up
-            || self.is_reader() && holds!("read-replica-needs-caught-up-source")
-        {
-            return;
-        }
-        let is_alone = !self
-            .peers
-            .values()
-            .any(|peer| peer.member && peer.is_alive());
-        if self.startup.has_resumed && self.startup.catch_up_deadline.is_none() && is_alone {
-            return self.finish_catch_up();
-        }
-        let compared = |of: &Process| !of.is_reader() && of.outgoing.base.is_some();
-        let nothing = self.keys.context().is_empty() && self.peers.processes().any(compared);
-        // Our side of a comparison can be complete before any of the peer's events have arrived.
-        let has_events = |of: &Process| !of.is_reader() && !of.known.whole().is_empty();
-        let is_behind = self.peers.processes().any(has_events)
-            && holds!("empty-replica-waits-for-known-events");
-        if nothing
-            && !is_behind
-            && !self
-                .startup
-                .awaits_members(None, self.keys.context(), &self.peers)
-        {
-            self.finish_catch_up();
-        }
-    }
+/// Returns the process of `peer` if we can catch up from it. A read replica does not qualify,
+/// because it only has what another node sent it.
+fn source_process(peer: &Peer) -> Option<&Process> {
+    peer.process.as_ref().filter(|process| !process.is_reader())
 }

@@ -17,6 +17,7 @@ use crate::replica::topology::read_replicas::Role;
 use crate::replica::topology::sketch_support::SketchSupport;
 use crate::replica::{Event, Replica};
 use crate::time::Time;
+use crate::wire::context_chunks;
 use crate::wire::frame::{Body, Frame, FrameError, SyncKind, WantKind};
 
 /// The log target. It differs from the module path so that existing log filters keep working.
@@ -102,6 +103,7 @@ impl Replica {
         if (was_asked || was_resync_source) && !self.is_caught_up() {
             self.peers.resume_deferred_requests();
         }
+        self.update_caught_up(now);
     }
 
     /// Handles a frame received from `node`.
@@ -129,6 +131,7 @@ impl Replica {
         match &result {
             Ok(()) => {
                 self.handle_remote_changes(now);
+                self.update_caught_up(now);
                 self.counts.received = received;
                 if self.quorum.recheck_incomplete(self.keys.context()) {
                     self.try_gain_vote(now);
@@ -231,10 +234,11 @@ impl Replica {
             Body::Same(hash) => {
                 let digest = process.comparison.digest.take();
                 if let Some((_, context)) = digest.filter(|(of, _)| *of as u64 == hash) {
+                    process.record_reported(&context);
                     process.set_equal(&context);
                     process.catch_up.asked = None;
                     self.syncing.settle_reported(node, &context, &self.peers);
-                    self.handle_caught_up_with(node);
+                    self.query_for_vote(node);
                     self.tombstone_gc.schedule(now, &self.keys);
                 }
             }
@@ -340,7 +344,8 @@ impl Replica {
         let compares = !peer.in_remote_region
             || !is_caught_up
             || !holds!("only-gateway-queries-remote-region");
-        let begins = compares && (initiates || peer.in_remote_region);
+        // A starting replica needs the context of every peer, and a digest makes the peer send it.
+        let begins = compares && (initiates || peer.in_remote_region || !is_caught_up);
         process.control.add_if(begins, ControlFrame::Digest);
         process
             .control
@@ -403,6 +408,14 @@ impl Replica {
         let ask = may_ask && !process.catch_up.incoming.is_catching_up(then) && !is_reader;
         if equal {
             process.control.add(ControlFrame::Same(hash as u64));
+            if is_local_reader && !caught_up && holds!("read-replica-needs-caught-up-source") {
+                // The node that we replicate from may match us only because it has just started and
+                // is empty too. Wait for its reply, which it sends only after catching up.
+                process.record_partial_report(&context);
+                process.control.add(ControlFrame::Digest);
+            } else {
+                process.record_reported(&context);
+            }
             process.set_equal(&context);
             process.catch_up.asked = None;
             if is_reader {
@@ -412,16 +425,7 @@ impl Replica {
             self.compare_fingerprints(node, fingerprint);
             self.role
                 .compare_with_source(now, node, self.keys.context(), &self.peers);
-            if is_local_reader && holds!("read-replica-needs-caught-up-source") {
-                // The node that we replicate from may match us only because it has just started and
-                // is empty too. Wait for its reply, which it sends only after catching up.
-                self.peers
-                    .process_mut(node)?
-                    .control
-                    .add_if(!caught_up, ControlFrame::Digest);
-            } else {
-                self.handle_caught_up_with(node);
-            }
+            self.query_for_vote(node);
             self.tombstone_gc.schedule(now, &self.keys);
         } else {
             process
@@ -455,7 +459,10 @@ impl Replica {
         self.shorten_anti_entropy_interval(now);
         let snapshot = self.keys.snapshot();
         let process = self.peers.process_mut(node)?;
-        process.record_reported(&context);
+        match context_chunks::may_continue(&context) {
+            true => process.record_partial_report(&context),
+            false => process.record_reported(&context),
+        }
         process.comparison.digest = None;
         // Check for conflicts against everything that the peer has reported so far. It reports each
         // ended incarnation only once, and we may have seen more events from that incarnation

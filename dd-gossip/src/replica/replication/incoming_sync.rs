@@ -335,7 +335,7 @@ impl Replica {
         process.catch_up.deferred = false;
         self.role
             .compare_with_source(now, node, self.keys.context(), &self.peers);
-        self.handle_caught_up_with(node);
+        self.query_for_vote(node);
         self.peers.resume_deferred_requests();
         self.enable_pushes(now, node, context);
         self.propagate_events(now, node);

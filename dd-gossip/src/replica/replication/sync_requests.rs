@@ -7,12 +7,6 @@ use crate::replica::peers::Peers;
 use crate::time::Time;
 
 impl Peers {
-    /// Returns whether a request for missing events is queued or in flight.
-    pub(crate) fn is_requesting_events(&self) -> bool {
-        let mut processes = self.processes();
-        processes.any(|process| process.catch_up.asked.is_some() || process.control.asks())
-    }
-
     /// Restarts the comparisons that were deferred in favour of a peer that has since disconnected
     /// or stopped responding.
     pub(crate) fn resume_deferred_requests(&mut self) {

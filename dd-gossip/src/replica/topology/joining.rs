@@ -38,11 +38,8 @@ impl Replica {
             return;
         }
         self.startup.set_joined(now, &self.config);
-        if self.nodes() == 1 {
-            // This node has bootstrapped the cluster alone.
-            self.finish_catch_up();
-        }
-        // Comparisons that ended before the join did not complete the catch-up, so repeat them.
+        self.update_caught_up(now);
+        // Comparisons that ended before the join did not ask for our vote, so repeat them.
         self.peers.queue_for_all(&ControlFrame::Digest);
         self.try_gain_vote(now);
     }

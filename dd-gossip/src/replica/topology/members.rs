@@ -136,7 +136,7 @@ impl Replica {
         self.peers.update_sketch_support();
         self.regions
             .handle_members(now, members, &self.config, self.role, &mut self.peers);
-        self.give_up_waiting_for_peers();
+        self.update_caught_up(now);
         self.quorum.remove_departed_voters(&mut self.peers);
         self.try_gain_vote(now);
         self.quorum

@@ -163,12 +163,9 @@ impl Replica {
     /// [`UpdateError::ReadOnly`](crate::UpdateError::ReadOnly).
     #[doc(alias = "read replica")]
     pub fn reader(config: Config, restored: Option<Restored>, now: Time) -> Self {
-        let has_resumed = restored.is_some();
         let empty = || KeySpace::restore(DotStore::new(), Hashes::new(&config.cluster));
         let keys = restored.map_or_else(empty, |restored| restored.keys);
-        let mut replica = Self::from_key_space(config, keys, Role::READER, true, now);
-        replica.startup.set_resumed(has_resumed);
-        replica
+        Self::from_key_space(config, keys, Role::READER, true, now)
     }
 
     /// Returns `true` if this is a read replica.

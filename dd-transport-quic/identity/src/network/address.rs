@@ -2,6 +2,8 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use dd_gossip::LOOKUP_FAILED;
+
 use dd_gossip::AddressError;
 use quinn::Connection;
 
@@ -88,7 +90,7 @@ impl Address {
     pub async fn resolve(&self, local: SocketAddr, max: usize) -> Result<Vec<SocketAddr>, String> {
         let mut usable = lookup(&self.host, self.port)
             .await
-            .map_err(|e| format!("failed to resolve {}: {e}; check DNS", self.host))?;
+            .map_err(|e| format!("{LOOKUP_FAILED} {}: {e}; check DNS", self.host))?;
         usable.retain(|address| reaches(local, *address));
         let is_other_machine = |address: &SocketAddr| !address.ip().to_canonical().is_loopback();
         if local.ip().is_loopback() && usable.iter().all(is_other_machine) && !usable.is_empty() {

@@ -39,7 +39,11 @@ impl Diagnosis<'_> {
     /// mixed versions.
     pub(super) fn check_progress(&mut self) {
         let status = self.status;
-        if !status.replica.caught_up {
+        if status.replica.refused {
+            let text = "this node is not ready, because the other members refuse it".to_owned();
+            let remedy = "Fix the cause of the refusals. The node then catches up by itself";
+            self.report(ProblemKind::Refused, text, remedy);
+        } else if !status.replica.caught_up {
             let text = "this node has not caught up with the others yet".to_owned();
             self.report(ProblemKind::CatchingUp, text, "Wait: no action is needed");
         }

@@ -1,0 +1,137 @@
+//! When a starting replica counts as caught up.
+
+use crdt_core::LwwRegister;
+use dd_gossip::MemberState::{Down, Removed, Up};
+use dd_gossip::{Member, MemberState, Replica};
+use dd_testkit::FaultyDisk;
+
+use crate::disk::open;
+use crate::support::net::Net;
+use crate::support::{node, restarted};
+
+const MINUTE: u64 = 60_000;
+
+fn set_members(net: &mut Net, name: &str, members: &[(&str, MemberState)]) {
+    let member = |&(name, state)| Member::new(node(name), String::new(), 1, state);
+    let (now, members) = (net.now, members.iter().map(member).collect::<Vec<_>>());
+    net[name].set_members(now, &members);
+}
+
+/// Writes enough to node `name` for a sync of many frames.
+fn fill(net: &mut Net, name: &str) {
+    for n in 0..500 {
+        let key = format!("user:{n}");
+        net.write::<LwwRegister<Vec<u8>>>(name, &key, |value| value.set(&vec![7; 4000]));
+    }
+}
+
+/// Connects `to` with `from`, and stalls the link after the first frames of the sync.
+fn begin_sync(net: &mut Net, from: &str, to: &str) {
+    net.connect(from, to);
+    for _ in 0..16 {
+        assert!(net.deliver_one().is_some());
+    }
+    net.pause_link(from, to);
+}
+
+/// Restarts node `a` from its disk, without connections.
+pub(crate) fn resume(net: &mut Net, names: &[&str]) {
+    let disk = FaultyDisk::new();
+    let committed = open(&disk).log.commit(&net["a"].disk_snapshot());
+    committed.expect("the disk works");
+    let restored = open(&disk).restored.expect("there is a data file");
+    net.put(Replica::resume(restarted("a", 2, names), restored, net.now));
+}
+
+#[test]
+fn new_nodes_are_not_ready_while_their_source_is_slow() {
+    let mut net = Net::of(&["a", "d", "e"]);
+    fill(&mut net, "a");
+    for name in ["d", "e"] {
+        set_members(&mut net, name, &[("a", Up), ("d", Up), ("e", Up)]);
+        begin_sync(&mut net, "a", name);
+    }
+    net.connect("d", "e");
+    net.run_millis(MINUTE);
+    assert!(!net["d"].is_caught_up() && !net["e"].is_caught_up());
+
+    // The source still counts while it is up, even if its connections break.
+    net.disconnect("a", "d");
+    net.disconnect("a", "e");
+    net.run_millis(MINUTE);
+    assert!(!net["d"].is_caught_up() && !net["e"].is_caught_up());
+
+    net.release("a", "d");
+    net.connect("a", "d");
+    net.run_millis(MINUTE);
+    for name in ["d", "e"] {
+        assert!(net[name].is_caught_up());
+        assert_eq!(net[name].status().keys, 500);
+    }
+}
+
+#[test]
+fn empty_node_waits_for_its_lost_source_until_that_is_removed() {
+    let mut net = Net::of(&["a", "b"]);
+    fill(&mut net, "a");
+    begin_sync(&mut net, "a", "b");
+    net.disconnect("a", "b");
+    set_members(&mut net, "b", &[("a", Down), ("b", Up)]);
+    net.run_millis(MINUTE);
+    assert!(!net["b"].is_caught_up());
+    set_members(&mut net, "b", &[("a", Removed), ("b", Up)]);
+    assert!(net["b"].is_caught_up());
+}
+
+#[test]
+fn restarted_node_waits_for_every_connected_member_until_it_goes_down() {
+    let names = ["a", "b", "c"];
+    let mut net = Net::mesh(&names);
+    net.write::<LwwRegister<u8>>("a", "old", |value| value.set(&1));
+    net.run_millis(1_000);
+    resume(&mut net, &names);
+    net.disconnect("b", "c");
+    fill(&mut net, "c");
+    begin_sync(&mut net, "c", "a");
+    net.connect("a", "b");
+    net.run_millis(MINUTE);
+    assert!(!net["a"].is_caught_up());
+
+    net.disconnect("a", "c");
+    set_members(&mut net, "a", &[("a", Up), ("b", Up), ("c", Down)]);
+    net.run_millis(10_000);
+    assert!(net["a"].is_caught_up());
+}
+
+#[test]
+fn node_starts_alone_only_with_data() {
+    for has_data in [false, true] {
+        let mut net = Net::of(&["a", "b"]);
+        if has_data {
+            net.write::<LwwRegister<u8>>("a", "old", |value| value.set(&1));
+        }
+        resume(&mut net, &["a", "b"]);
+        set_members(&mut net, "a", &[("a", Up), ("b", Down)]);
+        net.run_millis(9_000);
+        assert!(!net["a"].is_caught_up());
+        net.run_millis(2_000);
+        assert_eq!(net["a"].is_caught_up(), has_data);
+    }
+}
+
+#[test]
+fn refused_node_does_not_start_alone_but_a_ready_one_stays_ready() {
+    let mut net = Net::of(&["a", "b"]);
+    net.write::<LwwRegister<u8>>("a", "old", |value| value.set(&1));
+    resume(&mut net, &["a", "b"]);
+    let now = net.now;
+    net["a"].set_refused(now, true);
+    net.run_millis(MINUTE);
+    assert!(!net["a"].is_caught_up() && net["a"].status().refused);
+
+    let now = net.now;
+    net["a"].set_refused(now, false);
+    assert!(net["a"].is_caught_up());
+    net["a"].set_refused(now, true);
+    assert!(net["a"].is_caught_up() && !net["a"].status().refused);
+}
