@@ -102,7 +102,7 @@ pub struct StoreConfig {
     /// use dd_extension::{MaxMemory, StoreConfig};
     ///
     /// let mut config = StoreConfig::default();
-    /// config.max_memory = Some(MaxMemory::new(2_000_000_000));
+    /// config.max_memory = Some(MaxMemory::new(2_000_000_000).without_ceiling());
     /// config.evict = &["cache/"];
     /// ```
     pub evict: &'static [&'static str],
@@ -162,7 +162,7 @@ impl StoreConfig {
         }
         let keeps = self.max_memory.is_none_or(|max| max.bytes() > 0);
         ConfigError::unless(keeps, "max_memory", "must be more than 0")?;
-        let limits_data = self.max_memory.and_then(MaxMemory::ceiling).is_some();
+        let limits_data = self.max_memory.is_some_and(MaxMemory::limits_data);
         let keeps = self.evict.is_empty() || limits_data;
         ConfigError::unless(keeps, "evict", "needs a memory limit on the stored data")?;
         let keeps = self.evict.len() <= MAX_FAMILIES;

@@ -312,7 +312,7 @@ impl Running {
             config.max_memory,
             cluster.rejoin().and_then(|rejoin| rejoin.nodes()),
         );
-        inner.memory.pressure.evicts = !config.evict.is_empty();
+        inner.memory.evicts = !config.evict.is_empty();
         inner.departure.permit_timeout = config.stop_timeout;
         let store = Store {
             inner: Arc::new(inner),

@@ -126,23 +126,27 @@ async fn restores_and_stalled_backups_are_cancelled_near_the_ceiling() {
 
 #[cfg(target_os = "linux")]
 #[tokio::test(start_paused = true)]
-async fn a_node_without_room_for_a_reconciliation_starts_over_and_loses_nothing() {
-    let (network, all) = (MemoryNetwork::new(), ["a", "b"]);
-    let [a, b] = all.map(|name| cluster_over(Box::new(network.transport(id(name))), name, &all));
+async fn a_starting_node_without_room_for_a_reconciliation_starts_over_and_loses_nothing() {
+    let (network, data) = (MemoryNetwork::new(), tempfile::tempdir().unwrap());
+    let cluster = |name| cluster_over(Box::new(network.transport(id(name))), name, &["a", "b"]);
+    let start_b = |max| Node::start(cluster("b").data(data.path()).unwrap(), within(max));
     let mut impatient = StoreConfig::default();
     impatient.timing.away = Duration::from_secs(60);
-    let a = Node::start(a, impatient).await;
-    let b = Node::start(b, within(TIGHT)).await;
+    let a = Node::start(cluster("a"), impatient).await;
+    let b = start_b(ROOMY).await;
     fill(&a, 300, "old");
     set(&a, 1000, "deleted by b").unwrap();
     until(|| agree(&[&a, &b])).await;
-    let incarnation = b.store.status().unwrap().replica.replica;
 
     network.cut(&id("a"), &id("b"));
     assert_eq!(b.store.delete(&TEXTS.key(1000)), Ok(true));
+    b.dd.stop().await.unwrap();
+    drop(b);
     sleep(Duration::from_secs(120)).await;
     fill(&a, 300, "new");
     until(|| a.store.status().unwrap().replica.records == 0).await;
+    let b = start_b(TIGHT).await;
+    let incarnation = b.store.status().unwrap().replica.replica;
     network.heal(&id("a"), &id("b"));
     until(|| b.store.is_ready() && agree(&[&a, &b])).await;
 

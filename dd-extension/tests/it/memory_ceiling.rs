@@ -243,3 +243,104 @@ async fn data_written_after_the_start_does_not_raise_the_limit() {
     })
     .await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_cache_shrinks_and_keeps_accepting_writes_up_to_95_percent_of_its_ceiling() {
+    static RESIDENT: AtomicU64 = AtomicU64::new(10 * MB);
+    with_resident(&RESIDENT, async {
+        let mut config = StoreConfig::default();
+        (config.max_memory, config.evict) = (Some(MAX), &["k"]);
+        let node = Node::alone_with(config).await;
+        let set = |n| {
+            write(&node, n)?;
+            let deadline = node.store.now() + Duration::from_secs(3600);
+            node.store.expire_at(&key(n), Some(deadline))
+        };
+        let percent_in_use = || node.store.status().unwrap().memory_in_use.unwrap() / (MB / 100);
+        (0..200).for_each(|n| _ = set(n).unwrap());
+        assert!(percent_in_use() >= 85);
+
+        RESIDENT.store(94 * MB, Relaxed);
+        sleep(NEXT_READING).await;
+        set(200).unwrap();
+        sleep(Duration::from_secs(6)).await;
+        assert!(
+            (45..=51).contains(&percent_in_use()),
+            "{}",
+            percent_in_use()
+        );
+        RESIDENT.store(95 * MB, Relaxed);
+        sleep(NEXT_READING).await;
+        assert_eq!(set(201), Err(StoreError::MemoryCeiling));
+
+        RESIDENT.store(10 * MB, Relaxed);
+        sleep(Duration::from_secs(250)).await;
+        (300..500).for_each(|n| _ = set(n).unwrap());
+        assert!(percent_in_use() >= 85);
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_running_node_keeps_its_data_when_a_reconciliation_does_not_fit() {
+    static RESIDENT: AtomicU64 = AtomicU64::new(0);
+    with_resident(&RESIDENT, async {
+        let network = MemoryNetwork::new();
+        let a = start(&network, "a", Some(MaxMemory::new(MB).with_ceiling(2 * MB))).await;
+        let b = start(&network, "b", Some(MAX)).await;
+        (0..80).for_each(|n| write(&b, n).unwrap());
+        until(|| a.store.is_ready() && agree(&[&a, &b])).await;
+        let replica = a.store.status().unwrap().replica.replica;
+
+        network.cut(&id("a"), &id("b"));
+        for n in 0..80 {
+            write(&b, 100 + n).unwrap();
+            assert_eq!(b.store.delete(&key(n)), Ok(true));
+        }
+        sleep(Duration::from_secs(5)).await;
+        RESIDENT.store(2 * MB, Relaxed);
+        network.heal(&id("a"), &id("b"));
+        until(|| problem(&a, ProblemKind::CannotCatchUp).is_some()).await;
+        sleep(Duration::from_secs(200)).await;
+        assert!(problem(&a, ProblemKind::CannotCatchUp).is_some() && a.store.is_ready());
+        assert_eq!(a.store.delete(&key(0)), Ok(true), "it has its old data");
+        write(&b, 200).unwrap();
+
+        RESIDENT.store(0, Relaxed);
+        sleep(Duration::from_secs(61)).await;
+        assert!(agree(&[&a, &b]));
+        assert_eq!(problem(&a, ProblemKind::CannotCatchUp), None);
+        assert_eq!(a.store.status().unwrap().replica.replica, replica);
+    })
+    .await;
+}
+
+/// Runs in a real process with the system allocator, whose other allocations exceed the ceiling.
+#[tokio::test(start_paused = true)]
+#[cfg(target_os = "linux")]
+async fn the_heap_of_the_application_does_not_stop_a_small_store() {
+    let max = MaxMemory::new(32 * MB);
+    let heap = std::hint::black_box(vec![1_u8; 80 * MB as usize]);
+    let value = "x".repeat(MB as usize / 2);
+    let set = |node: &Node, n| node.store.update(&key(n), |register| register.set(&value));
+    let fill = |node: &Node| (0..100).take_while(|n| set(node, *n).is_ok()).count();
+
+    let [a, b] = pair(max).await;
+    let mut accepted = 0;
+    while set(&a, accepted).is_ok() {
+        accepted += 1;
+        sleep(NEXT_READING).await;
+    }
+    assert!((37..=40).contains(&accepted), "{accepted}");
+    let remedy = problem(&a, ProblemKind::MemoryCeiling).unwrap().remedy;
+    assert!(remedy.contains("without_ceiling"), "{remedy}");
+    set(&b, 99).unwrap();
+    until(|| agree(&[&a, &b])).await;
+    (0..accepted).for_each(|n| _ = a.store.delete(&key(n)).unwrap());
+    until(|| set(&a, 0).is_ok()).await;
+
+    let [a, _b] = pair(max.without_ceiling()).await;
+    assert!((62..=64).contains(&fill(&a)));
+    assert_eq!(a.store.status().unwrap().memory_ceiling, None);
+    drop(heap);
+}

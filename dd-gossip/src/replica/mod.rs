@@ -46,6 +46,7 @@ use crate::replica::expiry::delete_barrier::DeleteBarrier;
 use crate::replica::expiry::expired_keys::ExpiredKeys;
 use crate::replica::expiry::idle_timeouts::IdleTimeouts;
 use crate::replica::expiry::owned::Owned;
+use crate::replica::expiry::pressure::Pressure;
 use crate::replica::local::disk::Disk;
 use crate::replica::maintenance::counter_inheritance::Inheritance;
 use crate::replica::maintenance::scrub::Scrub;
@@ -124,9 +125,7 @@ pub struct Replica {
     idle: IdleTimeouts,
     expired_keys: ExpiredKeys,
     cluster_clock: ClusterClock,
-    /// Whether the driver reports [memory pressure](Self::set_memory_pressure).
-    is_short_of_memory: bool,
-
+    pressure: Pressure,
     regions: Regions,
     push_cache: PushCache,
     events: VecDeque<Event>,
@@ -277,8 +276,7 @@ impl Replica {
             idle: IdleTimeouts::default(),
             expired_keys: ExpiredKeys::default(),
             cluster_clock: ClusterClock::default(),
-            is_short_of_memory: false,
-
+            pressure: Pressure::default(),
             regions: Regions::default(),
             push_cache: PushCache::default(),
             events: VecDeque::new(),

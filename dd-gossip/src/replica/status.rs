@@ -37,6 +37,9 @@ pub struct Status {
     /// Whether the initial catch-up can't begin because the members
     /// [refuse this node](Replica::set_refused).
     pub refused: bool,
+    /// Whether the data that this replica is missing
+    /// [did not fit in memory](Replica::lacks_room_to_catch_up).
+    pub lacks_room_to_catch_up: bool,
     /// Whether a long sync has been applied only in part, so that reads may see an effect without
     /// its cause.
     pub syncing: bool,
@@ -118,6 +121,7 @@ impl Replica {
             transactions: self.keys.store().atomic_group_count(),
             caught_up: self.is_caught_up(),
             refused: self.startup.is_refused(),
+            lacks_room_to_catch_up: self.lacks_room_to_catch_up(),
             syncing,
             syncs_started,
             votes: self.votes(),

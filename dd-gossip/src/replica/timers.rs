@@ -103,6 +103,7 @@ impl Replica {
         self.compare_contexts(now);
         self.handle_region_timeout(now);
         self.handle_startup_timeout(now);
+        self.intake.handle_timeout(now, &mut self.peers);
         if self.is_reader() {
             self.hide_expired(now);
             self.reset_if_ahead(now);
@@ -130,6 +131,7 @@ impl Replica {
     pub fn poll_timeout(&self) -> Time {
         let own = [
             self.startup.poll_timeout(),
+            self.intake.poll_timeout(),
             self.tombstone_gc.poll_timeout(),
             self.scrub.poll_timeout(),
             self.regions.poll_timeout(),

@@ -31,6 +31,7 @@ pub(crate) struct Staged {
     events: DotSet,
     /// Those of `events` that came with a value. The others came only as tombstones.
     values: DotSet,
+    value_count: u64,
     atomic_groups: usize,
     /// The first validation error. It is only reported at the end, when we have the sender's
     /// context. If the sender has events under our ID that we never created, that context shows
@@ -88,6 +89,10 @@ impl Staged {
         self.events.iter()
     }
 
+    pub(crate) fn value_count(&self) -> u64 {
+        self.value_count
+    }
+
     pub(crate) fn atomic_group_count(&self) -> usize {
         self.atomic_groups
     }
@@ -134,6 +139,7 @@ impl Staged {
         segment.messages.extend_from_slice(w.written());
         for entry in unit.adds.iter().flat_map(|(_, entries)| entries) {
             self.values.insert(entry.dot);
+            self.value_count += 1;
             segment.has_counters |= matches!(entry.value, Value::Run(_));
         }
         self.segments.push(segment);

@@ -2,8 +2,9 @@
 
 use crdt_core::{Name, PnCounter, ReplicaId};
 
+use crate::catch_up::resume;
 use crate::memory_pressure::{
-    DAY, SECOND, THREE, cluster, isolate, press, restart, run, set, stores,
+    DAY, SECOND, THREE, cluster, isolate, press, restart, run, set, stores, wall,
 };
 use crate::support::net::Net;
 
@@ -136,7 +137,7 @@ fn eviction_survives_a_reset() {
 }
 
 #[test]
-fn a_node_that_restarted_alone_does_not_evict_by_its_old_deadlines() {
+fn a_node_does_not_evict_before_it_has_caught_up() {
     let mut net = cluster(&THREE);
     set(&mut net, "a", "c:key", LIMIT as usize, Some(DAY));
     net.run_millis(SECOND);
@@ -147,4 +148,28 @@ fn a_node_that_restarted_alone_does_not_evict_by_its_old_deadlines() {
     net.connect_all();
     net.run_millis(10 * SECOND);
     assert!(!stores(&net, "a", "c:key"));
+}
+
+#[test]
+fn the_survivor_of_a_pair_evicts_after_a_restart() {
+    let mut net = cluster(&["a", "b"]);
+    set(&mut net, "a", "c:key", LIMIT as usize, Some(DAY));
+    net.run_millis(SECOND);
+    resume(&mut net, &["a", "b"]);
+    let (now, wall) = (net.now, wall(&net));
+    net["a"].set_wall(now, wall);
+    enable(&mut net, "a", "c:");
+    net.run_millis(11 * SECOND);
+    assert!(!stores(&net, "a", "c:key"));
+}
+
+#[test]
+fn a_lower_target_evicts_without_a_write() {
+    let mut net = cluster(&THREE);
+    enable(&mut net, "a", "c:");
+    fill(&mut net, 100, 2_000);
+    assert!(net["a"].data_bytes() > LIMIT * 8 / 10);
+    net["a"].set_eviction_target(45);
+    net.run_millis(10 * SECOND);
+    assert!((LIMIT * 35 / 100..LIMIT * 46 / 100).contains(&net["a"].data_bytes()));
 }

@@ -355,7 +355,7 @@ fn with_tombstones(count: usize) -> DotStore {
 #[test]
 fn tombstones_beyond_the_limit_are_collected_despite_absent_peers() {
     // Node c is absent and a has acknowledged nothing, so collection would normally wait for both.
-    let store = with_tombstones(MAX_TOMBSTONES);
+    let store = with_tombstones(MAX_TOMBSTONES - 1);
     let context = store.context().clone();
     let config = config("b", &["a", "c"]);
     let nonce = config.nonce;
@@ -367,17 +367,15 @@ fn tombstones_beyond_the_limit_are_collected_despite_absent_peers() {
     write::<OrSet<String>>(&mut b, Time::ZERO, key, |set| {
         set.insert("x");
     });
+    assert_eq!(b.delete(Time::ZERO, key.as_bytes()), Ok(true));
     b.handle_timeout(GC_DELAY);
     assert_eq!(b.state().tombstones().count(), MAX_TOMBSTONES);
-    assert_eq!(b.delete(Time::ZERO, key.as_bytes()), Ok(true));
-    let mut now = GC_DELAY + GC_DELAY.since_start();
-    b.handle_timeout(now);
     // Later removals are still in flight to the peers, so their tombstones are kept.
-    write::<OrSet<String>>(&mut b, now, "zz", |set| {
+    write::<OrSet<String>>(&mut b, GC_DELAY, "zz", |set| {
         set.insert("x");
     });
-    assert_eq!(b.delete(now, b"zz"), Ok(true));
-    now = now + Duration::from_millis(1);
+    assert_eq!(b.delete(GC_DELAY, b"zz"), Ok(true));
+    let mut now = GC_DELAY + Duration::from_secs(2);
     while b.state().tombstone_count() > 1 {
         let before = b.state().tombstone_count();
         b.handle_timeout(now);
@@ -385,7 +383,7 @@ fn tombstones_beyond_the_limit_are_collected_despite_absent_peers() {
         assert!((1..=1024).contains(&gone), "{gone} collected in one step");
         now = now + Duration::from_millis(1);
     }
-    assert_eq!(b.counts().records_forgotten, MAX_TOMBSTONES as u64 + 1);
+    assert_eq!(b.counts().records_forgotten, MAX_TOMBSTONES as u64);
     // Node a is missing tombstones that were already collected, so it gets a reconciliation (a
     // comparison of live events) instead of a push.
     let heard = scripted.receive(&mut b);

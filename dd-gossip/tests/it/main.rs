@@ -35,6 +35,7 @@ mod rebasing;
 mod reconciliation;
 mod regions;
 mod sealing;
+mod sick_members;
 mod situations;
 mod sketch_support;
 mod slices;

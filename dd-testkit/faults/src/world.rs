@@ -139,7 +139,7 @@ impl World {
         let names = machines.iter().map(|machine| machine.name.clone());
         let bytes_per_sec = [200_000, 1_000_000, 20_000_000][rng.below(3)];
         let mut config = StoreConfig::default();
-        config.max_memory = Some(MaxMemory::new(MEMORY_LIMIT));
+        config.max_memory = Some(MaxMemory::new(MEMORY_LIMIT).with_ceiling(2 * MEMORY_LIMIT));
         if let Some(SmallMemory { limit, evict }) = small_memory {
             config.max_memory = Some(MaxMemory::new(limit));
             config.evict = evict;

@@ -209,6 +209,7 @@ mod tests {
     #[test]
     fn the_default_limit_is_half_of_available_memory() {
         let expected = MaxMemory::new(500 * MB).with_fallback(800 * MB);
+        let expected = expected.with_ceiling(1000 * MB);
         assert_eq!(within(None, Some(1000 * MB)), Some(expected));
         assert_eq!(expected.ceiling(), Some(1000 * MB));
         assert_eq!(within(None, None), None);

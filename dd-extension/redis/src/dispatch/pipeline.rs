@@ -90,13 +90,17 @@ impl Pipeline<'_> {
         if shared.wait_queue.len() > 0 {
             return;
         }
-        let has_memory = shared.check_memory().is_ok();
         let Ok(_permit) = shared.store.by_bytes().try_write_permit() else {
             return;
         };
         let is_alone = shared.store.by_bytes().is_alone();
-        let is_batchable = |command: &Command, argc| can_batch(command, argc, has_memory, is_alone);
-        if self.find(&self.requests.argv(), is_batchable).is_none() {
+        let is_write = |command: &Command, argc| can_batch(command, argc, true, is_alone);
+        let Some(first) = self.find(&self.requests.argv(), is_write) else {
+            return;
+        };
+        // Check only now, because the store takes each check for an attempt to write.
+        let has_memory = shared.check_memory().is_ok();
+        if first.grows && !has_memory {
             return;
         }
         let written = session.write(false, |w| {

@@ -220,8 +220,7 @@ impl ByteStore {
     /// memory limit, or if it applies to the whole process because of
     /// [`counted_by`](crate::MaxMemory::counted_by).
     pub fn data_limit(&self) -> Option<u64> {
-        let memory = &self.0.inner.memory;
-        memory.ceiling().and(memory.limit())
+        self.0.inner.memory.data_limit()
     }
 
     /// Returns true if this process has reached 90% of its [memory ceiling](crate::MaxMemory), and
@@ -402,7 +401,7 @@ impl ByteStore {
 
     /// Returns whether this node is configured to [evict](crate::StoreConfig::evict) keys.
     pub fn evicts(&self) -> bool {
-        self.0.inner.memory.pressure.evicts
+        self.0.inner.memory.evicts
     }
 
     /// Returns the number of keys that this node has evicted since it started.

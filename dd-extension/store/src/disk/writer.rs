@@ -184,7 +184,10 @@ impl DiskWriter {
             true => u64::MAX,
             false => attempt.number,
         };
-        let Some(result) = self.commit(votes, schedule.interval, shrink).await else {
+        self.disk.record_progress();
+        let result = self.commit(votes, schedule.interval, shrink).await;
+        self.disk.record_idle();
+        let Some(result) = result else {
             self.disk.status.lock().error = Some(NOT_CAUGHT_UP.to_owned());
             self.disk.finish(number, Some(NOT_CAUGHT_UP.to_owned()));
             return;
@@ -287,6 +290,7 @@ impl DiskWriter {
         let (mut last, mut is_possible) = (None::<Instant>, true);
         let mut between = |commit: &mut dyn FnMut(&DiskSnapshot) -> Option<PersistedState>| {
             disk.is_writing_snapshot.store(true, Ordering::Relaxed);
+            disk.record_progress();
             let is_due = last.is_none_or(|last| last.elapsed() >= interval);
             let between = is_possible.then(|| disk.poll(is_due));
             let Some(between) = between.flatten() else {

@@ -1,9 +1,8 @@
 //! The driver task, which connects the sans-I/O replica to its transport, clock and subscribers.
 
-mod intake;
+mod memory;
 mod pacing;
 mod repair;
-mod snapshots;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::{Future, poll_fn};
@@ -24,7 +23,6 @@ use crate::cluster::network::{NetworkEvent, NetworkHandle};
 use crate::config::CHUNK_SIZE;
 use crate::driver::pacing::{MAX_EVENTS_PER_TICK, PULSE_INTERVAL, Pacer};
 use crate::driver::repair::Repairs;
-use crate::driver::snapshots::{Pause, SnapshotWait};
 use crate::error::StopError;
 use crate::key::text::key_text;
 use crate::state::conflicts::has_type_conflict;
@@ -83,9 +81,6 @@ pub(crate) struct Driver {
     pulse_at: Time,
     /// The number of events that this replica had created when frames were last sent.
     transmitted: u64,
-    snapshot_wait: SnapshotWait,
-    /// The changes that wait for a snapshot, as of this tick.
-    pause: Pause,
 }
 
 /// Why the driver woke up.
@@ -148,8 +143,6 @@ impl Driver {
             pacer: Pacer::default(),
             pulse_at: Time::ZERO,
             transmitted: 0,
-            snapshot_wait: SnapshotWait::default(),
-            pause: Pause::default(),
         }
     }
 
@@ -200,9 +193,7 @@ impl Driver {
         if replica.poll_timeout() <= now {
             replica.handle_timeout(now);
         }
-        self.pause = self.snapshot_wait.update(now, self.shortage(now, &replica));
-        let was_reset = self.limit_intake(now, &mut replica);
-        self.store.publish_memory_state(now, &mut replica);
+        let was_reset = self.apply_memory_policy(now, &mut replica);
         self.store.membership.log.lock().warn(now);
         // A paused tokio clock only advances when all tasks are idle, so don't busy-wait on it.
         let is_paused = self.last_tick.replace(now) == Some(now) && is_paused();
@@ -246,7 +237,7 @@ impl Driver {
             self.pacer.pulse();
             gate.pulse();
         }
-        gate.set_limit(if self.pause.local {
+        gate.set_limit(if self.store.memory.slows_writers() {
             self.pacer.minimum_limit()
         } else if self.peers.is_empty() {
             u64::MAX

@@ -8,14 +8,18 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use dd_gossip::{Replica, Time};
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::{Notify, watch};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::data_dir::HistoryStart;
 use crate::error::{PersistError, StoreError};
+use crate::host;
 use crate::state::Inner;
 
 /// Free bytes needed on top of a full copy of the data, for the commits before the next compaction.
 const SPARE_BYTES: u64 = 16 * 1024 * 1024;
+
+/// Time without progress after which a commit counts as stalled.
+const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The status of a node's persistence.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,6 +34,8 @@ pub struct DiskStatus {
     pub free: Option<u64>,
     /// The last error, unless a write has succeeded since.
     pub error: Option<String>,
+    /// How long the commit in progress has made no progress, once that is 5 s or more.
+    pub stalled: Option<Duration>,
     /// When the last successful commit finished.
     pub written: Option<SystemTime>,
     /// When another program last deleted or modified files in the data directory. The files were
@@ -55,6 +61,7 @@ impl DiskStatus {
         store.disk.as_ref().map(|disk| Self {
             behind: replica.events_not_on_disk().unwrap_or_default(),
             history_since: disk.history_since(),
+            stalled: disk.stalled(),
             ..disk.status.lock().clone()
         })
     }
@@ -78,6 +85,10 @@ pub(crate) struct Disk {
     pub(crate) is_compaction_requested: AtomicBool,
     /// Whether the writer holds a snapshot of the store, to append it or to write a new file.
     pub(crate) is_committing: AtomicBool,
+    /// When the commit in progress, if any, last made progress.
+    progress_at: Mutex<Option<Instant>>,
+    /// Whether the writer runs on a simulated host.
+    is_simulated: bool,
     /// When the last commit with new data ended.
     pub(crate) committed_at: Mutex<Time>,
     /// Whether the writer is writing a new data file from a snapshot.
@@ -145,10 +156,41 @@ impl Disk {
             status: Mutex::default(),
             is_compaction_requested: AtomicBool::new(false),
             is_committing: AtomicBool::new(false),
+            progress_at: Mutex::default(),
+            is_simulated: host::current().is_some(),
             committed_at: Mutex::default(),
             is_writing_snapshot: AtomicBool::new(false),
             is_staging_copy: AtomicBool::new(false),
         }
+    }
+
+    /// Reads the writer's clock. A thread works in real time, even if the runtime's clock is paused.
+    fn now(&self) -> Instant {
+        match self.is_simulated {
+            true => Instant::now(),
+            false => std::time::Instant::now().into(),
+        }
+    }
+
+    /// Records that a commit has begun or made progress.
+    pub(crate) fn record_progress(&self) {
+        *self.progress_at.lock() = Some(self.now());
+    }
+
+    /// Records that no commit is in progress.
+    pub(crate) fn record_idle(&self) {
+        *self.progress_at.lock() = None;
+    }
+
+    /// Returns how long the commit in progress has made no progress, if it counts as stalled.
+    fn stalled(&self) -> Option<Duration> {
+        let progress_at = (*self.progress_at.lock())?;
+        Some(self.now() - progress_at).filter(|stalled| *stalled >= STALL_TIMEOUT)
+    }
+
+    /// Returns true if the last commit failed, or the current one has stalled.
+    pub(crate) fn is_sick(&self) -> bool {
+        self.stalled().is_some() || self.status.lock().error.is_some()
     }
 
     pub(crate) fn history_since(&self) -> Option<SystemTime> {

@@ -171,6 +171,7 @@ fn as_json(status: &StoreStatus) -> Value {
         "certificate": status.certificate,
         "disk": status.disk.as_ref().map(|disk| json!({
             "behind": disk.behind,
+            "stalled_ms": disk.stalled.map(|stalled| stalled.as_millis() as u64),
             "bytes": disk.bytes,
             "free_bytes": disk.free,
             "needed_bytes": disk.needed(),

@@ -28,7 +28,7 @@ use crate::state::conflicts::has_type_conflict;
 use crate::state::diagnostics::{BarrierCounts, Contribution, Repair};
 use crate::state::disk::DiskStatus;
 use crate::state::member_log::MemberEvent;
-use crate::state::memory::resident::{is_near_ceiling, resident};
+use crate::state::memory::resident::resident;
 use crate::state::{Inner, MAX_CONFLICTS};
 use crate::status::problems::Problem;
 use crate::status::profile::NodeProfile;
@@ -150,6 +150,8 @@ pub struct StoreStatus {
     pub memory_ceiling: Option<u64>,
     /// Whether the process is so close to its ceiling that this node sheds load.
     pub is_memory_critical: bool,
+    /// Whether `memory_ceiling` is the library's default.
+    pub(crate) has_default_ceiling: bool,
     /// Bytes that count towards the limit: the size of the stored data, unless the limit is
     /// [`counted_by`](crate::MaxMemory::counted_by) a function.
     pub memory_in_use: Option<u64>,
@@ -308,9 +310,8 @@ impl StoreStatus {
             stocks,
             refusals,
             refused_at,
-            is_memory_critical: memory
-                .zip(memory_ceiling)
-                .is_some_and(|(memory, ceiling)| is_near_ceiling(memory, ceiling)),
+            is_memory_critical: store.memory.is_critical(store.now()),
+            has_default_ceiling: store.memory.has_default_ceiling(),
             memory,
             memory_ceiling,
             memory_in_use: Some(store.memory.in_use()),
@@ -318,7 +319,7 @@ impl StoreStatus {
             memory_limit_raised_from: store.memory.limit_raised_from(),
             out_of_memory,
             out_of_memory_since: store.memory.out_since(),
-            can_evict: store.memory.pressure.can_evict(),
+            can_evict: store.memory.can_evict(),
             expired_values_kept,
             refusal_count: store.diagnostics.refusal_count.load(Ordering::Relaxed),
             write_wait: store.backpressure.waited(),

@@ -95,7 +95,7 @@ impl NodeProfile {
             memory: resident(),
             redis_clients: store.contributed(Contribution::RedisClients),
             history_since: disk.and_then(|disk| disk.history_since()),
-            disk_fails: disk.is_some_and(|disk| disk.status.lock().error.is_some()),
+            disk_fails: disk.is_some_and(|disk| disk.is_sick()),
         }
     }
 

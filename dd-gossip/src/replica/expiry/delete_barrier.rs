@@ -16,7 +16,10 @@
 //! deleted.
 //!
 //! Under [memory pressure](super::pressure), the barrier does not wait for a member that is
-//! [unresponsive](Peer::is_unresponsive), and assumes that it may have seen everything.
+//! [unresponsive](Peer::is_unresponsive), and assumes that it may have seen everything. After a
+//! second, it also stops waiting for members to receive our events, which a loading member or one
+//! with a hung disk may not do for minutes. We still need all of theirs, so no extension that was
+//! made before a deadline is lost.
 
 use std::time::Duration;
 
@@ -29,6 +32,8 @@ use crate::time::Time;
 
 /// How long the responses to a request remain valid.
 const RESPONSE_LIFETIME: Duration = Duration::from_secs(5);
+/// How long a replica under memory pressure waits for the members to receive its events.
+const MAX_MUTUAL_WAIT: Duration = Duration::from_secs(1);
 /// A connected member that has not identified itself for this long is assumed to run no store.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -56,8 +61,10 @@ struct BarrierRequest {
 pub(crate) struct Clearance {
     /// Keys that changed after this time must not be deleted.
     pub(crate) since: Time,
-    /// The events that absent nodes may have, or `None` if no node is absent.
+    /// The events that absent nodes may have, or `None` if no node is absent or behind.
     pub(crate) may_have: Option<Context>,
+    /// Whether the nodes that answered also have all our events.
+    pub(crate) is_mutual: bool,
 }
 
 impl DeleteBarrier {
@@ -119,7 +126,11 @@ impl DeleteBarrier {
             .map(|peer| quorum.reported_context(request.refresh, &peer.node))
             .filter(|response| response.is_some() || holds!("clearing-waits-for-all-members"));
         let responses: Vec<&Context> = responses.collect::<Option<_>>()?;
-        if !responses.iter().all(|has| request.context.is_subset(has)) {
+        let is_mutual = responses.iter().all(|has| request.context.is_subset(has));
+        let stops_waiting = is_under_pressure
+            && now >= request.since + MAX_MUTUAL_WAIT
+            && holds!("pressure-skips-lagging-members");
+        if !is_mutual && !stops_waiting {
             // Some of our events have not reached all peers yet.
             self.send_request(now, request.since, request.context, peers, quorum);
             return None;
@@ -139,6 +150,7 @@ impl DeleteBarrier {
             return receivers.all(is_skipped).then(|| Clearance {
                 since: request.since,
                 may_have: Some(here.clone()),
+                is_mutual,
             });
         }
         let is_anybody_absent = unasked.next().is_some();
@@ -153,7 +165,8 @@ impl DeleteBarrier {
             .map(|known| (request.membership_epoch, known));
         Some(Clearance {
             since: request.since,
-            may_have,
+            may_have: may_have.or_else(|| (!is_mutual).then(Context::new)),
+            is_mutual,
         })
     }
 }

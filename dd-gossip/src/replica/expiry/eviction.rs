@@ -14,8 +14,8 @@ use crate::replica::Replica;
 use crate::replica::expiry::deadlines::KeysByTime;
 use crate::time::Time;
 
-/// Percentage of the memory limit above which keys are evicted.
-const TARGET_PERCENT: u64 = 90;
+/// Percentage of the memory limit above which keys are evicted, until the driver sets another.
+const DEFAULT_TARGET_PERCENT: u64 = 90;
 /// Percentage of the memory limit set aside for the expiry records of evicted keys, which are kept
 /// for a second or two after the eviction.
 const DEADLINES_PERCENT: u64 = 5;
@@ -28,6 +28,8 @@ pub(crate) struct Evictable {
     prefixes: Vec<Name>,
     /// The memory limit in bytes.
     limit: u64,
+    /// The percentage of `limit` above which keys are evicted.
+    target_percent: u64,
     /// The keys under `prefixes` that have a value and a deadline, ordered by the deadline. Expired
     /// values are included, because a replica in a minority has no other way to delete them.
     by_deadline: KeysByTime,
@@ -81,9 +83,15 @@ impl Replica {
         self.deadlines.evictable = Evictable {
             prefixes,
             limit,
+            target_percent: DEFAULT_TARGET_PERCENT,
             by_deadline: KeysByTime::default(),
         };
         self.reindex_all_expiry(now);
+    }
+
+    /// Evicts above `percent` of the limit, instead of above 90%.
+    pub fn set_eviction_target(&mut self, percent: u64) {
+        self.deadlines.evictable.target_percent = percent.min(100);
     }
 
     /// Returns whether there are keys to evict when memory runs short.
@@ -102,15 +110,13 @@ impl Replica {
     /// Returns whether [`evict`](Self::evict) has work to do.
     pub(crate) fn must_evict(&self) -> bool {
         // After a restart, our deadlines may be outdated, so don't evict until we have caught up.
-        // Also wait for the cluster clock, because a node that restarted alone counts as caught up
-        // without having heard from any peer.
-        if !self.can_evict() || !self.is_caught_up() || !self.cluster_clock.is_known(&self.peers) {
+        if !self.can_evict() || !self.is_caught_up() {
             return false;
         }
         let evictable = &self.deadlines.evictable;
         let leaving = self.deadlines.hidden_bytes() as u64;
         let leaving = leaving.min(evictable.percent(DEADLINES_PERCENT));
-        self.data_bytes() - leaving > evictable.percent(TARGET_PERCENT)
+        self.data_bytes() - leaving > evictable.percent(evictable.target_percent)
     }
 
     /// Evicts a batch of keys if the data exceeds the target.

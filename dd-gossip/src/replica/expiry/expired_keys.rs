@@ -135,7 +135,9 @@ impl Replica {
     fn deletion_scope(&self) -> Scope {
         if !self.is_under_pressure() {
             Scope::Nothing
-        } else if self.reason_to_keep_expired_values().is_some() {
+        } else if !self.needs_room_of_expired_values()
+            || self.reason_to_keep_expired_values().is_some()
+        {
             Scope::Records
         } else {
             Scope::Values
@@ -174,7 +176,9 @@ impl Replica {
             None => self.remove_expired_values(now, before, &Context::new()),
             Some(known) => self.remove_expired_values(now, before, known),
         };
-        let more = self.delete_idle(now, &clearance) || more;
+        // A member that lacks some of our events may write a key without knowing that it is idle.
+        let deletes_idle = clearance.is_mutual || !holds!("idle-keys-need-mutual-barrier");
+        let more = deletes_idle && self.delete_idle(now, &clearance) || more;
         if !more {
             self.delete_barrier.cancel(&mut self.quorum);
         }

@@ -4,7 +4,8 @@
 //! pressure, they only wait for the connected members, and the absent one catches up by
 //! reconciliation. A member that is [unresponsive](Peer::is_unresponsive) counts as absent, because
 //! memory can run out before its connection times out. Deleting an expired *value* can lose a key
-//! that an absent member has extended, so it needs [further conditions](ExpiredValuesKept).
+//! that an absent member has extended, so it is the last resort, and needs
+//! [further conditions](ExpiredValuesKept).
 //!
 //! Pressure is local. The replica that is short of memory deletes by itself, on a faster schedule
 //! than any replica without pressure, so it does not depend on the limits or versions of its peers.
@@ -22,6 +23,13 @@ use crate::time::Time;
 /// [memory pressure](Replica::set_memory_pressure), even if it has no memory limit. At about 100
 /// bytes for each key, this amounts to 64 MiB.
 pub const MAX_WAITING: usize = 640 * 1024;
+
+/// What the driver reports about this node's need for memory.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Pressure {
+    is_short: bool,
+    is_idle: bool,
+}
 
 /// The pace at which expired keys are hidden and deleted.
 #[derive(Clone, Copy, Debug)]
@@ -79,11 +87,28 @@ impl Replica {
     /// up by reconciliation. A key that only an absent member has extended is lost, and what that
     /// member added to an expired or deleted key can return without a deadline.
     pub fn set_memory_pressure(&mut self, now: Time, is_short: bool) {
-        let was_short = std::mem::replace(&mut self.is_short_of_memory, is_short);
+        let was_short = std::mem::replace(&mut self.pressure.is_short, is_short);
         if is_short && !was_short {
             self.tombstone_gc.schedule(now, &self.keys);
             self.expired_keys.schedule_check(now);
         }
+    }
+
+    /// Sets whether no client is waiting for room on this replica.
+    ///
+    /// An idle replica keeps the expired values that an absent member may hold, even under
+    /// pressure. Otherwise the standby of a pair would delete the sessions that the active node is
+    /// extending.
+    pub fn set_idle(&mut self, is_idle: bool) {
+        self.pressure.is_idle = is_idle;
+    }
+
+    /// Returns true if this replica needs room, and has no safer way to make it than to delete
+    /// expired values without an absent member.
+    pub(crate) fn needs_room_of_expired_values(&self) -> bool {
+        let is_idle = self.pressure.is_idle && holds!("idle-node-keeps-expired-values");
+        let evicts = self.can_evict() && holds!("eviction-precedes-unconfirmed-expiry");
+        !is_idle && !evicts
     }
 
     /// Returns why this replica keeps expired values although it is under memory pressure, or
@@ -99,7 +124,7 @@ impl Replica {
     }
 
     pub(crate) fn is_under_pressure(&self) -> bool {
-        let is_short = self.is_short_of_memory || self.deadlines.hidden_count() > MAX_WAITING;
+        let is_short = self.pressure.is_short || self.deadlines.hidden_count() > MAX_WAITING;
         is_short && holds!("pressure-skips-absent-members")
     }
 

@@ -22,11 +22,17 @@ pub(crate) struct Disk {
     written: Context,
     /// Whether a write must be on a node's disk to count as confirmed by that node.
     acknowledges: bool,
+    /// Whether the disk [has failed or stalled](Replica::set_disk_sick).
+    is_sick: bool,
 }
 
 impl Disk {
     pub(crate) fn kept(&self) -> Option<&Context> {
         self.kept.as_ref()
+    }
+
+    pub(crate) fn is_sick(&self) -> bool {
+        self.is_sick
     }
 
     pub(crate) fn acknowledges(&self) -> bool {
@@ -53,6 +59,7 @@ impl Disk {
             kept: self.kept.as_ref().map(|_| Context::new()),
             written: Context::new(),
             acknowledges: self.acknowledges,
+            is_sick: self.is_sick,
         }
     }
 
@@ -129,6 +136,16 @@ impl Replica {
             self.peers.queue_for_all(&ControlFrame::Kept);
             self.quorum
                 .update_all_holders(&self.config, &self.disk, &mut self.peers);
+        }
+    }
+
+    /// Sets whether commits to the disk are failing or have stalled.
+    ///
+    /// Tombstones don't wait for such a disk while memory is short or they exceed their
+    /// [budget](Self::set_tombstone_budget). The next commit then writes a new snapshot file.
+    pub fn set_disk_sick(&mut self, now: Time, is_sick: bool) {
+        if !std::mem::replace(&mut self.disk.is_sick, is_sick) && is_sick {
+            self.tombstone_gc.schedule(now, &self.keys);
         }
     }
 

@@ -36,6 +36,9 @@ const GC_STEP_INTERVAL: Duration = Duration::from_millis(1);
 /// collection to keep up, while still letting other work run.
 const FAST_GC_STEP_INTERVAL: Duration = Duration::from_micros(50);
 const FAST_GC_THRESHOLD: usize = 32 * 1024;
+/// Minimum age of a tombstone that is collected without waiting for peers. Healthy peers have it by
+/// then.
+const MIN_OVERFLOW_AGE: Duration = Duration::from_secs(2);
 /// Minimum retention of counter inheritance tombstones. Other tombstones have no minimum.
 ///
 /// A process that restarts from a disk without such a tombstone may remove the inherited runs
@@ -46,9 +49,9 @@ const INHERITANCE_RETENTION: Duration = Duration::from_secs(60 * 60);
 /// Maximum number of tombstones kept while waiting for peers. At about 100 bytes each, this is 64
 /// MiB.
 ///
-/// Above the limit, the tombstones that exist at the start of a pass are collected without waiting,
-/// and a peer that is missing them catches up by reconciliation. Newer tombstones are kept, as are
-/// tombstones of counters whose owners have not responded.
+/// Above this or a [lower budget](Replica::set_tombstone_budget), the older half is collected
+/// without waiting, and a peer that is missing them catches up by reconciliation. Newer tombstones
+/// are kept, as are tombstones of counters whose owners have not responded.
 pub const MAX_TOMBSTONES: usize = 640 * 1024;
 
 /// Maximum number of transactions kept while waiting for peers. At about 100 bytes each, this is 2
@@ -73,6 +76,10 @@ pub(crate) struct TombstoneGc {
     remote_age: ContextHistory,
     /// Whether any counter tombstones are waiting for peers to report their contexts.
     waits: bool,
+    /// The number of tombstones that may wait for peers, if the driver has set one.
+    budget: Option<usize>,
+    /// When the tombstones passed half of their budget, and our context at that time.
+    older_half: Option<(Time, Context)>,
 }
 
 /// Past copies of our context. Tombstones have no timestamp, so these determine their age.
@@ -100,8 +107,8 @@ struct GcPass {
     /// first because they are the most common kind.
     overwrites: Option<Path>,
     from: Path,
-    /// Our context at the start of the pass, if there were too many tombstones. Tombstones in it
-    /// are collected without waiting for peers.
+    /// The older half of the tombstones, if there were too many. They are collected without waiting
+    /// for peers.
     overflow: Option<Context>,
 }
 
@@ -119,6 +126,22 @@ impl TombstoneGc {
         }
     }
 
+    /// Tracks the older half of the tombstones in `keys`. If there are too many, returns the time
+    /// from which that half may be collected.
+    fn overflow_at(&mut self, now: Time, keys: &KeySpace) -> Option<Time> {
+        let count = keys.store().tombstone_count();
+        let budget = self.budget.filter(|_| holds!("tombstones-have-a-budget"));
+        let budget = budget.map_or(MAX_TOMBSTONES, |budget| budget.min(MAX_TOMBSTONES));
+        if count <= budget / 2 {
+            self.older_half = None;
+            return None;
+        }
+        let (since, _) = self
+            .older_half
+            .get_or_insert_with(|| (now, keys.context().clone()));
+        (count > budget).then_some(*since + MIN_OVERFLOW_AGE)
+    }
+
     /// Requests the contexts of remote members if tombstones are waiting for them, because remote
     /// members rarely report them unprompted.
     pub(crate) fn request_remote_contexts(&mut self, peers: &mut Peers) {
@@ -133,6 +156,11 @@ impl TombstoneGc {
 }
 
 impl Replica {
+    /// Lowers the number of tombstones that may wait for peers from [`MAX_TOMBSTONES`] to `count`.
+    pub fn set_tombstone_budget(&mut self, count: u64) {
+        self.tombstone_gc.budget = usize::try_from(count).ok();
+    }
+
     pub(crate) fn handle_gc_timeout(&mut self, now: Time) {
         if self.tombstone_gc.at.take_if(|at| *at <= now).is_none() {
             return;
@@ -227,7 +255,8 @@ impl Replica {
     /// Starts or continues a pass, collecting the tombstones that every peer has.
     fn collect_tombstones(&mut self, now: Time) {
         let count = self.keys.store().tombstone_count();
-        let too_many = count > MAX_TOMBSTONES;
+        let overflow_at = self.tombstone_gc.overflow_at(now, &self.keys);
+        let too_many = overflow_at.is_some_and(|at| at <= now);
         let pass = self.tombstone_gc.pass.take();
         // Once there are too many tombstones, abandon a pass that waits for peers.
         let pass = pass.filter(|pass| pass.overflow.is_some() || !too_many);
@@ -241,7 +270,7 @@ impl Replica {
         } = pass.unwrap_or_else(|| GcPass {
             overwrites: Some(Path::default()),
             from: Path::default(),
-            overflow: too_many.then(|| self.keys.context().clone()),
+            overflow: (self.tombstone_gc.older_half.take_if(|_| too_many)).map(|(_, then)| then),
         });
         let context = self.keys.context();
         self.tombstone_gc
@@ -251,12 +280,17 @@ impl Replica {
         let progress = PeerProgress::new(self, now, !self.is_under_pressure());
         let (disk, needs_snapshot) = (self.disk.kept(), Cell::new(false));
         let is_reader = self.is_reader();
+        // Skipping the disk forces a new snapshot file, so a working disk is only skipped at the
+        // hard limit.
+        let is_short = self.is_under_pressure() || overflow.is_some();
+        let skips_disk = self.disk.is_sick() && is_short && holds!("tombstones-skip-sick-disk")
+            || overflow.is_some() && count > MAX_TOMBSTONES;
         // Returns whether the tombstone of `event` may be collected.
         let may_collect = |event: Dot| {
             let is_on_disk =
                 !holds!("tombstones-wait-for-disk") || disk.is_none_or(|disk| disk.contains(event));
-            // Tombstones newer than the pass are kept, because they are still in flight to the
-            // members.
+            // The newer half stays, so that a member can follow its reconciliation with an ordinary
+            // sync.
             let is_old = || overflow.as_ref().is_some_and(|old| old.contains(event));
             let has_all = || {
                 progress.missing(event).next().is_none()
@@ -264,7 +298,7 @@ impl Replica {
             };
             // A read replica only accepts data from a source that has seen all its events (see
             // `read_replicas.rs`). Such a source never sends a value that the tombstone removed.
-            let collects = is_on_disk && (is_reader || has_all()) || !is_reader && is_old();
+            let collects = (is_on_disk || skips_disk) && (is_reader || has_all() || is_old());
             needs_snapshot.set(needs_snapshot.get() || collects && !is_on_disk);
             collects
         };
@@ -304,6 +338,8 @@ impl Replica {
             self.keys.record_rewrite();
         }
         self.counts.records_forgotten += collected as u64;
+        // Another pass can only collect more if this one had to spare the newest tombstones.
+        let has_spared = overflow.as_ref() != Some(self.keys.context());
         self.tombstone_gc.pass = next.map(|from| GcPass {
             overwrites,
             from,
@@ -316,7 +352,9 @@ impl Replica {
                 FAST_GC_STEP_INTERVAL
             };
             self.tombstone_gc.at = Some(now + pause);
-        } else if std::mem::take(&mut self.tombstone_gc.needs_another_pass) {
+        } else if std::mem::take(&mut self.tombstone_gc.needs_another_pass)
+            || has_spared && self.tombstone_gc.overflow_at(now, &self.keys).is_some()
+        {
             self.tombstone_gc.schedule(now, &self.keys);
         }
     }

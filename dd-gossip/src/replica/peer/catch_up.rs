@@ -18,6 +18,9 @@ pub(crate) struct CatchUp {
     pub(crate) deferred: bool,
     /// Whether we ignored data frames from the peer, and must request their events again.
     pub(crate) has_dropped_frames: bool,
+    /// Whether we discarded a reconciliation from the peer for lack of memory, and have not caught
+    /// up with the peer since.
+    pub(crate) does_not_fit: bool,
     pub(crate) incoming: IncomingSync,
     /// Number of events received in syncs and reconciliations, including duplicates.
     pub(crate) brought: u64,

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use crdt_core::holds;
+use crdt_core::{Context, holds};
 
 use crate::NodeId;
 use crate::config::Config;
@@ -24,6 +24,8 @@ pub(crate) struct Startup {
     is_caught_up: bool,
     /// Whether the process started with data from its disk.
     has_data: bool,
+    /// Events that the replica [needs in any case](Replica::require_for_catch_up).
+    required: Context,
     /// Whether the members [refuse this node](Replica::set_refused).
     is_refused: bool,
     /// Whether the wait for silent members is over.
@@ -39,6 +41,7 @@ impl Startup {
             has_joined,
             is_caught_up: has_joined && is_only_member,
             has_data: false,
+            required: Context::new(),
             is_refused: false,
             has_waited: false,
             check_at: now + member_wait(config),
@@ -97,6 +100,12 @@ impl Replica {
         self.update_caught_up(now);
     }
 
+    /// Keeps this replica from counting as caught up until it has `events`, whichever members are
+    /// running. Use it after a [reset](Self::reset) that dropped data which must come back.
+    pub fn require_for_catch_up(&mut self, events: Context) {
+        self.startup.required = events;
+    }
+
     /// Marks the replica as caught up if it now is.
     pub(crate) fn update_caught_up(&mut self, now: Time) {
         if !self.startup.is_caught_up && self.has_caught_up(now) {
@@ -109,7 +118,16 @@ impl Replica {
     fn has_caught_up(&self, now: Time) -> bool {
         let startup = &self.startup;
         let members = || self.peers.values().filter(|peer| peer.member);
-        if !startup.has_joined || members().any(|peer| self.waits_for(now, peer)) {
+        if !startup.has_joined
+            || !self.has_seen(&startup.required) && holds!("dropped-data-must-return")
+        {
+            return false;
+        }
+        // Only deletes or evictions can make room, and both need a replica that has caught up.
+        if startup.has_data && self.lacks_room_to_catch_up() && holds!("full-node-starts-anyway") {
+            return true;
+        }
+        if members().any(|peer| self.waits_for(now, peer)) {
             return false;
         }
         let mut sources = members().filter_map(source_process);

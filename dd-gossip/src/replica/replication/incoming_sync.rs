@@ -333,6 +333,7 @@ impl Replica {
         process.control.add(ControlFrame::Ack(end.sync));
         process.catch_up.asked = None;
         process.catch_up.deferred = false;
+        process.catch_up.does_not_fit = false;
         self.role
             .compare_with_source(now, node, self.keys.context(), &self.peers);
         self.query_for_vote(node);

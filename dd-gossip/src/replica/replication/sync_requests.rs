@@ -25,6 +25,9 @@ impl Replica {
     /// We ask one peer at a time, so that a replica that is far behind does not receive the same
     /// data from every peer.
     pub(crate) fn may_request_events(&self, now: Time, node: &NodeId) -> bool {
+        if !self.intake.allows_requests() {
+            return false;
+        }
         let resync_source = self.scrub.resync_source();
         let resync_source = resync_source.filter(|(_, until)| !self.is_caught_up() && now < *until);
         let resync_source =

@@ -15,43 +15,72 @@ const MIN_CEILING: u64 = 64_000_000;
 ///   overhead and the rest of your application. A node that approaches it only rejects its own
 ///   clients. It has no effect on systems other than Linux.
 ///
+/// The store can't tell its own memory from your application's. Unless the process does little
+/// else, turn the ceiling off:
+///
 /// ```
 /// use dd_extension::{MaxMemory, StoreConfig};
 ///
 /// let mut config = StoreConfig::default();
-/// config.max_memory = Some(MaxMemory::new(2_000_000_000).with_ceiling(6_000_000_000));
+/// config.max_memory = Some(MaxMemory::new(2_000_000_000).without_ceiling());
 /// ```
 #[derive(Clone, Copy, Debug)]
 pub struct MaxMemory {
     bytes: u64,
-    ceiling: u64,
+    ceiling: Option<u64>,
+    /// Whether the application has chosen the ceiling.
+    pub(super) is_ceiling_explicit: bool,
     pub(super) fallback: Option<u64>,
     pub(super) release: Option<fn()>,
     pub(super) in_use: Option<fn() -> u64>,
 }
 
 impl MaxMemory {
-    /// Limits the stored data to `bytes` bytes. The ceiling is twice that, and at least 64 MB.
+    /// Limits the stored data to `bytes` bytes.
+    ///
+    /// The default ceiling is twice that, and at least 64 MB. It assumes that the store shares its
+    /// process: resident memory beyond three times the stored data does not count, and replication
+    /// never waits for memory. However large the process is, the store therefore accepts writes
+    /// until it holds 60% of `bytes`.
     pub const fn new(bytes: u64) -> Self {
         let twice = bytes.saturating_mul(2);
         Self {
             bytes,
-            ceiling: if twice > MIN_CEILING {
+            ceiling: Some(if twice > MIN_CEILING {
                 twice
             } else {
                 MIN_CEILING
-            },
+            }),
+            is_ceiling_explicit: false,
             fallback: None,
             release: None,
             in_use: None,
         }
     }
 
-    /// Sets the resident memory in bytes that the process must stay below. Raise it if the rest of
-    /// your application needs much memory.
+    /// Sets the resident memory in bytes that the whole process must stay below, such as the limit
+    /// of its container.
+    ///
+    /// To stay below it, the store refuses writes however little it holds, and postpones data from
+    /// its peers.
     #[must_use]
     pub const fn with_ceiling(self, ceiling: u64) -> Self {
-        Self { ceiling, ..self }
+        Self {
+            ceiling: Some(ceiling),
+            is_ceiling_explicit: true,
+            ..self
+        }
+    }
+
+    /// Turns the ceiling off, so that only the stored data is limited. Leave room for three times
+    /// the limit: a disk commit or a merge after a long partition can take that much.
+    #[must_use]
+    pub const fn without_ceiling(self) -> Self {
+        Self {
+            ceiling: None,
+            is_ceiling_explicit: true,
+            ..self
+        }
     }
 
     /// Sets a higher limit that applies until the store stops if the node starts with more data
@@ -108,12 +137,18 @@ impl MaxMemory {
         self.bytes
     }
 
-    /// Returns the ceiling in bytes, or `None` after [`counted_by`](Self::counted_by).
+    /// Returns the ceiling in bytes, or `None` after [`without_ceiling`](Self::without_ceiling) or
+    /// [`counted_by`](Self::counted_by).
     pub const fn ceiling(self) -> Option<u64> {
         match self.in_use {
             Some(_) => None,
-            None => Some(self.ceiling),
+            None => self.ceiling,
         }
+    }
+
+    /// Returns true if the limit applies to the stored data, rather than to the whole process.
+    pub(crate) const fn limits_data(self) -> bool {
+        self.in_use.is_none()
     }
 }
 
@@ -127,7 +162,8 @@ impl PartialEq for MaxMemory {
             (Some(local), Some(other)) => ptr::fn_addr_eq(local, other),
             (local, other) => local.is_none() && other.is_none(),
         };
-        let sizes = |max: &Self| (max.bytes, max.ceiling(), max.fallback);
+        let ceiling = |max: &Self| Some((max.ceiling()?, max.is_ceiling_explicit));
+        let sizes = |max: &Self| (max.bytes, ceiling(max), max.fallback);
         sizes(self) == sizes(other) && is_same && has_same_release
     }
 }

@@ -2,15 +2,15 @@
 //!
 //! Only stored data can stop writes across the cluster: a node whose data exceeds its limit
 //! announces that, and all members then reject writes that grow the store. The memory of the whole
-//! process is a local matter. See [`resident`].
+//! process is a local matter. This module takes the readings, and [`policy`] decides what follows.
 
 pub(crate) mod limit;
-mod pressure;
+pub(crate) mod policy;
 pub(crate) mod resident;
 
 use std::collections::BTreeMap;
-use std::sync::Weak;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use dd_gossip::{NodeId, Replica, Time};
@@ -18,13 +18,14 @@ use parking_lot::Mutex;
 
 use crate::error::StoreError;
 use crate::state::memory::limit::MaxMemory;
-use crate::state::memory::pressure::Pressure;
+use crate::state::memory::policy::{
+    HYSTERESIS_PERCENT, LOW_PERCENT, Level, Policy, Readings, Snapshots, Staged,
+};
 use crate::state::memory::resident::{Ceiling, MEASURE_INTERVAL, Reclaimable};
 use crate::state::{Inner, nanos};
 
-/// Interval at which the driver rechecks when out of memory. Freeing memory does not always wake
-/// it.
-const OUT_OF_MEMORY_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Minimum interval between the extra disk commits of a node that is out of memory.
+const COMMIT_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Tracks whether this node or another member is out of memory.
 #[derive(Debug)]
@@ -36,17 +37,24 @@ pub(crate) struct Memory {
     /// memory.
     is_reader: bool,
     /// The size of the stored data after the last local write or driver tick.
-    data: AtomicU64,
+    data: Arc<AtomicU64>,
+    /// Whether the replica had keys to evict at that time.
+    can_evict: AtomicBool,
+    /// Whether a client has tried to write since the last driver tick.
+    has_writers: AtomicBool,
     /// Updates skip the full check until this time, in nanoseconds since startup. It is 0 while
     /// writes are rejected.
     next_check_at: AtomicU64,
-    pub(crate) pressure: Pressure,
+    /// Whether eviction is configured.
+    pub(crate) evicts: bool,
     state: Mutex<State>,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    local: Level,
+    /// The latest readings. Only the driver updates those that need the replica.
+    readings: Readings,
+    policy: Policy,
     /// The highest level logged since usage was last at or below 75% of the limit.
     logged: Level,
     /// Another member that is out of memory, if any.
@@ -58,53 +66,57 @@ struct State {
     /// The highest measured usage, in bytes.
     peak: u64,
     ceiling: Option<Ceiling>,
-    /// Whether the process was close to its ceiling at the last measurement.
-    is_critical: bool,
+    /// Earliest time of the next extra disk commit.
+    commit_at: Time,
     /// Whether the first catch-up has ended, after which the limit no longer changes.
     is_limit_final: bool,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum Level {
-    #[default]
-    Enough,
-    /// More than 80% of the limit is in use.
-    Scarce,
-    /// The limit has been exceeded.
-    Out,
-}
-
 impl State {
-    /// Updates the level from a measurement. Returns the level if it should be logged.
-    fn record(&mut self, in_use: u64, max: u64) -> Option<Level> {
-        let percent = (u128::from(in_use) * 100).div_ceil(u128::from(max.max(1)));
-        self.local = match percent {
-            // Hysteresis: the state would otherwise flap with each request, and be broadcast each
-            // time.
-            100 if self.local == Level::Out => Level::Out,
-            ..=80 => Level::Enough,
-            81..=100 => Level::Scarce,
-            _ => Level::Out,
-        };
-        if percent <= 75 {
+    /// Logs the current level, unless that was done since usage was last well below it.
+    fn log_level(&mut self, node: &NodeId) {
+        let Readings {
+            in_use, limit: max, ..
+        } = self.readings;
+        if in_use <= max / 100 * (LOW_PERCENT - HYSTERESIS_PERCENT) {
             self.logged = Level::Enough;
         }
-        let is_new = self.local > self.logged;
-        self.logged = self.logged.max(self.local);
-        is_new.then_some(self.local)
+        if self.policy.level <= self.logged {
+            return;
+        }
+        self.logged = self.policy.level;
+        match self.logged {
+            Level::Low => log!(
+                warn, %node, in_use, max,
+                "memory is running low: delete data, or raise this node's memory limit"
+            ),
+            Level::Out => log!(
+                warn, %node, in_use, max,
+                "memory limit reached: all nodes reject writes that grow the store until data is \
+                 deleted or this node's limit is raised"
+            ),
+            Level::Enough => {}
+        }
+    }
+
+    fn is_out(&self) -> bool {
+        self.policy.level == Level::Out
     }
 }
 
 impl Memory {
     pub(crate) fn new(max: Option<MaxMemory>, replica: &Replica) -> Self {
-        let ceiling = max.and_then(|max| Some(Ceiling::new(max.ceiling()?, max.release)));
+        let data = Arc::new(AtomicU64::new(replica.data_bytes()));
+        let ceiling = max.and_then(|max| Ceiling::new(max, &data));
         let memory = Self {
             max,
             uses_fallback: AtomicBool::new(false),
             is_reader: replica.is_reader(),
-            data: AtomicU64::new(replica.data_bytes()),
+            data,
+            can_evict: AtomicBool::new(false),
+            has_writers: AtomicBool::new(false),
             next_check_at: AtomicU64::new(0),
-            pressure: Pressure::default(),
+            evicts: false,
             state: Mutex::new(State {
                 ceiling,
                 ..State::default()
@@ -148,14 +160,29 @@ impl Memory {
         self.max.filter(|_| is_raised).map(MaxMemory::bytes)
     }
 
+    /// Returns the limit if it applies to the stored data, rather than to the whole process.
+    pub(crate) fn data_limit(&self) -> Option<u64> {
+        self.max.filter(|max| max.limits_data()).and(self.limit())
+    }
+
     pub(crate) fn ceiling(&self) -> Option<u64> {
         self.max?.ceiling()
+    }
+
+    /// Returns true if the ceiling is the default one, which an application may not know about.
+    pub(crate) fn has_default_ceiling(&self) -> bool {
+        self.max
+            .is_some_and(|max| max.ceiling().is_some() && !max.is_ceiling_explicit)
+    }
+
+    pub(crate) fn can_evict(&self) -> bool {
+        self.can_evict.load(Ordering::Relaxed)
     }
 
     /// Records the size of the stored data. Call this before releasing the lock after a write.
     pub(crate) fn record_data(&self, replica: &Replica) {
         self.data.store(replica.data_bytes(), Ordering::Relaxed);
-        self.pressure.record_replica(replica);
+        self.can_evict.store(replica.can_evict(), Ordering::Relaxed);
     }
 
     /// Returns the bytes that count towards the limit.
@@ -216,6 +243,11 @@ impl Memory {
         ceiling.as_mut().is_some_and(|ceiling| ceiling.release(now))
     }
 
+    /// Returns true if writers must be slowed to the minimum rate.
+    pub(crate) fn slows_writers(&self) -> bool {
+        self.state.lock().policy.slows_writers
+    }
+
     /// Returns the members that are out of memory, and when each ran out.
     pub(crate) fn out_since(&self) -> BTreeMap<NodeId, SystemTime> {
         self.state.lock().out_since.clone()
@@ -223,45 +255,33 @@ impl Memory {
 
     /// Returns when the driver must recheck memory even if nothing else wakes it.
     pub(crate) fn next_check(&self, now: Time) -> Option<Time> {
-        let is_out = self.state.lock().local == Level::Out;
-        is_out.then(|| now + OUT_OF_MEMORY_POLL_INTERVAL)
+        Some(now + self.state.lock().policy.recheck_after?)
     }
 
-    fn measure(&self, node: &NodeId, now: Time, state: &mut State) {
+    /// Updates the readings that don't need the replica.
+    fn measure(&self, now: Time, state: &mut State) {
         state.measure_at = now + MEASURE_INTERVAL;
         let in_use = self.in_use();
         state.peak = state.peak.max(in_use);
-        let Some(max) = self.limit() else { return };
-        let ceiling = state.ceiling.as_mut();
-        state.is_critical = ceiling.is_some_and(|ceiling| ceiling.is_critical(now));
-        let is_process_large = state.ceiling.as_ref().is_some_and(Ceiling::is_half_used);
-        self.pressure.record_usage(in_use, max, is_process_large);
-        let counted = if self.is_reader {
-            in_use.min(max)
-        } else if self.pressure.can_evict() {
-            // This node can evict keys to make room, so cap the usage below the levels that log a
-            // warning or reject writes.
-            in_use.min(max / 5 * 4)
-        } else {
-            in_use
+        state.readings = Readings {
+            limit: self.limit().unwrap_or(u64::MAX),
+            in_use,
+            ceiling: self.ceiling(),
+            resident: state
+                .ceiling
+                .as_mut()
+                .map_or(0, |ceiling| ceiling.read(now)),
+            is_ceiling_explicit: !self.has_default_ceiling(),
+            is_reader: self.is_reader,
+            can_evict: self.can_evict(),
+            has_writers: false,
+            ..state.readings
         };
-        match state.record(counted, max) {
-            Some(Level::Scarce) => log!(
-                warn, %node, in_use, max,
-                "memory is running low: delete data, or raise this node's memory limit"
-            ),
-            Some(Level::Out) => log!(
-                warn, %node, in_use, max,
-                "memory limit reached: all nodes reject writes that grow the store until data is \
-                 deleted or this node's limit is raised"
-            ),
-            Some(Level::Enough) | None => {}
-        }
     }
 
     fn schedule_check(&self, state: &State) {
         let next_check_at = match self.max {
-            _ if state.local == Level::Out || state.other.is_some() || state.is_critical => 0,
+            _ if state.is_out() || state.other.is_some() || state.policy.refuses_writes => 0,
             Some(_) => nanos(state.measure_at),
             None => u64::MAX,
         };
@@ -274,48 +294,86 @@ impl Inner {
     /// close to its ceiling.
     pub(crate) fn check_memory(&self, now: Time) -> Result<(), StoreError> {
         let memory = &self.memory;
+        // Load first, so that writers on different cores don't contend for the flag.
+        if !memory.has_writers.load(Ordering::Relaxed) {
+            memory.has_writers.store(true, Ordering::Relaxed);
+        }
         let data = memory.data.load(Ordering::Relaxed);
         let is_over = memory.limit().is_some_and(|limit| data > limit);
         if !is_over && nanos(now) < memory.next_check_at.load(Ordering::Relaxed) {
             return Ok(());
         }
         let mut state = memory.state.lock();
-        let before = state.local;
         // While out of memory, measure on every call, because a delete may just have freed some.
-        if now >= state.measure_at || before == Level::Out || is_over {
-            memory.measure(&self.node, now, &mut state);
+        if now >= state.measure_at || state.is_out() || is_over {
+            memory.measure(now, &mut state);
+            let next = state.policy.next(now, &state.readings);
+            if next != state.policy {
+                self.driver.wake();
+            }
+            // Only the driver can apply the rest of the policy.
+            state.policy.level = next.level;
+            state.policy.refuses_writes = next.refuses_writes;
+            state.log_level(&self.node);
             memory.schedule_check(&state);
         }
-        if state.local != before {
-            self.driver.wake();
-        }
-        let local = (state.local == Level::Out).then_some(&self.node);
+        let local = state.is_out().then_some(&self.node);
         match local.or(state.other.as_ref()).cloned() {
             Some(node) => Err(StoreError::OutOfMemory { node }),
-            None if state.is_critical && !memory.is_reader => Err(StoreError::MemoryCeiling),
+            None if state.policy.refuses_writes => Err(StoreError::MemoryCeiling),
             None => Ok(()),
         }
     }
 
-    /// Publishes whether this node is out of memory, and records which other members are.
-    pub(crate) fn publish_memory_state(&self, now: Time, replica: &mut Replica) {
+    /// Takes new readings, publishes whether this node is out of memory, and records which other
+    /// members are. Returns the new policy, or `None` if the node has no limit.
+    pub(crate) fn update_memory_policy(
+        &self,
+        now: Time,
+        replica: &mut Replica,
+        snapshots: impl FnOnce(&Replica) -> Snapshots,
+    ) -> Option<Policy> {
         let memory = &self.memory;
         memory.record_data(replica);
         let mut state = memory.state.lock();
         memory.choose_limit(replica, &mut state);
         // If the limit applies to the stored data, measure on every call, because that is cheap.
         // The application's own measuring function is only called periodically.
-        if now >= state.measure_at || memory.ceiling().is_some() {
-            memory.measure(&self.node, now, &mut state);
+        if now >= state.measure_at || memory.data_limit().is_some() {
+            memory.measure(now, &mut state);
         }
-        replica.set_memory_pressure(now, memory.pressure.is_on());
+        if memory.max.is_some() {
+            state.readings = Readings {
+                is_caught_up: replica.is_caught_up(),
+                has_writers: memory.has_writers.swap(false, Ordering::Relaxed),
+                has_peers: replica.can_catch_up(),
+                snapshots: snapshots(replica),
+                staged: replica.staged_bytes().map(|(sender, bytes)| Staged {
+                    bytes,
+                    values: replica.staged_values(),
+                    sender_has_all: !replica.is_caught_up() && replica.is_contained_in(sender),
+                }),
+                ..state.readings
+            };
+            state.policy = state.policy.next(now, &state.readings);
+            state.log_level(&self.node);
+        }
+        // Tombstones can't be freed until they are on disk, and freeing them may make room.
         if let Some(disk) = &self.disk
-            && state.local == Level::Out
-            && memory.pressure.take_commit(now, replica)
+            && state.is_out()
+            && now >= state.commit_at
+            && replica.events_not_on_disk().is_some_and(|count| count > 0)
         {
+            state.commit_at = now + COMMIT_INTERVAL;
             disk.request_commit();
         }
-        if let Err(error) = replica.tell_out_of_memory(now, state.local == Level::Out) {
+        self.share_memory_state(now, replica, &mut state);
+        memory.schedule_check(&state);
+        memory.max.and(Some(state.policy))
+    }
+
+    fn share_memory_state(&self, now: Time, replica: &mut Replica, state: &mut State) {
+        if let Err(error) = replica.tell_out_of_memory(now, state.is_out()) {
             log!(debug, %error, "failed to publish this node's memory state");
         }
         let is_out = |node: &NodeId| replica.out_of_memory().any(|out| out == node);
@@ -325,9 +383,8 @@ impl Inner {
                 state.out_since.insert(node.clone(), SystemTime::now());
             }
         }
-        let mut out = replica.out_of_memory().filter(|_| !memory.is_reader);
+        let mut out = replica.out_of_memory().filter(|_| !self.memory.is_reader);
         state.other = out.find(|node| **node != self.node).cloned();
-        memory.schedule_check(&state);
     }
 }
 
@@ -337,26 +394,18 @@ mod tests {
 
     #[test]
     fn each_level_is_logged_once_until_usage_recovers() {
-        let mut state = State::default();
-        let mut note = |in_use| {
-            let to_log = state.record(in_use, 1000);
-            (state.local, to_log)
+        let (mut state, node) = (State::default(), "a".parse().unwrap());
+        state.readings.limit = 1000;
+        let mut logged = |in_use| {
+            state.readings.in_use = in_use;
+            state.policy = state.policy.next(Time::ZERO, &state.readings);
+            state.log_level(&node);
+            state.logged
         };
-        let (scarce, out) = (Level::Scarce, Level::Out);
-        assert_eq!(note(800), (Level::Enough, None));
-        assert_eq!(note(801), (scarce, Some(scarce)));
-        assert_eq!(note(790), (Level::Enough, None));
-        assert_eq!(note(1000), (scarce, None));
-        assert_eq!(note(1001), (out, Some(out)));
+        use Level::{Enough, Low, Out};
         assert_eq!(
-            note(991),
-            (out, None),
-            "the level must not flap near the limit"
+            [800, 801, 790, 1001, 990, 751, 750, 900].map(&mut logged),
+            [Enough, Low, Low, Out, Out, Out, Enough, Low]
         );
-        assert_eq!(note(990), (scarce, None));
-        assert_eq!(note(1001), (out, None));
-        assert_eq!(note(750), (Level::Enough, None));
-        assert_eq!(note(900), (scarce, Some(scarce)));
-        assert_eq!(state.record(u64::MAX, u64::MAX), None);
     }
 }

@@ -1,20 +1,22 @@
-//! Keeps the resident memory of the process below its ceiling.
+//! Measures the resident memory of the process, and lets clients reserve a part of the ceiling.
 //!
 //! Nothing here is replicated: a node that is short of process memory only affects its own clients.
 
-use std::sync::Weak;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dd_gossip::Time;
 
 use crate::host;
+use crate::state::memory::limit::MaxMemory;
+use crate::state::memory::policy::{CRITICAL_PERCENT, RESERVABLE_PERCENT};
 
 /// How long a measurement of resident memory is reused. Measuring takes a few microseconds.
 pub(super) const MEASURE_INTERVAL: Duration = Duration::from_millis(10);
-/// Percentage of the memory ceiling up to which clients can reserve memory.
-const RESERVABLE_PERCENT: u64 = 80;
-/// Percentage of the memory ceiling from which the node sheds load.
-const CRITICAL_PERCENT: u64 = 90;
+/// The most resident memory that a store takes, as a multiple of its data. The default ceiling
+/// leaves anything beyond that to the application.
+const MAX_OVERHEAD_FACTOR: u64 = 3;
 
 /// A cache that the store clears before it rejects work because the process is close to its [memory
 /// ceiling](crate::MaxMemory). See
@@ -34,6 +36,8 @@ pub(super) struct Ceiling {
     /// Makes the allocator return freed memory.
     release: Option<fn()>,
     caches: Vec<Weak<dyn Reclaimable>>,
+    /// The size of the stored data, if the ceiling is the default one.
+    data: Option<Arc<AtomicU64>>,
     /// The last measurement of resident memory, in bytes. It is valid until `measure_at`.
     resident: u64,
     measure_at: Time,
@@ -42,15 +46,17 @@ pub(super) struct Ceiling {
 }
 
 impl Ceiling {
-    pub(super) fn new(bytes: u64, release: Option<fn()>) -> Self {
-        Self {
-            bytes,
-            release,
+    /// Returns `None` if `max` has no ceiling. `data` holds the size of the stored data.
+    pub(super) fn new(max: MaxMemory, data: &Arc<AtomicU64>) -> Option<Self> {
+        Some(Self {
+            bytes: max.ceiling()?,
+            release: max.release,
             caches: Vec::new(),
+            data: (!max.is_ceiling_explicit).then(|| Arc::clone(data)),
             resident: 0,
             measure_at: Time::ZERO,
             reserved: 0,
-        }
+        })
     }
 
     pub(super) fn register_cache(&mut self, cache: Weak<dyn Reclaimable>) {
@@ -58,15 +64,21 @@ impl Ceiling {
         self.caches.push(cache);
     }
 
-    /// Returns true if the process is so close to the ceiling that it must shed load.
-    pub(super) fn is_critical(&mut self, now: Time) -> bool {
+    /// Returns the resident memory that counts towards the ceiling. Frees what it can before it
+    /// returns a critical reading.
+    pub(super) fn read(&mut self, now: Time) -> u64 {
         if now >= self.measure_at {
             self.measure(now);
             if self.resident >= self.percent(CRITICAL_PERCENT) {
                 self.release(now);
             }
         }
-        self.resident >= self.percent(CRITICAL_PERCENT)
+        self.resident
+    }
+
+    /// Returns true if the process is so close to the ceiling that it must shed load.
+    pub(super) fn is_critical(&mut self, now: Time) -> bool {
+        self.read(now) >= self.percent(CRITICAL_PERCENT)
     }
 
     /// Reserves `bytes` if the process has room for them, and returns whether it did. The caller
@@ -94,11 +106,6 @@ impl Ceiling {
             .saturating_sub(self.resident)
     }
 
-    /// Returns true if the last reading was above half of the ceiling.
-    pub(super) fn is_half_used(&self) -> bool {
-        self.resident > self.bytes / 2
-    }
-
     fn has_room(&self, bytes: u64) -> bool {
         let expected = self.resident.saturating_add(self.reserved);
         expected.saturating_add(bytes) <= self.percent(RESERVABLE_PERCENT)
@@ -121,7 +128,9 @@ impl Ceiling {
     }
 
     fn measure(&mut self, now: Time) {
-        self.resident = resident().unwrap_or(0);
+        let data = self.data.as_ref().map(|data| data.load(Ordering::Relaxed));
+        let max = data.map_or(u64::MAX, |data| data.saturating_mul(MAX_OVERHEAD_FACTOR));
+        self.resident = resident().unwrap_or(0).min(max);
         self.reserved = 0;
         self.measure_at = now + MEASURE_INTERVAL;
     }
@@ -129,11 +138,6 @@ impl Ceiling {
     fn percent(&self, percent: u64) -> u64 {
         self.bytes / 100 * percent
     }
-}
-
-/// Returns true if `resident` bytes are so close to `ceiling` that a node sheds load.
-pub(crate) fn is_near_ceiling(resident: u64, ceiling: u64) -> bool {
-    resident >= ceiling / 100 * CRITICAL_PERCENT
 }
 
 /// Returns the resident memory of the process in bytes. Mapped files, such as the executable, are

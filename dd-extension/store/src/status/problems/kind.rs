@@ -43,8 +43,12 @@ pub enum ProblemKind {
     OutOfMemory,
     /// This node's process is close to its memory ceiling, so the node rejects its own clients.
     MemoryCeiling,
+    /// This node has no room to receive the data that it has missed, and serves old data.
+    CannotCatchUp,
     /// A member can't write to its disk.
     DiskFails,
+    /// A commit to this node's disk has made no progress for several seconds.
+    DiskStalled,
     /// This node's certificate has expired.
     CertificateEnded,
     /// This node refused a peer, or was refused by one.
@@ -102,7 +106,7 @@ pub enum ProblemKind {
 
 impl ProblemKind {
     #[cfg(feature = "metrics")]
-    pub(crate) const ALL: [Self; 34] = [
+    pub(crate) const ALL: [Self; 36] = [
         Self::Diverged,
         Self::NoSource,
         Self::CutOff,
@@ -111,7 +115,9 @@ impl ProblemKind {
         Self::NodesMissing,
         Self::OutOfMemory,
         Self::MemoryCeiling,
+        Self::CannotCatchUp,
         Self::DiskFails,
+        Self::DiskStalled,
         Self::CertificateEnded,
         Self::Refused,
         Self::NotConnected,

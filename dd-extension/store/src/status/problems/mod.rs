@@ -83,6 +83,7 @@ impl StoreStatus {
         diagnosis.check_clocks();
         diagnosis.check_resources();
         diagnosis.check_memory_ceiling();
+        diagnosis.check_room_to_catch_up();
         diagnosis.check_raised_memory_limit();
         diagnosis.check_secret_files();
         diagnosis.check_lag();

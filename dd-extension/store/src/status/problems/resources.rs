@@ -6,6 +6,7 @@ use dd_gossip::{ExpiredValuesKept, MemberState};
 
 use super::{Diagnosis, ProblemKind, format_duration};
 use crate::CertificateState;
+use crate::state::memory::policy::LOW_PERCENT;
 
 /// How long the deletion of data files by another program stays in the problem list. The cause may
 /// be a cleanup job that runs again the next day.
@@ -24,7 +25,13 @@ impl Diagnosis<'_> {
         };
         // Blame the memory limit only if the data takes more than 60% of the ceiling. The default
         // limit is 50%, and replicated writes can overshoot it.
-        let (cause, remedy) = if data > ceiling / 5 * 3 {
+        let (cause, remedy) = if status.has_default_ceiling {
+            (
+                "the default ceiling also counts the application's own memory",
+                "Turn the ceiling off with `MaxMemory::without_ceiling`, or set one that covers \
+                 the whole process with `MaxMemory::with_ceiling`",
+            )
+        } else if data > ceiling / 5 * 3 {
             (
                 "its memory limit leaves too little headroom",
                 "Give the node twice as much memory as its limit",
@@ -46,11 +53,33 @@ impl Diagnosis<'_> {
             "{local} uses {resident} MB of its {ceiling} MB memory ceiling for {data} MB of data: \
              {cause}"
         );
+        let restricts = if status.can_evict {
+            "slows down or rejects"
+        } else {
+            "rejects"
+        };
         let remedy = format!(
-            "{remedy}. Until then, {local} rejects writes from its own clients that grow the \
+            "{remedy}. Until then, {local} {restricts} writes from its own clients that grow the \
              store. Other nodes are not affected"
         );
         self.report(ProblemKind::MemoryCeiling, text, remedy).node = Some(local.clone());
+    }
+
+    pub(super) fn check_room_to_catch_up(&mut self) {
+        let (status, local) = (self.status, self.local());
+        // A cache makes room by itself.
+        if status.replica.lacks_room_to_catch_up && !status.can_evict {
+            let text = format!(
+                "{local} serves old data, because it has no room for what it has missed next to \
+                 its own data"
+            );
+            let remedy = format!(
+                "Restart {local}, if possible with more memory. It then replaces its data once a \
+                 peer has all its writes. If the peers report this too, delete data or add memory \
+                 first. Without a data directory, a restart loses the writes that only {local} has"
+            );
+            self.report(ProblemKind::CannotCatchUp, text, remedy).node = Some(local.clone());
+        }
     }
 
     pub(super) fn check_raised_memory_limit(&mut self) {
@@ -81,7 +110,7 @@ impl Diagnosis<'_> {
             problem.since = status.out_of_memory_since.get(node).copied();
         }
         if let (Some(in_use), Some(limit)) = (status.memory_in_use, status.memory_limit)
-            && in_use > limit / 5 * 4
+            && in_use > limit / 100 * LOW_PERCENT
             && !status.can_evict
             && !status.out_of_memory.contains(local)
         {
@@ -94,7 +123,14 @@ impl Diagnosis<'_> {
         if let Some(disk) = &status.disk {
             let low = disk.free.filter(|free| *free < disk.needed());
             let low = low.map(|free| (free / 1_000_000, disk.needed() / 1_000_000));
-            if let Some(error) = &disk.error {
+            if let Some(stalled) = disk.stalled {
+                let stalled = format_duration(stalled);
+                let text = format!("a write to the disk of {local} has been stuck for {stalled}");
+                let remedy = "Check the disk, or the server behind a network volume. Until it \
+                    responds, the node keeps its data in memory only";
+                let problem = self.report(ProblemKind::DiskStalled, text, remedy);
+                (problem.node, problem.since) = (Some(local.clone()), disk.written);
+            } else if let Some(error) = &disk.error {
                 let why = low.map(|(free, needed)| {
                     format!(": {free} MB are free, and it needs {needed} MB")
                 });

@@ -1,0 +1,76 @@
+//! Applies the [memory policy](crate::state::memory::policy) to the replica and the disk writer.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use dd_gossip::{NodeId, Replica, Time};
+
+use crate::driver::Driver;
+use crate::host;
+use crate::state::memory::policy::{Reconciliation, Snapshots};
+
+impl Driver {
+    /// Takes new readings, and applies the policy that follows from them. Returns true if it
+    /// replaced `replica`, in which case the caller must [begin a resync](Self::begin_resync).
+    pub(super) fn apply_memory_policy(&self, now: Time, replica: &mut Replica) -> bool {
+        let disk = self.store.disk.as_deref();
+        replica.set_disk_sick(now, disk.is_some_and(|disk| disk.is_sick()));
+        let snapshots = |replica: &Replica| Snapshots {
+            is_compacting: disk.is_some_and(|disk| disk.is_writing_snapshot.load(Relaxed)),
+            is_appending: disk.is_some_and(|disk| disk.is_committing.load(Relaxed)),
+            committed_at: disk.map_or(Time::ZERO, |disk| *disk.committed_at.lock()),
+            is_sending: replica.is_sending(),
+        };
+        let Some(policy) = self.store.update_memory_policy(now, replica, snapshots) else {
+            return false;
+        };
+        replica.set_memory_ceiling(self.store.memory.ceiling());
+        replica.set_memory_pressure(now, policy.is_under_pressure);
+        replica.set_idle(policy.is_idle);
+        replica.set_tombstone_budget(policy.tombstone_budget);
+        replica.set_eviction_target(policy.eviction_percent);
+        replica.pause_intake(now, policy.pauses_intake);
+        replica.pause_removals(policy.pauses_removals);
+        if let Some(disk) = disk {
+            disk.is_staging_copy
+                .store(policy.postpones_compaction, Relaxed);
+        }
+        let (reconciliation, node) = (policy.reconciliation, &self.store.node);
+        let staged = replica.staged_bytes();
+        let Some((peer, staged)) = staged.map(|(peer, bytes)| (peer.clone(), bytes)) else {
+            return false;
+        };
+        match reconciliation {
+            Reconciliation::Continue => false,
+            Reconciliation::DropOldData => self.drop_old_data(now, replica, &peer),
+            Reconciliation::RetryAfter(delay) => {
+                let (data, can_evict) = (replica.data_bytes(), replica.can_evict());
+                log!(warn, %node, %peer, data, staged, can_evict, ?delay, "not enough memory to \
+                    receive the peer's data next to this node's: trying again later");
+                replica.postpone_reconciliation(now, &peer, now + delay);
+                false
+            }
+        }
+    }
+
+    /// Replaces `replica`, which has not caught up and whose events `peer` has, with an empty one.
+    /// Returns whether it did.
+    fn drop_old_data(&self, now: Time, replica: &mut Replica, peer: &NodeId) -> bool {
+        let node = &self.store.node;
+        let nonce = match host::random() {
+            Ok(nonce) => nonce,
+            Err(error) => {
+                log!(error, %node, %error, "cannot catch up: failed to get random numbers");
+                return false;
+            }
+        };
+        log!(warn, %node, %peer, "not enough memory to catch up next to the old data, all of which \
+            the peer has seen: dropping it and catching up from an empty store");
+        let dropped = replica.context().clone();
+        self.replace_replica(now, replica, nonce);
+        // Two nodes that have both dropped their data must not catch up from each other.
+        if self.store.disk.is_some() {
+            replica.require_for_catch_up(dropped);
+        }
+        true
+    }
+}

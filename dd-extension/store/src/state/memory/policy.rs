@@ -1,0 +1,363 @@
+//! The memory policy: one pure function, [`Policy::next`], from readings to what the node may do.
+//!
+//! All thresholds are here, and `docs/memory.md` lists them in one table. Two quantities are
+//! measured. The stored data is compared with the *limit*, and is the same on all members. The
+//! resident memory is compared with the *ceiling*, and only ever restricts this node.
+//!
+//! Besides the data, two things take much resident memory:
+//!
+//! * A disk commit or a transfer to a peer works on a snapshot. While that exists, every change
+//!   copies the block that it touches and frees nothing. Random overwrites, or one garbage
+//!   collection pass, can double the size of the process in under a second.
+//! * A reconciliation stages the new data next to the old until it is complete.
+
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use dd_gossip::Time;
+
+// Percentages of the limit.
+
+/// The share that tombstones may take before the older half is freed without waiting for members.
+const TOMBSTONE_PERCENT: u64 = 10;
+/// Above this, the node is under pressure, and keeps no garbage for absent members.
+const PRESSURE_PERCENT: u64 = 75;
+/// Replaces `PRESSURE_PERCENT` in a large process. Short-lived small keys fragment the heap, and a
+/// snapshot keeps all keys that are deleted while it exists.
+const PRESSURE_PERCENT_IN_LARGE_PROCESS: u64 = 40;
+/// How far the data must fall below the threshold before pressure ends.
+pub(super) const HYSTERESIS_PERCENT: u64 = 5;
+/// Above this, a node that has nothing to evict warns that its memory is low.
+pub(crate) const LOW_PERCENT: u64 = 80;
+/// The normal eviction target.
+const EVICTION_PERCENT: u64 = 90;
+/// The lowest eviction target, unless a reconciliation needs room.
+const MIN_EVICTION_PERCENT: u64 = 50;
+
+// Percentages of the ceiling.
+
+/// Above this, the process counts as large.
+const LARGE_PROCESS_PERCENT: u64 = 50;
+/// From here, a cache shrinks.
+const SHRINK_PERCENT: u64 = 70;
+/// From here, clients can't reserve memory, and changes wait for snapshots.
+pub(super) const RESERVABLE_PERCENT: u64 = 80;
+/// From here, the node sheds load.
+pub(super) const CRITICAL_PERCENT: u64 = 90;
+/// From here, even a cache refuses writes. Slowing them down is not enough during a merge.
+const EXHAUSTED_PERCENT: u64 = 95;
+
+/// A reconciliation is a second copy of the store if it and the data each take at least the ceiling
+/// divided by this number. Otherwise something else is using the memory.
+const SECOND_COPY_DIVISOR: u64 = 8;
+/// Typical size of a tombstone, in bytes.
+const TOMBSTONE_BYTES: u64 = 100;
+/// Bytes by which a staged value grows when it is committed.
+const VALUE_GROWTH: u64 = 80;
+/// Bytes that a commit allocates per staged byte, if a snapshot keeps all the old data.
+const COMMIT_GROWTH: u64 = 2;
+
+/// Time between two steps down of the eviction target, of one percentage point each.
+const SHRINK_INTERVAL: Duration = Duration::from_millis(100);
+/// Time between two steps back up.
+const REGROW_INTERVAL: Duration = Duration::from_secs(5);
+/// How long after a local client tried to write the node still needs room.
+const WRITER_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum time that local changes wait for transfers to peers, unless memory is critical. A slow
+/// or stopped peer may never let its transfer end.
+const MAX_TRANSFER_WAIT: Duration = Duration::from_secs(1);
+/// Time after a disk commit during which nothing waits for the next append. Appends may follow each
+/// other without a gap, and would then block changes forever.
+const MIN_COMMIT_GAP: Duration = Duration::from_millis(50);
+/// How long a starting node waits for the sender of a reconciliation to fetch its events.
+const MAX_HANDOVER_WAIT: Duration = Duration::from_secs(10);
+/// Time that a cache gets to shrink before it asks for a reconciliation again.
+const CACHE_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The same for a node that can't evict, and so depends on deletes.
+const RETRY_DELAY: Duration = Duration::from_secs(60);
+/// Interval at which a restricted node is measured again. Freeing memory does not always wake the
+/// driver.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What the policy knows about the node. Sizes are in bytes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Readings {
+    pub(crate) limit: u64,
+    pub(crate) in_use: u64,
+    pub(crate) ceiling: Option<u64>,
+    pub(crate) resident: u64,
+    /// Whether the ceiling was chosen for this process. Only then may it hold up replication.
+    pub(crate) is_ceiling_explicit: bool,
+    pub(crate) is_reader: bool,
+    pub(crate) is_caught_up: bool,
+    pub(crate) can_evict: bool,
+    /// Whether a local client has tried to write since the previous reading.
+    pub(crate) has_writers: bool,
+    /// Whether another member is connected.
+    pub(crate) has_peers: bool,
+    pub(crate) snapshots: Snapshots,
+    /// The largest reconciliation that is being received.
+    pub(crate) staged: Option<Staged>,
+}
+
+/// The snapshots of the store that are in use.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Snapshots {
+    pub(crate) is_compacting: bool,
+    pub(crate) is_appending: bool,
+    /// When the previous disk commit ended.
+    pub(crate) committed_at: Time,
+    /// Whether a transfer to a peer is in progress.
+    pub(crate) is_sending: bool,
+}
+
+/// A reconciliation that is being received.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Staged {
+    pub(crate) bytes: u64,
+    pub(crate) values: u64,
+    /// Whether its sender has every event that this node has.
+    pub(crate) sender_has_all: bool,
+}
+
+impl Readings {
+    fn data_exceeds(&self, percent: u64) -> bool {
+        u128::from(self.in_use) * 100 > u128::from(self.limit) * u128::from(percent)
+    }
+
+    /// Returns true if the process would reach `percent` of its ceiling with `more` bytes.
+    fn would_reach(&self, percent: u64, more: u64) -> bool {
+        let resident = self.resident.saturating_add(more);
+        self.ceiling
+            .is_some_and(|it| resident >= it / 100 * percent)
+    }
+
+    fn reaches(&self, percent: u64) -> bool {
+        self.would_reach(percent, 0)
+    }
+
+    /// Returns the staged reconciliation if it is a second copy of much of the store.
+    fn second_copy(&self) -> Option<Staged> {
+        let min = self.ceiling? / SECOND_COPY_DIVISOR;
+        self.staged.filter(|it| it.bytes.min(self.in_use) >= min)
+    }
+}
+
+/// How full the store is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Level {
+    #[default]
+    Enough,
+    /// More than [`LOW_PERCENT`] of the limit is in use, and nothing can be evicted.
+    Low,
+    /// The limit has been exceeded, so all members refuse writes that grow the store.
+    Out,
+}
+
+/// What to do with the reconciliation that is being received, if any.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Reconciliation {
+    #[default]
+    Continue,
+    /// Drop the data that the node started with, and catch up from an empty store.
+    DropOldData,
+    /// Discard the reconciliation, and ask again after this time.
+    RetryAfter(Duration),
+}
+
+/// What the node may do.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Policy {
+    pub(crate) level: Level,
+    /// Free garbage without waiting for absent members, or for a disk that has failed.
+    pub(crate) is_under_pressure: bool,
+    /// Nobody is waiting for room, so keep the expired values that an absent member may hold.
+    pub(crate) is_idle: bool,
+    /// The number of tombstones that may wait for members.
+    pub(crate) tombstone_budget: u64,
+    /// The percentage of the limit above which keys are evicted.
+    pub(crate) eviction_percent: u64,
+    /// Refuse the growing writes of this node's own clients.
+    pub(crate) refuses_writes: bool,
+    /// Slow writers to the minimum rate.
+    pub(crate) slows_writers: bool,
+    /// Don't remove expired keys or tombstones.
+    pub(crate) pauses_removals: bool,
+    /// Ignore the writes of peers, and request them again later.
+    pub(crate) pauses_intake: bool,
+    /// Start no compaction, whose snapshot would keep all that a reconciliation replaces.
+    pub(crate) postpones_compaction: bool,
+    pub(crate) reconciliation: Reconciliation,
+    /// The time after which to read again, even if nothing happens.
+    pub(crate) recheck_after: Option<Duration>,
+    history: History,
+}
+
+/// What the policy remembers from earlier readings.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct History {
+    /// The percentage points by which the eviction target is lowered, and when that last changed.
+    shrunk_by: u64,
+    resized_at: Time,
+    written_at: Option<Time>,
+    /// Since when transfers to peers have been in progress while memory was short.
+    sending_since: Option<Time>,
+    /// Since when the reconciliation that is being received has been too large.
+    lacks_room_since: Option<Time>,
+}
+
+impl Policy {
+    /// Returns the policy that follows this one, given the `readings` taken at `now`.
+    pub(crate) fn next(&self, now: Time, readings: &Readings) -> Self {
+        let mut history = self.history;
+        let level = self.next_level(readings);
+        let is_critical = readings.reaches(CRITICAL_PERCENT);
+        let (waits_locally, waits_for_disk) = history.wait_for_snapshots(now, readings);
+        let reconciliation = history.judge_reconciliation(now, readings);
+        history.resize_cache(now, readings);
+
+        let pauses_intake =
+            readings.is_ceiling_explicit && waits_for_disk || history.lacks_room_since.is_some();
+        let pauses_removals = waits_locally || pauses_intake;
+        // While a snapshot exists, evicting copies blocks and frees nothing.
+        let shrunk_by = if pauses_removals {
+            0
+        } else {
+            history.shrunk_by
+        };
+
+        history.written_at = readings.has_writers.then_some(now).or(history.written_at);
+        let has_writers = history
+            .written_at
+            .is_some_and(|at| now < at + WRITER_TIMEOUT);
+        // A full node stops the writers of its peers, whose attempts it can't see.
+        let blocks_peers = level == Level::Out && readings.has_peers;
+
+        let may_evict = readings.can_evict && !readings.reaches(EXHAUSTED_PERCENT);
+        Self {
+            level,
+            is_under_pressure: self.stays_under_pressure(readings),
+            is_idle: !has_writers && !blocks_peers,
+            tombstone_budget: readings.limit / 100 * TOMBSTONE_PERCENT / TOMBSTONE_BYTES,
+            eviction_percent: EVICTION_PERCENT - shrunk_by,
+            refuses_writes: is_critical && !may_evict && !readings.is_reader,
+            slows_writers: waits_locally || is_critical && readings.can_evict,
+            pauses_removals,
+            pauses_intake,
+            postpones_compaction: readings.second_copy().is_some(),
+            reconciliation,
+            recheck_after: if pauses_removals
+                || readings.can_evict && readings.reaches(SHRINK_PERCENT)
+            {
+                Some(SHRINK_INTERVAL)
+            } else {
+                let regrows = readings.can_evict && history.shrunk_by > 0;
+                (level == Level::Out || is_critical || regrows).then_some(POLL_INTERVAL)
+            },
+            history,
+        }
+    }
+
+    fn next_level(&self, readings: &Readings) -> Level {
+        // Without hysteresis, the level would flap with each request, and be broadcast each time.
+        let full_percent = if self.level == Level::Out { 99 } else { 100 };
+        if readings.can_evict || !readings.data_exceeds(LOW_PERCENT) {
+            Level::Enough
+        } else if readings.is_reader || !readings.data_exceeds(full_percent) {
+            Level::Low
+        } else {
+            Level::Out
+        }
+    }
+
+    fn stays_under_pressure(&self, readings: &Readings) -> bool {
+        let percent = match readings.reaches(LARGE_PROCESS_PERCENT) {
+            true => PRESSURE_PERCENT_IN_LARGE_PROCESS,
+            false => PRESSURE_PERCENT,
+        };
+        readings.data_exceeds(percent - u64::from(self.is_under_pressure) * HYSTERESIS_PERCENT)
+    }
+}
+
+impl History {
+    /// Returns whether local changes, and whether the writes of peers, should wait for a snapshot.
+    fn wait_for_snapshots(&mut self, now: Time, readings: &Readings) -> (bool, bool) {
+        let snapshots = readings.snapshots;
+        let is_short = readings.reaches(RESERVABLE_PERCENT);
+        let since = self.sending_since.unwrap_or(now);
+        self.sending_since = (is_short && snapshots.is_sending).then_some(since);
+
+        let for_compaction = is_short && snapshots.is_compacting;
+        let for_append =
+            is_short && snapshots.is_appending && now >= snapshots.committed_at + MIN_COMMIT_GAP;
+        let for_transfer = self.sending_since.is_some()
+            && (readings.reaches(CRITICAL_PERCENT) || now < since + MAX_TRANSFER_WAIT);
+        // A reconciliation is applied in one step, which can't reuse memory that a snapshot keeps.
+        let commit_may_not_fit = snapshots.is_compacting
+            && readings.second_copy().is_some_and(|staged| {
+                readings.would_reach(RESERVABLE_PERCENT, staged.bytes * COMMIT_GROWTH)
+            });
+        // Ignoring one frame restarts a reconciliation, which may take longer than the interval
+        // between two appends. Transfers never pause the intake, because two nodes that send to
+        // each other would both wait forever.
+        (
+            for_compaction || for_append || for_transfer,
+            for_compaction || for_append && readings.staged.is_none() || commit_may_not_fit,
+        )
+    }
+
+    fn judge_reconciliation(&mut self, now: Time, readings: &Readings) -> Reconciliation {
+        let since = self.lacks_room_since.take();
+        let lacks_room = |staged: &Staged| {
+            // A cache can make room for the growth of small values, so it plans for that too.
+            let is_cache = readings.can_evict && readings.is_caught_up;
+            let growth = u64::from(is_cache) * staged.values * VALUE_GROWTH;
+            readings.is_ceiling_explicit
+                && (since.is_some() || readings.would_reach(CRITICAL_PERCENT, growth))
+        };
+        let Some(staged) = readings.second_copy().filter(lacks_room) else {
+            return Reconciliation::Continue;
+        };
+        // A node that has caught up may hold confirmed writes and serves clients, so only a
+        // starting one drops its data.
+        if !readings.is_caught_up {
+            let since = since.unwrap_or(now);
+            if staged.sender_has_all {
+                return Reconciliation::DropOldData;
+            } else if now < since + MAX_HANDOVER_WAIT {
+                self.lacks_room_since = Some(since);
+                return Reconciliation::Continue;
+            }
+        }
+        if !readings.can_evict {
+            return Reconciliation::RetryAfter(RETRY_DELAY);
+        }
+        // Halve the cache, so that some attempt fits.
+        self.shrunk_by += (EVICTION_PERCENT - self.shrunk_by) / 2;
+        self.resized_at = now;
+        Reconciliation::RetryAfter(CACHE_RETRY_DELAY)
+    }
+
+    /// Lowers the eviction target quickly while the process is large, and restores it slowly.
+    fn resize_cache(&mut self, now: Time, readings: &Readings) {
+        let shrinks = readings.reaches(SHRINK_PERCENT);
+        let interval = if shrinks {
+            SHRINK_INTERVAL
+        } else {
+            REGROW_INTERVAL
+        };
+        if now < self.resized_at + interval {
+            return;
+        }
+        let shrunk_by = match shrinks {
+            true if self.shrunk_by >= EVICTION_PERCENT - MIN_EVICTION_PERCENT => self.shrunk_by,
+            true => self.shrunk_by + 1,
+            false => self.shrunk_by.saturating_sub(1),
+        };
+        if shrunk_by != self.shrunk_by {
+            (self.shrunk_by, self.resized_at) = (shrunk_by, now);
+        }
+    }
+}

@@ -1,0 +1,263 @@
+use super::*;
+
+const MB: u64 = 1_000_000;
+
+fn at(millis: u64) -> Time {
+    Time::from_start(Duration::from_millis(millis))
+}
+
+/// Returns the readings of a busy member with a limit of 100 MB and a ceiling of 200 MB. `data` and
+/// `process` are percentages of those.
+fn store(data: u64, process: u64) -> Readings {
+    Readings {
+        limit: 100 * MB,
+        in_use: data * MB,
+        ceiling: Some(200 * MB),
+        resident: process * 2 * MB,
+        is_ceiling_explicit: true,
+        is_caught_up: true,
+        has_writers: true,
+        has_peers: true,
+        ..Readings::default()
+    }
+}
+
+fn cache(data: u64, process: u64) -> Readings {
+    Readings {
+        can_evict: true,
+        ..store(data, process)
+    }
+}
+
+impl Readings {
+    fn compacting(mut self) -> Self {
+        self.snapshots.is_compacting = true;
+        self
+    }
+
+    fn staging(mut self, megabytes: u64) -> Self {
+        self.staged = Some(Staged {
+            bytes: megabytes * MB,
+            values: 1000,
+            sender_has_all: true,
+        });
+        self
+    }
+
+    fn starting(mut self) -> Self {
+        self.is_caught_up = false;
+        self
+    }
+}
+
+/// Names the restrictions in the first policy for `readings`.
+fn effects(readings: Readings) -> String {
+    let policy = Policy::default().next(at(1000), &readings);
+    let all = [
+        (policy.is_under_pressure, "pressure"),
+        (policy.level == Level::Low, "low"),
+        (policy.level == Level::Out, "full"),
+        (policy.eviction_percent < EVICTION_PERCENT, "shrinks"),
+        (policy.pauses_intake, "waits"),
+        (policy.slows_writers, "slows"),
+        (policy.refuses_writes, "refuses"),
+        (
+            policy.reconciliation != Reconciliation::Continue,
+            "gives-up",
+        ),
+    ];
+    let names = all
+        .iter()
+        .filter(|(is_on, _)| *is_on)
+        .map(|(_, name)| *name);
+    names.collect::<Vec<_>>().join(" ")
+}
+
+/// Has the rows of the table in the manual, each with a reading on both sides of its threshold.
+#[test]
+fn thresholds_match_the_manual() {
+    let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/memory.md");
+    let manual = std::fs::read_to_string(manual).unwrap();
+    let (_, table) = manual
+        .split_once("| Condition | What the node does |")
+        .unwrap();
+    let rows = table.lines().skip(2).take_while(|row| row.starts_with('|'));
+    let mut conditions = rows.map(|row| row.split('|').nth(1).unwrap().trim());
+
+    let tombstones = "Tombstones take more than 10 % of the limit";
+    assert_eq!(conditions.next(), Some(tombstones));
+    let policy = Policy::default().next(at(0), &store(0, 0));
+    assert_eq!(policy.tombstone_budget * TOMBSTONE_BYTES, 10 * MB);
+
+    #[rustfmt::skip]
+    let expected = [
+        ("Data exceeds 75 % of the limit", (store(75, 0), ""), (store(76, 0), "pressure")),
+        ("Data exceeds 40 % of the limit", (store(40, 50), ""), (store(41, 50), "pressure")),
+        ("Data exceeds 80 % of the limit", (store(80, 0), "pressure"), (store(81, 0), "pressure low")),
+        ("Data exceeds the eviction target, normally 90 %", (cache(90, 0), "pressure"), (cache(101, 0), "pressure")),
+        ("Data exceeds the limit", (store(100, 0), "pressure low"), (store(101, 0), "pressure full")),
+        ("The process reaches 70 %", (cache(30, 69), ""), (cache(30, 70), "shrinks")),
+        ("The process reaches 80 %", (cache(30, 79).compacting(), "shrinks"), (cache(30, 80).compacting(), "waits slows")),
+        ("The process reaches 90 %", (store(30, 89).staging(25), "shrinks"), (store(30, 90).staging(25), "shrinks refuses gives-up")),
+        ("The process reaches 95 %", (cache(30, 94), "shrinks slows"), (cache(30, 95), "shrinks slows refuses")),
+    ];
+    for (condition, (below, effects_below), (above, effects_above)) in expected {
+        assert!(
+            conditions.next().unwrap().starts_with(condition),
+            "{condition}"
+        );
+        assert_eq!(effects(below), effects_below, "{condition}");
+        assert_eq!(effects(above), effects_above, "{condition}");
+    }
+    assert_eq!(conditions.next(), None);
+    assert_eq!(policy.eviction_percent, 90);
+}
+
+/// A policy that advances by 100 ms with each reading.
+#[derive(Default)]
+struct Run {
+    millis: u64,
+    policy: Policy,
+}
+
+impl Run {
+    fn step(&mut self, readings: Readings) -> Policy {
+        self.millis += 100;
+        self.policy = self.policy.next(at(self.millis), &readings);
+        self.policy
+    }
+
+    fn hold(&mut self, readings: Readings, millis: u64) -> Policy {
+        for _ in 0..millis / 100 {
+            self.step(readings);
+        }
+        self.policy
+    }
+}
+
+#[test]
+fn pressure_and_a_full_store_end_below_their_thresholds() {
+    let mut run = Run::default();
+    let pressure = [76, 71, 70].map(|data| run.step(store(data, 0)).is_under_pressure);
+    assert_eq!(pressure, [true, true, false]);
+    let levels = [101, 100, 99].map(|data| run.step(store(data, 0)).level);
+    assert_eq!(levels, [Level::Out, Level::Out, Level::Low]);
+}
+
+#[test]
+fn a_cache_shrinks_quickly_and_regrows_slowly() {
+    let mut run = Run::default();
+    assert_eq!(run.hold(cache(90, 75), 1000).eviction_percent, 80);
+    assert_eq!(run.hold(cache(90, 75), 60_000).eviction_percent, 50);
+    assert_eq!(run.step(cache(50, 80).compacting()).eviction_percent, 90);
+    assert_eq!(run.step(cache(50, 60)).eviction_percent, 51);
+    assert_eq!(run.hold(cache(50, 60), 50_000).eviction_percent, 61);
+    assert_eq!(run.hold(cache(50, 60), 300_000).eviction_percent, 90);
+}
+
+#[test]
+fn a_node_is_idle_unless_it_has_writers_or_stops_those_of_its_peers() {
+    let idle = |data, has_peers| Readings {
+        has_writers: false,
+        has_peers,
+        ..store(data, 0)
+    };
+    let mut run = Run::default();
+    assert!(run.step(idle(80, true)).is_idle);
+    assert!(!run.step(store(80, 0)).is_idle);
+    assert!(!run.hold(idle(80, true), 4900).is_idle);
+    assert!(run.step(idle(80, true)).is_idle);
+    assert!(run.step(idle(101, false)).is_idle);
+    assert!(!run.step(idle(101, true)).is_idle);
+}
+
+#[test]
+fn each_reconciliation_that_does_not_fit_halves_a_cache() {
+    let mut run = Run::default();
+    for percent in [45, 23, 12] {
+        let policy = run.step(cache(90, 90).staging(80));
+        assert_eq!(
+            policy.reconciliation,
+            Reconciliation::RetryAfter(CACHE_RETRY_DELAY)
+        );
+        assert_eq!(policy.eviction_percent, percent);
+    }
+    // Small values grow when they are committed.
+    let mut small = cache(50, 70).staging(40);
+    assert_eq!(run.step(small).reconciliation, Reconciliation::Continue);
+    small.staged.as_mut().unwrap().values = 500_000;
+    assert_ne!(run.step(small).reconciliation, Reconciliation::Continue);
+}
+
+#[test]
+fn only_a_starting_node_drops_its_data_and_only_once_the_sender_has_it() {
+    let (mut run, full) = (Run::default(), store(95, 90).staging(70));
+    let retry = Reconciliation::RetryAfter(RETRY_DELAY);
+    assert_eq!(run.step(full).reconciliation, retry);
+    assert_eq!(
+        run.step(full.starting()).reconciliation,
+        Reconciliation::DropOldData
+    );
+
+    let mut unshared = full.starting();
+    unshared.staged.as_mut().unwrap().sender_has_all = false;
+    run.step(unshared);
+    // Freeing a little memory does not start the wait again.
+    unshared.resident = 170 * MB;
+    let waiting = run.hold(unshared, 9900);
+    assert!(waiting.pauses_intake && waiting.reconciliation == Reconciliation::Continue);
+    assert_eq!(run.step(unshared).reconciliation, retry);
+}
+
+#[test]
+fn the_default_ceiling_never_stops_replication() {
+    for readings in [store(90, 100), store(90, 100).starting()] {
+        let readings = Readings {
+            is_ceiling_explicit: false,
+            ..readings.compacting().staging(90)
+        };
+        let policy = Policy::default().next(at(0), &readings);
+        assert!(!policy.pauses_intake);
+        assert_eq!(policy.reconciliation, Reconciliation::Continue);
+    }
+}
+
+#[test]
+fn appends_leave_gaps_for_changes_and_never_interrupt_a_reconciliation() {
+    let waits = |millis, readings| {
+        let policy = Policy::default().next(at(millis), &readings);
+        (policy.pauses_removals, policy.pauses_intake)
+    };
+    let mut appending = store(50, 80);
+    appending.snapshots.is_appending = true;
+    appending.snapshots.committed_at = at(1000);
+    assert_eq!(waits(1010, appending), (false, false));
+    assert_eq!(waits(1100, appending), (true, true));
+    assert_eq!(waits(1100, appending.staging(1)), (true, false));
+    assert_eq!(waits(1100, appending.staging(1).compacting()), (true, true));
+    // The commit of a second copy would not fit next to the snapshot.
+    assert_eq!(
+        waits(0, store(50, 50).staging(25).compacting()),
+        (false, false)
+    );
+    assert_eq!(
+        waits(0, store(50, 50).staging(30).compacting()),
+        (true, true)
+    );
+}
+
+#[test]
+fn wait_for_a_transfer_is_bounded_until_memory_is_critical() {
+    let sending = |process| {
+        let mut readings = store(50, process);
+        readings.snapshots.is_sending = true;
+        readings
+    };
+    let mut run = Run::default();
+    assert!(run.hold(sending(80), 1000).slows_writers);
+    assert!(!run.step(sending(80)).slows_writers);
+    let critical = run.step(sending(90));
+    assert!(critical.slows_writers && !critical.pauses_intake);
+    run.step(store(50, 80));
+    assert!(run.step(sending(80)).slows_writers);
+}

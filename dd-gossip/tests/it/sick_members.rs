@@ -1,0 +1,250 @@
+//! Members that are up but can't keep up, disks that have failed, and reconciliations that don't
+//! fit in memory.
+
+use std::time::Duration;
+
+use crdt_core::Name;
+use dd_gossip::{DiskLog, Replica};
+use dd_testkit::FaultyDisk;
+
+use crate::catch_up::resume;
+use crate::memory_pressure::{DAY, SECOND, THREE, cluster, isolate, press, run, set, stores, wall};
+use crate::support::net::Net;
+use crate::support::{cluster as cluster_id, craft, node, restarted};
+
+/// Makes `name` ignore all data, as a member with a hung disk does near its ceiling. It still
+/// answers requests and sends its own writes.
+fn stall(net: &mut Net, name: &str, is_stalled: bool) {
+    let now = net.now;
+    net[name].pause_intake(now, is_stalled);
+}
+
+/// Creates and deletes 20 keys per second on a.
+fn churn(net: &mut Net, seconds: usize) {
+    for n in 0..20 * seconds {
+        let key = format!("job:{n}");
+        set(net, "a", &key, 100, None);
+        net.delete("a", &key);
+        net.run_millis(50);
+    }
+}
+
+fn tombstones(net: &mut Net) -> usize {
+    net["a"].status().records
+}
+
+#[test]
+fn tombstones_above_their_budget_stop_waiting_but_the_newer_half_stays() {
+    let mut net = cluster(&THREE);
+    set(&mut net, "a", "deleted", 100, None);
+    net.run_millis(SECOND);
+    net["a"].set_tombstone_budget(200);
+    stall(&mut net, "c", true);
+    net.delete("a", "deleted");
+    churn(&mut net, 9);
+    assert_eq!(tombstones(&mut net), 181);
+    for _ in 0..30 {
+        let key = format!("job at {:?}", net.now);
+        for n in 0..20 {
+            set(&mut net, "a", &format!("{key}/{n}"), 100, None);
+            net.delete("a", &format!("{key}/{n}"));
+        }
+        net.run_millis(SECOND);
+        assert!((60..=220).contains(&tombstones(&mut net)));
+    }
+    assert_eq!(net["b"].counts().comparisons_received, 0);
+
+    stall(&mut net, "c", false);
+    net.converge();
+    assert!(!stores(&net, "c", "deleted"));
+}
+
+#[test]
+fn a_burst_of_deletes_is_collected_although_nothing_follows_it() {
+    let mut net = cluster(&THREE);
+    net["a"].set_tombstone_budget(200);
+    isolate(&mut net, "c");
+    for n in 0..1_000 {
+        set(&mut net, "a", &format!("job:{n}"), 100, None);
+        net.delete("a", &format!("job:{n}"));
+    }
+    net.run_millis(SECOND);
+    assert_eq!(tombstones(&mut net), 1_000, "peers get two seconds");
+    net.run_millis(2 * SECOND);
+    assert_eq!(tombstones(&mut net), 0);
+}
+
+#[test]
+fn tombstones_wait_for_a_working_disk_but_not_for_a_sick_one() {
+    for is_under_pressure in [false, true] {
+        let mut net = cluster(&THREE);
+        let opened = DiskLog::open(FaultyDisk::new(), &cluster_id(), &node("a"), 1);
+        let mut log = opened.unwrap().log;
+        let (now, kept) = (net.now, log.commit(&net["a"].disk_snapshot()).unwrap());
+        net["a"].handle_kept(now, &kept);
+        match is_under_pressure {
+            true => press(&mut net, "a"),
+            false => net["a"].set_tombstone_budget(50),
+        }
+        churn(&mut net, 10);
+        assert_eq!(tombstones(&mut net), 200);
+
+        let now = net.now;
+        net["a"].set_disk_sick(now, true);
+        net.run_millis(5 * SECOND);
+        assert_eq!(tombstones(&mut net), 0);
+        // The log can't record what those tombstones removed, so the disk gets a new file.
+        let files = log.files_written();
+        log.commit(&net["a"].disk_snapshot()).unwrap();
+        assert_eq!(log.files_written(), files + 1);
+    }
+}
+
+#[test]
+fn expiry_needs_the_writes_of_a_lagging_member_but_not_its_progress() {
+    let mut net = cluster(&THREE);
+    for key in ["extended", "expired"] {
+        set(&mut net, "a", key, 100, Some(5 * SECOND));
+    }
+    net.run_millis(SECOND);
+    stall(&mut net, "c", true);
+    set(&mut net, "a", "unknown to c", 100, Some(SECOND));
+    net.run_millis(20 * SECOND);
+    assert!(stores(&net, "a", "expired"), "there is no pressure yet");
+
+    set(&mut net, "c", "late", 100, Some(5 * SECOND));
+    net.run_millis(SECOND);
+    net.pause_link("c", "a");
+    net.pause_link("c", "b");
+    run(&mut net, "c", |tx, wall| {
+        assert!(tx.expire_at(b"late", Some(wall + DAY)));
+    });
+    press(&mut net, "a");
+    net.run_millis(20 * SECOND);
+    assert!(stores(&net, "a", "late"));
+
+    net.release("c", "a");
+    net.release("c", "b");
+    net.run_millis(10 * SECOND);
+    assert!(!stores(&net, "a", "expired") && !stores(&net, "a", "unknown to c"));
+    stall(&mut net, "c", false);
+    net.converge();
+    assert_eq!(net["c"].keys(b"", None, 9), [Name::from("late")]);
+}
+
+#[test]
+fn idle_keys_wait_for_a_lagging_member_even_under_pressure() {
+    let mut net = cluster(&THREE);
+    set(&mut net, "a", "cart/ann", 100, None);
+    net.run_millis(SECOND);
+    stall(&mut net, "c", true);
+    press(&mut net, "a");
+    let (now, wall) = (net.now, wall(&net));
+    let timeout = Some(Duration::from_secs(2));
+    net["a"].expire_idle(now, wall, b"cart/", timeout).unwrap();
+    net.run_millis(30 * SECOND);
+    assert!(stores(&net, "a", "cart/ann"));
+    stall(&mut net, "c", false);
+    net.run_millis(30 * SECOND);
+    assert!(!stores(&net, "a", "cart/ann"));
+}
+
+/// Cuts off `a`, the standby of a pair, while `b` extends a session. Returns whether it survives.
+fn session_survives(prepare_standby: impl FnOnce(&mut Net)) -> bool {
+    let mut net = cluster(&["a", "b"]);
+    set(&mut net, "b", "session", 100, Some(5 * SECOND));
+    net.run_millis(SECOND);
+    isolate(&mut net, "a");
+    press(&mut net, "a");
+    prepare_standby(&mut net);
+    run(&mut net, "b", |tx, wall| {
+        assert!(tx.expire_at(b"session", Some(wall + DAY)));
+    });
+    net.run_millis(30 * SECOND);
+    net.connect_all();
+    net.converge();
+    stores(&net, "b", "session")
+}
+
+#[test]
+fn an_idle_standby_keeps_the_sessions_of_the_active_node() {
+    assert!(session_survives(|net| net["a"].set_idle(true)));
+    assert!(!session_survives(|net| net["a"].set_idle(false)));
+}
+
+#[test]
+fn a_standby_with_a_cache_keeps_the_sessions_of_the_active_node() {
+    assert!(session_survives(|net| {
+        let now = net.now;
+        net["a"].set_eviction(now, vec![Name::from("cache:")], 1_000_000);
+        set(net, "a", "cache:page", 100, Some(DAY));
+    }));
+}
+
+/// Replaces the data of b while a is cut off, and discards the reconciliation that a then gets.
+fn postpone_reconciliation(net: &mut Net, restarts: bool) {
+    set(net, "b", "old", 100, None);
+    net.run_millis(SECOND);
+    match restarts {
+        true => resume(net, &["a", "b"]),
+        false => isolate(net, "a"),
+    }
+    press(net, "b");
+    net.delete("b", "old");
+    for n in 0..500 {
+        set(net, "b", &format!("user:{n}"), 4000, None);
+    }
+    net.run_millis(SECOND);
+    net.connect("a", "b");
+    while net["a"].staged_values() == 0 {
+        assert!(net.deliver_one().is_some());
+    }
+    assert_eq!(net["a"].is_caught_up(), !restarts);
+    let now = net.now;
+    net["a"].postpone_reconciliation(now, &node("b"), now + Duration::from_secs(60));
+    net.settle();
+}
+
+#[test]
+fn a_postponed_reconciliation_is_requested_again_only_after_its_delay() {
+    let mut net = cluster(&["a", "b"]);
+    postpone_reconciliation(&mut net, false);
+    set(&mut net, "a", "own", 100, None);
+    let since = net.sent.len();
+    net.run_millis(59 * SECOND);
+    let frames = net.frames(since, "b", "a");
+    let data = frames.iter().filter(|it| craft::kind(it) == craft::DATA);
+    assert!(data.map(|frame| frame.len()).sum::<usize>() < 4000);
+    assert!(net["a"].lacks_room_to_catch_up() && net["a"].staged_bytes().is_none());
+    assert!(stores(&net, "a", "old") && stores(&net, "b", "own"));
+
+    net.run_millis(SECOND);
+    assert!(!net["a"].lacks_room_to_catch_up());
+    net.assert_equal();
+}
+
+#[test]
+fn a_starting_node_without_room_to_catch_up_serves_its_old_data() {
+    let mut net = cluster(&["a", "b"]);
+    postpone_reconciliation(&mut net, true);
+    assert!(net["a"].is_caught_up() && stores(&net, "a", "old"));
+    net.converge();
+}
+
+#[test]
+fn nodes_that_dropped_their_data_do_not_catch_up_from_each_other() {
+    let mut net = cluster(&THREE);
+    set(&mut net, "c", "session", 100, None);
+    net.run_millis(SECOND);
+    for name in ["a", "b"] {
+        let dropped = net[name].context().clone();
+        net.put(Replica::new(restarted(name, 2, &THREE), net.now));
+        net[name].require_for_catch_up(dropped);
+    }
+    net.connect("a", "b");
+    net.run_millis(60 * SECOND);
+    assert!(!net["a"].is_caught_up() && !net["b"].is_caught_up());
+    net.connect("b", "c");
+    net.run_millis(20 * SECOND);
+    assert!(net["a"].is_caught_up() && stores(&net, "a", "session"));
+}
