@@ -10,6 +10,8 @@ use core::borrow::Borrow;
 use core::fmt;
 use core::ops::Bound;
 
+use crate::collections::capacity::shrink_to_fit;
+
 /// Maximum number of entries in a leaf, and of children in an inner node.
 const CAPACITY: usize = 32;
 /// A node with fewer items than this is merged with a sibling, if the result has room to spare.
@@ -573,7 +575,7 @@ fn split<K: Clone, T>(items: &mut Vec<(K, T)>, inserted: usize) -> Option<(K, Ve
         CAPACITY / 2
     };
     let right = items.split_off(at);
-    items.shrink_to_fit();
+    shrink_to_fit(items);
     Some((right[0].0.clone(), right))
 }
 

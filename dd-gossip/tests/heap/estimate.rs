@@ -5,7 +5,7 @@ use std::time::Duration;
 use crdt_core::{List, LwwMap, LwwRegister, OrSet, PnCounter};
 use dd_gossip::{Config, Replica, Time, Transaction, UpdateError};
 
-use crate::{WALL, config, exclusive, live};
+use crate::{ALLOCATOR, WALL, config, exclusive, live};
 
 /// The amount of data that each case writes.
 const FILL_BYTES: u64 = 1_500_000;
@@ -151,4 +151,19 @@ fn deletes_lower_the_estimate_and_the_heap_at_once() {
     delete(&mut node, 1);
     node.settle();
     assert_eq!(node.replica.data_bytes(), 0);
+}
+
+/// An allocator may ignore a request to shrink in place, so that the store would take more memory
+/// than it reports.
+#[test]
+fn the_tree_does_not_shrink_allocations_in_place() {
+    let _turn = exclusive();
+    let mut node = Alone::new();
+    for number in 1..5_000 {
+        let key = format!("user:{number}");
+        let before = ALLOCATOR.stats();
+        node.write(|tx| set(tx, key.as_bytes(), 100));
+        let resized = (ALLOCATOR.stats() - before).bytes_reallocated;
+        assert!(resized >= 0, "{key} resized allocations by {resized} B");
+    }
 }

@@ -1,5 +1,5 @@
-//! A load generator that is cheap even in a debug build. It encodes one pipeline of commands in
-//! advance, and only overwrites the key numbers in it before each send.
+//! A load generator that is cheap even in a debug build. It encodes the commands for one key in
+//! advance, and only overwrites the key number in each copy.
 
 use std::ops::Range;
 use std::thread::sleep;
@@ -10,8 +10,8 @@ use dd_testkit::redis::{Client, request};
 
 use super::{LIMIT, MB};
 
-/// The placeholder that each `#` in a template becomes, with one byte per digit of a key number.
-const NUMBER: &str = "########";
+/// Maximum number of digits in a key number.
+const DIGITS: usize = 8;
 /// Maximum number of commands and bytes in one pipeline. Its replies must fit the socket buffers.
 const MAX_PIPELINE_COMMANDS: usize = 500;
 const MAX_PIPELINE_BYTES: usize = 256 * 1024;
@@ -32,34 +32,42 @@ pub(super) struct Replies {
 /// A connection that sends the same commands for many key numbers.
 pub(super) struct Load {
     client: Client,
-    pipeline: Vec<u8>,
-    /// Size in bytes of the encoded commands for one key. The next two fields hold the number of
-    /// those commands and the offsets of their placeholders.
-    key_bytes: usize,
+    /// The commands for one key and the offsets of its number in them, by number of digits.
+    encoded: [(Vec<u8>, Vec<usize>); DIGITS],
+    /// The number of digits to which key numbers are padded with zeros.
+    width: usize,
+    /// Number of commands per key, and of keys per pipeline.
     key_commands: usize,
-    offsets: Vec<usize>,
+    pipeline_keys: usize,
     /// The first key number that no fill or paced write has used.
     pub(super) next: u64,
 }
 
 impl Load {
     /// Prepares `template`: commands separated by `;`, in which `#` stands for the key number.
+    ///
+    /// Numbers are padded with zeros, so that new keys sort last. If the template contains `:#`,
+    /// they are not, as in `user:1`, `user:2` and so on.
     pub(super) fn new(client: Client, template: &str) -> Self {
-        let template = template.replace('#', NUMBER);
         let encode = |command: &str| {
             let words: Vec<&[u8]> = command.split_whitespace().map(str::as_bytes).collect();
             request(&words)
         };
-        let commands: Vec<Vec<u8>> = template.split(';').map(encode).collect();
-        let one_key = commands.concat();
-        let digits = (0..one_key.len()).filter(|at| one_key[*at] == b'#');
-        let keys = (MAX_PIPELINE_BYTES / one_key.len()).min(MAX_PIPELINE_COMMANDS / commands.len());
+        let encoded: [_; DIGITS] = std::array::from_fn(|at| {
+            let template = template.replace('#', &"#".repeat(at + 1));
+            let one_key: Vec<u8> = template.split(';').flat_map(encode).collect();
+            let digits = (0..one_key.len()).filter(|at| one_key[*at] == b'#');
+            let offsets = digits.step_by(at + 1).collect();
+            (one_key, offsets)
+        });
+        let key_commands = template.split(';').count();
+        let keys = MAX_PIPELINE_BYTES / encoded[DIGITS - 1].0.len();
         Self {
             client,
-            pipeline: one_key.repeat(keys.max(1)),
-            key_bytes: one_key.len(),
-            key_commands: commands.len(),
-            offsets: digits.step_by(NUMBER.len()).collect(),
+            encoded,
+            width: if template.contains(":#") { 1 } else { DIGITS },
+            key_commands,
+            pipeline_keys: keys.min(MAX_PIPELINE_COMMANDS / key_commands).max(1),
             next: 0,
         }
     }
@@ -76,18 +84,21 @@ impl Load {
     pub(super) fn send(&mut self, mut numbers: impl Iterator<Item = u64>) -> Result<Replies> {
         let mut replies = Replies::default();
         loop {
-            let mut keys = 0;
-            for (key, number) in self.pipeline.chunks_mut(self.key_bytes).zip(&mut numbers) {
-                let digits = format!("{number:0width$}", width = NUMBER.len());
-                for &offset in &self.offsets {
-                    key[offset..offset + NUMBER.len()].copy_from_slice(digits.as_bytes());
+            let (mut pipeline, mut keys) = (Vec::new(), 0);
+            for number in numbers.by_ref().take(self.pipeline_keys) {
+                let digits = format!("{number:0width$}", width = self.width);
+                let (commands, offsets) = &self.encoded[digits.len() - 1];
+                let start = pipeline.len();
+                pipeline.extend_from_slice(commands);
+                for offset in offsets {
+                    pipeline[start + offset..][..digits.len()].copy_from_slice(digits.as_bytes());
                 }
                 keys += 1;
             }
             if keys == 0 {
                 return Ok(replies);
             }
-            let sent = self.client.send(&self.pipeline[..keys * self.key_bytes]);
+            let sent = self.client.send(&pipeline);
             sent.context("sending a pipeline")?;
             for _ in 0..keys * self.key_commands {
                 let reply = self.client.reply().context("reading a reply")?;
@@ -115,7 +126,7 @@ impl Load {
 
     /// Returns the next unused key numbers that fit into one pipeline.
     fn next_pipeline(&self) -> Range<u64> {
-        self.next..self.next + (self.pipeline.len() / self.key_bytes) as u64
+        self.next..self.next + self.pipeline_keys as u64
     }
 
     /// Returns the size of the node's stored data in bytes.

@@ -29,6 +29,7 @@ pub(super) fn data_size(run: &Run) -> Result<()> {
     let ten = |element: fn(u32) -> String| (0..10).map(element).collect::<Vec<_>>().join(" ");
     let types = [
         ("string", format!("SET k# {}", "x".repeat(100))),
+        ("unpadded name", format!("SET user:# {}", "x".repeat(100))),
         ("counter", "INCR k#".to_owned()),
         (
             "hash",
@@ -60,7 +61,12 @@ pub(super) fn data_size(run: &Run) -> Result<()> {
                     ..Setup::default()
                 },
             )?;
-            let mut load = Load::new(nodes.client(0)?, &format!("{template}{expire}"));
+            let key = template
+                .split(' ')
+                .nth(1)
+                .context("no key in the template")?;
+            let commands = format!("{template}{}", expire.replace("k#", key));
+            let mut load = Load::new(nodes.client(0)?, &commands);
             // Compare two fill levels, so that the buffers that any write needs cancel out.
             let mut measure = |bytes| -> Result<[f64; 3]> {
                 load.fill_to(bytes)?;

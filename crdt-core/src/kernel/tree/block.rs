@@ -4,6 +4,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Range;
 
+use crate::collections::capacity::{shrink_if_sparse, shrink_to, shrink_to_fit};
 use crate::encoding::codec::Writer;
 use crate::encoding::name::Name;
 use crate::kernel::tree::edit::Edit;
@@ -33,8 +34,6 @@ const BLOCK_OVERHEAD: usize = size_of::<Block>() + 96;
 /// The heap size estimate assumes one byte of spare capacity per this many bytes in use. This is an
 /// average: random insertions leave about twice as much, and ascending ones leave none.
 const BYTES_PER_SPARE_BYTE: usize = 8;
-/// Minimum spare capacity in bytes that is worth releasing after a subtree has shrunk.
-const MIN_RELEASED_BYTES: usize = 512;
 
 /// Sibling subtrees, sorted by name.
 #[derive(Clone, Debug, Default)]
@@ -404,9 +403,9 @@ impl Block {
     /// Makes the [pushed](Self::push) subtrees searchable and releases unused capacity.
     pub(in crate::kernel) fn close(&mut self) {
         self.names.index();
-        self.packed.shrink_to_fit();
-        self.ends.shrink_to_fit();
-        self.out_of_line.shrink_to_fit();
+        shrink_to_fit(&mut self.packed);
+        shrink_to_fit(&mut self.ends);
+        shrink_to_fit(&mut self.out_of_line);
     }
 
     /// Stores `cell` at index `at`, which must not currently hold an out-of-line subtree.
@@ -446,19 +445,10 @@ impl Block {
         self.packed[previous.start..end].copy_from_slice(subtree);
         self.packed.truncate(len.wrapping_add_signed(growth));
         if growth < 0 {
-            self.release_spare_capacity();
+            shrink_if_sparse(&mut self.packed);
         }
         let ends = self.ends[at..].iter_mut();
         ends.for_each(|end| end.at = end.at.wrapping_add_signed(growth as i16));
-    }
-
-    /// Shrinks the buffer if it is more than a third empty, so that deleted values free memory.
-    fn release_spare_capacity(&mut self) {
-        let len = self.packed.len();
-        if self.packed.capacity() - len > MIN_RELEASED_BYTES.max(len / 2) {
-            // Copy instead of shrinking in place, which allocators may ignore.
-            self.packed = self.packed.clone();
-        }
     }
 
     pub(in crate::kernel) fn remove(&mut self, at: usize) {
@@ -508,8 +498,9 @@ impl Block {
             .iter_mut()
             .for_each(|(index, _)| *index -= at as u8);
         self.ascending = 0;
-        self.ends.shrink_to(at + spare);
-        self.packed.shrink_to(start + start / at.max(1) * spare);
+        shrink_to_fit(&mut self.out_of_line);
+        shrink_to(&mut self.ends, at + spare);
+        shrink_to(&mut self.packed, start + start / at.max(1) * spare);
         right
     }
 

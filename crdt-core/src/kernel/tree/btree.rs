@@ -5,6 +5,7 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use crate::collections::capacity::shrink_to_fit;
 use crate::encoding::name::Name;
 use crate::kernel::tree::block::{Block, Cell};
 use crate::kernel::tree::edit::Edit;
@@ -359,7 +360,7 @@ impl BTree {
                     separators: inner.separators.split_off(at),
                     trees: inner.trees.split_off(at),
                 };
-                inner.trees.shrink_to_fit();
+                shrink_to_fit(&mut inner.trees);
                 let name = Name::new(inner.separators.get(at - 1));
                 inner.separators.remove(at - 1);
                 (name, Branch::Inner(right))

@@ -3,6 +3,8 @@
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 
+use crate::collections::capacity::{shrink_if_sparse, shrink_to_fit};
+
 /// Maximum number of bytes to reserve in advance for future entries.
 pub(in crate::kernel) const MAX_RESERVED_BYTES: usize = 4096;
 /// Maximum number of entries by which a vector grows at once. Smaller vectors double instead,
@@ -222,8 +224,8 @@ impl Names {
             let heads = (0..self.len()).map(|at| head(&self.get(at)[shared..]));
             self.heads = heads.collect();
         }
-        self.bytes.shrink_to_fit();
-        self.ends.shrink_to_fit();
+        shrink_to_fit(&mut self.bytes);
+        shrink_to_fit(&mut self.ends);
     }
 
     /// Inserts `name` at index `at`.
@@ -269,9 +271,6 @@ impl Names {
             heads: self.heads.split_off(at),
         };
         self.len = at as u32;
-        self.bytes.shrink_to_fit();
-        self.ends.shrink_to_fit();
-        self.heads.shrink_to_fit();
         for end in &mut right.ends {
             *end -= from as u32;
         }
@@ -286,6 +285,7 @@ impl Names {
         let (from, to) = self.bounds(at);
         self.bytes.copy_within(to.., from);
         self.bytes.truncate(self.bytes.len() - (to - from));
+        shrink_if_sparse(&mut self.bytes);
         self.heads.remove(at);
         if !self.ends.is_empty() {
             self.ends.remove(at);
