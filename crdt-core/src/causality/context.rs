@@ -575,6 +575,14 @@ pub(crate) enum ContextEntry {
 }
 
 impl ContextEntry {
+    /// Returns `true` if this entry, which belongs to `origin`, covers `dot`.
+    pub(crate) fn contains(&self, origin: ReplicaId, dot: Dot) -> bool {
+        match self {
+            Self::Seen(seqs) => dot.replica == origin && seqs.contains(dot.seq),
+            Self::Sealed(_) => dot.replica.node() == origin.node() && dot.replica <= origin,
+        }
+    }
+
     pub(crate) fn encode(&self, w: &mut Writer) {
         match self {
             Self::Seen(seqs) => seqs.encode(w),

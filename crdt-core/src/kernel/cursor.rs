@@ -176,7 +176,9 @@ impl Cursor<'_> {
         if !is_live || self.tx.state.error.is_some() {
             return false;
         }
-        self.tx.supersede(&self.path, None);
+        if !self.tx.remove_in_parts(&self.path) {
+            self.tx.supersede(&self.path, None);
+        }
         true
     }
 
@@ -275,7 +277,7 @@ impl Cursor<'_> {
             cut_total: 0,
         };
         let (store, undo) = (&*self.tx.store, &mut self.tx.state.undo);
-        undo.record_subtree(store, &self.path, store.lookup(&self.path).node);
+        undo.record_subtree(store, &self.path, store.get_any(&self.path));
         self.tx
             .apply_removal(&self.path, &tombstone, Some(ValueRef::Run(run)));
         true

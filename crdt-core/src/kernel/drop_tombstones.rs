@@ -10,16 +10,22 @@ use crate::encoding::name::{Name, Path};
 use crate::kernel::delta::atomic_group::AtomicGroup;
 use crate::kernel::store::DotStore;
 use crate::kernel::tombstone::Tombstone;
-use crate::kernel::tree::event::EventHeader;
+use crate::kernel::tree::event::{Event, EventHeader, Events};
 use crate::kernel::tree::node::Node;
 use crate::kernel::tree::sweep::Sweep;
 use crate::{Context, Dot, Seqs, holds};
 
 impl DotStore {
-    /// Drops the tombstone of the event `dot` at `path`.
-    pub(super) fn drop_tombstone(&mut self, path: &[Name], dot: Dot) {
+    /// Drops the tombstones of the events `dots` at `path`. `dots` must be sorted.
+    pub(super) fn drop_tombstones(&mut self, path: &[Name], dots: impl IntoIterator<Item = Dot>) {
+        let mut dots = dots.into_iter().peekable();
         self.change(path, &mut (), |rewrite, previous| {
-            rewrite.change_one(previous, dot, |event| event.removal = None)
+            for event in Events(previous) {
+                let is_dropped = dots.next_if_eq(&event.dot(rewrite.tables)).is_some();
+                let removal = event.removal.filter(|_| !is_dropped);
+                rewrite.replace(Some(&event), Some(&Event { removal, ..event }));
+            }
+            0..previous.len()
         });
     }
 
@@ -44,11 +50,23 @@ impl DotStore {
         &mut self,
         from: &[Name],
         budget: usize,
+        stable: impl FnMut(&Context, &Path, &Tombstone) -> bool,
+    ) -> (usize, Option<Path>) {
+        self.collect_crowded_tombstones(from, budget, 0, stable)
+    }
+
+    /// Like [`collect_some_tombstones`](Self::collect_some_tombstones), but examines only the paths
+    /// with more than `ignored` tombstones. Branches of the tree without that many are skipped.
+    pub fn collect_crowded_tombstones(
+        &mut self,
+        from: &[Name],
+        budget: usize,
+        ignored: usize,
         mut stable: impl FnMut(&Context, &Path, &Tombstone) -> bool,
     ) -> (usize, Option<Path>) {
         let (mut dropped, mut spent, mut next) = (Vec::new(), 0, None);
         let mut last: Option<Path> = None;
-        self.each_tombstone(from, &mut |path, tombstone| {
+        self.each_tombstone(from, ignored + 1, &mut |path, tombstone| {
             let path = match last.take().filter(|last| **last == *path) {
                 Some(last) => last,
                 None if spent >= budget => {
@@ -65,8 +83,10 @@ impl DotStore {
             last = Some(path);
             ControlFlow::Continue(())
         });
-        for (path, dot) in &dropped {
-            self.drop_tombstone(path, *dot);
+        for at_path in dropped.chunk_by(|(path, _), (next, _)| path == next) {
+            self.drop_tombstones(&at_path[0].0, at_path.iter().map(|(_, dot)| *dot));
+        }
+        for (_, dot) in &dropped {
             if holds!("collection-raises-floor") {
                 self.floor.raise(dot.replica, dot.seq);
             }

@@ -33,7 +33,7 @@ pub enum EditError {
     )]
     TooManyCounters {
         /// Number of shares at and below the removed path. A counter has one share for each replica
-        /// that changed it.
+        /// that changed it. Includes the shares in uncollected tombstones at and above the path.
         count: usize,
         /// Maximum allowed number of shares.
         max: usize,

@@ -8,8 +8,9 @@ use crate::kernel::removal::event_after_removal;
 use crate::kernel::tombstone::{Cuts, Tombstone};
 use crate::kernel::transaction::Transaction;
 use crate::kernel::tree::children::ChildStorage;
-use crate::kernel::tree::event::{Event, Events, Removal, any_live, pack};
+use crate::kernel::tree::event::{Event, Events, Removal, any_live};
 use crate::kernel::tree::node::NodeRef;
+use crate::kernel::tree::packed_tombstone::pack;
 use crate::kernel::tree::rewrite::Rewrite;
 use crate::kernel::value::ValueRef;
 

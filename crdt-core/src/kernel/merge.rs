@@ -17,8 +17,9 @@ use crate::kernel::store::DotStore;
 use crate::kernel::tombstone::Tombstone;
 use crate::kernel::tree::block::Cell;
 use crate::kernel::tree::builder::SubtreeBuilder;
-use crate::kernel::tree::event::{Event, Events, Removal, UnitEvents, pack, write_unit_event};
+use crate::kernel::tree::event::{Event, Events, Removal, UnitEvents, write_unit_event};
 use crate::kernel::tree::node::{Node, NodeRef};
+use crate::kernel::tree::packed_tombstone::{PackedTombstone, pack};
 use crate::kernel::tree::tables::Tables;
 use crate::kernel::value::ValueRef;
 use crate::{Context, Dot};
@@ -332,9 +333,13 @@ impl<'a> Merge<'a> {
             } else {
                 &self.tables
             };
-            let dot = self.dot(&one.event);
-            let tombstone = one.event.tombstone_of(dot, tables, &path);
-            here.extend(tombstone.map(|tombstone| (at, tombstone)));
+            let tombstone = one.event.removal.map(|removal| PackedTombstone {
+                dot: self.dot(&one.event),
+                removal,
+                tables,
+                path: &path,
+            });
+            here.extend(tombstone.map(|tombstone| (at, tombstone.decode())));
         }
         let is_remote_only = |at: usize| merged[at].is_remote_only;
         let is_subsumed_by =

@@ -5,6 +5,8 @@ use core::cell::RefCell;
 use core::cmp::Ordering;
 use core::ops::{Bound, ControlFlow};
 
+use smallvec::SmallVec;
+
 use crate::encoding::codec::DecodeError;
 use crate::encoding::name::{Name, Path};
 use crate::kernel::observer::ChangeObserver;
@@ -12,6 +14,7 @@ use crate::kernel::store::DotStore;
 use crate::kernel::tombstone::{Cut, CutKey, Cuts, Tombstone, join_cuts};
 use crate::kernel::tree::event::{Event, EventHeader, EventHeaders, Events, Removal};
 use crate::kernel::tree::node::NodeRef;
+use crate::kernel::tree::packed_tombstone::PackedTombstone;
 use crate::kernel::tree::summary::Summary;
 use crate::kernel::tree::tables::Tables;
 use crate::kernel::tree::walk::{LazyPath, Visit, WalkFilter, visit_all};
@@ -27,10 +30,39 @@ pub(super) const MIN_DEDUP_THRESHOLD: usize = 1024;
 /// tombstones.
 pub(super) struct PathLookup<'a> {
     pub(super) node: Option<NodeRef<'a>>,
-    pub(super) above: Vec<Tombstone>,
+    path: &'a [Name],
+    /// The ancestors that have events, each with the length of its path.
+    ancestors: SmallVec<[(usize, NodeRef<'a>); 2]>,
 }
 
 impl PathLookup<'_> {
+    /// Iterates over the tombstones above the path, from the top.
+    pub(super) fn above(&self) -> impl Iterator<Item = PackedTombstone<'_>> {
+        let ancestors = self.ancestors.iter();
+        ancestors.flat_map(|(depth, node)| node.tombstones(&self.path[..*depth]))
+    }
+
+    /// Iterates over the tombstones above and at the path, from the top.
+    pub(super) fn at_and_above(&self) -> impl Iterator<Item = PackedTombstone<'_>> {
+        let at = self.node.iter().flat_map(|node| node.tombstones(self.path));
+        self.above().chain(at)
+    }
+
+    /// Decodes as much of the tombstones at and above the path as [`apply_cuts`] needs for the run
+    /// that `replica` began there with the event `start`.
+    pub(super) fn removals_of_run(&self, replica: ReplicaId, start: u64) -> Vec<Tombstone> {
+        let is_heir = self.at_and_above().any(|heir| {
+            heir.removal.starts_heir_run()
+                && heir.dot.replica == replica
+                && heir.decode().heir_run_start() == start
+        });
+        // An heir is also cut by removals of the runs that it inherited.
+        self.at_and_above()
+            .filter(|removal| is_heir || removal.cuts_run(replica, start))
+            .map(|removal| removal.decode_for(self.path))
+            .collect()
+    }
+
     /// Walks the descendants of the node that was looked up at `path`.
     pub(super) fn walk_below<'a>(
         &'a self,
@@ -106,19 +138,23 @@ impl<'a> PendingRemoval<'a> {
 
 impl DotStore {
     /// Descends to `path`, collecting the tombstones above it.
-    pub(super) fn lookup(&self, path: &[Name]) -> PathLookup<'_> {
-        let (mut above, mut node) = (Vec::new(), Some(self.root.as_ref()));
+    pub(super) fn lookup<'a>(&'a self, path: &'a [Name]) -> PathLookup<'a> {
+        let (mut ancestors, mut node) = (SmallVec::new(), Some(self.root.as_ref()));
         for (depth, name) in path.iter().enumerate() {
             let Some(here) = node else { break };
             if !here.events.is_empty() {
-                above.extend(here.tombstones(&path[..depth]));
+                ancestors.push((depth, here));
             }
             node = match depth {
                 0 => self.key_any(name),
                 _ => here.children().get_any(name),
             };
         }
-        PathLookup { node, above }
+        PathLookup {
+            node,
+            path,
+            ancestors,
+        }
     }
 
     /// Computes the `seen` context and the cuts (the counter increments to remove) for a new
@@ -127,18 +163,24 @@ impl DotStore {
     /// The context is the store's own, restricted to the origins that have anything at or below the
     /// path, or that appear in a tombstone above it. The cuts cover the counter runs at and below
     /// the path.
+    ///
+    /// They also include the cuts of the tombstones strictly below the path, which a peer may
+    /// receive later than this removal. Tombstones at and above the path are sent along with it, so
+    /// they keep their cuts. Copying those would add a cut with every reset of a counter.
     pub(super) fn seen_at(&self, path: &[Name], lookup: &PathLookup<'_>) -> (Context, Cuts) {
         let (origins, mut cuts) = (RefCell::new(Vec::new()), Vec::new());
         let mut dedup_threshold = MIN_DEDUP_THRESHOLD;
-        let mut add_tombstone = |tombstone: &Tombstone, origins: &mut _, cuts: &mut Vec<_>| {
-            let seen = tombstone.seen.iter();
-            seen.for_each(|(origin, _)| insert_origin(origins, origin));
-            let sealed = tombstone.seen.seals().iter();
-            sealed.for_each(|(last, _)| insert_origin(origins, last));
-            let is_here = |key: &CutKey| {
-                holds!("cuts-include-related-tombstones") && key.path.starts_with(path)
+        let mut add_tombstone = |other: PackedTombstone<'_>, origins: &mut _, cuts: &mut Vec<_>| {
+            other.for_each_seen(|origin, _| insert_origin(origins, origin));
+            let copies = match other.path.len() > path.len() {
+                true => holds!("cuts-include-related-tombstones"),
+                false => !holds!("reset-leaves-earlier-cuts"),
             };
-            let here = tombstone.cuts.iter().filter(|(key, _)| is_here(key));
+            if !copies || other.cuts_size().count == 0 {
+                return;
+            }
+            let other = other.decode().cuts;
+            let here = other.iter().filter(|(key, _)| key.path.starts_with(path));
             cuts.extend(here.map(|(key, cut)| (key.clone(), *cut)));
             // Many tombstones may remove increments from the same counter runs, so deduplicate the
             // list periodically.
@@ -147,10 +189,9 @@ impl DotStore {
                 dedup_threshold = cuts.len().max(MIN_DEDUP_THRESHOLD);
             }
         };
-        let above = lookup.above.iter();
-        above.for_each(|tombstone| {
+        for tombstone in lookup.above() {
             add_tombstone(tombstone, &mut origins.borrow_mut(), &mut cuts);
-        });
+        }
         let mut each = |to: &mut LazyPath<'_, '_>, node: NodeRef<'_>| {
             let origins = &mut *origins.borrow_mut();
             for event in Events(node.events) {
@@ -170,7 +211,7 @@ impl DotStore {
                 if !matches!(event.removal, None | Some(Removal::OwnOrigin))
                     && let Some(tombstone) = event.tombstone(node.tables, to.names())
                 {
-                    add_tombstone(&tombstone, origins, &mut cuts);
+                    add_tombstone(tombstone, origins, &mut cuts);
                 }
             }
             ControlFlow::Continue(())
@@ -214,8 +255,7 @@ impl DotStore {
             self.cut(&key, cut, observer);
         }
         let lookup = self.lookup(path);
-        let subsumes = |other: &Tombstone| tombstone.is_covered_by(&other.seen, &other.cuts);
-        let is_known = lookup.above.iter().any(subsumes);
+        let is_known = lookup.above().any(|other| other.covers(tombstone));
         let clears = lookup.node.is_some_and(|node| node.has_any_children())
             && !any_descendant_survives(&lookup, path, pending);
         let (mut changed, mut sum) = (Vec::new(), 0);
@@ -224,6 +264,7 @@ impl DotStore {
         } else {
             changed = changed_below(&lookup, path, tombstone);
         }
+        drop(lookup);
         self.sum = self.sum.wrapping_add(sum);
         for at in changed {
             self.change(&at, observer, |rewrite, previous| {
@@ -248,8 +289,9 @@ impl DotStore {
         self.change_all(path, clears, observer, |rewrite, previous| {
             let tables = rewrite.tables;
             let subsumes = |other: Event<'_>| {
-                let other = event_beside(pending, tables, path, other).tombstone(tables, path);
-                other.is_some_and(|other| subsumes(&other))
+                let covers = |other: PackedTombstone<'_>| other.covers(tombstone);
+                other.tombstone(tables, path).is_some_and(covers)
+                    && event_beside(pending, tables, path, other).removal.is_some()
             };
             let mut event = event;
             if is_known || Events(previous).any(subsumes) {
@@ -292,15 +334,15 @@ impl DotStore {
             return carried;
         }
         if starts_heir_run {
-            let above = self.lookup(path).above.into_iter();
-            let above = above.chain(self.tombstones_at(path));
-            carried.extend(above.filter_map(|removal| tombstone.carried(&removal)));
+            let lookup = self.lookup(path);
+            let removals = lookup.at_and_above().map(|other| other.decode_for(path));
+            carried.extend(removals.filter_map(|removal| tombstone.carried(&removal)));
         } else if let Some(node) = self.get_any(path) {
             let mut each = |to: &mut LazyPath<'_, '_>, node: NodeRef<'_>| {
                 let heirs = node
                     .tombstones(to.names())
-                    .filter(Tombstone::starts_heir_run);
-                carried.extend(heirs.filter_map(|heir| heir.carried(tombstone)));
+                    .filter(|other| other.removal.starts_heir_run());
+                carried.extend(heirs.filter_map(|heir| heir.decode().carried(tombstone)));
                 ControlFlow::Continue(())
             };
             let filter = |summary: &Summary| summary.heirs > 0;
@@ -455,7 +497,7 @@ pub(super) fn event_after_removal<'a>(
     };
     event.removal = event.removal.filter(|_| {
         let other = event.tombstone(tables, at);
-        let survives = |other: Tombstone| !other.is_covered_by(&removal.seen, &removal.cuts);
+        let survives = |other: PackedTombstone<'_>| !other.is_covered_by(removal);
         holds!("tombstone-absorbs-only-subsets") && other.is_some_and(survives)
     });
     event
@@ -523,7 +565,7 @@ fn event_beside<'a>(
     let mut remaining = event_after_removal(arriving, tables, path, event);
     let is_absorbed = event.removal.is_some() && remaining.removal.is_none();
     if is_absorbed && pending.is_remote && event.dot(tables) > arriving.dot {
-        let is_equivalent = |own: Tombstone| arriving.is_covered_by(&own.seen, &own.cuts);
+        let is_equivalent = |own: PackedTombstone<'_>| own.covers(arriving);
         if event.tombstone(tables, path).is_some_and(is_equivalent) {
             remaining.removal = event.removal;
         }

@@ -19,7 +19,7 @@ use crate::kernel::delta::atomic_groups::AtomicGroups;
 use crate::kernel::delta::unit::Unit;
 use crate::kernel::observer::ChangeObserver;
 use crate::kernel::recent_paths::RecentPaths;
-use crate::kernel::removal::{PathLookup, PendingRemoval, apply_cuts};
+use crate::kernel::removal::{PendingRemoval, apply_cuts};
 use crate::kernel::tombstone::Tombstone;
 use crate::kernel::tree::block::Block;
 use crate::kernel::tree::edit::Scratch;
@@ -27,19 +27,20 @@ use crate::kernel::tree::event::{Event, EventHeader, EventHeaders, Events, Remov
 use crate::kernel::tree::finger::Finger;
 use crate::kernel::tree::hint::Hint;
 use crate::kernel::tree::node::{EntryIter, Node, NodeRef};
+use crate::kernel::tree::packed_tombstone::PackedTombstone;
 use crate::kernel::tree::rewrite::Rewrite;
 use crate::kernel::tree::summary::Summary;
-use crate::kernel::tree::walk::{LazyPath, WalkFilter, visit_all};
+use crate::kernel::tree::walk::{LazyPath, WalkFilter};
 use crate::kernel::undo::Undo;
 use crate::kernel::value::{Entry, EntryRef, Run, Value};
 use crate::{Context, Dot, ReplicaId, holds};
 
-/// A walk filter that skips the parts of the tree without tombstones.
-struct Tombstones;
+/// A walk filter that skips the parts of the tree with fewer tombstones than this.
+struct MinTombstones(usize);
 
-impl WalkFilter for Tombstones {
+impl WalkFilter for MinTombstones {
     fn should_descend(&self, summary: &Summary) -> bool {
-        summary.tombstones > 0
+        summary.tombstones as usize >= self.0
     }
 
     fn next_subtree(&self, block: &Block, from: usize) -> usize {
@@ -185,8 +186,20 @@ impl DotStore {
 
     /// Returns the tombstones at `path`, in dot order.
     pub fn tombstones_at(&self, path: &[Name]) -> Vec<Tombstone> {
+        self.matching_tombstones_at(path, |_| true).collect()
+    }
+
+    /// Iterates over the tombstones at `path` whose dot satisfies `matches`, in dot order. The
+    /// others are not decoded.
+    pub fn matching_tombstones_at<'a>(
+        &'a self,
+        path: &'a [Name],
+        matches: impl Fn(Dot) -> bool,
+    ) -> impl Iterator<Item = Tombstone> {
         let node = self.get_any(path).into_iter();
-        node.flat_map(|node| node.tombstones(path)).collect()
+        node.flat_map(|node| node.tombstones(path))
+            .filter(move |tombstone| matches(tombstone.dot))
+            .map(PackedTombstone::decode)
     }
 
     /// Iterates over all tombstones and their paths, in path order.
@@ -199,29 +212,37 @@ impl DotStore {
     /// Calls `visit` for each tombstone in path order. Unlike [`tombstones`](Self::tombstones),
     /// this decodes only one at a time.
     pub fn for_each_tombstone(&self, mut visit: impl FnMut(&[Name], Tombstone)) {
-        self.each_tombstone(&[], &mut |path, tombstone| {
+        self.each_tombstone(&[], 1, &mut |path, tombstone| {
             visit(path, tombstone);
             ControlFlow::Continue(())
         });
     }
 
-    /// Calls `visit` for each tombstone in path order, starting at the path `from`.
+    /// Calls `visit` for each tombstone in path order, starting at the path `from`. Skips the paths
+    /// with fewer than `min_at_path` tombstones, which must be at least 1.
     pub(super) fn each_tombstone(
         &self,
         from: &[Name],
+        min_at_path: usize,
         visit: &mut dyn FnMut(&[Name], Tombstone) -> ControlFlow<()>,
     ) {
         let mut each = |to: &mut LazyPath<'_, '_>, node: NodeRef<'_>| {
-            if !EventHeaders(node.events).any(|event| event.removes()) {
+            let mut removals = EventHeaders(node.events).filter(EventHeader::removes);
+            if removals.nth(min_at_path - 1).is_none() {
                 return ControlFlow::Continue(());
             }
             let path = to.names();
             let mut tombstones = node.tombstones(path);
-            tombstones.try_for_each(|tombstone| visit(path, tombstone))
+            tombstones.try_for_each(|tombstone| visit(path, tombstone.decode()))
         };
         let root = self.root.as_ref();
         let from = Bound::Included(from);
-        let _ = root.walk(&mut Vec::new(), from, &Tombstones, &mut each);
+        let _ = root.walk(
+            &mut Vec::new(),
+            from,
+            &MinTombstones(min_at_path),
+            &mut each,
+        );
     }
 
     /// Returns the first path that has tombstones, starting at the lower bound `from`.
@@ -235,7 +256,7 @@ impl DotStore {
             ControlFlow::Continue(())
         };
         let root = self.root.as_ref();
-        let _ = root.walk(&mut Vec::new(), from, &Tombstones, &mut each);
+        let _ = root.walk(&mut Vec::new(), from, &MinTombstones(1), &mut each);
         next
     }
 
@@ -294,8 +315,13 @@ impl DotStore {
             }
             ControlFlow::Continue(())
         };
+        let is_new = |(origin, newest): &(u32, u64)| {
+            let seen = peer.get(self.root.tables.origin(u64::from(*origin)));
+            seen.is_none_or(|seen| seen.prefix() < *newest)
+        };
+        let has_news = |summary: &Summary| summary.newest().iter().any(is_new);
         if let Some(node) = self.get_any(path) {
-            let _ = node.walk(&mut path.to_vec(), Bound::Unbounded, &visit_all, &mut each);
+            let _ = node.walk(&mut path.to_vec(), Bound::Unbounded, &has_news, &mut each);
         }
         missing
     }
@@ -504,11 +530,11 @@ impl DotStore {
             return self.join_run(path, entry.dot, run, observer);
         }
         let dot = entry.dot;
-        let is_dead = |other: &Tombstone| other.seen.contains(dot);
+        let is_dead = |other: PackedTombstone<'_>| other.has_seen(dot);
         // Usually all tombstones have been collected, so we can skip the lookup.
         if self.tombstone_count() > 0
             && holds!("incoming-dots-respect-tombstones")
-            && self.lookup(path).above.iter().any(is_dead)
+            && self.lookup(path).above().any(is_dead)
         {
             return;
         }
@@ -519,11 +545,11 @@ impl DotStore {
             removal: None,
         };
         self.change(path, observer, |rewrite, previous| {
-            let is_dead = |other: Event<'_>| {
+            let removes = |other: Event<'_>| {
                 holds!("incoming-dots-respect-tombstones")
-                    && other.has_seen(dot, rewrite.tables, path)
+                    && other.tombstone(rewrite.tables, path).is_some_and(is_dead)
             };
-            if Events(previous).any(is_dead) {
+            if Events(previous).any(removes) {
                 return 0..0;
             }
             rewrite.put(previous, event)
@@ -575,9 +601,10 @@ impl DotStore {
             if is_joined {
                 return;
             }
-            let PathLookup { node, mut above } = self.lookup(path);
-            above.extend(node.into_iter().flat_map(|node| node.tombstones(path)));
-            removals = Some(above);
+            let lookup = self.lookup(path);
+            let mine = lookup.node.and_then(|node| node.run(dot.replica));
+            let joined = mine.map_or(run, |(my_dot, my_run)| my_run.join(my_dot, &run, dot).1);
+            removals = Some(lookup.removals_of_run(dot.replica, joined.start));
         }
     }
 }

@@ -80,7 +80,7 @@ impl DotStore {
         };
         let start = from.map_or(&[][..], core::slice::from_ref);
         let (mut tombstones, mut early_end) = (Vec::<(Path, Tombstone)>::new(), None);
-        self.each_tombstone(start, &mut |path, tombstone| {
+        self.each_tombstone(start, 1, &mut |path, tombstone| {
             let key = path.first();
             if last
                 .as_ref()
@@ -144,7 +144,7 @@ impl DotStore {
                 && tombstone.seen.is_subset(end.0);
             self.apply_removal(path, &PendingRemoval::new(tombstone), &mut ());
             if collected {
-                self.drop_tombstone(path, tombstone.dot);
+                self.drop_tombstones(path, [tombstone.dot]);
             }
         }
         for (path, entries) in &unit.adds {

@@ -2,6 +2,8 @@
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::iter::Sum;
+use core::ops::Add;
 
 use crate::encoding::name::{Name, Path};
 use crate::kernel::value::MAX_TOTAL;
@@ -21,7 +23,7 @@ pub struct Tombstone {
     /// dots that these origins wrote at other paths.
     pub seen: Context,
     /// The removed prefix of each counter run (one replica's increments) that the removal saw,
-    /// merged with the removed prefixes that it already knew about.
+    /// merged with the cuts of the tombstones below its path.
     pub cuts: Cuts,
 }
 
@@ -94,6 +96,45 @@ impl Cuts {
         let at =
             all.binary_search_by(|(other, _)| (&*other.path, other.replica, other.start).cmp(&key));
         Some(&all[at.ok()?].1)
+    }
+
+    /// Returns `true` if there is a cut for the given run. `path` yields the names of its counter.
+    pub(in crate::kernel) fn has_run<'a>(
+        &self,
+        path: impl Iterator<Item = &'a [u8]> + Clone,
+        replica: ReplicaId,
+        start: u64,
+    ) -> bool {
+        let order = |(key, _): &(CutKey, Cut)| {
+            let names = key.path.iter().map(Name::as_bytes);
+            let by_path = names.cmp(path.clone().map(|name| -> &[u8] { name }));
+            by_path.then((key.replica, key.start).cmp(&(replica, start)))
+        };
+        self.all().binary_search_by(order).is_ok()
+    }
+}
+
+/// A number of cuts, and their approximate size in bytes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::kernel) struct CutsSize {
+    pub(in crate::kernel) count: usize,
+    pub(in crate::kernel) bytes: usize,
+}
+
+impl Add for CutsSize {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Self {
+            count: self.count + other.count,
+            bytes: self.bytes + other.bytes,
+        }
+    }
+}
+
+impl Sum for CutsSize {
+    fn sum<I: Iterator<Item = Self>>(sizes: I) -> Self {
+        sizes.fold(Self::default(), Add::add)
     }
 }
 

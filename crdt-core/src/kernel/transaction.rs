@@ -14,7 +14,7 @@ use crate::kernel::edit_error::EditError;
 use crate::kernel::observer::ChangeObserver;
 use crate::kernel::removal::PendingRemoval;
 use crate::kernel::store::DotStore;
-use crate::kernel::tombstone::Tombstone;
+use crate::kernel::tombstone::{CutsSize, Tombstone};
 use crate::kernel::tree::event::{Event, Removal};
 use crate::kernel::tree::node::NodeRef;
 use crate::kernel::tree::rewrite::Rewrite;
@@ -22,7 +22,7 @@ use crate::kernel::undo::{Step, Undo};
 use crate::kernel::unit_builder::UnitBuilder;
 use crate::kernel::value::ValueRef;
 use crate::size_limits::Limits;
-use crate::{Context, Dot, ReplicaId, Timestamp};
+use crate::{Context, Dot, ReplicaId, Timestamp, holds};
 
 /// Maximum size in bytes of the events at one path to copy into the undo log. Above this, an O(1)
 /// snapshot of the store is cheaper.
@@ -31,12 +31,13 @@ const MAX_COPIED_BYTES: usize = 16 * 1024;
 /// can use this many.
 pub(super) const RESERVED_SEQS: u64 = 1 << 32;
 
-/// Maximum number of counter runs (per-replica totals) that one removal can cover, so that its
-/// tombstone fits in one delta (`Unit`).
+/// Maximum number of counter runs (per-replica totals) that the tombstones at and above one path
+/// can cover, so that they fit in one delta (`Unit`). A store splits larger removals, so this only
+/// limits standalone values.
 pub const MAX_CUTS: usize = crate::kernel::delta::codec::MAX_ITEMS / 2;
 
-/// Maximum total length in bytes of the counter names in one removal, so that its tombstone fits in
-/// a message.
+/// Maximum total length in bytes of the counter names in the tombstones at and above one path, so
+/// that they fit in a message.
 pub const MAX_CUT_NAMES: usize = 32 * 1024 * 1024;
 
 /// A local update in progress.
@@ -70,6 +71,8 @@ pub(super) struct State {
     /// The newest incarnation of this node whose counter runs (per-replica totals) this replica may
     /// take over.
     pub(super) inherits: Option<ReplicaId>,
+    /// Whether a removal of many counters is [split](super::split_removal).
+    pub(super) splits_removals: bool,
 }
 
 /// Whether changes to several paths must become visible together on other replicas.
@@ -141,7 +144,16 @@ impl Guard<'_> {
         let group = self.state.group()?;
         self.finished = true;
         self.tx().add_allocated_to_context();
-        if let Some(recent) = &mut self.store.recent
+        if self.state.undo.splits().next().is_some() {
+            // The undo log does not have the paths of the parts.
+            self.store.clear_recent_paths();
+            // A group for the whole transaction covers them too.
+            if group.is_none() && holds!("split-removal-is-atomic") {
+                for split in self.state.undo.splits() {
+                    self.store.atomic_groups.insert(split.clone());
+                }
+            }
+        } else if let Some(recent) = &mut self.store.recent
             && self.state.next > self.state.first_seq
         {
             let seen = |mut seen: Context| {
@@ -250,6 +262,7 @@ impl DotStore {
             error: None,
             atomic_groups: Atomic::No,
             inherits: None,
+            splits_removals: false,
         };
         Ok(Guard {
             store: self,
@@ -498,26 +511,36 @@ impl Transaction<'_> {
     /// Creates an event that removes everything at and below `path` and leaves a tombstone. If
     /// `value` is given, the same event also writes it.
     pub(super) fn supersede(&mut self, path: &Path, value: Option<ValueRef<'_>>) {
+        let tombstone = self.new_tombstone(path);
+        let node = self.store.lookup(path).node;
+        self.state.undo.record_subtree(self.store, path, node);
+        self.apply_removal(path, &tombstone, value);
+    }
+
+    /// Allocates an event that removes everything at and below `path`, and returns its tombstone.
+    /// Fails the transaction if the tombstone could not be sent.
+    pub(super) fn new_tombstone(&mut self, path: &Path) -> Tombstone {
         self.add_allocated_to_context();
         let dot = self.allocate_dot();
         let lookup = self.store.lookup(path);
         let (seen, cuts) = self.store.seen_at(path, &lookup);
-        let below = cuts.keys().flat_map(|cut| cut.path.iter().skip(path.len()));
-        let bytes: usize = below.map(|name| name.len()).sum();
-        if cuts.len() > MAX_CUTS {
-            let (count, max) = (cuts.len(), MAX_CUTS);
-            let error = EditError::TooManyCounters { count, max };
-            self.state.error.get_or_insert(error);
-        } else if bytes > MAX_CUT_NAMES {
-            let max = MAX_CUT_NAMES;
-            let error = EditError::CounterNamesTooLong { bytes, max };
-            self.state.error.get_or_insert(error);
+        if !cuts.is_empty() {
+            // A peer may need the tombstones at and above the path in the same delta.
+            let others: CutsSize = lookup.at_and_above().map(|other| other.cuts_size()).sum();
+            let below = cuts.keys().flat_map(|cut| cut.path.iter().skip(path.len()));
+            let bytes = others.bytes + below.map(|name| name.len()).sum::<usize>();
+            let count = others.count + cuts.len();
+            if count > MAX_CUTS {
+                let max = MAX_CUTS;
+                let error = EditError::TooManyCounters { count, max };
+                self.state.error.get_or_insert(error);
+            } else if bytes > MAX_CUT_NAMES {
+                let max = MAX_CUT_NAMES;
+                let error = EditError::CounterNamesTooLong { bytes, max };
+                self.state.error.get_or_insert(error);
+            }
         }
-        let tombstone = Tombstone { dot, seen, cuts };
-        self.state
-            .undo
-            .record_subtree(self.store, path, lookup.node);
-        self.apply_removal(path, &tombstone, value);
+        Tombstone { dot, seen, cuts }
     }
 
     /// Applies a local removal. The caller must already have recorded the old state in the undo

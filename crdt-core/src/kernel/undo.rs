@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use core::ops::{Bound, ControlFlow};
 
 use crate::encoding::name::{Name, Path};
+use crate::kernel::delta::atomic_group::AtomicGroup;
 use crate::kernel::observer::ChangeObserver;
 use crate::kernel::store::DotStore;
 use crate::kernel::tree::event::Events;
@@ -36,6 +37,9 @@ pub(super) enum Step {
     Below(Path, usize),
     /// Restores a snapshot of the whole store, taken before a large change at this path.
     All(Path, Box<(Node, u128)>),
+    /// Follows the `All` step of a removal that was [split](super::split_removal), and holds the
+    /// group of its parts.
+    Split(Box<AtomicGroup>),
 }
 
 /// A clone starts with its own empty buffers.
@@ -110,7 +114,15 @@ impl Undo {
     pub(super) fn paths(&self) -> impl Iterator<Item = &Path> {
         self.steps.iter().filter_map(|step| match step {
             Step::Events(path, _) | Step::All(path, _) => Some(path),
-            Step::Below(..) => None,
+            Step::Below(..) | Step::Split(_) => None,
+        })
+    }
+
+    /// Iterates over the atomic groups of the removals that were split.
+    pub(super) fn splits(&self) -> impl Iterator<Item = &AtomicGroup> {
+        self.steps.iter().filter_map(|step| match step {
+            Step::Split(group) => Some(&**group),
+            _ => None,
         })
     }
 }
@@ -121,6 +133,7 @@ impl DotStore {
         for step in undo.steps.drain(keep..).rev() {
             match step {
                 Step::All(_, state) => self.restore(*state),
+                Step::Split(_) => {}
                 Step::Events(path, start) | Step::Below(path, start) => {
                     let previous = &undo.events[start..];
                     self.change(&path, observer, |rewrite, events| {

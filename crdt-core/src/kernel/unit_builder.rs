@@ -13,6 +13,7 @@ use crate::kernel::delta::unit::{
 use crate::kernel::store::DotStore;
 use crate::kernel::tombstone::Tombstone;
 use crate::kernel::tree::event::Events;
+use crate::kernel::tree::packed_tombstone::PackedTombstone;
 use crate::kernel::value::Entry;
 use crate::{Context, Dot, holds};
 
@@ -82,7 +83,7 @@ impl<'a> UnitBuilder<'a> {
         for (depth, name) in path.iter().enumerate() {
             let Some(here) = node else { break };
             if holds!("piece-carries-ancestor-tombstones") && !here.events.is_empty() {
-                let is_new = |tombstone: &Tombstone| {
+                let is_new = |tombstone: &PackedTombstone<'_>| {
                     let is_missing =
                         self.known_tombstones_too || !self.peer.contains(tombstone.dot);
                     is_missing && !self.above.contains(&tombstone.dot)
@@ -101,7 +102,11 @@ impl<'a> UnitBuilder<'a> {
             let is_new = !self.peer.contains(dot);
             is_missing |= is_new;
             if is_new || self.known_tombstones_too && event.removal.is_some() {
-                at_path.extend(event.tombstone(node.tables, path));
+                at_path.extend(
+                    event
+                        .tombstone(node.tables, path)
+                        .map(PackedTombstone::decode),
+                );
                 if let Some(entry) = event.entry(node.tables) {
                     // Usually there is only one entry.
                     adds.reserve_exact(usize::from(adds.is_empty()));
@@ -117,7 +122,7 @@ impl<'a> UnitBuilder<'a> {
             let at: Path = path[..depth].into();
             let entry = node.entry(tombstone.dot).map(|entry| entry.to_entry());
             self.above.insert(tombstone.dot);
-            self.tombstone(&at, tombstone);
+            self.tombstone(&at, tombstone.decode());
             if let Some(entry) = entry {
                 self.add(at, alloc::vec![entry]);
             }

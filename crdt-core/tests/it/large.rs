@@ -6,6 +6,7 @@ use crdt_core::codec::Writer;
 use crdt_core::kernel::{
     DotStore, EditError, Entry, EntryRef, NextPart, StoreParts, Transaction, Unit, Value,
 };
+use crdt_core::limits::MAX_CUT_NAMES;
 use crdt_core::{Causal, Dot, Limits, MAX_SEQ, Name, OrMap, OrSet, Path, PnCounter, Timestamp};
 use proptest::prelude::*;
 
@@ -380,4 +381,20 @@ fn encoding_in_parts_of_weight_zero_keeps_every_key() {
             .expect("a valid part");
     }
     assert_eq!(parts.finish(), Ok(store));
+}
+
+#[test]
+fn earlier_tombstones_count_towards_the_limit_of_a_standalone_removal() {
+    let len = Limits::default().element;
+    let mut views = Causal::<OrMap<String, PnCounter>>::new(replica(0));
+    let mut fill_and_clear = || {
+        for n in 0..=MAX_CUT_NAMES / 2 / len {
+            let name = format!("{n:0>3}{}", "x".repeat(len - 3));
+            assert!(views.update(|views| views.entry(&name).add(1)).is_ok());
+        }
+        views.update(|views| views.clear()).err()
+    };
+    assert_eq!(fill_and_clear(), None);
+    let error = fill_and_clear();
+    assert!(matches!(error, Some(EditError::CounterNamesTooLong { .. })));
 }

@@ -298,12 +298,6 @@ async fn counters_with_long_names_are_removed_in_parts() {
             .update(&views, |views| views.entry(&name).add(1))
             .unwrap();
     }
-    let before = state(store);
-    let (bytes, max) = (count * len, 32 * 1024 * 1024);
-    let error = EditError::CounterNamesTooLong { bytes, max };
-    let refused = store.update(&views, |views| views.clear());
-    assert_eq!(refused, Err(UpdateError::Edit(error).into()));
-    assert_eq!(state(store), before);
-    let remove = store.update(&views, |views| views.remove(&longest(0)));
-    assert_eq!(remove, Ok(true));
+    assert_eq!(store.update(&views, |views| views.clear()), Ok(true));
+    assert_eq!(store.status().unwrap().replica.keys, 0);
 }

@@ -6,12 +6,9 @@
 //! | `\x01db07#<start of name><digest>` | a map from the long `name` to its value |
 //!
 //! The server chooses the keys. A replica only needs the layout to count the keys of each database,
-//! to match eviction prefixes against names, and to delete long keys efficiently.
+//! and to match eviction prefixes against names.
 
 use std::fmt;
-
-use crdt_core::Name;
-use crdt_core::kernel::{EditError, NodeRef, Transaction, ValueRef};
 
 /// The prefix of every store key in a numbered Redis database. Clients cannot address such a key
 /// directly, because all versions of the server escape names that start with the byte 1.
@@ -111,44 +108,6 @@ impl DatabaseCounts {
             *count = count.wrapping_add_signed(change);
         }
     }
-}
-
-/// Removes everything at and below `path`, and returns whether anything was there.
-///
-/// A tombstone stores the relative path of each counter that it removes. For a key in the long
-/// form, a tombstone above the key's full name would repeat that name for every counter, and could
-/// exceed [`MAX_CUT_NAMES`](crdt_core::kernel::MAX_CUT_NAMES). A long key with several counters is
-/// therefore removed at the level of its name first. Other long keys are removed in one step, which
-/// frees the name immediately.
-pub(crate) fn remove_subtree(tx: &mut Transaction<'_>, path: &[Name]) -> bool {
-    /// Length of the path to the full name of a long key: the store key, the shape (type) and the
-    /// name.
-    const NAME_DEPTH: usize = 3;
-    if path.len() >= NAME_DEPTH || !path.first().is_some_and(|key| Database::is_long_key(key)) {
-        return tx.at(path).remove();
-    }
-    // Try to remove the key in one step. That can still exceed the tombstone size limit, because
-    // the tombstone also lists counters that were removed earlier.
-    if !tx.node(path).is_some_and(has_several_counter_runs)
-        && let Ok(is_removed) = tx.attempt(|tx| Ok::<_, EditError>(tx.at(path).remove()))
-    {
-        return is_removed;
-    }
-    let children = tx.node(path).into_iter().flat_map(NodeRef::children);
-    let children: Vec<Name> = children.map(|(name, _)| Name::new(name)).collect();
-    let mut is_removed = false;
-    for child in children {
-        is_removed |= remove_subtree(tx, &[path, &[child]].concat());
-    }
-    tx.at(path).remove() || is_removed
-}
-
-fn has_several_counter_runs(node: NodeRef<'_>) -> bool {
-    let mut runs = 0;
-    node.visit(&mut Vec::new(), &mut |_, entry| {
-        runs += usize::from(matches!(entry.value, ValueRef::Run(_)));
-    });
-    runs > 1
 }
 
 #[cfg(test)]

@@ -10,7 +10,6 @@ use crdt_core::codec::{Reader, Writer};
 use crdt_core::kernel::{ChildrenRef, EntryRef, NodeRef, Transaction, Value, ValueRef};
 use crdt_core::{Crdt, LwwRegister, Name, holds};
 
-use crate::keyspace::databases::remove_subtree;
 use crate::keyspace::key_names::DEADLINE;
 
 /// The expiry record of a key that does not expire. This record overrides earlier deadlines that we
@@ -196,14 +195,14 @@ pub(crate) fn remove_values(tx: &mut Transaction<'_>, key: &[u8]) -> bool {
         expiry_of(children)
     };
     if retained.is_none() || !holds!("delete-keeps-deadline") {
-        return has_value(children) && remove_subtree(tx, &[key]);
+        return has_value(children) && tx.at(&[key]).remove();
     }
     let shapes = children.iter().map(|(shape, _)| Name::new(shape));
     let values: Vec<Name> = shapes
         .filter(|shape| shape.as_bytes() != DEADLINE)
         .collect();
     for shape in &values {
-        remove_subtree(tx, &[key.clone(), shape.clone()]);
+        tx.at(&[key.clone(), shape.clone()]).remove();
     }
     !values.is_empty()
 }

@@ -333,14 +333,16 @@ impl KeySpace {
         self.record_changes();
     }
 
-    /// Garbage-collects a batch of tombstones; see [`DotStore::collect_some_tombstones`].
+    /// Garbage-collects a batch of tombstones; see [`DotStore::collect_crowded_tombstones`].
     pub(crate) fn forget(
         &mut self,
         from: &[Name],
         effort: usize,
+        ignored: usize,
         stable: impl FnMut(&Context, &Path, &Tombstone) -> bool,
     ) -> (usize, Option<Path>) {
-        self.store.collect_some_tombstones(from, effort, stable)
+        self.store
+            .collect_crowded_tombstones(from, effort, ignored, stable)
     }
 
     /// Garbage-collects the tombstones of overwrites; see [`DotStore::collect_overwrites`].

@@ -193,13 +193,10 @@ impl Part {
 /// `path`. The tombstone affects `path`, and all missing events under it are sent along with it.
 fn outermost_missing_tombstone(store: &DotStore, path: &Path, peer: &Context) -> Path {
     let has_missing_tombstone = |depth: &usize| {
-        let tombstones = store.tombstones_at(&path[..*depth]);
+        let mut missing = store.matching_tombstones_at(&path[..*depth], |dot| !peer.contains(dot));
         // Send such ancestor tombstones atomically with the transaction too. Otherwise a removal
         // would arrive without the write that the same transaction made below the removed path.
-        holds!("transaction-links-ancestor-tombstones")
-            && tombstones
-                .iter()
-                .any(|tombstone| !peer.contains(tombstone.dot))
+        holds!("transaction-links-ancestor-tombstones") && missing.next().is_some()
     };
     let depth = (0..path.len()).find(has_missing_tombstone);
     depth.map_or_else(|| path.clone(), |depth| path[..depth].into())

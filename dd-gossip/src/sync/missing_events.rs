@@ -527,9 +527,8 @@ fn add_tombstones(
     matches: impl Fn(Dot) -> bool,
     unit: &mut Unit,
 ) -> usize {
-    let tombstones = store.tombstones_at(path).into_iter();
     let mut bytes = 0;
-    for tombstone in tombstones.filter(|tombstone| matches(tombstone.dot)) {
+    for tombstone in store.matching_tombstones_at(path, matches) {
         bytes += 64 + 24 * tombstone.seen.origins() + 64 * tombstone.cuts.len();
         unit.tombstones.push((path.clone(), tombstone));
     }

@@ -4,6 +4,7 @@
 //! process-wide.
 
 mod costs;
+mod counter_removals;
 mod estimate;
 mod peak;
 
@@ -52,6 +53,9 @@ impl Three {
         let mut carried = true;
         while std::mem::take(&mut carried) {
             for (from, to) in [(0, 1), (0, 2), (1, 0), (1, 2), (2, 0), (2, 1)] {
+                if from.max(to) >= self.replicas.len() {
+                    continue;
+                }
                 let (sender, receiver) = (node(NAMES[from]), node(NAMES[to]));
                 while let Some(frame) = self.replicas[from].poll_transmit(self.now, &receiver) {
                     let handled = self.replicas[to].handle_frame(self.now, &sender, &frame);

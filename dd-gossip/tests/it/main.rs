@@ -6,6 +6,7 @@ mod cluster_clock;
 mod clusters;
 mod context_gaps;
 mod counter_inheritance;
+mod counter_removals;
 mod damaged_commit;
 mod deadline_index;
 mod determinism;

@@ -12,19 +12,16 @@
 //!                          16 explicit, from an event that started an heir's run
 //!             32 if the run has a cut
 //! origin  = index into the origin table
-//! removal = length, count (origin, seen)*, count (relative path, origin, start, newest, total)*
+//! removal = length, and the bytes that `packed_tombstone.rs` describes
 //! value   = length bytes, or for a run: start, total, [cut_seq, cut_total]
 //! ```
 
-use alloc::vec::Vec;
-
-use crate::causality::context::ContextEntry;
+use crate::Dot;
 use crate::encoding::codec::{Reader, Writer};
 use crate::encoding::name::Name;
-use crate::kernel::tombstone::{Cut, CutKey, Tombstone};
+use crate::kernel::tree::packed_tombstone::PackedTombstone;
 use crate::kernel::tree::tables::Tables;
 use crate::kernel::value::{EntryRef, Run, ValueRef};
-use crate::{Context, Dot};
 
 const LIVE: u8 = 3;
 const UNIT: u8 = 1;
@@ -58,8 +55,8 @@ pub(in crate::kernel) enum Removal<'a> {
 }
 
 impl Removal<'_> {
-    /// Returns `true` if the event started an [heir's run](Tombstone::starts_heir_run), which takes
-    /// over the counter runs of earlier incarnations.
+    /// Returns `true` if the event started an heir's run, which takes over the counter runs of
+    /// earlier incarnations.
     pub(in crate::kernel) fn starts_heir_run(&self) -> bool {
         matches!(self, Self::Heir(_))
     }
@@ -149,40 +146,18 @@ impl<'a> Event<'a> {
         tables.dot(self.origin, self.seq)
     }
 
-    /// Returns `true` if this event's removal covers `dot`. `path` is the path of this event.
-    pub(in crate::kernel) fn has_seen(&self, dot: Dot, tables: &Tables, path: &[Name]) -> bool {
-        match self.removal {
-            None => false,
-            Some(Removal::OwnOrigin) => {
-                dot.seq < self.seq && dot.replica == tables.origin(self.origin)
-            }
-            Some(_) => self
-                .tombstone(tables, path)
-                .is_some_and(|removal| removal.seen.contains(dot)),
-        }
-    }
-
     /// Returns the event's tombstone, if it has a removal. `path` is the path of this event.
-    pub(in crate::kernel) fn tombstone(&self, tables: &Tables, path: &[Name]) -> Option<Tombstone> {
-        self.tombstone_of(self.dot(tables), tables, path)
-    }
-
-    /// Like [`tombstone`](Self::tombstone), but uses `dot` instead of looking up the event's origin
-    /// in `tables`.
-    pub(in crate::kernel) fn tombstone_of(
+    pub(in crate::kernel) fn tombstone(
         &self,
-        dot: Dot,
-        tables: &Tables,
-        path: &[Name],
-    ) -> Option<Tombstone> {
-        match self.removal? {
-            Removal::OwnOrigin => Some(Tombstone::for_overwrite(dot)),
-            Removal::Packed(bytes) | Removal::Heir(bytes) => {
-                let (seen, cuts) = unpack(bytes, tables, path)?;
-                let cuts = cuts.into_iter().collect();
-                Some(Tombstone { dot, seen, cuts })
-            }
-        }
+        tables: &'a Tables,
+        path: &'a [Name],
+    ) -> Option<PackedTombstone<'a>> {
+        Some(PackedTombstone {
+            removal: self.removal?,
+            dot: self.dot(tables),
+            tables,
+            path,
+        })
     }
 }
 
@@ -411,7 +386,7 @@ pub(in crate::kernel) fn bytes<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
 }
 
 #[inline(always)]
-fn signed(rest: &mut &[u8]) -> Option<i128> {
+pub(in crate::kernel) fn signed(rest: &mut &[u8]) -> Option<i128> {
     // Fast path: most totals take one byte, and nearly all fit in 63 bits.
     let is_last = |byte: &u8| byte & 0x80 == 0;
     if rest.first().is_some_and(is_last) || rest.iter().take(9).any(is_last) {
@@ -427,53 +402,4 @@ fn wide_signed(rest: &mut &[u8]) -> Option<i128> {
     let n = r.signed().ok()?;
     *rest = r.rest();
     Some(n)
-}
-
-/// Packs the tombstone `removal`, whose path has `depth` names. `tables` must already contain every
-/// origin that it refers to.
-pub(in crate::kernel) fn pack(removal: &Tombstone, tables: &Tables, depth: usize) -> Vec<u8> {
-    let mut w = Writer::new();
-    let number = |origin| tables.origin_index(origin).unwrap_or_default();
-    w.count(removal.seen.entries());
-    removal.seen.for_each_entry(|origin, entry| {
-        w.varint(number(origin));
-        entry.encode(&mut w);
-    });
-    w.count(removal.cuts.len());
-    for (key, cut) in removal.cuts.iter() {
-        let below = key.path.get(depth..).unwrap_or_default();
-        w.count(below.len());
-        below.iter().for_each(|name| w.bytes(name));
-        w.varint(number(key.replica));
-        w.varint(key.start);
-        w.varint(cut.newest);
-        w.signed(cut.total);
-    }
-    w.finish()
-}
-
-type Removed = (Context, Vec<(CutKey, Cut)>);
-
-fn unpack(bytes: &[u8], tables: &Tables, path: &[Name]) -> Option<Removed> {
-    let mut r = Reader::new(bytes);
-    let mut seen = Context::new();
-    for _ in 0..r.varint().ok()? {
-        let origin = tables.origin(r.varint().ok()?);
-        seen.push_entry(origin, ContextEntry::decode(&mut r).ok()?);
-    }
-    let mut cuts = Vec::new();
-    for _ in 0..r.varint().ok()? {
-        let mut at = path.to_vec();
-        for _ in 0..r.varint().ok()? {
-            at.push(Name::new(r.bytes().ok()?));
-        }
-        let key = CutKey {
-            path: at.into(),
-            replica: tables.origin(r.varint().ok()?),
-            start: r.varint().ok()?,
-        };
-        let (newest, total) = (r.varint().ok()?, r.signed().ok()?);
-        cuts.push((key, Cut { newest, total }));
-    }
-    Some((seen, cuts))
 }

@@ -20,6 +20,7 @@ pub(super) mod names;
 pub(super) mod node;
 pub(super) mod node_buffer;
 pub(super) mod packed;
+pub(super) mod packed_tombstone;
 pub(super) mod rewrite;
 pub(super) mod subtree;
 pub(super) mod summary;

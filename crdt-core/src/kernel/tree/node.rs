@@ -10,9 +10,10 @@ use crate::kernel::tombstone::Tombstone;
 use crate::kernel::tree::block::Cell;
 use crate::kernel::tree::children::{ChildStorage, ChildrenRef};
 use crate::kernel::tree::edit::{Change, Edit, Scratch};
-use crate::kernel::tree::event::{Events, any_live, only_unit, pack};
+use crate::kernel::tree::event::{Event, Events, any_live, only_unit};
 use crate::kernel::tree::finger::Finger;
 use crate::kernel::tree::packed::Packed;
+use crate::kernel::tree::packed_tombstone::{PackedTombstone, pack};
 use crate::kernel::tree::rewrite::Rewrite;
 use crate::kernel::tree::subtree::Subtree;
 use crate::kernel::tree::summary::Summary;
@@ -211,8 +212,14 @@ impl<'a> NodeRef<'a> {
     }
 
     /// Iterates over the tombstones at this node. `path` must be the path of this node.
-    pub(in crate::kernel) fn tombstones(self, path: &[Name]) -> impl Iterator<Item = Tombstone> {
-        Events(self.events).filter_map(move |event| event.tombstone(self.tables, path))
+    pub(in crate::kernel) fn tombstones<'p>(
+        self,
+        path: &'p [Name],
+    ) -> impl Iterator<Item = PackedTombstone<'p>>
+    where
+        'a: 'p,
+    {
+        Events(self.events).filter_map(move |event: Event<'p>| event.tombstone(self.tables, path))
     }
 
     /// Returns `true` if this node has any children, even ones that hold only tombstones.
@@ -302,7 +309,8 @@ impl<'a> NodeRef<'a> {
             }
         };
         if max > 0 {
-            let _ = self.walk(&mut Vec::new(), Bound::Unbounded, &visit_all, &mut each);
+            let is_live = |summary: &Summary| summary.live > 0;
+            let _ = self.walk(&mut Vec::new(), Bound::Unbounded, &is_live, &mut each);
         }
         count
     }

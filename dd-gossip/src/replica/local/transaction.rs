@@ -13,7 +13,7 @@ use std::sync::Arc;
 use crdt_core::kernel::{self, NodeRef, Savepoint};
 use crdt_core::{Crdt, Name, OrMap, Shape, Timestamp, holds};
 
-use crate::keyspace::databases::{DatabaseCounts, remove_subtree};
+use crate::keyspace::databases::DatabaseCounts;
 use crate::keyspace::expiry_record::{
     ClockOffset, DELETED_BY_PEER, KeyContents, NEVER, has_several_values, remove_values,
     rewrite_expiry, write_expiry,
@@ -425,8 +425,7 @@ impl Transaction<'_> {
             self.touch_in_state(key, state);
         }
         let (key, before) = (Name::new(key), self.inner.savepoint());
-        let is_cleared =
-            !state.is_visible() && remove_subtree(&mut self.inner, std::slice::from_ref(&key));
+        let is_cleared = !state.is_visible() && self.inner.at(std::slice::from_ref(&key)).remove();
         self.bookkeeping.open = Some(OpenEdit {
             key,
             is_visible: state.is_visible(),

@@ -6,7 +6,6 @@ use crdt_core::kernel::{self, EditError, NodeRef};
 use crdt_core::{Crdt, Name, Shape, Timestamp};
 
 use crate::disk::reader::Restored;
-use crate::keyspace::databases::remove_subtree;
 use crate::keyspace::expiry_record::remove_values;
 use crate::keyspace::key_versions::KeyVersions;
 use crate::keyspace::stale_view::{StaleViews, View};
@@ -105,6 +104,7 @@ impl Replica {
         let (value, events) = self
             .keys
             .transact(replica, clock, limits, |tx| {
+                tx.split_large_removals();
                 if let Some(last) = inherits {
                     tx.inherit_up_to(last);
                 }
@@ -142,7 +142,7 @@ impl Replica {
     /// Removes the subtree at `path`.
     pub(crate) fn remove_at(&mut self, now: Time, path: &[Name]) -> Result<bool, UpdateError> {
         let _shown = self.keys.publish_stale_view_if_large(path);
-        self.write(now, Timestamp::ZERO, |tx| Ok(remove_subtree(tx, path)))
+        self.write(now, Timestamp::ZERO, |tx| Ok(tx.at(path).remove()))
     }
 
     /// Returns a view of the value of type `T` at `key`.

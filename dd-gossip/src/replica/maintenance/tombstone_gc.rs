@@ -54,6 +54,10 @@ const INHERITANCE_RETENTION: Duration = Duration::from_secs(60 * 60);
 /// are kept, as are tombstones of counters whose owners have not responded.
 pub const MAX_TOMBSTONES: usize = 640 * 1024;
 
+/// Maximum number of tombstones at one path that wait for an unresponsive member. Each reset of a
+/// counter leaves one, and every write to that counter has to pass them all.
+const MAX_TOMBSTONES_AT_PATH: usize = 256;
+
 /// Maximum number of transactions kept while waiting for peers. At about 100 bytes each, this is 2
 /// MiB, or about 300 MiB if each has the maximum number of paths.
 ///
@@ -277,7 +281,19 @@ impl Replica {
             .inheritance_age
             .rotate(now, context, INHERITANCE_RETENTION);
         let old = &self.tombstone_gc.inheritance_age.old;
-        let progress = PeerProgress::new(self, now, !self.is_under_pressure());
+        let mut progress = PeerProgress::new(self, now, !self.is_under_pressure());
+        // An unresponsive member holds back all new tombstones, so don't examine them in every
+        // pass. Only visit the paths that have too many, where we stop waiting for that member.
+        let mut ignored = 0;
+        if progress.waits_for_unresponsive
+            && overflow.is_none()
+            && !self.is_reader()
+            && holds!("crowded-path-skips-absent-members")
+        {
+            progress = PeerProgress::new(self, now, false);
+            overwrites = None;
+            ignored = MAX_TOMBSTONES_AT_PATH;
+        }
         let (disk, needs_snapshot) = (self.disk.kept(), Cell::new(false));
         let is_reader = self.is_reader();
         // Skipping the disk forces a new snapshot file, so a working disk is only skipped at the
@@ -330,7 +346,7 @@ impl Replica {
                     .set(needs_snapshot.get() || collects && starts_heir_run && disk.is_some());
                 collects
             };
-            let (more, rest) = self.keys.forget(&from, GC_STEP_BUDGET, stable);
+            let (more, rest) = self.keys.forget(&from, GC_STEP_BUDGET, ignored, stable);
             collected += more;
             rest
         };
@@ -410,6 +426,8 @@ struct PeerProgress {
     /// Each peer process with its [settled](crate::replica::peer::Process::settled) events.
     settled: Vec<(ReplicaId, Context)>,
     any_member_absent: bool,
+    /// Whether `known` includes an absent or unresponsive peer.
+    waits_for_unresponsive: bool,
 }
 
 impl PeerProgress {
@@ -419,6 +437,7 @@ impl PeerProgress {
     fn new(replica: &Replica, now: Time, waits_for_absent: bool) -> Self {
         let (config, peers) = (&replica.config, &replica.peers);
         let (mut known, mut far, mut settled) = (Vec::new(), Vec::new(), Vec::new());
+        let mut waits_for_unresponsive = false;
         let is_skipped = |peer: &Peer| !waits_for_absent && peer.is_unresponsive(now);
         for peer in peers.values().filter(|peer| !is_skipped(peer)) {
             let process = match &peer.process {
@@ -439,6 +458,7 @@ impl PeerProgress {
                 process => {
                     let events = process.map(|process| process.known.clone());
                     known.push((peer.node.clone(), events));
+                    waits_for_unresponsive |= process.is_none() || peer.is_unresponsive(now);
                 }
             }
         }
@@ -451,6 +471,7 @@ impl PeerProgress {
             any_member_absent: peers
                 .values()
                 .any(|peer| peer.is_absent() || is_skipped(peer)),
+            waits_for_unresponsive,
         }
     }
 
