@@ -26,6 +26,7 @@ mod limits;
 mod membership;
 mod memory;
 mod memory_pressure;
+mod never_records;
 mod owned;
 mod profiles;
 mod protocol_violations;

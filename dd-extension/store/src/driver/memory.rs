@@ -27,6 +27,9 @@ impl Driver {
         replica.set_memory_pressure(now, policy.is_under_pressure);
         replica.set_idle(policy.is_idle);
         replica.set_tombstone_budget(policy.tombstone_budget);
+        if let Some(limit) = self.store.memory.limit() {
+            replica.cap_never_records(limit);
+        }
         replica.set_eviction_target(policy.eviction_percent);
         replica.pause_intake(now, policy.pauses_intake);
         replica.pause_removals(policy.pauses_removals);

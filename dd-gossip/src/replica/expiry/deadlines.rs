@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use crdt_core::Name;
+use crdt_core::{Name, holds};
 
 use crate::keyspace::databases::{Database, DatabaseCounts};
 use crate::keyspace::expiry_record::{KeyContents, NEVER};
@@ -21,6 +21,12 @@ use crate::replica::expiry::local_deadlines::LocalDeadlines;
 use crate::replica::local::transaction::ExpiryContext;
 use crate::replica::peers::Peers;
 use crate::time::Time;
+
+/// The share of the memory limit, in percent, up to which keys without an expiry record are given a
+/// [`NEVER`] record. These records can't be collected while a member is down.
+const MAX_NEVER_PERCENT: u64 = 5;
+/// Approximate size in bytes of a [`NEVER`] record in the tree.
+const NEVER_RECORD_BYTES: usize = 32;
 
 /// Keys ordered by a deadline or another point in time.
 pub(super) type KeysByTime = ChunkedMap<(u64, Name)>;
@@ -66,6 +72,10 @@ pub(crate) struct Deadlines {
     heap_bytes: usize,
     /// The part of `heap_bytes` that belongs to keys without a visible value.
     hidden_bytes: usize,
+    /// The size of the records and index entries of the keys in `persistent`.
+    never_bytes: usize,
+    /// The value of `never_bytes` from which precautionary records are no longer written.
+    max_never_bytes: Option<u64>,
     pub(super) evictable: Evictable,
 }
 
@@ -93,6 +103,18 @@ impl Deadlines {
     /// Estimates the heap size of the index entries of keys without a visible value.
     pub(crate) fn hidden_bytes(&self) -> usize {
         self.hidden_bytes
+    }
+
+    /// Limits precautionary [`NEVER`] records to their share of `memory_limit` bytes.
+    pub(crate) fn cap_never_records(&mut self, memory_limit: u64) {
+        self.max_never_bytes = Some(memory_limit / 100 * MAX_NEVER_PERCENT);
+    }
+
+    /// Returns whether a key without an expiry record may be given a [`NEVER`] record, in case
+    /// another node has written a deadline that we have not seen.
+    fn has_room_for_never(&self) -> bool {
+        let max = self.max_never_bytes;
+        max.is_none_or(|max| (self.never_bytes as u64) < max) || !holds!("never-records-are-capped")
     }
 
     /// Returns the number of visible keys that have a deadline.
@@ -158,6 +180,7 @@ impl Deadlines {
         self.heap_bytes += waiting_bytes(key);
         if is_visible {
             self.persistent.insert(key.clone(), since);
+            self.never_bytes += NEVER_RECORD_BYTES + waiting_bytes(key);
         } else {
             self.hidden.insert(key.clone(), since);
             self.hidden_by_database.add(key, 1);
@@ -172,6 +195,7 @@ impl Deadlines {
             self.hidden_bytes -= waiting_bytes(key);
             (since, false)
         } else if let Some(since) = self.persistent.remove(key) {
+            self.never_bytes -= NEVER_RECORD_BYTES + waiting_bytes(key);
             (since, true)
         } else {
             return false;
@@ -256,6 +280,7 @@ impl Deadlines {
             hidden_by_database: self.hidden_by_database,
             is_used: self.is_used,
             any_member_absent: self.is_used && peers.any_member_absent(),
+            has_room_for_never: self.has_room_for_never(),
         }
     }
 

@@ -58,6 +58,14 @@ use crate::time::Time;
 const LOG_TARGET: &str = "dd_gossip::replica::expiry";
 
 impl Replica {
+    /// Limits the memory for "never" records to 5 % of `memory_limit` bytes.
+    ///
+    /// A write that replaces a value records that it never expires, so that it does not inherit a
+    /// concurrent deadline. Beyond the cap, only keys that already have an expiry record get one.
+    pub fn cap_never_records(&mut self, memory_limit: u64) {
+        self.deadlines.cap_never_records(memory_limit);
+    }
+
     /// Returns the number of visible keys that have a deadline.
     pub fn expiring_key_count(&self) -> usize {
         self.deadlines.expiring_count()

@@ -2,7 +2,8 @@
 //!
 //! Transactions also maintain expiry records. A key's *life* begins with a write to a key that has
 //! no visible value, and starts without a deadline. If the key has an expiry record, or one may
-//! still arrive from an absent member, the write overrides it with `NEVER`.
+//! still arrive from an absent member, the write overrides it with `NEVER`. Records of the second
+//! kind are only a precaution, and are [capped](Replica::cap_never_records).
 
 mod salvage;
 
@@ -56,6 +57,8 @@ pub(crate) struct ExpiryContext {
     pub(crate) is_used: bool,
     /// Whether a member is absent.
     pub(crate) any_member_absent: bool,
+    /// Whether a key without an expiry record may be given a `NEVER` record.
+    pub(crate) has_room_for_never: bool,
 }
 
 /// A transaction's bookkeeping, apart from its writes.
@@ -274,50 +277,45 @@ impl Transaction<'_> {
     /// earlier expiry. It expires at `deadline`, in milliseconds since the Unix epoch, or never if
     /// that is `None`.
     pub fn begin_life(&mut self, key: &[u8], deadline: Option<u64>) {
-        let is_used = self.bookkeeping.expiry.is_some_and(|expiry| expiry.is_used);
-        if deadline.is_none() && !is_used {
-            return;
-        }
+        let Some(at) = deadline else {
+            return self.override_expiry(key, ExpiryContext::may_have_missed_deadline);
+        };
         self.finish_edit(Some(key));
-        let any_member_absent = self
-            .bookkeeping
-            .expiry
-            .is_some_and(ExpiryContext::may_have_missed_deadline);
-        let is_plain = self.bookkeeping.is_last_key_plain;
-        if deadline.is_none()
-            && !any_member_absent
-            && is_plain
-            && self.bookkeeping.paths.is_last_key(key)
-        {
-            return;
-        }
-        let state = self.state(key);
-        let exists = self.check(key) && state.is_visible();
-        match deadline {
-            _ if !exists => {}
+        if self.check(key) && self.state(key).is_visible() {
             // Write a new expiry record even if the deadline is unchanged. The existing record is
             // older than the value, and could be overridden by one that has not arrived yet.
-            Some(at) => {
-                let at = self.cluster_deadline(key, at);
-                self.write_record(key, None, at);
-            }
-            None if state.record.is_some() || any_member_absent => {
-                self.write_record(key, None, NEVER)
-            }
-            None => {}
+            let at = self.cluster_deadline(key, at);
+            self.write_record(key, None, at);
         }
     }
 
     /// Marks the value that this transaction wrote at `key` as never expiring. Unlike
     /// [`begin_life`](Self::begin_life) without a deadline, this also overrides an earlier deadline
-    /// that a connected node wrote concurrently. Costs one event, or none in a store that has never
-    /// had a deadline.
+    /// that a connected node wrote concurrently, within the [cap](Replica::cap_never_records).
+    /// Costs one event, or none in a store that has never had a deadline.
     pub fn begin_endless_life(&mut self, key: &[u8]) {
-        if self.bookkeeping.expiry.is_some_and(|expiry| expiry.is_used) {
-            self.finish_edit(Some(key));
-            if self.check(key) && self.state(key).is_visible() {
-                self.write_record(key, None, NEVER);
-            }
+        self.override_expiry(key, |expiry| expiry.has_room_for_never);
+    }
+
+    /// Writes `NEVER` for the new value at `key`. If the key had no expiry record, only does so if
+    /// `takes_precaution` returns `true`.
+    fn override_expiry(&mut self, key: &[u8], takes_precaution: fn(ExpiryContext) -> bool) {
+        let Some(expiry) = self.bookkeeping.expiry.filter(|expiry| expiry.is_used) else {
+            return;
+        };
+        // The current edit may have cleared the record, along with an expired value.
+        let had_record = |open: &OpenEdit| open.key.as_bytes() == key && open.record.is_some();
+        let is_needed = takes_precaution(expiry)
+            || self.bookkeeping.open.as_ref().is_some_and(had_record)
+                && holds!("replaced-expired-value-writes-never");
+        self.finish_edit(Some(key));
+        let bookkeeping = &self.bookkeeping;
+        if !is_needed && bookkeeping.is_last_key_plain && bookkeeping.paths.is_last_key(key) {
+            return;
+        }
+        let state = self.state(key);
+        if self.check(key) && state.is_visible() && (is_needed || state.record.is_some()) {
+            self.write_record(key, None, NEVER);
         }
     }
 
@@ -584,10 +582,14 @@ impl ExpiryContext {
         !self.trusts_clock || self.clock.ahead != 0
     }
 
-    /// Returns `true` if an absent member may have written a deadline that we have not seen. A
-    /// store that has never had a deadline skips the extra expiry records.
+    /// Returns `true` if an absent member may have written a deadline that we have not seen, and we
+    /// should override it. A store that has never had a deadline skips the extra expiry records,
+    /// and so does one that has too many.
     fn may_have_missed_deadline(self) -> bool {
-        holds!("new-value-clears-ttl-of-absent-member") && self.any_member_absent && self.is_used
+        holds!("new-value-clears-ttl-of-absent-member")
+            && self.any_member_absent
+            && self.is_used
+            && self.has_room_for_never
     }
 }
 

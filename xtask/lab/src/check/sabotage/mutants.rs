@@ -119,6 +119,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("reconciliation-removes-dropped-events", "a reconciliation removes events that the sender has seen and no longer has", Simulator),
     rule("single-key-transaction-is-atomic", "a transaction on a single key is atomic too", Simulator),
     rule("new-value-clears-old-ttl", "a write that recreates a key clears the TTL of an existing expiry record", Test("dd-gossip", "delayed_deadline_does_not_expire_a_recreated_key")),
+    rule("never-records-are-capped", "keys without an expiry record get \"never\" only up to a share of the memory limit", Test("dd-gossip", "overwrites_do_not_fill_the_store_while_a_member_is_down")),
+    rule("replaced-expired-value-writes-never", "replacing an expired value records \"never\", even beyond the cap", Test("dd-gossip", "a_write_that_clears_a_record_writes_never_beyond_the_cap")),
     rule("new-value-clears-ttl-of-absent-member", "such a write also clears the TTL while a member is absent", Deadlines),
     rule("delete-keeps-deadline", "a delete keeps the key's deadline", Deadlines),
     rule("delete-removes-persist-record", "a delete removes an expiry record that says the key never expires", Test("dd-gossip", "expiry_record_is_deleted_with_its_key")),
