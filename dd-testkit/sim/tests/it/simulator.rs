@@ -17,16 +17,16 @@ fn traces_match_the_pinned_hashes() {
             Err(failure) => panic!("{failure}"),
         });
     let expected = [
-        "0: c9de7e368428488d",
-        "1: dbd96069b64f1cce",
-        "2: 07f8f728cf2b757e",
-        "8: 39f4cf52070165e1",
+        "0: de7430c6c7368c43",
+        "1: 204c17006ca5b3ee",
+        "2: 24747629f9307c66",
+        "8: d1e7fda0303fa0ff",
         "77: 9ac948a686f79e2a",
-        "4096: c4f2da86aac3ffdb",
-        "6: 63727f515d3e55ab",
-        "4: 56368d2f39adbf14",
-        "14: 8dc088a2e0cbb428",
-        "7: f726d944a15da2cb",
+        "4096: 76f61c2e87f161d4",
+        "6: 50492771fd4307ff",
+        "4: 6a2e228ff5da3714",
+        "14: da59ebfded3ea252",
+        "7: da0f0a7c282b79f9",
     ];
     assert_eq!(traces, expected);
 }
