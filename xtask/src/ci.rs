@@ -96,6 +96,10 @@ fn programs() -> Result<()> {
     play()?;
     xtask(&["situations", "22", "30"])?;
     xtask(&["crash", "--rounds", "20"])?;
+    // Building an earlier commit would take too long, so this only restarts the current one.
+    let node = build("dd-node", Profile::Tests)?;
+    let old = format!("--old={}", node.display());
+    xtask(&["upgrade", "--debug", &old, "--down=1", "--rate=200"])?;
     xtask(&["redis-clients"])?;
     if browser::find(None).is_ok() {
         xtask(&["status-page"])?;

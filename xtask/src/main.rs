@@ -17,6 +17,7 @@ mod semver;
 mod situations;
 mod status_page;
 mod test;
+mod upgrade;
 
 use std::ffi::OsString;
 use std::process::{ExitCode, Stdio};
@@ -42,6 +43,7 @@ enum Command {
     OfflineList(offline_list::OfflineList),
     Situations(situations::Situations),
     Crash(crash::Crash),
+    Upgrade(upgrade::Upgrade),
     Memory(memory_limits::MemoryLimits),
     RedisClients(redis_clients::RedisClients),
     /// Create certificates. Runs `dd-node certs` without requiring `dd-node` to be installed
@@ -72,6 +74,7 @@ fn main() -> ExitCode {
         Command::OfflineList(list) => list.run(),
         Command::Situations(situations) => situations.run(),
         Command::Crash(crash) => crash.run(),
+        Command::Upgrade(upgrade) => upgrade.run(),
         Command::Memory(memory) => memory.run(),
         Command::RedisClients(clients) => clients.run(),
         Command::Certs { mut args } => {

@@ -1,0 +1,57 @@
+//! Builds the `dd-node` of an earlier commit.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, Result, ensure};
+use xtask::cargo::{self, Profile, root};
+
+/// Returns the `dd-node` of `revision`, which is built once and then kept in `target/upgrade`.
+pub(super) fn dd_node(revision: &str, profile: Profile) -> Result<PathBuf> {
+    let commit = format!("{revision}^{{commit}}");
+    let commit = output(Command::new("git").args(["rev-parse", "--verify", &commit]));
+    let commit = commit.with_context(|| format!("finding {revision} in the Git history"))?;
+    let cache = root().join("target/upgrade");
+    let program = cache.join(format!("dd-node-{commit}-{profile:?}").to_lowercase());
+    if program.exists() {
+        return Ok(program);
+    }
+
+    eprintln!("Building the dd-node of {revision}.");
+    fs::create_dir_all(&cache).context("creating the cache directory")?;
+    let source = tempfile::tempdir_in(&cache).context("creating a build directory")?;
+    let (source, archive) = (source.path(), source.path().join("source.tar"));
+    output(
+        Command::new("git")
+            .args(["archive", &commit, "--output"])
+            .arg(&archive),
+    )?;
+    output(
+        Command::new("tar")
+            .arg("-xf")
+            .arg(&archive)
+            .arg("-C")
+            .arg(source),
+    )?;
+    let mut build = profile.cargo(&["build", "--quiet", "--locked", "--bin", "dd-node"]);
+    build.current_dir(source).env_remove(cargo::WRAPPER);
+    // In a shared target directory, this build would replace the current `dd-node`.
+    build.env("CARGO_TARGET_DIR", source.join("target"));
+    let built = cargo::artifacts(&mut build).with_context(|| format!("building {revision}"))?;
+    let path = built.iter().rev().find_map(|of| of["executable"].as_str());
+    let path = path.context("cargo did not report the path of dd-node")?;
+    fs::rename(path, &program).context("moving dd-node to the cache")?;
+    Ok(program)
+}
+
+/// Runs `command` in the workspace root, and returns its output.
+fn output(command: &mut Command) -> Result<String> {
+    let output = command
+        .current_dir(root())
+        .stderr(Stdio::inherit())
+        .output();
+    let output = output.with_context(|| format!("starting {command:?}"))?;
+    ensure!(output.status.success(), "{command:?} failed");
+    Ok(String::from_utf8(output.stdout)?.trim().to_owned())
+}
