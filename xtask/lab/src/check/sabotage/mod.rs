@@ -27,7 +27,7 @@ pub(crate) use search::Search;
 /// The variable that names the disabled rule.
 const LEFT_OUT: &str = "DD_LEFT_OUT";
 /// How long a test or a seed may run. Without its rule, the code may never finish.
-const TIMEOUT: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(300);
 /// Delay between two checks for the exit of a child process.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -125,8 +125,8 @@ fn on_all_cores<T: Send>(
     })
 }
 
-/// Runs `command`, and returns whether it succeeded and its standard output. Fails if it prints
-/// nothing for [`TIMEOUT`].
+/// Runs `command`, and returns whether it succeeded and its standard output. Fails if it is killed,
+/// or prints nothing for [`TIMEOUT`].
 fn run(command: &mut Command) -> Result<(bool, String)> {
     let mut output = tempfile::tempfile().context("creating a file for the output")?;
     command.stdout(output.try_clone()?);
@@ -147,6 +147,8 @@ fn run(command: &mut Command) -> Result<(bool, String)> {
         }
         sleep(POLL_INTERVAL);
     };
+    // Being killed, for lack of memory for example, says nothing about what the check detects.
+    ensure!(status.code().is_some(), "the check ended with {status}");
     let mut bytes = Vec::new();
     output.rewind()?;
     output.read_to_end(&mut bytes)?;

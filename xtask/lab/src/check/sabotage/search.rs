@@ -61,7 +61,7 @@ fn is_allowed(check: FoundBy, case: &str, cases: &[String]) -> bool {
     is_simulator_seed || cases.iter().any(|listed| listed == case)
 }
 
-/// Run cases until one fails. Each is printed before it runs, because a failure may be a crash
+/// Run cases until one fails. Each is printed before it runs, because a failure may be a panic
 #[derive(Debug, Args)]
 pub(crate) struct Search {
     check: String,
