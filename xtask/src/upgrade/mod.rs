@@ -203,8 +203,8 @@ impl Upgrade {
             });
             (restart, tallies.collect::<Vec<_>>())
         });
-        let restart = restart?;
         let tallies = tallies.into_iter().collect::<Result<Vec<Tally>>>()?;
+        let restart = restart?;
         ensure!(
             tallies.iter().all(|tally| tally.writes > 0),
             "a client wrote nothing"
