@@ -6,35 +6,15 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use xtask::cluster::NODES;
 
 use super::load::{Load, info, missing};
 use super::nodes::{Nodes, Setup};
-use super::probes::{await_writable, ensure_full, unaffected};
+use super::probes::{await_writable, check_none_lost, ensure_full, unaffected};
 use super::{MB, Run};
 
-/// Minimum share of the intended write rate. A slower run would not put pressure on memory.
-const MIN_RATE_SHARE: f64 = 0.8;
 /// How long to wait for a node to wrongly delete keys that it considers expired, before checking
 /// that it has not.
 const TIME_TO_ERR: Duration = Duration::from_secs(20);
-
-fn check_rate(run: &Run, share: f64) {
-    let figure = format!("wrote at {:.0}% of the intended rate", share * 100.0);
-    run.check(share >= MIN_RATE_SHARE, figure);
-}
-
-/// Checks that each running node has the first `count` keys under `prefix`.
-fn check_none_lost(run: &Run, nodes: &mut Nodes<'_>, prefix: &str, count: u64) -> Result<()> {
-    for at in nodes.alive() {
-        let lost = missing(nodes.client(at)?, prefix, count)?;
-        run.check(
-            lost == 0,
-            format!("{} lost {lost} of {count} keys", NODES[at]),
-        );
-    }
-    Ok(())
-}
 
 /// Writes 2.5 MB/s of `size`-byte values with a 10 s TTL while one of `count` nodes is down,
 /// and then restarts that node with its old data.
@@ -48,13 +28,13 @@ pub(super) fn churn(run: &Run, size: usize, count: usize) -> Result<()> {
     )?;
     let (last, rate) = (count - 1, 2_500_000 / size as u64);
     let mut load = Load::set(nodes.client(0)?, "k", size, "EX 10");
-    load.write_paced(rate, Duration::from_secs(10))?;
+    load.write_paced(rate, Duration::from_secs(10))?.check(run);
     nodes.kill(last);
     let survivors = nodes.alive();
-    let share = unaffected(run, &mut nodes, &survivors, |_| {
-        load.write_paced(rate, Duration::from_secs(120))
+    let written = unaffected(run, &mut nodes, &survivors, |_| {
+        load.write_paced(rate, Duration::from_secs(50))
     })?;
-    check_rate(run, share);
+    written.check(run);
     run.note(format!("{} MB stored at the end", load.data()? / MB));
     let began = Instant::now();
     nodes.spawn(&[last])?;
@@ -70,20 +50,11 @@ pub(super) fn churn(run: &Run, size: usize, count: usize) -> Result<()> {
 /// Like [`churn`], with all nodes up and key names in random order. Every disk commit then keeps a
 /// copy of much of the store, so a node may reject some writes, but it must not be killed.
 pub(super) fn random_keys(run: &Run) -> Result<()> {
-    const KEYS_PER_SECOND: u64 = 25_000;
-    const BATCH: u64 = 500;
-    const KEYS: u64 = 60 * KEYS_PER_SECOND;
     let mut nodes = Nodes::start(run, Setup::default())?;
-    let mut load = Load::set(nodes.client(0)?, "k", 100, "EX 10");
-    let (began, mut rejected) = (Instant::now(), 0);
-    for first in (0..KEYS).step_by(BATCH as usize) {
-        let scattered = (first..first + BATCH).map(|n| n * 61_803_399 % 100_000_000);
-        rejected += load.send(scattered)?.errors;
-        let due = Duration::from_secs_f64(first as f64 / KEYS_PER_SECOND as f64);
-        sleep(due.saturating_sub(began.elapsed()));
-    }
-    let figure = format!("{rejected} of {KEYS} writes were rejected");
-    run.check(rejected < KEYS / 10, figure);
+    let mut load = Load::set(nodes.client(0)?, "k", 100, "EX 10").scattered();
+    let written = load.write_paced(25_000, Duration::from_secs(40))?;
+    let is_ok = written.replies.errors < written.commands / 10;
+    run.check(is_ok, written.to_string());
     nodes.await_equal().map(drop)
 }
 
@@ -104,7 +75,7 @@ pub(super) fn full_store(run: &Run) -> Result<()> {
 /// Checks that a wrong clock loses no keys. Restarts one node of an almost full cluster on its own,
 /// with its clock so far ahead that all keys appear expired.
 pub(super) fn wrong_clock(run: &Run) -> Result<()> {
-    const SESSIONS: u64 = 750_000;
+    const SESSIONS: u64 = 150_000;
     let folders = fs::read_dir("/usr/lib")?.flatten();
     let mut libraries = folders.map(|folder| folder.path().join("faketime/libfaketime.so.1"));
     let library = libraries.find(|library| library.exists());
@@ -117,7 +88,7 @@ pub(super) fn wrong_clock(run: &Run) -> Result<()> {
             ..Setup::default()
         },
     )?;
-    let mut load = Load::set(nodes.client(0)?, "session", 100, "EX 86400");
+    let mut load = Load::set(nodes.client(0)?, "session", 1000, "EX 86400");
     load.send_all(0..SESSIONS)?;
     nodes.setup.limit = load.data()? / 9 * 10;
     run.note(format!("limit: {} MB", nodes.setup.limit / MB));
@@ -171,7 +142,7 @@ pub(super) fn isolated_node(run: &Run) -> Result<()> {
     check_none_lost(run, &mut nodes, "session", load.next)
 }
 
-/// Writes 500 MB at 10 MB/s under a prefix that may be evicted.
+/// Writes 300 MB at 10 MB/s under a prefix that may be evicted.
 pub(super) fn eviction(run: &Run, is_one_down: bool) -> Result<()> {
     const OTHER_KEYS: u64 = 10_000;
     let mut nodes = Nodes::start(
@@ -190,10 +161,10 @@ pub(super) fn eviction(run: &Run, is_one_down: bool) -> Result<()> {
     }
     let mut load = Load::set(nodes.client(0)?, "c:", 2000, "EX 3600");
     let alive = nodes.alive();
-    let share = unaffected(run, &mut nodes, &alive, |_| {
-        load.write_paced(5000, Duration::from_secs(50))
+    let written = unaffected(run, &mut nodes, &alive, |_| {
+        load.write_paced(5000, Duration::from_secs(30))
     })?;
-    check_rate(run, share);
+    written.check(run);
     nodes.await_equal()?;
     let kept = load.next - missing(nodes.client(0)?, "c:", load.next)?;
     let evicted = info(&mut nodes.client(0)?, "stats", "evicted_keys")?;

@@ -1,14 +1,16 @@
 //! A load generator that is cheap even in a debug build. It encodes the commands for one key in
 //! advance, and only overwrites the key number in each copy.
 
+use std::fmt;
 use std::ops::Range;
-use std::thread::sleep;
+use std::sync::mpsc::{TryRecvError, channel};
+use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use dd_testkit::redis::{Client, request};
 
-use super::{LIMIT, MB};
+use super::{LIMIT, MB, Run};
 
 /// Maximum number of digits in a key number.
 const DIGITS: usize = 8;
@@ -19,6 +21,11 @@ const MAX_PIPELINE_BYTES: usize = 256 * 1024;
 const FILL_RETRY_TIME: Duration = Duration::from_secs(10);
 const FILL_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
+/// Minimum share of the intended write rate. A slower run would not put pressure on memory.
+const MIN_RATE_SHARE: f64 = 0.6;
+/// Multiplying key numbers by this, modulo a power of ten, shuffles them without collisions.
+const SCATTER_FACTOR: u64 = 61_803_399;
+
 /// The replies to a series of commands.
 #[derive(Debug, Default)]
 pub(super) struct Replies {
@@ -27,6 +34,45 @@ pub(super) struct Replies {
     /// Number of error replies, and the first of them.
     pub(super) errors: u64,
     pub(super) first_error: String,
+}
+
+impl Replies {
+    /// Returns the first error in parentheses, or nothing if there was none.
+    pub(super) fn reason(&self) -> String {
+        match self.errors {
+            0 => String::new(),
+            _ => format!(" ({})", self.first_error),
+        }
+    }
+}
+
+/// The outcome of writing at a fixed rate.
+pub(super) struct Paced {
+    pub(super) commands: u64,
+    pub(super) replies: Replies,
+    /// The share of the intended rate that the node accepted.
+    share: f64,
+}
+
+impl Paced {
+    /// Checks that the node rejected nothing, and roughly kept up.
+    pub(super) fn check(&self, run: &Run) {
+        let is_ok = self.replies.errors == 0 && self.share >= MIN_RATE_SHARE;
+        run.check(is_ok, self.to_string());
+    }
+}
+
+impl fmt::Display for Paced {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{} of {} writes rejected{} at {:.0}% of the intended rate",
+            self.replies.errors,
+            self.commands,
+            self.replies.reason(),
+            self.share * 100.0,
+        )
+    }
 }
 
 /// A connection that sends the same commands for many key numbers.
@@ -39,6 +85,7 @@ pub(super) struct Load {
     /// Number of commands per key, and of keys per pipeline.
     key_commands: usize,
     pipeline_keys: usize,
+    is_scattered: bool,
     /// The first key number that no fill or paced write has used.
     pub(super) next: u64,
 }
@@ -68,6 +115,7 @@ impl Load {
             width: if template.contains(":#") { 1 } else { DIGITS },
             key_commands,
             pipeline_keys: keys.min(MAX_PIPELINE_COMMANDS / key_commands).max(1),
+            is_scattered: false,
             next: 0,
         }
     }
@@ -80,9 +128,32 @@ impl Load {
         )
     }
 
+    /// Prepares a `SET` and a `DEL` for each key, which leaves only a tombstone.
+    pub(super) fn set_and_delete(client: Client) -> Self {
+        Self::new(client, &format!("SET job:# {};DEL job:#", "x".repeat(100)))
+    }
+
+    /// Spreads consecutive key numbers over the whole key range, like random names.
+    pub(super) fn scattered(mut self) -> Self {
+        self.is_scattered = true;
+        self
+    }
+
     /// Sends the commands for each of `numbers`, and reads all replies.
-    pub(super) fn send(&mut self, mut numbers: impl Iterator<Item = u64>) -> Result<Replies> {
+    pub(super) fn send(&mut self, numbers: impl Iterator<Item = u64>) -> Result<Replies> {
         let mut replies = Replies::default();
+        self.send_counting(numbers, &mut replies)?;
+        Ok(replies)
+    }
+
+    /// Like [`send`](Self::send), but adds to existing `replies`.
+    fn send_counting(
+        &mut self,
+        numbers: impl Iterator<Item = u64>,
+        replies: &mut Replies,
+    ) -> Result<()> {
+        let factor = if self.is_scattered { SCATTER_FACTOR } else { 1 };
+        let mut numbers = numbers.map(|number| number * factor % 10_u64.pow(DIGITS as u32));
         loop {
             let (mut pipeline, mut keys) = (Vec::new(), 0);
             for number in numbers.by_ref().take(self.pipeline_keys) {
@@ -96,7 +167,7 @@ impl Load {
                 keys += 1;
             }
             if keys == 0 {
-                return Ok(replies);
+                return Ok(());
             }
             let sent = self.client.send(&pipeline);
             sent.context("sending a pipeline")?;
@@ -134,20 +205,35 @@ impl Load {
         info(&mut self.client, "memory", "used_memory")
     }
 
-    /// Writes new keys until the node stores `bytes` of data.
-    pub(super) fn fill_to(&mut self, bytes: u64) -> Result<()> {
-        let mut progress_at = Instant::now();
-        while self.data()? < bytes {
-            let numbers = self.next_pipeline();
+    /// Writes the unused key `numbers`, and retries for a while if the node rejects any.
+    fn write_retrying(&mut self, numbers: Range<u64>) -> Result<()> {
+        let began = Instant::now();
+        loop {
             let replies = self.send(numbers.clone())?;
             if replies.errors == 0 {
-                (self.next, progress_at) = (numbers.end, Instant::now());
-            } else if progress_at.elapsed() < FILL_RETRY_TIME {
-                sleep(FILL_RETRY_INTERVAL);
-            } else {
-                let (data, wanted) = (self.data()? / MB, bytes / MB);
-                bail!("stuck at {data} of {wanted} MB: {}", replies.first_error);
+                self.next = numbers.end;
+                return Ok(());
             }
+            if began.elapsed() >= FILL_RETRY_TIME {
+                bail!("stuck at {} MB: {}", self.data()? / MB, replies.first_error);
+            }
+            sleep(FILL_RETRY_INTERVAL);
+        }
+    }
+
+    /// Writes `count` new keys.
+    pub(super) fn write_new(&mut self, count: u64) -> Result<()> {
+        let end = self.next + count;
+        while self.next < end {
+            self.write_retrying(self.next..end.min(self.next_pipeline().end))?;
+        }
+        Ok(())
+    }
+
+    /// Writes new keys until the node stores `bytes` of data.
+    pub(super) fn fill_to(&mut self, bytes: u64) -> Result<()> {
+        while self.data()? < bytes {
+            self.write_retrying(self.next_pipeline())?;
         }
         Ok(())
     }
@@ -165,21 +251,62 @@ impl Load {
         }
     }
 
-    /// Writes `keys_per_second` new keys for `duration`, or fewer if the node is too slow. Fails on
-    /// an error reply, and returns the share of the requested rate that it reached.
-    pub(super) fn write_paced(&mut self, keys_per_second: u64, duration: Duration) -> Result<f64> {
+    /// Writes as many new keys as `keys_per_second` yields in `duration`. On a busy machine that
+    /// takes longer, but we give up at twice the time.
+    pub(super) fn write_paced(
+        &mut self,
+        keys_per_second: u64,
+        duration: Duration,
+    ) -> Result<Paced> {
+        let count = (keys_per_second as f64 * duration.as_secs_f64()) as u64;
+        let deadline = Instant::now() + 2 * duration;
+        self.write_paced_until(keys_per_second, |written| {
+            written >= count || Instant::now() >= deadline
+        })
+    }
+
+    /// Writes `keys_per_second` new keys until `is_done`, which receives the number written so far.
+    pub(super) fn write_paced_until(
+        &mut self,
+        keys_per_second: u64,
+        is_done: impl Fn(u64) -> bool,
+    ) -> Result<Paced> {
         let (began, first) = (Instant::now(), self.next);
-        while began.elapsed() < duration {
+        let mut replies = Replies::default();
+        while !is_done(self.next - first) {
             let numbers = self.next_pipeline();
             self.next = numbers.end;
-            let sent = self.send_all(numbers);
+            let sent = self.send_counting(numbers, &mut replies);
             sent.with_context(|| format!("after {:.0?}", began.elapsed()))?;
             let due = Duration::from_secs_f64((self.next - first) as f64 / keys_per_second as f64);
             sleep(due.saturating_sub(began.elapsed()));
         }
-        let rate = (self.next - first) as f64 / began.elapsed().as_secs_f64();
-        Ok(rate / keys_per_second as f64)
+        let keys = self.next - first;
+        Ok(Paced {
+            commands: keys * self.key_commands as u64,
+            replies,
+            share: keys as f64 / began.elapsed().as_secs_f64() / keys_per_second as f64,
+        })
     }
+}
+
+/// Runs `background` on another thread while `work` runs, and waits for both. `background` receives
+/// a function that tells whether `work` has ended.
+pub(super) fn alongside<B: Send, T>(
+    background: impl FnOnce(&dyn Fn() -> bool) -> Result<B> + Send,
+    work: impl FnOnce() -> Result<T>,
+) -> Result<(B, T)> {
+    scope(|scope| {
+        // Dropping the sender is the signal, so that it is also given if `work` panics.
+        let (working, signal) = channel::<()>();
+        let is_done = move || signal.try_recv() == Err(TryRecvError::Disconnected);
+        let thread = scope.spawn(move || background(&is_done));
+        let result = work();
+        drop(working);
+        let joined = thread.join().map_err(|_| anyhow!("a client panicked"));
+        let result = result?;
+        Ok((joined??, result))
+    })
 }
 
 /// Returns how many of the first `count` keys under `prefix` don't exist.

@@ -1,43 +1,62 @@
 //! `cargo xtask memory`: checks how real nodes behave when memory is short or writers are too fast.
 //!
 //! Unless a scenario says otherwise, it runs three nodes with data directories and a 100 MB limit,
-//! each in a 200 MB cgroup. A scenario fails if a node is killed.
+//! each in a 200 MB cgroup. Every scenario fails if a node is killed, sets a data file aside, or
+//! discards its store after it has caught up, or if the nodes take over two minutes to converge.
 
+mod cache;
+mod catch_up;
 mod cgroup;
 mod clients;
 mod expiry;
+mod faulty_disk;
 mod load;
+mod merges;
+mod monitor;
 mod nodes;
 mod overload;
 mod probes;
+mod scenarios;
+mod sessions;
+mod sick_member;
 mod storage;
 
 use std::cell::{Cell, RefCell};
+use std::fs;
+use std::num::NonZeroUsize;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread::{available_parallelism, scope};
 use std::time::Instant;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use clap::Args;
 use xtask::cargo::{Profile, build};
-use xtask::cluster::Transcript;
 
 use cgroup::Hierarchy;
+use scenarios::{EXCLUSIVE, ON_REQUEST, SHARED, Scenario};
 
 const MB: u64 = 1_000_000;
 /// The default `--max-memory` of the nodes, in bytes.
 const LIMIT: u64 = 100 * MB;
-/// Number of lines of the nodes' output to print after a failure.
-const PRINTED_LINES: usize = 12;
+/// The limit in scenarios that wait for a store to fill up. It is the lowest one whose ceiling is
+/// still twice the limit.
+const SMALL_LIMIT: u64 = 32 * MB;
 
 /// Check the memory limit and backpressure on real nodes, in cgroups if possible. Takes about half
 /// an hour. TMPDIR must be on a disk, because files in a tmpfs count as memory
 #[derive(Debug, Args)]
 pub(crate) struct MemoryLimits {
-    /// Run only scenarios whose name contains one of these strings [default: all]
+    /// Run only scenarios whose name contains one of these strings [default: all but `gigabyte`]
     names: Vec<String>,
     /// List the scenarios instead of running them
     #[arg(long)]
     list: bool,
+    /// How many scenarios to run side by side. Those that depend on speed always run alone
+    /// [default: the number of cores plus one]
+    #[arg(long, value_name = "N")]
+    jobs: Option<NonZeroUsize>,
     /// Test this dd-node binary instead of a new release build
     #[arg(long, value_name = "PATH")]
     node: Option<PathBuf>,
@@ -49,42 +68,13 @@ pub(crate) struct MemoryLimits {
     no_cgroups: bool,
 }
 
-type Scenario = (&'static str, fn(&Run) -> Result<()>);
-
-const ALL: &[Scenario] = &[
-    ("data-size", storage::data_size),
-    ("client-mget", clients::large_read),
-    ("client-subscribers", clients::stalled_subscribers),
-    ("client-script", clients::large_script),
-    ("client-restore", clients::large_restore),
-    ("client-set", clients::large_write),
-    ("client-publish", clients::many_messages),
-    ("delete-all-up", |run| storage::delete_half(run, false)),
-    ("delete-one-down", |run| storage::delete_half(run, true)),
-    ("stalled-backup", storage::stalled_backup),
-    ("stalled-peer", storage::stalled_peer),
-    ("ttl-small-of-three", |run| expiry::churn(run, 100, 3)),
-    ("ttl-small-of-two", |run| expiry::churn(run, 100, 2)),
-    ("ttl-large-of-three", |run| expiry::churn(run, 10_000, 3)),
-    ("ttl-large-of-two", |run| expiry::churn(run, 10_000, 2)),
-    ("ttl-random-keys", expiry::random_keys),
-    ("full-store-expires", expiry::full_store),
-    ("wrong-clock", expiry::wrong_clock),
-    ("isolated-node", expiry::isolated_node),
-    ("replace-node", storage::replace_node),
-    ("restore-keys", storage::restore_keys),
-    ("evict-all-up", |run| expiry::eviction(run, false)),
-    ("evict-one-down", |run| expiry::eviction(run, true)),
-    ("overload-lag", overload::lag),
-    ("overload-stopped-peer", overload::stopped_peer),
-];
-
 /// The environment and the results of one scenario.
 struct Run {
     program: PathBuf,
     before: Option<PathBuf>,
     cgroups: Option<Hierarchy>,
-    transcript: Transcript,
+    /// The directory for the nodes' logs and the timeline. It is kept if the scenario fails.
+    logs: PathBuf,
     /// The highest resident memory of any node that has been stopped, in bytes.
     peak: Cell<u64>,
     figures: RefCell<Vec<String>>,
@@ -103,27 +93,23 @@ impl Run {
         list.borrow_mut().push(figure);
     }
 
-    /// Runs `scenario` and prints its result. Returns whether it passed.
+    /// Runs `scenario` and prints its result on one line. Returns whether it passed.
     fn report(self, (name, scenario): &Scenario) -> bool {
         let began = Instant::now();
-        if let Err(error) = scenario(&self) {
+        let result = catch_unwind(AssertUnwindSafe(|| {
+            fs::create_dir(&self.logs).context("creating the log directory")?;
+            scenario(&self)
+        }));
+        if let Err(error) = result.unwrap_or_else(|_| Err(anyhow!("the scenario panicked"))) {
             self.check(false, format!("{error:#}"));
         }
-        self.note(format!("peak resident memory: {} MB", self.peak.get() / MB));
-        let failures = self.failures.take();
-        let verdict = if failures.is_empty() { "PASS" } else { "FAIL" };
-        println!("{verdict} {name} ({} s)", began.elapsed().as_secs());
-        for figure in self.figures.take() {
-            println!("       {figure}");
-        }
-        for failure in &failures {
-            println!("     ! {failure}");
-        }
-        if !failures.is_empty() {
-            let lines = self.transcript.lines();
-            for line in &lines[lines.len().saturating_sub(PRINTED_LINES)..] {
-                println!("     | {line}");
-            }
+        self.note(format!("peak {} MB resident", self.peak.get() / MB));
+        let (seconds, figures) = (began.elapsed().as_secs(), self.figures.take().join("; "));
+        let failures = self.failures.take().join("; ");
+        if failures.is_empty() {
+            println!("PASS {name} ({seconds} s): {figures}");
+        } else {
+            println!("FAIL {name} ({seconds} s): {failures} | {figures}");
         }
         failures.is_empty()
     }
@@ -131,15 +117,18 @@ impl Run {
 
 impl MemoryLimits {
     pub(crate) fn run(&self) -> Result<()> {
+        let shared = self.chosen(SHARED);
+        let mut exclusive = self.chosen(EXCLUSIVE);
+        let is_named = |(name, _): &&Scenario| self.names.iter().any(|given| given == name);
+        exclusive.extend(ON_REQUEST.iter().filter(is_named));
+        let names = shared.iter().chain(&exclusive).map(|(name, _)| *name);
+        let names: Vec<&str> = names.collect();
         for part in &self.names {
-            let is_known = ALL.iter().any(|(name, _)| name.contains(part));
+            let is_known = names.iter().any(|name| name.contains(part));
             ensure!(is_known, "no scenario matches {part:?}: see --list");
         }
-        let chosen = ALL.iter().filter(|(name, _)| {
-            self.names.is_empty() || self.names.iter().any(|part| name.contains(part))
-        });
         if self.list {
-            chosen.for_each(|(name, _)| println!("{name}"));
+            names.iter().for_each(|name| println!("{name}"));
             return Ok(());
         }
         ensure!(cfg!(target_os = "linux"), "this check requires Linux");
@@ -147,30 +136,73 @@ impl MemoryLimits {
             Some(program) => program.clone(),
             None => build("dd-node", Profile::Release)?,
         };
-        let cgroups = match (!self.no_cgroups).then(Hierarchy::find) {
-            Some(Ok(cgroups)) => Some(cgroups),
-            Some(Err(error)) => {
-                println!("Checking peak resident memory instead of using cgroups: {error:#}");
-                None
-            }
-            None => None,
-        };
-        let mut failed = Vec::new();
-        for scenario in chosen {
+        let cgroups = self.cgroups();
+        let logs = tempfile::Builder::new()
+            .prefix("dd-memory-")
+            .tempdir()?
+            .keep();
+        println!("Logs are in {}.", logs.display());
+        let passes = |scenario: &Scenario| {
             let run = Run {
                 program: program.clone(),
                 before: self.before.clone(),
                 cgroups: cgroups.clone(),
-                transcript: Transcript::default(),
+                logs: logs.join(scenario.0),
                 peak: Cell::default(),
                 figures: RefCell::default(),
                 failures: RefCell::default(),
             };
-            if !run.report(scenario) {
-                failed.push(scenario.0);
-            }
+            run.report(scenario)
+        };
+        let jobs = match self.jobs {
+            Some(jobs) => jobs.get(),
+            None => available_parallelism()?.get() + 1,
+        };
+        let mut failed = failures(&shared, jobs, &passes)?;
+        failed.extend(failures(&exclusive, 1, &passes)?);
+        for name in names.iter().filter(|name| !failed.contains(name)) {
+            fs::remove_dir_all(logs.join(name)).context("removing logs")?;
         }
-        ensure!(failed.is_empty(), "failed: {}", failed.join(" "));
-        Ok(())
+        let (names, folder) = (failed.join(" "), logs.display());
+        ensure!(failed.is_empty(), "failed: {names}. Logs are in {folder}");
+        Ok(fs::remove_dir(logs)?)
     }
+
+    /// Returns those of `scenarios` that the command line selects.
+    fn chosen(&self, scenarios: &'static [Scenario]) -> Vec<&'static Scenario> {
+        let is_chosen = |(name, _): &&Scenario| {
+            self.names.is_empty() || self.names.iter().any(|part| name.contains(part))
+        };
+        scenarios.iter().filter(is_chosen).collect()
+    }
+
+    fn cgroups(&self) -> Option<Hierarchy> {
+        let found = (!self.no_cgroups).then(Hierarchy::find)?;
+        if let Err(error) = &found {
+            println!("Checking peak resident memory instead of using cgroups: {error:#}");
+        }
+        found.ok()
+    }
+}
+
+/// Runs `scenarios` on `jobs` threads, and returns the names of those that don't pass.
+fn failures(
+    scenarios: &[&Scenario],
+    jobs: usize,
+    passes: &(impl Fn(&Scenario) -> bool + Sync),
+) -> Result<Vec<&'static str>> {
+    let next = AtomicUsize::new(0);
+    let work = || -> Vec<&'static str> {
+        let taken = std::iter::from_fn(|| scenarios.get(next.fetch_add(1, Ordering::Relaxed)));
+        let failed = taken.filter(|scenario| !passes(scenario));
+        failed.map(|(name, _)| *name).collect()
+    };
+    scope(|scope| {
+        let threads: Vec<_> = (0..jobs).map(|_| scope.spawn(work)).collect();
+        let mut failed = Vec::new();
+        for thread in threads {
+            failed.extend(thread.join().map_err(|_| anyhow!("a job panicked"))?);
+        }
+        Ok(failed)
+    })
 }

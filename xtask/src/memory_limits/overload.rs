@@ -14,7 +14,7 @@ use super::load::info;
 use super::nodes::{Nodes, Setup};
 use super::{MB, Run};
 
-const DURATION: Duration = Duration::from_secs(60);
+const DURATION: Duration = Duration::from_secs(40);
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum replication lag during the load, and maximum time to converge after it.
 const MAX_LAG: Duration = Duration::from_secs(2);

@@ -1,18 +1,19 @@
 //! Small, steady writes that show whether ordinary clients are affected by a scenario.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::{scope, sleep};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
+use std::thread::scope;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail, ensure};
 use dd_testkit::redis::Client;
-use xtask::cluster::NODES;
+use xtask::cluster::NAMES;
 
 use super::Run;
+use super::load::missing;
 use super::nodes::{Nodes, wait_until};
 
-const PROBE_INTERVAL: Duration = Duration::from_millis(10);
-const PROBE: &str = "SET probe 1";
+const PROBE_INTERVAL: Duration = Duration::from_millis(25);
+pub(super) const PROBE: &str = "SET probe 1";
 
 /// Runs `work` while a client writes to each of the nodes `probed`. Fails the scenario if any of
 /// these writes fails.
@@ -24,28 +25,31 @@ pub(super) fn unaffected<T>(
 ) -> Result<T> {
     let clients = probed.iter().map(|at| nodes.client(*at));
     let clients: Vec<Client> = clients.collect::<Result<_>>()?;
-    let is_done = &AtomicBool::new(false);
     scope(|scope| {
-        let spawn = |client| scope.spawn(move || probe(client, is_done));
-        let probes: Vec<_> = clients.into_iter().map(spawn).collect();
+        // Dropping a sender stops its probe, which therefore also ends if `work` panics.
+        let spawn = |client| {
+            let (working, signal) = channel();
+            (working, scope.spawn(move || probe(client, &signal)))
+        };
+        let (working, probes): (Vec<_>, Vec<_>) = clients.into_iter().map(spawn).unzip();
         let result = work(nodes);
-        is_done.store(true, Ordering::Relaxed);
+        drop(working);
         let mut slowest = Duration::ZERO;
         for (at, probe) in probed.iter().zip(probes) {
             match probe.join().unwrap_or_else(|_| Err(anyhow!("panicked"))) {
                 Ok(latency) => slowest = slowest.max(latency),
-                Err(error) => run.check(false, format!("probe of {}: {error:#}", NODES[*at])),
+                Err(error) => run.check(false, format!("probe of {}: {error:#}", NAMES[*at])),
             }
         }
-        run.note(format!("slowest probe: {slowest:.0?}"));
+        run.note(format!("slowest probe {slowest:.0?}"));
         result
     })
 }
 
-/// Writes until `is_done`, and returns the highest latency.
-fn probe(mut client: Client, is_done: &AtomicBool) -> Result<Duration> {
+/// Writes until the sender of `signal` is dropped, and returns the highest latency.
+fn probe(mut client: Client, signal: &Receiver<()>) -> Result<Duration> {
     let (mut sent, mut errors, mut slowest) = (0, Vec::new(), Duration::ZERO);
-    while !is_done.load(Ordering::Relaxed) {
+    while signal.recv_timeout(PROBE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
         let began = Instant::now();
         let reply = client.ask(PROBE)?;
         slowest = slowest.max(began.elapsed());
@@ -53,7 +57,6 @@ fn probe(mut client: Client, is_done: &AtomicBool) -> Result<Duration> {
         if reply != "+OK" {
             errors.push(reply);
         }
-        sleep(PROBE_INTERVAL);
     }
     if let Some(first) = errors.first() {
         bail!("{} of {sent} writes failed: {first}", errors.len());
@@ -75,5 +78,20 @@ pub(super) fn await_writable(nodes: &mut Nodes<'_>) -> Result<Duration> {
 pub(super) fn ensure_full(nodes: &mut Nodes<'_>) -> Result<()> {
     let reply = nodes.client(0)?.ask(PROBE)?;
     ensure!(reply.starts_with("-OOM"), "a full store replied {reply}");
+    Ok(())
+}
+
+/// Checks that each running node has the first `count` keys under `prefix`.
+pub(super) fn check_none_lost(
+    run: &Run,
+    nodes: &mut Nodes<'_>,
+    prefix: &str,
+    count: u64,
+) -> Result<()> {
+    let mut lost = 0;
+    for at in nodes.alive() {
+        lost = lost.max(missing(nodes.client(at)?, prefix, count)?);
+    }
+    run.check(lost == 0, format!("{lost} of {count} {prefix}* lost"));
     Ok(())
 }

@@ -1,0 +1,159 @@
+//! Scenarios in which one of three members is dead, paused or slow, or has a faulty disk.
+
+use std::fs;
+use std::time::Duration;
+
+use anyhow::Result;
+use dd_testkit::process::signal;
+
+use super::faulty_disk::DiskFault;
+use super::load::{Load, alongside};
+use super::nodes::{Nodes, Setup, holds_within};
+use super::probes::{check_none_lost, unaffected};
+use super::sessions::extending;
+use super::{Run, SMALL_LIMIT};
+
+/// The index of the sick member.
+const SICK: usize = 2;
+/// How long a fault lasts. Either kind of [`Churn`] writes more than the free memory meanwhile.
+const FAULT_TIME: Duration = Duration::from_secs(40);
+/// Maximum time until a node reports a fault of its disk.
+const MAX_REPORT_TIME: Duration = Duration::from_secs(10);
+/// Minimum time that a loading member must take, for the scenario to mean anything.
+const MIN_LOADING_TIME: Duration = Duration::from_secs(10);
+/// Link speeds in bytes per second. A slow link carries half of [`Churn::Expiring`].
+const LOADING_RATE: u32 = 1_000_000;
+const SLOW_LINK_RATE: u32 = 500_000;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fault {
+    Dead,
+    Paused,
+    /// The member is replaced by an empty node, which loads the data at [`LOADING_RATE`].
+    Loading,
+    /// The member receives at [`SLOW_LINK_RATE`].
+    SlowLink,
+    Disk(DiskFault),
+}
+
+impl Fault {
+    /// Starts a cluster that this fault can be applied to.
+    fn cluster(self, run: &Run) -> Result<Nodes<'_>> {
+        let setup = Setup {
+            limit: SMALL_LIMIT,
+            has_relays: matches!(self, Self::Loading | Self::SlowLink),
+            faulty_disk: matches!(self, Self::Disk(_)).then_some(SICK),
+            ..Setup::default()
+        };
+        Nodes::start(run, setup)
+    }
+
+    fn begin(self, nodes: &mut Nodes<'_>) -> Result<()> {
+        nodes.record("the fault begins");
+        match self {
+            Self::Dead => nodes.kill(SICK),
+            Self::Paused => signal(nodes.node(SICK)?.process.child.id(), "STOP")?,
+            Self::Loading => {
+                nodes.kill(SICK);
+                fs::remove_dir_all(nodes.data(SICK))?;
+                nodes.set_rate(SICK, Some(LOADING_RATE));
+                nodes.spawn(&[SICK])?;
+            }
+            Self::SlowLink => nodes.set_rate(SICK, Some(SLOW_LINK_RATE)),
+            Self::Disk(fault) => nodes.faulty_disk()?.set(fault, true)?,
+        }
+        Ok(())
+    }
+
+    /// Checks what the sick member reports during the fault.
+    fn check_status(self, run: &Run, nodes: &Nodes<'_>) -> Result<()> {
+        match self {
+            Self::Dead | Self::Paused | Self::SlowLink => {}
+            Self::Loading => {
+                let took = holds_within(FAULT_TIME, || Ok(nodes.status(SICK)?.is_caught_up()))?;
+                let took = took.unwrap_or(FAULT_TIME);
+                run.check(took >= MIN_LOADING_TIME, format!("loading for {took:.0?}"));
+            }
+            Self::Disk(fault) => {
+                let kind = match fault {
+                    DiskFault::Hung => "disk_stalled",
+                    DiskFault::Full => "disk_fails",
+                };
+                let is_reported = || Ok(nodes.status(SICK)?.problems().contains(&kind));
+                match holds_within(MAX_REPORT_TIME, is_reported)? {
+                    Some(took) => run.note(format!("{kind} after {took:.1?}")),
+                    None => run.check(false, format!("no {kind} within {MAX_REPORT_TIME:?}")),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn end(self, nodes: &mut Nodes<'_>) -> Result<()> {
+        nodes.record("the fault ends");
+        match self {
+            Self::Dead => nodes.spawn(&[SICK])?,
+            Self::Paused => signal(nodes.node(SICK)?.process.child.id(), "CONT")?,
+            Self::Loading | Self::SlowLink => nodes.set_rate(SICK, None),
+            Self::Disk(fault) => nodes.faulty_disk()?.set(fault, false)?,
+        }
+        Ok(())
+    }
+}
+
+/// A load that only fits if the nodes keep freeing memory.
+#[derive(Clone, Copy)]
+pub(super) enum Churn {
+    /// 1 MB/s of values with a TTL of 2 s.
+    Expiring,
+    /// 5000 keys per second that are written and deleted.
+    Deleting,
+}
+
+impl Churn {
+    /// Returns the load for the first node, and its rate in keys per second.
+    fn load(self, nodes: &mut Nodes<'_>) -> Result<(Load, u64)> {
+        let client = nodes.client(0)?;
+        Ok(match self {
+            Self::Expiring => (Load::set(client, "token:", 1000, "EX 2").scattered(), 1000),
+            Self::Deleting => (Load::set_and_delete(client), 5000),
+        })
+    }
+}
+
+/// Checks that the healthy nodes of a half-full cluster reject no write during `fault`.
+pub(super) fn others_write(run: &Run, fault: Fault, churn: Churn) -> Result<()> {
+    let mut nodes = fault.cluster(run)?;
+    let mut users = Load::set(nodes.client(0)?, "user:", 1000, "");
+    users.fill_to(SMALL_LIMIT / 2)?;
+    nodes.await_equal()?;
+    let (mut load, rate) = churn.load(&mut nodes)?;
+    let (written, ()) = unaffected(run, &mut nodes, &[0, 1], |nodes| {
+        fault.begin(nodes)?;
+        alongside(
+            |_| load.write_paced(rate, FAULT_TIME),
+            || fault.check_status(run, nodes),
+        )
+    })?;
+    written.check(run);
+    fault.end(&mut nodes)?;
+    run.note(format!("equal after {:.1?}", nodes.await_equal()?));
+    check_none_lost(run, &mut nodes, "user:", users.next)
+}
+
+/// Checks that no session is lost which only the sick member extends, while the other nodes are
+/// under memory pressure.
+pub(super) fn sessions_survive(run: &Run, fault: Fault) -> Result<()> {
+    const SESSIONS: u64 = 200;
+    const TTL: Duration = Duration::from_secs(10);
+    let mut nodes = fault.cluster(run)?;
+    Load::set(nodes.client(0)?, "session:", 200, "EX 3600").send_all(0..SESSIONS)?;
+    Load::set(nodes.client(0)?, "user:", 1000, "").fill_to(SMALL_LIMIT / 100 * 76)?;
+    let (mut load, rate) = Churn::Expiring.load(&mut nodes)?;
+    extending(run, &mut nodes, SICK, SESSIONS, TTL, |nodes| {
+        fault.begin(nodes)?;
+        // A member whose link is slower than the writes may fill up, and then stops them.
+        run.note(load.write_paced(rate, FAULT_TIME)?.to_string());
+        fault.end(nodes)
+    })
+}
