@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use dd_store::Store;
+use dd_store::types::Dot;
 use dd_testkit::Rng;
 use tokio::time::timeout;
 
@@ -21,13 +22,18 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const TIME_PER_COMMAND: Duration = Duration::from_millis(5);
 /// Number of latest writes from which [`Client::recent`] picks.
 const RECENT_WRITES: usize = 100;
+/// The commands that wait until all writes are on the node's disk.
+const SAVE_COMMANDS: [&str; 2] = ["SAVE", "WAITAOF 1 0 0"];
 
 /// The code of the error with which a node turns clients away while it starts or stops.
 pub(crate) const LOADING: &str = "LOADING";
 const NOT_SERVED: &str = "a ready node did not serve a command";
 const WAIT_FAILED: &str = "connected nodes did not confirm a write";
+const WAIT_LIED: &str = "WAIT counted a node that lacks the write";
+const SAVE_FAILED: &str = "a healthy disk did not save a write";
+const WRITE_LOST: &str = "an acknowledged write was lost";
 /// The checks that clients make in every workload.
-pub(crate) const CHECKS: &[&str] = &[NOT_SERVED, WAIT_FAILED];
+pub(crate) const CHECKS: &[&str] = &[NOT_SERVED, WAIT_FAILED, WAIT_LIED, SAVE_FAILED, WRITE_LOST];
 
 /// The reason why a step ended early.
 #[derive(Debug)]
@@ -45,6 +51,8 @@ pub(crate) struct Client {
     pub(crate) rng: Rng,
     pub(crate) history: Rc<History>,
     connection: Option<(Rc<Process>, Connection)>,
+    /// The index of each acknowledged write in the history, with its node's latest event.
+    acknowledged: Vec<(usize, Dot)>,
 }
 
 impl Client {
@@ -54,6 +62,7 @@ impl Client {
             rng,
             history,
             connection: None,
+            acknowledged: Vec::new(),
         }
     }
 
@@ -132,7 +141,9 @@ impl Client {
         let is_loading = |reply: &Value| matches!(reply, Value::Error(e) if e.starts_with(LOADING));
         let is_served = matches!(&outcome, Ok(Ok(replies)) if !replies.iter().any(is_loading));
         let example = (self.node, commands.lines().next(), &outcome);
-        let excuse = process.disturbance(start);
+        let needs_disk = SAVE_COMMANDS.contains(&commands);
+        let sick_disk = self.sick_disk(start).filter(|_| needs_disk);
+        let excuse = process.disturbance(start).or(sick_disk);
         self.world()
             .expect_unless(excuse, is_served, NOT_SERVED, example);
         let Ok(Ok(replies)) = outcome else {
@@ -193,34 +204,90 @@ impl Client {
         });
         history.world.count("writes", 1);
 
+        let event = history.world.latest_event(self.node);
+        self.acknowledged.extend(event.map(|event| (index, event)));
+
         if self.rng.chance(20) {
-            let peers = history.world.size / 2;
-            let confirmed = self
-                .call(&format!("WAIT {peers} {}", DELIVERY_TIME.as_millis()))
-                .await?
-                .item();
-            let world = self.world();
-            let excuse = world.lack_of_majority(self.node, start);
-            let example = (self.node, start, confirmed);
-            world.expect_unless(excuse, confirmed > 0, WAIT_FAILED, example);
-            update(&|write| write.is_replicated = confirmed >= peers as u64);
+            let is_replicated = self.replicate(event).await?;
+            update(&|write| write.is_replicated = is_replicated);
         } else if self.rng.chance(2) {
-            let command = ["SAVE", "WAITAOF 1 0 0"][index % 2];
-            match self.call(command).await {
-                Ok(Value::Array(disks)) => update(&|write| write.is_saved = disks[0].item() == 1),
-                Ok(_) => update(&|write| write.is_saved = true),
-                // A refusal is allowed here, because the test injects disk failures.
-                Err(Interrupted::Refused(_)) => {}
-                Err(error) => return Err(error),
-            }
+            let is_saved = self.save(SAVE_COMMANDS[index % 2]).await?;
+            update(&|write| write.is_saved = is_saved);
         }
         Ok(reply)
+    }
+
+    /// Waits until a majority has the node's writes, the last of which is `event`. Returns `false`
+    /// on a timeout.
+    async fn replicate(&mut self, event: Option<Dot>) -> Step<bool> {
+        let (peers, start) = (self.world().size / 2, self.world().now());
+        let command = format!("WAIT {peers} {}", DELIVERY_TIME.as_millis());
+        let confirmed = self.call(&command).await?.item() as usize;
+        let (world, example) = (self.world(), (self.node, start, confirmed));
+        let excuse = world.lack_of_majority(self.node, start);
+        world.expect_unless(excuse, confirmed >= peers, WAIT_FAILED, example);
+
+        if let Some(event) = event {
+            // A node may have stopped since it confirmed the write.
+            let may_have = |other: &usize| {
+                world.has_event(*other, event) || world.machines[*other].killed_at.get() >= start
+            };
+            let others = (0..world.machines.len()).filter(|other| *other != self.node);
+            world.expect(
+                others.filter(may_have).count() >= confirmed,
+                WAIT_LIED,
+                example,
+            );
+        }
+        Ok(confirmed >= peers)
+    }
+
+    /// Waits with `command` until the node's writes are on its disk. Returns `false` if it fails.
+    async fn save(&mut self, command: &str) -> Step<bool> {
+        let start = self.world().now();
+        let reply = match self.call(command).await {
+            Err(Interrupted::Disconnected) => return Err(Interrupted::Disconnected),
+            reply => reply,
+        };
+        let is_saved = match &reply {
+            Ok(Value::Array(disks)) => disks[0].item() == 1,
+            reply => reply.is_ok(),
+        };
+        let world = self.world();
+        let excuse = world
+            .disturbance(self.node, start)
+            .or(self.sick_disk(start));
+        world.expect_unless(excuse, is_saved, SAVE_FAILED, (self.node, reply));
+        Ok(is_saved)
+    }
+
+    fn sick_disk(&self, since: Duration) -> Option<Excuse> {
+        self.world().machines[self.node]
+            .disk_trouble
+            .get()
+            .since(since)
+    }
+
+    /// Checks that the converged cluster has the events of this client's acknowledged writes. The
+    /// workloads check their effects, and allow the same losses.
+    pub(crate) fn check_acknowledged(&self) {
+        let (world, writes) = (self.world(), self.history.writes.borrow());
+        for (index, event) in &self.acknowledged {
+            let write = &writes[*index];
+            let excuse = self.history.risk(write);
+            world.expect_unless(excuse, world.has_event(0, *event), WRITE_LOST, write);
+        }
     }
 
     /// Calls the Rust API of the client's node, from inside its process.
     pub(crate) async fn with_store<T>(&self, call: impl AsyncFnOnce(&Store) -> T) -> Step<T> {
         let process = self.world().process(self.node);
         let process = process.ok_or(Interrupted::Disconnected)?;
+        if let Some(store) = process.store() {
+            let excuse = process.disturbance(self.world().now());
+            self.world()
+                .expect_unless(excuse, store.is_ready(), NOT_SERVED, self.node);
+        }
         let is_serving = |store: &&Store| store.is_ready() && !process.is_draining.get();
         let store = process.store().filter(is_serving);
         let store = store.ok_or(Interrupted::Disconnected)?;

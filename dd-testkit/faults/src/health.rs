@@ -4,8 +4,10 @@
 //! believe about each other. Each query covers the time from `since` until now, and returns the
 //! excuse for a check, or `None` if the manual's promises apply.
 
+use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
 
+use dd_gossip::Timing;
 use dd_store::Durability;
 
 use crate::checks::Excuse;
@@ -16,6 +18,8 @@ use crate::world::World;
 pub(crate) const DELIVERY_TIME: Duration = Duration::from_secs(1);
 /// Time in which two nodes reconnect and exchange what they missed, once their link works again.
 const RECOVERY_TIME: Duration = Duration::from_secs(1);
+/// Time in which a node that is connected to a peer must notice that its clock is wrong.
+const CLOCK_CORRECTION_TIME: Duration = Duration::from_secs(2);
 
 /// The latest period in which something was wrong with a process or a link.
 #[derive(Clone, Copy, Default)]
@@ -61,9 +65,86 @@ impl World {
             return self.disturbance(a, since);
         }
         let since = since.saturating_sub(RECOVERY_TIME);
+        let is_fetching = || self.is_fetching(a, since) || self.is_fetching(b, since);
+        let backlog = || is_fetching().then_some("a node is receiving a third node's backlog");
+        self.link_trouble(a, b, since).or_else(backlog)
+    }
+
+    fn link_trouble(&self, a: usize, b: usize, since: Duration) -> Option<Excuse> {
         let disturbance = self.disturbance(a, since).or(self.disturbance(b, since));
         let (a, b) = (&self.machines[a].name, &self.machines[b].name);
         disturbance.or_else(|| self.network.trouble(a, b, since))
+    }
+
+    /// Returns `true` if a long sync may have occupied `node` at `since` or later. Writes that
+    /// depend on its data have to wait, because a node syncs from one peer at a time. If that peer
+    /// fails, the node turns to another after the retry interval.
+    fn is_fetching(&self, node: usize, since: Duration) -> bool {
+        let name = &self.machines[node].name;
+        let earlier = since.saturating_sub(Timing::default().retry);
+        self.machines.iter().enumerate().any(|(peer, machine)| {
+            self.network.was_busy(&machine.name, name, earlier)
+                && self.link_trouble(peer, node, since).is_some()
+        })
+    }
+
+    /// Returns `None` if `node` has been connected to all regular members ever since `since`.
+    pub(crate) fn separation_from_any(&self, node: usize, since: Duration) -> Option<Excuse> {
+        (0..self.size).find_map(|other| self.separation(node, other, since))
+    }
+
+    /// Returns `true` if `node` has been connected to another regular member ever since `since`.
+    pub(crate) fn has_peer(&self, node: usize, since: Duration) -> bool {
+        let mut others = (0..self.size).filter(|other| *other != node);
+        others.any(|other| self.separation(node, other, since).is_none())
+    }
+
+    /// Returns an excuse if `node` may have used a wrong clock at some time in `during`.
+    pub(crate) fn wrong_clock(
+        &self,
+        node: usize,
+        during: &RangeInclusive<Duration>,
+    ) -> Option<Excuse> {
+        let overlaps = |of: &Range<_>| of.start <= *during.end() && *during.start() <= of.end;
+        let is_wrong = self.machines[node]
+            .wrong_clocks
+            .borrow()
+            .iter()
+            .any(overlaps);
+        is_wrong.then_some("the node could not correct its clock yet")
+    }
+
+    /// Records what `node` must have done by now, given how long it has been connected.
+    pub(crate) fn update_health(&self, node: usize) {
+        let (machine, now) = (&self.machines[node], self.now());
+        let sent = now.saturating_sub(DELIVERY_TIME);
+        if self.has_peer(node, sent) {
+            machine.replicated_until.set(sent);
+        }
+        if self.separation_from_any(node, sent).is_none() {
+            machine.spread_until.set(sent);
+        }
+        if let Some(period) = machine.wrong_clocks.borrow_mut().last_mut()
+            && period.end > now
+            && period.start + RECOVERY_TIME + CLOCK_CORRECTION_TIME <= now
+            && self.has_peer(node, now - CLOCK_CORRECTION_TIME)
+        {
+            period.end = now;
+        }
+    }
+
+    /// Like [`lack_of_majority`](Self::lack_of_majority), for calls that need votes. A restarted
+    /// node may have to hear from all members before it votes again.
+    pub(crate) fn lack_of_voters(&self, node: usize, since: Duration) -> Option<Excuse> {
+        let converged_at = self.converged_at.get();
+        let has_restarted = |other: &usize| self.disturbance(*other, converged_at).is_some();
+        let is_connected = |other: &usize| self.separation(node, *other, since).is_none();
+        let lacks_votes = (0..self.size)
+            .filter(is_connected)
+            .any(|of| has_restarted(&of))
+            && self.separation_from_any(node, since).is_some();
+        let lack_of_votes = lacks_votes.then_some("a restarted node may have no vote yet");
+        self.lack_of_majority(node, since).or(lack_of_votes)
     }
 
     /// Returns `None` if a majority must confirm the writes that `node` has made since `since`.

@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::Duration;
 
+use crate::checks::Excuse;
 use crate::resp::Value;
 use crate::world::World;
 
@@ -29,19 +30,26 @@ pub(crate) struct Write {
 #[derive(Clone, Debug)]
 pub(crate) struct Loss {
     pub(crate) node: usize,
+    pub(crate) excuse: Excuse,
     /// Writes on `node` during this period are at risk.
     pub(crate) during: RangeInclusive<Duration>,
     /// Writes that a majority confirmed survive.
     pub(crate) keeps_replicated: bool,
     /// Writes on the node's disk survive.
     pub(crate) keeps_saved: bool,
-    /// The node may serve clients again before the surviving writes have returned to it.
-    pub(crate) hides_survivors: bool,
+    /// Writes from this time on may not have reached every member. The node may serve clients again
+    /// before those that survive have returned to it.
+    pub(crate) hides_from: Duration,
 }
 
 impl Loss {
     pub(crate) fn overlaps(&self, write: &Write) -> bool {
         self.during.start() <= write.during.end() && write.during.start() <= self.during.end()
+    }
+
+    fn hides(&self, write: &Write) -> bool {
+        let is_recent = self.hides_from <= *write.during.end();
+        self.node == write.node && is_recent && write.during.start() <= self.during.end()
     }
 }
 
@@ -52,17 +60,20 @@ pub(crate) struct History {
 }
 
 impl History {
+    /// Returns an excuse if a crash was allowed to lose `write`.
+    pub(crate) fn risk(&self, write: &Write) -> Option<Excuse> {
+        let is_kept = |loss: &Loss| {
+            (write.is_replicated && loss.keeps_replicated) || (write.is_saved && loss.keeps_saved)
+        };
+        let loses =
+            |loss: &&Loss| loss.node == write.node && loss.overlaps(write) && !is_kept(loss);
+        let losses = self.world.losses.borrow();
+        losses.iter().find(loses).map(|loss| loss.excuse)
+    }
+
     /// Returns `true` if `write` was acknowledged and no crash was allowed to lose it.
     pub(crate) fn is_durable(&self, write: &Write) -> bool {
-        let losses = self.world.losses.borrow();
-        let mut risks = losses
-            .iter()
-            .filter(|loss| loss.node == write.node && loss.overlaps(write));
-        write.reply.is_some()
-            && risks.all(|loss| {
-                (write.is_replicated && loss.keeps_replicated)
-                    || (write.is_saved && loss.keeps_saved)
-            })
+        write.reply.is_some() && self.risk(write).is_none()
     }
 
     /// Returns the writes of `kind` that may have happened.
@@ -84,15 +95,8 @@ impl History {
     /// clients again before it had recovered them.
     pub(crate) fn always_visible(&self, kind: &str) -> Vec<Write> {
         let mut writes = self.durable(kind);
-        for loss in self
-            .world
-            .losses
-            .borrow()
-            .iter()
-            .filter(|loss| loss.hides_survivors)
-        {
-            writes.retain(|write| write.node != loss.node || !loss.overlaps(write));
-        }
+        let losses = self.world.losses.borrow();
+        writes.retain(|write| !losses.iter().any(|loss| loss.hides(write)));
         writes
     }
 

@@ -1,5 +1,6 @@
 //! The simulated operating system of one process: clock, randomness, disk and scheduling.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -8,11 +9,13 @@ use dd_gossip::Storage;
 use dd_store::host::Host;
 use dd_testkit::{FaultyDisk, Rng};
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 /// The true time at the start of every run, in seconds since 1970. It is one minute past a full
 /// hour, so a run stays within one window of an hourly rate limit.
 const START_SECS: u64 = 1_800_000_060;
+/// Interval at which a waiting commit notices that the disk has recovered.
+const DISK_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) struct SimHost {
     /// The start of the run.
@@ -26,6 +29,7 @@ struct State {
     /// Error of the wall clock, in seconds.
     clock_offset: i64,
     resident_memory: u64,
+    commit_time: Duration,
     is_frozen: bool,
     /// Tasks to wake when the process resumes.
     waiting: Vec<Waker>,
@@ -37,6 +41,7 @@ impl SimHost {
             rng: Rng::new(seed),
             clock_offset: 0,
             resident_memory: 0,
+            commit_time: Duration::ZERO,
             is_frozen: false,
             waiting: Vec::new(),
         };
@@ -53,6 +58,11 @@ impl SimHost {
 
     pub(crate) fn set_resident_memory(&self, bytes: u64) {
         self.state.lock().resident_memory = bytes;
+    }
+
+    /// Sets how long a commit takes. This also applies to a commit that is in progress.
+    pub(crate) fn set_commit_time(&self, time: Duration) {
+        self.state.lock().commit_time = time;
     }
 
     /// Stops polling the tasks of this process. A crash is a freeze that never ends.
@@ -79,6 +89,16 @@ impl Host for SimHost {
 
     fn files(&self) -> Box<dyn Storage> {
         Box::new(self.disk.clone())
+    }
+
+    fn wait_for_disk(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+        let start = Instant::now();
+        let is_busy = move || start.elapsed() < self.state.lock().commit_time;
+        Box::pin(async move {
+            while is_busy() {
+                sleep(DISK_POLL_INTERVAL).await;
+            }
+        })
     }
 
     fn resident_memory(&self) -> u64 {

@@ -13,6 +13,7 @@
 //! | `workloads` | what clients do and check; **add one for every new feature** |
 //! | `client`, `resp` | a Redis client that records its writes |
 //! | `history` | which acknowledged writes must have survived |
+//! | `monitor` | the checks that apply to every workload |
 //! | `health` | which nodes are undisturbed, and which are connected |
 //! | `checks` | how often each check ran or was excused |
 //! | `nemesis` | picks and injects the faults |
@@ -23,6 +24,7 @@ mod client;
 mod health;
 mod history;
 mod host;
+mod monitor;
 mod nemesis;
 mod network;
 mod process;
@@ -42,13 +44,16 @@ use tokio::time::sleep;
 
 use crate::nemesis::Nemesis;
 use crate::workloads::WORKLOADS;
-use crate::world::{Phase, World};
+use crate::world::{CLUSTER, Phase, World};
 
 pub use crate::checks::{Campaign, Check, Tally};
 
 /// Number of workloads that run together in one seed. A few per seed keep a seed cheap, so a
 /// campaign covers more combinations of faults.
 const WORKLOADS_PER_SEED: usize = 2;
+/// Whether slow links and sick disks are also injected into the workloads that run short of memory.
+/// Freeing memory waits for the slowest member and disk, so those workloads would be refused writes.
+const SICK_MEMBERS_WHEN_SHORT_OF_MEMORY: bool = false;
 /// Time for the last short TTLs to run out before the final checks.
 const SETTLE_TIME: Duration = Duration::from_secs(workloads::SESSION_TTL_SECS + 3);
 
@@ -126,6 +131,8 @@ async fn play(seed: u64, first_workload: usize) -> Report {
     let mut rng = Rng::new(seed);
     let small_memory = workloads::small_memory(WORKLOADS[first_workload].0);
     let world = World::new(seed, small_memory, &mut rng);
+    world.declare(CLUSTER, monitor::CHECKS);
+    spawn_local(monitor::run(Rc::clone(&world)));
     let mut nemesis = Nemesis::new(Rc::clone(&world), Rng::new(rng.next_u64()));
     nemesis.start_cluster().await;
 
@@ -143,6 +150,7 @@ async fn play(seed: u64, first_workload: usize) -> Report {
     } else {
         chosen.retain(|(name, _)| *name != workloads::MEMORY_CEILING);
     }
+    let is_short_of_memory = small_memory.is_some() || chosen[0].0 == workloads::MEMORY_CEILING;
     let overloads = chosen[0].0 == "overload";
     let mut tasks = Vec::new();
     for (index, (name, start)) in chosen.into_iter().take(WORKLOADS_PER_SEED).enumerate() {
@@ -157,6 +165,9 @@ async fn play(seed: u64, first_workload: usize) -> Report {
         tasks.push((name, spawn_local(start(setup))));
     }
 
+    if !is_short_of_memory || SICK_MEMBERS_WHEN_SHORT_OF_MEMORY {
+        nemesis.add_sick_members();
+    }
     if small_memory.is_some() {
         nemesis.outage().await;
     }

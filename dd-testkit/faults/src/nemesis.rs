@@ -4,12 +4,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use dd_store::Durability;
+use dd_store::types::Context;
 use dd_testkit::Rng;
 use tokio::time::{sleep, timeout};
 
-use crate::health::Trouble;
+use crate::checks::Excuse;
+use crate::health::{DELIVERY_TIME, Trouble};
 use crate::history::Loss;
-use crate::world::{OUTAGE_SURVIVOR, Outage, World};
+use crate::world::{Lull, OUTAGE_SURVIVOR, Outage, World};
 
 /// A run injects faults for at least this long.
 const MIN_DURATION: Duration = Duration::from_secs(60);
@@ -18,15 +20,21 @@ const MIN_EPISODES: usize = 3;
 /// Maximum time from the end of an episode until every node has every write.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Maximum age of a write that is not on disk: the commit interval of one second, plus the
-/// [`TORN_COMMIT_TIME`].
-const DISK_LAG: Duration = Duration::from_millis(2200);
+/// Maximum age of a write that a healthy disk lacks: a little over the commit interval.
+const DISK_LAG: Duration = Duration::from_millis(1050);
+/// Maximum age of a write that has not reached all members, if they are all connected.
+const REPLICATION_LAG: Duration = Duration::from_millis(100);
 /// How long a disk fails before a crash that tears a commit. This covers one commit interval.
 const TORN_COMMIT_TIME: Duration = Duration::from_millis(1100);
+/// Time that each commit takes on a slow disk.
+const SLOW_COMMIT_TIME: Duration = Duration::from_millis(2500);
+const SICK_DISK: Excuse = "the node's disk is sick";
 /// Quiet time between episodes. It lets every node persist what it received.
 const REST_TIME: Duration = Duration::from_millis(1500);
-/// Time in which a node that can reach a peer must notice that its clock is wrong.
-const CLOCK_CORRECTION_TIME: Duration = Duration::from_secs(3);
+/// Length of the occasional long fault. It outlasts every retry and the interval between seals.
+const LONG_FAULT: Duration = Duration::from_secs(150);
+/// Time at each end of a fault in which clients run at full speed.
+const BUSY_EDGE: Duration = Duration::from_secs(2);
 /// Time in which an empty node starts to serve clients although a member is unreachable.
 const CATCH_UP_TIME: Duration = Duration::from_secs(12);
 /// Time in which the members declare a node down and free the memory that they kept for it.
@@ -45,6 +53,10 @@ enum NetworkFault {
     PacketLoss,
     /// Two new nodes join the minority side of a partition, and leave after the heal.
     JoinMinority,
+    /// Packets between a minority and the majority take up to 400 ms.
+    Latency,
+    /// The links to a minority, or those from it, carry only a few kB per second.
+    SlowLinks,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,17 +77,24 @@ enum ProcessFault {
     RollingRestart,
     /// A node leaves the cluster and joins again with its data.
     LeaveAndRejoin,
+    /// A node crashes and is removed from the cluster. It returns with its data.
+    RemoveAndReturn,
+    /// Every commit of a node takes seconds. Like the next two, this may end in a crash.
+    SlowDisk,
+    HungDisk,
+    FullDisk,
 }
 
-const NETWORK_FAULTS: [NetworkFault; 5] = [
+const NETWORK_FAULTS: [NetworkFault; 6] = [
     NetworkFault::Partition,
     NetworkFault::OneWay,
     NetworkFault::Bridge,
     NetworkFault::PacketLoss,
     NetworkFault::JoinMinority,
+    NetworkFault::Latency,
 ];
 
-const PROCESS_FAULTS: [ProcessFault; 9] = [
+const PROCESS_FAULTS: [ProcessFault; 10] = [
     ProcessFault::Crash,
     ProcessFault::Wipe,
     ProcessFault::WipeAndChangeSides,
@@ -85,13 +104,14 @@ const PROCESS_FAULTS: [ProcessFault; 9] = [
     ProcessFault::WrongClockMemberDown,
     ProcessFault::RollingRestart,
     ProcessFault::LeaveAndRejoin,
+    ProcessFault::RemoveAndReturn,
 ];
 
 pub(crate) struct Nemesis {
     world: Rc<World>,
     rng: Rng,
-    /// Every node has the writes from before this time.
-    converged_at: Duration,
+    network_faults: Vec<NetworkFault>,
+    process_faults: Vec<ProcessFault>,
     /// The node that lost its data directory in this episode.
     wiped: Option<usize>,
 }
@@ -101,9 +121,20 @@ impl Nemesis {
         Self {
             world,
             rng,
-            converged_at: Duration::ZERO,
+            network_faults: NETWORK_FAULTS.into(),
+            process_faults: PROCESS_FAULTS.into(),
             wiped: None,
         }
+    }
+
+    /// Adds the faults in which a member keeps running but struggles.
+    pub(crate) fn add_sick_members(&mut self) {
+        self.network_faults.push(NetworkFault::SlowLinks);
+        self.process_faults.extend([
+            ProcessFault::SlowDisk,
+            ProcessFault::HungDisk,
+            ProcessFault::FullDisk,
+        ]);
     }
 
     pub(crate) async fn start_cluster(&mut self) {
@@ -151,17 +182,29 @@ impl Nemesis {
     /// Injects a network fault, a process fault or both, sometimes with a burst of writes.
     async fn episode(&mut self) {
         let world = Rc::clone(&self.world);
-        let duration = Duration::from_secs([1, 3, 7, 13][self.rng.below(4)]);
+        let mut duration = Duration::from_secs([1, 3, 7, 13][self.rng.below(4)]);
+        if self.rng.chance(4) {
+            self.announce(format_args!("Long"), format!("{LONG_FAULT:?}"));
+            duration = LONG_FAULT;
+        }
         let mut order: Vec<usize> = (0..world.size).collect();
         self.rng.shuffle(&mut order);
         let mix = self.rng.below(3);
-        let network = self.rng.pick(&NETWORK_FAULTS).filter(|_| mix != 0);
-        let process = self.rng.pick(&PROCESS_FAULTS).filter(|_| mix != 1);
+        let network = self
+            .rng
+            .pick(&self.network_faults)
+            .copied()
+            .filter(|_| mix != 0);
+        let process = self
+            .rng
+            .pick(&self.process_faults)
+            .copied()
+            .filter(|_| mix != 1);
 
         if let Some(fault) = network {
             self.announce(fault, format!("nodes in the order {order:?}"));
-            self.disturb_network(*fault, &order);
-            sleep(duration / 2).await;
+            self.disturb_network(fault, &order);
+            self.hold(duration / 2).await;
         }
         if self.rng.chance(12) {
             let node = self.rng.below(world.size);
@@ -170,11 +213,8 @@ impl Nemesis {
             sleep(Duration::from_millis(self.rng.range(100, 1500) as u64)).await;
         }
         match process {
-            Some(fault) => {
-                self.disturb_process(*fault, duration, network.is_some())
-                    .await
-            }
-            None => sleep(duration / 2).await,
+            Some(fault) => self.disturb_process(fault, duration).await,
+            None => self.hold(duration / 2).await,
         }
 
         world.log("heal");
@@ -192,10 +232,11 @@ impl Nemesis {
                 // Peers accept no more writes from a node once it has announced that it leaves.
                 world.losses.borrow_mut().push(Loss {
                     node: spare,
+                    excuse: "the node was forced to leave",
                     during: start..=world.now(),
                     keeps_replicated: true,
                     keeps_saved: false,
-                    hides_survivors: false,
+                    hides_from: start,
                 });
                 world.wipe(spare);
             }
@@ -208,7 +249,7 @@ impl Nemesis {
     }
 
     /// Injects `fault`. The first nodes of `order` form the minority.
-    fn disturb_network(&self, fault: NetworkFault, order: &[usize]) {
+    fn disturb_network(&mut self, fault: NetworkFault, order: &[usize]) {
         let world = &self.world;
         let (minority, mut majority) = order.split_at(order.len() / 2);
         let mut minority = minority.to_vec();
@@ -217,13 +258,28 @@ impl Nemesis {
             NetworkFault::PacketLoss => return world.network.set_loss(30),
             NetworkFault::Bridge => majority = &majority[1..],
             NetworkFault::JoinMinority => minority.extend(spares.clone()),
-            NetworkFault::Partition | NetworkFault::OneWay => {}
+            _ => {}
         }
+        let latency = Duration::from_millis([30, 150, 400][self.rng.below(3)]);
+        let bytes_per_sec = [3_000, 30_000][self.rng.below(2)];
+        let is_inbound = self.rng.chance(50);
+        let network = &world.network;
         for from in minority.iter().map(|node| &world.machines[*node].name) {
             for to in majority.iter().map(|node| &world.machines[*node].name) {
-                world.network.block(from, to);
-                if fault != NetworkFault::OneWay {
-                    world.network.block(to, from);
+                match fault {
+                    NetworkFault::Latency => {
+                        network.delay(from, to, latency);
+                        network.delay(to, from, latency);
+                    }
+                    NetworkFault::SlowLinks if is_inbound => {
+                        network.throttle(to, from, bytes_per_sec);
+                    }
+                    NetworkFault::SlowLinks => network.throttle(from, to, bytes_per_sec),
+                    NetworkFault::OneWay => network.block(from, to),
+                    _ => {
+                        network.block(from, to);
+                        network.block(to, from);
+                    }
                 }
             }
         }
@@ -232,70 +288,109 @@ impl Nemesis {
         }
     }
 
-    async fn disturb_process(
-        &mut self,
-        fault: ProcessFault,
-        duration: Duration,
-        is_network_faulty: bool,
-    ) {
+    async fn disturb_process(&mut self, fault: ProcessFault, duration: Duration) {
         let world = Rc::clone(&self.world);
         let victim = self.rng.below(world.size);
         self.announce(fault, format!("n{victim} for {duration:?}"));
         match fault {
             ProcessFault::Crash => {
                 self.crash(&[victim]).await;
-                sleep(duration).await;
+                self.hold(duration).await;
                 world.start(victim, 0);
             }
             ProcessFault::Wipe => {
-                self.wipe(victim, is_network_faulty);
-                sleep(duration).await;
+                self.wipe(victim);
+                self.hold(duration).await;
                 world.start(victim, 0);
             }
             ProcessFault::WipeAndChangeSides => {
                 let witness = (victim + 1) % world.size;
                 self.isolate(&[victim, witness]);
-                sleep(duration / 2).await;
-                self.wipe(victim, true);
+                self.hold(duration / 2).await;
+                self.wipe(victim);
                 self.isolate(&[witness]);
                 world.start(victim, 0);
-                sleep(CATCH_UP_TIME).await;
+                self.hold(CATCH_UP_TIME).await;
             }
             ProcessFault::PowerLoss => {
                 let nodes = world.running_nodes();
                 self.crash(&nodes).await;
-                sleep(duration).await;
+                self.hold(duration).await;
                 nodes.into_iter().for_each(|node| world.start(node, 0));
             }
             ProcessFault::Pause => self.pause(victim, duration).await,
-            ProcessFault::WrongClock => self.wrong_clock(victim, is_network_faulty).await,
+            ProcessFault::WrongClock => self.wrong_clock(victim).await,
             ProcessFault::WrongClockMemberDown => {
                 let other = (victim + 1) % world.size;
                 self.stop(other).await;
-                self.wrong_clock(victim, is_network_faulty).await;
+                self.wrong_clock(victim).await;
                 world.start(other, 0);
             }
             ProcessFault::RollingRestart => {
                 for node in 0..world.size {
                     self.stop(node).await;
                     world.start(node, 0);
-                    sleep(duration / 4).await;
+                    self.hold(duration / 4).await;
                 }
             }
             ProcessFault::LeaveAndRejoin => {
                 if let Some(process) = world.process(victim) {
                     match process.try_leave().await {
-                        true => world.machines[victim].has_left.set(true),
+                        // The others no longer ask it before they seal departed incarnations.
+                        true => world.machines[victim]
+                            .may_be_sealed
+                            .set(Some("the node had left")),
                         false => world.log(format!("n{victim} is not allowed to leave")),
                     }
                 }
                 self.stop(victim).await;
-                sleep(duration).await;
+                self.hold(duration).await;
                 world.start(victim, 0);
+            }
+            ProcessFault::RemoveAndReturn => {
+                self.crash(&[victim]).await;
+                let remover = world.process((victim + 1) % world.size);
+                let name = &world.machines[victim].name;
+                let is_removed = remover.is_some_and(|process| process.remove(name));
+                world.expect(is_removed, "a member could not be removed", victim);
+                self.hold(duration).await;
+                world.start(victim, 0);
+            }
+            ProcessFault::SlowDisk | ProcessFault::HungDisk | ProcessFault::FullDisk => {
+                self.disturb_disk(fault, victim, duration).await;
             }
         }
         // Keep a network fault in place while the restarted nodes come back.
-        sleep(duration / 2).await;
+        self.hold(duration / 2).await;
+    }
+
+    /// Makes the disk of `node` sick for `duration`. Then the disk recovers, or the node crashes.
+    async fn disturb_disk(&mut self, fault: ProcessFault, node: usize, duration: Duration) {
+        let world = Rc::clone(&self.world);
+        let (machine, start) = (&world.machines[node], world.now());
+        let Some(process) = world.process(node) else {
+            return;
+        };
+        machine.disk_trouble.set(Trouble::ongoing(SICK_DISK));
+        match fault {
+            ProcessFault::SlowDisk => process.host.set_commit_time(SLOW_COMMIT_TIME),
+            ProcessFault::HungDisk => process.host.set_commit_time(Duration::MAX),
+            _ => machine.disk.set_room(Some(0)),
+        }
+        self.hold(duration).await;
+        if self.rng.chance(30) {
+            world.log(format!("n{node} crashes and restarts"));
+            self.kill(&[node], start);
+            return world.start(node, 0);
+        }
+        world.log(format!("the disk of n{node} recovers"));
+        world.repair_disk(node);
+        // Commit now, because later crashes assume that the disk is up to date.
+        if let Some(store) = process.store() {
+            let saved = timeout(REST_TIME, process.run(store.persisted())).await;
+            let is_saved = matches!(saved, Ok(Ok(())));
+            world.expect(is_saved, "a repaired disk did not commit", (node, saved));
+        }
     }
 
     /// Replaces any network fault with a partition between `side` and all other nodes.
@@ -311,18 +406,35 @@ impl Nemesis {
         }
     }
 
+    /// Returns the times from which the writes of `node` may be missing on all other members, and
+    /// on some of them.
+    fn unreplicated_from(&self, node: usize) -> (Duration, Duration) {
+        let (world, now) = (&self.world, self.world.now());
+        if world
+            .separation_from_any(node, now - DELIVERY_TIME)
+            .is_none()
+        {
+            return (now - REPLICATION_LAG, now - REPLICATION_LAG);
+        }
+        world.update_health(node);
+        let machine = &world.machines[node];
+        (machine.replicated_until.get(), machine.spread_until.get())
+    }
+
     /// Kills `node` and deletes its data directory.
-    fn wipe(&mut self, node: usize, hides_survivors: bool) {
+    fn wipe(&mut self, node: usize) {
         self.wiped = Some(node);
         let world = &self.world;
+        let (unreplicated, hides_from) = self.unreplicated_from(node);
         world.kill(node);
         world.wipe(node);
         world.losses.borrow_mut().push(Loss {
             node,
-            during: self.converged_at..=world.now(),
+            excuse: "the node was wiped before a peer had to have it",
+            during: unreplicated..=world.now(),
             keeps_replicated: true,
             keeps_saved: false,
-            hides_survivors,
+            hides_from,
         });
     }
 
@@ -338,33 +450,64 @@ impl Nemesis {
     /// Kills `nodes` at the same instant, sometimes in the middle of a commit.
     async fn crash(&mut self, nodes: &[usize]) {
         let world = &self.world;
+        let start = world.now();
         if self.rng.chance(30) {
             world.log("commits are torn");
             for machine in nodes.iter().map(|node| &world.machines[*node]) {
                 let disk = &machine.disk;
-                machine.disk_trouble.set(Trouble::ongoing("a disk fails"));
+                machine.disk_trouble.set(Trouble::ongoing(SICK_DISK));
                 // The next append succeeds. Its fsync and any recovery fail.
                 let first = disk.calls() + 2;
                 (first..first + 100).for_each(|call| disk.fail_at(call));
             }
             sleep(TORN_COMMIT_TIME).await;
         }
+        self.kill(nodes, start);
+    }
+
+    /// Kills `nodes`, whose disks worked until `healthy_until`.
+    fn kill(&self, nodes: &[usize], healthy_until: Duration) {
+        let world = &self.world;
         let is_acknowledged = world.config.durability == Durability::Acknowledged;
+        let unsaved = healthy_until.saturating_sub(DISK_LAG);
         for node in nodes {
+            let (excuse, (unreplicated, unspread)) = match nodes.len() {
+                1 => (
+                    "the node crashed before its disk or a peer had to have it",
+                    self.unreplicated_from(*node),
+                ),
+                _ => (
+                    "the power failed before a disk had to have it",
+                    (unsaved, unsaved),
+                ),
+            };
             world.kill(*node);
             world.losses.borrow_mut().push(Loss {
                 node: *node,
-                during: world.now().saturating_sub(DISK_LAG)..=world.now(),
+                excuse,
+                during: unsaved.max(unreplicated)..=world.now(),
                 keeps_replicated: nodes.len() == 1 || is_acknowledged,
                 keeps_saved: true,
-                hides_survivors: false,
+                hides_from: unsaved.max(unspread),
             });
         }
+    }
+
+    /// Keeps the current faults in place for `duration`, with a [`Lull`] if that is long.
+    async fn hold(&self, duration: Duration) {
+        let middle = duration.saturating_sub(BUSY_EDGE * 2);
+        sleep((duration - middle) / 2).await;
+        self.world.lull.set(Lull {
+            end: self.world.now() + middle,
+            slowdown: (middle.as_secs() / BUSY_EDGE.as_secs()) as u32,
+        });
+        sleep(middle + (duration - middle) / 2).await;
     }
 
     /// Shuts `node` down gracefully, which must lose nothing.
     async fn stop(&self, node: usize) {
         if let Some(process) = self.world.process(node) {
+            self.world.check_resets(node);
             if !process.stop().await {
                 self.world
                     .log(format!("n{node} stopped before its peers had everything"));
@@ -375,28 +518,26 @@ impl Nemesis {
 
     async fn pause(&self, node: usize, duration: Duration) {
         self.world.pause(node);
-        sleep(duration).await;
+        self.hold(duration).await;
         self.world.resume(node);
     }
 
-    async fn wrong_clock(&mut self, node: usize, is_network_faulty: bool) {
+    async fn wrong_clock(&mut self, node: usize) {
         const DURATION: Duration = Duration::from_secs(20);
         let world = Rc::clone(&self.world);
         let offset = [-3000, -40, 40, 3000, 172_800][self.rng.below(5)];
         self.stop(node).await;
         world.log(format!("n{node} starts with its clock off by {offset} s"));
-        // A node that reaches no peer cannot learn that its clock is wrong.
-        let uncorrected = match is_network_faulty {
-            true => DURATION + CONVERGENCE_TIMEOUT / 2,
-            false => CLOCK_CORRECTION_TIME,
-        };
+        // The period ends once the node has been connected to a peer for long enough.
         let excuse = || {
-            let period = world.now()..world.now() + uncorrected;
-            world.wrong_clocks.borrow_mut().push(period);
+            let mut periods = world.machines[node].wrong_clocks.borrow_mut();
+            let open = periods.pop_if(|period| period.end == Duration::MAX);
+            periods.extend(open.map(|period| period.start..world.now()));
+            periods.push(world.now()..Duration::MAX);
         };
         excuse();
         world.start(node, offset);
-        sleep(DURATION).await;
+        self.hold(DURATION).await;
         world.log(format!("the clock of n{node} is set right"));
         excuse();
         if let Some(process) = world.process(node) {
@@ -410,18 +551,20 @@ impl Nemesis {
         let converged = timeout(CONVERGENCE_TIMEOUT, self.wait_for_convergence()).await;
         let failure = "the cluster did not converge";
         self.world.expect(converged.is_ok(), failure, start);
-        if converged.is_ok() {
-            self.converged_at = start;
+        if let Ok(events) = converged {
+            self.world.converged_at.set(self.world.now());
+            self.world.converged.replace(events);
         }
     }
 
-    async fn wait_for_convergence(&self) {
+    /// Returns the events that all nodes have.
+    async fn wait_for_convergence(&self) -> Context {
         let nodes = self.world.running_nodes();
         let contexts = || {
             let context = |node: &usize| {
                 let process = self.world.process(*node)?;
                 let store = process.store().filter(|store| store.is_ready())?;
-                Some(dd_store::types::Context::from(store.token().ok()?))
+                Some(Context::from(store.token().ok()?))
             };
             nodes.iter().map(context).collect::<Option<Vec<_>>>()
         };
@@ -431,7 +574,9 @@ impl Nemesis {
                 let targets = targets.get_or_insert_with(|| current.clone());
                 let has_all = |context| targets.iter().all(|target| target.is_subset(context));
                 if current.iter().all(has_all) {
-                    return;
+                    let mut events = Context::new();
+                    targets.iter().for_each(|target| events.union(target));
+                    return events;
                 }
             }
             sleep(POLL_INTERVAL).await;

@@ -39,6 +39,13 @@ pub(crate) struct Network {
     state: Arc<Mutex<State>>,
 }
 
+/// The speed of one direction between two nodes.
+#[derive(Clone, Copy)]
+struct Link {
+    latency: Duration,
+    bytes_per_sec: u64,
+}
+
 struct State {
     nodes: Vec<NodeId>,
     epoch: Instant,
@@ -47,6 +54,8 @@ struct State {
     loss_percent: usize,
     /// Directions that drop every packet, as (sender, receiver).
     blocked: BTreeSet<(NodeId, NodeId)>,
+    /// Directions that differ from the rest of the network.
+    degraded: BTreeMap<(NodeId, NodeId), Link>,
     /// Nodes whose process is running and not paused.
     awake: BTreeSet<NodeId>,
     /// The time at which each silent pair loses its connection; `None` once it has.
@@ -61,6 +70,26 @@ struct State {
 }
 
 impl State {
+    /// Returns the speed of the network where it is not degraded.
+    fn normal_link(&self) -> Link {
+        Link {
+            latency: LATENCY,
+            bytes_per_sec: self.bytes_per_sec,
+        }
+    }
+
+    fn link(&self, from: &NodeId, to: &NodeId) -> Link {
+        let mut degraded = self.degraded.iter();
+        let found = degraded.find(|((a, b), _)| a == from && b == to);
+        found.map_or(self.normal_link(), |(_, link)| *link)
+    }
+
+    fn degrade(&mut self, from: &NodeId, to: &NodeId, link: Link, excuse: Excuse) {
+        let direction = (from.clone(), to.clone());
+        self.degraded.insert(direction.clone(), link);
+        self.faults.insert(direction, Trouble::ongoing(excuse));
+    }
+
     fn is_blocked(&self, from: &NodeId, to: &NodeId) -> bool {
         !self.blocked.is_empty() && self.blocked.contains(&(from.clone(), to.clone()))
     }
@@ -85,6 +114,7 @@ impl Network {
             bytes_per_sec,
             loss_percent: 0,
             blocked: BTreeSet::new(),
+            degraded: BTreeMap::new(),
             awake: BTreeSet::new(),
             silent: BTreeMap::new(),
             faults: BTreeMap::new(),
@@ -107,6 +137,26 @@ impl Network {
         state.faults.insert(link, trouble);
     }
 
+    /// Delays every packet from `from` to `to` by `latency`.
+    pub(crate) fn delay(&self, from: &NodeId, to: &NodeId, latency: Duration) {
+        let mut state = self.state.lock();
+        let link = Link {
+            latency,
+            ..state.normal_link()
+        };
+        state.degrade(from, to, link, "the link has a high latency");
+    }
+
+    /// Limits the frames from `from` to `to` to `bytes_per_sec`.
+    pub(crate) fn throttle(&self, from: &NodeId, to: &NodeId, bytes_per_sec: u64) {
+        let mut state = self.state.lock();
+        let link = Link {
+            bytes_per_sec,
+            ..state.normal_link()
+        };
+        state.degrade(from, to, link, "the link is slow");
+    }
+
     pub(crate) fn set_bandwidth(&self, bytes_per_sec: u64) {
         self.state.lock().bytes_per_sec = bytes_per_sec;
     }
@@ -125,6 +175,7 @@ impl Network {
     pub(crate) fn heal(&self) {
         let mut state = self.state.lock();
         state.blocked.clear();
+        state.degraded.clear();
         state.loss_percent = 0;
         let now = state.epoch.elapsed();
         for trouble in state.faults.values_mut() {
@@ -139,6 +190,13 @@ impl Network {
         let faults = directions.iter().filter_map(|of| state.faults.get(of));
         let backlogs = directions.iter().filter_map(|of| state.backlogs.get(of));
         faults.chain(backlogs).find_map(|of| of.since(since))
+    }
+
+    /// Returns `true` if frames from `from` to `to` were queuing up at `since` or later.
+    pub(crate) fn was_busy(&self, from: &NodeId, to: &NodeId, since: Duration) -> bool {
+        let state = self.state.lock();
+        let mut backlogs = state.backlogs.iter();
+        backlogs.any(|((a, b), of)| of.since(since).is_some() && a == from && b == to)
     }
 
     pub(crate) fn set_awake(&self, node: &NodeId, is_awake: bool) {
@@ -290,8 +348,9 @@ impl Transport for SlowTransport {
             return Err(SendError::Full);
         }
         let mut state = self.state.lock();
-        let micros = frame.len() as u64 * 1_000_000 / state.bytes_per_sec;
-        let earliest = Instant::now() + LATENCY;
+        let link = state.link(self.inner.node(), peer);
+        let micros = frame.len() as u64 * 1_000_000 / link.bytes_per_sec;
+        let earliest = Instant::now() + link.latency;
         let start = queue
             .frames
             .back()
@@ -308,10 +367,11 @@ impl Transport for SlowTransport {
     }
 
     fn send_lossy(&mut self, peer: &NodeId, frame: Bytes) -> Result<(), SendError> {
-        let delivers = self.state.lock().delivers(self.inner.node(), peer);
-        if delivers {
-            let due = Instant::now() + LATENCY;
-            self.datagrams.push_back((due, peer.clone(), frame));
+        let mut state = self.state.lock();
+        if state.delivers(self.inner.node(), peer) {
+            let due = Instant::now() + state.link(self.inner.node(), peer).latency;
+            let place = self.datagrams.partition_point(|(other, ..)| *other <= due);
+            self.datagrams.insert(place, (due, peer.clone(), frame));
         }
         Ok(())
     }

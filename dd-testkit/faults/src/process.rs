@@ -9,6 +9,7 @@ use std::time::Duration;
 use dd_gossip::Transport;
 use dd_redis::serve_in_memory;
 use dd_store::host::{inherit, run_on};
+use dd_store::types::ReplicaId;
 use dd_store::{Cluster, DistributedData, NodeId, Store, StoreConfig};
 use tokio::io::{DuplexStream, duplex};
 use tokio::sync::mpsc::{Sender, channel};
@@ -46,6 +47,8 @@ pub(crate) struct Process {
 struct Started {
     cluster: Cluster,
     store: Store,
+    /// The replica that the store started with. A reset replaces it.
+    replica: ReplicaId,
     listener: Sender<DuplexStream>,
 }
 
@@ -107,6 +110,7 @@ impl Process {
             tokio::spawn(inherit(serve_in_memory(store.clone(), incoming)));
             self.started.get_or_init(|| Started {
                 cluster,
+                replica: store.replica_id(),
                 store,
                 listener,
             });
@@ -117,6 +121,16 @@ impl Process {
 
     pub(crate) fn store(&self) -> Option<&Store> {
         self.started.get().map(|started| &started.store)
+    }
+
+    pub(crate) fn first_replica(&self) -> Option<ReplicaId> {
+        self.started.get().map(|started| started.replica)
+    }
+
+    /// Removes the member `node`, as `dd-node remove` does. Returns `true` on success.
+    pub(crate) fn remove(&self, node: &NodeId) -> bool {
+        let started = self.started.get();
+        started.is_some_and(|started| started.cluster.remove(node).is_ok())
     }
 
     /// Opens a Redis connection. Returns `None` if the process is not listening.

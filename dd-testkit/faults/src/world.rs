@@ -1,17 +1,16 @@
 //! The simulated cluster, and the record of what happened to it.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
 use std::fmt::{Debug, Display};
 use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::ops::{Range, RangeInclusive};
+use std::ops::Range;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
-use dd_gossip::Damage;
-use dd_store::{Durability, MaxMemory, NodeId, Repair, StoreConfig};
+use dd_store::types::Context;
+use dd_store::{Durability, MaxMemory, NodeId, StoreConfig};
 use dd_testkit::{FaultyDisk, Rng};
 use tempfile::TempDir;
 use tokio::task::spawn_local;
@@ -39,10 +38,10 @@ const MAX_DATAGRAM_RATE: u64 = 60;
 /// The scope of the checks that belong to no workload.
 pub(crate) const CLUSTER: &str = "cluster";
 const CHECKS: &[&str] = &[
-    "a replica was damaged",
     "membership flooded the network",
     "the cluster did not converge",
-    "the replicas differ",
+    "a repaired disk did not commit",
+    "a member could not be removed",
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -75,24 +74,36 @@ pub(crate) struct Outage {
     pub(crate) detected_at: Duration,
 }
 
+/// The middle of a long fault. Clients slow down in it, because commands take most of a run's CPU
+/// time, and most bugs show when a fault begins or ends.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Lull {
+    pub(crate) end: Duration,
+    /// The factor by which each pause of a client is extended.
+    pub(crate) slowdown: u32,
+}
+
 /// A node's name and storage, which outlive its processes.
 pub(crate) struct Machine {
     pub(crate) name: NodeId,
     pub(crate) disk: FaultyDisk,
     /// The latest time that the disk was failing or slow.
     pub(crate) disk_trouble: Cell<Trouble>,
+    /// When a process of the node last ended.
+    pub(crate) killed_at: Cell<Duration>,
     directory: PathBuf,
     /// Whether a process has started with its clock ahead, and so got an incarnation number from
     /// the future.
     has_future_incarnation: Cell<bool>,
-    /// Whether the data directory was wiped after a process got an incarnation number from the
-    /// future. The next process then gets a lower number, which its peers treat as already ended,
-    /// so it has to reset its replica.
-    has_forgotten_incarnation: Cell<bool>,
-    /// Whether the node has left the cluster. The other nodes then declare the events of dead
-    /// processes final without asking it, so it may have to reset its replica when it rejoins with
-    /// its data.
-    pub(crate) has_left: Cell<bool>,
+    /// Why the peers may have sealed events of this node, so that it has to reset its replica.
+    pub(crate) may_be_sealed: Cell<Option<Excuse>>,
+    /// The node was last known to be connected to some member at this time, so its earlier writes
+    /// are on another node.
+    pub(crate) replicated_until: Cell<Duration>,
+    /// Like `replicated_until`, for all members.
+    pub(crate) spread_until: Cell<Duration>,
+    /// Periods in which the node may have used a wrong clock that it could not correct yet.
+    pub(crate) wrong_clocks: RefCell<Vec<Range<Duration>>>,
     process: RefCell<Option<Rc<Process>>>,
 }
 
@@ -108,8 +119,11 @@ pub(crate) struct World {
     pub(crate) bursts: RefCell<Vec<usize>>,
     /// Crashes that may have lost acknowledged writes.
     pub(crate) losses: RefCell<Vec<Loss>>,
-    /// Periods in which a node may be using a wrong clock that it could not correct yet.
-    pub(crate) wrong_clocks: RefCell<Vec<Range<Duration>>>,
+    /// When all nodes were last seen to be ready and to have converged.
+    pub(crate) converged_at: Cell<Duration>,
+    /// The events that all nodes had at that time.
+    pub(crate) converged: RefCell<Context>,
+    pub(crate) lull: Cell<Lull>,
     epoch: Instant,
     /// Seeds the random numbers of each new process.
     rng: RefCell<Rng>,
@@ -129,10 +143,13 @@ impl World {
             name: format!("n{index}").parse().expect("the name is valid"),
             disk: FaultyDisk::new(),
             disk_trouble: Cell::default(),
+            killed_at: Cell::default(),
             directory: directory.path().join(format!("n{index}")),
             has_future_incarnation: Cell::new(false),
-            has_forgotten_incarnation: Cell::new(false),
-            has_left: Cell::new(false),
+            may_be_sealed: Cell::new(None),
+            replicated_until: Cell::default(),
+            spread_until: Cell::default(),
+            wrong_clocks: RefCell::default(),
             process: RefCell::default(),
         };
         let machines: Vec<_> = (0..size + SPARE_NODES).map(machine).collect();
@@ -156,7 +173,9 @@ impl World {
             outage: Cell::new(None),
             bursts: RefCell::default(),
             losses: RefCell::default(),
-            wrong_clocks: RefCell::default(),
+            converged_at: Cell::default(),
+            converged: RefCell::default(),
+            lull: Cell::default(),
             epoch: Instant::now(),
             rng: RefCell::new(Rng::new(rng.next_u64())),
             trace: RefCell::default(),
@@ -220,24 +239,37 @@ impl World {
                 && process.run(store.ready()).await.is_ok()
             {
                 process.ready_at.set(Some(world.now()));
+                world.check_ready(node, &process);
             }
         });
     }
 
     /// Ends the process of `node` at once, and loses whatever its disk has not synced.
     pub(crate) fn kill(&self, node: usize) {
+        self.check_resets(node);
         let machine = &self.machines[node];
         let Some(process) = machine.process.take() else {
             return;
         };
         process.trouble.set(Trouble::ongoing("the node is down"));
+        machine.killed_at.set(self.now());
         process.host.freeze();
         self.network.set_awake(&machine.name, false);
         machine.disk.crash(&mut self.rng.borrow_mut());
-        machine.disk.repair();
-        machine.disk_trouble.update(|of| of.ended(self.now()));
+        self.repair_disk(node);
         // The frozen tasks still hold the file lock, which a real crash would release.
         fs::remove_file(machine.directory.join("lock")).expect("failed to remove the lock file");
+    }
+
+    /// Ends all faults of the disk of `node`.
+    pub(crate) fn repair_disk(&self, node: usize) {
+        let machine = &self.machines[node];
+        machine.disk.repair();
+        machine.disk.set_room(None);
+        machine.disk_trouble.update(|of| of.ended(self.now()));
+        if let Some(process) = self.process(node) {
+            process.host.set_commit_time(Duration::ZERO);
+        }
     }
 
     /// Suspends the process of `node`, as `SIGSTOP` does.
@@ -261,41 +293,18 @@ impl World {
     pub(crate) fn wipe(&self, node: usize) {
         let machine = &self.machines[node];
         machine.disk.put_back([].into());
-        machine
-            .has_forgotten_incarnation
-            .set(machine.has_future_incarnation.get());
+        // The next process gets a lower incarnation number, which its peers treat as ended.
+        if machine.has_future_incarnation.get() {
+            let excuse = "the node was wiped after its clock had been ahead";
+            machine.may_be_sealed.set(Some(excuse));
+        }
         fs::remove_dir_all(&machine.directory).expect("failed to remove the data directory");
     }
 
-    /// Returns an excuse if a node may have used a wrong clock at some time in `during`.
-    pub(crate) fn wrong_clock(&self, during: &RangeInclusive<Duration>) -> Option<Excuse> {
-        let overlaps = |of: &Range<_>| of.start <= *during.end() && *during.start() <= of.end;
-        let is_wrong = self.wrong_clocks.borrow().iter().any(overlaps);
-        is_wrong.then_some("a clock is wrong")
-    }
-
-    /// Checks that all running nodes hold the same data and never had to reset a replica.
-    pub(crate) fn compare_replicas(&self) {
-        let mut states = BTreeSet::new();
-        for node in self.running_nodes() {
-            let process = self.process(node);
-            let store = process.as_ref().and_then(|process| process.store());
-            let Some(Ok(status)) = store.map(|store| store.status()) else {
-                self.violation("a store is not running", format!("n{node}"));
-                continue;
-            };
-            let is_expected = |repair: &Repair| {
-                let machine = &self.machines[node];
-                let may_be_sealed =
-                    machine.has_forgotten_incarnation.get() || machine.has_left.get();
-                may_be_sealed && repair.damage == Damage::Sealed && repair.unshared == 0
-            };
-            let is_intact = status.repairs.iter().all(is_expected) && status.diverged.is_empty();
-            let example = (node, &status.repairs, &status.diverged);
-            self.expect(is_intact, "a replica was damaged", example);
-            states.insert((status.replica.context_hash, status.replica.fingerprint));
-        }
-        self.expect(states.len() == 1, "the replicas differ", states);
+    /// Returns the pause that a client takes instead of `usual`, which is longer during a lull.
+    pub(crate) fn think_time(&self, usual: Duration) -> Duration {
+        let Lull { end, slowdown } = self.lull.get();
+        usual + (usual * slowdown).min(end.saturating_sub(self.now()))
     }
 
     pub(crate) fn log(&self, line: impl Display) {

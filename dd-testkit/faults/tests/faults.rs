@@ -7,6 +7,9 @@ use std::thread;
 use dd_fault_test::{Campaign, Report, run, run_workload, workload_names};
 use parking_lot::Mutex;
 
+/// The workloads whose default seeds run twice, to check that a seed replays identically.
+const REPLAYED: [&str; 4] = ["sessions", "pub/sub", "throttle", "presence"];
+
 fn seeds() -> Range<u64> {
     let Ok(range) = std::env::var("FAULT_SEEDS") else {
         return 0..workload_names().count() as u64;
@@ -44,6 +47,7 @@ fn run_seeds() -> Vec<Result<Report, Report>> {
 
 #[test]
 fn promises_hold_under_faults() {
+    let is_default = ["FAULT_SEEDS", "FAULT_WORKLOAD"].map(std::env::var_os) == [None, None];
     let mut campaign = Campaign::default();
     let mut failures = Vec::new();
     for outcome in run_seeds() {
@@ -57,12 +61,17 @@ fn promises_hold_under_faults() {
             .filter(|(name, _)| name.starts_with("fault"));
         assert!(faults.map(|(_, count)| count).sum::<u64>() >= 3, "{report}");
         assert!(report.counts["virtual seconds"] >= 60, "{report}");
+        let first_workload = workload_names().nth(report.seed as usize);
+        if is_default && first_workload.is_some_and(|name| REPLAYED.contains(&name)) {
+            let (Ok(replay) | Err(replay)) = run(report.seed);
+            assert_eq!(report, replay);
+        }
         campaign.add(&report);
     }
     println!("{campaign}");
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 
-    if std::env::var_os("FAULT_SEEDS").is_none() {
+    if is_default {
         let never_ran = campaign.never_ran();
         assert!(never_ran.is_empty(), "checks never ran: {never_ran:#?}");
         // These checks would pass trivially if the operations never succeeded.
@@ -91,17 +100,5 @@ fn quick_seeds_pass() {
         if let Err(report) = run_named(seed, workload) {
             panic!("{report}");
         }
-    }
-}
-
-#[test]
-fn a_seed_replays_identically() {
-    for (seed, workload) in [
-        (9, "sessions"),
-        (12, "pub/sub"),
-        (14, "throttle"),
-        (16, "presence"),
-    ] {
-        assert_eq!(run_named(seed, workload), run_named(seed, workload));
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crdt_core::holds;
 use dd_gossip::Database;
 use dd_store::SpendError;
 use dd_store::by_bytes::{Budget, ByteStore, MAX_UNITS, Supply};
@@ -54,7 +55,10 @@ impl Throttle {
                 key: limit_key_of(database, args[0]).into_owned(),
                 supply: Supply::Every {
                     millis: u64::try_from(window).unwrap_or(u64::MAX),
-                    limit,
+                    limit: match holds!("rate-limit-is-granted-in-full") {
+                        true => limit,
+                        false => limit.div_ceil(4),
+                    },
                     forgives: true,
                 },
             },

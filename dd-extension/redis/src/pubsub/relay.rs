@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crdt_core::kernel::Node;
-use crdt_core::{Context, Crdt, LwwMap, Name, ReplicaId, Seqs, Shape};
+use crdt_core::{Context, Crdt, LwwMap, Name, ReplicaId, Seqs, Shape, holds};
 use dd_gossip::{Changed, View};
 use tokio::time::{Instant, timeout};
 
@@ -50,7 +50,7 @@ pub(crate) fn publish(
     channel: &[u8],
     text: &[u8],
 ) {
-    if w.is_alone {
+    if w.is_alone || !holds!("messages-are-relayed") {
         return;
     }
     let key = format!("{PREFIX}{}/{}", node, w.wall / WINDOW_MS);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use crdt_core::holds;
 use dd_gossip::Database;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, sleep_until, timeout};
@@ -368,6 +369,7 @@ async fn confirmed(session: &Session, nodes: usize, millis: u64) -> usize {
     let needed = nodes.min(others) + 1;
     match store.confirmed_by(needed, wait_timeout(millis)).await {
         Ok(()) => needed - 1,
+        Err(_) if !holds!("wait-counts-only-confirmations") => nodes,
         Err(BarrierError::TimedOut { answered, .. }) => answered.len().saturating_sub(1),
         Err(_) => 0,
     }

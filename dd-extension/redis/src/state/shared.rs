@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use crdt_core::holds;
 use dd_gossip::{Database, View};
+use dd_gossip::{Member, MemberState};
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
@@ -246,7 +248,12 @@ impl Shared {
         if self.store.by_bytes().is_stopped() {
             return Err(StoreError::Stopped.into());
         }
-        if self.store.is_ready() {
+        let has_two_peers = || {
+            let members = self.store.status().map(|status| status.members);
+            let is_up = |member: &&Member| member.state == MemberState::Up;
+            members.is_ok_and(|members| members.iter().filter(is_up).count() > 2)
+        };
+        if self.store.is_ready() && (holds!("ready-node-serves-without-peers") || has_two_peers()) {
             Ok(())
         } else {
             Err(ErrorReply::LOADING)

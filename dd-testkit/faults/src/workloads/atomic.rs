@@ -2,7 +2,14 @@
 //!
 //! Transfers keep the sum of the accounts at 0, and each `MSET` gives all its keys one value.
 
-use super::Workload;
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use dd_testkit::Rng;
+use tokio::time::sleep;
+
+use super::{Workload, write_burst};
 use crate::client::{Client, Step};
 use crate::resp::Value;
 
@@ -10,8 +17,15 @@ use crate::resp::Value;
 const ACCOUNTS: [&str; 4] = ["a:account", "k:account", "p:account", "z:account"];
 /// Number of keys in an `MSET`. The command has more than 256 arguments.
 const GROUP_SIZE: usize = 130;
+/// How long a peer is watched while it receives a burst. The slowest network needs this long.
+const SYNC_TIME: Duration = Duration::from_secs(3);
 
-pub(super) struct Atomic;
+#[derive(Default)]
+pub(super) struct Atomic {
+    /// Whether a burst was written. Every run has one, because only a long sync can split a
+    /// transaction.
+    has_burst: Cell<bool>,
+}
 
 fn group() -> impl Iterator<Item = String> {
     (0..GROUP_SIZE).map(|index| format!("{}:group:{index}", ["b", "y"][index % 2]))
@@ -23,6 +37,9 @@ impl Workload for Atomic {
     const CHECKS: &[&str] = &["half a transfer", "half an MSET"];
 
     async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
+        if client.node == 0 && !self.has_burst.get() && client.rng.chance(20) {
+            return self.burst(client, &mut ()).await;
+        }
         let item = client.new_item();
         if client.rng.chance(2) {
             let pairs: String = group().map(|key| format!(" {key} {item}")).collect();
@@ -39,6 +56,28 @@ impl Workload for Atomic {
                 .await?;
         }
         self.check(client, &mut ()).await
+    }
+
+    /// Puts the keys of the burst between those of a transfer, and watches a peer receive them.
+    async fn burst(&self, client: &mut Client, (): &mut ()) -> Step {
+        // The first transfer may be pushed at once. The second then waits for the next push.
+        let [first, .., last] = ACCOUNTS;
+        let transfer = format!("MULTI\nDECR {first}\nINCR {last}\nEXEC");
+        client.call(&transfer).await?;
+        client.call(&transfer).await?;
+        write_burst(client).await?;
+        self.has_burst.set(true);
+
+        let peer = (client.node + 1) % client.world().size;
+        let rng = Rng::new(client.rng.next_u64());
+        let mut reader = Client::new(Rc::clone(&client.history), peer, rng);
+        // The sync takes between milliseconds and seconds, depending on the network.
+        let mut pause = Duration::from_millis(1);
+        while pause < SYNC_TIME / 2 && self.check(&mut reader, &mut ()).await.is_ok() {
+            sleep(pause).await;
+            pause += pause / 2;
+        }
+        Ok(())
     }
 
     async fn check(&self, client: &mut Client, (): &mut ()) -> Step {

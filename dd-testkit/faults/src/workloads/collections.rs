@@ -102,11 +102,10 @@ impl Workload for Collection {
                 );
             }
             Read::Each(template) => {
-                for item in 1..=client.new_item() {
-                    if client.call(&command(template, item)).await?.integer() == 1 {
-                        found.push(item);
-                    }
-                }
+                let commands = (1..=client.new_item()).map(|item| command(template, item) + "\n");
+                let replies = client.pipeline(&commands.collect::<String>()).await?;
+                let present = (1..).zip(replies).filter(|(_, reply)| reply.integer() == 1);
+                found.extend(present.map(|(item, _)| item));
             }
         }
         let present: BTreeSet<u64> = found.iter().copied().collect();

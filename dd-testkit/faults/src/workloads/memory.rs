@@ -20,7 +20,7 @@ const EVICTION_LIMIT: u64 = 500_000;
 /// Number of permanent 10 kB values that keep the cache close to memory pressure.
 const BALLAST_KEYS: u64 = 55;
 /// Number of cache keys that all clients together write in one step each.
-const CACHE_KEYS_PER_ROUND: usize = 30;
+const CACHE_KEYS_PER_ROUND: usize = 45;
 /// Time within which a full node must accept writes again after data has been deleted.
 const RESUME_TIME: Duration = Duration::from_secs(2);
 /// A TTL in seconds that outlasts every wrong clock.

@@ -42,9 +42,9 @@ pub(crate) use overload::overload_a_slow_link;
 pub(crate) use sessions::SESSION_TTL_SECS;
 
 /// Number of writes in a burst. It exceeds what one push carries, which forces a sync.
-const BURST_SIZE: u64 = dd_gossip::MAX_PUSH_EVENTS + 900;
+const BURST_SIZE: u64 = dd_gossip::MAX_PUSH_EVENTS + 100;
 /// Maximum pause between two steps of a client, in milliseconds.
-const MAX_THINK_MILLIS: usize = 500;
+const MAX_THINK_MILLIS: usize = 750;
 /// The checks that [`drive`] makes.
 const DRIVER_CHECKS: &[&str] = &["a command failed", "a final check did not finish"];
 
@@ -61,19 +61,21 @@ pub(crate) const WORKLOADS: &[(&str, Start)] = &[
     ("keys", |setup| start(collections::KEYS, setup)),
     ("bits", |setup| start(collections::BITS, setup)),
     ("counters", |setup| start(counters::Counters, setup)),
-    ("atomic", |setup| start(atomic::Atomic, setup)),
+    ("atomic", |setup| start(atomic::Atomic::default(), setup)),
     ("causal", |setup| start(causal::Causal, setup)),
     ("sessions", |setup| start(sessions::Sessions, setup)),
     ("queue", |setup| start(queue::Queue, setup)),
     ("stream", |setup| start(stream::Stream, setup)),
     ("indexes", |setup| start(indexes::Indexes, setup)),
-    ("pub/sub", |setup| start(pub_sub::PubSub, setup)),
+    ("pub/sub", |setup| start(pub_sub::PubSub::default(), setup)),
     ("overload", |setup| start(overload::Overload, setup)),
     ("hyperloglog", |setup| {
         start(hyper_log_log::HyperLogLog, setup)
     }),
     ("restore", |setup| start(restore::Restore, setup)),
-    ("throttle", |setup| start(throttle::Throttle, setup)),
+    ("throttle", |setup| {
+        start(throttle::Throttle::default(), setup)
+    }),
     ("sale", |setup| start(sale::Sale::default(), setup)),
     ("quorum", |setup| start(quorum::Quorum::default(), setup)),
     (MEMORY_CEILING, |setup| {
@@ -111,17 +113,22 @@ trait Workload: 'static {
     /// Writes enough at once to force a sync. By default it sets keys to 100-byte values through
     /// the Rust API, because backpressure would keep a Redis client from forcing a sync.
     async fn burst(&self, client: &mut Client, _session: &mut Self::Session) -> Step {
-        let value = format!("{:0100}", client.rng.next_u64());
-        let write = async |store: &Store| {
-            (0..BURST_SIZE).try_for_each(|key| {
-                let key = Key::<LwwRegister<String>>::of(format!("m:burst:{key}"));
-                store.update(&key, |register| register.set(value.as_str()))
-            })
-        };
-        // As with any other write, the node may be stopping.
-        let written = client.with_store(write).await?;
-        written.map_err(|_| Interrupted::Disconnected)
+        write_burst(client).await
     }
+}
+
+/// Sets [`BURST_SIZE`] keys at one instant.
+async fn write_burst(client: &mut Client) -> Step {
+    let value = format!("{:0100}", client.rng.next_u64());
+    let write = async |store: &Store| {
+        (0..BURST_SIZE).try_for_each(|key| {
+            let key = Key::<LwwRegister<String>>::of(format!("m:burst:{key}"));
+            store.update(&key, |register| register.set(value.as_str()))
+        })
+    };
+    // As with any other write, the node may be stopping.
+    let written = client.with_store(write).await?;
+    written.map_err(|_| Interrupted::Disconnected)
 }
 
 pub(crate) struct Setup {
@@ -176,13 +183,14 @@ async fn drive<W: Workload>(workload: Rc<W>, mut client: Client, writes_bursts: 
             session = W::Session::default();
         }
         let pause = client.rng.range(1, MAX_THINK_MILLIS);
-        sleep(Duration::from_millis(pause as u64)).await;
-    }
-    if client.node >= world.size {
-        return;
+        sleep(world.think_time(Duration::from_millis(pause as u64))).await;
     }
     while world.phase.get() != Phase::Checking {
         sleep(Duration::from_secs(1)).await;
+    }
+    client.check_acknowledged();
+    if client.node >= world.size {
+        return;
     }
     // The connection may belong to a process that has crashed since the last step.
     if client.call("PING").await.is_err() {

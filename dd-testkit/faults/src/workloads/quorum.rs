@@ -34,30 +34,33 @@ impl Quorum {
             .collect();
         let read = async |store: &Store| {
             store.refreshed(Consistency::majority()).await.ok()?;
-            let mut missing = expected;
-            store
-                .read(&ITEMS, |items| {
-                    missing.retain(|(item, _)| !items.contains(item))
-                })
-                .ok()?;
-            Some(missing)
+            let found = store.read(&ITEMS, |items| {
+                Vec::from_iter(expected.iter().map(|(item, _)| items.contains(item)))
+            });
+            found.ok()
         };
-        let Some(mut missing) = client.with_store(read).await? else {
+        let start = client.world().now();
+        let found = client.with_store(read).await?;
+        let excuse = client.world().lack_of_voters(client.node, start);
+        client.expect_unless(excuse, found.is_some(), "a majority read failed", start);
+        let Some(found) = found else {
             return Ok(false);
         };
-        // A power loss may erase writes that a majority only had in memory.
-        for loss in client
-            .world()
-            .losses
-            .borrow()
-            .iter()
-            .filter(|loss| !loss.keeps_replicated)
-        {
-            missing.retain(|(_, during)| {
-                during.end() < loss.during.start() || during.start() > loss.during.end()
+        let losses = client.world().losses.borrow();
+        for ((item, during), is_found) in expected.iter().zip(found) {
+            // A power loss may erase writes that a majority only had in memory.
+            let mut risks = losses.iter().filter(|loss| !loss.keeps_replicated);
+            let risk = risks.find(|loss| {
+                loss.during.start() <= during.end() && during.start() <= loss.during.end()
             });
+            let failure = "a majority read missed a confirmed write";
+            client.expect_unless(
+                risk.map(|loss| loss.excuse),
+                is_found,
+                failure,
+                (item, during),
+            );
         }
-        client.expect_none("a majority read missed a confirmed write", missing);
         client.world().count("majority reads", 1);
         Ok(true)
     }
@@ -69,6 +72,8 @@ impl Workload for Quorum {
     const CHECKS: &[&str] = &[
         "a majority read missed a confirmed write",
         "a healthy cluster has no majority",
+        "a majority read failed",
+        "a majority write failed",
     ];
 
     async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
@@ -81,7 +86,10 @@ impl Workload for Quorum {
             store.update(&ITEMS, |items| items.insert(&item)).is_ok()
                 && store.confirmed(Consistency::majority()).await.is_ok()
         };
-        if client.with_store(write).await? {
+        let is_confirmed = client.with_store(write).await?;
+        let excuse = client.world().lack_of_voters(client.node, start);
+        client.expect_unless(excuse, is_confirmed, "a majority write failed", start);
+        if is_confirmed {
             self.confirmed
                 .borrow_mut()
                 .push((item, start..=client.world().now()));

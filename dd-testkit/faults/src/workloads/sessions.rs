@@ -33,7 +33,10 @@ impl Workload for Sessions {
         let age = client.world().now() - created;
         let is_fresh = age + CLOCK_TOLERANCE < Duration::from_secs(SESSION_TTL_SECS);
         if is_fresh {
-            let excuse = client.world().wrong_clock(&(created..=created + age));
+            let wrong_clock = |node, during| client.world().wrong_clock(node, &during);
+            let now = created + age;
+            let excuse =
+                wrong_clock(added.node, created..=now).or(wrong_clock(client.node, now..=now));
             client.expect_unless(excuse, found[0] == found[1], "expired early", (&added, age));
         }
         if client.rng.chance(20) {
@@ -59,7 +62,7 @@ impl Workload for Sessions {
             if !extended.contains(&add.item) {
                 // A TTL that was set by an uncorrected clock may be too long.
                 let sent = *add.during.start();
-                let excuse = client.world().wrong_clock(&(sent..=sent));
+                let excuse = client.world().wrong_clock(add.node, &(sent..=sent));
                 let has_expired = !present.contains(&add.item);
                 client.expect_unless(excuse, has_expired, "did not expire", &add);
             }

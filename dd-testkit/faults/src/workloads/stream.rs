@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use super::{BURST_SIZE, Workload, duplicates};
 use crate::client::{Client, Interrupted, Step};
-use crate::history::{History, Write};
+use crate::history::Write;
 use crate::resp::Value;
 
 /// Item numbers from here on belong to bursts.
@@ -46,22 +46,6 @@ fn delivered(takes: &[Write]) -> impl Iterator<Item = u64> {
     replies.flat_map(entries).map(|(_, item)| item)
 }
 
-/// Returns the consumer group's reads that must not deliver the same entry twice. A node that lost
-/// its data and cannot reach its peers has no group, so its client creates a new one that starts
-/// from the beginning. Only reads since the last such creation are returned.
-fn takes_of_last_group(history: &History) -> Vec<Write> {
-    let losses = history.world.losses.borrow();
-    let is_after_wipe = |create: &&Write| {
-        let mut wipes = losses.iter().filter(|loss| loss.hides_survivors);
-        wipes.any(|wipe| wipe.node == create.node && wipe.during.end() <= create.during.start())
-    };
-    let creates = history.attempted("create");
-    let recreated = creates.iter().rfind(is_after_wipe);
-    let mut takes = history.always_visible("take");
-    takes.retain(|take| recreated.is_none_or(|it| it.during.start() <= take.during.start()));
-    takes
-}
-
 async fn follow(client: &mut Client, follower: &mut Follower) -> Step {
     let after = follower.last_id.as_deref().unwrap_or("0");
     let reply = client
@@ -76,8 +60,7 @@ async fn follow(client: &mut Client, follower: &mut Follower) -> Step {
 
 async fn consume(client: &mut Client, follower: &mut Follower) -> Step {
     if !follower.has_group {
-        let create = "XGROUP CREATE stream group 0 MKSTREAM";
-        match client.write("create", 0, create).await {
+        match client.call("XGROUP CREATE stream group 0 MKSTREAM").await {
             Err(Interrupted::Refused(error)) if error.starts_with("BUSYGROUP") => {}
             other => drop(other?),
         }
@@ -167,7 +150,7 @@ impl Workload for Stream {
                 "the group skipped",
                 stored.iter().filter(|(item, _)| !given.contains(item)),
             );
-            let takes = takes_of_last_group(&history);
+            let takes = history.always_visible("take");
             client.expect_none("the group repeated", duplicates(delivered(&takes)));
         }
         Ok(())

@@ -1,0 +1,125 @@
+//! Checks the promises that hold for every workload: connected nodes exchange their writes, a ready
+//! node has the cluster's data, and no replica is reset without a reason.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::rc::Rc;
+use std::time::Duration;
+
+use dd_gossip::Damage;
+use dd_store::Repair;
+use dd_store::types::Dot;
+use tokio::time::sleep;
+
+use crate::health::DELIVERY_TIME;
+use crate::process::Process;
+use crate::world::{Phase, World};
+
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
+
+const NOT_EXCHANGED: &str = "a write did not reach a connected node";
+const READY_TOO_EARLY: &str = "a ready node lacks data from before the last convergence";
+const RESET: &str = "a process reset its replica";
+const DIVERGED: &str = "a node reports a diverged peer";
+const STILL_SYNCING: &str = "a converged node reports that it is syncing";
+const DIFFERENT: &str = "the replicas differ";
+
+pub(crate) const CHECKS: &[&str] = &[
+    NOT_EXCHANGED,
+    READY_TOO_EARLY,
+    RESET,
+    DIVERGED,
+    STILL_SYNCING,
+    DIFFERENT,
+];
+
+/// Samples the nodes until the final checks begin.
+pub(crate) async fn run(world: Rc<World>) {
+    // The latest event of each node at each sample, until it is due on the other nodes.
+    let mut in_flight = VecDeque::<(Duration, usize, Dot)>::new();
+    while world.phase.get() != Phase::Checking {
+        let now = world.now();
+        while let Some((at, from, event)) =
+            in_flight.pop_front_if(|(at, ..)| *at + DELIVERY_TIME <= now)
+        {
+            for to in world.running_nodes().into_iter().filter(|to| *to != from) {
+                let excuse = world.separation(from, to, at);
+                let has_arrived = world.has_event(to, event);
+                world.expect_unless(excuse, has_arrived, NOT_EXCHANGED, (from, to, at));
+            }
+        }
+        for node in world.running_nodes() {
+            world.update_health(node);
+            let event = world.latest_event(node);
+            let is_known = |event: &Dot| in_flight.iter().any(|(.., known)| known == event);
+            if let Some(event) = event.filter(|event| !is_known(event)) {
+                in_flight.push_back((now, node, event));
+            }
+        }
+        sleep(SAMPLE_INTERVAL).await;
+    }
+}
+
+impl World {
+    /// Returns the latest event that the current process of `node` has created.
+    pub(crate) fn latest_event(&self, node: usize) -> Option<Dot> {
+        let process = self.process(node)?;
+        let store = process.store()?;
+        let origin = store.replica_id();
+        let seq = store.by_bytes().context().max(origin);
+        (seq > 0).then(|| Dot::new(origin, seq))
+    }
+
+    pub(crate) fn has_event(&self, node: usize, event: Dot) -> bool {
+        let process = self.process(node);
+        let store = process.as_ref().and_then(|process| process.store());
+        store.is_some_and(|store| store.by_bytes().context().contains(event))
+    }
+
+    /// Checks a `process` of `node` that has just become ready.
+    pub(crate) fn check_ready(&self, node: usize, process: &Process) {
+        if let Some(store) = process.store() {
+            let context = store.by_bytes().context();
+            let missing = self.converged.borrow().difference(&context);
+            let example = (node, missing.len());
+            self.expect(missing.is_empty(), READY_TOO_EARLY, example);
+        }
+    }
+
+    /// Checks that the process of `node`, which is about to end, never had to reset its replica.
+    pub(crate) fn check_resets(&self, node: usize) {
+        let Some(process) = self.process(node) else {
+            return;
+        };
+        // A store that has stopped gracefully was checked before it stopped.
+        let Some((store, Ok(status))) = process.store().map(|store| (store, store.status())) else {
+            return;
+        };
+        let is_harmless = |repair: &Repair| repair.damage == Damage::Sealed && repair.unshared == 0;
+        let excuse = self.machines[node].may_be_sealed.get();
+        let excuse = excuse.filter(|_| status.repairs.iter().all(is_harmless));
+        let is_intact = process.first_replica() == Some(store.replica_id());
+        self.expect_unless(excuse, is_intact, RESET, (node, &status.repairs));
+        self.expect(
+            status.diverged.is_empty(),
+            DIVERGED,
+            (node, &status.diverged),
+        );
+    }
+
+    /// Checks that all running nodes are idle and hold the same data.
+    pub(crate) fn compare_replicas(&self) {
+        let mut states = BTreeSet::new();
+        for node in self.running_nodes() {
+            let process = self.process(node);
+            let store = process.as_ref().and_then(|process| process.store());
+            let Some((store, Ok(status))) = store.map(|store| (store, store.status())) else {
+                self.violation("a store is not running", format!("n{node}"));
+                continue;
+            };
+            self.check_resets(node);
+            self.expect(!store.by_bytes().syncing().0, STILL_SYNCING, node);
+            states.insert((status.replica.context_hash, status.replica.fingerprint));
+        }
+        self.expect(states.len() == 1, DIFFERENT, states);
+    }
+}
