@@ -128,6 +128,11 @@ impl Network {
         }
     }
 
+    /// Adds a node that is not one of the world's machines.
+    pub(crate) fn add_node(&self, node: &NodeId) {
+        self.state.lock().nodes.push(node.clone());
+    }
+
     /// Drops every packet from `from` to `to`.
     pub(crate) fn block(&self, from: &NodeId, to: &NodeId) {
         let mut state = self.state.lock();

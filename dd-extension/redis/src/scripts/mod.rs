@@ -58,6 +58,8 @@ pub(super) struct Scripts {
     /// Number of running scripts that keep other clients from writing.
     exclusive: AtomicUsize,
     time: Duration,
+    /// How long a script may run before it moves to a blocking thread.
+    inline_time: Duration,
     memory: Memory,
 }
 
@@ -69,8 +71,16 @@ impl Scripts {
             running: AtomicUsize::new(0),
             exclusive: AtomicUsize::new(0),
             time,
+            inline_time: INLINE_TIME_LIMIT,
             memory,
         }
+    }
+
+    /// Keeps scripts on the runtime thread for their whole time limit. The limits are in real time,
+    /// so a test in virtual time would otherwise depend on the load of its machine.
+    pub(super) fn always_inline(mut self) -> Self {
+        self.inline_time = self.time;
+        self
     }
 
     /// Returns how long a client waits for another client's script before it gets a busy error.
@@ -172,7 +182,7 @@ impl Scripts {
         let running = long::Running::begin(self);
         let limits = match &running {
             Some(running) => running.limits,
-            None => self.limits(INLINE_TIME_LIMIT),
+            None => self.limits(self.inline_time),
         };
         let mut calls = Calls::new(call, &self.memory);
         vm::with(|vm| vm.run(script, names, (limits, &self.kills), &mut calls, reply))

@@ -10,6 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::interval;
 
 use crate::config::RedisConfig;
+use crate::scripts::Scripts;
 use crate::server::SWEEP_INTERVAL;
 use crate::server::connection::serve;
 use crate::state::session::Session;
@@ -19,7 +20,11 @@ use crate::state::shared::Shared;
 /// store stops. This is internal and has no stable API.
 #[doc(hidden)]
 pub async fn serve_in_memory(store: Store, mut incoming: Receiver<DuplexStream>) {
-    let shared = Arc::new(Shared::new(store, &RedisConfig::default()));
+    let config = RedisConfig::default();
+    let mut shared = Shared::new(store, &config);
+    let scripts = Scripts::new(config.script_time, shared.memory.clone());
+    shared.scripts = Arc::new(scripts.always_inline());
+    let shared = Arc::new(shared);
     let stopped = shared.store.by_bytes().stopped();
     let serving = Arc::clone(&shared).serve_changed();
     tokio::pin!(stopped, serving);

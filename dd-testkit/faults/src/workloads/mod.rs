@@ -1,25 +1,34 @@
 //! The workloads. To add one, implement [`Workload`] and list it in [`WORKLOADS`].
 
 mod atomic;
+mod blocking_pops;
 mod causal;
 mod collections;
 mod counters;
 mod databases;
+mod deliveries;
 mod handles;
 mod hyper_log_log;
 mod indexes;
 mod memory;
 mod memory_ceiling;
+mod notifications;
 mod overload;
+mod payload;
 mod presence;
 mod pub_sub;
 mod queue;
 mod quorum;
+mod read_replica;
+mod rename;
 mod restore;
 mod sale;
+mod scripts;
 mod sessions;
 mod stream;
+mod subscriptions;
 mod throttle;
+mod trim;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -89,6 +98,21 @@ pub(crate) const WORKLOADS: &[(&str, Start)] = &[
     }),
     ("databases", |setup| start(databases::Databases, setup)),
     ("handles", |setup| start(handles::Handles::default(), setup)),
+    ("blocking pops", |setup| {
+        start(blocking_pops::BlockingPops::default(), setup)
+    }),
+    ("scripts", |setup| start(scripts::Scripts::default(), setup)),
+    ("rename", |setup| start(rename::Rename::default(), setup)),
+    ("trim", |setup| start(trim::Trim::default(), setup)),
+    ("subscriptions", |setup| {
+        start(subscriptions::Subscriptions::default(), setup)
+    }),
+    ("notifications", |setup| {
+        start(notifications::Notifications::default(), setup)
+    }),
+    ("read replica", |setup| {
+        start(read_replica::ReadReplica::default(), setup)
+    }),
 ];
 
 /// A use of the store, with the checks of what the manual promises for it. One client per node

@@ -1,0 +1,248 @@
+//! A read replica follows the members while they fail. It always serves reads, rejects writes, has
+//! what its source has, replaces a source that fails, and ends up equal to the members.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dd_redis::serve_in_memory;
+use dd_store::host::{inherit, run_on};
+use dd_store::types::Context;
+use dd_store::{Cluster, DistributedData, NodeId, ReaderMembership, Store};
+use dd_testkit::{FaultyDisk, Rng};
+use tokio::io::{DuplexStream, duplex};
+use tokio::sync::mpsc::{Sender, channel};
+use tokio::task::{JoinHandle, spawn_local};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::Workload;
+use super::deliveries::Deliveries;
+use super::payload::payload;
+use crate::checks::Excuse;
+use crate::client::{Client, Step};
+use crate::host::SimHost;
+use crate::resp::{Connection, Value};
+use crate::world::{Phase, World};
+
+const NAME: &str = "r0";
+const NO_SOURCE: Excuse = "the read replica's source is down";
+/// Buffer of the connection to the read replica, in bytes.
+const SOCKET_BUFFER: usize = 64 * 1024;
+const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time in which a read replica gives up a silent source, which takes 5 s, and finds another.
+const FAILOVER_TIME: Duration = Duration::from_secs(8);
+/// Time in which a read replica catches up with a new source.
+const SWITCH_TIME: Duration = Duration::from_secs(1);
+/// Time in which a read replica equals the members after the faults. One that has events which the
+/// members lost waits for a minute before it resyncs.
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(90);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+#[derive(Default)]
+pub(super) struct ReadReplica {
+    writes: Rc<Deliveries>,
+    /// The task that runs and checks the read replica.
+    task: RefCell<Option<JoinHandle<()>>>,
+}
+
+/// The process of the read replica.
+struct Reader {
+    name: NodeId,
+    host: Arc<SimHost>,
+    cluster: Cluster,
+    store: Store,
+    connection: Connection,
+    /// The member that the read replica replicates from, and since when nothing has kept it from
+    /// following that member, or why it can't follow any.
+    source: Result<(usize, Duration), Excuse>,
+    /// When the read replica last had a source that was up.
+    served_at: Duration,
+    _data: DistributedData,
+    _listener: Sender<DuplexStream>,
+}
+
+fn context(store: &Store) -> Option<Context> {
+    store.token().ok().map(Context::from)
+}
+
+/// Returns the hashes that are equal on equal replicas.
+fn hashes(store: &Store) -> Option<impl PartialEq + use<>> {
+    let replica = store.status().ok()?.replica;
+    Some((replica.context_hash, replica.fingerprint))
+}
+
+impl Reader {
+    async fn start(world: &World, seed: u64) -> Self {
+        let name: NodeId = NAME.parse().expect("the name is valid");
+        let host = SimHost::new(Instant::now() - world.now(), seed, FaultyDisk::new());
+        world.network.add_node(&name);
+        let mut transport = world.network.transport(&name);
+        for member in &world.machines[..world.size] {
+            let dialled = transport.seed(member.name.as_str());
+            dialled.expect("the address is valid");
+        }
+        let membership = Box::new(ReaderMembership::new(name.clone(), NAME.to_owned(), seed));
+        let data = DistributedData::new();
+        let (listener, incoming) = channel(1);
+        let boot = async {
+            let id = "faults".parse().expect("the name is valid");
+            let cluster = Cluster::with_membership(id, name.clone(), transport, membership);
+            let store = data.start(&cluster, world.config).await;
+            let store = store.expect("failed to start the read replica");
+            tokio::spawn(inherit(serve_in_memory(store.clone(), incoming)));
+            (cluster, store)
+        };
+        let (cluster, store) = run_on(Some(host.clone()), boot).await;
+        let (client, server) = duplex(SOCKET_BUFFER);
+        listener.try_send(server).expect("the server is listening");
+        Self {
+            name,
+            host,
+            cluster,
+            store,
+            connection: Connection::new(client),
+            source: Err(NO_SOURCE),
+            served_at: world.now(),
+            _data: data,
+            _listener: listener,
+        }
+    }
+
+    /// Sends `command`, and checks that the read replica replies.
+    async fn call(&mut self, client: &Client, command: &str) -> Option<Value> {
+        let outcome = timeout(REPLY_TIMEOUT, self.connection.pipeline(command)).await;
+        let reply = outcome.ok().and_then(|replies| replies.ok()?.pop());
+        client.expect(reply.is_some(), "the read replica did not reply", command);
+        client.world().trace(&reply);
+        reply
+    }
+
+    /// Finds the current source, and checks that the read replica does not stay without one.
+    fn track_source(&mut self, client: &Client) {
+        let (world, now) = (client.world(), client.world().now());
+        let members = self.cluster.members();
+        let is_source = |node: &usize| {
+            let mut alive = members.iter().filter(|member| member.state.is_alive());
+            alive.any(|member| member.node == world.machines[*node].name)
+        };
+        let is_up = |node: usize, since| {
+            let name = &world.machines[node].name;
+            let trouble = world.network.trouble(&self.name, name, since);
+            world.disturbance(node, since).or(trouble).is_none()
+        };
+        let source = (0..world.machines.len()).find(is_source);
+        let source = source.filter(|node| world.disturbance(*node, now).is_none());
+        if source.is_some() {
+            self.served_at = now;
+        }
+        let since = now.saturating_sub(FAILOVER_TIME);
+        let has_choice = (0..world.size).any(|node| is_up(node, since));
+        let excuse = (!has_choice).then_some("no member could have been the source");
+        let failure = "the read replica has no working source";
+        client.expect_unless(excuse, self.served_at >= since, failure, self.served_at);
+
+        let follow = |node: usize| {
+            // A source sends nothing to a read replica that has events which it lacks.
+            let theirs = world.process(node).and_then(|it| context(it.store()?));
+            let contexts = context(&self.store).zip(theirs);
+            if !contexts.is_some_and(|(ours, theirs)| ours.is_subset(&theirs)) {
+                return Err("the read replica is ahead of its source");
+            }
+            let unchanged = self.source.ok().filter(|(previous, _)| *previous == node);
+            Ok(unchanged.unwrap_or((node, now)))
+        };
+        self.source = source.ok_or(NO_SOURCE).and_then(follow);
+    }
+
+    async fn check_reads(&mut self, client: &Client, writes: &Deliveries) {
+        for write in writes.take_due(client) {
+            let Some(reply) = self.call(client, &format!("GET page:{}", write.item)).await else {
+                return;
+            };
+            let has_arrived = reply == Value::Text(payload(write.item));
+            let is_valid = has_arrived || reply == Value::Null;
+            client.expect(is_valid, "a read failed", (write, &reply));
+
+            let world = client.world();
+            let excuse = match self.source {
+                Ok((node, since)) if since + SWITCH_TIME <= write.sent_at => {
+                    let name = &world.machines[node].name;
+                    let trouble = world.network.trouble(&self.name, name, write.sent_at);
+                    write.excuse(client, node).or(trouble)
+                }
+                Ok(_) => Some("the read replica has just found its source"),
+                Err(excuse) => Some(excuse),
+            };
+            client.expect_unless(excuse, has_arrived, "a write did not arrive", write);
+        }
+        let reply = self.call(client, "SET page:0 value").await;
+        let is_rejected = matches!(&reply, Some(Value::Error(e)) if e.starts_with("READONLY"));
+        client.expect(is_rejected, "a write was not rejected", reply);
+    }
+}
+
+/// Runs the read replica and checks it, until it has converged after the faults.
+async fn run_reader(mut client: Client, writes: Rc<Deliveries>) {
+    let seed = client.rng.next_u64();
+    let world = client.world();
+    let mut reader = Reader::start(world, seed).await;
+    let mut has_been_ready = false;
+    while world.phase.get() != Phase::Checking {
+        reader.track_source(&client);
+        has_been_ready |= reader.store.is_ready();
+        if has_been_ready {
+            reader.check_reads(&client, &writes).await;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    let is_equal = || {
+        let member = world.process(0).and_then(|it| hashes(it.store()?));
+        reader.store.is_ready() && member.is_some() && member == hashes(&reader.store)
+    };
+    let end = world.now() + CONVERGENCE_TIMEOUT;
+    while !is_equal() && world.now() < end {
+        sleep(POLL_INTERVAL).await;
+    }
+    let failure = "the read replica did not converge";
+    client.expect(is_equal(), failure, reader.source);
+    reader.host.freeze();
+    world.network.set_awake(&reader.name, false);
+}
+
+impl Workload for ReadReplica {
+    type Session = ();
+
+    const CHECKS: &[&str] = &[
+        "a read failed",
+        "a write did not arrive",
+        "a write was not rejected",
+        "the read replica did not converge",
+        "the read replica did not reply",
+        "the read replica has no working source",
+    ];
+
+    async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
+        self.task.borrow_mut().get_or_insert_with(|| {
+            let rng = Rng::new(client.rng.next_u64());
+            let client = Client::new(Rc::clone(&client.history), client.node, rng);
+            spawn_local(run_reader(client, Rc::clone(&self.writes)))
+        });
+        if client.rng.chance(40) {
+            let (item, start) = (client.new_item(), client.world().now());
+            // Each write also deletes a draft, which the read replica must not keep.
+            let (value, previous) = (payload(item), item.saturating_sub(5));
+            let write = format!("MSET page:{item} {value} draft:{item} 1\nDEL draft:{previous}");
+            client.write("add", item, &write).await?;
+            self.writes.record(client, item, start);
+        }
+        Ok(())
+    }
+
+    async fn check(&self, _: &mut Client, (): &mut ()) -> Step {
+        if let Some(task) = self.task.take() {
+            task.await.expect("the read replica's task panicked");
+        }
+        Ok(())
+    }
+}
