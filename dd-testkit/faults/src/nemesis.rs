@@ -6,6 +6,7 @@ use std::time::Duration;
 use dd_store::Durability;
 use dd_store::types::Context;
 use dd_testkit::Rng;
+use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 
 use crate::checks::Excuse;
@@ -77,6 +78,9 @@ enum ProcessFault {
     RollingRestart,
     /// A node leaves the cluster and joins again with its data.
     LeaveAndRejoin,
+    /// A majority is cut off, and all its nodes try to leave at once. Those that succeed come back
+    /// without their data.
+    LeaveTogether,
     /// A node crashes and is removed from the cluster. It returns with its data.
     RemoveAndReturn,
     /// Every commit of a node takes seconds. Like the next two, this may end in a crash.
@@ -94,7 +98,7 @@ const NETWORK_FAULTS: [NetworkFault; 6] = [
     NetworkFault::Latency,
 ];
 
-const PROCESS_FAULTS: [ProcessFault; 10] = [
+const PROCESS_FAULTS: [ProcessFault; 11] = [
     ProcessFault::Crash,
     ProcessFault::Wipe,
     ProcessFault::WipeAndChangeSides,
@@ -104,6 +108,7 @@ const PROCESS_FAULTS: [ProcessFault; 10] = [
     ProcessFault::WrongClockMemberDown,
     ProcessFault::RollingRestart,
     ProcessFault::LeaveAndRejoin,
+    ProcessFault::LeaveTogether,
     ProcessFault::RemoveAndReturn,
 ];
 
@@ -347,6 +352,7 @@ impl Nemesis {
                 self.hold(duration).await;
                 world.start(victim, 0);
             }
+            ProcessFault::LeaveTogether => self.leave_together(victim, duration).await,
             ProcessFault::RemoveAndReturn => {
                 self.crash(&[victim]).await;
                 let remover = world.process((victim + 1) % world.size);
@@ -391,6 +397,38 @@ impl Nemesis {
             let is_saved = matches!(saved, Ok(Ok(())));
             world.expect(is_saved, "a repaired disk did not commit", (node, saved));
         }
+    }
+
+    /// Cuts off a majority that includes `first`, and lets all its nodes try to leave after
+    /// `duration`. This must lose no write.
+    async fn leave_together(&mut self, first: usize, duration: Duration) {
+        let world = Rc::clone(&self.world);
+        let majority = (0..=world.size / 2).map(|index| (first + index) % world.size);
+        let majority: Vec<usize> = majority.collect();
+        self.isolate(&majority);
+        self.hold(duration).await;
+        let try_leave = |node: usize| {
+            let process = world.process(node)?;
+            Some((node, spawn_local(async move { process.try_leave().await })))
+        };
+        let attempts: Vec<_> = majority.iter().copied().filter_map(try_leave).collect();
+        let mut gone = Vec::new();
+        for (node, attempt) in attempts {
+            if attempt.await.expect("leaving panicked") {
+                gone.push(node);
+            }
+        }
+        world.log(format!("of {majority:?}, these have left: {gone:?}"));
+        world.network.heal();
+        for node in majority {
+            self.stop(node).await;
+            match gone.contains(&node) {
+                true => world.wipe(node),
+                false => world.start(node, 0),
+            }
+        }
+        self.converge().await;
+        gone.into_iter().for_each(|node| world.start(node, 0));
     }
 
     /// Replaces any network fault with a partition between `side` and all other nodes.
