@@ -39,6 +39,8 @@ enum Timer {
     BufferedPush,
     /// We requested missing events, but the peer is not sending any.
     Asked,
+    /// A reconciliation that did not fit in memory may be requested again.
+    Retry,
 }
 
 impl Peer {
@@ -78,6 +80,7 @@ impl Peer {
                 ),
                 (Timer::BufferedPush, incoming.buffered_since(), hold),
                 (Timer::Asked, catch_up.asked, retry),
+                (Timer::Retry, catch_up.retry_at, Duration::ZERO),
             ]
         });
         let all = [(Timer::Hello, hello, retry)].into_iter();
@@ -103,7 +106,6 @@ impl Replica {
         self.compare_contexts(now);
         self.handle_region_timeout(now);
         self.handle_startup_timeout(now);
-        self.intake.handle_timeout(now, &mut self.peers);
         if self.is_reader() {
             self.hide_expired(now);
             self.reset_if_ahead(now);
@@ -131,7 +133,6 @@ impl Replica {
     pub fn poll_timeout(&self) -> Time {
         let own = [
             self.startup.poll_timeout(),
-            self.intake.poll_timeout(),
             self.tombstone_gc.poll_timeout(),
             self.scrub.poll_timeout(),
             self.regions.poll_timeout(),
@@ -237,6 +238,10 @@ impl Replica {
                 self.counts.sessions_broken += 1;
                 // The peer is up, so this can't fail.
                 let _ = self.restart_sync(now, node);
+            }
+            Timer::Retry => {
+                process.catch_up.retry_at = None;
+                process.control.add(ControlFrame::Digest);
             }
             Timer::Asked => {
                 process.catch_up.asked = None;

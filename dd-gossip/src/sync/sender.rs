@@ -251,7 +251,7 @@ impl OutgoingSync {
     ) -> Self {
         let store = &snapshot.store;
         if !store.is_behind_floor(&peer_context)
-            && !has_too_many_gaps(&peer_context)
+            && !has_too_many_gaps(&peer_context, store.context())
             && let Ok(connected) = ConnectedGroups::of(store, &peer_context)
         {
             let walk = MissingEvents::connected(connected);
@@ -374,7 +374,7 @@ impl OutgoingSync {
     /// the rest must follow as a reconciliation.
     pub(crate) fn has_left_too_many_gaps(&self) -> bool {
         let is_between_deltas = self.message.is_empty() && self.parts.is_empty();
-        matches!(&self.plan, Plan::Everything(sent) if is_between_deltas && has_too_many_gaps(sent))
+        matches!(&self.plan, Plan::Everything(sent) if is_between_deltas && has_too_many_gaps(sent, self.context()))
     }
 
     fn record_sent(&mut self, message: &Message) {
@@ -727,6 +727,11 @@ fn floor_within_context(store: &DotStore) -> VersionVector {
     floor
 }
 
-fn has_too_many_gaps(context: &Context) -> bool {
-    holds!("sync-leaves-few-gaps") && context.iter().any(|(_, seqs)| seqs.gaps() >= MAX_GAPS)
+/// Returns true if `peer_context` has too many gaps in an origin of which our context `here` has
+/// more to send. Gaps that we share with the peer, because their source is gone, don't count.
+fn has_too_many_gaps(peer_context: &Context, here: &Context) -> bool {
+    let has_more = |origin, seqs| here.get(origin).is_some_and(|own| !own.is_subset(seqs));
+    let mut origins = peer_context.iter();
+    origins.any(|(origin, seqs)| seqs.gaps() >= MAX_GAPS && has_more(origin, seqs))
+        && holds!("sync-leaves-few-gaps")
 }

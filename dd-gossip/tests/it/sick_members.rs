@@ -224,6 +224,19 @@ fn a_postponed_reconciliation_is_requested_again_only_after_its_delay() {
 }
 
 #[test]
+fn a_postponed_reconciliation_does_not_hold_up_other_peers() {
+    let mut net = cluster(&THREE);
+    isolate(&mut net, "c");
+    postpone_reconciliation(&mut net, false);
+    for n in 0..300 {
+        set(&mut net, "c", &format!("of c {n}"), 100, None);
+    }
+    net.connect("a", "c");
+    net.run_millis(SECOND);
+    assert!(stores(&net, "a", "of c 299") && net["a"].lacks_room_to_catch_up());
+}
+
+#[test]
 fn a_starting_node_without_room_to_catch_up_serves_its_old_data() {
     let mut net = cluster(&["a", "b"]);
     postpone_reconciliation(&mut net, true);

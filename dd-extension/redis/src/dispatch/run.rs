@@ -122,19 +122,15 @@ fn eval(
     // Reserve memory for the script's copy of its arguments.
     shared.memory.reserve(size_of_all(rest))?;
     let script = shared.scripts.find(by, args[0])?;
-    let oom_error = match script.allows_oom {
-        Some(true) => None,
-        _ => shared.check_memory().err(),
-    };
-    if let (Some(false), Some(error)) = (script.allows_oom, &oom_error) {
-        return Err(error.clone());
+    if script.allows_oom == Some(false) {
+        shared.check_memory()?;
     }
     let database = keys.read().database;
     let mut calls = Calls {
         shared,
         keys,
         is_read_only: is_read_only || script.is_read_only,
-        oom_error,
+        checks_memory: script.allows_oom.is_none(),
         time: None,
     };
     // Remember any error that aborts the transaction, so that the script fails even if it catches
@@ -167,10 +163,9 @@ struct Calls<'r, 't, 'a> {
     shared: &'r Shared,
     keys: Keys<'r, 't, 'a>,
     is_read_only: bool,
-    /// The error to return for commands that grow the store, if memory was exhausted when the
-    /// script started. The script's first write clears it, so that the script is not stopped
-    /// halfway.
-    oom_error: Option<ErrorReply>,
+    /// Whether commands that grow the store fail while memory is exhausted. The script's first
+    /// write clears this, so that the script is not stopped halfway.
+    checks_memory: bool,
     /// The result of the first `TIME` call, which all later calls return too.
     time: Option<Duration>,
 }
@@ -208,10 +203,10 @@ impl Calls<'_, '_, '_> {
                     "ERR Write commands are not allowed from read-only scripts.",
                 ));
             }
-            match &self.oom_error {
-                Some(error) if command.grows => return Err(error.clone()),
-                _ => self.oom_error = None,
+            if self.checks_memory && command.grows {
+                self.shared.check_memory()?;
             }
+            self.checks_memory = false;
         }
         run_on(command, self.shared, self.keys.borrow(), args, reply)
     }

@@ -176,7 +176,7 @@ impl ByteStore {
 
     /// Checks that all members have enough memory for a write that grows the store.
     /// [`write`](Self::write) doesn't check this, because it can't distinguish such a write from a
-    /// delete.
+    /// delete. The store takes each call as a sign that a client needs room.
     ///
     /// # Errors
     ///

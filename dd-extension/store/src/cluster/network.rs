@@ -201,7 +201,7 @@ pub(crate) struct NetworkHandle {
     seeds: Vec<String>,
     tries_seeds: bool,
     connected: BTreeSet<NodeId>,
-    /// The dialled members that answered the last attempt to connect, but with a refusal.
+    /// The dialled members whose last connection failed for another reason than their absence.
     refused_by: BTreeSet<NodeId>,
     waiting: BTreeMap<NodeId, VecDeque<Bytes>>,
     /// The membership's version number and `has_joined` flag at the last reported change.

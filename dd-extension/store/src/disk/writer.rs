@@ -263,9 +263,11 @@ impl DiskWriter {
         let tracked = track_aside_files(&self.store, &self.disk);
         let tracked = tracked.map_err(DiskError::of("recording a set-aside file"));
         let result = committed.and(saved).and(tracked);
+        // The driver takes this lock too, so ask the file system first: it may hang.
+        let free = free_bytes(self.folder.path());
         let mut status = self.disk.status.lock();
         status.bytes = self.log.size();
-        status.free = free_bytes(self.folder.path());
+        status.free = free;
         status.error = result.as_ref().err().map(ToString::to_string);
         if result.is_ok() {
             status.written = Some(SystemTime::now());

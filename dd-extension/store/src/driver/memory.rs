@@ -13,16 +13,17 @@ impl Driver {
     /// replaced `replica`, in which case the caller must [begin a resync](Self::begin_resync).
     pub(super) fn apply_memory_policy(&self, now: Time, replica: &mut Replica) -> bool {
         let disk = self.store.disk.as_deref();
-        replica.set_disk_sick(now, disk.is_some_and(|disk| disk.is_sick()));
+        let is_disk_sick = disk.is_some_and(|disk| disk.is_sick());
         let snapshots = |replica: &Replica| Snapshots {
             is_compacting: disk.is_some_and(|disk| disk.is_writing_snapshot.load(Relaxed)),
             is_appending: disk.is_some_and(|disk| disk.is_committing.load(Relaxed)),
             committed_at: disk.map_or(Time::ZERO, |disk| *disk.committed_at.lock()),
             is_sending: replica.is_sending(),
         };
-        let Some(policy) = self.store.update_memory_policy(now, replica, snapshots) else {
-            return false;
-        };
+        let policy = self
+            .store
+            .update_memory_policy(now, replica, is_disk_sick, snapshots);
+        replica.set_disk_sick(now, is_disk_sick);
         replica.set_memory_ceiling(self.store.memory.ceiling());
         replica.set_memory_pressure(now, policy.is_under_pressure);
         replica.set_idle(policy.is_idle);
@@ -38,24 +39,24 @@ impl Driver {
                 .store(policy.postpones_compaction, Relaxed);
         }
         let (reconciliation, node) = (policy.reconciliation, &self.store.node);
+        if reconciliation == Reconciliation::Continue {
+            return false;
+        }
         let staged = replica.staged_bytes();
         let Some((peer, staged)) = staged.map(|(peer, bytes)| (peer.clone(), bytes)) else {
             return false;
         };
-        match reconciliation {
-            Reconciliation::Continue => false,
-            Reconciliation::DropOldData => self.drop_old_data(now, replica, &peer),
-            Reconciliation::RetryAfter(delay) => {
-                let (data, can_evict) = (replica.data_bytes(), replica.can_evict());
-                log!(warn, %node, %peer, data, staged, can_evict, ?delay, "not enough memory to \
-                    receive the peer's data next to this node's: trying again later");
-                replica.postpone_reconciliation(now, &peer, now + delay);
-                false
-            }
-        }
+        let Reconciliation::RetryAfter(delay) = reconciliation else {
+            return self.drop_old_data(now, replica, &peer);
+        };
+        let (data, can_evict) = (replica.data_bytes(), replica.can_evict());
+        log!(warn, %node, %peer, data, staged, can_evict, ?delay, "not enough memory to receive \
+            the peer's data next to this node's: trying again later");
+        replica.postpone_reconciliation(now, &peer, now + delay);
+        false
     }
 
-    /// Replaces `replica`, which has not caught up and whose events `peer` has, with an empty one.
+    /// Replaces `replica`, whose events `peer` has, with an empty one.
     /// Returns whether it did.
     fn drop_old_data(&self, now: Time, replica: &mut Replica, peer: &NodeId) -> bool {
         let node = &self.store.node;

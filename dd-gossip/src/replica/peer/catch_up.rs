@@ -18,9 +18,11 @@ pub(crate) struct CatchUp {
     pub(crate) deferred: bool,
     /// Whether we ignored data frames from the peer, and must request their events again.
     pub(crate) has_dropped_frames: bool,
-    /// Whether we discarded a reconciliation from the peer for lack of memory, and have not caught
-    /// up with the peer since.
+    /// Whether we discarded a reconciliation from the peer for lack of memory, and still lack its
+    /// events.
     pub(crate) does_not_fit: bool,
+    /// When to request that reconciliation again.
+    pub(crate) retry_at: Option<Time>,
     pub(crate) incoming: IncomingSync,
     /// Number of events received in syncs and reconciliations, including duplicates.
     pub(crate) brought: u64,

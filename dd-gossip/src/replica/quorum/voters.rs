@@ -57,6 +57,11 @@ impl Quorum {
         }
     }
 
+    /// Returns true if the members are a [fixed list](Replica::assume_fixed_members).
+    pub(crate) fn has_fixed_members(&self) -> bool {
+        self.voters.is_fixed
+    }
+
     /// Returns true if `node` has ever counted in quorum reads, or the member list is fixed. In
     /// either case, all members can be assumed to know that `node` is a member.
     pub(crate) fn has_voted(&self, node: &NodeId, config: &Config) -> bool {

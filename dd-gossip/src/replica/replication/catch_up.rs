@@ -159,7 +159,10 @@ impl Replica {
             && !self.startup.has_data
             && !self.startup.has_waited
             && holds!("empty-replica-waits-for-live-members");
-        peer.is_alive() && (may_connect || is_missing(&peer.last_context))
+        // With a fixed list, a member counts as down until it has connected.
+        let may_be_up = self.quorum.has_fixed_members() && self.keys.context().is_empty();
+        may_connect && (peer.is_alive() || may_be_up)
+            || peer.is_alive() && is_missing(&peer.last_context)
     }
 
     /// Ends the wait for silent members, and asks connected members again if their context has not

@@ -315,6 +315,10 @@ impl Replica {
                 .then(|| self.keys.publish_stale_view());
             comparison.commit(&mut self.keys, context, floor);
             self.counts.comparisons_received += 1;
+            // What did not fit from other peers was probably the same data.
+            for process in self.peers.untouched_mut() {
+                process.catch_up.does_not_fit = false;
+            }
         } else {
             if !self.keys.can_adopt_seals(context) || context.contradicts(self.keys.context()) {
                 // The events we have seen from a dead incarnation may have changed since the sync

@@ -4,11 +4,8 @@
 
 use std::time::Duration;
 
-use crdt_core::holds;
-
 use crate::NodeId;
 use crate::replica::Replica;
-use crate::replica::peers::Peers;
 use crate::sync::staged::Staged;
 use crate::time::Time;
 
@@ -23,8 +20,6 @@ pub(crate) struct Intake {
     are_removals_paused: bool,
     /// The memory that the process must stay below, in bytes.
     ceiling: Option<u64>,
-    /// When to request events again, after a reconciliation that did not fit.
-    retry_at: Option<Time>,
 }
 
 impl Intake {
@@ -34,23 +29,6 @@ impl Intake {
 
     pub(crate) fn are_removals_paused(&self) -> bool {
         self.are_removals_paused
-    }
-
-    /// Returns true if we have room for the events that we might request. Otherwise the peer would
-    /// keep a snapshot, and send much of its store, for nothing.
-    pub(crate) fn allows_requests(&self) -> bool {
-        !self.is_paused && self.retry_at.is_none() || !holds!("full-node-requests-nothing")
-    }
-
-    pub(crate) fn poll_timeout(&self) -> Option<Time> {
-        self.retry_at
-    }
-
-    /// Resumes the requests that a reconciliation has postponed, once its delay is over.
-    pub(crate) fn handle_timeout(&mut self, now: Time, peers: &mut Peers) {
-        if self.retry_at.take_if(|at| *at <= now).is_some() {
-            peers.resume_deferred_requests();
-        }
     }
 }
 
@@ -113,22 +91,22 @@ impl Replica {
     }
 
     /// Discards the incomplete reconciliation from `node` because it does not fit in memory, and
-    /// requests no events from any peer until `retry_at`. Pushes are still applied.
+    /// requests no events from that peer until `retry_at`.
     ///
     /// A starting replica that has data stops waiting for its peers, so that it can accept deletes.
     pub fn postpone_reconciliation(&mut self, now: Time, node: &NodeId, retry_at: Time) {
         self.abandon_incoming(node);
-        self.intake.retry_at = Some(retry_at);
         if let Ok(process) = self.peers.process_mut(node) {
             process.catch_up.asked = None;
-            process.catch_up.deferred = true;
+            process.catch_up.retry_at = Some(retry_at);
             process.catch_up.does_not_fit = true;
         }
+        self.peers.resume_deferred_requests();
         self.update_caught_up(now);
     }
 
     /// Returns true if a [reconciliation did not fit](Self::postpone_reconciliation), and this
-    /// replica has not caught up with its sender since.
+    /// replica has neither committed another one nor caught up with its sender since.
     pub fn lacks_room_to_catch_up(&self) -> bool {
         let mut processes = self.peers.processes();
         processes.any(|process| process.catch_up.does_not_fit)

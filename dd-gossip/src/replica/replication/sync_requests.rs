@@ -1,7 +1,10 @@
 //! Chooses the peer that a replica asks for missing events.
 
+use crdt_core::holds;
+
 use crate::NodeId;
 use crate::replica::Replica;
+use crate::replica::peer::Process;
 use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peers::Peers;
 use crate::time::Time;
@@ -25,7 +28,12 @@ impl Replica {
     /// We ask one peer at a time, so that a replica that is far behind does not receive the same
     /// data from every peer.
     pub(crate) fn may_request_events(&self, now: Time, node: &NodeId) -> bool {
-        if !self.intake.allows_requests() {
+        // Without room for the events, the peer would keep a snapshot and send much of its store
+        // for nothing.
+        let is_postponed = |process: &Process| process.catch_up.retry_at.is_some();
+        let lacks_room =
+            self.intake.is_paused() || self.peers.process(node).is_some_and(is_postponed);
+        if lacks_room && holds!("full-node-requests-nothing") {
             return false;
         }
         let resync_source = self.scrub.resync_source();

@@ -326,13 +326,14 @@ impl Inner {
     }
 
     /// Takes new readings, publishes whether this node is out of memory, and records which other
-    /// members are. Returns the new policy, or `None` if the node has no limit.
+    /// members are. Returns the new policy.
     pub(crate) fn update_memory_policy(
         &self,
         now: Time,
         replica: &mut Replica,
+        is_disk_sick: bool,
         snapshots: impl FnOnce(&Replica) -> Snapshots,
-    ) -> Option<Policy> {
+    ) -> Policy {
         let memory = &self.memory;
         memory.record_data(replica);
         let mut state = memory.state.lock();
@@ -342,22 +343,22 @@ impl Inner {
         if now >= state.measure_at || memory.data_limit().is_some() {
             memory.measure(now, &mut state);
         }
+        state.readings.is_caught_up = replica.is_caught_up();
+        state.readings.has_writers = memory.has_writers.swap(false, Ordering::Relaxed);
+        state.readings.is_disk_sick = is_disk_sick;
+        // These readings visit every peer, and only matter with a limit.
         if memory.max.is_some() {
-            state.readings = Readings {
-                is_caught_up: replica.is_caught_up(),
-                has_writers: memory.has_writers.swap(false, Ordering::Relaxed),
-                has_peers: replica.can_catch_up(),
-                snapshots: snapshots(replica),
-                staged: replica.staged_bytes().map(|(sender, bytes)| Staged {
-                    bytes,
-                    values: replica.staged_values(),
-                    sender_has_all: !replica.is_caught_up() && replica.is_contained_in(sender),
-                }),
-                ..state.readings
-            };
-            state.policy = state.policy.next(now, &state.readings);
-            state.log_level(&self.node);
+            let may_start_over = memory.is_reader || !replica.is_caught_up();
+            state.readings.has_peers = replica.can_catch_up();
+            state.readings.snapshots = snapshots(replica);
+            state.readings.staged = replica.staged_bytes().map(|(sender, bytes)| Staged {
+                bytes,
+                values: replica.staged_values(),
+                sender_has_all: may_start_over && replica.is_contained_in(sender),
+            });
         }
+        state.policy = state.policy.next(now, &state.readings);
+        state.log_level(&self.node);
         // Tombstones can't be freed until they are on disk, and freeing them may make room.
         if let Some(disk) = &self.disk
             && state.is_out()
@@ -369,11 +370,11 @@ impl Inner {
         }
         self.share_memory_state(now, replica, &mut state);
         memory.schedule_check(&state);
-        memory.max.and(Some(state.policy))
+        state.policy
     }
 
     fn share_memory_state(&self, now: Time, replica: &mut Replica, state: &mut State) {
-        if let Err(error) = replica.tell_out_of_memory(now, state.is_out()) {
+        if let Err(error) = replica.tell_out_of_memory(now, state.policy.stops_members) {
             log!(debug, %error, "failed to publish this node's memory state");
         }
         let is_out = |node: &NodeId| replica.out_of_memory().any(|out| out == node);

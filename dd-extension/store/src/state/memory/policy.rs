@@ -97,6 +97,8 @@ pub(crate) struct Readings {
     pub(crate) has_writers: bool,
     /// Whether another member is connected.
     pub(crate) has_peers: bool,
+    /// Whether the last commit failed, or the current one has stalled.
+    pub(crate) is_disk_sick: bool,
     pub(crate) snapshots: Snapshots,
     /// The largest reconciliation that is being received.
     pub(crate) staged: Option<Staged>,
@@ -152,7 +154,7 @@ pub(crate) enum Level {
     Enough,
     /// More than [`LOW_PERCENT`] of the limit is in use, and nothing can be evicted.
     Low,
-    /// The limit has been exceeded, so all members refuse writes that grow the store.
+    /// The limit has been exceeded, so the node refuses writes that grow the store.
     Out,
 }
 
@@ -171,6 +173,8 @@ pub(crate) enum Reconciliation {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Policy {
     pub(crate) level: Level,
+    /// Make all members refuse writes that grow the store.
+    pub(crate) stops_members: bool,
     /// Free garbage without waiting for absent members, or for a disk that has failed.
     pub(crate) is_under_pressure: bool,
     /// Nobody is waiting for room, so keep the expired values that an absent member may hold.
@@ -232,12 +236,16 @@ impl Policy {
         let has_writers = history
             .written_at
             .is_some_and(|at| now < at + WRITER_TIMEOUT);
-        // A full node stops the writers of its peers, whose attempts it can't see.
-        let blocks_peers = level == Level::Out && readings.has_peers;
+        // A node that waits for a hung disk receives neither writes nor deletes, like one that is
+        // down.
+        let stops_members = level == Level::Out && !(pauses_intake && readings.is_disk_sick);
+        // We can't see the attempts of their writers.
+        let blocks_peers = stops_members && readings.has_peers;
 
         let may_evict = readings.can_evict && !readings.reaches(EXHAUSTED_PERCENT);
         Self {
             level,
+            stops_members,
             is_under_pressure: self.stays_under_pressure(readings),
             is_idle: !has_writers && !blocks_peers,
             tombstone_budget: readings.limit / 100 * TOMBSTONE_PERCENT / TOMBSTONE_BYTES,
@@ -320,9 +328,9 @@ impl History {
         let Some(staged) = readings.second_copy().filter(lacks_room) else {
             return Reconciliation::Continue;
         };
-        // A node that has caught up may hold confirmed writes and serves clients, so only a
-        // starting one drops its data.
-        if !readings.is_caught_up {
+        // A member that has caught up may hold confirmed writes and serves clients, so only a
+        // starting one drops its data. A read replica holds nothing of its own, and can't evict.
+        if !readings.is_caught_up || readings.is_reader {
             let since = since.unwrap_or(now);
             if staged.sender_has_all {
                 return Reconciliation::DropOldData;

@@ -210,6 +210,29 @@ fn only_a_starting_node_drops_its_data_and_only_once_the_sender_has_it() {
 }
 
 #[test]
+fn a_read_replica_without_room_loads_its_data_again() {
+    let reader = Readings {
+        is_reader: true,
+        ..store(90, 90).staging(80)
+    };
+    let policy = Policy::default().next(at(0), &reader);
+    assert_eq!(policy.reconciliation, Reconciliation::DropOldData);
+}
+
+#[test]
+fn a_full_node_that_waits_for_a_hung_disk_stops_only_its_own_clients() {
+    for is_disk_sick in [false, true] {
+        let readings = Readings {
+            is_disk_sick,
+            ..store(101, 85).compacting()
+        };
+        let policy = Policy::default().next(at(0), &readings);
+        assert_eq!(policy.level, Level::Out);
+        assert_eq!(policy.stops_members, !is_disk_sick);
+    }
+}
+
+#[test]
 fn the_default_ceiling_never_stops_replication() {
     for readings in [store(90, 100), store(90, 100).starting()] {
         let readings = Readings {
