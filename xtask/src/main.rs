@@ -15,6 +15,7 @@ mod play;
 mod redis_clients;
 mod semver;
 mod situations;
+mod soak;
 mod status_page;
 mod test;
 mod upgrade;
@@ -45,6 +46,7 @@ enum Command {
     Crash(crash::Crash),
     Upgrade(upgrade::Upgrade),
     Memory(memory_limits::MemoryLimits),
+    Soak(soak::Soak),
     RedisClients(redis_clients::RedisClients),
     /// Create certificates. Runs `dd-node certs` without requiring `dd-node` to be installed
     #[command(disable_help_flag = true)]
@@ -76,6 +78,7 @@ fn main() -> ExitCode {
         Command::Crash(crash) => crash.run(),
         Command::Upgrade(upgrade) => upgrade.run(),
         Command::Memory(memory) => memory.run(),
+        Command::Soak(soak) => soak.run(),
         Command::RedisClients(clients) => clients.run(),
         Command::Certs { mut args } => {
             args.insert(0, "certs".into());
