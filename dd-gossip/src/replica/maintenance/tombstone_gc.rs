@@ -213,6 +213,11 @@ impl Replica {
             excess = 0;
         }
         let progress = PeerProgress::new(self, now, !self.is_under_pressure());
+        // An unresponsive member holds back all new groups, so don't examine them in every pass.
+        if excess == 0 && progress.waits_for_unresponsive {
+            self.tombstone_gc.atomic_groups = None;
+            return;
+        }
         // No need to wait for the disk: a commit holds all events up to one point in time, with or
         // without their groups.
         let may_collect = |group: &AtomicGroup| {
