@@ -51,9 +51,6 @@ pub use crate::checks::{Campaign, Check, Tally};
 /// Number of workloads that run together in one seed. A few per seed keep a seed cheap, so a
 /// campaign covers more combinations of faults.
 const WORKLOADS_PER_SEED: usize = 2;
-/// Whether slow links and sick disks are also injected into the workloads that run short of memory.
-/// Freeing memory waits for the slowest member and disk, so those workloads would be refused writes.
-const SICK_MEMBERS_WHEN_SHORT_OF_MEMORY: bool = false;
 /// Time for the last short TTLs to run out before the final checks.
 const SETTLE_TIME: Duration = Duration::from_secs(workloads::SESSION_TTL_SECS + 3);
 
@@ -150,7 +147,6 @@ async fn play(seed: u64, first_workload: usize) -> Report {
     } else {
         chosen.retain(|(name, _)| *name != workloads::MEMORY_CEILING);
     }
-    let is_short_of_memory = small_memory.is_some() || chosen[0].0 == workloads::MEMORY_CEILING;
     let overloads = chosen[0].0 == "overload";
     let mut tasks = Vec::new();
     for (index, (name, start)) in chosen.into_iter().take(WORKLOADS_PER_SEED).enumerate() {
@@ -165,9 +161,6 @@ async fn play(seed: u64, first_workload: usize) -> Report {
         tasks.push((name, spawn_local(start(setup))));
     }
 
-    if !is_short_of_memory || SICK_MEMBERS_WHEN_SHORT_OF_MEMORY {
-        nemesis.add_sick_members();
-    }
     if small_memory.is_some() {
         nemesis.outage().await;
     }

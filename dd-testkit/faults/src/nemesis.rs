@@ -3,8 +3,8 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use dd_store::Durability;
 use dd_store::types::Context;
+use dd_store::{Durability, ProblemKind};
 use dd_testkit::Rng;
 use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
@@ -89,16 +89,17 @@ enum ProcessFault {
     FullDisk,
 }
 
-const NETWORK_FAULTS: [NetworkFault; 6] = [
+const NETWORK_FAULTS: [NetworkFault; 7] = [
     NetworkFault::Partition,
     NetworkFault::OneWay,
     NetworkFault::Bridge,
     NetworkFault::PacketLoss,
     NetworkFault::JoinMinority,
     NetworkFault::Latency,
+    NetworkFault::SlowLinks,
 ];
 
-const PROCESS_FAULTS: [ProcessFault; 11] = [
+const PROCESS_FAULTS: [ProcessFault; 14] = [
     ProcessFault::Crash,
     ProcessFault::Wipe,
     ProcessFault::WipeAndChangeSides,
@@ -110,13 +111,33 @@ const PROCESS_FAULTS: [ProcessFault; 11] = [
     ProcessFault::LeaveAndRejoin,
     ProcessFault::LeaveTogether,
     ProcessFault::RemoveAndReturn,
+    ProcessFault::SlowDisk,
+    ProcessFault::HungDisk,
+    ProcessFault::FullDisk,
+];
+
+/// What happens to the member that is out during an [`Outage`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum OutageKind {
+    Stopped,
+    Isolated,
+    /// It receives a few kB per second, and so falls behind like a member that is loading.
+    Lagging,
+    HungDisk,
+    FullDisk,
+}
+
+const OUTAGE_KINDS: [OutageKind; 5] = [
+    OutageKind::Stopped,
+    OutageKind::Isolated,
+    OutageKind::Lagging,
+    OutageKind::HungDisk,
+    OutageKind::FullDisk,
 ];
 
 pub(crate) struct Nemesis {
     world: Rc<World>,
     rng: Rng,
-    network_faults: Vec<NetworkFault>,
-    process_faults: Vec<ProcessFault>,
     /// The node that lost its data directory in this episode.
     wiped: Option<usize>,
 }
@@ -126,20 +147,8 @@ impl Nemesis {
         Self {
             world,
             rng,
-            network_faults: NETWORK_FAULTS.into(),
-            process_faults: PROCESS_FAULTS.into(),
             wiped: None,
         }
-    }
-
-    /// Adds the faults in which a member keeps running but struggles.
-    pub(crate) fn add_sick_members(&mut self) {
-        self.network_faults.push(NetworkFault::SlowLinks);
-        self.process_faults.extend([
-            ProcessFault::SlowDisk,
-            ProcessFault::HungDisk,
-            ProcessFault::FullDisk,
-        ]);
     }
 
     pub(crate) async fn start_cluster(&mut self) {
@@ -159,29 +168,57 @@ impl Nemesis {
         }
     }
 
-    /// Stops or isolates one node for long enough that the memory kept for it would exceed a small
+    /// Keeps one node down or sick for long enough that the memory kept for it would exceed a small
     /// limit.
     pub(crate) async fn outage(&mut self) {
         let world = Rc::clone(&self.world);
         sleep(REST_TIME * 4).await;
         let node = (OUTAGE_SURVIVOR + 1 + self.rng.below(world.size - 1)) % world.size;
-        let is_isolated = self.rng.chance(60);
-        let details = format!("n{node}, isolated: {is_isolated}");
-        self.announce(format_args!("Outage"), details);
-        match is_isolated {
-            true => self.isolate(&[node]),
-            false => self.stop(node).await,
-        }
+        let kind = OUTAGE_KINDS[self.rng.below(OUTAGE_KINDS.len())];
+        self.announce(format_args!("Outage {kind:?}"), format!("n{node}"));
         let detected_at = world.now() + DETECTION_TIME;
+        if kind == OutageKind::Stopped {
+            self.stop(node).await;
+        }
         world.outage.set(Some(Outage { node, detected_at }));
+        match kind {
+            OutageKind::Stopped => {}
+            OutageKind::Isolated => self.isolate(&[node]),
+            OutageKind::Lagging => {
+                let to = &world.machines[node].name;
+                let others = world.machines.iter().filter(|from| from.name != *to);
+                others.for_each(|from| world.network.throttle(&from.name, to, 3_000));
+            }
+            OutageKind::HungDisk => self.break_disk(ProcessFault::HungDisk, node),
+            OutageKind::FullDisk => self.break_disk(ProcessFault::FullDisk, node),
+        }
         sleep(OUTAGE_TIME).await;
         world.outage.set(None);
         world.log("heal");
         world.network.heal();
-        if !is_isolated {
-            world.start(node, 0);
+        match kind {
+            OutageKind::Stopped => world.start(node, 0),
+            OutageKind::HungDisk => self.expect_report(node, ProblemKind::DiskStalled).await,
+            OutageKind::FullDisk => self.expect_report(node, ProblemKind::DiskFails).await,
+            OutageKind::Isolated | OutageKind::Lagging => {}
         }
         self.converge().await;
+    }
+
+    /// Checks that `node` reports its sick disk as `kind`, and then repairs the disk.
+    async fn expect_report(&self, node: usize, kind: ProblemKind) {
+        let process = self.world.process(node);
+        let problems = process.and_then(|process| process.store()?.problems().ok());
+        let is_reported = problems.iter().flatten().any(|problem| {
+            problem.kind == kind && problem.node.as_ref() == Some(&self.world.machines[node].name)
+        });
+        if !is_reported {
+            self.world.violation(
+                "a sick disk was not reported",
+                format!("n{node}: {problems:?}"),
+            );
+        }
+        self.repair_disk(node).await;
     }
 
     /// Injects a network fault, a process fault or both, sometimes with a burst of writes.
@@ -195,16 +232,8 @@ impl Nemesis {
         let mut order: Vec<usize> = (0..world.size).collect();
         self.rng.shuffle(&mut order);
         let mix = self.rng.below(3);
-        let network = self
-            .rng
-            .pick(&self.network_faults)
-            .copied()
-            .filter(|_| mix != 0);
-        let process = self
-            .rng
-            .pick(&self.process_faults)
-            .copied()
-            .filter(|_| mix != 1);
+        let network = self.rng.pick(&NETWORK_FAULTS).copied().filter(|_| mix != 0);
+        let process = self.rng.pick(&PROCESS_FAULTS).copied().filter(|_| mix != 1);
 
         if let Some(fault) = network {
             self.announce(fault, format!("nodes in the order {order:?}"));
@@ -373,8 +402,23 @@ impl Nemesis {
     /// Makes the disk of `node` sick for `duration`. Then the disk recovers, or the node crashes.
     async fn disturb_disk(&mut self, fault: ProcessFault, node: usize, duration: Duration) {
         let world = Rc::clone(&self.world);
-        let (machine, start) = (&world.machines[node], world.now());
-        let Some(process) = world.process(node) else {
+        let start = world.now();
+        if world.process(node).is_none() {
+            return;
+        }
+        self.break_disk(fault, node);
+        self.hold(duration).await;
+        if self.rng.chance(30) {
+            world.log(format!("n{node} crashes and restarts"));
+            self.kill(&[node], start);
+            return world.start(node, 0);
+        }
+        self.repair_disk(node).await;
+    }
+
+    fn break_disk(&self, fault: ProcessFault, node: usize) {
+        let machine = &self.world.machines[node];
+        let Some(process) = self.world.process(node) else {
             return;
         };
         machine.disk_trouble.set(Trouble::ongoing(SICK_DISK));
@@ -383,16 +427,16 @@ impl Nemesis {
             ProcessFault::HungDisk => process.host.set_commit_time(Duration::MAX),
             _ => machine.disk.set_room(Some(0)),
         }
-        self.hold(duration).await;
-        if self.rng.chance(30) {
-            world.log(format!("n{node} crashes and restarts"));
-            self.kill(&[node], start);
-            return world.start(node, 0);
-        }
+    }
+
+    async fn repair_disk(&self, node: usize) {
+        let world = &self.world;
         world.log(format!("the disk of n{node} recovers"));
         world.repair_disk(node);
         // Commit now, because later crashes assume that the disk is up to date.
-        if let Some(store) = process.store() {
+        if let Some(process) = world.process(node)
+            && let Some(store) = process.store()
+        {
             let saved = timeout(REST_TIME, process.run(store.persisted())).await;
             let is_saved = matches!(saved, Ok(Ok(())));
             world.expect(is_saved, "a repaired disk did not commit", (node, saved));

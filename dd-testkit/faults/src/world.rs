@@ -66,7 +66,7 @@ pub(crate) struct SmallMemory {
 /// A node that is never the subject of an [`Outage`].
 pub(crate) const OUTAGE_SURVIVOR: usize = 1;
 
-/// A period in which one node is stopped or isolated, and nothing else is wrong.
+/// A period in which one node is stopped, isolated or sick, and nothing else is wrong.
 #[derive(Clone, Copy)]
 pub(crate) struct Outage {
     pub(crate) node: usize,

@@ -194,16 +194,6 @@ impl Eviction {
     /// Number of keys that each client reads through cached handles until they are evicted.
     const WATCHED_KEYS: usize = 4;
 
-    /// Returns whether the client's node has restarted alone. It evicts nothing until it reaches a
-    /// member, which may have extended the TTLs in the meantime.
-    async fn has_restarted_alone(client: &Client) -> Step<bool> {
-        let has_no_frames = async |store: &Store| {
-            let status = store.status();
-            status.is_ok_and(|status| status.replica.counts.frames_received == 0)
-        };
-        client.with_store(has_no_frames).await
-    }
-
     async fn write(client: &mut Client, watched: &mut <Self as Workload>::Session) -> Step {
         let (key, value) = (client.rng.next_u64(), "x".repeat(Self::VALUE_SIZE));
         let command = format!("SET c:{key} {value} EX {}", 2 * LONG_TTL_SECS);
@@ -245,10 +235,8 @@ impl Workload for Eviction {
     ];
 
     async fn step(&self, client: &mut Client, watched: &mut Self::Session) -> Step {
-        let may_be_full = Self::has_restarted_alone(client).await?;
-        let excuse = may_be_full.then_some("the node has restarted alone");
         let written = unless_full(Self::write(client, watched).await)?;
-        client.expect_unless(excuse, written.is_some(), "refused a write", ());
+        client.expect(written.is_some(), "refused a write", ());
         Ok(())
     }
 
