@@ -60,10 +60,12 @@ impl Peer {
                     .control
                     .contains(&ControlFrame::Confirm { number, newest })
             });
+            let is_urgent = confirm.is_some() && quorum.awaits_reconfirmation(&self.node);
+            let confirm_wait = if is_urgent { hold } else { retry };
             let missing = catch_up.missing.as_ref();
             let sync = process.outgoing.sync.as_ref();
             [
-                (Timer::Confirm, confirm.map(|asked| asked.at), retry),
+                (Timer::Confirm, confirm.map(|asked| asked.at), confirm_wait),
                 (Timer::Stuck, incoming.holds_memory_since(), retry * 5),
                 (Timer::Push, process.push.due_at, Duration::ZERO),
                 (Timer::Relay, process.push.relay_at, Duration::ZERO),
@@ -205,6 +207,8 @@ impl Replica {
                         .control
                         .add(ControlFrame::Confirm { number, newest });
                 }
+                self.quorum
+                    .restart_second_rounds(node, &self.config, &self.disk, &mut self.peers);
             }
             Timer::Stuck => {
                 self.counts.cut(process.catch_up.incoming.under_way());
@@ -222,7 +226,11 @@ impl Replica {
                 process.control.add_if(may_lack, ControlFrame::Digest);
                 self.peers.mark(Mark::Relayed, node, false);
             }
-            Timer::Query => process.control.add(ControlFrame::Query),
+            Timer::Query => {
+                process.control.add(ControlFrame::Query);
+                self.quorum
+                    .restart_second_rounds(node, &self.config, &self.disk, &mut self.peers);
+            }
             Timer::Missing => {
                 let missing = process.catch_up.missing.take();
                 let is_lacking = missing.is_some_and(|(_, events)| !events.is_subset(here));

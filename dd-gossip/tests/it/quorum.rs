@@ -156,6 +156,27 @@ fn acknowledgements_from_non_overlapping_processes_do_not_add_up() {
 }
 
 #[test]
+fn node_that_falls_silent_after_acknowledging_is_replaced() {
+    let mut net = Net::mesh(&["a", "b", "c", "d", "e"]);
+    for other in ["c", "d", "e"] {
+        net.pause_link("a", other);
+    }
+    insert(&mut net, "a", "x");
+    let barrier = net["a"].begin_confirm(3).expect("below the barrier limit");
+    net.settle();
+
+    // The second round goes to b and c, and b never answers it.
+    net.pause_link("b", "a");
+    for other in ["c", "d"] {
+        net.release("a", other);
+        net.settle();
+    }
+    assert_eq!(names(&net["a"].confirmed_by(barrier)), "ac");
+    net.run_millis(500);
+    assert_eq!(names(&net["a"].confirmed_by(barrier)), "acd");
+}
+
+#[test]
 fn nodes_starting_together_vote_after_hearing_from_all() {
     let mut net = Net::of(&NAMES);
     net.connect("a", "b");

@@ -65,6 +65,12 @@ impl Confirmation {
         local.into_iter().chain(others.keys())
     }
 
+    /// Returns `true` if the second round is waiting for a response from `node`.
+    fn awaits(&self, node: &NodeId) -> bool {
+        let round = self.second_round.as_ref();
+        round.is_some_and(|round| round.asked.contains_key(node) && !round.answered.contains(node))
+    }
+
     /// Returns whether the second round has fallen back to querying all members for their contexts.
     pub(super) fn uses_refresh(&self) -> bool {
         self.second_round
@@ -157,6 +163,38 @@ impl Quorum {
                     .asked
                     .retain(|node, nonce| counts(node, *nonce));
             }
+        }
+        self.update_second_rounds(config, disk, peers);
+    }
+
+    /// Returns `true` if any second round is waiting for a response from `node`.
+    pub(crate) fn awaits_reconfirmation(&self, node: &NodeId) -> bool {
+        self.confirmations.values().any(|of| of.awaits(node))
+    }
+
+    /// Restarts the second rounds that `node` has failed to answer, if more nodes have acknowledged
+    /// the writes in the meantime. Otherwise a node that fails between the two rounds would block
+    /// them until its connection times out.
+    pub(crate) fn restart_second_rounds(
+        &mut self,
+        node: &NodeId,
+        config: &Config,
+        disk: &Disk,
+        peers: &mut Peers,
+    ) {
+        let is_stalled = |confirmation: &Confirmation| {
+            confirmation.second_round.as_ref().is_some_and(|round| {
+                let mut holders = confirmation.holders.keys();
+                holders.any(|holder| !round.asked.contains_key(holder))
+                    && self.acknowledged_by(confirmation, config, disk).len() < confirmation.needed
+            })
+        };
+        let stalled = self.confirmations.iter().filter(|(_, of)| {
+            of.awaits(node) && is_stalled(of) && holds!("stalled-reconfirmation-asks-others")
+        });
+        let stalled: Vec<Confirm> = stalled.map(|(confirm, _)| *confirm).collect();
+        for confirm in stalled {
+            self.cancel_second_round(confirm);
         }
         self.update_second_rounds(config, disk, peers);
     }

@@ -196,6 +196,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("missing-sealed-events-reconcile", "a node that has seen none of the sealed events gets a reconciliation", Test("dd-gossip", "node_missing_all_sealed_events_gets_a_reconciliation")),
     rule("contradicting-seal-resets-replica", "a replica whose events contradict a seal is reset", Test("dd-gossip", "node_with_events_beyond_a_seal_is_reset")),
     rule("tombstone-waits-for-all-members", "a tombstone is kept until all members have it", Test("dd-gossip", "tombstones_stay_while_an_acknowledgement_is_missing")),
+    rule("stalled-reconfirmation-asks-others", "a write quorum does not wait for a silent node while others have the write", Test("dd-gossip", "node_that_falls_silent_after_acknowledging_is_replaced")),
     rule("write-quorum-is-reconfirmed", "processes that acknowledged a write are asked to reconfirm it", Test("dd-gossip", "acknowledgements_from_non_overlapping_processes_do_not_add_up")),
     rule("dependent-pushes-apply-together", "pushes that depend on each other are applied together", Test("dd-gossip", "interdependent_pushes_apply_together")),
     rule("pushes-defer-anti-entropy", "anti-entropy with a peer is deferred while it pushes", Test("dd-gossip", "continuously_pushing_nodes_rarely_compare")),
