@@ -6,9 +6,12 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use dd_store::types::PnCounter;
+use dd_store::{Key, Store};
 use dd_testkit::Rng;
 use tokio::time::sleep;
 
+use super::handles::interruption;
 use super::{Workload, write_burst};
 use crate::client::{Client, Step};
 use crate::resp::Value;
@@ -31,13 +34,46 @@ fn group() -> impl Iterator<Item = String> {
     (0..GROUP_SIZE).map(|index| format!("{}:group:{index}", ["b", "y"][index % 2]))
 }
 
+fn wallet(index: usize) -> Key<PnCounter> {
+    Key::of(format!("wallet:{index}"))
+}
+
+/// Moves one unit from the first wallet to the wallet `to`, through the Rust API.
+async fn pay(client: &Client, to: usize) -> Step {
+    let transfer = async |store: &Store| {
+        store.update_together(|tx| {
+            tx.edit(&wallet(0)).add(-1);
+            tx.edit(&wallet(to)).add(1);
+        })
+    };
+    client.with_store(transfer).await?.map_err(interruption)
+}
+
+async fn check_wallets(client: &Client) -> Step {
+    let read = async |store: &Store| {
+        store.update_together(|tx| [0, 1, 2].map(|index| tx.view(&wallet(index)).value()))
+    };
+    let balances = client.with_store(read).await?.map_err(interruption)?;
+    let sum: i128 = balances.iter().sum();
+    client.expect(sum == 0, "half a transfer during a sync", balances);
+    Ok(())
+}
+
 impl Workload for Atomic {
     type Session = ();
 
-    const CHECKS: &[&str] = &["half a transfer", "half an MSET"];
+    const CHECKS: &[&str] = &[
+        "half a transfer",
+        "half a transfer during a sync",
+        "half an MSET",
+    ];
 
     async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
-        if client.node == 0 && !self.has_burst.get() && client.rng.chance(20) {
+        let world = client.world();
+        if client.node == 0
+            && !self.has_burst.get()
+            && world.separation(0, 1, world.now()).is_none()
+        {
             return self.burst(client, &mut ()).await;
         }
         let item = client.new_item();
@@ -58,22 +94,20 @@ impl Workload for Atomic {
         self.check(client, &mut ()).await
     }
 
-    /// Puts the keys of the burst between those of a transfer, and watches a peer receive them.
+    /// Writes a burst between two transactions that share a key, and watches a peer receive them. A
+    /// sync sends the oldest changes first, so it would tear one of the two apart if it could.
     async fn burst(&self, client: &mut Client, (): &mut ()) -> Step {
-        // The first transfer may be pushed at once. The second then waits for the next push.
-        let [first, .., last] = ACCOUNTS;
-        let transfer = format!("MULTI\nDECR {first}\nINCR {last}\nEXEC");
-        client.call(&transfer).await?;
-        client.call(&transfer).await?;
+        pay(client, 1).await?;
         write_burst(client).await?;
+        pay(client, 2).await?;
         self.has_burst.set(true);
 
         let peer = (client.node + 1) % client.world().size;
         let rng = Rng::new(client.rng.next_u64());
-        let mut reader = Client::new(Rc::clone(&client.history), peer, rng);
+        let reader = Client::new(Rc::clone(&client.history), peer, rng);
         // The sync takes between milliseconds and seconds, depending on the network.
         let mut pause = Duration::from_millis(1);
-        while pause < SYNC_TIME / 2 && self.check(&mut reader, &mut ()).await.is_ok() {
+        while pause < SYNC_TIME / 2 && check_wallets(&reader).await.is_ok() {
             sleep(pause).await;
             pause += pause / 2;
         }

@@ -117,6 +117,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("ready-node-serves-without-peers", "a ready node serves Redis clients however few peers are up", Faults),
     rule("messages-are-relayed", "pub/sub messages are relayed to the other nodes", Faults),
     rule("rate-limit-is-granted-in-full", "`CL.THROTTLE` grants its whole limit", Faults),
+    rule("transaction-is-one-unit", "the events of a transaction are sent as one unit", Faults),
+    rule("empty-replica-waits-for-known-events", "a starting replica is not ready while a peer is known to have events that it lacks", Faults),
     rule("wait-counts-only-confirmations", "`WAIT` counts only the nodes that confirmed the writes", Faults),
     rule("gateway-push-waits-for-named-events", "a push from a gateway waits for the events that it names but does not contain", Test("dd-gossip", "gateway_push_waits_for_dependencies_from_other_nodes")),
     rule("void-events-are-not-claimed-early", "a void event is not marked as seen just because a later one arrived", Simulator),
