@@ -19,7 +19,7 @@ fn set_members(net: &mut Net, name: &str, members: &[(&str, MemberState)]) {
 
 /// Writes enough to node `name` for a sync of many frames.
 fn fill(net: &mut Net, name: &str) {
-    for n in 0..500 {
+    for n in 0..1500 {
         let key = format!("user:{n}");
         net.write::<LwwRegister<Vec<u8>>>(name, &key, |value| value.set(&vec![7; 4000]));
     }
@@ -28,7 +28,7 @@ fn fill(net: &mut Net, name: &str) {
 /// Connects `to` with `from`, and stalls the link after the first frames of the sync.
 fn begin_sync(net: &mut Net, from: &str, to: &str) {
     net.connect(from, to);
-    for _ in 0..16 {
+    for _ in 0..40 {
         assert!(net.deliver_one().is_some());
     }
     net.pause_link(from, to);
@@ -66,7 +66,7 @@ fn new_nodes_are_not_ready_while_their_source_is_slow() {
     net.run_millis(MINUTE);
     for name in ["d", "e"] {
         assert!(net[name].is_caught_up());
-        assert_eq!(net[name].status().keys, 500);
+        assert_eq!(net[name].status().keys, 1500);
     }
 }
 

@@ -108,14 +108,14 @@ impl Replica {
 
     /// Marks the replica as caught up if it now is.
     pub(crate) fn update_caught_up(&mut self, now: Time) {
-        if !self.startup.is_caught_up && self.has_caught_up(now) {
+        if !self.startup.is_caught_up && self.has_caught_up() {
             self.startup.is_caught_up = true;
             self.emit(Event::CaughtUp);
             self.feed(now);
         }
     }
 
-    fn has_caught_up(&self, now: Time) -> bool {
+    fn has_caught_up(&self) -> bool {
         let startup = &self.startup;
         let members = || self.peers.values().filter(|peer| peer.member);
         if !startup.has_joined
@@ -127,7 +127,7 @@ impl Replica {
         if startup.has_data && self.lacks_room_to_catch_up() && holds!("full-node-starts-anyway") {
             return true;
         }
-        if members().any(|peer| self.waits_for(now, peer)) {
+        if members().any(|peer| self.waits_for(peer)) {
             return false;
         }
         let mut sources = members().filter_map(source_process);
@@ -145,12 +145,11 @@ impl Replica {
     }
 
     /// Returns true if the member `peer` is live and may have events that we are missing.
-    fn waits_for(&self, now: Time, peer: &Peer) -> bool {
+    fn waits_for(&self, peer: &Peer) -> bool {
         let is_missing =
             |context| !self.has_seen(context) && holds!("empty-replica-waits-for-known-events");
         if let Some(process) = source_process(peer) {
-            let is_talking = now < peer.seen + self.config.timing.retry;
-            let may_report = is_talking || !self.startup.has_waited;
+            let may_report = peer.is_alive() || !self.startup.has_waited;
             let first_context = process.catch_up.first_context.as_ref();
             return first_context.map_or(may_report, is_missing);
         }
@@ -183,8 +182,7 @@ impl Replica {
         self.update_caught_up(now);
     }
 
-    /// Requests the context of `node`, whose events we all have, if we have no vote in quorum reads
-    /// yet.
+    /// Requests the context of `node` if we have no vote in quorum reads yet.
     pub(crate) fn query_for_vote(&mut self, node: &NodeId) {
         let needs_vote = !self.quorum.votes() && self.quorum.waits_for(node);
         if let Ok(process) = self.peers.process_mut(node) {

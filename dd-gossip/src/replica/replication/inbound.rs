@@ -344,8 +344,7 @@ impl Replica {
         let compares = !peer.in_remote_region
             || !is_caught_up
             || !holds!("only-gateway-queries-remote-region");
-        // A starting replica needs the context of every peer, and a digest makes the peer send it.
-        let begins = compares && (initiates || peer.in_remote_region || !is_caught_up);
+        let begins = compares && (initiates || peer.in_remote_region);
         process.control.add_if(begins, ControlFrame::Digest);
         process
             .control

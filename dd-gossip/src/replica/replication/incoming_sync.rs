@@ -247,6 +247,12 @@ impl Replica {
                 }
             }
         }
+        // A peer that we asked for its events only reports its context at the end. If that is far
+        // off, ask now, so that a starting replica knows what it lacks if the connection breaks.
+        let incoming = &self.peers.process_mut(node)?.catch_up.incoming;
+        if incoming.under_way().is_some() && !incoming.may_be_short() && !self.is_caught_up() {
+            self.query_for_vote(node);
+        }
         if !self.peers.awaits_end_of_sync(node) {
             self.apply_deferred(now, node)?;
         }
