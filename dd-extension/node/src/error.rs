@@ -81,7 +81,8 @@ mod tests {
     ];
 
     /// Rust items that only appear in messages about API misuse, which `dd-node` cannot cause.
-    const UNREACHABLE: [&str; 4] = [
+    const UNREACHABLE: [&str; 5] = [
+        "MaxMemory::with",
         "`Cluster`",
         "`OwnedKeys::all`",
         "Runtime::enter",

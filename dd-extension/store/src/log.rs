@@ -51,6 +51,10 @@ const TARGET_OVERRIDES: &[(&str, &str)] = &[
         "dd_extension::disk::writer",
         "dd_extension::driver::disk_writer",
     ),
+    (
+        "dd_extension::driver::memory",
+        "dd_extension::driver::intake",
+    ),
     ("dd_extension::state", "dd_extension::store::shared"),
     ("dd_extension::state::leases", "dd_extension::store::hands"),
     (
