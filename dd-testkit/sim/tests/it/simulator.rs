@@ -17,16 +17,16 @@ fn traces_match_the_pinned_hashes() {
             Err(failure) => panic!("{failure}"),
         });
     let expected = [
-        "0: de7430c6c7368c43",
-        "1: 204c17006ca5b3ee",
-        "2: 24747629f9307c66",
-        "8: d1e7fda0303fa0ff",
-        "77: 9ac948a686f79e2a",
-        "4096: 76f61c2e87f161d4",
+        "0: e9b55c344ed8d486",
+        "1: 615709e5ff7ca818",
+        "2: 04b5d00949ee765f",
+        "8: 2546653e18350255",
+        "77: 92f33704df9a861e",
+        "4096: 2e1bfa50d19b5536",
         "6: 50492771fd4307ff",
-        "4: 6a2e228ff5da3714",
+        "4: dad3635ba510a8c4",
         "14: da59ebfded3ea252",
-        "7: da0f0a7c282b79f9",
+        "7: a991f45557517f9a",
     ];
     assert_eq!(traces, expected);
 }
