@@ -310,7 +310,7 @@ impl StoreStatus {
             stocks,
             refusals,
             refused_at,
-            is_memory_critical: store.memory.is_critical(store.now()),
+            is_memory_critical: memory.is_some_and(|bytes| store.memory.is_near_ceiling(bytes)),
             has_default_ceiling: store.memory.has_default_ceiling(),
             memory,
             memory_ceiling,

@@ -210,6 +210,12 @@ impl Memory {
             .is_some_and(|ceiling| ceiling.is_critical(now))
     }
 
+    /// Like [`is_critical`](Self::is_critical) for a given reading, and without side effects.
+    pub(crate) fn is_near_ceiling(&self, resident: u64) -> bool {
+        let ceiling = &self.state.lock().ceiling;
+        ceiling.as_ref().is_some_and(|it| it.is_near(resident))
+    }
+
     /// Checks that the process has room for `bytes` that a client is about to allocate.
     pub(crate) fn reserve(&self, now: Time, bytes: u64) -> Result<(), StoreError> {
         let ceiling = &mut self.state.lock().ceiling;

@@ -106,6 +106,17 @@ impl Ceiling {
             .saturating_sub(self.resident)
     }
 
+    /// Returns true if a process with `resident` bytes must shed load.
+    pub(super) fn is_near(&self, resident: u64) -> bool {
+        self.counted(resident) >= self.percent(CRITICAL_PERCENT)
+    }
+
+    /// Returns the part of `resident` bytes that counts towards the ceiling.
+    fn counted(&self, resident: u64) -> u64 {
+        let data = self.data.as_ref().map(|data| data.load(Ordering::Relaxed));
+        resident.min(data.map_or(u64::MAX, |data| data.saturating_mul(MAX_OVERHEAD_FACTOR)))
+    }
+
     fn has_room(&self, bytes: u64) -> bool {
         let expected = self.resident.saturating_add(self.reserved);
         expected.saturating_add(bytes) <= self.percent(RESERVABLE_PERCENT)
@@ -128,9 +139,7 @@ impl Ceiling {
     }
 
     fn measure(&mut self, now: Time) {
-        let data = self.data.as_ref().map(|data| data.load(Ordering::Relaxed));
-        let max = data.map_or(u64::MAX, |data| data.saturating_mul(MAX_OVERHEAD_FACTOR));
-        self.resident = resident().unwrap_or(0).min(max);
+        self.resident = self.counted(resident().unwrap_or(0));
         self.reserved = 0;
         self.measure_at = now + MEASURE_INTERVAL;
     }
