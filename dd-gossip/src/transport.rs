@@ -23,7 +23,8 @@ pub const MAX_FRAME: usize = 64 * 1024;
 /// * A frame is delivered whole or not at all. It is never empty and has at most [`MAX_FRAME`]
 ///   bytes.
 /// * Frames may be lost, duplicated or reordered. This slows replication down but does not affect
-///   correctness. An ordered, reliable transport is the fast path.
+///   correctness. An ordered, reliable transport is the fast path, and the only kind on which
+///   several nodes can safely leave at once.
 /// * The transport authenticates the [`NodeId`] in each event, so a peer cannot impersonate
 ///   another.
 /// * The events for a peer are `Connected`, any number of frames, then `Disconnected`, possibly

@@ -9,7 +9,7 @@ use dd_testkit::FaultyDisk;
 
 use crate::catch_up::resume;
 use crate::memory_pressure::{DAY, SECOND, THREE, cluster, isolate, press, run, set, stores, wall};
-use crate::support::net::Net;
+use crate::support::net::{Net, Sent};
 use crate::support::{cluster as cluster_id, craft, node, restarted};
 
 /// Makes `name` ignore all data, as a member with a hung disk does near its ceiling. It still
@@ -147,6 +147,23 @@ fn idle_keys_wait_for_a_lagging_member_even_under_pressure() {
     stall(&mut net, "c", false);
     net.run_millis(30 * SECOND);
     assert!(!stores(&net, "a", "cart/ann"));
+}
+
+#[test]
+fn a_member_that_answers_no_request_does_not_hold_up_other_writers() {
+    let mut net = cluster(&THREE);
+    net.disconnect("a", "c");
+    set(&mut net, "c", "cause", 100, None);
+    net.run_millis(10);
+    // Node a asks c for the write that it has missed, and gets no data.
+    net.connect("a", "c");
+    let is_request = |sent: Sent| sent.from == node("a") && craft::kind(&sent.frame) == craft::WANT;
+    while !is_request(net.deliver_one().expect("a sends a request")) {}
+    net.pause_link("c", "a");
+
+    set(&mut net, "b", "effect", 100, None);
+    net.run_millis(400);
+    assert!(stores(&net, "a", "cause") && stores(&net, "a", "effect"));
 }
 
 /// Cuts off `a`, the standby of a pair, while `b` extends a session. Returns whether it survives.

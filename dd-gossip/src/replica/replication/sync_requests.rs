@@ -26,7 +26,9 @@ impl Replica {
     /// Returns whether we may request missing events from `node`.
     ///
     /// We ask one peer at a time, so that a replica that is far behind does not receive the same
-    /// data from every peer.
+    /// data from every peer. A peer whose pushes are waiting for missing events only has to give
+    /// way briefly to one that sends nothing. Otherwise a member behind a slow link would hold up
+    /// the writes of healthy ones.
     pub(crate) fn may_request_events(&self, now: Time, node: &NodeId) -> bool {
         // Without room for the events, the peer would keep a snapshot and send much of its store
         // for nothing.
@@ -45,7 +47,11 @@ impl Replica {
         {
             return false;
         }
-        let then = now.before(self.config.timing.retry);
+        let has_pushes = |process: &Process| process.catch_up.incoming.buffered_since().is_some();
+        let is_urgent = self.peers.process(node).is_some_and(has_pushes)
+            && holds!("waiting-push-overtakes-silent-source");
+        let timing = self.config.timing;
+        let then = now.before(if is_urgent { timing.hold } else { timing.retry });
         let others = self.peers.values().filter(|peer| peer.node != *node);
         let mut others = others.filter_map(|peer| Some((peer, peer.process.as_ref()?)));
         !others.any(|(peer, process)| {
