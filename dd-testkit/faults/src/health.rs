@@ -65,9 +65,14 @@ impl World {
             return self.disturbance(a, since);
         }
         let since = since.saturating_sub(RECOVERY_TIME);
-        let is_fetching = || self.is_fetching(a, since) || self.is_fetching(b, since);
-        let backlog = || is_fetching().then_some("a node is receiving a third node's backlog");
+        let backlog = || self.backlog(a, since).or_else(|| self.backlog(b, since));
         self.link_trouble(a, b, since).or_else(backlog)
+    }
+
+    /// Returns an excuse if a long sync may have occupied `node` at `since` or later.
+    pub(crate) fn backlog(&self, node: usize, since: Duration) -> Option<Excuse> {
+        let excuse = "a node is receiving a third node's backlog";
+        self.is_fetching(node, since).then_some(excuse)
     }
 
     fn link_trouble(&self, a: usize, b: usize, since: Duration) -> Option<Excuse> {
@@ -139,10 +144,9 @@ impl World {
         let converged_at = self.converged_at.get();
         let has_restarted = |other: &usize| self.disturbance(*other, converged_at).is_some();
         let is_connected = |other: &usize| self.separation(node, *other, since).is_none();
-        let lacks_votes = (0..self.size)
-            .filter(is_connected)
-            .any(|of| has_restarted(&of))
-            && self.separation_from_any(node, since).is_some();
+        let is_separated = |other: &usize| self.separation_from_any(*other, since).is_some();
+        let mut restarted = (0..self.size).filter(is_connected).filter(has_restarted);
+        let lacks_votes = restarted.any(|of| is_separated(&of));
         let lack_of_votes = lacks_votes.then_some("a restarted node may have no vote yet");
         self.lack_of_majority(node, since).or(lack_of_votes)
     }

@@ -25,6 +25,8 @@ const BLOCK_TIME: Duration = Duration::from_secs(2);
 const PATIENCE: Duration = Duration::from_secs(3);
 /// Time in which a node serves a blocked client once it has a job.
 const SERVE_TIME: Duration = Duration::from_millis(2);
+/// Time in which backpressure admits a waiting write: two pulses of the minimum rate.
+const BACKPRESSURE_TIME: Duration = Duration::from_millis(200);
 /// A node may conclude this long after a fault has ended that it has lost the majority.
 const DETECTION_TIME: Duration = Duration::from_secs(2);
 
@@ -139,8 +141,13 @@ impl BlockingPops {
             return Ok(());
         };
         let length = client.call(&format!("LLEN jobs:{node}")).await?.item();
+        let is_served = || length == 0 || self.workers.blocked_on(node) != blocked;
         sleep(SERVE_TIME).await;
-        let is_served = length == 0 || self.workers.blocked_on(node) != blocked;
+        // A pop is a write, so backpressure may hold it before it has looked at the queue.
+        if !is_served() {
+            sleep(BACKPRESSURE_TIME).await;
+        }
+        let is_served = is_served();
         let excuse = client.world().disturbance(node, first);
         client.expect_unless(excuse, is_served, "a blocked client was not served", first);
         Ok(())

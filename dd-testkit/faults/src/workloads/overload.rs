@@ -31,6 +31,8 @@ const MAX_LAG: Duration = Duration::from_secs(3);
 const MAX_DRAIN_TIME: Duration = Duration::from_secs(10);
 /// Time in which a node must notice that a peer makes no progress.
 const STALL_DETECTION_TIME: Duration = Duration::from_secs(1);
+/// How long after a pause a node checks for closed connections before it runs commands.
+const STALL_RECOVERY_TIME: Duration = Duration::from_secs(1);
 
 pub(super) struct Overload;
 
@@ -68,7 +70,11 @@ async fn write_and_read(client: &mut Client, first: u64, count: u64) -> Step<Dur
     let excuse = client.world().disturbance(client.node, start);
     let is_bounded = write_time <= MAX_WRITE_WAIT;
     client.expect_unless(excuse, is_bounded, "a writer was stopped", write_time);
-    client.expect_unless(excuse, read_time.is_zero(), "a read was delayed", read_time);
+    // After a pause, a node gives connections a moment to report that they were closed.
+    let world = client.world();
+    let was_paused = world.disturbance(client.node, start.saturating_sub(STALL_RECOVERY_TIME));
+    let is_prompt = read_time <= Duration::from_millis(was_paused.is_some().into());
+    client.expect_unless(excuse, is_prompt, "a read was delayed", read_time);
     Ok(write_time)
 }
 

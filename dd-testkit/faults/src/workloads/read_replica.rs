@@ -9,7 +9,7 @@ use std::time::Duration;
 use dd_redis::serve_in_memory;
 use dd_store::host::{inherit, run_on};
 use dd_store::types::Context;
-use dd_store::{Cluster, DistributedData, NodeId, ReaderMembership, Store};
+use dd_store::{Cluster, DistributedData, NodeId, ReaderMembership, Store, StoreConfig};
 use dd_testkit::{FaultyDisk, Rng};
 use tokio::io::{DuplexStream, duplex};
 use tokio::sync::mpsc::{Sender, channel};
@@ -88,7 +88,10 @@ impl Reader {
         let boot = async {
             let id = "faults".parse().expect("the name is valid");
             let cluster = Cluster::with_membership(id, name.clone(), transport, membership);
-            let store = data.start(&cluster, world.config).await;
+            // The read replica has no data directory.
+            let mut config = world.config;
+            config.durability = StoreConfig::default().durability;
+            let store = data.start(&cluster, config).await;
             let store = store.expect("failed to start the read replica");
             tokio::spawn(inherit(serve_in_memory(store.clone(), incoming)));
             (cluster, store)
@@ -169,7 +172,9 @@ impl Reader {
                 Ok((node, since)) if since + SWITCH_TIME <= write.sent_at => {
                     let name = &world.machines[node].name;
                     let trouble = world.network.trouble(&self.name, name, write.sent_at);
-                    write.excuse(client, node).or(trouble)
+                    // A source feeds no read replica in the middle of a sync.
+                    let backlog = world.backlog(node, write.sent_at);
+                    write.excuse(client, node).or(trouble).or(backlog)
                 }
                 Ok(_) => Some("the read replica has just found its source"),
                 Err(excuse) => Some(excuse),
