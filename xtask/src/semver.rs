@@ -10,7 +10,7 @@ use clap::Args;
 use xtask::cargo::{cargo, root};
 
 /// The last commit that existing programs were written against.
-const BASELINE: &str = "dc0046f7";
+const BASELINE: &str = "8c66413a";
 
 /// Published crates to skip. `dd-doc-macros` does not exist in the baseline.
 const SKIPPED: [&str; 1] = ["dd-doc-macros"];

@@ -46,7 +46,6 @@ enum Which {
     /// Measure the traffic between converged nodes, while idle and for one changed key
     Idle(idle::Idle),
     Chitchat(chitchat::Chitchat),
-    RedisServer(redis_server::RedisServer),
     Pekko(pekko::Pekko),
     /// Write 10,000 sets of 10 elements on one of three nodes: time to converge, and latency of a
     /// later change
@@ -76,7 +75,6 @@ impl Experiment {
         let (name, report) = match &self.which {
             Which::Idle(idle) => ("idle", idle.run(output)),
             Which::Chitchat(chitchat) => ("chitchat", chitchat.run(output)),
-            Which::RedisServer(server) => ("redis-server", server.run(output)),
             Which::Pekko(pekko) => ("pekko", pekko.run(output)),
             Which::Original(original) => ("original", original.run(output)),
             Which::Memory(memory) => ("memory", memory.run(output)),
