@@ -160,6 +160,7 @@ fn a_member_that_answers_no_request_does_not_hold_up_other_writers() {
     let is_request = |sent: Sent| sent.from == node("a") && craft::kind(&sent.frame) == craft::WANT;
     while !is_request(net.deliver_one().expect("a sends a request")) {}
     net.pause_link("c", "a");
+    net.run_millis(10);
 
     set(&mut net, "b", "effect", 100, None);
     net.run_millis(400);

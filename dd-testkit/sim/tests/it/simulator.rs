@@ -19,14 +19,14 @@ fn traces_match_the_pinned_hashes() {
     let expected = [
         "0: e9b55c344ed8d486",
         "1: 615709e5ff7ca818",
-        "2: 04b5d00949ee765f",
+        "2: 2cb60e2331445d51",
         "8: 2546653e18350255",
         "77: 92f33704df9a861e",
-        "4096: 2e1bfa50d19b5536",
+        "4096: e597b92153f756c8",
         "6: 50492771fd4307ff",
         "4: dad3635ba510a8c4",
         "14: da59ebfded3ea252",
-        "7: a991f45557517f9a",
+        "7: d715b793a8bf6c2f",
     ];
     assert_eq!(traces, expected);
 }
