@@ -412,9 +412,11 @@ fn lost_frame_aborts_the_sync_without_adopting_its_context() {
             .iter()
             .map(|f| craft::kind(f))
             .collect();
-        let expected: &[u8] = match applied {
-            0 => &[craft::WANT],
-            _ => &[craft::FEATURES, craft::WANT],
+        // A starting replica also asks for the context of the sender of a long sync.
+        let expected: &[u8] = match (padding, applied) {
+            (0, _) => &[craft::WANT],
+            (_, 0) => &[craft::WANT, craft::QUERY],
+            _ => &[craft::FEATURES, craft::WANT, craft::QUERY],
         };
         assert_eq!(kinds, expected, "the receiver requests a new sync");
         assert_invariants(&mut b);
