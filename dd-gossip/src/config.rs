@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use crdt_core::{Limits, ReplicaId};
+use dd_gossip_types::check_intervals;
 
-use crate::transport::MAX_FRAME;
-use crate::{ClusterId, NodeId};
+use crate::{ClusterId, ConfigError, MAX_CHUNK, MAX_INTERVAL, NodeId};
 
 /// Maximum key length in bytes. The minimum is 1.
 pub const MAX_KEY: usize = 1024;
@@ -16,56 +16,8 @@ pub const MIN_SHARED: usize = 4096;
 /// Approximate maximum number of bytes that one message carries for the events at a single path.
 pub const MAX_PART: usize = 8 * 1024 * 1024;
 
-/// Maximum chunk size in bytes, chosen so that the frame fits in [`MAX_FRAME`].
-pub const MAX_CHUNK: usize = MAX_FRAME - 64;
-
 /// Minimum chunk size in bytes. A chunk is the data carried by one frame.
 pub const MIN_CHUNK: usize = 64;
-
-/// Maximum value of any duration setting: one year.
-///
-/// Longer durations could overflow the time representation. To effectively disable a periodic task,
-/// set its interval to this value.
-pub const MAX_INTERVAL: Duration = Duration::from_secs(365 * 24 * 60 * 60);
-
-/// Minimum interval of a periodic task. A shorter one would keep a CPU busy.
-pub const MIN_INTERVAL: Duration = Duration::from_millis(1);
-
-/// The error returned for an out-of-range setting.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("setting {setting} {rule}")]
-pub struct ConfigError {
-    /// The name of the setting's field.
-    pub setting: &'static str,
-    /// The rule that the setting violates.
-    pub rule: &'static str,
-}
-
-impl ConfigError {
-    /// Checks a validation rule. `is_valid` is whether `setting` satisfies `rule`.
-    ///
-    /// # Errors
-    ///
-    /// Returns an error with `setting` and `rule` if `is_valid` is `false`.
-    pub fn unless(is_valid: bool, setting: &'static str, rule: &'static str) -> Result<(), Self> {
-        if is_valid {
-            Ok(())
-        } else {
-            Err(Self { setting, rule })
-        }
-    }
-}
-
-/// Checks that the intervals of periodic tasks are in range.
-pub(crate) fn check_intervals(
-    settings: impl IntoIterator<Item = (&'static str, Duration)>,
-) -> Result<(), ConfigError> {
-    let rule = "must be between 1 ms and 365 days";
-    settings.into_iter().try_for_each(|(setting, time)| {
-        let is_valid = (MIN_INTERVAL..=MAX_INTERVAL).contains(&time);
-        ConfigError::unless(is_valid, setting, rule)
-    })
-}
 
 /// A replica's identity, peers and timing.
 #[derive(Clone, Debug)]
@@ -186,8 +138,9 @@ pub struct Timing {
 impl Timing {
     /// Checks that the settings are in range and consistent.
     ///
-    /// Periodic intervals must be between [`MIN_INTERVAL`] and [`MAX_INTERVAL`], and no delay may
-    /// exceed that maximum. `exchange_idle` must be at least `exchange`.
+    /// Periodic intervals must be between [`MIN_INTERVAL`](crate::MIN_INTERVAL) and
+    /// [`MAX_INTERVAL`], and no delay may exceed that maximum. `exchange_idle` must be at least
+    /// `exchange`.
     ///
     /// # Errors
     ///

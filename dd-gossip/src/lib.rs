@@ -19,14 +19,10 @@ mod consistency;
 mod disk;
 mod former_names;
 mod keyspace;
-mod membership;
-mod node_id;
 mod node_launcher;
 mod replica;
-mod rng;
 mod salvage;
 mod sync;
-mod time;
 mod transport;
 mod wire;
 
@@ -34,8 +30,15 @@ pub use budgets::{
     Budget, ClaimOutcome, Count, CountError, Holdings, Lease, Reservation, StockState, Supply,
     is_budget_counter, is_budget_key, rate_limit_counters,
 };
-pub use config::{Config, ConfigError, Timing};
+pub use config::{Config, Timing};
 pub use consistency::Consistency;
+pub use dd_gossip_types::{
+    ClusterId, ConfigError, FRAME_VERSION, FrameError, NameError, NodeId, Region, Time,
+};
+pub use dd_membership::{
+    FedReader, Member, MemberState, Membership, Message, ReaderMembership, StaticMembers, Swim,
+    SwimTiming,
+};
 pub use disk::error::{DiskError, OpenError};
 pub use disk::log::{CompactionHook, DiskLog, DiskNotice, Opened};
 pub use disk::reader::{DiskFile, ReadError, Restored};
@@ -49,11 +52,6 @@ pub use keyspace::key_range::KeyRange;
 pub use keyspace::key_versions::{KeyVersion, KeyVersions};
 pub use keyspace::stale_view::{StaleViews, View};
 pub use keyspace::values::{KeyValues, Values};
-pub use membership::{
-    FedReader, Member, MemberState, Membership, Message, ReaderMembership, StaticMembers, Swim,
-    SwimTiming,
-};
-pub use node_id::{ClusterId, NameError, NodeId, Region};
 #[doc(hidden)]
 pub use node_launcher::NodeLauncher;
 pub use replica::{
@@ -64,23 +62,20 @@ pub use replica::{
 pub use salvage::baseline::Baseline;
 pub use salvage::{Salvage, SalvageKeys};
 pub use sync::sender::{DuePush, MadePush};
-pub use time::Time;
 pub use transport::{
     AddressError, LOOKUP_FAILED, NOBODY_ANSWERED, SendError, Transport, TransportEvent,
     TransportStats,
 };
-pub use wire::frame::{
-    FIRST_UNKNOWN_FRAME, FRAME_VERSION, FrameError, carries_data, membership_frame,
-    membership_message,
-};
+pub use wire::frame::{FIRST_UNKNOWN_FRAME, carries_data, membership_frame, membership_message};
 pub use wire::traffic::{Traffic, TrafficByKind};
 
 /// Fixed limits on frames, keys, members and buffers.
 pub mod limits {
+    pub use dd_gossip_types::{MAX_CHUNK, MAX_FRAME, MAX_INTERVAL, MAX_NAME, MIN_INTERVAL};
+    pub use dd_membership::{MAX_ADDRESS, MAX_GONE, MAX_MEMBERS, MAX_PACKET, MAX_READERS};
+
     pub use crate::budgets::MAX_UNITS;
-    pub use crate::config::{MAX_CHUNK, MAX_INTERVAL, MAX_KEY, MAX_PART, MIN_CHUNK, MIN_INTERVAL};
-    pub use crate::membership::{MAX_ADDRESS, MAX_GONE, MAX_MEMBERS, MAX_PACKET, MAX_READERS};
-    pub use crate::node_id::MAX_NAME;
+    pub use crate::config::{MAX_KEY, MAX_PART, MIN_CHUNK};
     pub use crate::replica::peer::push::MAX_UNACKNOWLEDGED;
     pub use crate::replica::{
         MAX_BARRIERS, MAX_EVENTS, MAX_FAMILIES, MAX_FAMILY, MAX_IDLE, MAX_IDLE_FAMILIES,
@@ -88,7 +83,6 @@ pub mod limits {
     };
     pub use crate::sync::atomic_groups::MAX_LINKED;
     pub use crate::sync::receiver::{MAX_HELD, max_held_bytes, max_staged_bytes};
-    pub use crate::transport::MAX_FRAME;
     pub use crate::wire::context_chunks::MAX_STATEMENT;
     pub use crate::wire::frame::MAX_SEALS;
     pub use crate::wire::message::max_message;

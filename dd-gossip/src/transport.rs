@@ -6,13 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::NodeId;
-
-/// Maximum frame size that a transport must support, in bytes (64 KiB).
-///
-/// A replica never produces a larger frame. A transport must reject a larger incoming frame before
-/// buffering it.
-pub const MAX_FRAME: usize = 64 * 1024;
+use crate::{MAX_FRAME, NodeId};
 
 /// Carries whole frames between authenticated nodes.
 ///

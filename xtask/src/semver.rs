@@ -12,8 +12,8 @@ use xtask::cargo::{cargo, root};
 /// The last commit that existing programs were written against.
 const BASELINE: &str = "8c66413a";
 
-/// Published crates to skip. `dd-doc-macros` does not exist in the baseline.
-const SKIPPED: [&str; 1] = ["dd-doc-macros"];
+/// Published crates to skip, because they do not exist in the baseline.
+const SKIPPED: &[&str] = &["dd-doc-macros", "dd-gossip-types", "dd-membership"];
 
 /// Check that the public API is compatible with an earlier commit, using cargo-semver-checks
 #[derive(Debug, Args)]

@@ -11,9 +11,11 @@ use std::path::{Path, PathBuf};
 use xtask::cargo::root;
 
 /// The crates whose top-level modules must not have dependency cycles.
-const CRATES: [&str; 7] = [
+const CRATES: [&str; 9] = [
     "crdt-core",
     "dd-gossip",
+    "dd-gossip/membership",
+    "dd-gossip/types",
     "dd-transport-quic",
     "dd-transport-quic/identity",
     "dd-extension/node",

@@ -72,10 +72,12 @@ mod tests {
     use super::rewrite_for_cli;
 
     /// The sources of the libraries whose messages `dd-node` prints, relative to this crate.
-    const LIBRARIES: [&str; 5] = [
+    const LIBRARIES: [&str; 7] = [
         "../store/src",
         "../status-page/src",
         "../../dd-gossip/src",
+        "../../dd-gossip/membership/src",
+        "../../dd-gossip/types/src",
         "../../dd-transport-quic/src",
         "../../dd-transport-quic/identity/src",
     ];

@@ -9,8 +9,7 @@ use crate::budgets::holdings::NOBODY;
 use crate::budgets::keys::{CounterKind, counters};
 use crate::budgets::{Budget, Period, StockPeriod, StockState, gap_count, signed};
 use crate::replica::{Confirm, Liveness, Replica, TooManyBarriers, UpdateError};
-use crate::time::Time;
-use crate::{Consistency, NodeId};
+use crate::{Consistency, NodeId, Time};
 
 /// The reason why a recount of a stock's inventory failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

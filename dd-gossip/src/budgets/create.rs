@@ -7,10 +7,10 @@
 use crdt_core::kernel::{Cursor, NodeRef};
 use crdt_core::{Causal, Crdt, MaxRegister, PnCounter};
 
+use crate::Time;
 use crate::budgets::holdings::NOBODY;
 use crate::budgets::{Budget, Period, StockPeriod, Supply, gap_count, signed};
 use crate::replica::{Replica, UpdateError};
-use crate::time::Time;
 
 /// A `PnCounter` that is accessed as a tree, so that it can be copied.
 struct CounterTree;

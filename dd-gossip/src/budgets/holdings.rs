@@ -8,11 +8,10 @@ use std::sync::LazyLock;
 
 use crdt_core::{Crdt, LwwMap, OrMap, OrSet, ReplicaId, Shape, Timestamp};
 
-use crate::NodeId;
 use crate::budgets::{Budget, Period, StockPeriod, Supply};
 use crate::keyspace::key_names::{HOLDINGS, STOCKS};
 use crate::replica::{Liveness, Replica, UpdateError};
-use crate::time::Time;
+use crate::{NodeId, Time};
 
 /// Maximum number of inventory budgets that [`Budget::stocks`] lists. This bounds the cost of a
 /// status report.

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crdt_core::{ReplicaId, holds};
+use dd_gossip_types::rng::mix;
 
+use crate::Time;
 use crate::budgets::holdings::Holding;
 use crate::budgets::reservation::{Reservation, Reserved};
 use crate::budgets::{Budget, MAX_UNITS, Period, Supply, signed};
 use crate::consistency::Consistency;
 use crate::replica::{Confirm, Refresh, Replica, UpdateError};
-use crate::rng::mix;
-use crate::time::Time;
 
 /// Delay before rechecking the budget after finding too few units to lease. This gives other nodes
 /// time to return theirs.

@@ -37,9 +37,9 @@ pub use keys::{is_budget_counter, is_budget_key, rate_limit_counters};
 pub use lease::{ClaimOutcome, Lease};
 pub use reservation::Reservation;
 
+use crate::Time;
 use crate::budgets::keys::{COUNTER_SHAPE, PERIOD_SHAPE};
 use crate::replica::{Liveness, Replica, UpdateError};
-use crate::time::Time;
 
 /// Maximum number of units that one call can move. Large enough for any amount of money in cents.
 pub const MAX_UNITS: u64 = 1 << 62;

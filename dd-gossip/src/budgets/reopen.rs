@@ -5,10 +5,10 @@ use std::sync::LazyLock;
 
 use crdt_core::{Crdt, OrMultiMap, Shape, Timestamp};
 
+use crate::Time;
 use crate::budgets::{Budget, Supply, gap_count, signed};
 use crate::keyspace::key_names::REOPENED;
 use crate::replica::{Replica, UpdateError};
-use crate::time::Time;
 
 /// The key prefixes of the rate limits that may grant units again after a possible loss of
 /// confirmed writes, indexed by the sequence number of that loss.

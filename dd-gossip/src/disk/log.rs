@@ -5,13 +5,13 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use crdt_core::{Context, holds};
+use dd_gossip_types::rng::Rng;
 
 use crate::disk::error::{DiskError, OpenError};
 use crate::disk::reader::{DiskFile, ReadError, Restored, read, scan};
 use crate::disk::record::{FORMAT, FileMarker, MAX_RECORD, Record};
 use crate::disk::snapshot::{DiskSnapshot, PersistedState};
 use crate::disk::storage::Storage;
-use crate::rng::Rng;
 use crate::{ClusterId, NodeId};
 
 /// File name suffix of a complete data file.
@@ -526,7 +526,7 @@ impl<F: Storage> DiskLog<F> {
             format!("{number}{PARTIAL_SUFFIX}"),
             format!("{number}{COMPLETE_SUFFIX}"),
         );
-        let mark = (self.rng.next() as u32).to_le_bytes();
+        let mark = (self.rng.next_u64() as u32).to_le_bytes();
         let header = Record::header(&self.cluster, &self.node);
         let mut newest = None;
         let (files, current, max) = (&mut self.files, &mut self.current, self.max_record);

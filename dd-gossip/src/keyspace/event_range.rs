@@ -12,10 +12,10 @@ mod codec;
 use std::ops::Bound;
 
 use crdt_core::{Context, Dot, Group, Measure, ReplicaId, Seqs};
+use dd_gossip_types::rng::{mix, unmix};
 
 use crate::keyspace::event_sums::{EventSums, Sums};
 use crate::keyspace::live_events::{LiveEvents, LiveSeqs};
-use crate::rng::{mix, unmix};
 
 pub(crate) use codec::{decode, encode};
 
@@ -375,8 +375,8 @@ fn clipped(seqs: Option<&Seqs>, (from, to): (u64, u64)) -> impl Iterator<Item = 
 mod tests {
     use super::*;
     use crate::keyspace::live_events::tests::{Events, live as build_index};
-    use crate::rng::Rng;
     use crdt_core::codec::{Reader, Writer};
+    use dd_gossip_types::rng::Rng;
 
     /// Makes about `share` percent of the first 200 events of three origins live.
     fn random_events(rng: &mut Rng, share: usize) -> Events {

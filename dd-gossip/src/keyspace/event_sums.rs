@@ -2,8 +2,7 @@
 //! identify it.
 
 use crdt_core::{Dot, Group, Measure};
-
-use crate::rng::mix;
+use dd_gossip_types::rng::mix;
 
 /// The size of a set of events, and the sums of their hashed sequence numbers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -34,8 +34,8 @@ use std::fmt;
 
 use crdt_core::kernel::DotStore;
 use crdt_core::{HybridClock, Limits, ReplicaId};
+use dd_gossip_types::rng::Rng;
 
-use crate::NodeId;
 use crate::config::Config;
 use crate::keyspace::changed_keys::Changed;
 use crate::keyspace::fingerprint::Hashes;
@@ -62,10 +62,9 @@ use crate::replica::replication::pushes::PushCache;
 use crate::replica::replication::syncing::Syncing;
 use crate::replica::topology::read_replicas::Role;
 use crate::replica::topology::regions::Regions;
-use crate::rng::Rng;
-use crate::time::Time;
 use crate::wire::frame::SyncKind;
 use crate::wire::traffic::TrafficByKind;
+use crate::{NodeId, Time};
 
 pub use expiry::idle_timeouts::{MAX_IDLE, MAX_IDLE_FAMILIES};
 pub use expiry::owned::MAX_FAMILIES;

@@ -7,12 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Deref;
 
-use crate::NodeId;
 use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peer::{Peer, Process};
 use crate::replica::topology::sketch_support::SketchSupport;
-use crate::time::Time;
-use crate::wire::frame::FrameError;
+use crate::{FrameError, NodeId, Time};
 
 /// A flag for peers that need extra work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -12,8 +12,7 @@ use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peers::Mark;
 use crate::replica::quorum::Quorum;
 use crate::sync::sender::OutgoingSync;
-use crate::time::Time;
-use crate::{NodeId, Timing};
+use crate::{NodeId, Time, Timing};
 
 /// A per-peer timer. Expired timers are handled in declaration order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

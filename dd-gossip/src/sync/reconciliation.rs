@@ -10,10 +10,10 @@ use std::collections::VecDeque;
 
 use crdt_core::Context;
 
+use crate::Time;
 use crate::keyspace::event_range::{MAX_COMPARED, Range, RangeFingerprint};
 use crate::keyspace::live_events::LiveEvents;
 use crate::sync::missing_events::LiveListing;
-use crate::time::Time;
 
 /// Number of subranges into which a differing range is split. If most ranges in a request differ,
 /// each has many differences, and we use `PARTS`. Otherwise each usually has two or three, and we

@@ -18,12 +18,12 @@ use bytes::Bytes;
 use crdt_core::kernel::{ComparisonPart, DotStore, Unit};
 use crdt_core::{Context, Dot, MAX_RANGES, ReplicaId, VersionVector, holds};
 
+use crate::Time;
 use crate::keyspace::fingerprint::Hashes;
 use crate::keyspace::snapshot::Snapshot;
 use crate::sync::atomic_groups::{ConnectedGroups, SearchBudget};
 use crate::sync::missing_events::MissingEvents;
 use crate::sync::reconciliation::Reconciliation;
-use crate::time::Time;
 use crate::wire::context_delta::ContextDelta;
 use crate::wire::frame::{Data, Ends, SyncKind};
 use crate::wire::message::{CarriedOrigins, Message, PushEnd, SeenEvents};

@@ -7,9 +7,9 @@ use crdt_core::codec::{Reader, Writer};
 use crdt_core::kernel::{DotStore, Unit, Value};
 use crdt_core::{Context, Dot, Limits, VersionVector};
 
+use crate::FrameError;
 use crate::keyspace::dot_set::DotSet;
 use crate::keyspace::key_space::KeySpace;
-use crate::wire::frame::FrameError;
 use crate::wire::message::Message;
 
 /// Size in bytes of the buffers that messages are packed into. Once freed, a buffer this large can

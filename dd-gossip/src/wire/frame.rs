@@ -46,13 +46,10 @@ use bytes::Bytes;
 use crdt_core::codec::{DecodeError, Reader, Writer};
 use crdt_core::{Context, ReplicaId, holds};
 
-use crate::MAX_FRAME;
 use crate::keyspace::event_range::MAX_COMPARED;
 use crate::wire::context_delta::ContextDelta;
 use crate::wire::node_state::NodeState;
-
-/// The version of the frame format that this crate writes.
-pub const FRAME_VERSION: u8 = 1;
+use crate::{FRAME_VERSION, FrameError, MAX_FRAME};
 
 /// Maximum size in bytes of an encoded context in a frame. The excess is omitted, which costs extra
 /// traffic later but is always safe.
@@ -629,43 +626,6 @@ fn read_seal_list<T>(
 ) -> Result<Vec<T>, FrameError> {
     let count = count(r, MAX_SEALS, "number of incarnations in a seal request")?;
     Ok((0..count).map(|_| read_item(r)).collect::<Result<_, _>>()?)
-}
-
-/// The reason why a frame was rejected.
-///
-/// The frame's data is not applied, and incomplete transfers from its sender are discarded.
-/// Completed transfers are kept. The caller must close the connection.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum FrameError {
-    /// The frame is longer than [`MAX_FRAME`].
-    #[error("frame of {0} bytes exceeds the limit of {MAX_FRAME}")]
-    TooLong(usize),
-    /// The frame has an unsupported version.
-    #[error(
-        "unsupported frame version {0} (this node uses {FRAME_VERSION}); upgrade the older node"
-    )]
-    Version(u8),
-    /// The frame is malformed.
-    #[error("malformed frame: {0}")]
-    Decode(#[from] DecodeError),
-    /// The frame is well-formed but violates the protocol.
-    #[error("protocol violation: {0}")]
-    #[doc(alias("protocol violation"))]
-    Untrue(&'static str),
-    /// A protocol limit was exceeded.
-    #[error("protocol limit exceeded: {0}")]
-    Limit(&'static str),
-    /// A read replica has the same name as a member. That member would be considered down forever,
-    /// and all nodes would wait for it.
-    #[error(
-        "this read replica has the same name as a cluster member; rename the read replica, or \
-         remove the member first"
-    )]
-    ReaderName,
-    /// The sender is not connected.
-    #[error("received a frame from a node that is not connected")]
-    NotConnected,
 }
 
 #[cfg(test)]

@@ -39,9 +39,10 @@ use crdt_core::codec::{DecodeError, Reader, Writer};
 use crdt_core::kernel::{ComparisonPart, Unit};
 use crdt_core::{Context, Limits, VersionVector};
 
+use crate::FrameError;
 use crate::keyspace::event_range::{self, Range, RangeFingerprint};
 use crate::wire::context_delta::{ContextDelta, MAX_STEPS};
-use crate::wire::frame::{FrameError, read_bits, write_bits};
+use crate::wire::frame::{read_bits, write_bits};
 
 /// Maximum size of a message in bytes, excluding a payload. A payload larger than
 /// [`MAX_PART`](crate::MAX_PART) is sent in its own message, and so are the counter increments that

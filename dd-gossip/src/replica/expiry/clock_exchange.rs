@@ -2,7 +2,6 @@
 
 use crdt_core::{HybridClock, holds};
 
-use crate::NodeId;
 use crate::replica::Replica;
 use crate::replica::expiry::cluster_clock::{ClockReadings, agree, clamped};
 use crate::replica::expiry::local_deadlines::LocalDeadlines;
@@ -11,8 +10,8 @@ use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peer::{Peer, Process};
 use crate::replica::peers::Peers;
 use crate::replica::topology::read_replicas::Role;
-use crate::time::Time;
 use crate::wire::node_state::{ClockResponse, ClockState};
+use crate::{NodeId, Time};
 
 /// The log target. It differs from the module path so that existing log filters keep working.
 const LOG_TARGET: &str = "dd_gossip::replica::clock_exchange";

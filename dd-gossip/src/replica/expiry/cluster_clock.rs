@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use crdt_core::holds;
 
-use crate::NodeId;
 use crate::keyspace::expiry_record::ClockOffset;
 use crate::keyspace::values::ReadTime;
 use crate::replica::peer::Peer;
@@ -20,7 +19,7 @@ use crate::replica::peer::clock::Reading;
 use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peers::Peers;
 use crate::replica::topology::read_replicas::Role;
-use crate::time::Time;
+use crate::{NodeId, Time};
 
 /// Two clocks agree if they differ by less than this many milliseconds. The tolerance allows for
 /// network delay and clock drift.

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use crdt_core::{Name, holds};
 
+use crate::Time;
 use crate::keyspace::databases::{Database, DatabaseCounts};
 use crate::keyspace::expiry_record::{KeyContents, NEVER};
 use crate::keyspace::key_names::DEADLINES;
@@ -20,7 +21,6 @@ use crate::replica::expiry::eviction::Evictable;
 use crate::replica::expiry::local_deadlines::LocalDeadlines;
 use crate::replica::local::transaction::ExpiryContext;
 use crate::replica::peers::Peers;
-use crate::time::Time;
 
 /// The share of the memory limit, in percent, up to which keys without an expiry record are given a
 /// [`NEVER`] record. These records can't be collected while a member is down.

@@ -25,10 +25,10 @@ use std::time::Duration;
 
 use crdt_core::{Context, holds};
 
+use crate::Time;
 use crate::replica::peer::Peer;
 use crate::replica::peers::Peers;
 use crate::replica::quorum::{Quorum, Refresh};
-use crate::time::Time;
 
 /// How long the responses to a request remain valid.
 const RESPONSE_LIFETIME: Duration = Duration::from_secs(5);

@@ -9,10 +9,10 @@
 
 use crdt_core::{Name, PnCounter, Shape, holds};
 
+use crate::Time;
 use crate::keyspace::databases::Database;
 use crate::replica::Replica;
 use crate::replica::expiry::deadlines::KeysByTime;
-use crate::time::Time;
 
 /// Percentage of the memory limit above which keys are evicted, until the driver sets another.
 const DEFAULT_TARGET_PERCENT: u64 = 90;

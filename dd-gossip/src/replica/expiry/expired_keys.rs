@@ -15,6 +15,7 @@ use std::ops::Bound;
 use crdt_core::kernel::{NodeRef, ValueRef};
 use crdt_core::{Context, Dot, Name, holds};
 
+use crate::Time;
 use crate::keyspace::expiry_record::{NEVER, expiry_of, has_value};
 use crate::keyspace::key_names::DEADLINE;
 use crate::replica::Replica;
@@ -22,7 +23,6 @@ use crate::replica::expiry::deadlines::Deadlines;
 use crate::replica::expiry::delete_barrier::Clearance;
 use crate::replica::expiry::idle_timeouts::IdleTimeouts;
 use crate::replica::peers::Peers;
-use crate::time::Time;
 
 /// Log filters refer to this name, so it does not follow the module path.
 const LOG_TARGET: &str = "dd_gossip::replica::expired_keys";

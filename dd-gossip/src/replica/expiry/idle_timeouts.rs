@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use crdt_core::{Crdt, LwwMap, LwwMapEdit, Name, Shape};
 
+use crate::Time;
 use crate::keyspace::expiry_record::has_value;
 use crate::keyspace::key_names::IDLE;
 use crate::keyspace::key_space::KeySpace;
 use crate::replica::Replica;
 use crate::replica::local::update_error::{MAX_FAMILY, MIN_IDLE, UpdateError, check_prefix};
-use crate::time::Time;
 
 /// Maximum number of key prefixes that can have an idle timeout.
 pub const MAX_IDLE_FAMILIES: usize = 256;

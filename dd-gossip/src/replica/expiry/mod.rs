@@ -44,6 +44,7 @@ pub(super) mod pressure;
 
 use crdt_core::{Name, Timestamp, holds};
 
+use crate::Time;
 use crate::keyspace::databases::Database;
 use crate::keyspace::expiry_record::{NEVER, correct_expiry, expiry_of};
 use crate::keyspace::key_names::{DEADLINE, IDLE};
@@ -52,7 +53,6 @@ use crate::replica::Replica;
 use crate::replica::expiry::local_deadlines::LocalDeadlines;
 use crate::replica::local::update_error::{UpdateError, check_key};
 use crate::replica::replication::intake::REMOVAL_RETRY_INTERVAL;
-use crate::time::Time;
 
 /// The log target. It differs from the module path so that existing log filters keep working.
 const LOG_TARGET: &str = "dd_gossip::replica::expiry";

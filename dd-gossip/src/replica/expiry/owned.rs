@@ -24,13 +24,11 @@ use crdt_core::{GSet, GSetEdit, Name, Path, Timestamp, holds};
 use crate::config::Config;
 use crate::keyspace::expiry_record::{DELETED_BY_PEER, expiry_of};
 use crate::keyspace::key_names::{DEADLINE, OWNED_PREFIXES};
-use crate::membership::Member;
 use crate::replica::Replica;
 use crate::replica::local::update_error::{MAX_FAMILY, UpdateError, check_prefix};
 use crate::replica::peers::Peers;
 use crate::replica::topology::members::DELETION_STAGGER;
-use crate::time::Time;
-use crate::{MAX_NAME, NodeId};
+use crate::{MAX_NAME, Member, NodeId, Time};
 
 /// The log target. It differs from the module path so that existing log filters keep working.
 const LOG_TARGET: &str = "dd_gossip::replica::owned";

@@ -14,10 +14,10 @@ use std::time::Duration;
 
 use crdt_core::holds;
 
+use crate::Time;
 use crate::replica::Replica;
 use crate::replica::peer::Peer;
 use crate::replica::topology::members::DELETION_STAGGER;
-use crate::time::Time;
 
 /// Number of expired or deleted keys awaiting removal above which a replica is under
 /// [memory pressure](Replica::set_memory_pressure), even if it has no memory limit. At about 100

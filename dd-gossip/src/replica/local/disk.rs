@@ -3,14 +3,13 @@
 
 use crdt_core::{Context, ReplicaId, holds};
 
-use crate::ClusterId;
 use crate::config::Config;
 use crate::disk::reader::Restored;
 use crate::disk::snapshot::{DiskSnapshot, PersistedState, RewriteEpoch};
 use crate::replica::Replica;
 use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::topology::read_replicas::Role;
-use crate::time::Time;
+use crate::{ClusterId, Time};
 
 /// The events that have been persisted.
 #[derive(Clone, Debug, Default)]

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use crdt_core::kernel::{self, NodeRef, Savepoint};
 use crdt_core::{Crdt, Name, OrMap, Shape, Timestamp, holds};
 
+use crate::Time;
 use crate::keyspace::databases::DatabaseCounts;
 use crate::keyspace::expiry_record::{
     ClockOffset, DELETED_BY_PEER, KeyContents, NEVER, has_several_values, remove_values,
@@ -27,7 +28,6 @@ use crate::replica::expiry::local_deadlines::ByKey;
 use crate::replica::local::update_error::{UpdateError, check_key};
 use crate::replica::local::writes::WriteError;
 use crate::replica::topology::sketch_support::SketchSupport;
-use crate::time::Time;
 
 /// A transaction in progress. See [`Replica::transaction`].
 #[derive(Debug)]

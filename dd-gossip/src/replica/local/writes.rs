@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use crdt_core::kernel::{self, EditError, NodeRef};
 use crdt_core::{Crdt, Name, Shape, Timestamp};
 
+use crate::Time;
 use crate::disk::reader::Restored;
 use crate::keyspace::expiry_record::remove_values;
 use crate::keyspace::key_versions::KeyVersions;
@@ -13,7 +14,6 @@ use crate::keyspace::values::Values;
 use crate::replica::Replica;
 use crate::replica::local::transaction::is_plain;
 use crate::replica::local::update_error::{UpdateError, check_key};
-use crate::time::Time;
 
 impl Replica {
     /// Atomically updates the value of type `T` at `key`.

@@ -20,8 +20,8 @@ use std::time::Duration;
 use crdt_core::codec::Writer;
 use crdt_core::kernel::EntryRef;
 use crdt_core::{Context, Name, Path, ReplicaId, holds};
+use dd_gossip_types::rng::Rng;
 
-use crate::NodeId;
 use crate::config::Config;
 use crate::keyspace::fingerprint::Hashes;
 use crate::keyspace::key_space::KeySpace;
@@ -29,8 +29,7 @@ use crate::keyspace::snapshot::Snapshot;
 use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peers::Peers;
 use crate::replica::{Event, Replica};
-use crate::rng::Rng;
-use crate::time::Time;
+use crate::{NodeId, Time};
 
 /// The log target. It differs from the module path so that existing log filters keep working.
 const LOG_TARGET: &str = "dd_gossip::replica::scrub";

@@ -47,14 +47,12 @@ use std::time::Duration;
 
 use crdt_core::{ReplicaId, holds};
 
-use crate::NodeId;
 use crate::config::Config;
-use crate::membership::{Member, MemberState};
 use crate::replica::Replica;
 use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peers::Peers;
-use crate::time::Time;
-use crate::wire::frame::{FrameError, MAX_SEALS};
+use crate::wire::frame::MAX_SEALS;
+use crate::{FrameError, Member, MemberState, NodeId, Time};
 
 /// Log filters refer to this name, so it does not follow the module path.
 const LOG_TARGET: &str = "dd_gossip::replica::sealing";

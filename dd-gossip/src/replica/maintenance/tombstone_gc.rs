@@ -10,7 +10,6 @@ use std::time::Duration;
 use crdt_core::kernel::{AtomicGroup, Tombstone};
 use crdt_core::{Context, Dot, Path, ReplicaId, holds};
 
-use crate::NodeId;
 use crate::keyspace::key_space::KeySpace;
 use crate::replica::Replica;
 use crate::replica::peer::Peer;
@@ -19,7 +18,7 @@ use crate::replica::peer::known::Known;
 use crate::replica::peers::Peers;
 use crate::replica::replication::intake::REMOVAL_RETRY_INTERVAL;
 use crate::replica::topology::regions::REMOTE_PROPAGATION_DELAY;
-use crate::time::Time;
+use crate::{NodeId, Time};
 
 /// Delay before a pass starts, so that one pass handles many tombstones.
 const GC_DELAY: Duration = Duration::from_millis(250);

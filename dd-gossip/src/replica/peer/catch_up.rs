@@ -2,8 +2,8 @@
 
 use crdt_core::Context;
 
+use crate::Time;
 use crate::sync::receiver::IncomingSync;
-use crate::time::Time;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CatchUp {

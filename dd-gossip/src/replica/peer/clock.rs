@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use crdt_core::holds;
 
+use crate::Time;
 use crate::replica::expiry::cluster_clock::{agree, clamped};
-use crate::time::Time;
 
 /// We request another reading if the last one is at least this many milliseconds behind the
 /// estimate. This is half the tolerance between clocks, and more than the delay of a healthy link.

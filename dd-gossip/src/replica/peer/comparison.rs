@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use crdt_core::Context;
 
-use crate::time::Time;
+use crate::Time;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ContextComparison {

@@ -14,7 +14,6 @@ use crdt_core::{Context, ReplicaId, VersionVector, holds};
 
 use crate::keyspace::fingerprint::Hashes;
 use crate::keyspace::snapshot::Snapshot;
-use crate::membership::MemberState;
 use crate::replica::peer::catch_up::CatchUp;
 use crate::replica::peer::clock::PeerClock;
 use crate::replica::peer::comparison::ContextComparison;
@@ -23,9 +22,8 @@ use crate::replica::peer::known::Known;
 use crate::replica::peer::push::Push;
 use crate::replica::topology::sketch_support::SketchSupport;
 use crate::sync::sender::OutgoingSync;
-use crate::time::Time;
 use crate::wire::unsettled::Unsettled;
-use crate::{NodeId, Region};
+use crate::{MemberState, NodeId, Region, Time};
 
 /// The peer supports run cuts (the removed parts of a replica's counter total), which counter
 /// inheritance uses. This and the following constants are bits of

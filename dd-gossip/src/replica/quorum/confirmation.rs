@@ -14,9 +14,7 @@ use crate::replica::peers::{Mark, Peers};
 use crate::replica::quorum::{
     Confirm, MAX_BARRIERS, Quorum, Refresh, TooManyBarriers, UNSOLICITED,
 };
-use crate::time::Time;
-use crate::wire::frame::FrameError;
-use crate::{Consistency, NodeId};
+use crate::{Consistency, FrameError, NodeId, Time};
 
 /// A pending wait for `needed` nodes to hold `events`.
 #[derive(Clone, Debug)]

@@ -7,9 +7,9 @@ use std::sync::LazyLock;
 
 use crdt_core::{Crdt, MaxRegister, Shape, Timestamp, holds};
 
+use crate::Time;
 use crate::keyspace::key_names::GAPS;
 use crate::replica::{Replica, UpdateError};
-use crate::time::Time;
 
 /// The log target. It differs from the module path so that existing log filters keep working.
 const LOG_TARGET: &str = "dd_gossip::replica::gaps";

@@ -31,7 +31,6 @@ use std::collections::BTreeMap;
 
 use crdt_core::{Context, Dot, holds};
 
-use crate::NodeId;
 use crate::config::Config;
 use crate::replica::Replica;
 use crate::replica::peer::Peer;
@@ -39,8 +38,8 @@ use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peers::Peers;
 use crate::replica::quorum::confirmation::Confirmation;
 use crate::replica::quorum::voters::Voters;
-use crate::time::Time;
-use crate::wire::frame::{Answer, FrameError};
+use crate::wire::frame::Answer;
+use crate::{FrameError, NodeId, Time};
 
 /// Maximum number of pending barriers of each kind (confirmations and refreshes).
 pub const MAX_BARRIERS: usize = 4096;

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use dd_gossip_types::rng::Rng;
+
+use crate::Time;
 use crate::replica::Replica;
 use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peer::{Peer, Process};
-use crate::rng::Rng;
-use crate::time::Time;
 
 /// The anti-entropy schedule. The interval doubles while there is nothing to exchange.
 #[derive(Clone, Debug)]

@@ -9,12 +9,11 @@ use std::time::Duration;
 
 use crdt_core::{Context, holds};
 
-use crate::NodeId;
 use crate::config::Config;
 use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peer::{Peer, Process};
 use crate::replica::{Event, Replica};
-use crate::time::Time;
+use crate::{NodeId, Time};
 
 /// Startup state of this process.
 #[derive(Clone, Debug)]

@@ -5,7 +5,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use crdt_core::{Context, ReplicaId, holds};
 
-use crate::NodeId;
 use crate::config::Config;
 use crate::keyspace::snapshot::Snapshot;
 use crate::replica::peer::control_queue::ControlFrame;
@@ -16,9 +15,9 @@ use crate::replica::replication::validation::unknown_local;
 use crate::replica::topology::read_replicas::Role;
 use crate::replica::topology::sketch_support::SketchSupport;
 use crate::replica::{Event, Replica};
-use crate::time::Time;
 use crate::wire::context_chunks;
-use crate::wire::frame::{Body, Frame, FrameError, SyncKind, WantKind};
+use crate::wire::frame::{Body, Frame, SyncKind, WantKind};
+use crate::{FrameError, NodeId, Time};
 
 /// The log target. It differs from the module path so that existing log filters keep working.
 const LOG_TARGET: &str = "dd_gossip::replica::inbound";

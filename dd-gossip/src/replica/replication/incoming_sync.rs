@@ -1,17 +1,16 @@
 //! Applies the syncs, pushes and reconciliations received from peers.
 
 use crdt_core::{Context, Dot, holds};
+use dd_gossip_types::rng::Rng;
 
-use crate::NodeId;
 use crate::config::Config;
 use crate::replica::peer::Peer;
 use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peers::{Mark, Peers};
 use crate::replica::{Counts, Damage, Replica};
-use crate::rng::Rng;
 use crate::sync::receiver::{BufferedPush, End, IncomingSync, Step};
-use crate::time::Time;
-use crate::wire::frame::{Data, FrameError, SyncKind};
+use crate::wire::frame::{Data, SyncKind};
+use crate::{FrameError, NodeId, Time};
 
 /// Maximum number of peers that we check at a time for whether they are missing events that we just
 /// received. Checking every peer uses ten times the bandwidth in a full mesh of 40 nodes.

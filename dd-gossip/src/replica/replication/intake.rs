@@ -4,10 +4,9 @@
 
 use std::time::Duration;
 
-use crate::NodeId;
 use crate::replica::Replica;
 use crate::sync::staged::Staged;
-use crate::time::Time;
+use crate::{NodeId, Time};
 
 /// Interval at which a postponed removal is retried. It is short, because so are the gaps between
 /// two pauses.

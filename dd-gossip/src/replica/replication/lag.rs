@@ -6,10 +6,9 @@
 
 use std::time::Duration;
 
-use crate::NodeId;
 use crate::replica::Replica;
 use crate::replica::peer::control_queue::ControlFrame;
-use crate::time::Time;
+use crate::{NodeId, Time};
 
 /// A peer's lag is rounded down to a multiple of this many milliseconds, so that the lag of a
 /// healthy peer stays at zero.

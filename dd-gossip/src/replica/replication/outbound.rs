@@ -3,8 +3,7 @@
 use bytes::Bytes;
 use crdt_core::Context;
 
-use crate::NodeId;
-use crate::config::{Config, MAX_CHUNK, MAX_PART, MIN_CHUNK};
+use crate::config::{Config, MAX_PART, MIN_CHUNK};
 use crate::keyspace::key_space::KeySpace;
 use crate::replica::peer::Process;
 use crate::replica::peer::comparison::{ConfirmRequest, ContextRequest};
@@ -12,10 +11,10 @@ use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::quorum::Quorum;
 use crate::replica::{Counts, Replica};
 use crate::sync::sender::Sizes;
-use crate::time::Time;
 use crate::wire::context_chunks;
 use crate::wire::frame::{Answer, Body, Data, Ends, Frame, MAX_CONTEXT, SyncKind, WantKind};
 use crate::wire::node_state::NodeState;
+use crate::{MAX_CHUNK, NodeId, Time};
 
 /// Number of origins or peers above which we advertise our features, which allow shorter pushes and
 /// responses.

@@ -2,7 +2,6 @@
 
 use crdt_core::Context;
 
-use crate::NodeId;
 use crate::config::Config;
 use crate::keyspace::key_space::KeySpace;
 use crate::replica::Replica;
@@ -12,7 +11,7 @@ use crate::replica::replication::outbound::frame_sizes;
 use crate::sync::sender::{
     Base, DuePush, LARGE_PUSH, MadePush, OutgoingSync, PushOrigins, SharedPush,
 };
-use crate::time::Time;
+use crate::{NodeId, Time};
 
 /// Maximum number of new local events in one push. Larger backlogs are sent as a chunked sync.
 pub const MAX_PUSH_EVENTS: u64 = 4096;

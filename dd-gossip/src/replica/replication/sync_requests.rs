@@ -2,12 +2,11 @@
 
 use crdt_core::holds;
 
-use crate::NodeId;
 use crate::replica::Replica;
 use crate::replica::peer::Process;
 use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peers::Peers;
-use crate::time::Time;
+use crate::{NodeId, Time};
 
 impl Peers {
     /// Restarts the comparisons that were deferred in favour of a peer that has since disconnected

@@ -3,16 +3,16 @@
 use crdt_core::kernel::Unit;
 use crdt_core::{Context, Dot, Name, Path, ReplicaId, Shape, VersionVector};
 
+use crate::FrameError;
 use crate::config::MAX_KEY;
 use crate::keyspace::key_space::KeySpace;
 use crate::replica::{MAX_TRANSACTIONS, Replica};
 use crate::sync::receiver::BufferedPush;
 use crate::sync::staged::Staged;
-use crate::wire::frame::FrameError;
 
 /// Errors for a peer that refers to events with our replica ID that we never created.
 pub(crate) mod unknown_local {
-    use crate::wire::frame::FrameError;
+    use crate::FrameError;
 
     pub(crate) const EVENT: FrameError =
         FrameError::Untrue("an event that this replica never created");

@@ -7,6 +7,7 @@
 
 use crdt_core::kernel::DotStore;
 
+use crate::Time;
 use crate::config::Config;
 use crate::disk::reader::Restored;
 use crate::keyspace::fingerprint::Hashes;
@@ -14,7 +15,6 @@ use crate::keyspace::key_space::KeySpace;
 use crate::replica::Replica;
 use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::topology::read_replicas::Role;
-use crate::time::Time;
 
 impl Replica {
     /// Creates a replica for a node that has not [joined](crate::Membership::has_joined) a cluster

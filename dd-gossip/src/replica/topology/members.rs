@@ -5,14 +5,12 @@ use std::time::Duration;
 
 use crdt_core::{ReplicaId, holds};
 
-use crate::NodeId;
 use crate::config::Config;
-use crate::membership::Member;
 use crate::replica::Replica;
 use crate::replica::peer::Peer;
 use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peers::Peers;
-use crate::time::Time;
+use crate::{Member, NodeId, Time};
 
 /// How long each live member waits for its predecessor to make a deletion that any member could
 /// make. Also sets the pace of checks for more data to delete.

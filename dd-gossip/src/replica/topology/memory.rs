@@ -8,12 +8,10 @@ use std::iter::once;
 
 use crdt_core::{OrSet, ReplicaId, Timestamp, holds};
 
-use crate::NodeId;
 use crate::keyspace::key_names::OUT_OF_MEMORY;
-use crate::membership::MemberState;
 use crate::replica::Replica;
 use crate::replica::local::update_error::UpdateError;
-use crate::time::Time;
+use crate::{MemberState, NodeId, Time};
 
 /// The replica IDs of the processes that are out of memory. Processes are listed instead of nodes,
 /// so that a member that stopped while out of memory does not block writes after it restarts.

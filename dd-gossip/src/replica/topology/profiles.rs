@@ -6,11 +6,10 @@
 
 use crdt_core::{LwwMap, Payload};
 
-use crate::NodeId;
 use crate::keyspace::key_names::PROFILES;
 use crate::replica::Replica;
 use crate::replica::local::update_error::UpdateError;
-use crate::time::Time;
+use crate::{NodeId, Time};
 
 type Profiles<V> = LwwMap<String, V>;
 

@@ -18,7 +18,6 @@ use std::time::Duration;
 use crdt_core::kernel::DotStore;
 use crdt_core::{Context, holds};
 
-use crate::NodeId;
 use crate::disk::reader::Restored;
 use crate::keyspace::fingerprint::Hashes;
 use crate::keyspace::key_space::KeySpace;
@@ -29,9 +28,9 @@ use crate::replica::replication::outbound::frame_sizes;
 use crate::replica::topology::regions::Regions;
 use crate::replica::topology::sketch_support::SketchSupport;
 use crate::replica::{Config, Damage, Replica};
-use crate::time::Time;
-use crate::wire::frame::{Body, FrameError, WantKind};
+use crate::wire::frame::{Body, WantKind};
 use crate::wire::node_state::NodeState;
+use crate::{FrameError, NodeId, Time};
 
 /// How long a read replica may have events that its source lacks before it is reset. Usually the
 /// events are just in flight to the source.

@@ -20,9 +20,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crdt_core::{Context, Dot, ReplicaId, holds};
+use dd_gossip_types::rng::{Rng, mix};
 
 use crate::config::Config;
-use crate::membership::Member;
 use crate::replica::Replica;
 use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peer::{Peer, PushScope};
@@ -31,10 +31,8 @@ use crate::replica::quorum::Quorum;
 use crate::replica::replication::catch_up::Startup;
 use crate::replica::replication::incoming_sync::SMALL_BACKLOG;
 use crate::replica::topology::read_replicas::Role;
-use crate::rng::{Rng, mix};
 use crate::sync::sender::PushOrigins;
-use crate::time::Time;
-use crate::{NodeId, Region};
+use crate::{Member, NodeId, Region, Time};
 
 /// Delay before choosing which remote members to replicate from, so that peers that connect or
 /// disconnect together are handled in one batch.

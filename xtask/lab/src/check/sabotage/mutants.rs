@@ -216,7 +216,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("only-orphaned-keys-are-deleted", "only keys owned by dead nodes are deleted", Test("dd-extension", "node_failure_deletes_only_its_owned_keys")),
     rule("down-member-stays-in-roster", "a down member stays in the roster and is gossiped", Test("dd-gossip", "failed_node_is_down_but_stays_a_member")),
     rule("removed-node-rejoins-as-new-generation", "a removed node that is still running rejoins with a new generation", Test("dd-gossip", "removed_node_is_notified_despite_total_packet_loss")),
-    rule("later-generation-wins", "the later generation wins, whatever the state of the earlier one", UnitTest("dd-gossip", "roster_join_is_order_independent")),
+    rule("later-generation-wins", "the later generation wins, whatever the state of the earlier one", UnitTest("dd-gossip/membership", "roster_join_is_order_independent")),
     rule("mutual-seal-resets-one-side", "if two sides have sealed each other, one is reset", Test("dd-gossip", "one_side_survives_when_two_sides_sealed_each_other")),
     rule("lost-delete-resets-read-replica", "a read replica is reset if a removal that it has seen was lost elsewhere", Test("dd-gossip", "read_replica_with_a_removal_outside_a_seal_resets_immediately")),
     rule("tombstones-skip-remote-region-contexts", "tombstone collection does not wait for the context of each member in another region", Test("dd-gossip", "tombstones_do_not_wait_for_each_member_of_another_region")),

@@ -22,11 +22,11 @@
 use bytes::Bytes;
 use crdt_core::codec::{DecodeError, Reader, Writer};
 use crdt_core::holds;
+use dd_gossip_types::{FrameError, NodeId, Time};
 
 use super::Swim;
-use crate::membership::Message;
-use crate::membership::roster::PARTS;
-use crate::{FrameError, NodeId, Time};
+use crate::Message;
+use crate::roster::PARTS;
 
 pub(super) const SUMMARY: u8 = 5;
 pub(super) const HASHES: u8 = 6;

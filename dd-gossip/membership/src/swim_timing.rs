@@ -3,10 +3,8 @@
 use std::num::{NonZeroU8, NonZeroUsize};
 use std::time::Duration;
 
+use dd_gossip_types::{ConfigError, check_intervals};
 use foca::PeriodicParams;
-
-use crate::ConfigError;
-use crate::config::check_intervals;
 
 /// Maximum size of a lossy message in bytes. It must fit in one packet along with QUIC's overhead.
 pub const MAX_PACKET: usize = 1100;
@@ -60,8 +58,8 @@ impl Default for SwimTiming {
 impl SwimTiming {
     /// Checks that the settings are consistent.
     ///
-    /// Each duration must be between [`MIN_INTERVAL`](crate::MIN_INTERVAL) and
-    /// [`MAX_INTERVAL`](crate::MAX_INTERVAL). `answer` must be at most a third of `probe`, and
+    /// Each duration must be between [`MIN_INTERVAL`](dd_gossip_types::MIN_INTERVAL) and
+    /// [`MAX_INTERVAL`](dd_gossip_types::MAX_INTERVAL). `answer` must be at most a third of `probe`, and
     /// `suspect` must be at least `probe`.
     ///
     /// # Errors

@@ -1,4 +1,4 @@
-//! Membership: tracks which nodes belong to the cluster.
+//! Tracks which nodes belong to the cluster.
 //!
 //! The [`Membership`] trait provides the member list. [`Swim`] discovers members over the
 //! transport, and [`StaticMembers`] is a fixed list. An application with its own orchestrator can
@@ -8,6 +8,8 @@
 //! still be accepting writes, so it keeps counting towards majorities, and no departed incarnation
 //! is sealed (has its events declared final) without its agreement. No matter how long it is
 //! unreachable, it remains a member until it leaves or is removed.
+//!
+//! This is an inner crate and has no stable API of its own. Use its types through `dd-gossip`.
 
 mod member;
 mod reachability;
@@ -24,8 +26,7 @@ mod swim_timing;
 use std::fmt::Debug;
 
 use bytes::Bytes;
-
-use crate::{FrameError, NodeId, Time};
+use dd_gossip_types::{FrameError, NodeId, Time};
 
 pub use member::{Member, MemberState};
 pub use reader::ReaderMembership;
@@ -37,7 +38,7 @@ pub use swim_timing::{MAX_PACKET, SwimTiming};
 
 /// A service that tracks which nodes belong to the cluster.
 ///
-/// Like [`Replica`](crate::Replica), it is a sans-I/O state machine: the driver passes in events
+/// Like the replica, it is a sans-I/O state machine: the driver passes in events
 /// and polls for output. An implementation that has its own channel to the other nodes can leave
 /// all provided methods at their defaults.
 pub trait Membership: Send + Debug {
@@ -102,12 +103,12 @@ pub trait Membership: Send + Debug {
         None
     }
 
-    /// Returns whether the transport should dial its [seeds](crate::Transport::seed).
+    /// Returns whether the transport should dial its seeds.
     fn needs_seeds(&self) -> bool {
         true
     }
 
-    /// Returns whether this node is a [read replica](crate::Replica::reader), which is not a
+    /// Returns whether this node is a read replica, which is not a
     /// cluster member.
     fn is_reader(&self) -> bool {
         false

@@ -5,9 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dd_gossip_types::{NodeId, Time};
+
 use super::Swim;
-use crate::membership::MemberState;
-use crate::{NodeId, Time};
+use crate::MemberState;
 
 /// How long more members than configured must be up before they are exempt from automatic removal,
 /// in suspicion timeouts (15 s by default). A crashed member still appears to be up for a few

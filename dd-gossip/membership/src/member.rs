@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::{NodeId, Region};
+use dd_gossip_types::{NodeId, Region};
 
 /// One node's view of a cluster member.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,10 +6,10 @@
 
 use bytes::Bytes;
 use crdt_core::codec::DecodeError;
+use dd_gossip_types::{FrameError, MAX_NAME, NodeId, Region};
 
-use super::Message;
-use super::reader_slots::text;
-use crate::{FrameError, MAX_NAME, NodeId, Region};
+use crate::Message;
+use crate::reader_slots::text;
 
 pub(super) const REGION: u8 = 8;
 

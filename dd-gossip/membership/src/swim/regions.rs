@@ -5,12 +5,12 @@
 //! operator has to remove it.
 
 use crdt_core::holds;
+use dd_gossip_types::{FrameError, NodeId, Region, Time};
 
 use super::{PACKET, Swim};
-use crate::membership::MemberState;
-use crate::membership::reader_slots::SOURCE_REQUEST;
-use crate::membership::region_message::{self, REGION};
-use crate::{FrameError, NodeId, Region, Time};
+use crate::MemberState;
+use crate::reader_slots::SOURCE_REQUEST;
+use crate::region_message::{self, REGION};
 
 /// How long it can take for all members of a partitioned region to be declared down, in suspicion
 /// timeouts.

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use crdt_core::codec::DecodeError;
+use dd_gossip_types::rng::Rng;
+use dd_gossip_types::{FrameError, NodeId, Region, Time};
 
-use super::reader_slots::{
+use crate::reader_slots::{
     FedReader, READERS, ReaderSlots, SILENCE_TIMEOUT, SOURCE_REQUEST, SOURCE_RESPONSE,
     SourceResponse,
 };
-use super::region_message::{self, REGION};
-use super::{Member, MemberState, Membership, Message};
-use crate::rng::Rng;
-use crate::{FrameError, NodeId, Region, Time};
+use crate::region_message::{self, REGION};
+use crate::{Member, MemberState, Membership, Message};
 
 /// How often a read replica polls its source, or other nodes if it has no source.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -26,7 +26,7 @@ const LOCAL_SOURCE_SEARCH_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum number of nodes to remember as fallback sources.
 const MAX_KNOWN: usize = 64;
 
-/// The membership service of a [read replica](crate::Replica::reader).
+/// The membership service of a read replica.
 ///
 /// Its member list consists of itself, its source, and any candidate sources that it is dialling.
 /// The source is either a cluster member or another read replica.

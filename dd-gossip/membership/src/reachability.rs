@@ -13,10 +13,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use crdt_core::codec::{DecodeError, Reader, Writer};
+use dd_gossip_types::{FrameError, MAX_NAME, NodeId, Time};
 
-use super::Message;
-use super::reader_slots::text;
-use crate::{FrameError, MAX_NAME, NodeId, Time};
+use crate::Message;
+use crate::reader_slots::text;
 
 /// The message type. It differs from those of `Swim`, so each ignores the other's messages.
 pub(super) const REPORT: u8 = 10;
@@ -156,6 +156,6 @@ impl Reachability {
 }
 
 const _: () = assert!(
-    MAX_REPORTED * (MAX_NAME + 2) < crate::MAX_CHUNK,
+    MAX_REPORTED * (MAX_NAME + 2) < dd_gossip_types::MAX_CHUNK,
     "a report must fit in one message"
 );

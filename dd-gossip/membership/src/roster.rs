@@ -10,11 +10,11 @@ use std::hash::Hasher;
 
 use crdt_core::codec::{DecodeError, Reader, Writer};
 use crdt_core::holds;
+use dd_gossip_types::{FrameError, MAX_NAME, NodeId, Time};
 use siphasher::sip::SipHasher24;
 use siphasher::sip128::{self, Hasher128};
 
-use super::reader_slots::text;
-use crate::{FrameError, MAX_NAME, NodeId, Time};
+use crate::reader_slots::text;
 
 /// Maximum length of a member's address in bytes. Enough for a DNS name and a port.
 pub const MAX_ADDRESS: usize = 260;
@@ -380,7 +380,7 @@ mod tests {
         let mut w = Writer::new();
         encode(parts[0], &mut w);
         let bytes = w.finish();
-        assert!(bytes.len() < crate::MAX_CHUNK, "{}", bytes.len());
+        assert!(bytes.len() < dd_gossip_types::MAX_CHUNK, "{}", bytes.len());
         assert_eq!(decode(&bytes).unwrap(), parts[0]);
         let mut w = Writer::new();
         encode(&all, &mut w);

@@ -22,7 +22,7 @@ pub const MAX_NAME: usize = 63;
 /// `-`.
 ///
 /// ```
-/// use dd_gossip::NodeId;
+/// use dd_gossip_types::NodeId;
 ///
 /// let node: NodeId = "eu-west-1".parse().unwrap();
 /// assert_eq!(node.as_str(), "eu-west-1");
@@ -44,6 +44,7 @@ impl Ord for NodeId {
 }
 
 impl PartialOrd for NodeId {
+    #[inline]
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
@@ -82,13 +83,18 @@ impl NodeId {
     }
 
     /// Returns the half of a [`ReplicaId`] that identifies this node.
-    pub(crate) fn hashed(&self) -> u64 {
+    #[doc(hidden)]
+    #[inline]
+    pub fn hashed(&self) -> u64 {
         hashed(self.as_str())
     }
 }
 
 impl Region {
-    pub(crate) fn hashed(&self) -> u64 {
+    /// Returns a hash of the name that is the same on every node.
+    #[doc(hidden)]
+    #[inline]
+    pub fn hashed(&self) -> u64 {
         hashed(self.as_str())
     }
 }
@@ -103,6 +109,7 @@ macro_rules! name_type {
     ($type:ident) => {
         impl $type {
             /// Returns the name as a string slice.
+            #[inline]
             pub fn as_str(&self) -> &str {
                 &self.0
             }

@@ -1,8 +1,9 @@
 //! Membership from a fixed list.
 
-use super::reachability::{REPORT, Reachability};
-use super::{Member, MemberState, Membership, Message};
-use crate::{FrameError, NodeId, Time};
+use dd_gossip_types::{FrameError, NodeId, Time};
+
+use crate::reachability::{REPORT, Reachability};
+use crate::{Member, MemberState, Membership, Message};
 
 /// A fixed member list, which must be the same on all nodes. A member is up while it is connected.
 ///

@@ -3,12 +3,13 @@
 
 use std::time::Duration;
 
+use dd_gossip_types::Time;
+
 use super::Swim;
-use crate::Time;
 #[cfg(doc)]
-use crate::membership::SwimTiming;
-use crate::membership::roster::{Departure, Entry};
-use crate::membership::{Member, MemberState};
+use crate::SwimTiming;
+use crate::roster::{Departure, Entry};
+use crate::{Member, MemberState};
 
 /// How long to wait before bootstrapping once all expected nodes have met. One of them may be just
 /// about to discover an existing cluster.

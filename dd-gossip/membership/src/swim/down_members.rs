@@ -12,12 +12,15 @@
 //! for another day. See [`Member::may_return`].
 
 use crdt_core::holds;
+use dd_gossip_types::{NodeId, Time};
 
 use super::Swim;
 #[cfg(doc)]
-use crate::membership::Member;
-use crate::membership::roster::{Departure, Entry};
-use crate::{NodeId, Time};
+use crate::Member;
+use crate::roster::{Departure, Entry};
+
+/// The log target. It differs from the module path so that existing log filters keep working.
+const LOG_TARGET: &str = "dd_gossip::membership::swim::down_members";
 
 /// How long a node must run before it can replace another, in multiples of [`SwimTiming::suspect`]
 /// (one minute by default). A node that fails to start, or is in a crash loop, replaces no member.
@@ -95,7 +98,7 @@ impl Swim {
             }
             downtime.logged = now;
             let (node, hours) = (&self.local, now.since(downtime.since).as_secs() / 3600);
-            tracing::warn!(%node, %member, hours, "member has been down for a long time but stays in the cluster, because it may \
+            tracing::warn!(target: LOG_TARGET, %node, %member, hours, "member has been down for a long time but stays in the cluster, because it may \
                  only be partitioned; its writes will be merged when it returns. Remove it if it \
                  is permanently gone: contexts and tombstones grow until then");
         }
@@ -113,7 +116,7 @@ impl Swim {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::membership::{Membership, SwimTiming};
+    use crate::{Membership, SwimTiming};
 
     #[test]
     fn disconnected_read_replicas_leave_no_state() {
@@ -123,12 +126,8 @@ mod tests {
         for n in 0..10 {
             let reader = node(&format!("dashboard{n}"));
             swim.handle_connected(Time::ZERO, &reader);
-            swim.handle_message(
-                Time::ZERO,
-                &reader,
-                &[crate::membership::reader_slots::SOURCE_REQUEST],
-            )
-            .unwrap();
+            swim.handle_message(Time::ZERO, &reader, &[crate::reader_slots::SOURCE_REQUEST])
+                .unwrap();
             swim.handle_disconnected(Time::ZERO, &reader);
         }
         assert!(swim.members_at_disconnect.is_empty());

@@ -20,8 +20,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use crdt_core::codec::{DecodeError, Reader, Writer};
+use dd_gossip_types::{FrameError, MAX_NAME, NodeId, Time};
 
-use crate::{FrameError, MAX_ADDRESS, MAX_NAME, NodeId, Time};
+use crate::roster::MAX_ADDRESS;
 
 /// Maximum number of read replicas that one node serves directly. Additional ones replicate from
 /// other read replicas.

@@ -1,9 +1,8 @@
 //! Node identities for the SWIM protocol.
 
+use dd_gossip_types::NodeId;
 use foca::Identity;
 use serde::{Deserialize, Serialize};
-
-use crate::NodeId;
 
 /// One incarnation of a node. A higher generation is newer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,7 +37,7 @@ impl From<SwimId> for (String, u64) {
 }
 
 impl TryFrom<(String, u64)> for SwimId {
-    type Error = crate::NameError;
+    type Error = dd_gossip_types::NameError;
 
     fn try_from((node, generation): (String, u64)) -> Result<Self, Self::Error> {
         let node = node.parse()?;

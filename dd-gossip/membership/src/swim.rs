@@ -6,7 +6,7 @@
 //! Group Membership Protocol* (2002), including suspicion, and tolerates packet loss.
 //!
 //! `Swim::compute_states` derives the member states from foca's view and the
-//! [roster](super::roster), which lists the nodes that belong to the cluster. The `roster_sync`
+//! [roster](crate::roster), which lists the nodes that belong to the cluster. The `roster_sync`
 //! module keeps the nodes' rosters in sync.
 
 mod bootstrap;
@@ -22,6 +22,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use crdt_core::codec::{DecodeError, Writer};
 use crdt_core::holds;
+use dd_gossip_types::rng::{Rng, mix};
+use dd_gossip_types::{FrameError, NodeId, Region, Time};
 use foca::{
     AccumulatingRuntime, Codec, Foca, NoCustomBroadcast, OwnedNotification, PostcardCodec, Timer,
 };
@@ -29,16 +31,17 @@ use foca::{
 use self::down_members::Downtime;
 use self::roster_sync::{COMPLETE, HASHES, SUMMARY};
 use self::surplus::Surplus;
-use super::member::{Member, MemberState};
-use super::reader_slots::{FedReader, READERS, ReaderSlots, SOURCE_REQUEST, SourceResponse};
-use super::region_message::REGION;
-use super::roster::{self, Departure, Entry, Roster, RosterUpdate};
-use super::swim_id::SwimId;
-use super::swim_rng::SwimRng;
-use super::swim_timing::SwimTiming;
-use super::{Membership, Message};
-use crate::rng::{Rng, mix};
-use crate::{FrameError, NodeId, Region, Time};
+use crate::member::{Member, MemberState};
+use crate::reader_slots::{FedReader, READERS, ReaderSlots, SOURCE_REQUEST, SourceResponse};
+use crate::region_message::REGION;
+use crate::roster::{self, Departure, Entry, Roster, RosterUpdate};
+use crate::swim_id::SwimId;
+use crate::swim_rng::SwimRng;
+use crate::swim_timing::SwimTiming;
+use crate::{Membership, Message};
+
+/// The log target. It differs from the module path so that existing log filters keep working.
+const LOG_TARGET: &str = "dd_gossip::membership::swim";
 
 const PACKET: u8 = 0;
 /// Message type: roster entries from a node that has joined the cluster.
@@ -55,7 +58,7 @@ const NAME_CONFLICT_WINDOW: Duration = Duration::from_secs(60);
 /// A node has joined once it bootstraps a cluster, or receives the member list from a node that has
 /// joined. Nodes that are still looking for a cluster do not form one just by meeting each other.
 /// The transport is responsible for making first contact (see
-/// [`Transport::seed`](crate::Transport::seed)).
+/// `Transport::seed`).
 pub struct Swim {
     local: NodeId,
     timing: SwimTiming,
@@ -289,7 +292,7 @@ impl Swim {
         if new {
             if is_removal {
                 let reported_by = from.unwrap_or(&self.local);
-                tracing::warn!(node = %self.local, member = %node, %reported_by, "member removed from the cluster");
+                tracing::warn!(target: LOG_TARGET, node = %self.local, member = %node, %reported_by, "member removed from the cluster");
             }
             // The member's state stays `Removed`, but its `may_return` flag has changed, so the
             // member list needs a new version.
@@ -500,7 +503,7 @@ impl Swim {
         let is_recent = |last: Time| now.since(last) < NAME_CONFLICT_WINDOW;
         if self.generation_raised_at.is_some_and(is_recent) {
             let node = &self.local;
-            tracing::warn!(%node, "peers again reported a newer incarnation of this node; check whether another \
+            tracing::warn!(target: LOG_TARGET, %node, "peers again reported a newer incarnation of this node; check whether another \
                  process is running under its name");
         }
         self.generation_raised_at = Some(now);
@@ -728,7 +731,7 @@ impl Membership for Swim {
         self.drain(now);
         for (at, node) in self.replaced() {
             if at <= now {
-                tracing::warn!(node = %self.local, member = %node, "removing a member that is down and has been replaced");
+                tracing::warn!(target: LOG_TARGET, node = %self.local, member = %node, "removing a member that is down and has been replaced");
                 self.remove(now, &node);
             }
         }
@@ -829,6 +832,6 @@ impl fmt::Debug for Swim {
 /// Logs a foca error. None of these errors leaves foca in an inconsistent state.
 fn log_foca_error(result: Result<(), foca::Error>) {
     if let Err(error) = result {
-        tracing::debug!(%error, "SWIM protocol error");
+        tracing::debug!(target: LOG_TARGET, %error, "SWIM protocol error");
     }
 }

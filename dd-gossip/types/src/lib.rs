@@ -1,0 +1,15 @@
+//! The types that the replication and membership protocols share: node and cluster names, monotonic
+//! time, errors and a seeded random number generator.
+//!
+//! This is an inner crate and has no stable API of its own. Use its types through `dd-gossip`.
+
+mod frame;
+mod node_id;
+pub mod rng;
+mod settings;
+mod time;
+
+pub use frame::{FRAME_VERSION, FrameError, MAX_CHUNK, MAX_FRAME};
+pub use node_id::{ClusterId, MAX_NAME, NameError, NodeId, Region};
+pub use settings::{ConfigError, MAX_INTERVAL, MIN_INTERVAL, check_intervals};
+pub use time::Time;
