@@ -9,7 +9,7 @@ use super::Swim;
 #[cfg(doc)]
 use crate::SwimTiming;
 use crate::roster::{Departure, Entry};
-use crate::{Member, MemberState};
+use crate::{Member, MemberState, Membership};
 
 /// How long to wait before bootstrapping once all expected nodes have met. One of them may be just
 /// about to discover an existing cluster.
@@ -17,6 +17,19 @@ const ALL_PRESENT_DELAY: Duration = Duration::from_secs(1);
 /// How long to wait before bootstrapping if only a majority has met. The missing nodes may belong
 /// to an existing cluster and be slow to respond.
 const MAJORITY_PRESENT_DELAY: Duration = Duration::from_secs(10);
+
+/// How far a node has come in finding its cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Phase {
+    /// Looking for a cluster, and may bootstrap one with its peers.
+    Searching,
+    /// Looking for a cluster, and never bootstraps one by itself.
+    OnlyJoining,
+    /// Has the member list of an existing cluster.
+    Joined,
+    /// Has started a new cluster.
+    Bootstrapped,
+}
 
 impl Swim {
     /// Sets the expected cluster size, which must be the same on all nodes. This enables automatic
@@ -43,15 +56,30 @@ impl Swim {
     /// Prevents this node from bootstrapping a cluster, no matter which other nodes it meets.
     #[must_use]
     pub fn only_joining(mut self) -> Self {
-        self.only_joins = true;
+        if self.phase == Phase::Searching {
+            self.phase = Phase::OnlyJoining;
+        }
         self
+    }
+
+    /// Enters `phase` and notifies all connected nodes, unless this node has already joined.
+    pub(super) fn join_as(&mut self, phase: Phase) {
+        if !self.has_joined() {
+            self.phase = phase;
+            self.version += 1;
+            self.announce_joined();
+        }
     }
 
     /// Returns when this node will bootstrap the cluster if nothing changes.
     pub(super) fn bootstrap_at(&self) -> Option<Time> {
-        let is_searching = !self.joined && !self.left && !self.only_joins;
+        let is_searching = self.phase == Phase::Searching && !self.left;
         let nodes = self.nodes.filter(|_| is_searching)?;
-        let mut present = self.states.iter().filter(|(.., state)| state.is_alive());
+        let mut present = self
+            .states
+            .list
+            .iter()
+            .filter(|(.., state)| state.is_alive());
         let first = present.next().map(|(node, ..)| node);
         let present = present.count() + 1;
         let wait = if present >= nodes {
@@ -60,7 +88,7 @@ impl Swim {
             MAJORITY_PRESENT_DELAY
         };
         let bootstraps = first == Some(&self.local) && 2 * present > nodes;
-        let since = self.stable_since.map(|since| since + wait);
+        let since = self.states.stable_since.map(|since| since + wait);
         bootstraps.then(|| since.unwrap_or(Time::ZERO))
     }
 
@@ -86,7 +114,9 @@ impl Swim {
             };
             self.roster.join(Time::ZERO, &member.node, entry);
         }
-        self.joined = true;
+        if !self.has_joined() {
+            self.phase = Phase::Joined;
+        }
         self.refresh_states(Time::ZERO);
         self
     }

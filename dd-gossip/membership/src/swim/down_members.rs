@@ -11,10 +11,13 @@
 //! member is removed and immediately stops counting towards majorities, but its writes are accepted
 //! for another day. See [`Member::may_return`].
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use crdt_core::holds;
 use dd_gossip_types::{NodeId, Time};
 
 use super::Swim;
+use super::surplus::Surplus;
 #[cfg(doc)]
 use crate::Member;
 use crate::roster::{Departure, Entry};
@@ -27,6 +30,15 @@ const LOG_TARGET: &str = "dd_gossip::membership::swim::down_members";
 ///
 /// [`SwimTiming::suspect`]: crate::SwimTiming::suspect
 const MIN_UPTIME_FACTOR: u32 = 12;
+
+/// The state from which we decide whether a member that is down has been replaced.
+#[derive(Debug, Default)]
+pub(super) struct Replacement {
+    pub(super) down_members: BTreeMap<NodeId, Downtime>,
+    /// For each disconnected node, the member set at the time that we lost the connection.
+    pub(super) members_at_disconnect: BTreeMap<NodeId, BTreeSet<NodeId>>,
+    pub(super) surplus: Surplus,
+}
 
 /// When a member went down, and when that was last logged.
 #[derive(Clone, Copy, Debug)]
@@ -42,10 +54,15 @@ impl Swim {
     /// by the side that has a majority, or exactly half including the first member by name.
     pub(super) fn replaced(&self) -> Vec<(Time, NodeId)> {
         // Fast path: this runs for every packet, and usually no member is down.
-        if self.down_members.is_empty() {
+        if self.replacement.down_members.is_empty() {
             return Vec::new();
         }
-        let members = || self.states.iter().filter(|(.., state)| state.is_member());
+        let members = || {
+            self.states
+                .list
+                .iter()
+                .filter(|(.., state)| state.is_member())
+        };
         let up = members().filter(|(.., state)| state.is_alive()).count();
         let nodes = self.nodes.filter(|nodes| *nodes > 1);
         // Remove no member unless the configured number of members is up. Otherwise, a member that
@@ -56,7 +73,7 @@ impl Swim {
         // The local node has been up since time zero, because the clock starts with this process.
         let since = |node: &NodeId| match *node == self.local {
             true => Some(Time::ZERO),
-            false => self.connected_since.get(node).copied(),
+            false => self.connected.get(node).copied(),
         };
         let running = members().filter(|(.., state)| state.is_alive());
         let mut since: Vec<Time> = running.filter_map(|(node, ..)| since(node)).collect();
@@ -69,20 +86,29 @@ impl Swim {
         };
         let all = members().count();
         let first = members().map(|(node, ..)| node).min();
-        let has_first = first.is_some_and(|first| !self.down_members.contains_key(first));
+        let has_first =
+            first.is_some_and(|first| !self.replacement.down_members.contains_key(first));
         // Require a majority of the nodes that were members when `node` disconnected. Newer members
         // don't count, because they may have joined the minority side of a partition.
         let majority_remains = |node: &&NodeId| {
-            self.members_at_disconnect.get(*node).is_some_and(|before| {
-                // Check connections, because an unresponsive node still appears to be up for a
-                // while.
-                let is_connected =
-                    |node: &&NodeId| **node == self.local || self.connected.contains(*node);
-                2 * before.iter().filter(is_connected).count() > before.len()
-            })
+            self.replacement
+                .members_at_disconnect
+                .get(*node)
+                .is_some_and(|before| {
+                    // Check connections, because an unresponsive node still appears to be up for a
+                    // while.
+                    let is_connected =
+                        |node: &&NodeId| **node == self.local || self.connected.contains_key(*node);
+                    2 * before.iter().filter(is_connected).count() > before.len()
+                })
         };
-        let down_members = self.down_members.keys().filter(majority_remains);
-        let down_members = down_members.filter(|node| !self.surplus.exempt.contains(*node));
+        let down_members = self
+            .replacement
+            .down_members
+            .keys()
+            .filter(majority_remains);
+        let down_members =
+            down_members.filter(|node| !self.replacement.surplus.exempt.contains(*node));
         let down_members = down_members.filter(|_| 2 * up > all || 2 * up == all && has_first);
         let replaced_at =
             |node: &NodeId| Some((self.replaced_at(node)?.max(earliest), node.clone()));
@@ -92,7 +118,7 @@ impl Swim {
     /// Periodically logs members that have been down for a long time, so that an operator can
     /// decide whether to remove them.
     pub(super) fn log_down_members(&mut self, now: Time) {
-        for (member, downtime) in &mut self.down_members {
+        for (member, downtime) in &mut self.replacement.down_members {
             if now.since(downtime.logged) < self.timing.remove_after {
                 continue;
             }
@@ -130,6 +156,6 @@ mod tests {
                 .unwrap();
             swim.handle_disconnected(Time::ZERO, &reader);
         }
-        assert!(swim.members_at_disconnect.is_empty());
+        assert!(swim.replacement.members_at_disconnect.is_empty());
     }
 }

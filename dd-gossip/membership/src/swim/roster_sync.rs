@@ -19,14 +19,18 @@
 //! Each change is gossiped to a few random nodes, which forward it in the same way. In addition,
 //! each node compares rosters with a random peer once a second.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use bytes::Bytes;
 use crdt_core::codec::{DecodeError, Reader, Writer};
 use crdt_core::holds;
+use dd_gossip_types::rng::Rng;
 use dd_gossip_types::{FrameError, NodeId, Time};
 
-use super::Swim;
-use crate::Message;
-use crate::roster::PARTS;
+use super::bootstrap::Phase;
+use super::{NEWCOMER, ROSTER, Swim};
+use crate::roster::{self, PARTS, RosterUpdate};
+use crate::{MemberState, Membership, Message};
 
 pub(super) const SUMMARY: u8 = 5;
 pub(super) const HASHES: u8 = 6;
@@ -50,6 +54,46 @@ const MAX_IMMEDIATE_COMPARISONS: usize = 4;
 /// concurrently.
 const MAX_PENDING_COMPARISONS: usize = 2;
 
+/// The state of roster synchronisation with the connected nodes.
+#[derive(Debug)]
+pub(super) struct RosterSync {
+    /// The nodes that compare roster hashes.
+    hash_peers: BTreeSet<NodeId>,
+    /// The nodes that run the first release, and must be sent every entry.
+    legacy_peers: BTreeSet<NodeId>,
+    /// The nodes that we have asked for the entries we lack, and that have not sent `COMPLETE` yet.
+    pending_comparisons: BTreeSet<NodeId>,
+    pub(super) next_comparison: Option<Time>,
+    /// Rate limiter for comparisons with newly connected nodes: the start of the current interval,
+    /// and the number of comparisons in it.
+    recent_comparisons: (Time, usize),
+    /// For each node, the entries that we still have to send it.
+    pub(super) unsent_entries: BTreeMap<NodeId, BTreeSet<NodeId>>,
+    rng: Rng,
+}
+
+impl RosterSync {
+    pub(super) fn new(seed: u64) -> Self {
+        Self {
+            hash_peers: BTreeSet::new(),
+            legacy_peers: BTreeSet::new(),
+            pending_comparisons: BTreeSet::new(),
+            next_comparison: None,
+            recent_comparisons: (Time::ZERO, 0),
+            unsent_entries: BTreeMap::new(),
+            rng: Rng::new(seed),
+        }
+    }
+
+    /// Forgets `node`, which has disconnected or is a read replica.
+    pub(super) fn remove(&mut self, node: &NodeId) {
+        self.hash_peers.remove(node);
+        self.legacy_peers.remove(node);
+        self.pending_comparisons.remove(node);
+        self.unsent_entries.remove(node);
+    }
+}
+
 impl Swim {
     fn send(&mut self, to: &NodeId, w: Writer) {
         self.messages.push_back(Message {
@@ -63,11 +107,13 @@ impl Swim {
     fn send_summary(&mut self, to: &NodeId, wants_comparison: bool) {
         let mut w = Writer::new();
         w.byte(SUMMARY);
-        w.byte(u8::from(self.joined) * JOINED + u8::from(wants_comparison) * WANTS_COMPARISON);
+        w.byte(
+            u8::from(self.has_joined()) * JOINED + u8::from(wants_comparison) * WANTS_COMPARISON,
+        );
         w.raw(&self.roster.hash().to_be_bytes());
         self.send(to, w);
         if wants_comparison {
-            self.pending_comparisons.insert(to.clone());
+            self.sync.pending_comparisons.insert(to.clone());
         }
     }
 
@@ -79,35 +125,69 @@ impl Swim {
         self.send(to, w);
     }
 
+    /// Sends `peer` the entries that are queued for it.
+    pub(super) fn send_entries(&mut self, peer: &NodeId) {
+        let Some(due) = self.sync.unsent_entries.remove(peer) else {
+            return;
+        };
+        // Include members that are down. Otherwise, a new node would compute majorities without
+        // them.
+        let updates: Vec<RosterUpdate> = self
+            .states
+            .list
+            .iter()
+            .filter(|(node, ..)| due.contains(node))
+            .filter(|(.., state)| {
+                *state != MemberState::Down || holds!("joiner-learns-down-members")
+            })
+            .filter_map(|(node, _, state)| {
+                Some(RosterUpdate {
+                    node: node.clone(),
+                    entry: self.roster.get(node)?.clone(),
+                    is_alive: state.is_alive(),
+                })
+            })
+            .collect();
+        for part in roster::messages(&updates) {
+            let mut w = Writer::new();
+            w.byte(if self.has_joined() { ROSTER } else { NEWCOMER });
+            roster::encode(part, &mut w);
+            self.messages.push_back(Message {
+                to: peer.clone(),
+                bytes: Bytes::from(w.finish()),
+                lossy: false,
+            });
+        }
+    }
+
     fn send_complete(&mut self, to: &NodeId) {
         let mut w = Writer::new();
         w.byte(COMPLETE);
-        w.byte(u8::from(self.joined));
+        w.byte(u8::from(self.has_joined()));
         self.send(to, w);
     }
 
     /// Greets a newly connected node. If we are still looking for the cluster, also requests its
     /// roster.
     pub(super) fn greet(&mut self, now: Time, to: &NodeId) {
-        self.send_summary(to, !self.joined && self.pending_comparisons.is_empty());
-        let unsent = self.unsent_entries.entry(to.clone()).or_default();
+        self.send_summary(
+            to,
+            !self.has_joined() && self.sync.pending_comparisons.is_empty(),
+        );
+        let unsent = self.sync.unsent_entries.entry(to.clone()).or_default();
         unsent.insert(self.local.clone());
-        self.next_comparison.get_or_insert(now + self.timing.probe);
-    }
-
-    pub(super) fn clear_comparison(&mut self, node: &NodeId) {
-        self.hash_peers.remove(node);
-        self.legacy_peers.remove(node);
-        self.pending_comparisons.remove(node);
+        self.sync
+            .next_comparison
+            .get_or_insert(now + self.timing.probe);
     }
 
     /// Notifies connected nodes that we have joined, since they may be waiting to join through us.
     pub(super) fn announce_joined(&mut self) {
-        for peer in self.hash_peers.clone() {
+        for peer in self.sync.hash_peers.clone() {
             self.send_summary(&peer, false);
         }
-        for peer in self.legacy_peers.clone() {
-            let unsent = self.unsent_entries.entry(peer).or_default();
+        for peer in self.sync.legacy_peers.clone() {
+            let unsent = self.sync.unsent_entries.entry(peer).or_default();
             unsent.insert(self.local.clone());
         }
     }
@@ -116,31 +196,33 @@ impl Swim {
     /// rosters, and to `node` itself.
     pub(super) fn gossip_entry(&mut self, node: &NodeId, from: Option<&NodeId>) {
         let others = |peer: &&NodeId| Some(*peer) != from && *peer != node;
-        let mut random: Vec<&NodeId> = self.hash_peers.iter().filter(others).collect();
+        let mut random: Vec<&NodeId> = self.sync.hash_peers.iter().filter(others).collect();
         // When leaving, tell every peer directly, because our connections are about to close.
         let fanout = if self.left { usize::MAX } else { GOSSIP_FANOUT };
-        let mut chosen: Vec<&NodeId> = self.legacy_peers.iter().filter(others).collect();
-        chosen.extend(self.connected.get(node).filter(|peer| Some(*peer) != from));
+        let mut chosen: Vec<&NodeId> = self.sync.legacy_peers.iter().filter(others).collect();
+        if self.connected.contains_key(node) && Some(node) != from {
+            chosen.push(node);
+        }
         for _ in 0..fanout.min(random.len()) {
-            chosen.push(random.swap_remove(self.rng.below(random.len())));
+            chosen.push(random.swap_remove(self.sync.rng.below(random.len())));
         }
         for peer in chosen {
-            let unsent = self.unsent_entries.entry(peer.clone()).or_default();
+            let unsent = self.sync.unsent_entries.entry(peer.clone()).or_default();
             unsent.insert(node.clone());
         }
     }
 
     /// Starts a comparison with a random peer if one is due.
     pub(super) fn compare_if_due(&mut self, now: Time) {
-        if self.next_comparison.take_if(|at| *at <= now).is_none() || self.left {
+        if self.sync.next_comparison.take_if(|at| *at <= now).is_none() || self.left {
             return;
         }
-        let at = self.rng.below(self.hash_peers.len());
-        if let Some(peer) = self.hash_peers.iter().nth(at).cloned() {
+        let at = self.sync.rng.below(self.sync.hash_peers.len());
+        if let Some(peer) = self.sync.hash_peers.iter().nth(at).cloned() {
             self.send_summary(&peer, true);
         }
         if !self.connected.is_empty() {
-            self.next_comparison = Some(now + self.timing.probe);
+            self.sync.next_comparison = Some(now + self.timing.probe);
         }
     }
 
@@ -148,7 +230,7 @@ impl Swim {
     /// spreading.
     fn compare_soon(&mut self, now: Time) {
         let soon = now + self.timing.gossip;
-        self.next_comparison = self.next_comparison.map(|at| at.min(soon));
+        self.sync.next_comparison = self.sync.next_comparison.map(|at| at.min(soon));
     }
 
     /// Handles a newly connected node whose roster differs from ours.
@@ -156,11 +238,11 @@ impl Swim {
     /// Only the node with the smaller name starts a comparison right away. This is rate limited,
     /// because all rosters differ while many nodes are starting.
     fn compare_connected(&mut self, now: Time, from: &NodeId) {
-        if self.recent_comparisons.0 + self.timing.gossip <= now {
-            self.recent_comparisons = (now, 0);
+        if self.sync.recent_comparisons.0 + self.timing.gossip <= now {
+            self.sync.recent_comparisons = (now, 0);
         }
-        if self.local < *from && self.recent_comparisons.1 < MAX_IMMEDIATE_COMPARISONS {
-            self.recent_comparisons.1 += 1;
+        if self.local < *from && self.sync.recent_comparisons.1 < MAX_IMMEDIATE_COMPARISONS {
+            self.sync.recent_comparisons.1 += 1;
             self.send_summary(from, true);
         } else {
             self.compare_soon(now);
@@ -170,9 +252,9 @@ impl Swim {
     /// Detects a peer running the first release, which sends entries without a summary first, and
     /// queues the whole roster for it.
     pub(super) fn detect_legacy_peer(&mut self, from: &NodeId) {
-        if !self.hash_peers.contains(from) && self.legacy_peers.insert(from.clone()) {
+        if !self.sync.hash_peers.contains(from) && self.sync.legacy_peers.insert(from.clone()) {
             let all = self.roster.iter().map(|(node, _)| node.clone()).collect();
-            self.unsent_entries.insert(from.clone(), all);
+            self.sync.unsent_entries.insert(from.clone(), all);
         }
     }
 
@@ -188,7 +270,7 @@ impl Swim {
         if flags > JOINED | WANTS_COMPARISON {
             return Err(DecodeError::Invalid("roster flags").into());
         }
-        self.hash_peers.insert(from.clone());
+        self.sync.hash_peers.insert(from.clone());
         // The roster hashes exclude nodes that are permanently gone. A joining node still needs
         // their entries, in order to delete the keys that the departed nodes owned.
         let is_newcomer = flags & JOINED == 0;
@@ -201,8 +283,8 @@ impl Swim {
             }
         }
         if flags & JOINED != 0
-            && !self.joined
-            && self.pending_comparisons.len() < MAX_PENDING_COMPARISONS
+            && !self.has_joined()
+            && self.sync.pending_comparisons.len() < MAX_PENDING_COMPARISONS
         {
             self.send_summary(from, true);
         }
@@ -228,13 +310,17 @@ impl Swim {
         self.compare_soon(now);
         let local = self.roster.hashes();
         let differing = self.roster.in_parts(|part| local[part] != theirs[part]);
-        let unsent = self.unsent_entries.entry(from.clone()).or_default();
+        let unsent = self.sync.unsent_entries.entry(from.clone()).or_default();
         unsent.extend(differing);
         self.send_entries(from);
         if is_final {
             self.send_complete(from);
         } else {
-            let local = if self.joined { local } else { MATCH_NOTHING };
+            let local = if self.has_joined() {
+                local
+            } else {
+                MATCH_NOTHING
+            };
             self.send_hashes(from, &local, true);
         }
         Ok(())
@@ -248,9 +334,9 @@ impl Swim {
         let mut r = Reader::new(bytes);
         let joined = r.byte()? != 0;
         r.finish()?;
-        let was_requested = self.pending_comparisons.remove(from);
+        let was_requested = self.sync.pending_comparisons.remove(from);
         if was_requested && (joined || !holds!("newcomers-do-not-join-each-other")) {
-            self.set_joined();
+            self.join_as(Phase::Joined);
         }
         Ok(())
     }
@@ -260,6 +346,6 @@ impl Swim {
     /// If the peer supports hash comparison, we wait for its `COMPLETE` message instead, because a
     /// partial member list would make our majorities too small.
     pub(super) fn joins_by_entries(&self, from: &NodeId) -> bool {
-        !self.hash_peers.contains(from) || !holds!("join-needs-full-roster")
+        !self.sync.hash_peers.contains(from) || !holds!("join-needs-full-roster")
     }
 }

@@ -28,13 +28,13 @@ impl Swim {
     /// Updates the exempt members after the member states have changed.
     pub(super) fn update_surplus(&mut self, now: Time) {
         let Some(nodes) = self.nodes else { return };
-        let Surplus { since, exempt } = &mut self.surplus;
+        let Surplus { since, exempt } = &mut self.replacement.surplus;
         let minimum = self.timing.suspect * MIN_SURPLUS_FACTOR;
         let lasted = since.iter().filter(|(_, at)| now.since(**at) >= minimum);
         exempt.extend(lasted.map(|(node, _)| node.clone()));
 
         let with = |is: fn(MemberState) -> bool| -> BTreeSet<&NodeId> {
-            let states = self.states.iter().filter(|(.., state)| is(*state));
+            let states = self.states.list.iter().filter(|(.., state)| is(*state));
             states.map(|(node, ..)| node).collect()
         };
         let members = with(MemberState::is_member);

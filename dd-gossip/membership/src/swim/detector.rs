@@ -1,0 +1,162 @@
+//! The failure detector: runs `foca`, and carries its packets and timers.
+
+use std::collections::BTreeMap;
+
+use crdt_core::codec::DecodeError;
+use crdt_core::holds;
+use dd_gossip_types::rng::Rng;
+use dd_gossip_types::{FrameError, NodeId, Time};
+use foca::{
+    AccumulatingRuntime, Codec, Foca, NoCustomBroadcast, OwnedNotification, PostcardCodec, Timer,
+};
+
+use super::{LOG_TARGET, PACKET, Swim};
+use crate::swim_id::SwimId;
+use crate::swim_rng::SwimRng;
+use crate::{MemberState, Message, SwimTiming};
+
+pub(super) struct Detector {
+    pub(super) foca: Foca<SwimId, PostcardCodec, SwimRng, NoCustomBroadcast>,
+    pub(super) runtime: AccumulatingRuntime<SwimId>,
+    /// foca's timers, by deadline and then in the order in which they were set.
+    pub(super) timers: BTreeMap<(Time, u64), Timer<SwimId>>,
+    next_timer: u64,
+    /// When to next announce ourselves to members that are connected but marked down. We do this
+    /// ourselves because foca stops announcing once it has no live members.
+    pub(super) next_announcement: Option<Time>,
+}
+
+impl Detector {
+    pub(super) fn new(id: SwimId, timing: &SwimTiming, seed: u64) -> Self {
+        Self {
+            foca: Foca::new(id, timing.foca(), SwimRng(Rng::new(seed)), PostcardCodec),
+            runtime: AccumulatingRuntime::new(),
+            timers: BTreeMap::new(),
+            next_timer: 0,
+            next_announcement: None,
+        }
+    }
+}
+
+impl Swim {
+    /// Processes foca's pending packets, timers and notifications. Call this after every input to
+    /// foca.
+    pub(super) fn drain(&mut self, now: Time) {
+        while let Some((to, packet)) = self.detector.runtime.to_send() {
+            if !self.connected.contains_key(&to.node) {
+                continue; // Treat it as packet loss.
+            }
+            let mut bytes = Vec::with_capacity(1 + packet.len());
+            bytes.push(PACKET);
+            bytes.extend_from_slice(&packet);
+            self.messages.push_back(Message {
+                to: to.node,
+                bytes: bytes.into(),
+                lossy: true,
+            });
+        }
+        while let Some((after, timer)) = self.detector.runtime.to_schedule() {
+            self.detector.next_timer += 1;
+            self.detector
+                .timers
+                .insert((now + after, self.detector.next_timer), timer);
+        }
+        let mut rejoined = false;
+        while let Some(notification) = self.detector.runtime.to_notify() {
+            rejoined |= matches!(notification, OwnedNotification::Rejoin(_));
+        }
+        if rejoined && !self.left {
+            self.update_local_entry(now);
+        }
+        self.refresh_states(now);
+        // A node without live peers announces itself. Otherwise, two nodes that have declared each
+        // other down would never talk again.
+        let is_isolated = holds!("isolated-node-announces-itself")
+            && !self.left
+            && self.detector.foca.num_members() == 0;
+        let should_announce = is_isolated && self.connected_and_down().next().is_some();
+        self.detector.next_announcement = should_announce.then(|| {
+            self.detector
+                .next_announcement
+                .unwrap_or(now + self.timing.suspect)
+        });
+    }
+
+    /// Returns the members that are marked down but still connected, which happens when packets are
+    /// lost and the connection survives.
+    fn connected_and_down(&self) -> impl Iterator<Item = SwimId> + '_ {
+        let is = |(node, _, state): &&(NodeId, u64, MemberState)| {
+            *state == MemberState::Down && self.connected.contains_key(node)
+        };
+        let down = self.states.list.iter().filter(is);
+        down.map(|(node, generation, _)| SwimId {
+            node: node.clone(),
+            generation: *generation,
+        })
+    }
+
+    /// Announces this node to connected members that are marked down, if the timer is due. A member
+    /// comes back up when it responds or learns that it was declared down.
+    pub(super) fn announce_if_due(&mut self, now: Time) {
+        if self
+            .detector
+            .next_announcement
+            .take_if(|due| *due <= now)
+            .is_none()
+        {
+            return;
+        }
+        let down: Vec<SwimId> = self.connected_and_down().collect();
+        for id in down {
+            log_foca_error(self.detector.foca.announce(id, &mut self.detector.runtime));
+        }
+    }
+
+    /// Passes the roster's view of another node to foca.
+    pub(super) fn update_foca(&mut self, node: &NodeId, generation: u64, state: foca::State) {
+        let node = node.clone();
+        let id = SwimId { node, generation };
+        let update = foca::Member::new(id, 0, state);
+        let updates = [update].into_iter();
+        log_foca_error(
+            self.detector
+                .foca
+                .apply_many(updates, false, &mut self.detector.runtime),
+        );
+    }
+
+    pub(super) fn handle_packet(&mut self, from: &NodeId, packet: &[u8]) -> Result<(), FrameError> {
+        let header = PostcardCodec.decode_header(packet);
+        let header: foca::Header<SwimId> =
+            header.map_err(|_| DecodeError::Invalid("membership packet"))?;
+        if header.src.node != *from {
+            return Err(FrameError::Untrue(
+                "membership packet names another node as its sender",
+            ));
+        }
+        // Other errors are harmless, such as packets for an old generation or a finished probe.
+        match self
+            .detector
+            .foca
+            .handle_data(packet, &mut self.detector.runtime)
+        {
+            Err(foca::Error::Decode(_) | foca::Error::MalformedPacket) => {
+                Err(DecodeError::Invalid("membership packet").into())
+            }
+            Err(foca::Error::IndirectForOurselves) => Err(FrameError::Untrue(
+                "indirect membership packet names this node as both relay and endpoint",
+            )),
+            other => {
+                log_foca_error(other);
+                Ok(())
+            }
+        }
+    }
+}
+
+/// Logs a foca error. None of these errors leaves foca in an inconsistent state.
+pub(super) fn log_foca_error(result: Result<(), foca::Error>) {
+    if let Err(error) = result {
+        tracing::debug!(target: LOG_TARGET, %error, "SWIM protocol error");
+    }
+}
