@@ -7,11 +7,12 @@ use crdt_core::{ReplicaId, holds};
 use dd_gossip_types::rng::mix;
 
 use crate::Time;
+use crate::budgets::claim::{Check, Claim, ClaimOutcome, Stage, Step};
 use crate::budgets::holdings::Holding;
 use crate::budgets::reservation::{Reservation, Reserved};
 use crate::budgets::{Budget, MAX_UNITS, Period, Supply, signed};
 use crate::consistency::Consistency;
-use crate::replica::{Confirm, Refresh, Replica, UpdateError};
+use crate::replica::{Replica, UpdateError};
 
 /// Delay before rechecking the budget after finding too few units to lease. This gives other nodes
 /// time to return theirs.
@@ -65,54 +66,6 @@ struct Shortage {
     available: i128,
     /// When we last refused a request because of this shortage.
     last_refusal: Time,
-}
-
-/// The outcome of a claim: a request to move units from the shared budget into the local lease.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ClaimOutcome {
-    /// The claim succeeded, and its units were added to the lease.
-    Took,
-    /// The budget did not have enough units.
-    Short,
-    /// A majority did not respond in time.
-    CutOff,
-    /// The period ended, the replica was reset, or the lease was returned.
-    Void,
-}
-
-#[derive(Clone, Debug)]
-struct Claim {
-    /// Units that have been subtracted from the budget but not yet added to the lease.
-    units: u64,
-    wanted: u64,
-    /// The minimum lease size that is useful to the caller.
-    needed: u64,
-    /// The number of retries so far.
-    retries: u32,
-    started_at: Time,
-    stage: Stage,
-}
-
-#[derive(Clone, Copy, Debug)]
-enum Stage {
-    /// Waiting for a majority to acknowledge the subtraction.
-    Confirm(Confirm),
-    /// Waiting to receive everything that a majority has, including competing claims.
-    Refresh(Refresh, Check),
-    /// The budget had too few units. Waiting until this time to read it from a majority again.
-    Recheck(Time),
-    /// Our copy of the counter has too few units, so we have not subtracted any. Waiting for a
-    /// majority read to find out whether the request can be met.
-    Survey(Refresh),
-    /// Waiting until this time to start an attempt. If competing requests leave too few units, we
-    /// give all our units back and return to this state, then retry only if enough are available.
-    Backoff(Time),
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Check {
-    First,
-    Last,
 }
 
 /// Tracks the spending rate in units per second.
@@ -461,125 +414,117 @@ impl Lease {
         Ok(())
     }
 
+    /// Runs the current claim as far as it can go. Without a claim, returns units that are idle or
+    /// wanted elsewhere, or starts a claim to top up the lease.
     fn advance(&mut self, replica: &mut Replica, now: Time, wall: u64) -> Result<(), UpdateError> {
         let Some((_, period)) = self.claimed_under.filter(|_| self.is_valid(replica, now)) else {
             return self.invalidate(replica, now, wall);
         };
-        while let Some(claim) = self.claim.as_mut() {
-            let majority = majority(replica);
-            let shortfall = i128::from(claim.needed.saturating_sub(self.units).max(1));
-            match claim.stage {
-                Stage::Backoff(due) if now >= due => {
-                    claim.started_at = now;
-                    let remaining = self.budget.remaining(replica, period);
-                    // A first attempt for a single unit may overdraw the counter, because that
-                    // takes nothing from other buyers. The negative balance makes other nodes
-                    // return their leases, whichever version they run.
-                    let overdraws = claim.needed == 1 && claim.retries == 0;
-                    if remaining < shortfall && !overdraws {
-                        let Ok(refresh) = replica.begin_refresh() else {
-                            return self.abort_claim(replica, now, wall, ClaimOutcome::CutOff);
-                        };
-                        claim.stage = Stage::Survey(refresh);
-                        continue;
-                    }
-                    let units = remaining.clamp(1, i128::from(claim.wanted)) as u64;
-                    // Subtract before reading the total. If two nodes claim the last unit, at least
-                    // one of them then sees the other's subtraction.
-                    if holds!("claim-is-written-before-summing")
-                        && let Err(error) =
-                            self.budget.add(replica, now, wall, period, -signed(units))
-                    {
-                        self.end(ClaimOutcome::Void);
-                        return Err(error);
-                    }
-                    claim.units = units;
-                    let Ok(confirm) = replica.begin_confirm_at(Consistency::majority()) else {
-                        return self.abort_claim(replica, now, wall, ClaimOutcome::CutOff);
-                    };
-                    claim.stage = Stage::Confirm(confirm);
+        if self.claim.is_none() {
+            if self.should_release(replica, now, period) {
+                return self.release(replica, now, wall);
+            }
+            // Top up in advance only while our fair share is nonzero, to leave the last units for
+            // waiting callers. Otherwise, nodes that are only topping up would keep taking those
+            // units from each other.
+            let fair_share = self.fair_share(replica, period);
+            if fair_share == 0 || !self.runs_low(now) {
+                return Ok(());
+            }
+            self.begin(now, self.rate.units(now).min(fair_share), 1);
+        }
+        loop {
+            match self.step(replica, now, wall, period)? {
+                Step::Continue => {}
+                Step::Wait => return Ok(()),
+                Step::Finish => {
+                    return self.finish_claim(replica, now, wall, period, ClaimOutcome::Took);
                 }
-                Stage::Survey(refresh) if replica.refreshed_by(refresh).len() >= majority => {
-                    replica.end_refresh(refresh);
-                    claim.stage = Stage::Backoff(now);
-                    if self.budget.remaining(replica, period) >= shortfall {
-                        continue;
-                    }
-                    if !self.may_fit(replica, now, period) {
-                        return self.abort_claim(replica, now, wall, ClaimOutcome::Short);
-                    }
-                    return self.recall(replica, now, wall, period);
-                }
-                Stage::Backoff(_) => return Ok(()),
-                Stage::Confirm(confirm) if replica.confirmed_by(confirm).len() >= majority => {
-                    replica.end_confirm(confirm);
-                    let Ok(refresh) = replica.begin_refresh() else {
-                        return self.abort_claim(replica, now, wall, ClaimOutcome::CutOff);
-                    };
-                    claim.stage = Stage::Refresh(refresh, Check::First);
-                }
-                Stage::Refresh(refresh, check)
-                    if replica.refreshed_by(refresh).len() >= majority
-                        || !holds!("claim-sums-majority-state") =>
-                {
-                    replica.end_refresh(refresh);
-                    let remaining =
-                        self.budget.remaining(replica, period) + i128::from(claim.units);
-                    let granted = remaining.clamp(0, i128::from(claim.units)) as u64;
-                    let granted = if holds!("lease-takes-only-what-fits") {
-                        granted
-                    } else {
-                        claim.units
-                    };
-                    claim.units -= granted;
-                    self.units += granted;
-                    self.rate.last_used = Some(now);
-                    // Other callers may have spent from the lease meanwhile, so even a claim that
-                    // was granted in full can leave it below `needed`.
-                    if self.units >= claim.needed || claim.units == 0 {
-                        return self.finish_claim(replica, now, wall, period, ClaimOutcome::Took);
-                    } else if check == Check::First && majority > 1 {
-                        claim.stage = Stage::Recheck(now + RECHECK_DELAY);
-                    } else if claim.retries < MAX_RETRIES && majority > 1 {
-                        return self.retry_later(replica, now, wall, period);
-                    } else {
-                        return self.abort_claim(replica, now, wall, ClaimOutcome::Short);
-                    }
-                }
-                Stage::Recheck(due) if now >= due => {
-                    let Ok(refresh) = replica.begin_refresh() else {
-                        return self.abort_claim(replica, now, wall, ClaimOutcome::Short);
-                    };
-                    claim.stage = Stage::Refresh(refresh, Check::Last);
-                }
-                _ if now >= claim.started_at + CLAIM_TIMEOUT => {
-                    return self.abort_claim(replica, now, wall, ClaimOutcome::CutOff);
-                }
-                _ => return Ok(()),
+                Step::Retry => return self.retry_later(replica, now, wall, period),
+                Step::Recall => return self.recall(replica, now, wall, period),
+                Step::Abort(outcome) => return self.abort_claim(replica, now, wall, outcome),
             }
         }
-        let is_idle = self
-            .rate
-            .last_used
-            .is_none_or(|last_used| now >= last_used + IDLE_TIMEOUT);
+    }
+
+    /// Returns whether the leased units are idle or wanted by other nodes. Reports each recall only
+    /// once.
+    fn should_release(&mut self, replica: &Replica, now: Time, period: Period) -> bool {
+        let last_used = self.rate.last_used;
+        let is_idle = last_used.is_none_or(|last_used| now >= last_used + IDLE_TIMEOUT);
         let recalls = self.budget.recalls(replica, period);
         let is_recalled = std::mem::replace(&mut self.recalls, recalls) != recalls;
         let is_wanted = || {
             (is_recalled || self.budget.remaining(replica, period) < 0)
                 && holds!("lease-is-returned-on-shortage")
         };
-        if self.units > 0 && (is_idle || is_wanted()) {
-            return self.release(replica, now, wall);
-        }
-        // Top up in advance only while our fair share is nonzero, to leave the last units for
-        // waiting callers. Otherwise, nodes that are only topping up would keep taking those units
-        // from each other.
-        let fair_share = self.fair_share(replica, period);
-        if fair_share > 0 && self.runs_low(now) {
-            self.begin(now, self.rate.units(now).min(fair_share), 1);
-            return self.advance(replica, now, wall);
-        }
-        Ok(())
+        self.units > 0 && (is_idle || is_wanted())
+    }
+
+    /// Moves the current claim out of its stage, if what the stage waits for has happened.
+    fn step(
+        &mut self,
+        replica: &mut Replica,
+        now: Time,
+        wall: u64,
+        period: Period,
+    ) -> Result<Step, UpdateError> {
+        let Some(claim) = &mut self.claim else {
+            return Ok(Step::Wait);
+        };
+        let majority = majority(replica);
+        let shortfall = i128::from(claim.needed.saturating_sub(self.units).max(1));
+        Ok(match claim.stage {
+            Stage::Backoff(due) if now < due => Step::Wait,
+            Stage::Backoff(_) => {
+                let step = claim.attempt(&self.budget, replica, now, wall, period, shortfall);
+                step.inspect_err(|_| self.end(ClaimOutcome::Void))?
+            }
+            Stage::Survey(refresh) if replica.refreshed_by(refresh).len() >= majority => {
+                replica.end_refresh(refresh);
+                claim.stage = Stage::Backoff(now);
+                if self.budget.remaining(replica, period) >= shortfall {
+                    Step::Continue
+                } else if self.may_fit(replica, now, period) {
+                    Step::Recall
+                } else {
+                    Step::Abort(ClaimOutcome::Short)
+                }
+            }
+            Stage::Confirm(confirm) if replica.confirmed_by(confirm).len() >= majority => {
+                replica.end_confirm(confirm);
+                let refresh = replica.begin_refresh();
+                let next = refresh.map(|refresh| Stage::Refresh(refresh, Check::First));
+                claim.enter(next, ClaimOutcome::CutOff)
+            }
+            Stage::Refresh(refresh, check)
+                if replica.refreshed_by(refresh).len() >= majority
+                    || !holds!("claim-sums-majority-state") =>
+            {
+                replica.end_refresh(refresh);
+                self.units += claim.take_granted(self.budget.remaining(replica, period));
+                self.rate.last_used = Some(now);
+                // Other callers may have spent from the lease meanwhile, so even a claim that was
+                // granted in full can leave it below `needed`.
+                if self.units >= claim.needed || claim.units == 0 {
+                    Step::Finish
+                } else if check == Check::First && majority > 1 {
+                    claim.stage = Stage::Recheck(now + RECHECK_DELAY);
+                    Step::Continue
+                } else if claim.retries < MAX_RETRIES && majority > 1 {
+                    Step::Retry
+                } else {
+                    Step::Abort(ClaimOutcome::Short)
+                }
+            }
+            Stage::Recheck(due) if now >= due => {
+                let refresh = replica.begin_refresh();
+                let next = refresh.map(|refresh| Stage::Refresh(refresh, Check::Last));
+                claim.enter(next, ClaimOutcome::Short)
+            }
+            _ if now >= claim.started_at + CLAIM_TIMEOUT => Step::Abort(ClaimOutcome::CutOff),
+            _ => Step::Wait,
+        })
     }
 
     /// Returns whether the current request for units could succeed if other nodes returned their
@@ -741,7 +686,7 @@ impl Lease {
             return Ok(());
         };
         let needed = claim.needed;
-        end_stage(replica, claim.stage);
+        claim.stage.end(replica);
         self.finish_claim(replica, now, wall, period, outcome)?;
         if outcome == ClaimOutcome::Short {
             self.shortage = Some(Shortage {
@@ -791,7 +736,7 @@ impl Lease {
         let mut units = std::mem::take(&mut self.units);
         if let Some(claim) = self.claim.take() {
             units = units.saturating_add(claim.units);
-            end_stage(replica, claim.stage);
+            claim.stage.end(replica);
             self.end(ClaimOutcome::Void);
         }
         match self.claimed_under.take() {
@@ -805,12 +750,4 @@ impl Lease {
 
 fn majority(replica: &Replica) -> usize {
     Consistency::majority().needed(replica.nodes())
-}
-
-fn end_stage(replica: &mut Replica, stage: Stage) {
-    match stage {
-        Stage::Confirm(confirm) => replica.end_confirm(confirm),
-        Stage::Refresh(refresh, _) | Stage::Survey(refresh) => replica.end_refresh(refresh),
-        Stage::Recheck(_) | Stage::Backoff(_) => {}
-    }
 }

@@ -18,6 +18,7 @@
 //! If a process crashes, its lease is lost, because no other node knows how much of it was spent. A
 //! [`Count`] recovers those units.
 
+mod claim;
 mod count;
 mod create;
 mod holdings;
@@ -31,10 +32,11 @@ use std::time::Duration;
 use crdt_core::kernel::ValueRef;
 use crdt_core::{Crdt, MaxRegister, PnCounter, ReplicaId, holds};
 
+pub use claim::ClaimOutcome;
 pub use count::{Count, CountError};
 pub use holdings::Holdings;
 pub use keys::{is_budget_counter, is_budget_key, rate_limit_counters};
-pub use lease::{ClaimOutcome, Lease};
+pub use lease::Lease;
 pub use reservation::Reservation;
 
 use crate::Time;
