@@ -76,7 +76,7 @@ pub mod limits {
 
     pub use crate::budgets::MAX_UNITS;
     pub use crate::config::{MAX_KEY, MAX_PART, MIN_CHUNK};
-    pub use crate::replica::peer::push::MAX_UNACKNOWLEDGED;
+    pub use crate::replica::core::peer::push::MAX_UNACKNOWLEDGED;
     pub use crate::replica::{
         MAX_BARRIERS, MAX_EVENTS, MAX_FAMILIES, MAX_FAMILY, MAX_IDLE, MAX_IDLE_FAMILIES,
         MAX_PUSH_EVENTS, MAX_TOMBSTONES, MAX_TRANSACTIONS, MAX_WAITING, MIN_IDLE,

@@ -18,16 +18,18 @@
 //! | `topology` | Members, regions and read replicas |
 //! | `peer`, `peers` | The state of each peer, which all of the above share |
 
+pub(crate) mod core;
 mod expiry;
-mod local;
+mod gaps;
+mod joining;
 mod maintenance;
-pub(crate) mod peer;
-mod peers;
+mod memory;
+mod profiles;
 mod quorum;
-mod replication;
 mod status;
 mod timers;
-mod topology;
+mod transaction;
+mod writes;
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -40,6 +42,16 @@ use crate::config::Config;
 use crate::keyspace::changed_keys::Changed;
 use crate::keyspace::fingerprint::Hashes;
 use crate::keyspace::key_space::KeySpace;
+use crate::replica::core::anti_entropy::AntiEntropy;
+use crate::replica::core::catch_up::Startup;
+use crate::replica::core::disk::Disk;
+use crate::replica::core::intake::Intake;
+use crate::replica::core::peer::Peer;
+use crate::replica::core::peers::{Mark, Peers};
+use crate::replica::core::pushes::PushCache;
+use crate::replica::core::read_replicas::Role;
+use crate::replica::core::regions::Regions;
+use crate::replica::core::syncing::Syncing;
 use crate::replica::expiry::cluster_clock::ClusterClock;
 use crate::replica::expiry::deadlines::Deadlines;
 use crate::replica::expiry::delete_barrier::DeleteBarrier;
@@ -47,39 +59,29 @@ use crate::replica::expiry::expired_keys::ExpiredKeys;
 use crate::replica::expiry::idle_timeouts::IdleTimeouts;
 use crate::replica::expiry::owned::Owned;
 use crate::replica::expiry::pressure::Pressure;
-use crate::replica::local::disk::Disk;
 use crate::replica::maintenance::counter_inheritance::Inheritance;
 use crate::replica::maintenance::scrub::Scrub;
 use crate::replica::maintenance::sealing::Sealing;
 use crate::replica::maintenance::tombstone_gc::TombstoneGc;
-use crate::replica::peer::Peer;
-use crate::replica::peers::{Mark, Peers};
 use crate::replica::quorum::Quorum;
-use crate::replica::replication::anti_entropy::AntiEntropy;
-use crate::replica::replication::catch_up::Startup;
-use crate::replica::replication::intake::Intake;
-use crate::replica::replication::pushes::PushCache;
-use crate::replica::replication::syncing::Syncing;
-use crate::replica::topology::read_replicas::Role;
-use crate::replica::topology::regions::Regions;
 use crate::wire::frame::SyncKind;
 use crate::wire::traffic::TrafficByKind;
 use crate::{NodeId, Time};
 
+pub use self::core::lag::PushProgress;
+pub(crate) use self::core::members::Liveness;
+pub use self::core::peer::sketch_support::SketchSupport;
+pub use self::core::pushes::MAX_PUSH_EVENTS;
+pub use self::core::regions::RegionStatus;
+pub use self::core::update_error::{MAX_FAMILY, MIN_IDLE, UpdateError, check_key};
 pub use expiry::idle_timeouts::{MAX_IDLE, MAX_IDLE_FAMILIES};
 pub use expiry::owned::MAX_FAMILIES;
 pub use expiry::pressure::{ExpiredValuesKept, MAX_WAITING};
-pub use local::transaction::Transaction;
-pub use local::update_error::{MAX_FAMILY, MIN_IDLE, UpdateError, check_key};
 pub use maintenance::scrub::Damage;
 pub use maintenance::tombstone_gc::{MAX_TOMBSTONES, MAX_TRANSACTIONS, TombstonesAwaited};
 pub use quorum::{Confirm, MAX_BARRIERS, Refresh, TooManyBarriers};
-pub use replication::lag::PushProgress;
-pub use replication::pushes::MAX_PUSH_EVENTS;
 pub use status::{PeerStatus, Status};
-pub(crate) use topology::members::Liveness;
-pub use topology::regions::RegionStatus;
-pub use topology::sketch_support::SketchSupport;
+pub use transaction::Transaction;
 
 /// A sans-I/O replica of the store.
 ///

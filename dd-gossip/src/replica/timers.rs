@@ -6,10 +6,10 @@ use crdt_core::Context;
 
 use crate::config::Config;
 use crate::replica::Replica;
-use crate::replica::peer::Peer;
-use crate::replica::peer::comparison::ConfirmRequest;
-use crate::replica::peer::control_queue::ControlFrame;
-use crate::replica::peers::Mark;
+use crate::replica::core::peer::Peer;
+use crate::replica::core::peer::comparison::ConfirmRequest;
+use crate::replica::core::peer::control_queue::ControlFrame;
+use crate::replica::core::peers::Mark;
 use crate::replica::quorum::Quorum;
 use crate::sync::sender::OutgoingSync;
 use crate::{NodeId, Time, Timing};

@@ -3,13 +3,13 @@
 use crdt_core::{HybridClock, holds};
 
 use crate::replica::Replica;
+use crate::replica::core::peer::clock::{Reading, Sample};
+use crate::replica::core::peer::control_queue::ControlFrame;
+use crate::replica::core::peer::{Peer, Process};
+use crate::replica::core::peers::Peers;
+use crate::replica::core::read_replicas::Role;
 use crate::replica::expiry::cluster_clock::{ClockReadings, agree, clamped};
 use crate::replica::expiry::local_deadlines::LocalDeadlines;
-use crate::replica::peer::clock::{Reading, Sample};
-use crate::replica::peer::control_queue::ControlFrame;
-use crate::replica::peer::{Peer, Process};
-use crate::replica::peers::Peers;
-use crate::replica::topology::read_replicas::Role;
 use crate::wire::node_state::{ClockResponse, ClockState};
 use crate::{NodeId, Time};
 

@@ -14,11 +14,11 @@ use crdt_core::holds;
 
 use crate::keyspace::expiry_record::ClockOffset;
 use crate::keyspace::values::ReadTime;
-use crate::replica::peer::Peer;
-use crate::replica::peer::clock::Reading;
-use crate::replica::peer::control_queue::ControlFrame;
-use crate::replica::peers::Peers;
-use crate::replica::topology::read_replicas::Role;
+use crate::replica::core::peer::Peer;
+use crate::replica::core::peer::clock::Reading;
+use crate::replica::core::peer::control_queue::ControlFrame;
+use crate::replica::core::peers::Peers;
+use crate::replica::core::read_replicas::Role;
 use crate::{NodeId, Time};
 
 /// Two clocks agree if they differ by less than this many milliseconds. The tolerance allows for

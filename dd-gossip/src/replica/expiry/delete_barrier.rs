@@ -3,7 +3,7 @@
 //! Merging never loses data, but a node that decides alone that a key has expired or is idle can:
 //! its clock may be wrong, it may have been paused, or other nodes may have written in the
 //! meantime. It therefore first requests the contexts of all nodes that [must
-//! answer](crate::replica::peer::Peer::must_answer). The responses are valid if:
+//! answer](crate::replica::core::peer::Peer::must_answer). The responses are valid if:
 //!
 //! * The request is only a few seconds old. A process that was paused finds stale responses and
 //!   asks again.
@@ -26,8 +26,8 @@ use std::time::Duration;
 use crdt_core::{Context, holds};
 
 use crate::Time;
-use crate::replica::peer::Peer;
-use crate::replica::peers::Peers;
+use crate::replica::core::peer::Peer;
+use crate::replica::core::peers::Peers;
 use crate::replica::quorum::{Quorum, Refresh};
 
 /// How long the responses to a request remain valid.

@@ -19,10 +19,10 @@ use crate::Time;
 use crate::keyspace::expiry_record::{NEVER, expiry_of, has_value};
 use crate::keyspace::key_names::DEADLINE;
 use crate::replica::Replica;
+use crate::replica::core::peers::Peers;
 use crate::replica::expiry::deadlines::Deadlines;
 use crate::replica::expiry::delete_barrier::Clearance;
 use crate::replica::expiry::idle_timeouts::IdleTimeouts;
-use crate::replica::peers::Peers;
 
 /// Log filters refer to this name, so it does not follow the module path.
 const LOG_TARGET: &str = "dd_gossip::replica::expired_keys";

@@ -10,7 +10,7 @@ use crate::keyspace::expiry_record::has_value;
 use crate::keyspace::key_names::IDLE;
 use crate::keyspace::key_space::KeySpace;
 use crate::replica::Replica;
-use crate::replica::local::update_error::{MAX_FAMILY, MIN_IDLE, UpdateError, check_prefix};
+use crate::replica::core::update_error::{MAX_FAMILY, MIN_IDLE, UpdateError, check_prefix};
 
 /// Maximum number of key prefixes that can have an idle timeout.
 pub const MAX_IDLE_FAMILIES: usize = 256;

@@ -50,9 +50,9 @@ use crate::keyspace::expiry_record::{NEVER, correct_expiry, expiry_of};
 use crate::keyspace::key_names::{DEADLINE, IDLE};
 use crate::keyspace::values::ReadTime;
 use crate::replica::Replica;
+use crate::replica::core::intake::REMOVAL_RETRY_INTERVAL;
+use crate::replica::core::update_error::{UpdateError, check_key};
 use crate::replica::expiry::local_deadlines::LocalDeadlines;
-use crate::replica::local::update_error::{UpdateError, check_key};
-use crate::replica::replication::intake::REMOVAL_RETRY_INTERVAL;
 
 /// The log target. It differs from the module path so that existing log filters keep working.
 const LOG_TARGET: &str = "dd_gossip::replica::expiry";

@@ -25,9 +25,9 @@ use crate::config::Config;
 use crate::keyspace::expiry_record::{DELETED_BY_PEER, expiry_of};
 use crate::keyspace::key_names::{DEADLINE, OWNED_PREFIXES};
 use crate::replica::Replica;
-use crate::replica::local::update_error::{MAX_FAMILY, UpdateError, check_prefix};
-use crate::replica::peers::Peers;
-use crate::replica::topology::members::DELETION_STAGGER;
+use crate::replica::core::members::DELETION_STAGGER;
+use crate::replica::core::peers::Peers;
+use crate::replica::core::update_error::{MAX_FAMILY, UpdateError, check_prefix};
 use crate::{MAX_NAME, Member, NodeId, Time};
 
 /// The log target. It differs from the module path so that existing log filters keep working.

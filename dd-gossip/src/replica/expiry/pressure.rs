@@ -16,8 +16,8 @@ use crdt_core::holds;
 
 use crate::Time;
 use crate::replica::Replica;
-use crate::replica::peer::Peer;
-use crate::replica::topology::members::DELETION_STAGGER;
+use crate::replica::core::members::DELETION_STAGGER;
+use crate::replica::core::peer::Peer;
 
 /// Number of expired or deleted keys awaiting removal above which a replica is under
 /// [memory pressure](Replica::set_memory_pressure), even if it has no memory limit. At about 100

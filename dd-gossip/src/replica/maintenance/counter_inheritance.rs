@@ -15,9 +15,9 @@ use crdt_core::{Context, ReplicaId, holds};
 use crate::NodeId;
 use crate::config::Config;
 use crate::keyspace::key_space::KeySpace;
+use crate::replica::core::peer::CARRIES_CUTS;
+use crate::replica::core::peers::Peers;
 use crate::replica::maintenance::tombstone_gc::MAX_TOMBSTONES;
-use crate::replica::peer::CARRIES_CUTS;
-use crate::replica::peers::Peers;
 
 /// Number of tombstones at which we stop taking over the counts of previous incarnations, because
 /// each takeover temporarily adds a tombstone.

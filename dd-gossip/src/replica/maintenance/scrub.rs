@@ -26,8 +26,8 @@ use crate::config::Config;
 use crate::keyspace::fingerprint::Hashes;
 use crate::keyspace::key_space::KeySpace;
 use crate::keyspace::snapshot::Snapshot;
-use crate::replica::peer::control_queue::ControlFrame;
-use crate::replica::peers::Peers;
+use crate::replica::core::peer::control_queue::ControlFrame;
+use crate::replica::core::peers::Peers;
 use crate::replica::{Event, Replica};
 use crate::{NodeId, Time};
 

@@ -49,8 +49,8 @@ use crdt_core::{ReplicaId, holds};
 
 use crate::config::Config;
 use crate::replica::Replica;
-use crate::replica::peer::control_queue::ControlFrame;
-use crate::replica::peers::Peers;
+use crate::replica::core::peer::control_queue::ControlFrame;
+use crate::replica::core::peers::Peers;
 use crate::wire::frame::MAX_SEALS;
 use crate::{FrameError, Member, MemberState, NodeId, Time};
 

@@ -12,12 +12,12 @@ use crdt_core::{Context, Dot, Path, ReplicaId, holds};
 
 use crate::keyspace::key_space::KeySpace;
 use crate::replica::Replica;
-use crate::replica::peer::Peer;
-use crate::replica::peer::control_queue::ControlFrame;
-use crate::replica::peer::known::Known;
-use crate::replica::peers::Peers;
-use crate::replica::replication::intake::REMOVAL_RETRY_INTERVAL;
-use crate::replica::topology::regions::REMOTE_PROPAGATION_DELAY;
+use crate::replica::core::intake::REMOVAL_RETRY_INTERVAL;
+use crate::replica::core::peer::Peer;
+use crate::replica::core::peer::control_queue::ControlFrame;
+use crate::replica::core::peer::known::Known;
+use crate::replica::core::peers::Peers;
+use crate::replica::core::regions::REMOTE_PROPAGATION_DELAY;
 use crate::{NodeId, Time};
 
 /// Delay before a pass starts, so that one pass handles many tombstones.
@@ -427,7 +427,7 @@ struct PeerProgress {
     far: Vec<(NodeId, Known)>,
     /// The events received at least [`REMOTE_PROPAGATION_DELAY`] ago.
     old: Context,
-    /// Each peer process with its [settled](crate::replica::peer::Process::settled) events.
+    /// Each peer process with its [settled](crate::replica::core::peer::Process::settled) events.
     settled: Vec<(ReplicaId, Context)>,
     any_member_absent: bool,
     /// Whether `known` includes an absent or unresponsive peer.

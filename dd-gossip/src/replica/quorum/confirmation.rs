@@ -7,10 +7,10 @@ use crdt_core::{Context, Seqs, holds};
 
 use crate::config::Config;
 use crate::replica::Replica;
-use crate::replica::local::disk::Disk;
-use crate::replica::peer::control_queue::ControlFrame;
-use crate::replica::peer::{Process, REPLIES};
-use crate::replica::peers::{Mark, Peers};
+use crate::replica::core::disk::Disk;
+use crate::replica::core::peer::control_queue::ControlFrame;
+use crate::replica::core::peer::{Process, REPLIES};
+use crate::replica::core::peers::{Mark, Peers};
 use crate::replica::quorum::{
     Confirm, MAX_BARRIERS, Quorum, Refresh, TooManyBarriers, UNSOLICITED,
 };

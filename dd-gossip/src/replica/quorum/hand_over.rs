@@ -10,8 +10,8 @@
 use crdt_core::{Context, holds};
 
 use crate::replica::Replica;
-use crate::replica::peer::Process;
-use crate::replica::peer::control_queue::ControlFrame;
+use crate::replica::core::peer::Process;
+use crate::replica::core::peer::control_queue::ControlFrame;
 
 impl Replica {
     /// Tells the peers whether this node is about to leave, so that they don't

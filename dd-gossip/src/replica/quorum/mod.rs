@@ -23,7 +23,6 @@
 //! node is needed, its acknowledgement is such a moment, so the second round is skipped.
 
 mod confirmation;
-pub(super) mod gaps;
 mod hand_over;
 mod voters;
 
@@ -33,9 +32,9 @@ use crdt_core::{Context, Dot, holds};
 
 use crate::config::Config;
 use crate::replica::Replica;
-use crate::replica::peer::Peer;
-use crate::replica::peer::control_queue::ControlFrame;
-use crate::replica::peers::Peers;
+use crate::replica::core::peer::Peer;
+use crate::replica::core::peer::control_queue::ControlFrame;
+use crate::replica::core::peers::Peers;
 use crate::replica::quorum::confirmation::Confirmation;
 use crate::replica::quorum::voters::Voters;
 use crate::wire::frame::Answer;

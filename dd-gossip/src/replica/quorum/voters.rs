@@ -16,7 +16,7 @@ use crdt_core::holds;
 use crate::NodeId;
 use crate::config::Config;
 use crate::replica::Replica;
-use crate::replica::peers::Peers;
+use crate::replica::core::peers::Peers;
 use crate::replica::quorum::{Quorum, Refresh};
 
 /// What we know about which other members have a vote, meaning that they count in quorum reads.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crdt_core::{Context, ReplicaId, holds};
 
 use crate::Time;
-use crate::replica::peer::{Process, PushScope};
+use crate::replica::core::peer::{Process, PushScope};
 
 /// Maximum number of unacknowledged pushes per peer. Further pushes wait for an acknowledgement.
 pub const MAX_UNACKNOWLEDGED: usize = 64;

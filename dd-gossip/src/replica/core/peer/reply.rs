@@ -3,7 +3,7 @@
 use crdt_core::Context;
 
 use crate::keyspace::fingerprint::Hashes;
-use crate::replica::peer::{Process, REPLIES};
+use crate::replica::core::peer::{Process, REPLIES};
 use crate::wire::context_delta::ContextDelta;
 use crate::wire::frame::{Answer, MAX_CONTEXT};
 

@@ -6,7 +6,7 @@
 
 use crate::NodeId;
 use crate::replica::Replica;
-use crate::replica::peers::Peers;
+use crate::replica::core::peers::Peers;
 
 /// Whether the other members can read packed HyperLogLog sketches. For a member that is down, we
 /// use what it reported when it was last connected.

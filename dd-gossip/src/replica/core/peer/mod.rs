@@ -7,6 +7,7 @@ pub(crate) mod control_queue;
 pub(crate) mod known;
 pub(crate) mod push;
 mod reply;
+pub(crate) mod sketch_support;
 
 use std::time::Duration;
 
@@ -14,13 +15,13 @@ use crdt_core::{Context, ReplicaId, VersionVector, holds};
 
 use crate::keyspace::fingerprint::Hashes;
 use crate::keyspace::snapshot::Snapshot;
-use crate::replica::peer::catch_up::CatchUp;
-use crate::replica::peer::clock::PeerClock;
-use crate::replica::peer::comparison::ContextComparison;
-use crate::replica::peer::control_queue::ControlQueue;
-use crate::replica::peer::known::Known;
-use crate::replica::peer::push::Push;
-use crate::replica::topology::sketch_support::SketchSupport;
+use crate::replica::core::peer::catch_up::CatchUp;
+use crate::replica::core::peer::clock::PeerClock;
+use crate::replica::core::peer::comparison::ContextComparison;
+use crate::replica::core::peer::control_queue::ControlQueue;
+use crate::replica::core::peer::known::Known;
+use crate::replica::core::peer::push::Push;
+use crate::replica::core::peer::sketch_support::SketchSupport;
 use crate::sync::sender::OutgoingSync;
 use crate::wire::unsettled::Unsettled;
 use crate::{MemberState, NodeId, Region, Time};

@@ -4,9 +4,9 @@ use crdt_core::{Context, Dot, holds};
 use dd_gossip_types::rng::Rng;
 
 use crate::config::Config;
-use crate::replica::peer::Peer;
-use crate::replica::peer::control_queue::ControlFrame;
-use crate::replica::peers::{Mark, Peers};
+use crate::replica::core::peer::Peer;
+use crate::replica::core::peer::control_queue::ControlFrame;
+use crate::replica::core::peers::{Mark, Peers};
 use crate::replica::{Counts, Damage, Replica};
 use crate::sync::receiver::{BufferedPush, End, IncomingSync, Step};
 use crate::wire::frame::{Data, SyncKind};

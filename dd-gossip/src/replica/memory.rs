@@ -10,7 +10,7 @@ use crdt_core::{OrSet, ReplicaId, Timestamp, holds};
 
 use crate::keyspace::key_names::OUT_OF_MEMORY;
 use crate::replica::Replica;
-use crate::replica::local::update_error::UpdateError;
+use crate::replica::core::update_error::UpdateError;
 use crate::{MemberState, NodeId, Time};
 
 /// The replica IDs of the processes that are out of memory. Processes are listed instead of nodes,

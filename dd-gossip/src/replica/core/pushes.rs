@@ -5,9 +5,9 @@ use crdt_core::Context;
 use crate::config::Config;
 use crate::keyspace::key_space::KeySpace;
 use crate::replica::Replica;
-use crate::replica::peer::{COUNTS_FROM_LAST, Peer, Process, PushScope, SUMS_SEALS};
-use crate::replica::peers::Peers;
-use crate::replica::replication::outbound::frame_sizes;
+use crate::replica::core::outbound::frame_sizes;
+use crate::replica::core::peer::{COUNTS_FROM_LAST, Peer, Process, PushScope, SUMS_SEALS};
+use crate::replica::core::peers::Peers;
 use crate::sync::sender::{
     Base, DuePush, LARGE_PUSH, MadePush, OutgoingSync, PushOrigins, SharedPush,
 };

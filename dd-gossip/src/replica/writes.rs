@@ -12,8 +12,8 @@ use crate::keyspace::key_versions::KeyVersions;
 use crate::keyspace::stale_view::{StaleViews, View};
 use crate::keyspace::values::Values;
 use crate::replica::Replica;
-use crate::replica::local::transaction::is_plain;
-use crate::replica::local::update_error::{UpdateError, check_key};
+use crate::replica::core::update_error::{UpdateError, check_key};
+use crate::replica::transaction::is_plain;
 
 impl Replica {
     /// Atomically updates the value of type `T` at `key`.

@@ -13,8 +13,8 @@ use crate::disk::reader::Restored;
 use crate::keyspace::fingerprint::Hashes;
 use crate::keyspace::key_space::KeySpace;
 use crate::replica::Replica;
-use crate::replica::peer::control_queue::ControlFrame;
-use crate::replica::topology::read_replicas::Role;
+use crate::replica::core::peer::control_queue::ControlFrame;
+use crate::replica::core::read_replicas::Role;
 
 impl Replica {
     /// Creates a replica for a node that has not [joined](crate::Membership::has_joined) a cluster

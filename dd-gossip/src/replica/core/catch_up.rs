@@ -10,8 +10,8 @@ use std::time::Duration;
 use crdt_core::{Context, holds};
 
 use crate::config::Config;
-use crate::replica::peer::control_queue::ControlFrame;
-use crate::replica::peer::{Peer, Process};
+use crate::replica::core::peer::control_queue::ControlFrame;
+use crate::replica::core::peer::{Peer, Process};
 use crate::replica::{Event, Replica};
 use crate::{NodeId, Time};
 

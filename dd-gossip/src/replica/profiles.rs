@@ -8,7 +8,7 @@ use crdt_core::{LwwMap, Payload};
 
 use crate::keyspace::key_names::PROFILES;
 use crate::replica::Replica;
-use crate::replica::local::update_error::UpdateError;
+use crate::replica::core::update_error::UpdateError;
 use crate::{NodeId, Time};
 
 type Profiles<V> = LwwMap<String, V>;

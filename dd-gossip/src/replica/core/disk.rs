@@ -7,8 +7,8 @@ use crate::config::Config;
 use crate::disk::reader::Restored;
 use crate::disk::snapshot::{DiskSnapshot, PersistedState, RewriteEpoch};
 use crate::replica::Replica;
-use crate::replica::peer::control_queue::ControlFrame;
-use crate::replica::topology::read_replicas::Role;
+use crate::replica::core::peer::control_queue::ControlFrame;
+use crate::replica::core::read_replicas::Role;
 use crate::{ClusterId, Time};
 
 /// The events that have been persisted.

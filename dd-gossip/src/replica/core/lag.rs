@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use crate::replica::Replica;
-use crate::replica::peer::control_queue::ControlFrame;
+use crate::replica::core::peer::control_queue::ControlFrame;
 use crate::{NodeId, Time};
 
 /// A peer's lag is rounded down to a multiple of this many milliseconds, so that the lag of a

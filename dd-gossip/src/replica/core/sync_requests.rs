@@ -3,9 +3,9 @@
 use crdt_core::holds;
 
 use crate::replica::Replica;
-use crate::replica::peer::Process;
-use crate::replica::peer::control_queue::ControlFrame;
-use crate::replica::peers::Peers;
+use crate::replica::core::peer::Process;
+use crate::replica::core::peer::control_queue::ControlFrame;
+use crate::replica::core::peers::Peers;
 use crate::{NodeId, Time};
 
 impl Peers {

@@ -24,10 +24,10 @@ use crate::keyspace::key_names::{DEADLINE, DEADLINES};
 use crate::keyspace::paths::Paths;
 use crate::keyspace::values::{KeyValues, ReadTime, Values};
 use crate::replica::Replica;
+use crate::replica::core::peer::sketch_support::SketchSupport;
+use crate::replica::core::update_error::{UpdateError, check_key};
 use crate::replica::expiry::local_deadlines::ByKey;
-use crate::replica::local::update_error::{UpdateError, check_key};
-use crate::replica::local::writes::WriteError;
-use crate::replica::topology::sketch_support::SketchSupport;
+use crate::replica::writes::WriteError;
 
 /// A transaction in progress. See [`Replica::transaction`].
 #[derive(Debug)]
@@ -119,7 +119,7 @@ impl KeyState {
 /// has a value and no expiry record. A new key qualifies unless we may have missed a deadline for
 /// it, which would expire the new value when it arrives.
 #[inline]
-pub(super) fn is_plain(place: Option<NodeRef<'_>>, may_have_missed: impl FnOnce() -> bool) -> bool {
+pub(crate) fn is_plain(place: Option<NodeRef<'_>>, may_have_missed: impl FnOnce() -> bool) -> bool {
     match place {
         Some(place) => KeyContents::of(place.children()).is_only_values(),
         None => !may_have_missed(),

@@ -5,9 +5,9 @@ use crdt_core::Context;
 
 use crate::config::{Config, MAX_PART, MIN_CHUNK};
 use crate::keyspace::key_space::KeySpace;
-use crate::replica::peer::Process;
-use crate::replica::peer::comparison::{ConfirmRequest, ContextRequest};
-use crate::replica::peer::control_queue::ControlFrame;
+use crate::replica::core::peer::Process;
+use crate::replica::core::peer::comparison::{ConfirmRequest, ContextRequest};
+use crate::replica::core::peer::control_queue::ControlFrame;
 use crate::replica::quorum::Quorum;
 use crate::replica::{Counts, Replica};
 use crate::sync::sender::Sizes;

@@ -8,9 +8,9 @@ use crdt_core::{Context, Dot};
 use crate::NodeId;
 use crate::config::Config;
 use crate::replica::Replica;
-use crate::replica::peer::Process;
-use crate::replica::peer::control_queue::ControlFrame;
-use crate::replica::peers::Peers;
+use crate::replica::core::peer::Process;
+use crate::replica::core::peer::control_queue::ControlFrame;
+use crate::replica::core::peers::Peers;
 use crate::wire::unsettled::Unsettled;
 
 #[derive(Clone, Debug, Default)]

@@ -24,13 +24,13 @@ use dd_gossip_types::rng::{Rng, mix};
 
 use crate::config::Config;
 use crate::replica::Replica;
-use crate::replica::peer::control_queue::ControlFrame;
-use crate::replica::peer::{Peer, PushScope};
-use crate::replica::peers::Peers;
+use crate::replica::core::catch_up::Startup;
+use crate::replica::core::incoming_sync::SMALL_BACKLOG;
+use crate::replica::core::peer::control_queue::ControlFrame;
+use crate::replica::core::peer::{Peer, PushScope};
+use crate::replica::core::peers::Peers;
+use crate::replica::core::read_replicas::Role;
 use crate::replica::quorum::Quorum;
-use crate::replica::replication::catch_up::Startup;
-use crate::replica::replication::incoming_sync::SMALL_BACKLOG;
-use crate::replica::topology::read_replicas::Role;
 use crate::sync::sender::PushOrigins;
 use crate::{Member, NodeId, Region, Time};
 

@@ -6,8 +6,8 @@ use dd_gossip_types::rng::Rng;
 
 use crate::Time;
 use crate::replica::Replica;
-use crate::replica::peer::control_queue::ControlFrame;
-use crate::replica::peer::{Peer, Process};
+use crate::replica::core::peer::control_queue::ControlFrame;
+use crate::replica::core::peer::{Peer, Process};
 
 /// The anti-entropy schedule. The interval doubles while there is nothing to exchange.
 #[derive(Clone, Debug)]

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Deref;
 
-use crate::replica::peer::control_queue::ControlFrame;
-use crate::replica::peer::{Peer, Process};
-use crate::replica::topology::sketch_support::SketchSupport;
+use crate::replica::core::peer::control_queue::ControlFrame;
+use crate::replica::core::peer::sketch_support::SketchSupport;
+use crate::replica::core::peer::{Peer, Process};
 use crate::{FrameError, NodeId, Time};
 
 /// A flag for peers that need extra work.

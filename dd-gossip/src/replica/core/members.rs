@@ -7,9 +7,9 @@ use crdt_core::{ReplicaId, holds};
 
 use crate::config::Config;
 use crate::replica::Replica;
-use crate::replica::peer::Peer;
-use crate::replica::peer::control_queue::ControlFrame;
-use crate::replica::peers::Peers;
+use crate::replica::core::peer::Peer;
+use crate::replica::core::peer::control_queue::ControlFrame;
+use crate::replica::core::peers::Peers;
 use crate::{Member, NodeId, Time};
 
 /// How long each live member waits for its predecessor to make a deletion that any member could
