@@ -10,6 +10,13 @@ use crate::{ClusterId, ConfigError, MAX_CHUNK, MAX_INTERVAL, NodeId};
 /// Maximum key length in bytes. The minimum is 1.
 pub const MAX_KEY: usize = 1024;
 
+/// Maximum number of transactions kept while waiting for peers. At about 100 bytes each, this is 2
+/// MiB, or about 300 MiB if each has the maximum number of paths.
+///
+/// Above the limit, the oldest transactions that all responsive peers have are collected first. If
+/// there are none, any whose events this replica has in full are collected without waiting.
+pub const MAX_TRANSACTIONS: usize = 16 * 1024;
+
 /// Default value of `Config::shared`, a setting that has no effect.
 pub const MIN_SHARED: usize = 4096;
 

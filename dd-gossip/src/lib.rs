@@ -75,11 +75,11 @@ pub mod limits {
     pub use dd_membership::{MAX_ADDRESS, MAX_GONE, MAX_MEMBERS, MAX_PACKET, MAX_READERS};
 
     pub use crate::budgets::MAX_UNITS;
-    pub use crate::config::{MAX_KEY, MAX_PART, MIN_CHUNK};
+    pub use crate::config::{MAX_KEY, MAX_PART, MAX_TRANSACTIONS, MIN_CHUNK};
     pub use crate::replica::core::peer::push::MAX_UNACKNOWLEDGED;
     pub use crate::replica::{
         MAX_BARRIERS, MAX_EVENTS, MAX_FAMILIES, MAX_FAMILY, MAX_IDLE, MAX_IDLE_FAMILIES,
-        MAX_PUSH_EVENTS, MAX_TOMBSTONES, MAX_TRANSACTIONS, MAX_WAITING, MIN_IDLE,
+        MAX_PUSH_EVENTS, MAX_TOMBSTONES, MAX_WAITING, MIN_IDLE,
     };
     pub use crate::sync::atomic_groups::MAX_LINKED;
     pub use crate::sync::receiver::{MAX_HELD, max_held_bytes, max_staged_bytes};

@@ -9,7 +9,8 @@ use crdt_core::{Crdt, MaxRegister, Shape, Timestamp, holds};
 
 use crate::Time;
 use crate::keyspace::key_names::GAPS;
-use crate::replica::{Replica, UpdateError};
+use crate::replica::Replica;
+use crate::replica::core::update_error::UpdateError;
 
 /// The log target. It differs from the module path so that existing log filters keep working.
 const LOG_TARGET: &str = "dd_gossip::replica::gaps";
@@ -43,7 +44,7 @@ impl Replica {
         };
         let at = self
             .cluster_time(now)
-            .or_else(|| self.cluster_clock.wall(now));
+            .or_else(|| self.expiry.clock().wall(now));
         if let Err(error) = self.raise_gaps(now, (count.saturating_add(1), at.unwrap_or(0))) {
             tracing::warn!(target: LOG_TARGET, %error, "failed to record a possible loss of confirmed writes; recount the stock of each budget");
         }

@@ -1,4 +1,5 @@
-//! Tracks which members are out of memory.
+//! The interface through which the driver limits memory, and the list of members that are out of
+//! memory.
 //!
 //! Every node holds all data, so no node may accept client writes that one member has no memory
 //! for. The list of such members is kept in the store itself. It therefore spreads as fast as any
@@ -6,11 +7,13 @@
 
 use std::iter::once;
 
-use crdt_core::{OrSet, ReplicaId, Timestamp, holds};
+use crdt_core::{Name, OrSet, ReplicaId, Timestamp, holds};
 
 use crate::keyspace::key_names::OUT_OF_MEMORY;
 use crate::replica::Replica;
 use crate::replica::core::update_error::UpdateError;
+use crate::replica::expiry::pressure::ExpiredValuesKept;
+use crate::replica::maintenance::tombstone_gc::TombstonesAwaited;
 use crate::{MemberState, NodeId, Time};
 
 /// The replica IDs of the processes that are out of memory. Processes are listed instead of nodes,
@@ -21,8 +24,7 @@ impl Replica {
     /// Estimates the memory that the stored data takes, in bytes and in O(1). This covers values,
     /// tombstones, transactions that peers may lack, and the expiry indexes.
     pub fn data_bytes(&self) -> u64 {
-        let indexes = self.deadlines.heap_bytes() + self.idle.heap_bytes();
-        (self.keys.store().heap_bytes() + indexes) as u64
+        self.expiry.data_bytes(&self.core)
     }
 
     /// Announces to all nodes whether this node is out of memory. Only writes an event if the
@@ -32,13 +34,13 @@ impl Replica {
     ///
     /// Returns [`UpdateError::Edit`] if the element size limit is below 16 bytes.
     pub fn tell_out_of_memory(&mut self, now: Time, is_out: bool) -> Result<(), UpdateError> {
-        let own = self.config.replica.to_bytes();
+        let own = self.core.config.replica.to_bytes();
         let reported = self.view::<Processes>(OUT_OF_MEMORY);
         if self.is_reader() || reported.contains(&own) == is_out {
             return Ok(());
         }
         let is_of_peer = |process: &[u8; ReplicaId::LEN]| {
-            let mut peers = self.peers.processes();
+            let mut peers = self.core.peers.processes();
             peers.any(|peer| peer.replica.to_bytes() == *process)
         };
         // Also remove the entries of processes that are not connected. A process that is only
@@ -60,14 +62,143 @@ impl Replica {
     pub fn out_of_memory(&self) -> impl Iterator<Item = &NodeId> {
         let reported = self.view::<Processes>(OUT_OF_MEMORY);
         let is_any = !reported.is_empty();
-        let peers = self.peers.values();
+        let peers = self.core.peers.values();
         let peers = peers.filter(|peer| {
             peer.state != Some(MemberState::Down) || !holds!("down-member-is-not-full")
         });
         let peers = peers.filter_map(|peer| Some((&peer.node, peer.process.as_ref()?.replica)));
-        let all = once((&self.config.node, self.config.replica)).chain(peers);
+        let all = once((&self.core.config.node, self.core.config.replica)).chain(peers);
         let out = all.take_while(move |_| is_any);
         let out = out.filter(move |(_, process)| reported.contains(&process.to_bytes()));
         out.map(|(node, _)| node)
+    }
+
+    /// Sets the memory in bytes that the process must stay below. If a second copy of the data may
+    /// not fit, a reconciliation is committed without a [stale view](Self::stale_views).
+    pub fn set_memory_ceiling(&mut self, ceiling: Option<u64>) {
+        self.core.set_memory_ceiling(ceiling);
+    }
+
+    /// Starts or stops ignoring the frames that carry events. Peers treat them as lost, and their
+    /// events are requested again when the pause ends. All other frames are handled as usual.
+    pub fn pause_intake(&mut self, now: Time, is_paused: bool) {
+        self.core.pause_intake(now, is_paused);
+    }
+
+    /// Stops or resumes the removal of expired keys and tombstones. While a snapshot of the store
+    /// exists, removing them copies the blocks that hold them and frees nothing.
+    pub fn pause_removals(&mut self, is_paused: bool) {
+        self.core.pause_removals(is_paused);
+    }
+
+    /// Returns true if a transfer to some peer is in progress, and so keeps a snapshot of the store.
+    pub fn is_sending(&self) -> bool {
+        self.core.is_sending()
+    }
+
+    /// Returns the sender of the largest incomplete reconciliation, and the number of bytes
+    /// buffered for it. These bytes are not included in [`data_bytes`](Self::data_bytes).
+    pub fn staged_bytes(&self) -> Option<(&NodeId, u64)> {
+        self.core.staged_bytes()
+    }
+
+    /// Returns the number of values that incomplete reconciliations have brought.
+    pub fn staged_values(&self) -> u64 {
+        self.core.staged_values()
+    }
+
+    /// Discards the incomplete reconciliation from `node` because it does not fit in memory, and
+    /// requests no events from that peer until `retry_at`.
+    ///
+    /// A starting replica that has data stops waiting for its peers, so that it can accept deletes.
+    pub fn postpone_reconciliation(&mut self, now: Time, node: &NodeId, retry_at: Time) {
+        self.core.postpone_reconciliation(now, node, retry_at);
+    }
+
+    /// Returns true if a [reconciliation did not fit](Self::postpone_reconciliation), and this
+    /// replica has neither committed another one nor caught up with its sender since.
+    pub fn lacks_room_to_catch_up(&self) -> bool {
+        self.core.lacks_room_to_catch_up()
+    }
+
+    /// Returns true if `node` is known to have every event that this replica has, so that a
+    /// [reset](Self::reset) loses nothing.
+    pub fn is_contained_in(&self, node: &NodeId) -> bool {
+        self.core.is_contained_in(node)
+    }
+
+    /// Sets whether this replica is short of memory.
+    ///
+    /// While it is, tombstones and expired keys no longer wait for absent members, which then catch
+    /// up by reconciliation. A key that only an absent member has extended is lost, and what that
+    /// member added to an expired or deleted key can return without a deadline.
+    pub fn set_memory_pressure(&mut self, now: Time, is_short: bool) {
+        self.expiry
+            .set_memory_pressure(&mut self.core, now, is_short);
+    }
+
+    /// Sets whether no client is waiting for room on this replica.
+    ///
+    /// An idle replica keeps the expired values that an absent member may hold, even under
+    /// pressure. Otherwise the standby of a pair would delete the sessions that the active node is
+    /// extending.
+    pub fn set_idle(&mut self, is_idle: bool) {
+        self.expiry.set_idle(is_idle);
+    }
+
+    /// Returns why this replica keeps expired values although it is under memory pressure, or
+    /// `None` if it keeps none for that reason.
+    pub fn expired_values_kept(&self) -> Option<ExpiredValuesKept> {
+        self.expiry.expired_values_kept(&self.core)
+    }
+
+    /// Makes this replica evict keys while its [data](Self::data_bytes) exceeds 90% of `limit`
+    /// bytes. Replaces any earlier setting. Does nothing on a read replica.
+    ///
+    /// Only keys that start with one of `prefixes` and have a deadline are evicted, nearest
+    /// deadline first. Owned keys and budgets are exempt. Takes O(keys with a deadline).
+    pub fn set_eviction(&mut self, now: Time, prefixes: Vec<Name>, limit: u64) {
+        self.expiry
+            .set_eviction(&mut self.core, now, prefixes, limit);
+    }
+
+    /// Evicts above `percent` of the limit, instead of above 90%.
+    pub fn set_eviction_target(&mut self, percent: u64) {
+        self.expiry.set_eviction_target(percent);
+    }
+
+    /// Returns whether there are keys to evict when memory runs short.
+    pub fn can_evict(&self) -> bool {
+        self.expiry.can_evict()
+    }
+
+    /// Limits the memory for "never" records to 5 % of `memory_limit` bytes.
+    ///
+    /// A write that replaces a value records that it never expires, so that it does not inherit a
+    /// concurrent deadline. Beyond the cap, only keys that already have an expiry record get one.
+    pub fn cap_never_records(&mut self, memory_limit: u64) {
+        self.expiry.cap_never_records(memory_limit);
+    }
+
+    /// Lowers the number of tombstones that may wait for peers from [`MAX_TOMBSTONES`] to `count`.
+    pub fn set_tombstone_budget(&mut self, count: u64) {
+        self.maintenance.set_tombstone_budget(count);
+    }
+
+    /// Reports why tombstones are being kept, ignoring [`MAX_TOMBSTONES`]. O(tombstones × peers).
+    pub fn tombstones_awaited(&self, now: Time) -> TombstonesAwaited {
+        self.defer_tombstones_awaited(now)()
+    }
+
+    /// Takes a snapshot in O(peers), and returns a function that computes
+    /// [`tombstones_awaited`](Self::tombstones_awaited) from it. Call that function after releasing
+    /// any lock on the replica.
+    pub fn defer_tombstones_awaited(
+        &self,
+        now: Time,
+    ) -> impl FnOnce() -> TombstonesAwaited + use<> {
+        let is_under_pressure = self.expiry.is_under_pressure();
+        self.maintenance
+            .defer_tombstones_awaited(&self.core, now, is_under_pressure)
     }
 }

@@ -26,8 +26,8 @@ impl Replica {
         wall: u64,
         profile: &V,
     ) -> Result<(), UpdateError> {
-        let own = self.config.node.clone();
-        let clock = self.clock.read(&mut || wall);
+        let own = self.core.config.node.clone();
+        let clock = self.core.clock.read(&mut || wall);
         self.write_at::<Profiles<V>, _, _>(now, clock, PROFILES, |profiles| {
             profiles.insert(own.as_str(), profile);
             Ok(())
@@ -50,12 +50,16 @@ impl Replica {
     /// See [`set_profile`](Self::set_profile).
     pub fn forget_profiles<V: Payload>(&mut self, now: Time) -> Result<(), UpdateError> {
         let is_member = |node: &String| {
-            let peer = self.peers.iter().find(|(name, _)| name.as_str() == node);
-            self.config.node.as_str() == node || peer.is_some_and(|(_, peer)| peer.member)
+            let peer = self
+                .core
+                .peers
+                .iter()
+                .find(|(name, _)| name.as_str() == node);
+            self.core.config.node.as_str() == node || peer.is_some_and(|(_, peer)| peer.member)
         };
         let names = self.view::<Profiles<V>>(PROFILES).keys();
         let gone: Vec<String> = names.filter(|node| !is_member(node)).collect();
-        if gone.is_empty() || !self.peers.deletion_delay(&self.config).is_zero() {
+        if gone.is_empty() || !self.core.peers.deletion_delay(&self.core.config).is_zero() {
             return Ok(());
         }
         let clock = crdt_core::Timestamp::ZERO;

@@ -5,7 +5,8 @@ use std::time::Duration;
 use crdt_core::{Context, ReplicaId};
 
 use crate::NodeId;
-use crate::replica::{Counts, Replica};
+use crate::replica::Replica;
+use crate::replica::core::events::Counts;
 
 /// A snapshot of a replica's status.
 #[derive(Clone, Debug)]
@@ -88,9 +89,9 @@ pub struct PeerStatus {
 impl Replica {
     /// Returns the replica's status. O(tombstones + peers × origins).
     pub fn status(&mut self) -> Status {
-        let context_hash = self.keys.context_hash();
-        let context = self.keys.context().clone();
-        let peers = self.peers.values().map(|peer| {
+        let context_hash = self.core.keys.context_hash();
+        let context = self.core.keys.context().clone();
+        let peers = self.core.peers.values().map(|peer| {
             let process = peer.process.as_ref();
             let known = process.map(|process| process.known.whole());
             let known = known.as_ref().unwrap_or(&peer.last_context);
@@ -110,23 +111,24 @@ impl Replica {
         });
         let (syncing, syncs_started) = self.syncing();
         Status {
-            node: self.config.node.clone(),
-            replica: self.config.replica,
-            keys: self.keys.key_count(),
+            node: self.core.config.node.clone(),
+            replica: self.core.config.replica,
+            keys: self.core.keys.key_count(),
             context_hash,
-            fingerprint: self.keys.fingerprint(),
-            events_indexed: self.keys.store().dot_count() + self.keys.store().tombstone_count(),
+            fingerprint: self.core.keys.fingerprint(),
+            events_indexed: self.core.keys.store().dot_count()
+                + self.core.keys.store().tombstone_count(),
             origins: (context.origins(), context.seals().len()),
-            records: self.keys.store().tombstone_count(),
-            transactions: self.keys.store().atomic_group_count(),
+            records: self.core.keys.store().tombstone_count(),
+            transactions: self.core.keys.store().atomic_group_count(),
             caught_up: self.is_caught_up(),
-            refused: self.startup.is_refused(),
+            refused: self.core.startup.is_refused(),
             lacks_room_to_catch_up: self.lacks_room_to_catch_up(),
             syncing,
             syncs_started,
             votes: self.votes(),
             peers: peers.collect(),
-            counts: self.counts,
+            counts: self.core.counts,
             context,
         }
     }
@@ -134,6 +136,6 @@ impl Replica {
     /// Recomputes the fingerprint from all live events. O(store). A mismatch with the fingerprint
     /// in [`status`](Self::status) indicates memory corruption.
     pub fn recompute_fingerprint(&self) -> u128 {
-        self.keys.recompute_fingerprint()
+        self.core.keys.recompute_fingerprint()
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use dd_gossip_types::rng::Rng;
 
 use crate::Time;
-use crate::replica::Replica;
+use crate::replica::core::Core;
 use crate::replica::core::peer::control_queue::ControlFrame;
 use crate::replica::core::peer::{Peer, Process};
 
@@ -58,29 +58,29 @@ impl AntiEntropy {
     }
 }
 
-impl Replica {
-    /// Starts a comparison with a random peer in this region, if one is due.
+impl Core {
+    /// Starts a comparison with a random peer in this region, if one is due. Returns whether one
+    /// was due.
     ///
     /// When all nodes are writing, contexts are never equal, and each comparison costs two context
     /// transfers and two syncs. Peers that pushed recently are therefore chosen less often, and
     /// only to compare clocks.
-    pub(crate) fn compare_contexts(&mut self, now: Time) {
+    pub(crate) fn compare_contexts(&mut self, now: Time) -> bool {
         let timing = self.config.timing;
         if !self
             .anti_entropy
             .handle_timeout(now, timing.exchange_idle, &mut self.rng)
         {
-            return;
+            return false;
         }
         let all_in_turn = now >= self.anti_entropy.compared_at + timing.exchange_idle;
-        self.inheritance
-            .update(&self.config, self.keys.context(), &mut self.peers);
         let has_turn = |process: &Process| all_in_turn || !process.has_pushed(now, timing.exchange);
         if self.compare_with_random_peer(now, |peer, process| {
             !peer.in_remote_region && has_turn(process)
         }) {
             self.anti_entropy.compared_at = now;
         }
+        true
     }
 
     /// Starts a comparison with a random connected, idle peer that satisfies `is_one`. Returns

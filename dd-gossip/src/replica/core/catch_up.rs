@@ -1,18 +1,24 @@
 //! Decides when a newly started replica has caught up, and may serve clients.
 //!
 //! A replica has caught up once it has every event in the first context that each live member
-//! reported. [`Replica::has_caught_up`] is the only place that decides this, and it runs after
+//! reported. [`Core::has_caught_up`] is the only place that decides this, and it runs after
 //! every input that can change its answer. Catching up is final: a replica that later falls behind
 //! reports its lag, but keeps serving, as it does during a partition.
+//!
+//! A node that has not joined a cluster yet knows none or only some of the members, so it would mistake itself for the whole
+//! cluster. It would be caught up and have a vote at once, and would keep that vote after joining
+//! the minority side of a partition. Until it has joined, it therefore does not finish its
+//! catch-up, gains no vote and completes no majority barrier.
 
 use std::time::Duration;
 
 use crdt_core::{Context, holds};
 
 use crate::config::Config;
+use crate::replica::core::Core;
+use crate::replica::core::events::Event;
 use crate::replica::core::peer::control_queue::ControlFrame;
 use crate::replica::core::peer::{Peer, Process};
-use crate::replica::{Event, Replica};
 use crate::{NodeId, Time};
 
 /// Startup state of this process.
@@ -83,25 +89,20 @@ fn member_wait(config: &Config) -> Duration {
     config.timing.retry * 2
 }
 
-impl Replica {
-    /// Returns whether the initial catch-up is complete.
-    pub fn is_caught_up(&self) -> bool {
+impl Core {
+    /// Implements [`Replica::is_caught_up`](crate::Replica::is_caught_up).
+    pub(crate) fn is_caught_up(&self) -> bool {
         self.startup.is_caught_up
     }
 
-    /// Sets whether most other members are running but refuse to connect with this node, for
-    /// example because its secret is wrong.
-    ///
-    /// A replica that restarts with data normally starts alone if no member responds. While it is
-    /// refused, it keeps waiting, because the cluster is still changing that data.
-    pub fn set_refused(&mut self, now: Time, is_refused: bool) {
+    /// Implements [`Replica::set_refused`](crate::Replica::set_refused).
+    pub(crate) fn set_refused(&mut self, now: Time, is_refused: bool) {
         self.startup.is_refused = is_refused;
         self.update_caught_up(now);
     }
 
-    /// Keeps this replica from counting as caught up until it has `events`, whichever members are
-    /// running. Use it after a [reset](Self::reset) that dropped data which must come back.
-    pub fn require_for_catch_up(&mut self, events: Context) {
+    /// Implements [`Replica::require_for_catch_up`](crate::Replica::require_for_catch_up).
+    pub(crate) fn require_for_catch_up(&mut self, events: Context) {
         self.startup.required = events;
     }
 
@@ -111,6 +112,14 @@ impl Replica {
             self.startup.is_caught_up = true;
             self.emit(Event::CaughtUp);
             self.feed(now);
+        }
+    }
+
+    /// Requests the context of `node`, unless we have asked its process before.
+    pub(crate) fn query_once(&mut self, node: &NodeId) {
+        if let Ok(process) = self.peers.process_mut(node) {
+            let is_new = process.comparison.request.is_none() && !process.is_reader();
+            process.control.add_if(is_new, ControlFrame::Query);
         }
     }
 
@@ -158,7 +167,7 @@ impl Replica {
             && !self.startup.has_waited
             && holds!("empty-replica-waits-for-live-members");
         // With a fixed list, a member counts as down until it has connected.
-        let may_be_up = self.quorum.has_fixed_members() && self.keys.context().is_empty();
+        let may_be_up = self.has_fixed_members && self.keys.context().is_empty();
         may_connect && (peer.is_alive() || may_be_up)
             || peer.is_alive() && is_missing(&peer.last_context)
     }
@@ -179,17 +188,6 @@ impl Replica {
             process.control.add_if(is_silent, ControlFrame::Digest);
         }
         self.update_caught_up(now);
-    }
-
-    /// Requests the context of `node` if we have no vote in quorum reads yet.
-    pub(crate) fn query_for_vote(&mut self, node: &NodeId) {
-        let needs_vote = !self.quorum.votes() && self.quorum.waits_for(node);
-        if let Ok(process) = self.peers.process_mut(node) {
-            let is_new = process.comparison.request.is_none() && !process.is_reader();
-            process
-                .control
-                .add_if(needs_vote && is_new, ControlFrame::Query);
-        }
     }
 }
 

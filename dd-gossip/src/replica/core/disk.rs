@@ -3,13 +3,10 @@
 
 use crdt_core::{Context, ReplicaId, holds};
 
-use crate::config::Config;
-use crate::disk::reader::Restored;
+use crate::Time;
 use crate::disk::snapshot::{DiskSnapshot, PersistedState, RewriteEpoch};
-use crate::replica::Replica;
+use crate::replica::core::Core;
 use crate::replica::core::peer::control_queue::ControlFrame;
-use crate::replica::core::read_replicas::Role;
-use crate::{ClusterId, Time};
 
 /// The events that have been persisted.
 #[derive(Clone, Debug, Default)]
@@ -75,9 +72,9 @@ impl Disk {
     }
 }
 
-impl Replica {
-    /// Takes a snapshot of the whole state for writing to disk. O(1).
-    pub fn disk_snapshot(&self) -> DiskSnapshot {
+impl Core {
+    /// Implements [`Replica::disk_snapshot`](crate::Replica::disk_snapshot).
+    pub(crate) fn disk_snapshot(&self) -> DiskSnapshot {
         DiskSnapshot {
             snapshot: self.keys.snapshot(),
             fingerprint: self.keys.fingerprint(),
@@ -97,119 +94,45 @@ impl Replica {
         }
     }
 
-    /// Makes every later [snapshot](Self::disk_snapshot) list the writes that other nodes overwrote
-    /// before they reached the disk. They are reported to
-    /// [`Storage::note_replaced`](crate::Storage::note_replaced).
-    pub fn note_replaced(&mut self) {
-        self.keys.observer_mut().track_replaced();
-    }
-
-    /// Returns the ID of this replica's cluster.
-    pub fn cluster(&self) -> &ClusterId {
-        &self.config.cluster
-    }
-
-    /// Records that `kept` has been persisted.
-    ///
-    /// The replica only starts waiting for the disk after the first call. Make that call before any
-    /// write, passing the result of [`DiskLog::kept`](crate::DiskLog::kept).
-    pub fn handle_kept(&mut self, now: Time, kept: &PersistedState) {
+    /// Allows the tombstones in `kept` to be collected.
+    pub(crate) fn handle_kept(&mut self, now: Time, kept: &PersistedState) {
         if predates_reset(kept, self.config.nonce) {
             return;
         }
         self.disk.kept = Some(kept.context().clone());
-        self.tombstone_gc.schedule(now, &self.keys);
-        self.handle_written(kept);
+        self.record_progress(now);
     }
 
-    /// Records that `kept` has been persisted while a new snapshot file is being written. Its
-    /// writes now count towards write quorums, but their tombstones are still retained for the
-    /// snapshot file.
-    pub fn handle_written(&mut self, kept: &PersistedState) {
+    /// Records that `kept` has been persisted. Returns whether that can confirm writes.
+    pub(crate) fn handle_written(&mut self, kept: &PersistedState) -> bool {
         if predates_reset(kept, self.config.nonce) {
-            return;
+            return false;
         }
         self.disk.written = kept.context().clone();
         self.keys.observer_mut().prune_replaced(&self.disk.written);
         if self.disk.acknowledges {
             self.peers.queue_for_all(&ControlFrame::Kept);
-            self.quorum
-                .update_all_holders(&self.config, &self.disk, &mut self.peers);
         }
+        self.disk.acknowledges
     }
 
-    /// Sets whether commits to the disk are failing or have stalled.
-    ///
-    /// Tombstones don't wait for such a disk while memory is short or they exceed their
-    /// [budget](Self::set_tombstone_budget). The next commit then writes a new snapshot file.
-    pub fn set_disk_sick(&mut self, now: Time, is_sick: bool) {
+    /// Records that the keys were loaded from disk, possibly in the middle of a sync.
+    pub(crate) fn resume(&mut self) {
+        self.startup.set_has_data(!self.keys.context().is_empty());
+        self.syncing
+            .resume(&self.config, self.keys.context(), &mut self.peers);
+    }
+
+    /// Implements [`Replica::set_disk_sick`](crate::Replica::set_disk_sick).
+    pub(crate) fn set_disk_sick(&mut self, now: Time, is_sick: bool) {
         if !std::mem::replace(&mut self.disk.is_sick, is_sick) && is_sick {
-            self.tombstone_gc.schedule(now, &self.keys);
+            self.record_progress(now);
         }
     }
 
-    /// Counts a write as confirmed by a node only once it is on that node's disk. All members must
-    /// enable this, because copies that peers hold only in memory are no longer counted.
-    pub fn acknowledge_from_disk(&mut self) {
+    /// Implements [`Replica::acknowledge_from_disk`](crate::Replica::acknowledge_from_disk).
+    pub(crate) fn acknowledge_from_disk(&mut self) {
         self.disk.acknowledges = true;
-    }
-
-    /// Returns `true` if writes are [confirmed from disk](Self::acknowledge_from_disk) and some
-    /// events have not reached the local disk yet.
-    pub fn awaits_disk(&self) -> bool {
-        !self.disk.confirms(self.keys.context())
-    }
-
-    /// Returns the number of events not yet persisted, or `None` if there is no disk.
-    pub fn events_not_on_disk(&self) -> Option<u64> {
-        let disk = self.disk.kept()?;
-        Some(self.keys.context().difference(disk).len())
-    }
-
-    /// Creates a new incarnation from the state `restored` from this node's disk.
-    ///
-    /// The nonce in `config` must never have been used. The incarnation is raised above all earlier
-    /// incarnations of the node, regardless of the clock.
-    pub fn resume(config: Config, restored: Restored, now: Time) -> Self {
-        Self::from_disk(config, restored, true, now)
-    }
-
-    /// Like [`resume`](Self::resume), for a node that may not have joined a cluster yet.
-    pub(crate) fn from_disk(
-        mut config: Config,
-        restored: Restored,
-        has_joined: bool,
-        now: Time,
-    ) -> Self {
-        let context = restored.keys.context();
-        let own = config.replica.node();
-        let seen = context.iter().map(|(origin, _)| origin);
-        let sealed = context.seals().iter().map(|(last, _)| last);
-        let previous = seen.chain(sealed).filter(|previous| previous.node() == own);
-        // Make the new incarnation number higher than all previous ones. If the clock was set back,
-        // new events could otherwise reuse the IDs of old ones.
-        if let Some(last) = previous.map(ReplicaId::incarnation).max()
-            && last >= config.replica.incarnation()
-            && holds!("resumed-incarnation-is-later")
-        {
-            // The incarnation number is a timestamp followed by 16 random bits. Advance the
-            // timestamp by one millisecond and keep the random bits.
-            let tail = config.replica.incarnation() & 0xffff;
-            let later = ((last >> 16).saturating_add(1) << 16) | tail;
-            config.replica = ReplicaId::new(own, later);
-        }
-        // If the restored state includes every write that this node acknowledged, the node can take
-        // part in quorum reads without catching up first.
-        config.bootstrap |= restored.votes;
-        let mut replica =
-            Self::from_key_space(config, restored.keys, Role::Member, has_joined, now);
-        let has_data = !replica.keys.context().is_empty();
-        replica.startup.set_has_data(has_data);
-        replica
-            .syncing
-            .resume(&replica.config, replica.keys.context(), &mut replica.peers);
-        replica.quorum.set_in_doubt(restored.is_in_doubt);
-        replica
     }
 }
 
@@ -219,4 +142,25 @@ impl Replica {
 fn predates_reset(kept: &PersistedState, nonce: u64) -> bool {
     kept.rewrite_epoch
         .is_some_and(|rewrite_epoch| rewrite_epoch.nonce != nonce)
+}
+
+/// Returns `replica`, or a later incarnation if the `context` on disk has one that is not earlier.
+pub(crate) fn resumed_incarnation(replica: ReplicaId, context: &Context) -> ReplicaId {
+    let own = replica.node();
+    let seen = context.iter().map(|(origin, _)| origin);
+    let sealed = context.seals().iter().map(|(last, _)| last);
+    let previous = seen.chain(sealed).filter(|previous| previous.node() == own);
+    // Make the new incarnation number higher than all previous ones. If the clock was set back,
+    // new events could otherwise reuse the IDs of old ones.
+    if let Some(last) = previous.map(ReplicaId::incarnation).max()
+        && last >= replica.incarnation()
+        && holds!("resumed-incarnation-is-later")
+    {
+        // The incarnation number is a timestamp followed by 16 random bits. Advance the
+        // timestamp by one millisecond and keep the random bits.
+        let tail = replica.incarnation() & 0xffff;
+        let later = ((last >> 16).saturating_add(1) << 16) | tail;
+        return ReplicaId::new(own, later);
+    }
+    replica
 }

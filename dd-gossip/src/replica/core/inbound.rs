@@ -1,12 +1,13 @@
-//! Handles connection events, and decodes, validates and dispatches incoming frames.
+//! Handles connection events, the handshake, and incoming control frames.
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use crdt_core::{Context, ReplicaId, holds};
 
 use crate::config::Config;
 use crate::keyspace::snapshot::Snapshot;
+use crate::replica::core::Core;
+use crate::replica::core::events::Event;
 use crate::replica::core::outbound::frame_sizes;
 use crate::replica::core::peer::control_queue::ControlFrame;
 use crate::replica::core::peer::sketch_support::SketchSupport;
@@ -14,13 +15,22 @@ use crate::replica::core::peer::{Peer, Process};
 use crate::replica::core::peers::Mark;
 use crate::replica::core::read_replicas::Role;
 use crate::replica::core::validation::unknown_local;
-use crate::replica::{Event, Replica};
 use crate::wire::context_chunks;
 use crate::wire::frame::{Body, Frame, SyncKind, WantKind};
+use crate::wire::node_state::NodeState;
 use crate::{FrameError, NodeId, Time};
 
 /// The log target. It differs from the module path so that existing log filters keep working.
 const LOG_TARGET: &str = "dd_gossip::replica::inbound";
+
+/// What is left to do with a frame after [`Core::receive`].
+pub(crate) enum Received {
+    Nothing,
+    /// The frame was the hello of a process that we did not know.
+    NewProcess,
+    /// A frame from the peer's current process, which has yet to be handled.
+    Body(Body),
+}
 
 impl Process {
     /// Starts or cancels a sync to the peer, as requested by `ask`.
@@ -46,9 +56,9 @@ impl Process {
     }
 }
 
-impl Replica {
-    /// Handles a new connection to `node`.
-    pub fn handle_connected(&mut self, now: Time, node: &NodeId) {
+impl Core {
+    /// Implements [`Replica::handle_connected`](crate::Replica::handle_connected).
+    pub(crate) fn handle_connected(&mut self, now: Time, node: &NodeId) {
         if *node == self.config.node {
             return;
         }
@@ -58,14 +68,13 @@ impl Replica {
         self.peers.reset(node, true, now);
     }
 
-    /// Handles the loss of the connection to `node`.
-    pub fn handle_disconnected(&mut self, now: Time, node: &NodeId) {
+    /// Handles the loss of the connection to `node`. Returns whether the peer was up.
+    pub(crate) fn handle_disconnected(&mut self, now: Time, node: &NodeId) -> bool {
         self.counts.count_aborted_sync(node, &self.peers);
-        self.scrub.record_shared(node, &self.config, &self.peers);
+        self.health.record_shared(node, &self.config, &self.peers);
         let Some(peer) = self.peers.get_mut(node) else {
-            return;
+            return false;
         };
-        self.scrub.remove_peer_fingerprint(node);
         // A read replica resets if it stays ahead of the node that it replicates from. Stop that
         // timer when the node disconnects, because the next one may not be behind.
         if peer.member && holds!("read-replica-resets-only-for-current-source") {
@@ -88,79 +97,40 @@ impl Replica {
         if was_up {
             self.peers.advance_membership_epoch(u64::from(must_answer));
             self.regions.choose_sources_soon(now);
-            self.quorum
-                .update_all_holders(&self.config, &self.disk, &mut self.peers);
             self.emit(Event::PeerDown(node.clone()));
-            // Under memory pressure, tombstones only wait for connected peers.
-            if self.is_under_pressure() {
-                self.tombstone_gc.schedule(now, &self.keys);
-            }
         }
-        let resync_source = self.scrub.resync_source();
+        let resync_source = self.health.resync_source();
         let was_resync_source =
             resync_source.is_some_and(|(resync_source, _)| resync_source == node);
         if (was_asked || was_resync_source) && !self.is_caught_up() {
             self.peers.resume_deferred_requests();
         }
         self.update_caught_up(now);
+        was_up
     }
 
-    /// Handles a frame received from `node`.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`FrameError`] if the frame is rejected. The driver must then close the connection.
-    /// A rejection discards the peer's incomplete syncs and buffered pushes. If the frame shows
-    /// that this process was rolled back, replication also stops until the replica is reset.
-    pub fn handle_frame(
+    /// Discards the incomplete transfers from `node`, whose frame was rejected with `error`.
+    pub(crate) fn handle_refused_frame(&mut self, node: &NodeId, error: &FrameError) {
+        self.counts.frames_refused += 1;
+        self.abandon_incoming(node);
+        // Don't trust a read replica's claims about which events a member created.
+        let is_reader = self.peers.get(node).is_some_and(Peer::is_reader);
+        // If a rollback of this process went undetected, new writes would reuse dots that
+        // peers already have, and be lost.
+        if holds!("rollback-is-reported") && unknown_local::ALL.contains(error) && !is_reader {
+            self.handle_rollback();
+        }
+        tracing::warn!(target: LOG_TARGET, peer = %node, %error, "frame refused");
+    }
+
+    /// Handles the handshake, and filters out the frames that are not for this pair of processes.
+    #[inline]
+    pub(crate) fn receive(
         &mut self,
         now: Time,
         node: &NodeId,
-        frame: &Bytes,
-    ) -> Result<(), FrameError> {
-        // `dispatch_frame` consumes the frame, so count it first in a copy of the counters. The
-        // copy is stored only if the frame is accepted.
-        let mut received = self.counts.received;
-        let result = Frame::decode(frame).and_then(|decoded| {
-            received.of(&decoded).count(frame.len());
-            self.dispatch_frame(now, node, decoded)
-        });
-        self.syncing
-            .publish(&self.config, self.keys.context(), &mut self.peers);
-        match &result {
-            Ok(()) => {
-                self.handle_remote_changes(now);
-                self.update_caught_up(now);
-                self.counts.received = received;
-                if self.quorum.recheck_incomplete(self.keys.context()) {
-                    self.try_gain_vote(now);
-                }
-                self.quorum
-                    .update_holder(node, &self.config, &self.disk, &mut self.peers);
-                self.peers.answer_confirm_requests(self.keys.context());
-                self.counts.frames_received += 1;
-                self.counts.bytes_received += frame.len() as u64;
-            }
-            Err(error) => {
-                self.counts.frames_refused += 1;
-                self.abandon_incoming(node);
-                // Don't trust a read replica's claims about which events a member created.
-                let is_reader = self.peers.get(node).is_some_and(Peer::is_reader);
-                // If a rollback of this process went undetected, new writes would reuse dots that
-                // peers already have, and be lost.
-                if holds!("rollback-is-reported")
-                    && unknown_local::ALL.contains(error)
-                    && !is_reader
-                {
-                    self.handle_rollback();
-                }
-                tracing::warn!(target: LOG_TARGET, peer = %node, %error, "frame refused");
-            }
-        }
-        result
-    }
-
-    fn dispatch_frame(&mut self, now: Time, node: &NodeId, frame: Frame) -> Result<(), FrameError> {
+        frame: Frame,
+    ) -> Result<Received, FrameError> {
         let peer = self.peers.get_mut(node).filter(|peer| peer.connected);
         let peer = peer.ok_or(FrameError::NotConnected)?;
         peer.seen = now;
@@ -174,10 +144,10 @@ impl Replica {
         }
         let Some(process) = &mut peer.process else {
             peer.hello_due = true;
-            return Ok(()); // The peer's hello was lost.
+            return Ok(Received::Nothing); // The peer's hello was lost.
         };
         let Frame::Bound { bind, body } = frame else {
-            return Ok(()); // Unknown frame kind from a newer version.
+            return Ok(Received::Nothing); // Unknown frame kind from a newer version.
         };
         // Don't attribute a delayed frame from the peer's previous process to the current one,
         // which may have fewer events.
@@ -185,17 +155,13 @@ impl Replica {
         let is_silent_on_sketches =
             process.advertised == 0 && peer.sketch_support != SketchSupport::Unsupported;
         let (is_reader, is_local_reader) = (process.is_reader(), self.is_reader());
-        if let Body::Features(features, state) = body {
-            if is_bound {
-                self.peers.record_features(node, features, self.role);
-                self.syncing
-                    .handle_peer_report(node, state.unsettled, &mut self.peers);
-                let process = self.peers.process_mut(node)?;
-                process.push.reported_lag = Duration::from_secs(state.lag_secs);
-                process.is_leaving = state.is_leaving;
-                self.handle_clock_state(now, node, state.clock);
-            }
-            return Ok(());
+        // Ignore frames that were sent by or addressed to another incarnation.
+        let if_bound = |body| match is_bound {
+            true => Received::Body(body),
+            false => Received::Nothing,
+        };
+        if matches!(body, Body::Features(..)) {
+            return Ok(if_bound(body));
         }
         // A peer that supports packed HyperLogLog sketches advertises that before sending any other
         // frame, so this peer does not support them.
@@ -204,102 +170,18 @@ impl Replica {
                 .record_sketch_support(node, SketchSupport::Unsupported);
         }
         if self.role.ignores(node, &self.peers) {
-            return Ok(());
+            return Ok(Received::Nothing);
         }
-        let process = self.peers.process_mut(node)?;
         match body {
             // Ignore data from a read replica that we used to replicate from before switching to
             // another node.
-            Body::Data(_) if is_reader && is_local_reader => {}
-            Body::Data(_) if is_reader => {
-                let why = "events sent by a read replica";
-                return Err(FrameError::Untrue(why));
-            }
+            Body::Data(_) if is_reader && is_local_reader => Ok(Received::Nothing),
+            Body::Data(_) if is_reader => Err(FrameError::Untrue("events sent by a read replica")),
             // Ignore a response to a query that we sent before we knew that the peer is a read
             // replica.
-            Body::Answer { .. } if is_reader => {}
-            // Ignore frames that were sent by or addressed to another incarnation.
-            _ if !is_bound => {}
-            Body::Features(..) => {}
-            Body::Digest {
-                hash,
-                fingerprint,
-                wall,
-            } => {
-                self.handle_clock_reading(now, node, wall, None);
-                self.handle_digest(now, node, hash, fingerprint)?;
-            }
-            Body::Clock(wall) => self.handle_clock_reading(now, node, wall, None),
-            Body::Same(hash) => {
-                let digest = process.comparison.digest.take();
-                if let Some((_, context)) = digest.filter(|(of, _)| *of as u64 == hash) {
-                    process.record_reported(&context);
-                    process.set_equal(&context);
-                    process.catch_up.asked = None;
-                    self.syncing.settle_reported(node, &context, &self.peers);
-                    self.query_for_vote(node);
-                    self.tombstone_gc.schedule(now, &self.keys);
-                }
-            }
-            Body::Want { ask, context } => self.handle_context_report(now, node, ask, context)?,
-            Body::Data(data) => self.handle_data(now, node, &data)?,
-            Body::Ack(sync) => {
-                if sync > process.outgoing.syncs {
-                    return Err(FrameError::Untrue(
-                        "acknowledgement of a sync that was not sent",
-                    ));
-                }
-                process.acknowledge(sync);
-                // If a writer is waiting for a quorum, send the next push without waiting for the
-                // push interval.
-                if self.quorum.has_confirmations() {
-                    process.expedite_push();
-                }
-                self.tombstone_gc.schedule(now, &self.keys);
-            }
-            Body::Query { number, hash } => {
-                process.control.add(ControlFrame::Answer { number, hash });
-                process.comparison.record_query(number);
-            }
-            Body::Confirm { number, newest } => {
-                process.comparison.pending = Some((number, newest));
-                self.peers.mark(Mark::Asks, node, true);
-            }
-            Body::Answer {
-                number,
-                votes,
-                answer,
-            } => {
-                self.handle_response(now, node, number, answer, votes)?;
-                if votes {
-                    self.quorum.record_voter(node, &self.peers);
-                }
-            }
-            Body::SealRequest { number, last } => self.handle_seal_request(node, number, &last)?,
-            Body::SealResponse { number, digests } => {
-                if self.sealing.handle_response(node, number, digests)? {
-                    self.finish_seal_round(now);
-                }
-            }
-            Body::Differs { sync, number, bits } => {
-                let asked = process.outgoing.sync.as_mut().filter(|s| s.id() == sync);
-                if asked.is_some_and(|asked| !asked.answered(number, &bits)) {
-                    return Err(FrameError::Untrue(
-                        "response to a request that was not sent",
-                    ));
-                }
-            }
-            Body::Kept(context) => {
-                let context = context.restrict([self.config.replica]);
-                // Ignore the report if the peer has declared our incarnation ended. We detect that
-                // case when the peer reports its context.
-                if !context.is_sealed(self.config.replica) {
-                    self.validator().check_context(&context)?;
-                    self.peers.process_mut(node)?.kept.union(&context);
-                }
-            }
+            Body::Answer { .. } if is_reader => Ok(Received::Nothing),
+            body => Ok(if_bound(body)),
         }
-        Ok(())
     }
 
     fn handle_hello(
@@ -309,16 +191,14 @@ impl Replica {
         nonce: u64,
         replica: ReplicaId,
         heard: bool,
-    ) -> Result<(), FrameError> {
+    ) -> Result<Received, FrameError> {
         if nonce == self.config.nonce || replica == self.config.replica {
             return Err(FrameError::Untrue("hello with this process's own identity"));
         }
         let initiates = self.config.node < *node;
         let (own_nonce, hashes) = (self.config.nonce, self.keys.hashes());
         let is_caught_up = self.is_caught_up();
-        let announces_clock = self.cluster_clock.offset_to_announce(self.role).is_some();
-        let advertises =
-            announces_clock || self.peers.advertises_packed_sketches || self.quorum.is_leaving();
+        let advertises = self.peers.advertises_packed_sketches;
         let Some(peer) = self.peers.get_mut(node) else {
             return Err(FrameError::NotConnected);
         };
@@ -328,13 +208,13 @@ impl Replica {
             holds!("hello-survives-reset") && process.nonce != nonce && replica < process.replica
         };
         if peer.process.as_ref().is_some_and(is_previous) {
-            return Ok(());
+            return Ok(Received::Nothing);
         }
         peer.hello_due |= !heard;
         let is_same =
             |process: &Process| process.nonce == nonce || !holds!("peer-state-dies-with-process");
         if peer.process.as_ref().is_some_and(is_same) {
-            return Ok(());
+            return Ok(Received::Nothing);
         }
         let mut process = Process::new(now, (nonce, replica), own_nonce, &hashes);
         process.in_remote_region = peer.in_remote_region;
@@ -349,13 +229,7 @@ impl Replica {
             .control
             .add_if(self.disk.acknowledges(), ControlFrame::Kept);
         process.control.add_if(advertises, ControlFrame::Features);
-        process
-            .control
-            .add_if(holds!("expiry-needs-compared-clock"), ControlFrame::Clock);
-        process
-            .control
-            .add_if(self.quorum.has_refreshes(), ControlFrame::Query);
-        let (in_remote_region, must_answer) = (peer.in_remote_region, peer.must_answer());
+        let must_answer = peer.must_answer();
         if compares {
             process.push.relay_at = Some(now + self.config.timing.relay);
         }
@@ -364,29 +238,139 @@ impl Replica {
             self.peers.mark(Mark::Relayed, node, true);
         }
         self.peers.advance_membership_epoch(u64::from(must_answer));
-        // Suspend counter inheritance until the new peer has advertised support for it.
-        self.inheritance.suspend();
-        if in_remote_region && self.quorum.has_confirmations() {
-            self.quorum.request_confirmation(
-                node,
-                &self.config,
-                self.keys.context(),
-                &mut self.peers,
-            );
-        }
         self.regions.choose_sources_soon(now);
         self.emit(Event::PeerUp(node.clone()));
+        Ok(Received::NewProcess)
+    }
+
+    /// Records the `features` and the `state` that a peer has announced.
+    pub(crate) fn handle_features(
+        &mut self,
+        node: &NodeId,
+        features: u64,
+        state: NodeState,
+    ) -> Result<(), FrameError> {
+        self.peers.record_features(node, features, self.role);
+        self.syncing
+            .handle_peer_report(node, state.unsettled, &mut self.peers);
+        let process = self.peers.process_mut(node)?;
+        process.push.reported_lag = Duration::from_secs(state.lag_secs);
+        process.is_leaving = state.is_leaving;
         Ok(())
     }
 
-    /// Handles a digest: the hash of the peer's context and the fingerprint of its live events.
-    fn handle_digest(
+    /// Handles a peer's report that its context has the `hash` from our last digest. Returns whether
+    /// that digest is still the last one.
+    pub(crate) fn handle_same(
+        &mut self,
+        now: Time,
+        node: &NodeId,
+        hash: u64,
+    ) -> Result<bool, FrameError> {
+        let process = self.peers.process_mut(node)?;
+        let digest = process.comparison.digest.take();
+        let Some((_, context)) = digest.filter(|(of, _)| *of as u64 == hash) else {
+            return Ok(false);
+        };
+        process.record_reported(&context);
+        process.set_equal(&context);
+        process.catch_up.asked = None;
+        self.syncing.settle_reported(node, &context, &self.peers);
+        self.record_progress(now);
+        Ok(true)
+    }
+
+    /// Handles the acknowledgement of all syncs up to `sync`. If a writer `is_waiting` for its
+    /// events to arrive, the next push does not wait for the push interval.
+    pub(crate) fn handle_ack(
+        &mut self,
+        now: Time,
+        node: &NodeId,
+        sync: u64,
+        is_waiting: bool,
+    ) -> Result<(), FrameError> {
+        let process = self.peers.process_mut(node)?;
+        if sync > process.outgoing.syncs {
+            return Err(FrameError::Untrue(
+                "acknowledgement of a sync that was not sent",
+            ));
+        }
+        process.acknowledge(sync);
+        if is_waiting {
+            process.expedite_push();
+        }
+        self.record_progress(now);
+        Ok(())
+    }
+
+    /// Queues the response to a peer's query for our context.
+    pub(crate) fn handle_query(
+        &mut self,
+        node: &NodeId,
+        number: u64,
+        hash: u128,
+    ) -> Result<(), FrameError> {
+        let process = self.peers.process_mut(node)?;
+        process.control.add(ControlFrame::Answer { number, hash });
+        process.comparison.record_query(number);
+        Ok(())
+    }
+
+    /// Records that a peer wants to know when we have its events up to `newest`.
+    pub(crate) fn handle_confirm_request(
+        &mut self,
+        node: &NodeId,
+        number: u64,
+        newest: u64,
+    ) -> Result<(), FrameError> {
+        let process = self.peers.process_mut(node)?;
+        process.comparison.pending = Some((number, newest));
+        self.peers.mark(Mark::Asks, node, true);
+        Ok(())
+    }
+
+    /// Handles a peer's report of which ranges differ in a reconciliation.
+    pub(crate) fn handle_differs(
+        &mut self,
+        node: &NodeId,
+        sync: u64,
+        number: u64,
+        bits: &[bool],
+    ) -> Result<(), FrameError> {
+        let process = self.peers.process_mut(node)?;
+        let asked = process.outgoing.sync.as_mut().filter(|s| s.id() == sync);
+        if asked.is_some_and(|asked| !asked.answered(number, bits)) {
+            return Err(FrameError::Untrue(
+                "response to a request that was not sent",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Records which of our events a peer has on its disk.
+    pub(crate) fn handle_persisted_report(
+        &mut self,
+        node: &NodeId,
+        context: &Context,
+    ) -> Result<(), FrameError> {
+        let context = context.restrict([self.config.replica]);
+        // Ignore the report if the peer has declared our incarnation ended. We detect that
+        // case when the peer reports its context.
+        if !context.is_sealed(self.config.replica) {
+            self.validator().check_context(&context)?;
+            self.peers.process_mut(node)?.kept.union(&context);
+        }
+        Ok(())
+    }
+
+    /// Handles a digest: the `hash` of the peer's context. Returns `true` if that context equals
+    /// ours and the peer is not a read replica.
+    pub(crate) fn handle_digest(
         &mut self,
         now: Time,
         node: &NodeId,
         hash: u128,
-        fingerprint: u64,
-    ) -> Result<(), FrameError> {
+    ) -> Result<bool, FrameError> {
         let equal = self.keys.context_hash() == hash;
         let context = self.keys.context().clone();
         let may_ask = !equal && self.may_request_events(now, node);
@@ -396,7 +380,7 @@ impl Replica {
         let process = self.peers.process_mut(node)?;
         let is_reader = process.is_reader();
         if is_reader && !caught_up && holds!("read-replica-needs-caught-up-source") {
-            return Ok(()); // The read replica would mistake our partial state as complete.
+            return Ok(false); // The read replica would mistake our partial state as complete.
         }
         // Reply to a read replica with our own digest, which gives it the cluster time and lets it
         // verify its state.
@@ -417,25 +401,23 @@ impl Replica {
             process.set_equal(&context);
             process.catch_up.asked = None;
             if is_reader {
-                return Ok(());
+                return Ok(false);
             }
             self.syncing.settle_reported(node, &context, &self.peers);
-            self.compare_fingerprints(node, fingerprint);
             self.role
                 .compare_with_source(now, node, self.keys.context(), &self.peers);
-            self.query_for_vote(node);
-            self.tombstone_gc.schedule(now, &self.keys);
+            self.record_progress(now);
         } else {
             process
                 .control
                 .add(ControlFrame::Context { asks: ask && takes });
             process.catch_up.deferred = !ask && !is_reader && takes;
         }
-        Ok(())
+        Ok(equal)
     }
 
     /// Handles a peer's context report, which may also request the events the peer is missing.
-    fn handle_context_report(
+    pub(crate) fn handle_context_report(
         &mut self,
         now: Time,
         node: &NodeId,
@@ -484,7 +466,7 @@ impl Replica {
             self.peers.process_mut(node)?.catch_up.deferred = is_gateway;
             self.regions
                 .expect_events(now, node, known, self.keys.context());
-            self.tombstone_gc.schedule(now, &self.keys);
+            self.record_progress(now);
             return Ok(());
         }
         let asks = self.may_request_events(now, node);
@@ -499,7 +481,7 @@ impl Replica {
             process.control.add_if(answers, due);
             process.catch_up.deferred = !asks;
         }
-        self.tombstone_gc.schedule(now, &self.keys);
+        self.record_progress(now);
         Ok(())
     }
 }

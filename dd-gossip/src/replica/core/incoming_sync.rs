@@ -4,10 +4,12 @@ use crdt_core::{Context, Dot, holds};
 use dd_gossip_types::rng::Rng;
 
 use crate::config::Config;
+use crate::replica::core::Core;
+use crate::replica::core::events::Counts;
+use crate::replica::core::health::Damage;
 use crate::replica::core::peer::Peer;
 use crate::replica::core::peer::control_queue::ControlFrame;
 use crate::replica::core::peers::{Mark, Peers};
-use crate::replica::{Counts, Damage, Replica};
 use crate::sync::receiver::{BufferedPush, End, IncomingSync, Step};
 use crate::wire::frame::{Data, SyncKind};
 use crate::{FrameError, NodeId, Time};
@@ -24,6 +26,15 @@ pub(crate) const SMALL_BACKLOG: u64 = 256;
 /// interrupted attempt is discarded, so without this limit a link that keeps breaking would never
 /// deliver anything.
 const MAX_ATOMIC_ATTEMPTS: u8 = 3;
+
+/// What the handling of a data frame depends on in the layers above the core.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct UpperLayers {
+    /// Whether they are waiting for the sender's whole context.
+    pub(crate) needs_context: bool,
+    /// The size of the indexes that they derive from the data.
+    pub(crate) heap_bytes: usize,
+}
 
 impl Peers {
     /// Removes and returns the buffered pushes that can only be applied together, because they
@@ -134,13 +145,14 @@ impl Counts {
     }
 }
 
-impl Replica {
+impl Core {
     /// Handles a data frame, which carries a part of a sync, push or reconciliation.
     pub(crate) fn handle_data(
         &mut self,
         now: Time,
         node: &NodeId,
         data: &Data,
+        upper: UpperLayers,
     ) -> Result<(), FrameError> {
         if self.intake.is_paused() {
             self.peers.process_mut(node)?.catch_up.has_dropped_frames = true;
@@ -224,7 +236,7 @@ impl Replica {
                 }
                 self.counts.ranges_compared += ranges.len() as u64;
             }
-            Step::End(end) => self.finish_sync(now, node, end)?,
+            Step::End(end) => self.finish_sync(now, node, end, upper)?,
             Step::BufferedPush => {
                 self.peers.mark(Mark::BufferedPush, node, true);
                 let process = self.peers.process_mut(node)?;
@@ -249,8 +261,12 @@ impl Replica {
         // A peer that we asked for its events only reports its context at the end. If that is far
         // off, ask now, so that a starting replica knows what it lacks if the connection breaks.
         let incoming = &self.peers.process_mut(node)?.catch_up.incoming;
-        if incoming.under_way().is_some() && !incoming.may_be_short() && !self.is_caught_up() {
-            self.query_for_vote(node);
+        if incoming.under_way().is_some()
+            && !incoming.may_be_short()
+            && !self.is_caught_up()
+            && upper.needs_context
+        {
+            self.query_once(node);
         }
         if !self.peers.awaits_end_of_sync(node) {
             self.apply_deferred(now, node)?;
@@ -282,7 +298,13 @@ impl Replica {
     }
 
     /// Finishes an incoming sync or reconciliation by adopting the peer's context.
-    fn finish_sync(&mut self, now: Time, node: &NodeId, end: End) -> Result<(), FrameError> {
+    fn finish_sync(
+        &mut self,
+        now: Time,
+        node: &NodeId,
+        end: End,
+        upper: UpperLayers,
+    ) -> Result<(), FrameError> {
         let (context, floor) = (&end.context, &end.floor);
         if self.is_sealed_by(node, context) {
             self.abandon_incoming(node);
@@ -316,7 +338,7 @@ impl Replica {
                 .count_events(comparison.events(), self.keys.context());
             self.peers.process_mut(node)?.catch_up.brought += comparison.events().count() as u64;
             let _shown = self
-                .has_room_for_stale_view(&comparison)
+                .has_room_for_stale_view(&comparison, upper.heap_bytes)
                 .then(|| self.keys.publish_stale_view());
             comparison.commit(&mut self.keys, context, floor);
             self.counts.comparisons_received += 1;
@@ -345,7 +367,9 @@ impl Replica {
         process.catch_up.does_not_fit = false;
         self.role
             .compare_with_source(now, node, self.keys.context(), &self.peers);
-        self.query_for_vote(node);
+        if upper.needs_context {
+            self.query_once(node);
+        }
         self.peers.resume_deferred_requests();
         self.enable_pushes(now, node, context);
         self.propagate_events(now, node);
@@ -474,6 +498,6 @@ impl Replica {
         self.peers
             .schedule_relays(now, from, &self.config, &mut self.rng);
         self.shorten_anti_entropy_interval(now);
-        self.tombstone_gc.schedule(now, &self.keys);
+        self.record_progress(now);
     }
 }

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use crate::replica::Replica;
+use crate::replica::core::Core;
 use crate::sync::staged::Staged;
 use crate::{NodeId, Time};
 
@@ -31,16 +31,14 @@ impl Intake {
     }
 }
 
-impl Replica {
-    /// Sets the memory in bytes that the process must stay below. If a second copy of the data may
-    /// not fit, a reconciliation is committed without a [stale view](Self::stale_views).
-    pub fn set_memory_ceiling(&mut self, ceiling: Option<u64>) {
+impl Core {
+    /// Implements [`Replica::set_memory_ceiling`](crate::Replica::set_memory_ceiling).
+    pub(crate) fn set_memory_ceiling(&mut self, ceiling: Option<u64>) {
         self.intake.ceiling = ceiling;
     }
 
-    /// Starts or stops ignoring the frames that carry events. Peers treat them as lost, and their
-    /// events are requested again when the pause ends. All other frames are handled as usual.
-    pub fn pause_intake(&mut self, now: Time, is_paused: bool) {
+    /// Implements [`Replica::pause_intake`](crate::Replica::pause_intake).
+    pub(crate) fn pause_intake(&mut self, now: Time, is_paused: bool) {
         let was_paused = std::mem::replace(&mut self.intake.is_paused, is_paused);
         if is_paused || !was_paused {
             return;
@@ -60,21 +58,19 @@ impl Replica {
         }
     }
 
-    /// Stops or resumes the removal of expired keys and tombstones. While a snapshot of the store
-    /// exists, removing them copies the blocks that hold them and frees nothing.
-    pub fn pause_removals(&mut self, is_paused: bool) {
+    /// Implements [`Replica::pause_removals`](crate::Replica::pause_removals).
+    pub(crate) fn pause_removals(&mut self, is_paused: bool) {
         self.intake.are_removals_paused = is_paused;
     }
 
-    /// Returns true if a transfer to some peer is in progress, and so keeps a snapshot of the store.
-    pub fn is_sending(&self) -> bool {
+    /// Implements [`Replica::is_sending`](crate::Replica::is_sending).
+    pub(crate) fn is_sending(&self) -> bool {
         let mut processes = self.peers.processes();
         processes.any(|process| process.outgoing.sync.is_some())
     }
 
-    /// Returns the sender of the largest incomplete reconciliation, and the number of bytes
-    /// buffered for it. These bytes are not included in [`data_bytes`](Self::data_bytes).
-    pub fn staged_bytes(&self) -> Option<(&NodeId, u64)> {
+    /// Implements [`Replica::staged_bytes`](crate::Replica::staged_bytes).
+    pub(crate) fn staged_bytes(&self) -> Option<(&NodeId, u64)> {
         let staged = self.peers.values().filter_map(|peer| {
             let staged = peer.process.as_ref()?.catch_up.incoming.staged()?;
             Some((&peer.node, staged.bytes() as u64))
@@ -82,18 +78,15 @@ impl Replica {
         staged.max_by_key(|(_, bytes)| *bytes)
     }
 
-    /// Returns the number of values that incomplete reconciliations have brought.
-    pub fn staged_values(&self) -> u64 {
+    /// Implements [`Replica::staged_values`](crate::Replica::staged_values).
+    pub(crate) fn staged_values(&self) -> u64 {
         let processes = self.peers.processes();
         let staged = processes.filter_map(|process| process.catch_up.incoming.staged());
         staged.map(Staged::value_count).sum()
     }
 
-    /// Discards the incomplete reconciliation from `node` because it does not fit in memory, and
-    /// requests no events from that peer until `retry_at`.
-    ///
-    /// A starting replica that has data stops waiting for its peers, so that it can accept deletes.
-    pub fn postpone_reconciliation(&mut self, now: Time, node: &NodeId, retry_at: Time) {
+    /// Implements [`Replica::postpone_reconciliation`](crate::Replica::postpone_reconciliation).
+    pub(crate) fn postpone_reconciliation(&mut self, now: Time, node: &NodeId, retry_at: Time) {
         self.abandon_incoming(node);
         if let Ok(process) = self.peers.process_mut(node) {
             process.catch_up.asked = None;
@@ -104,25 +97,24 @@ impl Replica {
         self.update_caught_up(now);
     }
 
-    /// Returns true if a [reconciliation did not fit](Self::postpone_reconciliation), and this
-    /// replica has neither committed another one nor caught up with its sender since.
-    pub fn lacks_room_to_catch_up(&self) -> bool {
+    /// Implements [`Replica::lacks_room_to_catch_up`](crate::Replica::lacks_room_to_catch_up).
+    pub(crate) fn lacks_room_to_catch_up(&self) -> bool {
         let mut processes = self.peers.processes();
         processes.any(|process| process.catch_up.does_not_fit)
     }
 
-    /// Returns true if `node` is known to have every event that this replica has, so that a
-    /// [reset](Self::reset) loses nothing.
-    pub fn is_contained_in(&self, node: &NodeId) -> bool {
+    /// Implements [`Replica::is_contained_in`](crate::Replica::is_contained_in).
+    pub(crate) fn is_contained_in(&self, node: &NodeId) -> bool {
         let process = self.peers.process(node);
         process.is_some_and(|process| process.known.has_all(self.keys.context()))
     }
 
     /// Returns true if there is enough memory to keep a snapshot for readers while `staged` is
     /// committed. The snapshot keeps the old version of every block that changes, which may be all
-    /// of them.
-    pub(super) fn has_room_for_stale_view(&self, staged: &Staged) -> bool {
-        let needed = 2 * self.data_bytes() + staged.bytes() as u64;
+    /// of them. `index_bytes` is the size of the indexes that are derived from the data.
+    pub(super) fn has_room_for_stale_view(&self, staged: &Staged, index_bytes: usize) -> bool {
+        let data = self.keys.store().heap_bytes() + index_bytes;
+        let needed = 2 * data as u64 + staged.bytes() as u64;
         // Leave a quarter of the memory for buffers and allocator overhead.
         let ceiling = self.intake.ceiling;
         ceiling.is_none_or(|ceiling| needed <= ceiling / 4 * 3)

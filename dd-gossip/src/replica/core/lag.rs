@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::replica::Replica;
+use crate::replica::core::Core;
 use crate::replica::core::peer::control_queue::ControlFrame;
 use crate::{NodeId, Time};
 
@@ -31,15 +31,9 @@ pub struct PushProgress {
     pub push_interval: Duration,
 }
 
-impl Replica {
-    /// Returns the number of events that this incarnation has created.
-    pub fn events_written(&self) -> u64 {
-        self.keys.context().max(self.config.replica)
-    }
-
-    /// Returns the progress of the connected members of this region, and of the read replicas that
-    /// this replica feeds, ordered by name.
-    pub fn peer_progress(&self) -> impl Iterator<Item = (&NodeId, PushProgress)> {
+impl Core {
+    /// Implements [`Replica::peer_progress`](crate::Replica::peer_progress).
+    pub(crate) fn peer_progress(&self) -> impl Iterator<Item = (&NodeId, PushProgress)> {
         let own = self.config.replica;
         self.peers.values().filter_map(move |peer| {
             let process = peer.process.as_ref()?;
@@ -59,11 +53,8 @@ impl Replica {
         })
     }
 
-    /// Records `lag`, the age of our oldest event that `node` has not acknowledged. Both nodes show
-    /// it in their status, so the peer is told whenever the number of whole seconds changes.
-    ///
-    /// Returns `true` if a frame for the peer is now due.
-    pub fn set_peer_lag(&mut self, node: &NodeId, lag: Duration) -> bool {
+    /// Implements [`Replica::set_peer_lag`](crate::Replica::set_peer_lag).
+    pub(crate) fn set_peer_lag(&mut self, node: &NodeId, lag: Duration) -> bool {
         let millis = u64::try_from(lag.as_millis()).unwrap_or(u64::MAX);
         let lag = Duration::from_millis(millis - millis % LAG_RESOLUTION_MS);
         // Check for a change before borrowing the peer mutably, because a mutable borrow makes the

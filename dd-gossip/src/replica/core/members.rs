@@ -6,7 +6,7 @@ use std::time::Duration;
 use crdt_core::{ReplicaId, holds};
 
 use crate::config::Config;
-use crate::replica::Replica;
+use crate::replica::core::Core;
 use crate::replica::core::peer::Peer;
 use crate::replica::core::peer::control_queue::ControlFrame;
 use crate::replica::core::peers::Peers;
@@ -69,17 +69,10 @@ impl Peers {
     }
 }
 
-impl Replica {
-    /// Sets the members of the cluster. This node always counts as a member. Majorities are
-    /// computed over the members, and tombstones are kept until all members have them.
-    ///
-    /// While nodes disagree about membership, their majorities may not overlap. They still overlap
-    /// if a single member joins or leaves, but not necessarily if several do at once. Confirmed
-    /// writes are not lost in that case, but a concurrent read may miss one.
-    pub fn set_members(&mut self, now: Time, members: &[Member]) {
-        self.owned
-            .handle_members(now, members, &self.config, &self.peers);
-        self.sealing.handle_members(now, members);
+impl Core {
+    /// Updates the peers and regions from the member list. Returns whether a member that was
+    /// suspected responds again.
+    pub(crate) fn set_members(&mut self, now: Time, members: &[Member]) -> bool {
         let is_reader = self.is_reader();
         // A read replica tries several nodes, but only one of them is its source.
         let counts = |member: &Member| match is_reader {
@@ -100,6 +93,7 @@ impl Replica {
             }
         }
         let mut changed = 0;
+        let mut has_recovered = false;
         for peer in self.peers.values_mut() {
             let member = others.get(&peer.node).copied();
             // A removed member must stop counting towards majorities.
@@ -122,11 +116,7 @@ impl Replica {
             peer.state = member.map(|member| member.state);
             peer.may_return = member.is_some_and(returns);
             changed += u64::from(was != (peer.is_alive(), peer.must_answer()));
-            // Under memory pressure, we may have kept keys because the peer was unresponsive.
-            if was_suspected && peer.answers_probes() {
-                self.expired_keys.rescan_expired();
-                self.expired_keys.rescan_idle();
-            }
+            has_recovered |= was_suspected && peer.answers_probes();
         }
         self.peers.advance_membership_epoch(changed);
         self.peers
@@ -135,25 +125,11 @@ impl Replica {
         self.regions
             .handle_members(now, members, &self.config, self.role, &mut self.peers);
         self.update_caught_up(now);
-        self.quorum.remove_departed_voters(&mut self.peers);
-        self.try_gain_vote(now);
-        self.quorum
-            .update_all_holders(&self.config, &self.disk, &mut self.peers);
-        self.tombstone_gc.schedule(now, &self.keys);
+        has_recovered
     }
 
-    /// Returns the number of members, including this node.
-    pub fn nodes(&self) -> usize {
-        self.peers.member_count()
-    }
-
-    /// Returns `true` if there are no peers at all, not even connected non-members.
-    pub fn is_alone(&self) -> bool {
-        self.peers.is_empty()
-    }
-
-    /// Returns `true` if any removed node may still return.
-    pub fn may_anybody_return(&self) -> bool {
+    /// Implements [`Replica::may_anybody_return`](crate::Replica::may_anybody_return).
+    pub(crate) fn may_anybody_return(&self) -> bool {
         self.peers.values().any(|peer| peer.may_return)
     }
 

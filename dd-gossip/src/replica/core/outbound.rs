@@ -5,35 +5,171 @@ use crdt_core::Context;
 
 use crate::config::{Config, MAX_PART, MIN_CHUNK};
 use crate::keyspace::key_space::KeySpace;
+use crate::replica::core::Core;
+use crate::replica::core::events::Counts;
 use crate::replica::core::peer::Process;
 use crate::replica::core::peer::comparison::{ConfirmRequest, ContextRequest};
 use crate::replica::core::peer::control_queue::ControlFrame;
-use crate::replica::quorum::Quorum;
-use crate::replica::{Counts, Replica};
 use crate::sync::sender::Sizes;
 use crate::wire::context_chunks;
 use crate::wire::frame::{Answer, Body, Data, Ends, Frame, MAX_CONTEXT, SyncKind, WantKind};
-use crate::wire::node_state::NodeState;
+use crate::wire::node_state::{ClockState, NodeState};
 use crate::{MAX_CHUNK, NodeId, Time};
 
 /// Number of origins or peers above which we advertise our features, which allow shorter pushes and
 /// responses.
 const FEATURES_THRESHOLD: usize = 8;
 
+/// The state of the handshake with a peer.
+pub(crate) enum Handshake {
+    /// This hello has to be sent first.
+    Send(Frame),
+    /// Frames can be sent, tied to the two processes by `bind`.
+    Done { bind: u64 },
+}
+
 impl Process {
+    /// Moves the sync in progress to a newer snapshot, so that new events need not wait for it to
+    /// finish.
+    fn rebase_sync(&mut self, now: Time, config: &Config, keys: &KeySpace, counts: &mut Counts) {
+        let interval = config.timing.flush;
+
+        let has = |news: &Context| self.known.has_all(news);
+        if let Some(sync) = &mut self.outgoing.sync
+            && sync.is_outdated(now, interval, keys.context(), has)
+        {
+            let renewed = sync.renew(keys.snapshot());
+            counts.exchanges_renewed += u64::from(renewed);
+        }
+    }
+}
+
+impl Core {
+    /// Encodes `frame` and counts it as sent.
+    pub(crate) fn encode(&mut self, frame: &Frame) -> Bytes {
+        let bytes = frame.encode();
+        self.counts.frames_sent += 1;
+        self.counts.bytes_sent += bytes.len() as u64;
+        self.counts.sent.of(frame).count(bytes.len());
+        bytes
+    }
+
+    /// Returns the state of the handshake with `node`, or `None` if nothing can be sent yet.
+    pub(crate) fn poll_handshake(&mut self, now: Time, node: &NodeId) -> Option<Handshake> {
+        let peer = self.peers.get_mut(node).filter(|peer| peer.connected)?;
+        if std::mem::take(&mut peer.hello_due) {
+            peer.hello_sent = Some(now);
+            let heard = peer.process.is_some();
+            let (nonce, replica) = (self.config.nonce, self.config.replica);
+            return Some(Handshake::Send(Frame::Hello {
+                nonce,
+                replica,
+                heard,
+            }));
+        }
+        let bind = peer.process.as_ref()?.bind_out;
+        Some(Handshake::Done { bind })
+    }
+
+    /// Dequeues the first control frame that may be sent to `node` now. A query is only sent while
+    /// `needs_context` returns true.
+    pub(crate) fn take_control_frame(
+        &mut self,
+        node: &NodeId,
+        needs_context: impl Fn() -> bool,
+    ) -> Option<ControlFrame> {
+        self.syncing.announce_settled(node, &mut self.peers);
+        let context = self.keys.context();
+        let many = context.origins().max(self.peers.len()) > FEATURES_THRESHOLD;
+        let has_many = self.is_reader() || self.regions.has_region() || many;
+        let process = self.peers.get_mut(node)?.process.as_mut()?;
+        let first = process.control.first();
+        let tells = has_many || first.is_some() && !context.seals().is_empty();
+        let is_ack = matches!(first, Some(ControlFrame::Ack(_)));
+        if tells && !is_ack && !std::mem::replace(&mut process.features_sent, true) {
+            return Some(ControlFrame::Features);
+        }
+        let (open, in_remote_region) = (process.comparison.confirm, process.in_remote_region);
+        process.control.take_first(|due| match due {
+            ControlFrame::Query => needs_context(),
+            // Keep only one request outstanding to a peer in another region. If writes outpace
+            // responses, each request would otherwise supersede the previous one. A peer in our
+            // region needs no such limit, because it already has the events that we ask about.
+            ControlFrame::Confirm { number, .. } => {
+                !in_remote_region || open.is_none_or(|of| of.number == *number)
+            }
+            _ => true,
+        })
+    }
+
+    /// Builds the announcement of our features and state.
+    pub(crate) fn features_frame(
+        &self,
+        node: &NodeId,
+        clock: ClockState,
+        is_leaving: bool,
+    ) -> Option<Body> {
+        let process = self.peers.process(node)?;
+        let state = NodeState {
+            unsettled: process.outgoing.unsettled.clone(),
+            clock,
+            lag_secs: process.push.lag.as_secs(),
+            is_leaving,
+        };
+        let features = self.role.features_for(node, &self.peers, &self.regions);
+        Some(Body::Features(features, state))
+    }
+
+    /// Builds the report of which events of `node` are on our disk. The peer does not need to know
+    /// about those of other origins.
+    pub(crate) fn persisted_frame(&self, node: &NodeId) -> Option<Body> {
+        let replica = self.peers.process(node)?.replica;
+        self.disk.events_of(replica).map(Body::Kept)
+    }
+
+    /// Builds a request to confirm that `node` has our events up to `newest`.
+    pub(crate) fn confirm_frame(
+        &mut self,
+        now: Time,
+        node: &NodeId,
+        number: u64,
+        newest: u64,
+    ) -> Option<Body> {
+        let process = self.peers.process_mut(node).ok()?;
+        process.comparison.confirm = Some(ConfirmRequest {
+            number,
+            newest,
+            at: now,
+        });
+        Some(Body::Confirm { number, newest })
+    }
+
+    /// Builds a digest of our state, which also carries the clock reading `wall`.
+    pub(crate) fn digest_frame(&mut self, node: &NodeId, wall: u64) -> Option<Body> {
+        let (hash, context) = (self.keys.context_hash(), self.keys.context().clone());
+        self.peers.process_mut(node).ok()?.comparison.digest = Some((hash, context));
+        let fingerprint = self.keys.fingerprint() as u64;
+        Some(Body::Digest {
+            hash,
+            fingerprint,
+            wall,
+        })
+    }
+
     /// Builds the response to context query `number`. `asked` is the hash of the requester's
     /// context.
-    fn answer_frame(
+    pub(crate) fn answer_frame(
         &mut self,
+        node: &NodeId,
         number: u64,
         asked: u128,
-        keys: &mut KeySpace,
-        quorum: &Quorum,
-    ) -> Body {
-        let (votes, hashes) = (quorum.votes(), keys.hashes());
-        let (hash, context) = (keys.context_hash(), keys.context().clone());
+        votes: bool,
+    ) -> Option<Body> {
+        let process = self.peers.process_mut(node).ok()?;
+        let hashes = self.keys.hashes();
+        let (hash, context) = (self.keys.context_hash(), self.keys.context().clone());
 
-        let short = self.encode_delta((number, asked), (&context, hash), &hashes);
+        let short = process.encode_delta((number, asked), (&context, hash), &hashes);
         let answer = short.unwrap_or_else(|| {
             if asked == hash {
                 Answer::Equal
@@ -43,18 +179,19 @@ impl Process {
                 Answer::TooLong
             }
         });
-        Body::Answer {
+        Some(Body::Answer {
             number,
             votes,
             answer,
-        }
+        })
     }
 
     /// Builds a query for the peer's context. Repeats the previous query if it is unanswered.
-    fn query_frame(&mut self, now: Time, keys: &mut KeySpace, quorum: &Quorum) -> Body {
-        let covers = quorum.last();
-        let (hash, context) = (keys.context_hash(), keys.context().clone());
-        let comparison = &mut self.comparison;
+    /// `covers` is the number of the newest request that the response will count for.
+    pub(crate) fn query_frame(&mut self, now: Time, node: &NodeId, covers: u64) -> Option<Body> {
+        let process = self.peers.process_mut(node).ok()?;
+        let (hash, context) = (self.keys.context_hash(), self.keys.context().clone());
+        let comparison = &mut process.comparison;
         let previous = comparison.request.take();
         let request = match previous.filter(|asked| !asked.answered) {
             Some(asked) => ContextRequest { at: now, ..asked },
@@ -72,14 +209,15 @@ impl Process {
         };
         let (number, hash) = (request.number, request.hash);
         comparison.request = Some(request);
-        Body::Query { number, hash }
+        Some(Body::Query { number, hash })
     }
 
     /// Builds the next part of our context report. If `asks` is set, the last part also requests
     /// the events we are missing.
-    fn context_frame(&mut self, now: Time, asks: bool, config: &Config, context: &Context) -> Body {
-        let own = config.replica;
-        let comparison = &mut self.comparison;
+    pub(crate) fn context_frame(&mut self, now: Time, node: &NodeId, asks: bool) -> Option<Body> {
+        let process = self.peers.process_mut(node).ok()?;
+        let (own, context) = (self.config.replica, self.keys.context());
+        let comparison = &mut process.comparison;
         if comparison.unreported.is_empty() {
             comparison.unreported = context_chunks::parts(context, &comparison.reported);
         }
@@ -90,205 +228,29 @@ impl Process {
         comparison.reported.union(&part);
         let is_last = comparison.unreported.is_empty();
         if is_last && asks {
-            self.catch_up.asked = Some(now);
-            self.catch_up.deferred = false;
+            process.catch_up.asked = Some(now);
+            process.catch_up.deferred = false;
         }
-        self.control
+        process
+            .control
             .add_if(!is_last, ControlFrame::Context { asks });
-        Body::Want {
+        Some(Body::Want {
             ask: match is_last && asks {
                 true => WantKind::Everything,
                 false => WantKind::Nothing,
             },
             context: part,
-        }
-    }
-
-    /// Moves the sync in progress to a newer snapshot, so that new events need not wait for it to
-    /// finish.
-    fn rebase_sync(&mut self, now: Time, config: &Config, keys: &KeySpace, counts: &mut Counts) {
-        let interval = config.timing.flush;
-
-        let has = |news: &Context| self.known.has_all(news);
-        if let Some(sync) = &mut self.outgoing.sync
-            && sync.is_outdated(now, interval, keys.context(), has)
-        {
-            let renewed = sync.renew(keys.snapshot());
-            counts.exchanges_renewed += u64::from(renewed);
-        }
-    }
-}
-
-impl Replica {
-    /// Builds the next frame for `node`, or returns `None` if there is nothing to send.
-    pub fn poll_transmit(&mut self, now: Time, node: &NodeId) -> Option<Bytes> {
-        let Some(frame) = self.next_frame(now, node) else {
-            self.settle_peer(node);
-            return None;
-        };
-        let bytes = frame.encode();
-        self.counts.frames_sent += 1;
-        self.counts.bytes_sent += bytes.len() as u64;
-        self.counts.sent.of(&frame).count(bytes.len());
-        Some(bytes)
-    }
-
-    /// Returns the peers for which [`poll_transmit`](Self::poll_transmit) may have a frame, ordered
-    /// by name. Other peers have none until the next input or the
-    /// [`poll_timeout`](Self::poll_timeout) deadline.
-    pub fn ready_peers(&self) -> impl Iterator<Item = &NodeId> {
-        let ready = self.peers.touched().filter(|peer| peer.connected);
-        ready.map(|peer| &peer.node)
-    }
-
-    fn next_frame(&mut self, now: Time, node: &NodeId) -> Option<Frame> {
-        let peer = self.peers.get_mut(node).filter(|peer| peer.connected)?;
-        if std::mem::take(&mut peer.hello_due) {
-            peer.hello_sent = Some(now);
-            let heard = peer.process.is_some();
-            let (nonce, replica) = (self.config.nonce, self.config.replica);
-            return Some(Frame::Hello {
-                nonce,
-                replica,
-                heard,
-            });
-        }
-        let bind = peer.process.as_ref()?.bind_out;
-        let body = self
-            .next_control_frame(now, node)
-            .or_else(|| self.next_data_frame(now, node).map(Body::Data))?;
-        Some(Frame::Bound { bind, body })
-    }
-
-    fn next_control_frame(&mut self, now: Time, node: &NodeId) -> Option<Body> {
-        if self.role.ignores(node, &self.peers) {
-            return self
-                .role
-                .frame_for_ignored_peer(node, &mut self.peers, &self.regions);
-        }
-        loop {
-            self.syncing.announce_settled(node, &mut self.peers);
-            let due = self.take_control_frame(node)?;
-            if let Some(frame) = self.build_control_frame(now, node, due) {
-                return Some(frame);
-            }
-        }
-    }
-
-    /// Dequeues the first control frame that may be sent to `node` now.
-    fn take_control_frame(&mut self, node: &NodeId) -> Option<ControlFrame> {
-        let context = self.keys.context();
-        let many = context.origins().max(self.peers.len()) > FEATURES_THRESHOLD;
-        let has_many = self.is_reader() || self.regions.has_region() || many;
-        let process = self.peers.get_mut(node)?.process.as_mut()?;
-        let first = process.control.first();
-        let tells = has_many || first.is_some() && !context.seals().is_empty();
-        let is_ack = matches!(first, Some(ControlFrame::Ack(_)));
-        if tells && !is_ack && !std::mem::replace(&mut process.features_sent, true) {
-            return Some(ControlFrame::Features);
-        }
-        let (open, in_remote_region) = (process.comparison.confirm, process.in_remote_region);
-        process.control.take_first(|due| match due {
-            ControlFrame::Query => self.quorum.waits_for(node),
-            // Keep only one request outstanding to a peer in another region. If writes outpace
-            // responses, each request would otherwise supersede the previous one. A peer in our
-            // region needs no such limit, because it already has the events that we ask about.
-            ControlFrame::Confirm { number, .. } => {
-                !in_remote_region || open.is_none_or(|of| of.number == *number)
-            }
-            _ => true,
-        })
-    }
-
-    /// Builds the control frame for `due`, or returns `None` if there is nothing to send.
-    fn build_control_frame(&mut self, now: Time, node: &NodeId, due: ControlFrame) -> Option<Body> {
-        let votes = self.votes();
-        Some(match due {
-            ControlFrame::Ack(sync) => Body::Ack(sync),
-            ControlFrame::Features => {
-                let process = self.peers.process_mut(node).ok()?;
-                let unsettled = process.outgoing.unsettled.clone();
-                let lag_secs = process.push.lag.as_secs();
-                let clock = self.take_clock_state(now, node)?;
-                Body::Features(
-                    self.role.features_for(node, &self.peers, &self.regions),
-                    NodeState {
-                        unsettled,
-                        clock,
-                        lag_secs,
-                        is_leaving: self.quorum.is_leaving(),
-                    },
-                )
-            }
-            ControlFrame::Clock => match self.cluster_clock.reading_for(now, node, &self.peers) {
-                0 => return None,
-                wall => Body::Clock(wall),
-            },
-            ControlFrame::Kept => {
-                // Only report the persisted events that the peer itself created. It does not need
-                // to know about the others.
-                let replica = self.peers.process_mut(node).ok()?.replica;
-                let context = self.disk.events_of(replica)?;
-                Body::Kept(context)
-            }
-            ControlFrame::Same(hash) => Body::Same(hash),
-            ControlFrame::Context { asks } => self.peers.process_mut(node).ok()?.context_frame(
-                now,
-                asks,
-                &self.config,
-                self.keys.context(),
-            ),
-            ControlFrame::Has(number) => Body::Answer {
-                number,
-                votes,
-                answer: Answer::Has,
-            },
-            ControlFrame::Answer { number, hash } => self
-                .peers
-                .process_mut(node)
-                .ok()?
-                .answer_frame(number, hash, &mut self.keys, &self.quorum),
-            ControlFrame::Differs { sync, number, bits } => Body::Differs { sync, number, bits },
-            ControlFrame::SealResponse { number, digests } => {
-                Body::SealResponse { number, digests }
-            }
-            ControlFrame::SealRequest(number) => Body::SealRequest {
-                number,
-                last: self.sealing.requested_incarnations(number)?,
-            },
-            ControlFrame::Confirm { number, newest } => {
-                self.peers.process_mut(node).ok()?.comparison.confirm = Some(ConfirmRequest {
-                    number,
-                    newest,
-                    at: now,
-                });
-                Body::Confirm { number, newest }
-            }
-            ControlFrame::Query => {
-                self.peers
-                    .process_mut(node)
-                    .ok()?
-                    .query_frame(now, &mut self.keys, &self.quorum)
-            }
-            ControlFrame::Digest => {
-                let (hash, context) = (self.keys.context_hash(), self.keys.context().clone());
-                self.peers.process_mut(node).ok()?.comparison.digest = Some((hash, context));
-                Body::Digest {
-                    hash,
-                    fingerprint: self.keys.fingerprint() as u64,
-                    wall: self.cluster_clock.reading_for(now, node, &self.peers),
-                }
-            }
         })
     }
 
     /// Returns `true` if this replica sends events to `node`.
     pub(crate) fn sends_to(&self, node: &NodeId) -> bool {
         let is_fed = || self.peers.process(node).is_some_and(Process::is_fed);
-        !self.scrub.has_stopped_replicating() && (!self.is_reader() || is_fed())
+        !self.health.has_stopped() && (!self.is_reader() || is_fed())
     }
 
-    fn next_data_frame(&mut self, now: Time, node: &NodeId) -> Option<Data> {
+    /// Builds the next frame of the push or sync to `node`.
+    pub(crate) fn next_data_frame(&mut self, now: Time, node: &NodeId) -> Option<Data> {
         if !self.sends_to(node) {
             return None;
         }

@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Deref;
 
+use crdt_core::{Context, Seqs, holds};
+
 use crate::replica::core::peer::control_queue::ControlFrame;
 use crate::replica::core::peer::sketch_support::SketchSupport;
 use crate::replica::core::peer::{Peer, Process};
@@ -147,6 +149,38 @@ impl Peers {
     pub(crate) fn untouched_mut(&mut self) -> impl Iterator<Item = &mut Process> {
         let peers = self.all.values_mut();
         peers.filter_map(|peer| peer.process.as_mut())
+    }
+
+    /// Copies each peer's reported context to its `settled` field, if we have received all events
+    /// in that context.
+    pub(crate) fn settle_reported_contexts(&mut self, here: &Context) {
+        for process in self.untouched_mut() {
+            // Without all of the peer's events, we could inherit increments whose removal is still
+            // in flight, and those increments would survive the removal.
+            if process.stated.is_subset(here) || !holds!("reported-context-counts-once-received") {
+                process.settled = process.stated.clone();
+            }
+        }
+    }
+
+    /// Responds to the confirmation requests whose events have all arrived.
+    pub(crate) fn answer_confirm_requests(&mut self, here: &Context) {
+        if self.marked(Mark::Asks).is_empty() {
+            return;
+        }
+        for node in self.marked(Mark::Asks).clone() {
+            let Ok(process) = self.process_mut(&node) else {
+                continue;
+            };
+            let seen = here.get(process.replica).map_or(0, Seqs::prefix);
+            let pending = &mut process.comparison.pending;
+            let answered = pending.take_if(|(_, newest)| *newest <= seen);
+            if let Some((number, _)) = answered {
+                process.control.add(ControlFrame::Has(number));
+            }
+            let waits = process.comparison.pending.is_some();
+            self.mark(Mark::Asks, &node, waits);
+        }
     }
 
     pub(crate) fn remove(&mut self, node: &NodeId) {

@@ -4,7 +4,7 @@ use crdt_core::Context;
 
 use crate::config::Config;
 use crate::keyspace::key_space::KeySpace;
-use crate::replica::Replica;
+use crate::replica::core::Core;
 use crate::replica::core::outbound::frame_sizes;
 use crate::replica::core::peer::{COUNTS_FROM_LAST, Peer, Process, PushScope, SUMS_SEALS};
 use crate::replica::core::peers::Peers;
@@ -76,13 +76,9 @@ impl PushCache {
     }
 }
 
-impl Replica {
-    /// Returns the push that is due for `node`, if it is a large one. O(1).
-    ///
-    /// Building it in [`poll_transmit`](Self::poll_transmit) would block writers. A caller that
-    /// keeps the replica behind a lock can instead [build](DuePush::make) the push without the lock
-    /// and pass it to [`begin_push`](Self::begin_push).
-    pub fn large_push(&self, now: Time, node: &NodeId) -> Option<DuePush> {
+impl Core {
+    /// Implements [`Replica::large_push`](crate::Replica::large_push).
+    pub(crate) fn large_push(&self, now: Time, node: &NodeId) -> Option<DuePush> {
         let process = self.peers.process(node)?;
         let is_due = process.outgoing.sync.is_none() && process.push.is_ready(now);
         if !is_due || !self.sends_to(node) || process.is_fed() && !self.may_feed(now) {
@@ -100,10 +96,8 @@ impl Replica {
         (!is_encoded).then(|| due_push(base, brings, &self.config, &self.keys))
     }
 
-    /// Queues a push from [`large_push`](Self::large_push) as the next data for `node`.
-    ///
-    /// The replica may have been used in any way in between. An outdated `push` is dropped.
-    pub fn begin_push(&mut self, now: Time, node: &NodeId, push: MadePush) {
+    /// Implements [`Replica::begin_push`](crate::Replica::begin_push).
+    pub(crate) fn begin_push(&mut self, now: Time, node: &NodeId, push: MadePush) {
         let process = self.peers.process(node);
         if process.is_some_and(|process| process.outgoing.sync.is_none()) && self.sends_to(node) {
             let sync = self.new_push(now, node, push.0);
@@ -177,15 +171,9 @@ impl Replica {
         })
     }
 
-    /// Pushes local events immediately, without further batching. Peers that we don't push to are
-    /// asked to confirm that they have the events.
-    pub fn push_now(&mut self, now: Time) {
+    /// Makes the pushes of all local events due now.
+    pub(crate) fn push_now(&mut self, now: Time) {
         self.schedule_pushes(now);
-        self.quorum.request_remote_confirmations(
-            &self.config,
-            self.keys.context(),
-            &mut self.peers,
-        );
         for process in self.peers.processes_mut() {
             if process.push.due_at.take().is_some() {
                 process.push.is_due = true;
@@ -193,14 +181,8 @@ impl Replica {
         }
     }
 
-    /// Returns whether all local writes have been handed to the transport for `node`, or `node`
-    /// already has them.
-    ///
-    /// Also returns `true` for a disconnected peer, to which nothing can be sent, and for a read
-    /// replica, which is never waited for. For a peer in another region, it is enough that one
-    /// member outside our region has the writes. They then survive this node and its region, and
-    /// reach the remaining regions through their gateways or anti-entropy.
-    pub fn has_sent_all(&self, node: &NodeId) -> bool {
+    /// Implements [`Replica::has_sent_all`](crate::Replica::has_sent_all).
+    pub(crate) fn has_sent_all(&self, node: &NodeId) -> bool {
         let newest = self.keys.context().max(self.config.replica);
         self.has_local_writes(node, |process| {
             let base = process.outgoing.base.as_ref();
@@ -210,8 +192,8 @@ impl Replica {
         })
     }
 
-    /// Like [`has_sent_all`](Self::has_sent_all), but the peer must have confirmed receipt.
-    pub fn has_received_all(&self, node: &NodeId) -> bool {
+    /// Implements [`Replica::has_received_all`](crate::Replica::has_received_all).
+    pub(crate) fn has_received_all(&self, node: &NodeId) -> bool {
         let own = self.config.replica;
         let newest = self.keys.context().max(own);
         self.has_local_writes(node, |process| process.known.max(own) >= newest)
@@ -227,7 +209,7 @@ impl Replica {
         };
         let mut far = self.peers.values().filter(|other| other.in_remote_region);
         let far_has = |other: &Peer| other.process.as_ref().is_some_and(&has);
-        self.scrub.has_stopped_replicating()
+        self.health.has_stopped()
             || process.is_reader()
             || has(process)
             || peer.in_remote_region && far.any(far_has)
@@ -243,7 +225,7 @@ impl Replica {
         for process in self.peers.processes_mut() {
             process.schedule_push(now, here, newest, interval);
         }
-        self.tombstone_gc.schedule(now, &self.keys);
+        self.record_progress(now);
     }
 
     /// Like [`schedule_pushes`](Self::schedule_pushes), for a single peer.
@@ -254,7 +236,7 @@ impl Replica {
         if let Ok(process) = self.peers.process_mut(node) {
             process.schedule_push(now, &here, newest, interval);
         }
-        self.tombstone_gc.schedule(now, &self.keys);
+        self.record_progress(now);
     }
 }
 

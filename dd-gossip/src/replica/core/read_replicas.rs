@@ -15,19 +15,16 @@
 
 use std::time::Duration;
 
-use crdt_core::kernel::DotStore;
 use crdt_core::{Context, holds};
 
-use crate::disk::reader::Restored;
-use crate::keyspace::fingerprint::Hashes;
-use crate::keyspace::key_space::KeySpace;
+use crate::replica::core::Core;
+use crate::replica::core::health::Damage;
 use crate::replica::core::outbound::frame_sizes;
 use crate::replica::core::peer::control_queue::ControlFrame;
 use crate::replica::core::peer::sketch_support::SketchSupport;
 use crate::replica::core::peer::{FEATURES, FED, PACKED_SKETCHES, Peer, Process, READS};
 use crate::replica::core::peers::{Mark, Peers};
 use crate::replica::core::regions::Regions;
-use crate::replica::{Config, Damage, Replica};
 use crate::wire::frame::{Body, WantKind};
 use crate::wire::node_state::NodeState;
 use crate::{FrameError, NodeId, Time};
@@ -47,7 +44,7 @@ pub(crate) enum Role {
 }
 
 impl Role {
-    const READER: Self = Self::Reader { ahead: None };
+    pub(crate) const READER: Self = Self::Reader { ahead: None };
 
     /// Stops the timer that resets a read replica for being ahead of the node that it replicates
     /// from. Called when that node disconnects or changes, because the next one may have the
@@ -155,37 +152,14 @@ impl Peers {
     }
 }
 
-impl Replica {
-    /// Creates a read replica, either empty or with the state `restored` from disk.
-    ///
-    /// Its only member is its source; see [`set_members`](Self::set_members). Writes fail with
-    /// [`UpdateError::ReadOnly`](crate::UpdateError::ReadOnly).
-    #[doc(alias = "read replica")]
-    pub fn reader(config: Config, restored: Option<Restored>, now: Time) -> Self {
-        let empty = || KeySpace::restore(DotStore::new(), Hashes::new(&config.cluster));
-        let keys = restored.map_or_else(empty, |restored| restored.keys);
-        Self::from_key_space(config, keys, Role::READER, true, now)
-    }
-
-    /// Returns `true` if this is a read replica.
-    pub fn is_reader(&self) -> bool {
+impl Core {
+    /// Implements [`Replica::is_reader`](crate::Replica::is_reader).
+    pub(crate) fn is_reader(&self) -> bool {
         self.role.is_reader()
     }
 
-    /// Returns `true` if a read replica can replicate from this replica: it has caught up and has
-    /// not stopped replicating.
-    pub fn is_current(&self) -> bool {
-        self.is_caught_up() && !self.scrub.has_stopped_replicating()
-    }
-
-    /// Returns `true` if `node` is a read replica. It does not pass our writes on to any member.
-    pub fn is_read_by(&self, node: &NodeId) -> bool {
-        self.peers.get(node).is_some_and(Peer::is_reader)
-    }
-
-    /// Returns `true` if this replica could catch up after a [reset](Self::reset), because a member
-    /// (or, for a read replica, its source) is connected.
-    pub fn can_catch_up(&self) -> bool {
+    /// Implements [`Replica::can_catch_up`](crate::Replica::can_catch_up).
+    pub(crate) fn can_catch_up(&self) -> bool {
         let gives = |peer: &Peer| peer.connected && peer.member && !peer.is_reader();
         self.peers.values().any(gives)
     }

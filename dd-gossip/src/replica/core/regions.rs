@@ -20,17 +20,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crdt_core::{Context, Dot, ReplicaId, holds};
-use dd_gossip_types::rng::{Rng, mix};
+use dd_gossip_types::rng::mix;
 
 use crate::config::Config;
-use crate::replica::Replica;
+use crate::replica::core::Core;
 use crate::replica::core::catch_up::Startup;
 use crate::replica::core::incoming_sync::SMALL_BACKLOG;
 use crate::replica::core::peer::control_queue::ControlFrame;
 use crate::replica::core::peer::{Peer, PushScope};
 use crate::replica::core::peers::Peers;
 use crate::replica::core::read_replicas::Role;
-use crate::replica::quorum::Quorum;
 use crate::sync::sender::PushOrigins;
 use crate::{Member, NodeId, Region, Time};
 
@@ -399,56 +398,9 @@ impl Regions {
             other.current_since.get_or_insert(now);
         }
     }
-
-    /// Asks one member of each remote region to confirm that it has our writes.
-    fn measure_lags(
-        &mut self,
-        now: Time,
-        config: &Config,
-        here: &Context,
-        peers: &mut Peers,
-        quorum: &mut Quorum,
-        rng: &mut Rng,
-    ) {
-        let timeout = config.timing.exchange_idle;
-        let regions: Vec<Region> = self.others.keys().cloned().collect();
-        for region in regions {
-            let there = peers.values().filter(|peer| {
-                peer.region.as_ref() == Some(&region) && peer.process.is_some() && !peer.is_reader()
-            });
-            let there: Vec<NodeId> = there.map(|peer| peer.node.clone()).collect();
-            let Some(other) = self.others.get_mut(&region) else {
-                continue;
-            };
-            let waits = |request: &LagRequest| {
-                let asked = request.asked.as_ref();
-                asked.is_some_and(|(node, _)| there.contains(node)) && now < request.at + timeout
-            };
-            let previous = other.request.as_ref();
-            if previous.is_some_and(waits) {
-                continue;
-            }
-            let since = previous.map_or(now, |previous| previous.since);
-            if now.since(since) >= REMOTE_PROPAGATION_DELAY {
-                other.current_since = None;
-            }
-            let node = there.get(rng.below(there.len())).cloned();
-            let asked = node.map(|node| {
-                let number = quorum.request_confirmation(&node, config, here, peers);
-                (node, number)
-            });
-            if let Some(other) = self.others.get_mut(&region) {
-                other.request = Some(LagRequest {
-                    asked,
-                    at: now,
-                    since,
-                });
-            }
-        }
-    }
 }
 
-impl Replica {
+impl Core {
     /// Returns whether we may request any amount of missing events from `node`. Fetching from a
     /// remote region is left to the gateway, except during our initial catch-up.
     pub(crate) fn may_fetch_from(&self, node: &NodeId) -> bool {
@@ -460,30 +412,69 @@ impl Replica {
     }
 
     /// Handles the region timer: chooses sources, requests overdue events, measures lag, and
-    /// compares contexts with a remote member.
-    pub(crate) fn handle_region_timeout(&mut self, now: Time) {
+    /// compares contexts with a remote member. Returns whether that comparison was due.
+    ///
+    /// `request` asks a peer to confirm that it has our writes, and returns the request's number.
+    pub(crate) fn handle_region_timeout(
+        &mut self,
+        now: Time,
+        request: impl FnMut(&mut Self, &NodeId) -> u64,
+    ) -> bool {
         if self.regions.poll_timeout().is_none_or(|at| now < at) {
-            return;
+            return false;
         }
         self.regions
             .choose_sources(now, &self.config, &self.startup, &mut self.peers);
         self.request_overdue_events(now);
-        self.regions.measure_lags(
-            now,
-            &self.config,
-            self.keys.context(),
-            &mut self.peers,
-            &mut self.quorum,
-            &mut self.rng,
-        );
+        self.measure_lags(now, request);
         let idle = self.config.timing.exchange_idle;
-        if now >= self.regions.crossed_at + idle {
+        let compares = now >= self.regions.crossed_at + idle;
+        if compares {
             self.regions.crossed_at = now;
-            self.tombstone_gc.request_remote_contexts(&mut self.peers);
             self.compare_with_random_peer(now, |peer, _| peer.in_remote_region);
         }
         let next = now + self.anti_entropy.wait(&mut self.rng);
         self.regions.next_check = next.min(self.regions.crossed_at + idle);
+        compares
+    }
+
+    /// Asks one member of each remote region to confirm that it has our writes.
+    fn measure_lags(&mut self, now: Time, mut request: impl FnMut(&mut Self, &NodeId) -> u64) {
+        let timeout = self.config.timing.exchange_idle;
+        let regions: Vec<Region> = self.regions.others.keys().cloned().collect();
+        for region in regions {
+            let there = self.peers.values().filter(|peer| {
+                peer.region.as_ref() == Some(&region) && peer.process.is_some() && !peer.is_reader()
+            });
+            let there: Vec<NodeId> = there.map(|peer| peer.node.clone()).collect();
+            let Some(other) = self.regions.others.get_mut(&region) else {
+                continue;
+            };
+            let waits = |open: &LagRequest| {
+                let asked = open.asked.as_ref();
+                asked.is_some_and(|(node, _)| there.contains(node)) && now < open.at + timeout
+            };
+            let previous = other.request.as_ref();
+            if previous.is_some_and(waits) {
+                continue;
+            }
+            let since = previous.map_or(now, |previous| previous.since);
+            if now.since(since) >= REMOTE_PROPAGATION_DELAY {
+                other.current_since = None;
+            }
+            let node = there.get(self.rng.below(there.len())).cloned();
+            let asked = node.map(|node| {
+                let number = request(self, &node);
+                (node, number)
+            });
+            if let Some(other) = self.regions.others.get_mut(&region) {
+                other.request = Some(LagRequest {
+                    asked,
+                    at: now,
+                    since,
+                });
+            }
+        }
     }
 
     /// Returns which events the next push to `node` should carry, and how many. Returns `None` if
@@ -569,8 +560,8 @@ impl Replica {
         }
     }
 
-    /// Returns the status of each remote region. Empty if this node has no region.
-    pub fn regions(&self, now: Time) -> Vec<RegionStatus> {
+    /// Implements [`Replica::regions`](crate::Replica::regions).
+    pub(crate) fn regions(&self, now: Time) -> Vec<RegionStatus> {
         let status = |(region, other): (&Region, &RemoteRegion)| {
             let is_there = |peer: &&Peer| peer.region.as_ref() == Some(region);
             let there = self.peers.values().filter(is_there);

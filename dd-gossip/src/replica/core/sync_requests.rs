@@ -2,7 +2,7 @@
 
 use crdt_core::holds;
 
-use crate::replica::Replica;
+use crate::replica::core::Core;
 use crate::replica::core::peer::Process;
 use crate::replica::core::peer::control_queue::ControlFrame;
 use crate::replica::core::peers::Peers;
@@ -21,7 +21,7 @@ impl Peers {
     }
 }
 
-impl Replica {
+impl Core {
     /// Returns whether we may request missing events from `node`.
     ///
     /// We ask one peer at a time, so that a replica that is far behind does not receive the same
@@ -37,7 +37,7 @@ impl Replica {
         if lacks_room && holds!("full-node-requests-nothing") {
             return false;
         }
-        let resync_source = self.scrub.resync_source();
+        let resync_source = self.health.resync_source();
         let resync_source = resync_source.filter(|(_, until)| !self.is_caught_up() && now < *until);
         let resync_source =
             resync_source.and_then(|(resync_source, _)| self.peers.get(resync_source));

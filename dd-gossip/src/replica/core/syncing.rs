@@ -7,7 +7,7 @@ use crdt_core::{Context, Dot};
 
 use crate::NodeId;
 use crate::config::Config;
-use crate::replica::Replica;
+use crate::replica::core::Core;
 use crate::replica::core::peer::Process;
 use crate::replica::core::peer::control_queue::ControlFrame;
 use crate::replica::core::peers::Peers;
@@ -121,10 +121,15 @@ impl Syncing {
     }
 }
 
-impl Replica {
-    /// Returns [`Status::syncing`](crate::Status::syncing) and
-    /// [`Status::syncs_started`](crate::Status::syncs_started) in O(1).
-    pub fn syncing(&self) -> (bool, u64) {
+impl Core {
+    /// Updates the `syncing` flag after a frame or timeout.
+    pub(crate) fn publish_syncing(&mut self) {
+        self.syncing
+            .publish(&self.config, self.keys.context(), &mut self.peers);
+    }
+
+    /// Implements [`Replica::syncing`](crate::Replica::syncing).
+    pub(crate) fn syncing(&self) -> (bool, u64) {
         (self.syncing.is_on(), self.syncing.started)
     }
 }

@@ -4,9 +4,9 @@ use crdt_core::kernel::Unit;
 use crdt_core::{Context, Dot, Name, Path, ReplicaId, Shape, VersionVector};
 
 use crate::FrameError;
-use crate::config::MAX_KEY;
+use crate::config::{MAX_KEY, MAX_TRANSACTIONS};
 use crate::keyspace::key_space::KeySpace;
-use crate::replica::{MAX_TRANSACTIONS, Replica};
+use crate::replica::core::Core;
 use crate::sync::receiver::BufferedPush;
 use crate::sync::staged::Staged;
 
@@ -25,7 +25,7 @@ pub(crate) mod unknown_local {
     pub(crate) const ALL: [FrameError; 4] = [EVENT, EVENTS, TRANSACTION, REMOVALS];
 }
 
-impl Replica {
+impl Core {
     pub(crate) fn validator(&self) -> Validator<'_> {
         Validator {
             replica: self.config.replica,

@@ -2,47 +2,22 @@
 
 use crdt_core::{HybridClock, holds};
 
-use crate::replica::Replica;
-use crate::replica::core::peer::clock::{Reading, Sample};
+use crate::replica::core::Core;
+use crate::replica::core::peer::clock::{Reading, Sample, agree, clamped};
 use crate::replica::core::peer::control_queue::ControlFrame;
 use crate::replica::core::peer::{Peer, Process};
-use crate::replica::core::peers::Peers;
-use crate::replica::core::read_replicas::Role;
-use crate::replica::expiry::cluster_clock::{ClockReadings, agree, clamped};
+use crate::replica::expiry::Expiry;
+use crate::replica::expiry::cluster_clock::ClockReadings;
 use crate::replica::expiry::local_deadlines::LocalDeadlines;
 use crate::wire::node_state::{ClockResponse, ClockState};
-use crate::{NodeId, Time};
+use crate::{FrameError, NodeId, Time};
 
 /// The log target. It differs from the module path so that existing log filters keep working.
 const LOG_TARGET: &str = "dd_gossip::replica::clock_exchange";
 
-impl Peers {
-    /// Sends each peer the new offset between our local clock and the cluster clock, followed by a
-    /// reading of the local clock.
-    fn announce_clock_offset(&mut self, is_first: bool, role: Role) {
-        if role.is_reader() {
-            return;
-        }
-        // Skip the announcement if a majority has just confirmed our cluster clock for the first
-        // time, and all peers' clocks agree with ours anyway.
-        let differs = |reading: Reading| !agree(reading.skew, 0);
-        let is_news = |process: &Process| process.clock.reading().is_some_and(differs);
-        if is_first && !self.processes().any(is_news) {
-            return;
-        }
-        for process in self.processes_mut() {
-            process.control.add(ControlFrame::Features);
-            process.control.add(ControlFrame::Clock);
-        }
-    }
-}
-
-impl Replica {
-    /// Sets the wall clock, in milliseconds since 1970. Call this whenever the system clock may
-    /// have jumped, ideally with every input. No key expires until the wall clock has been set.
-    ///
-    /// Read `now` and `wall` together, because any delay between the two looks like a clock jump.
-    pub fn set_wall(&mut self, now: Time, wall: u64) {
+impl Expiry {
+    /// Implements [`Replica::set_wall`](crate::Replica::set_wall).
+    pub(crate) fn set_wall(&mut self, core: &mut Core, now: Time, wall: u64) {
         let step = self.cluster_clock.set_wall(now, wall);
         if step != 0 {
             // A jump may be a suspension of the machine. The cluster clock then seems to move, but
@@ -56,31 +31,31 @@ impl Replica {
             self.deadlines.local_mut().record_clock_shift(step);
             // Adjusting the peers' clock readings creates no timers or frames, so the peers need
             // not be marked as dirty.
-            for process in self.peers.untouched_mut() {
+            for process in core.peers.untouched_mut() {
                 process.clock.handle_local_step(step);
             }
             if !agree(step, 0) {
-                self.peers.queue_for_all(&ControlFrame::Clock);
+                core.peers.queue_for_all(&ControlFrame::Clock);
                 if step < 0 {
                     // The wall clock jumped back, so reset the hybrid clock. Otherwise our
                     // timestamps would stay in the future and win over later writes from other
                     // nodes.
-                    self.clock = HybridClock::default();
+                    core.clock = HybridClock::default();
                 }
             }
-            self.update_cluster_clock(now, step);
+            self.update_cluster_clock(core, now, step);
         }
-        self.keys.set_read_time(self.latest_moment());
+        core.keys.set_read_time(self.latest_moment());
     }
 
-    /// Returns the cluster clock, in milliseconds since 1970, once it is known.
-    pub fn cluster_time(&self, now: Time) -> Option<u64> {
-        self.cluster_clock.cluster_time(now, &self.peers)
+    /// Implements [`Replica::cluster_time`](crate::Replica::cluster_time).
+    pub(crate) fn cluster_time(&self, core: &Core, now: Time) -> Option<u64> {
+        self.cluster_clock.cluster_time(now, &core.peers)
     }
 
     /// Recomputes the cluster clock from the members' latest clock readings. `step` is how far the
     /// local wall clock has just jumped, in milliseconds.
-    pub(crate) fn update_cluster_clock(&mut self, now: Time, step: i64) {
+    pub(crate) fn update_cluster_clock(&mut self, core: &mut Core, now: Time, step: i64) {
         let reading = |peer: &Peer| {
             let process = peer.process.as_ref().filter(|_| peer.member)?;
             // Take every member's clock into account. Otherwise one node with a wrong clock would
@@ -91,15 +66,15 @@ impl Replica {
                 .filter(|_| holds!("members-share-cluster-clock"))
         };
         let poll = ClockReadings {
-            readings: self.peers.values().filter_map(reading).collect(),
-            nodes: self.nodes(),
-            is_reader: self.is_reader(),
+            readings: core.peers.values().filter_map(reading).collect(),
+            nodes: core.peers.member_count(),
+            is_reader: core.is_reader(),
         };
         let before = self.cluster_clock.clone();
         self.cluster_clock.update(now, &poll, step);
         let clock = &self.cluster_clock;
 
-        let (ahead, node) = (clock.offset().ahead, &self.config.node);
+        let (ahead, node) = (clock.offset().ahead, &core.config.node);
         let moved = ahead.saturating_sub(before.offset().ahead);
         if moved != 0 && ahead != 0 {
             tracing::warn!(target: LOG_TARGET,
@@ -111,7 +86,7 @@ impl Replica {
         if moved != 0 {
             // Mark all keys as changed, because every deadline now falls at a different time on the
             // local clock.
-            self.keys.versions().bump_all();
+            core.keys.versions().bump_all();
         }
         if clock.is_disputed() && !before.is_disputed() {
             tracing::warn!(target: LOG_TARGET,
@@ -124,24 +99,51 @@ impl Replica {
             self.expired_keys.rescan_expired();
         }
         if clock.confirmed_offset() != before.confirmed_offset() {
-            self.peers
-                .announce_clock_offset(before.confirmed_offset().is_none(), self.role);
+            announce_clock_offset(core, before.confirmed_offset().is_none());
         }
         self.deadlines.local_mut().record_clock_shift(moved);
         // Re-evaluate all deadlines. If the clock moved back, expired keys may be live again.
         if moved != 0 || step < 0 && !agree(step, 0) {
-            self.reindex_all_expiry(now);
+            self.reindex_all_expiry(core, now);
         }
     }
 
+    /// Sends our clock to a process that has just said hello.
+    pub(crate) fn handle_new_process(
+        &self,
+        core: &mut Core,
+        node: &NodeId,
+    ) -> Result<(), FrameError> {
+        let announces = self.cluster_clock.offset_to_announce(core.role).is_some();
+        let control = &mut core.peers.process_mut(node)?.control;
+        control.add_if(announces, ControlFrame::Features);
+        control.add_if(holds!("expiry-needs-compared-clock"), ControlFrame::Clock);
+        Ok(())
+    }
+
+    /// Requests new readings from the peers whose last one may have been delayed, if that is due.
+    pub(crate) fn recheck_clocks(&mut self, core: &mut Core, now: Time) {
+        self.cluster_clock.handle_timeout(now, &mut core.peers);
+    }
+
+    /// Returns the clock reading to send to `node`, or 0 if there is none.
+    pub(crate) fn clock_reading_for(&self, core: &Core, now: Time, node: &NodeId) -> u64 {
+        self.cluster_clock.reading_for(now, node, &core.peers)
+    }
+
     /// Returns the clock fields of the next features frame for `node`.
-    pub(crate) fn take_clock_state(&mut self, now: Time, node: &NodeId) -> Option<ClockState> {
-        let reading = self.cluster_clock.reading_for(now, node, &self.peers);
-        let clock = &mut self.peers.process_mut(node).ok()?.clock;
+    pub(crate) fn take_clock_state(
+        &mut self,
+        core: &mut Core,
+        now: Time,
+        node: &NodeId,
+    ) -> Option<ClockState> {
+        let reading = self.cluster_clock.reading_for(now, node, &core.peers);
+        let clock = &mut core.peers.process_mut(node).ok()?.clock;
         let wants_reading = clock.take_request();
         let peer_request = clock.take_peer_request();
         Some(ClockState {
-            confirmed_offset: self.cluster_clock.offset_to_announce(self.role),
+            confirmed_offset: self.cluster_clock.offset_to_announce(core.role),
             wants_reading,
             asked_at: self.cluster_clock.wall(now).filter(|_| wants_reading),
             response: peer_request.map(|asked_at| ClockResponse { asked_at, reading }),
@@ -149,11 +151,17 @@ impl Replica {
     }
 
     /// Handles the clock fields of a features frame.
-    pub(crate) fn handle_clock_state(&mut self, now: Time, node: &NodeId, state: ClockState) {
+    pub(crate) fn handle_clock_state(
+        &mut self,
+        core: &mut Core,
+        now: Time,
+        node: &NodeId,
+        state: ClockState,
+    ) {
         // A read replica ignores the offset, because the clock readings that it receives are
         // already in cluster time.
-        let offset = state.confirmed_offset.filter(|_| !self.is_reader());
-        let Ok(process) = self.peers.process_mut(node) else {
+        let offset = state.confirmed_offset.filter(|_| !core.is_reader());
+        let Ok(process) = core.peers.process_mut(node) else {
             return;
         };
         process.clock.handle_offset(offset);
@@ -164,7 +172,7 @@ impl Replica {
             process.control.add(ControlFrame::Clock);
         }
         if let Some(ClockResponse { asked_at, reading }) = state.response {
-            self.handle_clock_reading(now, node, reading, Some(asked_at));
+            self.handle_clock_reading(core, now, node, reading, Some(asked_at));
         }
     }
 
@@ -172,6 +180,7 @@ impl Replica {
     /// responds to, if any.
     pub(crate) fn handle_clock_reading(
         &mut self,
+        core: &mut Core,
         now: Time,
         node: &NodeId,
         theirs: u64,
@@ -181,8 +190,8 @@ impl Replica {
             return;
         };
         let expected = self.cluster_clock.offset().ahead;
-        let announces = self.cluster_clock.offset_to_announce(self.role).is_some();
-        let Some(peer) = self.peers.get_mut(node) else {
+        let announces = self.cluster_clock.offset_to_announce(core.role).is_some();
+        let Some(peer) = core.peers.get_mut(node) else {
             return;
         };
         let age = now.since(peer.connected_at).as_millis();
@@ -205,7 +214,26 @@ impl Replica {
             // case a frame was lost.
             let repeats = announces && !agree(sample.skew, 0);
             process.control.add_if(repeats, ControlFrame::Features);
-            self.update_cluster_clock(now, 0);
+            self.update_cluster_clock(core, now, 0);
         }
+    }
+}
+
+/// Sends each peer the new offset between our local clock and the cluster clock, followed by a
+/// reading of the local clock.
+fn announce_clock_offset(core: &mut Core, is_first: bool) {
+    if core.is_reader() {
+        return;
+    }
+    // Skip the announcement if a majority has just confirmed our cluster clock for the first
+    // time, and all peers' clocks agree with ours anyway.
+    let differs = |reading: Reading| !agree(reading.skew, 0);
+    let is_news = |process: &Process| process.clock.reading().is_some_and(differs);
+    if is_first && !core.peers.processes().any(is_news) {
+        return;
+    }
+    for process in core.peers.processes_mut() {
+        process.control.add(ControlFrame::Features);
+        process.control.add(ControlFrame::Clock);
     }
 }

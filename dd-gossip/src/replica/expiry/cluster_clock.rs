@@ -15,17 +15,12 @@ use crdt_core::holds;
 use crate::keyspace::expiry_record::ClockOffset;
 use crate::keyspace::values::ReadTime;
 use crate::replica::core::peer::Peer;
-use crate::replica::core::peer::clock::Reading;
+use crate::replica::core::peer::clock::{Reading, agree, clamped};
 use crate::replica::core::peer::control_queue::ControlFrame;
 use crate::replica::core::peers::Peers;
 use crate::replica::core::read_replicas::Role;
 use crate::{NodeId, Time};
 
-/// Two clocks agree if they differ by less than this many milliseconds. The tolerance allows for
-/// network delay and clock drift.
-const TOLERANCE: u64 = 1_000;
-/// Skews are clamped to this many milliseconds, whatever a peer reports.
-const MAX_SKEW: i128 = 1 << 62;
 /// How long a new process waits for other clocks before it expires keys by its own clock.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time allowed for the remaining members to report their clocks, after our clock was first
@@ -281,16 +276,6 @@ impl ClusterClock {
         };
         wall.unwrap_or(0)
     }
-}
-
-/// Returns whether two offsets are equal within the tolerance.
-pub(crate) fn agree(a: i64, b: i64) -> bool {
-    a.abs_diff(b) < TOLERANCE
-}
-
-/// Limits a difference between clocks to `MAX_SKEW`.
-pub(crate) fn clamped(skew: i128) -> i64 {
-    skew.clamp(-MAX_SKEW, MAX_SKEW) as i64
 }
 
 /// Returns the lower and the upper median.

@@ -18,9 +18,9 @@ use crate::keyspace::values::ReadTime;
 use crate::replica::core::peers::Peers;
 use crate::replica::expiry::chunked_map::ChunkedMap;
 use crate::replica::expiry::cluster_clock::ClusterClock;
+use crate::replica::expiry::context::ExpiryContext;
 use crate::replica::expiry::eviction::Evictable;
 use crate::replica::expiry::local_deadlines::LocalDeadlines;
-use crate::replica::transaction::ExpiryContext;
 
 /// The share of the memory limit, in percent, up to which keys without an expiry record are given a
 /// [`NEVER`] record. These records can't be collected while a member is down.

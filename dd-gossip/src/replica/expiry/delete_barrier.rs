@@ -26,8 +26,8 @@ use std::time::Duration;
 use crdt_core::{Context, holds};
 
 use crate::Time;
+use crate::replica::core::Core;
 use crate::replica::core::peer::Peer;
-use crate::replica::core::peers::Peers;
 use crate::replica::quorum::{Quorum, Refresh};
 
 /// How long the responses to a request remain valid.
@@ -78,19 +78,19 @@ impl DeleteBarrier {
     /// Replaces the open request with a new one. `context` is our context at the time `since`.
     fn send_request(
         &mut self,
+        core: &mut Core,
         now: Time,
         since: Time,
         context: Context,
-        peers: &mut Peers,
         quorum: &mut Quorum,
     ) {
         self.cancel(quorum);
         self.request = Some(BarrierRequest {
-            refresh: quorum.query_all(peers),
+            refresh: quorum.query_all(core),
             at: now,
             since,
             context,
-            membership_epoch: peers.membership_epoch(),
+            membership_epoch: core.peers.membership_epoch(),
         });
     }
 
@@ -100,10 +100,9 @@ impl DeleteBarrier {
     /// Call this until nothing is left to decide, then call [`cancel`](Self::cancel).
     pub(crate) fn poll(
         &mut self,
+        core: &mut Core,
         now: Time,
-        here: &Context,
         is_under_pressure: bool,
-        peers: &mut Peers,
         quorum: &mut Quorum,
     ) -> Option<Clearance> {
         let counts = |request: &BarrierRequest| {
@@ -111,15 +110,15 @@ impl DeleteBarrier {
             // Otherwise we could delete a key that was written while this process was paused, or
             // that was written by a node that connected only briefly.
             (now <= request.at + RESPONSE_LIFETIME || !holds!("delete-clearance-expires"))
-                && (request.membership_epoch == peers.membership_epoch()
+                && (request.membership_epoch == core.peers.membership_epoch()
                     || !holds!("delete-clearance-needs-stable-membership"))
         };
         let Some(request) = self.request.clone().filter(counts) else {
-            self.send_request(now, now, here.clone(), peers, quorum);
+            self.send_request(core, now, now, core.keys.context().clone(), quorum);
             return None;
         };
         let is_skipped = |peer: &Peer| is_under_pressure && peer.is_unresponsive(now);
-        let present = peers.values();
+        let present = core.peers.values();
         // Wait for every response, because any member may have extended a key's lifetime.
         let responses = present
             .filter(|peer| peer.must_answer() && !peer.is_absent() && !is_skipped(peer))
@@ -132,13 +131,16 @@ impl DeleteBarrier {
             && holds!("pressure-skips-lagging-members");
         if !is_mutual && !stops_waiting {
             // Some of our events have not reached all peers yet.
-            self.send_request(now, request.since, request.context, peers, quorum);
+            self.send_request(core, now, request.since, request.context, quorum);
             return None;
         }
-        if !responses.iter().all(|has| has.is_subset(here)) {
+        if !responses
+            .iter()
+            .all(|has| has.is_subset(core.keys.context()))
+        {
             return None;
         }
-        let unasked = peers.values();
+        let unasked = core.peers.values();
         let mut unasked = unasked.filter(|peer| peer.is_absent() || is_skipped(peer));
         // An absent node that is still alive gets new events from other nodes, unless it runs no
         // store.
@@ -149,7 +151,7 @@ impl DeleteBarrier {
         if receivers.peek().is_some() {
             return receivers.all(is_skipped).then(|| Clearance {
                 since: request.since,
-                may_have: Some(here.clone()),
+                may_have: Some(core.keys.context().clone()),
                 is_mutual,
             });
         }
@@ -158,7 +160,7 @@ impl DeleteBarrier {
             let known = self.may_have.take();
             let known =
                 known.filter(|(membership_epoch, _)| *membership_epoch == request.membership_epoch);
-            known.map_or_else(|| here.clone(), |(_, known)| known)
+            known.map_or_else(|| core.keys.context().clone(), |(_, known)| known)
         });
         self.may_have = may_have
             .clone()

@@ -11,7 +11,8 @@ use crdt_core::{Name, PnCounter, Shape, holds};
 
 use crate::Time;
 use crate::keyspace::databases::Database;
-use crate::replica::Replica;
+use crate::replica::core::Core;
+use crate::replica::expiry::Expiry;
 use crate::replica::expiry::deadlines::KeysByTime;
 
 /// Percentage of the memory limit above which keys are evicted, until the driver sets another.
@@ -70,14 +71,16 @@ impl Evictable {
     }
 }
 
-impl Replica {
-    /// Makes this replica evict keys while its [data](Self::data_bytes) exceeds 90% of `limit`
-    /// bytes. Replaces any earlier setting. Does nothing on a read replica.
-    ///
-    /// Only keys that start with one of `prefixes` and have a deadline are evicted, nearest
-    /// deadline first. Owned keys and budgets are exempt. Takes O(keys with a deadline).
-    pub fn set_eviction(&mut self, now: Time, prefixes: Vec<Name>, limit: u64) {
-        if self.is_reader() {
+impl Expiry {
+    /// Implements [`Replica::set_eviction`](crate::Replica::set_eviction).
+    pub(crate) fn set_eviction(
+        &mut self,
+        core: &mut Core,
+        now: Time,
+        prefixes: Vec<Name>,
+        limit: u64,
+    ) {
+        if core.is_reader() {
             return;
         }
         self.deadlines.evictable = Evictable {
@@ -86,78 +89,78 @@ impl Replica {
             target_percent: DEFAULT_TARGET_PERCENT,
             by_deadline: KeysByTime::default(),
         };
-        self.reindex_all_expiry(now);
+        self.reindex_all_expiry(core, now);
     }
 
-    /// Evicts above `percent` of the limit, instead of above 90%.
-    pub fn set_eviction_target(&mut self, percent: u64) {
+    /// Implements [`Replica::set_eviction_target`](crate::Replica::set_eviction_target).
+    pub(crate) fn set_eviction_target(&mut self, percent: u64) {
         self.deadlines.evictable.target_percent = percent.min(100);
     }
 
-    /// Returns whether there are keys to evict when memory runs short.
-    pub fn can_evict(&self) -> bool {
+    /// Implements [`Replica::can_evict`](crate::Replica::can_evict).
+    pub(crate) fn can_evict(&self) -> bool {
         !self.deadlines.evictable.by_deadline.is_empty()
     }
 
     /// Copies the eviction settings of the replica that this one replaces after a reset.
-    pub(crate) fn inherit_eviction(&mut self, now: Time, previous: &Self) {
+    pub(super) fn inherit_eviction(&mut self, core: &mut Core, now: Time, previous: &Self) {
         let Evictable {
             prefixes, limit, ..
         } = &previous.deadlines.evictable;
-        self.set_eviction(now, prefixes.clone(), *limit);
+        self.set_eviction(core, now, prefixes.clone(), *limit);
     }
 
     /// Returns whether [`evict`](Self::evict) has work to do.
-    pub(crate) fn must_evict(&self) -> bool {
+    pub(crate) fn must_evict(&self, core: &Core) -> bool {
         // After a restart, our deadlines may be outdated, so don't evict until we have caught up.
-        if !self.can_evict() || !self.is_caught_up() {
+        if !self.can_evict() || !core.is_caught_up() {
             return false;
         }
         let evictable = &self.deadlines.evictable;
         let leaving = self.deadlines.hidden_bytes() as u64;
         let leaving = leaving.min(evictable.percent(DEADLINES_PERCENT));
-        self.data_bytes() - leaving > evictable.percent(evictable.target_percent)
+        self.data_bytes(core) - leaving > evictable.percent(evictable.target_percent)
     }
 
     /// Evicts a batch of keys if the data exceeds the target.
     #[inline]
-    pub(crate) fn evict(&mut self, now: Time) {
+    pub(crate) fn evict(&mut self, core: &mut Core, now: Time) {
         if self.can_evict() {
-            self.evict_batch(now);
+            self.evict_batch(core, now);
         }
     }
 
-    fn evict_batch(&mut self, now: Time) {
+    fn evict_batch(&mut self, core: &mut Core, now: Time) {
         for _ in 0..EVICTION_BATCH {
-            if !self.must_evict() {
+            if !self.must_evict(core) {
                 return;
             }
             // A key that is exempt from eviction stays out of the index until it changes, so it is
             // examined only once.
             if let Some(key) = self.deadlines.evictable.pop_nearest()
-                && !self.is_exempt_from_eviction(&key)
+                && !self.is_exempt_from_eviction(core, &key)
             {
-                self.evict_key(now, &key);
+                self.evict_key(core, now, &key);
             }
         }
     }
 
-    fn is_exempt_from_eviction(&self, key: &Name) -> bool {
-        self.owned.covers(key) || is_window_counter(key, &self.keys.shapes(key))
+    fn is_exempt_from_eviction(&self, core: &Core, key: &Name) -> bool {
+        self.owned.covers(key) || is_window_counter(key, &core.keys.shapes(key))
     }
 
-    fn evict_key(&mut self, now: Time, key: &Name) {
+    fn evict_key(&mut self, core: &mut Core, now: Time, key: &Name) {
         let was_visible = !self.deadlines.is_hidden(key);
         // If memory allows, delete the value but keep its deadline, so that a concurrent write to
         // the key expires too.
         let room = self.deadlines.evictable.percent(DEADLINES_PERCENT);
         let has_room = (self.deadlines.hidden_bytes() as u64) < room;
         let removed = match has_room && holds!("eviction-keeps-deadline") {
-            true => self.remove_key(now, key),
-            false => self.remove_at(now, std::slice::from_ref(key)),
+            true => self.remove_key(core, now, key),
+            false => self.remove_at(core, now, std::slice::from_ref(key)),
         };
         match removed {
-            Ok(_) => self.counts.keys_evicted += u64::from(was_visible),
+            Ok(_) => core.counts.keys_evicted += u64::from(was_visible),
             Err(error) => tracing::warn!(%error, "failed to evict a key"),
         }
     }

@@ -18,11 +18,13 @@ use crdt_core::{Context, Dot, Name, holds};
 use crate::Time;
 use crate::keyspace::expiry_record::{NEVER, expiry_of, has_value};
 use crate::keyspace::key_names::DEADLINE;
-use crate::replica::Replica;
+use crate::replica::core::Core;
 use crate::replica::core::peers::Peers;
+use crate::replica::expiry::Expiry;
 use crate::replica::expiry::deadlines::Deadlines;
 use crate::replica::expiry::delete_barrier::Clearance;
 use crate::replica::expiry::idle_timeouts::IdleTimeouts;
+use crate::replica::quorum::Quorum;
 
 /// Log filters refer to this name, so it does not follow the module path.
 const LOG_TARGET: &str = "dd_gossip::replica::expired_keys";
@@ -117,26 +119,26 @@ impl ExpiredKeys {
     }
 }
 
-impl Replica {
+impl Expiry {
     /// Returns the next time at which a deletion may be due.
-    pub(crate) fn next_deletion(&self) -> Option<Time> {
-        let (keys, peers) = (&self.expired_keys, &self.peers);
+    pub(crate) fn next_deletion(&self, core: &Core) -> Option<Time> {
+        let (keys, peers) = (&self.expired_keys, &core.peers);
         let waiting = keys
-            .unchecked_expired(self.deletion_scope(), &self.deadlines, peers)
+            .unchecked_expired(self.deletion_scope(core), &self.deadlines, peers)
             .next()
-            .map(|(since, _)| since + self.grace_period());
+            .map(|(since, _)| since + self.grace_period(core));
         let idle = keys
             .unchecked_idle(&self.idle, peers)
             .next()
-            .map(|(end, _)| *end + peers.deletion_delay(&self.config));
+            .map(|(end, _)| *end + peers.deletion_delay(&core.config));
         waiting.into_iter().chain(idle).min()
     }
 
-    fn deletion_scope(&self) -> Scope {
+    fn deletion_scope(&self, core: &Core) -> Scope {
         if !self.is_under_pressure() {
             Scope::Nothing
         } else if !self.needs_room_of_expired_values()
-            || self.reason_to_keep_expired_values().is_some()
+            || self.reason_to_keep_expired_values(core).is_some()
         {
             Scope::Records
         } else {
@@ -146,99 +148,106 @@ impl Replica {
 
     /// Deletes expired data once the other members have agreed. Returns true if more can be deleted
     /// immediately.
-    pub(crate) fn delete_due_keys(&mut self, now: Time) -> bool {
-        let next = self.next_deletion();
+    pub(crate) fn delete_due_keys(
+        &mut self,
+        core: &mut Core,
+        quorum: &mut Quorum,
+        now: Time,
+    ) -> bool {
+        let next = self.next_deletion(core);
         if next.is_none_or(|due| now < due) {
-            self.delete_barrier.cancel(&mut self.quorum);
+            self.delete_barrier.cancel(quorum);
             return false;
         }
-        let clearance = self.delete_barrier.poll(
-            now,
-            self.keys.context(),
-            self.is_under_pressure(),
-            &mut self.peers,
-            &mut self.quorum,
-        );
+        let clearance = self
+            .delete_barrier
+            .poll(core, now, self.is_under_pressure(), quorum);
         let Some(clearance) = clearance else {
             return false;
         };
-        self.expired_keys.set_epoch(self.peers.membership_epoch());
+        self.expired_keys.set_epoch(core.peers.membership_epoch());
         // Only delete keys that expired well before we polled the other members. Otherwise we could
         // delete a value whose TTL a member extended just after responding.
         let before = match holds!("clearance-must-follow-expiry") {
-            true => clearance.since.before(self.grace_period()),
+            true => clearance.since.before(self.grace_period(core)),
             false => now,
         };
         let more = match &clearance.may_have {
-            None if self.cluster_clock.allows_deletion(&self.peers) => {
-                self.clear_expired_before(now, before)
+            None if self.cluster_clock.allows_deletion(&core.peers) => {
+                self.clear_expired_before(core, now, before)
             }
-            None => self.remove_expired_values(now, before, &Context::new()),
-            Some(known) => self.remove_expired_values(now, before, known),
+            None => self.remove_expired_values(core, now, before, &Context::new()),
+            Some(known) => self.remove_expired_values(core, now, before, known),
         };
         // A member that lacks some of our events may write a key without knowing that it is idle.
         let deletes_idle = clearance.is_mutual || !holds!("idle-keys-need-mutual-barrier");
-        let more = deletes_idle && self.delete_idle(now, &clearance) || more;
+        let more = deletes_idle && self.delete_idle(core, now, &clearance) || more;
         if !more {
-            self.delete_barrier.cancel(&mut self.quorum);
+            self.delete_barrier.cancel(quorum);
         }
         more
     }
 
     /// Clears a batch of keys unchanged since `before`. Returns true if there may be more.
-    fn clear_expired_before(&mut self, now: Time, before: Time) -> bool {
+    fn clear_expired_before(&mut self, core: &mut Core, now: Time, before: Time) -> bool {
         let batch = self.expiry_pace().batch;
         let waiting = self.deadlines.waiting_after(None);
         let due = waiting.take_while(|(since, _)| *since <= before);
         let due: Vec<Name> = due.take(batch).map(|(_, key)| key.clone()).collect();
         for key in &due {
-            self.clear(now, key);
+            self.clear(core, now, key);
         }
         due.len() == batch
     }
 
     /// Removes the expired value or obsolete deadline at `key`, unless another node owns the key.
-    fn clear(&mut self, now: Time, key: &Name) {
-        let place = self.keys.store().key(key);
+    fn clear(&mut self, core: &mut Core, now: Time, key: &Name) {
+        let place = core.keys.store().key(key);
         let record = place.and_then(|place| expiry_of(place.children()));
         let is_visible = place.is_some_and(|place| has_value(place.children()));
         let has_passed = |at| {
             self.deadlines
-                .has_passed(now, key, at, &self.cluster_clock, &self.peers)
+                .has_passed(now, key, at, &self.cluster_clock, &core.peers)
         };
         let path = match record {
-            _ if self.is_owned_by_another(key) => None,
+            _ if self.is_owned_by_another(core, key) => None,
             Some(NEVER..) if is_visible => Some(vec![key.clone(), Name::new(DEADLINE)]),
             Some(at) if !is_visible || has_passed(at) => Some(vec![key.clone()]),
             _ => None,
         };
         if let Some(path) = path
-            && let Err(error) = self.remove_at(now, &path)
+            && let Err(error) = self.remove_at(core, now, &path)
         {
             tracing::warn!(target: LOG_TARGET, %error, "failed to delete expired key");
         }
         // Reindex the key, so that any remaining data is checked again later.
-        self.reindex_expiry(now, key);
+        self.reindex_expiry(core, now, key);
     }
 
     /// Removes expired values that have no events in `known`, the events that absent members may
     /// have. Keeps their expiry records. Under memory pressure, also clears all keys within the
     /// [`Scope`]. Returns true if there may be more.
-    fn remove_expired_values(&mut self, now: Time, before: Time, known: &Context) -> bool {
-        let trusts_clock = self.cluster_clock.allows_deletion(&self.peers);
-        let (scope, batch) = (self.deletion_scope(), self.expiry_pace().batch);
+    fn remove_expired_values(
+        &mut self,
+        core: &mut Core,
+        now: Time,
+        before: Time,
+        known: &Context,
+    ) -> bool {
+        let trusts_clock = self.cluster_clock.allows_deletion(&core.peers);
+        let (scope, batch) = (self.deletion_scope(core), self.expiry_pace().batch);
         let waiting = self
             .expired_keys
-            .unchecked_expired(scope, &self.deadlines, &self.peers);
+            .unchecked_expired(scope, &self.deadlines, &core.peers);
         let due = waiting.take_while(|(since, _)| *since <= before);
         let due = due.take(batch).map(|(since, key)| (since, key.clone()));
         let due: Vec<(Time, Name)> = due.collect();
         for (_, key) in &due {
-            if self.is_in_scope(key, scope) {
-                self.clear(now, key);
+            if self.is_in_scope(core, key, scope) {
+                self.clear(core, now, key);
                 continue;
             }
-            let place = self.keys.store().key(key);
+            let place = core.keys.store().key(key);
             let may_delete = place.is_some_and(|place| {
                 let record = expiry_of(place.children());
                 let is_certain = |at| {
@@ -249,7 +258,7 @@ impl Replica {
                 };
                 let is_expired = record.is_some_and(|at| {
                     self.deadlines
-                        .has_passed(now, key, at, &self.cluster_clock, &self.peers)
+                        .has_passed(now, key, at, &self.cluster_clock, &core.peers)
                         && is_certain(at)
                 });
                 // An absent member that has the value may have extended its lifetime.
@@ -257,14 +266,14 @@ impl Replica {
                     holds!("absent-member-keeps-its-expired-values") && has_any(place, known);
                 is_expired && has_value(place.children()) && !is_known
             });
-            if !may_delete || self.is_owned_by_another(key) {
+            if !may_delete || self.is_owned_by_another(core, key) {
                 continue;
             }
             // Keep the deadline, or a counter incremented by an absent member would come back
             // without a TTL.
             let removed = match holds!("absent-member-keeps-deadlines") {
-                true => self.remove_key(now, key),
-                false => self.remove_at(now, std::slice::from_ref(key)),
+                true => self.remove_key(core, now, key),
+                false => self.remove_at(core, now, std::slice::from_ref(key)),
             };
             if let Err(error) = removed {
                 tracing::warn!(target: LOG_TARGET, %error, "failed to delete expired value");
@@ -278,8 +287,8 @@ impl Replica {
     }
 
     /// Returns whether `key`, which awaits deletion, may be cleared while a member is absent.
-    fn is_in_scope(&self, key: &Name, scope: Scope) -> bool {
-        let place = self.keys.store().key(key);
+    fn is_in_scope(&self, core: &Core, key: &Name, scope: Scope) -> bool {
+        let place = core.keys.store().key(key);
         let Some(place) = place.filter(|_| scope != Scope::Nothing) else {
             return false;
         };
@@ -296,24 +305,24 @@ impl Replica {
 
     /// Deletes keys that have not been written for their prefix's idle timeout. Returns true if
     /// there may be more.
-    fn delete_idle(&mut self, now: Time, clearance: &Clearance) -> bool {
-        let delay = self.peers.deletion_delay(&self.config);
+    fn delete_idle(&mut self, core: &mut Core, now: Time, clearance: &Clearance) -> bool {
+        let delay = core.peers.deletion_delay(&core.config);
         let is_due = |(end, key): &&(Time, Name)| {
             now >= *end + delay && !self.idle.has_changed_after(key, clearance.since)
         };
-        let idle = self.expired_keys.unchecked_idle(&self.idle, &self.peers);
+        let idle = self.expired_keys.unchecked_idle(&self.idle, &core.peers);
         let due: Vec<(Time, Name)> = idle.take_while(is_due).take(IDLE_BATCH).cloned().collect();
         for (_, key) in &due {
-            let place = self.keys.store().key(key);
+            let place = core.keys.store().key(key);
             let is_known = clearance.may_have.as_ref().zip(place);
             let is_known = is_known.is_some_and(|(known, place)| has_any(place, known));
             // An absent node that has the key may still be writing to it.
             if is_known && holds!("absent-node-keeps-its-idle-keys")
-                || self.is_owned_by_another(key)
+                || self.is_owned_by_another(core, key)
             {
                 continue;
             }
-            if let Err(error) = self.remove_key(now, key) {
+            if let Err(error) = self.remove_key(core, now, key) {
                 tracing::warn!(target: LOG_TARGET, %error, "failed to delete idle key");
             }
         }

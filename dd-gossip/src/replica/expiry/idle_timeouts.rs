@@ -9,8 +9,9 @@ use crate::Time;
 use crate::keyspace::expiry_record::has_value;
 use crate::keyspace::key_names::IDLE;
 use crate::keyspace::key_space::KeySpace;
-use crate::replica::Replica;
+use crate::replica::core::Core;
 use crate::replica::core::update_error::{MAX_FAMILY, MIN_IDLE, UpdateError, check_prefix};
+use crate::replica::expiry::Expiry;
 
 /// Maximum number of key prefixes that can have an idle timeout.
 pub const MAX_IDLE_FAMILIES: usize = 256;
@@ -115,22 +116,11 @@ impl IdleTimeouts {
     }
 }
 
-impl Replica {
-    /// Sets the idle timeout of keys that start with `prefix`, or removes it if `timeout` is
-    /// `None`. Such a key expires once it has not been written for `timeout`.
-    ///
-    /// The timeout must be at least [`MIN_IDLE`]. It is rounded up to whole milliseconds and capped
-    /// at [`MAX_IDLE`].
-    ///
-    /// # Errors
-    ///
-    /// * [`UpdateError::Idle`] if `timeout` is too short.
-    /// * [`UpdateError::Family`] if `prefix` is empty or too long.
-    /// * [`UpdateError::Reserved`] if `prefix` is reserved for the store's internal keys.
-    /// * [`UpdateError::TooManyFamilies`] if too many prefixes already have an idle timeout.
-    #[doc(alias = "idle timeout")]
-    pub fn expire_idle(
+impl Expiry {
+    /// Implements [`Replica::expire_idle`](crate::Replica::expire_idle).
+    pub(crate) fn expire_idle(
         &mut self,
+        core: &mut Core,
         now: Time,
         wall: u64,
         prefix: &[u8],
@@ -150,7 +140,7 @@ impl Replica {
         // Updating an existing prefix does not count against the limit.
         let others = self.idle.by_prefix.len() - usize::from(known.is_some());
         check_prefix(prefix, others, MAX_IDLE_FAMILIES)?;
-        let clock = self.clock.read(&mut || wall);
+        let clock = core.clock.read(&mut || wall);
         let change = |timeouts: &mut LwwMapEdit<'_, Vec<u8>, u64>| {
             match timeout {
                 Some(timeout) => timeouts.insert(&prefix.to_vec(), &(timeout.as_millis() as u64)),
@@ -158,6 +148,6 @@ impl Replica {
             }
             Ok::<_, UpdateError>(())
         };
-        self.write_at::<StoredTimeouts, _, _>(now, clock, IDLE, change)
+        self.write_setting::<StoredTimeouts, _, _>(core, now, clock, IDLE, change)
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use crdt_core::Name;
 
 use crate::keyspace::expiry_record::NEVER;
-use crate::replica::expiry::cluster_clock::agree;
+use crate::replica::core::peer::clock::agree;
 
 /// Deadlines by key, as originally written. Shared with transactions to avoid a copy.
 pub(crate) type ByKey = Arc<BTreeMap<Name, u64>>;

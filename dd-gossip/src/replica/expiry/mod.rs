@@ -33,6 +33,7 @@
 mod chunked_map;
 pub(super) mod clock_exchange;
 pub(super) mod cluster_clock;
+pub(super) mod context;
 pub(super) mod deadlines;
 pub(super) mod delete_barrier;
 pub(super) mod eviction;
@@ -41,45 +42,172 @@ pub(super) mod idle_timeouts;
 pub(super) mod local_deadlines;
 pub(super) mod owned;
 pub(super) mod pressure;
+mod write;
+
+use std::fmt;
 
 use crdt_core::{Name, Timestamp, holds};
 
-use crate::Time;
 use crate::keyspace::databases::Database;
 use crate::keyspace::expiry_record::{NEVER, correct_expiry, expiry_of};
 use crate::keyspace::key_names::{DEADLINE, IDLE};
 use crate::keyspace::values::ReadTime;
-use crate::replica::Replica;
+use crate::replica::core::Core;
 use crate::replica::core::intake::REMOVAL_RETRY_INTERVAL;
-use crate::replica::core::update_error::{UpdateError, check_key};
-use crate::replica::expiry::local_deadlines::LocalDeadlines;
+use crate::replica::core::update_error::UpdateError;
+use crate::replica::expiry::cluster_clock::ClusterClock;
+use crate::replica::expiry::context::ExpiryContext;
+use crate::replica::expiry::deadlines::Deadlines;
+use crate::replica::expiry::delete_barrier::DeleteBarrier;
+use crate::replica::expiry::expired_keys::ExpiredKeys;
+use crate::replica::expiry::idle_timeouts::IdleTimeouts;
+use crate::replica::expiry::local_deadlines::{ByKey, LocalDeadlines};
+use crate::replica::expiry::owned::Owned;
+use crate::replica::expiry::pressure::Pressure;
+use crate::replica::quorum::Quorum;
+use crate::{Member, Time};
 
 /// The log target. It differs from the module path so that existing log filters keep working.
 const LOG_TARGET: &str = "dd_gossip::replica::expiry";
 
-impl Replica {
-    /// Limits the memory for "never" records to 5 % of `memory_limit` bytes.
-    ///
-    /// A write that replaces a value records that it never expires, so that it does not inherit a
-    /// concurrent deadline. Beyond the cap, only keys that already have an expiry record get one.
-    pub fn cap_never_records(&mut self, memory_limit: u64) {
+/// The layer that expires and evicts keys, and deletes the owned keys of dead nodes.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Expiry {
+    cluster_clock: ClusterClock,
+    deadlines: Deadlines,
+    idle: IdleTimeouts,
+    expired_keys: ExpiredKeys,
+    delete_barrier: DeleteBarrier,
+    owned: Owned,
+    pressure: Pressure,
+}
+
+impl Expiry {
+    /// Builds the indexes from the stored keys, starts the wait for other members' clocks, and
+    /// deletes the owned keys that a previous process left.
+    pub(crate) fn load(core: &mut Core, now: Time) -> Self {
+        let mut expiry = Self::default();
+        expiry.load_owned_prefixes(core);
+        expiry.cluster_clock.start(now);
+        expiry.idle.load(now, &core.keys);
+        for key in core.keys.keys_with(DEADLINE) {
+            expiry.reindex_expiry(core, now, &key);
+        }
+        expiry.update_watched_prefixes(core);
+        expiry.delete_stale_owned_keys(core, now);
+        expiry
+    }
+
+    /// Carries over the eviction settings and the owned keys after a reset. The process is still
+    /// running, so it keeps them.
+    pub(crate) fn continue_from(&mut self, core: &mut Core, now: Time, previous: &Self) {
+        self.inherit_eviction(core, now, previous);
+        self.inherit_owned_keys(core, now, &previous.owned);
+    }
+
+    /// Returns the deadline of this layer's earliest timer.
+    pub(crate) fn poll_timeout(&self, core: &Core) -> Option<Time> {
+        let clock = &self.cluster_clock;
+        let timers = match core.is_reader() {
+            true => [self.deadlines.poll_timeout(clock, &core.peers), None],
+            false => [self.poll_expiry(core), self.owned.poll_timeout()],
+        };
+        timers
+            .into_iter()
+            .chain([clock.poll_timeout()])
+            .flatten()
+            .min()
+    }
+
+    /// Updates the dead nodes whose owned keys are to be deleted.
+    pub(crate) fn handle_members(&mut self, core: &Core, now: Time, members: &[Member]) {
+        self.owned
+            .handle_members(now, members, &core.config, &core.peers);
+    }
+
+    /// Looks again at the keys that we may have kept, under memory pressure, because a member was
+    /// unresponsive.
+    pub(crate) fn handle_member_responsive(&mut self) {
+        self.expired_keys.rescan_expired();
+        self.expired_keys.rescan_idle();
+    }
+
+    #[inline]
+    pub(crate) fn clock(&self) -> &ClusterClock {
+        &self.cluster_clock
+    }
+
+    /// Returns whether any key has ever had a deadline.
+    #[inline]
+    pub(crate) fn has_deadlines(&self) -> bool {
+        self.deadlines.is_used()
+    }
+
+    /// Returns the expiry state that a transaction needs, given the local wall clock `wall`.
+    #[inline]
+    pub(crate) fn context(&self, core: &Core, now: Time, wall: u64) -> ExpiryContext {
+        self.deadlines
+            .expiry_context(now, wall, &self.cluster_clock, &core.peers)
+    }
+
+    /// Returns what reads need to hide expired keys, given the local wall clock `wall`.
+    #[inline]
+    pub(crate) fn read_time(&self, wall: u64) -> ReadTime {
+        self.deadlines.read_time(&self.cluster_clock, wall)
+    }
+
+    /// Returns the deadlines that this process wrote while its clock may have been wrong.
+    #[inline]
+    pub(crate) fn local_deadlines(&self) -> &ByKey {
+        self.deadlines.local().by_key()
+    }
+
+    /// Adds the deadline `at` of `key` to the [local deadlines](Self::local_deadlines).
+    pub(crate) fn record_local_deadline(&mut self, key: Name, at: u64) {
+        self.deadlines.local_mut().set(key, at);
+    }
+
+    /// Returns whether the clock has been corrected since the local deadlines were written.
+    #[inline]
+    pub(crate) fn must_rewrite_deadlines(&self) -> bool {
+        self.deadlines.local().need_rewrite()
+    }
+
+    /// Estimates the heap size of the indexes.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        self.deadlines.heap_bytes() + self.idle.heap_bytes()
+    }
+
+    /// Estimates the heap size of the stored data and the indexes.
+    pub(crate) fn data_bytes(&self, core: &Core) -> u64 {
+        (core.keys.store().heap_bytes() + self.heap_bytes()) as u64
+    }
+
+    /// Returns the state that [`Replica::write_state`](crate::Replica::write_state) prints.
+    pub(crate) fn state(&self) -> impl fmt::Debug {
+        let indexes = (&self.deadlines, &self.idle, &self.expired_keys);
+        (indexes, &self.delete_barrier, &self.owned)
+    }
+}
+
+impl Expiry {
+    /// Implements [`Replica::cap_never_records`](crate::Replica::cap_never_records).
+    pub(crate) fn cap_never_records(&mut self, memory_limit: u64) {
         self.deadlines.cap_never_records(memory_limit);
     }
 
-    /// Returns the number of visible keys that have a deadline.
-    pub fn expiring_key_count(&self) -> usize {
+    /// Implements [`Replica::expiring_key_count`](crate::Replica::expiring_key_count).
+    pub(crate) fn expiring_key_count(&self) -> usize {
         self.deadlines.expiring_count()
     }
 
-    /// Returns the number of visible keys with a deadline under the [prefixes](Database::prefix) of
-    /// `database`.
-    pub fn expiring_key_count_in(&self, database: Database) -> usize {
+    /// Implements [`Replica::expiring_key_count_in`](crate::Replica::expiring_key_count_in).
+    pub(crate) fn expiring_key_count_in(&self, database: Database) -> usize {
         self.deadlines.expiring_count_in(database)
     }
 
-    /// Returns the keys whose expired values or obsolete expiry records await deletion. Expired
-    /// keys are already hidden from reads, although no delete has been written for them yet.
-    pub fn ended_keys(&self) -> impl Iterator<Item = &Name> {
+    /// Implements [`Replica::ended_keys`](crate::Replica::ended_keys).
+    pub(crate) fn ended_keys(&self) -> impl Iterator<Item = &Name> {
         self.deadlines.waiting_after(None).map(|(_, key)| key)
     }
 
@@ -91,13 +219,14 @@ impl Replica {
     }
 
     /// Re-evaluates every deadline after the cluster clock has changed.
-    pub(crate) fn reindex_all_expiry(&mut self, now: Time) {
+    pub(crate) fn reindex_all_expiry(&mut self, core: &mut Core, now: Time) {
         let keys: Vec<Name> = self.deadlines.keys().cloned().collect();
-        keys.iter().for_each(|key| self.reindex_expiry(now, key));
+        keys.iter()
+            .for_each(|key| self.reindex_expiry(core, now, key));
     }
 
     /// Rewrites the deadlines that this process wrote, to match the corrected cluster clock.
-    pub(crate) fn rewrite_deadlines(&mut self, now: Time) {
+    pub(crate) fn rewrite_deadlines(&mut self, core: &mut Core, now: Time) {
         let own = std::mem::take(self.deadlines.local_mut());
         let mut rewritten = LocalDeadlines::default();
         // Without the rewrite, a key such as a session would keep a deadline computed from the
@@ -107,11 +236,11 @@ impl Replica {
             .iter()
             .filter(|_| holds!("clock-step-rewrites-deadlines"))
         {
-            if self.stored_expiry(key) != Some(*at) {
+            if self.stored_expiry(core, key) != Some(*at) {
                 continue; // The deadline has since been changed or removed.
             }
             let at = own.corrected(*at);
-            let written: Result<(), UpdateError> = self.write(now, Timestamp::ZERO, |tx| {
+            let written: Result<(), UpdateError> = self.write(core, now, Timestamp::ZERO, |tx| {
                 correct_expiry(tx, key, at);
                 Ok(())
             });
@@ -125,145 +254,118 @@ impl Replica {
         *self.deadlines.local_mut() = rewritten;
     }
 
-    /// Sets the deadline of `key`, in milliseconds since the Unix epoch, or clears it if `deadline`
-    /// is `None`.
-    ///
-    /// Returns `true` if the key has a value. Otherwise does nothing and creates no event.
-    ///
-    /// # Errors
-    ///
-    /// Returns an [`UpdateError`] if `key` is invalid or the write fails. Nothing is written on
-    /// error.
-    #[doc(alias = "TTL")]
-    pub fn expire_at(
-        &mut self,
-        now: Time,
-        wall: u64,
-        key: &[u8],
-        deadline: Option<u64>,
-    ) -> Result<bool, UpdateError> {
-        check_key(key)?;
-        self.run_with_expiry(now, wall, false, |tx| Ok(tx.expire_at(key, deadline)))
-    }
-
-    /// Returns the deadline of `key` on the local clock, in milliseconds since the Unix epoch, or
-    /// `None` if the key has no deadline or no visible value.
-    pub fn deadline(&self, key: &[u8]) -> Option<u64> {
-        let at = self.stored_expiry(key).filter(|at| *at < NEVER)?;
+    /// Implements [`Replica::deadline`](crate::Replica::deadline).
+    pub(crate) fn deadline(&self, core: &Core, key: &[u8]) -> Option<u64> {
+        let at = self.stored_expiry(core, key).filter(|at| *at < NEVER)?;
         let is_visible = !self.deadlines.is_hidden(&Name::new(key));
         is_visible.then(|| self.cluster_clock.offset().to_local_time(at))
     }
 
     /// Returns the cluster time in the expiry record of `key`, even if the key is hidden.
-    fn stored_expiry(&self, key: &[u8]) -> Option<u64> {
+    fn stored_expiry(&self, core: &Core, key: &[u8]) -> Option<u64> {
         if !self.deadlines.is_used() {
             return None;
         }
-        expiry_of(self.keys.store().root().children().get(key)?.children())
+        expiry_of(core.keys.store().root().children().get(key)?.children())
     }
 
-    /// Returns whether the deadline of `key` has passed at the local time `wall`, in which case the
-    /// key must be hidden.
-    pub fn is_expired(&self, key: &[u8], wall: u64) -> bool {
-        let expires_at = self.stored_expiry(key);
+    /// Implements [`Replica::is_expired`](crate::Replica::is_expired).
+    pub(crate) fn is_expired(&self, core: &Core, key: &[u8], wall: u64) -> bool {
+        let expires_at = self.stored_expiry(core, key);
         expires_at.is_some_and(|at| at <= self.cluster_clock.offset().to_cluster_time(wall))
-    }
-
-    /// Starts the wait for other members' clocks, and builds the expiry indexes from the stored
-    /// state.
-    pub(crate) fn load_expiry(&mut self, now: Time) {
-        self.cluster_clock.start(now);
-        self.idle.load(now, &self.keys);
-        for key in self.keys.keys_with(DEADLINE) {
-            self.reindex_expiry(now, &key);
-        }
     }
 
     /// Updates the expiry indexes after a change to `key`. `replaced` lists the deadlines that the
     /// change overwrote or removed. Returns `true` if `key` is the internal key that stores the
     /// idle timeouts, so that the caller need not check whether it is an owned key.
-    pub(crate) fn update_expiry(&mut self, now: Time, key: &Name, replaced: &[u64]) -> bool {
+    pub(crate) fn update_expiry(
+        &mut self,
+        core: &mut Core,
+        now: Time,
+        key: &Name,
+        replaced: &[u64],
+    ) -> bool {
         if key.as_bytes() == IDLE {
             self.expired_keys.rescan_idle();
-            self.idle.load(now, &self.keys);
-            self.update_watched_prefixes();
+            self.idle.load(now, &core.keys);
+            self.update_watched_prefixes(core);
             return true;
         }
-        self.reindex_changed_expiry(now, key, replaced);
-        self.idle.handle_change(now, key, &self.keys);
+        self.reindex_changed_expiry(core, now, key, replaced);
+        self.idle.handle_change(now, key, &core.keys);
         false
     }
 
     /// Returns when [`delete_expired`](Self::delete_expired) next has work to do.
-    pub(crate) fn poll_expiry(&self) -> Option<Time> {
-        if self.deadlines.local().need_rewrite() || self.must_evict() {
+    pub(crate) fn poll_expiry(&self, core: &Core) -> Option<Time> {
+        if self.must_rewrite_deadlines() || self.must_evict(core) {
             return Some(Time::ZERO);
         }
         let deletes = self
-            .next_deletion()
+            .next_deletion(core)
             .map(|at| at.max(self.expired_keys.next_check()));
         let deadline = self
             .deadlines
-            .poll_timeout(&self.cluster_clock, &self.peers);
+            .poll_timeout(&self.cluster_clock, &core.peers);
         deletes.into_iter().chain(deadline).min()
     }
 
     /// Hides keys whose deadline has passed, and deletes them once that is safe.
-    pub(crate) fn delete_expired(&mut self, now: Time) {
-        if self.poll_expiry().is_none_or(|due| now < due) {
+    pub(crate) fn delete_expired(&mut self, core: &mut Core, quorum: &mut Quorum, now: Time) {
+        if self.poll_expiry(core).is_none_or(|due| now < due) {
             return;
         }
         // Recompute the cluster clock, because members may have joined or left since the last clock
         // reading.
-        self.update_cluster_clock(now, 0);
-        if self.deadlines.local().need_rewrite() {
-            self.rewrite_deadlines(now);
+        self.update_cluster_clock(core, now, 0);
+        if self.must_rewrite_deadlines() {
+            self.rewrite_deadlines(core, now);
         }
-        self.hide_expired(now);
+        self.hide_expired(core, now);
         if self.cluster_clock.is_settled(now) {
             *self.deadlines.local_mut() = LocalDeadlines::default();
         }
         if now >= self.expired_keys.next_check() {
-            let next = if self.intake.are_removals_paused() {
+            let next = if core.intake.are_removals_paused() {
                 now + REMOVAL_RETRY_INTERVAL
-            } else if self.delete_due_keys(now) {
+            } else if self.delete_due_keys(core, quorum, now) {
                 now
             } else {
                 now + self.expiry_pace().check_interval
             };
             self.expired_keys.schedule_check(next);
         }
-        self.evict(now);
+        self.evict(core, now);
     }
 
     /// Hides a batch of keys whose deadline has passed, and notifies subscribers. If more remain,
     /// [`deadlines::Deadlines::poll_timeout`] returns a time that is already due.
-    pub(crate) fn hide_expired(&mut self, now: Time) {
+    pub(crate) fn hide_expired(&mut self, core: &mut Core, now: Time) {
         for _ in 0..self.expiry_pace().batch {
             let Some((at, key)) = self
                 .deadlines
-                .next_passed(now, &self.cluster_clock, &self.peers)
+                .next_passed(now, &self.cluster_clock, &core.peers)
             else {
                 break;
             };
-            self.reindex_changed_expiry(now, &key, &[at]);
-            self.keys.record_change(key);
+            self.reindex_changed_expiry(core, now, &key, &[at]);
+            core.keys.record_change(key);
         }
     }
 
     /// Updates the deadline index for `key`, whose expiry record has not changed since it was
     /// indexed.
-    pub(crate) fn reindex_expiry(&mut self, now: Time, key: &Name) {
-        self.reindex_changed_expiry(now, key, &[]);
+    pub(crate) fn reindex_expiry(&mut self, core: &mut Core, now: Time, key: &Name) {
+        self.reindex_changed_expiry(core, now, key, &[]);
     }
 
     /// Updates the deadline index for `key`, which may be indexed under the `replaced` deadlines.
-    fn reindex_changed_expiry(&mut self, now: Time, key: &Name, replaced: &[u64]) {
-        let (clock, keys, peers) = (&self.cluster_clock, &self.keys, &self.peers);
+    fn reindex_changed_expiry(&mut self, core: &mut Core, now: Time, key: &Name, replaced: &[u64]) {
+        let (clock, keys, peers) = (&self.cluster_clock, &core.keys, &core.peers);
         let has_expired = self
             .deadlines
             .reindex(now, key, replaced, clock, keys, peers);
-        self.counts.keys_expired += u64::from(has_expired);
-        self.keys.set_read_time(self.latest_moment());
+        core.counts.keys_expired += u64::from(has_expired);
+        core.keys.set_read_time(self.latest_moment());
     }
 }

@@ -24,10 +24,11 @@ use crdt_core::{GSet, GSetEdit, Name, Path, Timestamp, holds};
 use crate::config::Config;
 use crate::keyspace::expiry_record::{DELETED_BY_PEER, expiry_of};
 use crate::keyspace::key_names::{DEADLINE, OWNED_PREFIXES};
-use crate::replica::Replica;
+use crate::replica::core::Core;
 use crate::replica::core::members::DELETION_STAGGER;
 use crate::replica::core::peers::Peers;
 use crate::replica::core::update_error::{MAX_FAMILY, UpdateError, check_prefix};
+use crate::replica::expiry::Expiry;
 use crate::{MAX_NAME, Member, NodeId, Time};
 
 /// The log target. It differs from the module path so that existing log filters keep working.
@@ -135,20 +136,14 @@ fn keys_of(prefix: &[u8], node: &NodeId) -> Vec<u8> {
     [prefix, node.as_str().as_bytes(), b"/"].concat()
 }
 
-impl Replica {
-    /// Registers `prefix` as a prefix of owned keys on all nodes. Cheap if it is already
-    /// registered.
-    ///
-    /// A node's keys start with `<prefix><node>/`. Only that node writes them, and they are deleted
-    /// everywhere when it leaves or goes down.
-    ///
-    /// # Errors
-    ///
-    /// * [`UpdateError::Family`] if `prefix` is empty or too long.
-    /// * [`UpdateError::Reserved`] if `prefix` is reserved for the store.
-    /// * [`UpdateError::TooManyFamilies`] if the maximum number of prefixes is reached.
-    #[doc(alias = "ephemeral keys", alias = "presence")]
-    pub fn own(&mut self, now: Time, prefix: &[u8]) -> Result<(), UpdateError> {
+impl Expiry {
+    /// Implements [`Replica::own`](crate::Replica::own).
+    pub(crate) fn own(
+        &mut self,
+        core: &mut Core,
+        now: Time,
+        prefix: &[u8],
+    ) -> Result<(), UpdateError> {
         if self.owned.prefixes.contains(prefix) {
             return Ok(());
         }
@@ -157,21 +152,22 @@ impl Replica {
             prefixes.insert(&prefix.to_vec());
             Ok::<_, UpdateError>(())
         };
-        self.write_at::<GSet<Vec<u8>>, _, _>(now, Timestamp::ZERO, OWNED_PREFIXES, insert)
+        self.write_setting::<GSet<Vec<u8>>, _, _>(
+            core,
+            now,
+            Timestamp::ZERO,
+            OWNED_PREFIXES,
+            insert,
+        )
     }
 
-    /// Sets the members that are down for this node but that
-    /// [other members still reach](crate::Membership::reachable_indirectly). Their owned keys are
-    /// not deleted. Takes effect with the next call to [`set_members`](Self::set_members).
-    pub fn set_reachable_indirectly(&mut self, members: impl IntoIterator<Item = NodeId>) {
+    /// Implements [`Replica::set_reachable_indirectly`](crate::Replica::set_reachable_indirectly).
+    pub(crate) fn set_reachable_indirectly(&mut self, members: impl IntoIterator<Item = NodeId>) {
         self.owned.reachable_indirectly = members.into_iter().collect();
     }
 
-    /// Deletes a batch of this process's owned keys, and returns whether any remain.
-    ///
-    /// Call this before stopping or leaving, so that the keys disappear without waiting for failure
-    /// detection.
-    pub fn delete_owned(&mut self, now: Time) -> bool {
+    /// Implements [`Replica::delete_owned`](crate::Replica::delete_owned).
+    pub(crate) fn delete_owned(&mut self, core: &mut Core, now: Time) -> bool {
         let local_values = &mut self.owned.local_values;
         let next = local_values.keys().nth(DELETE_BATCH).cloned();
         let rest = next.map_or_else(BTreeMap::new, |next| local_values.split_off(&next));
@@ -179,7 +175,7 @@ impl Replica {
         if some.is_empty() {
             return false;
         }
-        self.write_owned(now, |tx| {
+        self.write_owned(core, now, |tx| {
             for key in some.keys() {
                 tx.at(std::slice::from_ref(key)).remove();
             }
@@ -187,42 +183,12 @@ impl Replica {
         !self.owned.local_values.is_empty()
     }
 
-    /// Deletes all observed values of every type under `keys`, like [`delete`](Self::delete), and
-    /// returns how many of the keys existed.
-    ///
-    /// Keys owned by another member are deleted too, and their owner does not restore them.
-    ///
-    /// # Errors
-    ///
-    /// Returns an [`UpdateError`] if the update is rejected. Nothing is deleted in that case.
-    pub fn delete_keys(
-        &mut self,
-        now: Time,
-        wall: u64,
-        keys: &[Name],
-    ) -> Result<usize, UpdateError> {
-        let owned = keys.iter().filter(|key| self.is_owned_by_another(key));
-        let owned: BTreeSet<&Name> = owned.collect();
-        self.update_keys(now, wall, |tx| {
-            let mut deleted = 0;
-            for key in keys {
-                let was_there = if owned.contains(key) {
-                    tx.take(key)
-                } else {
-                    tx.delete(key)
-                };
-                deleted += usize::from(was_there);
-            }
-            Ok(deleted)
-        })
-    }
-
     /// Deletes a batch of the keys owned by dead nodes, if that is due.
-    pub(crate) fn delete_orphans(&mut self, now: Time) {
+    pub(crate) fn delete_orphans(&mut self, core: &mut Core, now: Time) {
         if self.owned.next_check.is_none_or(|at| now < at) {
             return;
         }
-        let grace = self.config.timing.orphaned;
+        let grace = core.config.timing.orphaned;
         let is_due = |dead: &DeadNode| now.since(dead.since) >= grace;
         // Select the nodes that have been dead for the whole grace period. Nothing else would ever
         // delete their keys.
@@ -232,23 +198,23 @@ impl Replica {
         for (node, _) in self.owned.dead.iter().filter(goes) {
             for prefix in &self.owned.prefixes {
                 let begin = keys_of(prefix, node);
-                keys.extend(self.keys.keys(&begin, None, DELETE_BATCH - keys.len()));
+                keys.extend(core.keys.keys(&begin, None, DELETE_BATCH - keys.len()));
             }
         }
         let more = keys.len() >= DELETE_BATCH;
         for key in &keys {
             // This can only fail if the key has more per-replica counter totals than one tombstone
             // can list, which does not happen in practice. If it does, we retry later.
-            if let Err(error) = self.remove_key(now, key) {
+            if let Err(error) = self.remove_key(core, now, key) {
                 tracing::warn!(target: LOG_TARGET, %error, "failed to delete a key owned by a dead node");
             }
         }
-        let turn = self.peers.deletion_delay(&self.config);
+        let turn = core.peers.deletion_delay(&core.config);
         let dead = &mut self.owned.dead;
         // Stop tracking a removed node once it has no keys left and none of its writes can still
         // arrive. Writes can arrive for as long as the causal context has an entry for one of the
         // node's incarnations, that is, until they are sealed.
-        let context = self.keys.context();
+        let context = core.keys.context();
         let is_unsealed = |node: &NodeId| context.iter().any(|(id, _)| id.node() == node.hashed());
         dead.retain(|node, dead| {
             !keys.is_empty() || !dead.is_removed || !is_due(dead) || is_unsealed(node)
@@ -270,21 +236,22 @@ impl Replica {
     }
 
     /// After a local write, records the contents of our changed owned keys as their intended state.
-    pub(crate) fn record_local_writes(&mut self, now: Time) {
+    pub(crate) fn record_local_writes(&mut self, core: &mut Core, now: Time) {
         // Fast path: usually no watched key has changed.
-        if !self.keys.has_watched() {
+        if !core.keys.has_watched() {
             return;
         }
-        for (key, replaced) in self.keys.take_watched() {
+        for (key, replaced) in core.keys.take_watched() {
             if key.as_bytes() == OWNED_PREFIXES {
-                self.load_owned_prefixes();
+                self.load_owned_prefixes(core);
                 continue;
             }
-            if self.update_expiry(now, &key, &replaced) || !self.owned.is_local(&key, &self.config)
+            if self.update_expiry(core, now, &key, &replaced)
+                || !self.owned.is_local(&key, &core.config)
             {
                 continue;
             }
-            match self.keys.store().root().get(std::slice::from_ref(&key)) {
+            match core.keys.store().root().get(std::slice::from_ref(&key)) {
                 Some(node) => self.owned.local_values.insert(key, node.to_node()),
                 None => self.owned.local_values.remove(&key),
             };
@@ -292,16 +259,16 @@ impl Replica {
     }
 
     /// Restores our owned keys to their intended state after applying remote events.
-    pub(crate) fn handle_remote_changes(&mut self, now: Time) {
-        let mut marked = self.keys.take_watched();
+    pub(crate) fn handle_remote_changes(&mut self, core: &mut Core, now: Time) {
+        let mut marked = core.keys.take_watched();
         if marked.contains_key(OWNED_PREFIXES) {
-            self.load_owned_prefixes();
+            self.load_owned_prefixes(core);
             self.owned
-                .schedule_orphan_check(now, &self.config, &self.peers);
+                .schedule_orphan_check(now, &core.config, &core.peers);
             let mut mark = |key| _ = marked.entry(key).or_default();
             for prefix in self.owned.prefixes.clone() {
-                let begin = keys_of(&prefix, &self.config.node);
-                let keys = self.keys.keys(&begin, None, usize::MAX);
+                let begin = keys_of(&prefix, &core.config.node);
+                let keys = core.keys.keys(&begin, None, usize::MAX);
                 keys.into_iter().for_each(&mut mark);
             }
             // Also check every key that we wrote. Another node may have deleted one before we
@@ -309,30 +276,31 @@ impl Replica {
             self.owned.local_values.keys().cloned().for_each(mark);
         }
         for (key, replaced) in marked {
-            if !self.update_expiry(now, &key, &replaced) && self.owned.is_local(&key, &self.config)
+            if !self.update_expiry(core, now, &key, &replaced)
+                && self.owned.is_local(&key, &core.config)
             {
-                self.repair_owned_key(now, &key);
+                self.repair_owned_key(core, now, &key);
             }
         }
     }
 
     /// At startup, deletes the values that a previous process left under our owned keys.
-    pub(crate) fn delete_stale_owned_keys(&mut self, now: Time) {
+    pub(crate) fn delete_stale_owned_keys(&mut self, core: &mut Core, now: Time) {
         for prefix in self.owned.prefixes.clone() {
-            let begin = keys_of(&prefix, &self.config.node);
-            for key in self.keys.keys(&begin, None, usize::MAX) {
-                self.repair_owned_key(now, &key);
+            let begin = keys_of(&prefix, &core.config.node);
+            for key in core.keys.keys(&begin, None, usize::MAX) {
+                self.repair_owned_key(core, now, &key);
             }
         }
     }
 
     /// Copies our owned keys into the new replica after a reset. Must run before any other write.
-    pub(crate) fn inherit_owned_keys(&mut self, now: Time, previous: &Owned) {
+    pub(super) fn inherit_owned_keys(&mut self, core: &mut Core, now: Time, previous: &Owned) {
         if previous.local_values.is_empty() {
             return;
         }
         for prefix in &previous.prefixes {
-            if let Err(error) = self.own(now, prefix) {
+            if let Err(error) = self.own(core, now, prefix) {
                 tracing::warn!(target: LOG_TARGET, %error, "failed to register an owned key prefix after a reset");
             }
         }
@@ -344,15 +312,15 @@ impl Replica {
             .keys()
             .filter(|_| holds!("reset-keeps-owned-keys"))
         {
-            self.repair_owned_key(now, key);
+            self.repair_owned_key(core, now, key);
         }
     }
 
-    fn repair_owned_key(&mut self, now: Time, key: &Name) {
-        if self.is_reader() {
+    fn repair_owned_key(&mut self, core: &mut Core, now: Time, key: &Name) {
+        if core.is_reader() {
             return;
         }
-        let stored = self.keys.store().root().get(std::slice::from_ref(key));
+        let stored = core.keys.store().root().get(std::slice::from_ref(key));
         let record = stored.and_then(|stored| expiry_of(stored.children()));
         let stored = stored.map(NodeRef::to_node);
         let wanted = self.owned.local_values.get(key);
@@ -361,20 +329,20 @@ impl Replica {
             // Another node deleted the key on purpose, so don't restore it. Remove only that node's
             // deletion marker, so that our concurrent writes survive.
             let record = [key.clone(), Name::new(DEADLINE)];
-            return self.write_owned(now, |tx| _ = tx.at(&record).remove());
+            return self.write_owned(core, now, |tx| _ = tx.at(&record).remove());
         }
         // Restore values that other nodes deleted, and remove those left by a previous process.
         let counts = (stored.is_some() || holds!("owner-restores-its-keys"))
             && (wanted.is_some() || holds!("owner-deletes-previous-process-keys"));
         if counts && stored.as_ref() != wanted {
-            self.rewrite_owned_key(now, key);
+            self.rewrite_owned_key(core, now, key);
         }
     }
 
     /// Replaces the contents of the owned `key` with the values that this process wrote there.
-    fn rewrite_owned_key(&mut self, now: Time, key: &Name) {
+    fn rewrite_owned_key(&mut self, core: &mut Core, now: Time, key: &Name) {
         let wanted = self.owned.intended_values(key);
-        self.write_owned(now, |tx| {
+        self.write_owned(core, now, |tx| {
             tx.at(std::slice::from_ref(key)).remove();
             for (path, value) in wanted {
                 match value {
@@ -385,48 +353,52 @@ impl Replica {
         });
     }
 
-    fn write_owned(&mut self, now: Time, write: impl FnOnce(&mut Transaction<'_>)) {
-        let (replica, limits) = (self.config.replica, self.config.limits);
-        let written = self.keys.transact(replica, Timestamp::ZERO, limits, |tx| {
+    fn write_owned(
+        &mut self,
+        core: &mut Core,
+        now: Time,
+        write: impl FnOnce(&mut Transaction<'_>),
+    ) {
+        let (replica, limits) = (core.config.replica, core.config.limits);
+        let written = core.keys.transact(replica, Timestamp::ZERO, limits, |tx| {
             write(tx);
             Ok::<_, UpdateError>(())
         });
         if let Err(error) = written {
             tracing::warn!(target: LOG_TARGET, %error, "failed to update owned keys");
         }
-        self.record_local_writes(now);
-        self.schedule_pushes(now);
+        self.record_local_writes(core, now);
+        core.schedule_pushes(now);
     }
 
-    /// Returns whether another member owns `key`. Only the owner deletes such a key when it
-    /// expires.
-    pub fn is_owned_by_another(&self, key: &[u8]) -> bool {
+    /// Implements [`Replica::is_owned_by_another`](crate::Replica::is_owned_by_another).
+    pub(crate) fn is_owned_by_another(&self, core: &Core, key: &[u8]) -> bool {
         let owner = |prefix: &Name| {
             let rest = key.strip_prefix(prefix.as_bytes())?;
             let name = rest.split(|byte| *byte == b'/').next()?;
             std::str::from_utf8(name).ok()?.parse::<NodeId>().ok()
         };
         let mut owners = self.owned.prefixes.iter().filter_map(owner);
-        owners.any(|owner| self.peers.get(&owner).is_some_and(|peer| peer.member))
+        owners.any(|owner| core.peers.get(&owner).is_some_and(|peer| peer.member))
     }
 
     /// Loads the owned key prefixes from the store.
-    pub(crate) fn load_owned_prefixes(&mut self) {
-        let all = self.view::<GSet<Vec<u8>>>(OWNED_PREFIXES);
+    pub(crate) fn load_owned_prefixes(&mut self, core: &mut Core) {
+        let all = core.view::<GSet<Vec<u8>>>(OWNED_PREFIXES);
         let usable = |prefix: &Vec<u8>| (1..=MAX_FAMILY).contains(&prefix.len());
         let usable = all.iter().filter(usable).take(MAX_FAMILIES);
         let prefixes = usable.map(|prefix| Name::new(prefix.as_slice()));
         self.owned.prefixes = prefixes.collect();
-        self.update_watched_prefixes();
+        self.update_watched_prefixes(core);
     }
 
     /// Tells the key space which prefixes to watch for changes.
-    pub(crate) fn update_watched_prefixes(&mut self) {
+    pub(crate) fn update_watched_prefixes(&mut self, core: &mut Core) {
         let own = self.owned.prefixes.iter();
-        let own = own.map(|prefix| Name::new(keys_of(prefix, &self.config.node).as_slice()));
+        let own = own.map(|prefix| Name::new(keys_of(prefix, &core.config.node).as_slice()));
         let all = own.chain([Name::new(OWNED_PREFIXES)]);
         let all = all.chain(self.idle.prefixes()).collect();
-        self.keys.watch_prefixes(all);
+        core.keys.watch_prefixes(all);
     }
 }
 

@@ -15,9 +15,10 @@ use std::time::Duration;
 use crdt_core::holds;
 
 use crate::Time;
-use crate::replica::Replica;
+use crate::replica::core::Core;
 use crate::replica::core::members::DELETION_STAGGER;
 use crate::replica::core::peer::Peer;
+use crate::replica::expiry::Expiry;
 
 /// Number of expired or deleted keys awaiting removal above which a replica is under
 /// [memory pressure](Replica::set_memory_pressure), even if it has no memory limit. At about 100
@@ -80,26 +81,18 @@ pub enum ExpiredValuesKept {
     ClockUnconfirmed,
 }
 
-impl Replica {
-    /// Sets whether this replica is short of memory.
-    ///
-    /// While it is, tombstones and expired keys no longer wait for absent members, which then catch
-    /// up by reconciliation. A key that only an absent member has extended is lost, and what that
-    /// member added to an expired or deleted key can return without a deadline.
-    pub fn set_memory_pressure(&mut self, now: Time, is_short: bool) {
+impl Expiry {
+    /// Implements [`Replica::set_memory_pressure`](crate::Replica::set_memory_pressure).
+    pub(crate) fn set_memory_pressure(&mut self, core: &mut Core, now: Time, is_short: bool) {
         let was_short = std::mem::replace(&mut self.pressure.is_short, is_short);
         if is_short && !was_short {
-            self.tombstone_gc.schedule(now, &self.keys);
+            core.record_progress(now);
             self.expired_keys.schedule_check(now);
         }
     }
 
-    /// Sets whether no client is waiting for room on this replica.
-    ///
-    /// An idle replica keeps the expired values that an absent member may hold, even under
-    /// pressure. Otherwise the standby of a pair would delete the sessions that the active node is
-    /// extending.
-    pub fn set_idle(&mut self, is_idle: bool) {
+    /// Implements [`Replica::set_idle`](crate::Replica::set_idle).
+    pub(crate) fn set_idle(&mut self, is_idle: bool) {
         self.pressure.is_idle = is_idle;
     }
 
@@ -111,15 +104,14 @@ impl Replica {
         !is_idle && !evicts
     }
 
-    /// Returns why this replica keeps expired values although it is under memory pressure, or
-    /// `None` if it keeps none for that reason.
-    pub fn expired_values_kept(&self) -> Option<ExpiredValuesKept> {
+    /// Implements [`Replica::expired_values_kept`](crate::Replica::expired_values_kept).
+    pub(crate) fn expired_values_kept(&self, core: &Core) -> Option<ExpiredValuesKept> {
         let is_affected =
-            self.is_under_pressure() && !self.is_reader() && self.deadlines.hidden_count() > 0;
+            self.is_under_pressure() && !core.is_reader() && self.deadlines.hidden_count() > 0;
         // With all members present, the usual rules delete expired values.
-        let is_stuck = self.peers.values().any(is_unreachable)
-            || !self.cluster_clock.allows_deletion(&self.peers);
-        self.reason_to_keep_expired_values()
+        let is_stuck = core.peers.values().any(is_unreachable)
+            || !self.cluster_clock.allows_deletion(&core.peers);
+        self.reason_to_keep_expired_values(core)
             .filter(|_| is_affected && is_stuck)
     }
 
@@ -130,9 +122,9 @@ impl Replica {
 
     /// Returns why expired values that an absent member may have must not be deleted, even under
     /// pressure.
-    pub(crate) fn reason_to_keep_expired_values(&self) -> Option<ExpiredValuesKept> {
-        let members = self.peers.member_count();
-        let others = self.peers.values();
+    pub(crate) fn reason_to_keep_expired_values(&self, core: &Core) -> Option<ExpiredValuesKept> {
+        let members = core.peers.member_count();
+        let others = core.peers.values();
         let connected = 1 + others
             .filter(|p| p.is_counted() && !is_unreachable(p))
             .count();
@@ -159,9 +151,9 @@ impl Replica {
 
     /// Returns how long a key must have had no visible value before this node polls the others.
     /// Members with lower names poll earlier.
-    pub(crate) fn grace_period(&self) -> Duration {
+    pub(crate) fn grace_period(&self, core: &Core) -> Duration {
         let pace = self.expiry_pace();
-        let turns = self.peers.deletion_turn(&self.config);
+        let turns = core.peers.deletion_turn(&core.config);
         pace.grace_period + pace.stagger * turns.min(pace.max_turns)
     }
 }

@@ -10,7 +10,7 @@
 //! Inheritance therefore requires that the previous incarnations are sealed, that every member
 //! knows the seal, and that we have all the events each member had at that point.
 
-use crdt_core::{Context, ReplicaId, holds};
+use crdt_core::{Context, ReplicaId};
 
 use crate::NodeId;
 use crate::config::Config;
@@ -59,20 +59,6 @@ impl Inheritance {
         };
         if peers.other_members().all(knows) {
             self.up_to = Some(last);
-        }
-    }
-}
-
-impl Peers {
-    /// Copies each peer's reported context to its `settled` field, if we have received all events
-    /// in that context.
-    pub(crate) fn settle_reported_contexts(&mut self, here: &Context) {
-        for process in self.untouched_mut() {
-            // Without all of the peer's events, we could inherit increments whose removal is still
-            // in flight, and those increments would survive the removal.
-            if process.stated.is_subset(here) || !holds!("reported-context-counts-once-received") {
-                process.settled = process.stated.clone();
-            }
         }
     }
 }

@@ -47,11 +47,11 @@ use std::time::Duration;
 
 use crdt_core::{ReplicaId, holds};
 
-use crate::config::Config;
-use crate::replica::Replica;
+use crate::replica::core::Core;
 use crate::replica::core::peer::control_queue::ControlFrame;
 use crate::replica::core::peers::Peers;
-use crate::wire::frame::MAX_SEALS;
+use crate::replica::maintenance::Maintenance;
+use crate::wire::frame::{Body, MAX_SEALS};
 use crate::{FrameError, Member, MemberState, NodeId, Time};
 
 /// Log filters refer to this name, so it does not follow the module path.
@@ -116,14 +116,6 @@ impl Sealing {
         left.any(|peer| peer.process.is_some() && !peer.is_reader())
     }
 
-    /// Returns the incarnations whose context entries we propose to seal (compact), or `None` if
-    /// round `number` is over.
-    pub(crate) fn requested_incarnations(&self, number: u64) -> Option<Vec<ReplicaId>> {
-        let round = self.round.as_ref();
-        let round = round.filter(|round| round.number == number)?;
-        Some(round.candidates.iter().map(|(last, _)| *last).collect())
-    }
-
     /// Queues a seal request for every connected peer, including non-members but not read replicas.
     fn start_round(
         &mut self,
@@ -151,7 +143,7 @@ impl Sealing {
 
     /// Records a peer's digests and rules out every candidate on which the peer disagrees. Returns
     /// whether the response belongs to the current round.
-    pub(crate) fn handle_response(
+    fn handle_response(
         &mut self,
         node: &NodeId,
         number: u64,
@@ -178,42 +170,28 @@ impl Sealing {
     }
 }
 
-impl Peers {
-    /// Maps this node and each connected node to its oldest running incarnation.
-    fn running_incarnations(&self, config: &Config) -> BTreeMap<u64, ReplicaId> {
-        let processes = self.processes();
-        let all = processes.map(|process| process.replica);
-        let mut running = BTreeMap::new();
-        for replica in all.chain([config.replica]) {
-            let first = running.entry(replica.node()).or_insert(replica);
-            *first = replica.min(*first);
-        }
-        running
-    }
-}
-
-impl Replica {
+impl Maintenance {
     /// Starts a new sealing attempt if one is due, abandoning any unfinished round.
-    pub(crate) fn handle_seal_timeout(&mut self, now: Time) {
+    pub(crate) fn handle_seal_timeout(&mut self, core: &mut Core, now: Time) {
         if now < self.sealing.next_check {
             return;
         }
-        self.sealing.next_check = now + self.rng.spread(self.config.timing.seal);
+        self.sealing.next_check = now + core.rng.spread(core.config.timing.seal);
         self.sealing.round = None;
-        let is_coordinator = self
+        let is_coordinator = core
             .peers
             .other_members()
-            .all(|node| self.config.node < *node);
+            .all(|node| core.config.node < *node);
         // An absent member may have seen more events. Sealing (finalizing) dead incarnations
         // without that member would force it to reset.
-        if !is_coordinator || self.peers.any_member_absent() && holds!("absent-member-blocks-seal")
+        if !is_coordinator || core.peers.any_member_absent() && holds!("absent-member-blocks-seal")
         {
             return;
         }
-        let candidates = self.seal_candidates();
+        let candidates = self.seal_candidates(core);
         if !candidates.is_empty() {
-            self.sealing.start_round(candidates, false, &mut self.peers);
-            self.finish_seal_round(now);
+            self.sealing.start_round(candidates, false, &mut core.peers);
+            self.finish_seal_round(core, now);
         }
     }
 
@@ -223,11 +201,11 @@ impl Replica {
     ///
     /// An incarnation is dead if its node is running a later one, or if its node is neither
     /// connected nor a member.
-    fn seal_candidates(&self) -> Vec<(ReplicaId, Option<u64>)> {
-        let running = self.peers.running_incarnations(&self.config);
-        let members: Vec<u64> = self.peers.other_members().map(NodeId::hashed).collect();
+    fn seal_candidates(&self, core: &Core) -> Vec<(ReplicaId, Option<u64>)> {
+        let running = running_incarnations(core);
+        let members: Vec<u64> = core.peers.other_members().map(NodeId::hashed).collect();
         let mut last: BTreeMap<u64, ReplicaId> = BTreeMap::new();
-        for (origin, _) in self.keys.context().iter() {
+        for (origin, _) in core.keys.context().iter() {
             let gone = match running.get(&origin.node()) {
                 Some(newest) => origin < *newest,
                 None => !members.contains(&origin.node()),
@@ -236,28 +214,29 @@ impl Replica {
                 last.insert(origin.node(), origin);
             }
         }
-        let digest = |last: ReplicaId| (last, Some(self.keys.context().digest_up_to(last)));
+        let digest = |last: ReplicaId| (last, Some(core.keys.context().digest_up_to(last)));
         // If the disk is missing any of these events, a restart would load a state that contradicts
         // the seal and has to be reset.
         let last = last
             .into_values()
-            .filter(|last| self.disk.has_events_up_to(*last, self.keys.context()));
+            .filter(|last| core.disk.has_events_up_to(*last, core.keys.context()));
         last.take(MAX_SEALS).map(digest).collect()
     }
 
     /// Queues the response to a seal request: one digest per incarnation, or `None` to abstain.
     pub(crate) fn handle_seal_request(
         &mut self,
+        core: &mut Core,
         node: &NodeId,
         number: u64,
         last: &[ReplicaId],
     ) -> Result<(), FrameError> {
-        let running = self.peers.running_incarnations(&self.config);
-        let context = self.keys.context();
+        let running = running_incarnations(core);
+        let context = core.keys.context();
         // Abstain while a removed node can still return. The coordinator may not know about that
         // node yet, or may run an older version that does not check.
-        let waits = holds!("removed-node-blocks-seal-response") && self.may_anybody_return();
-        let has_leaver = self.sealing.is_connected_to_leaver(&self.peers);
+        let waits = holds!("removed-node-blocks-seal-response") && core.may_anybody_return();
+        let has_leaver = self.sealing.is_connected_to_leaver(&core.peers);
         let waits = waits || has_leaver && holds!("leaver-blocks-seal-response");
         let digest = |last: &ReplicaId| {
             let newest = running.get(&last.node());
@@ -265,7 +244,7 @@ impl Replica {
             // replicated.
             let runs = holds!("connected-process-is-not-sealed")
                 && newest.is_some_and(|newest| newest <= last);
-            if runs || waits || !self.disk.has_events_up_to(*last, self.keys.context()) {
+            if runs || waits || !core.disk.has_events_up_to(*last, core.keys.context()) {
                 return None;
             }
             let sealed = context.seals().digest_of(*last);
@@ -275,23 +254,46 @@ impl Replica {
         };
         let digests = last.iter().map(digest).collect();
         let answer = ControlFrame::SealResponse { number, digests };
-        self.peers.process_mut(node)?.control.add(answer);
+        core.peers.process_mut(node)?.control.add(answer);
+        Ok(())
+    }
+
+    /// Builds the request of round `number`, unless that round is over.
+    pub(crate) fn seal_request_frame(&self, number: u64) -> Option<Body> {
+        let round = self.sealing.round.as_ref();
+        let round = round.filter(|round| round.number == number)?;
+        let last = round.candidates.iter().map(|(last, _)| *last).collect();
+        Some(Body::SealRequest { number, last })
+    }
+
+    /// Handles a peer's `digests` for round `number`.
+    pub(crate) fn handle_seal_response(
+        &mut self,
+        core: &mut Core,
+        now: Time,
+        node: &NodeId,
+        number: u64,
+        digests: Vec<Option<u64>>,
+    ) -> Result<(), FrameError> {
+        if self.sealing.handle_response(node, number, digests)? {
+            self.finish_seal_round(core, now);
+        }
         Ok(())
     }
 
     /// Once all peers have responded, starts the second round or, after that one, seals.
-    pub(crate) fn finish_seal_round(&mut self, now: Time) {
+    fn finish_seal_round(&mut self, core: &mut Core, now: Time) {
         let is_answered = |round: &mut SealRound| round.pending.is_empty();
         let Some(round) = self.sealing.round.take_if(is_answered) else {
             return;
         };
         // A node that connected during the round was not asked, and may have seen more events.
-        if round.membership_epoch != self.peers.membership_epoch()
+        if round.membership_epoch != core.peers.membership_epoch()
             && holds!("seal-needs-stable-membership")
         {
             return;
         }
-        let context = self.keys.context();
+        let context = core.keys.context();
         // If we received more events during the round, the peers have not confirmed them.
         let is_same = |last, digest| {
             context.digest_up_to(last) == digest || !holds!("seal-covers-requested-events")
@@ -306,17 +308,29 @@ impl Replica {
         // An early responder may have received more events before the last peer responded.
         if holds!("seal-needs-two-rounds")
             && !round.second
-            && self.peers.other_members().next().is_some()
+            && core.peers.other_members().next().is_some()
         {
-            self.sealing.start_round(agreed, true, &mut self.peers);
-            return self.finish_seal_round(now);
+            self.sealing.start_round(agreed, true, &mut core.peers);
+            return self.finish_seal_round(core, now);
         }
-        tracing::debug!(target: LOG_TARGET, node = %self.config.node, sealed = agreed.len(), "sealed");
+        tracing::debug!(target: LOG_TARGET, node = %core.config.node, sealed = agreed.len(), "sealed");
         for (last, digest) in agreed {
-            self.keys.seal(last, digest.unwrap_or_default());
+            core.keys.seal(last, digest.unwrap_or_default());
         }
-        self.peers.queue_for_all(&ControlFrame::Digest);
+        core.peers.queue_for_all(&ControlFrame::Digest);
         // Tombstones that were waiting for the sealed incarnations may be collectable now.
-        self.tombstone_gc.schedule(now, &self.keys);
+        core.record_progress(now);
     }
+}
+
+/// Maps this node and each connected node to its oldest running incarnation.
+fn running_incarnations(core: &Core) -> BTreeMap<u64, ReplicaId> {
+    let processes = core.peers.processes();
+    let all = processes.map(|process| process.replica);
+    let mut running = BTreeMap::new();
+    for replica in all.chain([core.config.replica]) {
+        let first = running.entry(replica.node()).or_insert(replica);
+        *first = replica.min(*first);
+    }
+    running
 }

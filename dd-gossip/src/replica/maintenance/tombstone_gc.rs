@@ -10,14 +10,15 @@ use std::time::Duration;
 use crdt_core::kernel::{AtomicGroup, Tombstone};
 use crdt_core::{Context, Dot, Path, ReplicaId, holds};
 
+use crate::config::MAX_TRANSACTIONS;
 use crate::keyspace::key_space::KeySpace;
-use crate::replica::Replica;
+use crate::replica::core::Core;
 use crate::replica::core::intake::REMOVAL_RETRY_INTERVAL;
 use crate::replica::core::peer::Peer;
 use crate::replica::core::peer::control_queue::ControlFrame;
 use crate::replica::core::peer::known::Known;
-use crate::replica::core::peers::Peers;
 use crate::replica::core::regions::REMOTE_PROPAGATION_DELAY;
+use crate::replica::maintenance::Maintenance;
 use crate::{NodeId, Time};
 
 /// Delay before a pass starts, so that one pass handles many tombstones.
@@ -56,13 +57,6 @@ pub const MAX_TOMBSTONES: usize = 640 * 1024;
 /// Maximum number of tombstones at one path that wait for an unresponsive member. Each reset of a
 /// counter leaves one, and every write to that counter has to pass them all.
 const MAX_TOMBSTONES_AT_PATH: usize = 256;
-
-/// Maximum number of transactions kept while waiting for peers. At about 100 bytes each, this is 2
-/// MiB, or about 300 MiB if each has the maximum number of paths.
-///
-/// Above the limit, the oldest transactions that all responsive peers have are collected first. If
-/// there are none, any whose events this replica has in full are collected without waiting.
-pub const MAX_TRANSACTIONS: usize = 16 * 1024;
 
 /// The schedule and progress of garbage collection.
 #[derive(Clone, Debug, Default)]
@@ -116,15 +110,17 @@ struct GcPass {
 }
 
 impl TombstoneGc {
-    pub(crate) fn poll_timeout(&self) -> Option<Time> {
-        self.at
+    /// Returns when the next step is due. `progress_at` is the core's
+    /// [unhandled progress](Core::record_progress).
+    pub(super) fn poll_timeout(&self, progress_at: Option<Time>) -> Option<Time> {
+        self.at.or_else(|| Some(progress_at? + GC_DELAY))
     }
 
-    /// Schedules a pass. Called when there is a new tombstone, or a peer has received more events.
-    pub(crate) fn schedule(&mut self, now: Time, keys: &KeySpace) {
-        let store = keys.store();
-        if store.tombstone_count() + store.atomic_group_count() > 0 {
-            self.at.get_or_insert(now + GC_DELAY);
+    /// Schedules a pass if the core has made progress. Call this before any step, so that a pass
+    /// that is already running is repeated.
+    pub(super) fn schedule(&mut self, progress_at: Option<Time>) {
+        if progress_at.is_some() {
+            self.at = self.poll_timeout(progress_at);
             self.needs_another_pass |= self.pass.is_some() || self.atomic_groups.is_some();
         }
     }
@@ -144,38 +140,47 @@ impl TombstoneGc {
             .get_or_insert_with(|| (now, keys.context().clone()));
         (count > budget).then_some(*since + MIN_OVERFLOW_AGE)
     }
+}
+
+impl Maintenance {
+    /// Implements [`Replica::set_tombstone_budget`](crate::Replica::set_tombstone_budget).
+    pub(crate) fn set_tombstone_budget(&mut self, count: u64) {
+        self.tombstone_gc.budget = usize::try_from(count).ok();
+    }
 
     /// Requests the contexts of remote members if tombstones are waiting for them, because remote
     /// members rarely report them unprompted.
-    pub(crate) fn request_remote_contexts(&mut self, peers: &mut Peers) {
-        if !std::mem::take(&mut self.waits) || !holds!("counter-tombstones-query-remote-regions") {
+    pub(crate) fn request_remote_contexts(&mut self, core: &mut Core) {
+        if !std::mem::take(&mut self.tombstone_gc.waits)
+            || !holds!("counter-tombstones-query-remote-regions")
+        {
             return;
         }
-        let far = peers.values_mut().filter(|peer| peer.in_remote_region);
+        let far = core.peers.values_mut().filter(|peer| peer.in_remote_region);
         for process in far.filter_map(|peer| peer.process.as_mut()) {
             process.control.add(ControlFrame::Digest);
         }
     }
-}
 
-impl Replica {
-    /// Lowers the number of tombstones that may wait for peers from [`MAX_TOMBSTONES`] to `count`.
-    pub fn set_tombstone_budget(&mut self, count: u64) {
-        self.tombstone_gc.budget = usize::try_from(count).ok();
-    }
-
-    pub(crate) fn handle_gc_timeout(&mut self, now: Time) {
+    /// Runs the next step of garbage collection, if it is due.
+    pub(crate) fn handle_gc_timeout(
+        &mut self,
+        core: &mut Core,
+        now: Time,
+        is_under_pressure: bool,
+    ) {
+        self.tombstone_gc.schedule(core.progress_at.take());
         if self.tombstone_gc.at.take_if(|at| *at <= now).is_none() {
             return;
         }
-        if self.intake.are_removals_paused() {
+        if core.intake.are_removals_paused() {
             self.tombstone_gc.at = Some(now + REMOVAL_RETRY_INTERVAL);
             return;
         }
         if self.tombstone_gc.pass.is_none() {
-            self.collect_transactions(now, GROUPS_PER_STEP);
+            self.collect_transactions(core, now, GROUPS_PER_STEP, is_under_pressure);
             if self.tombstone_gc.atomic_groups.is_some() {
-                let many = has_many_transactions(&self.keys);
+                let many = has_many_transactions(&core.keys);
                 let pause = if many {
                     FAST_GC_STEP_INTERVAL
                 } else {
@@ -185,33 +190,45 @@ impl Replica {
                 return;
             }
         }
-        self.collect_tombstones(now);
+        self.collect_tombstones(core, now, is_under_pressure);
     }
 
     /// Runs a short garbage collection step if more than `MAX_TRANSACTIONS` atomic groups
     /// (transaction records) are stored. Called after each new transaction, so that collection
     /// keeps up with writes.
-    pub(crate) fn make_room_for_transactions(&mut self, now: Time) {
-        if has_many_transactions(&self.keys) {
-            self.collect_transactions(now, GROUPS_PER_TRANSACTION);
+    pub(crate) fn make_room_for_transactions(
+        &mut self,
+        core: &mut Core,
+        now: Time,
+        is_under_pressure: bool,
+    ) {
+        if has_many_transactions(&core.keys) {
+            self.tombstone_gc.schedule(core.progress_at.take());
+            self.collect_transactions(core, now, GROUPS_PER_TRANSACTION, is_under_pressure);
         }
     }
 
     /// Continues the scan of atomic groups, collecting those that every peer has. Does not wait for
     /// peers that have been away too long, for absent peers under memory pressure, nor for any peer
     /// while there are too many groups.
-    fn collect_transactions(&mut self, now: Time, max: usize) {
+    fn collect_transactions(
+        &mut self,
+        core: &mut Core,
+        now: Time,
+        max: usize,
+        is_under_pressure: bool,
+    ) {
         self.tombstone_gc
             .remote_age
-            .rotate(now, self.keys.context(), REMOTE_PROPAGATION_DELAY);
-        let mut excess = (self.keys.store().atomic_group_count()).saturating_sub(MAX_TRANSACTIONS);
+            .rotate(now, core.keys.context(), REMOTE_PROPAGATION_DELAY);
+        let mut excess = (core.keys.store().atomic_group_count()).saturating_sub(MAX_TRANSACTIONS);
         if excess > 0
             && holds!("overflow-spares-transactions-in-flight")
-            && self.collect_oldest_transactions(now, excess, max)
+            && self.collect_oldest_transactions(core, now, excess, max)
         {
             excess = 0;
         }
-        let progress = PeerProgress::new(self, now, !self.is_under_pressure());
+        let progress = PeerProgress::new(core, &self.tombstone_gc, now, !is_under_pressure);
         // An unresponsive member holds back all new groups, so don't examine them in every pass.
         if excess == 0 && progress.waits_for_unresponsive {
             self.tombstone_gc.atomic_groups = None;
@@ -227,17 +244,23 @@ impl Replica {
             collects
         };
         let from = self.tombstone_gc.atomic_groups.take();
-        let (collected, next) = self.keys.collect_atomic_groups(from, max, may_collect);
+        let (collected, next) = core.keys.collect_atomic_groups(from, max, may_collect);
         self.tombstone_gc.atomic_groups = next;
-        self.counts.transactions_forgotten += collected as u64;
+        core.counts.transactions_forgotten += collected as u64;
     }
 
     /// Collects up to `excess` groups that only absent or unresponsive peers are missing, from
     /// among the `max` oldest of one origin. Returns whether it found any.
     ///
     /// Collecting a group that is still in flight would force a reconciliation on a healthy peer.
-    fn collect_oldest_transactions(&mut self, now: Time, mut excess: usize, max: usize) -> bool {
-        let progress = PeerProgress::new(self, now, false);
+    fn collect_oldest_transactions(
+        &mut self,
+        core: &mut Core,
+        now: Time,
+        mut excess: usize,
+        max: usize,
+    ) -> bool {
+        let progress = PeerProgress::new(core, &self.tombstone_gc, now, false);
         let mut from = None;
         loop {
             let mut origin = None;
@@ -247,8 +270,8 @@ impl Replica {
                 excess -= usize::from(collects);
                 collects
             };
-            let (collected, next) = self.keys.collect_atomic_groups(from, max, may_collect);
-            self.counts.transactions_forgotten += collected as u64;
+            let (collected, next) = core.keys.collect_atomic_groups(from, max, may_collect);
+            core.counts.transactions_forgotten += collected as u64;
             let Some(next) = next.filter(|_| collected == 0) else {
                 return collected > 0;
             };
@@ -261,15 +284,15 @@ impl Replica {
     }
 
     /// Starts or continues a pass, collecting the tombstones that every peer has.
-    fn collect_tombstones(&mut self, now: Time) {
-        let count = self.keys.store().tombstone_count();
-        let overflow_at = self.tombstone_gc.overflow_at(now, &self.keys);
+    fn collect_tombstones(&mut self, core: &mut Core, now: Time, is_under_pressure: bool) {
+        let count = core.keys.store().tombstone_count();
+        let overflow_at = self.tombstone_gc.overflow_at(now, &core.keys);
         let too_many = overflow_at.is_some_and(|at| at <= now);
         let pass = self.tombstone_gc.pass.take();
         // Once there are too many tombstones, abandon a pass that waits for peers.
         let pass = pass.filter(|pass| pass.overflow.is_some() || !too_many);
         if pass.is_none() {
-            self.peers.settle_reported_contexts(self.keys.context());
+            core.peers.settle_reported_contexts(core.keys.context());
         }
         let GcPass {
             mut overwrites,
@@ -280,30 +303,30 @@ impl Replica {
             from: Path::default(),
             overflow: (self.tombstone_gc.older_half.take_if(|_| too_many)).map(|(_, then)| then),
         });
-        let context = self.keys.context();
+        let context = core.keys.context();
         self.tombstone_gc
             .inheritance_age
             .rotate(now, context, INHERITANCE_RETENTION);
         let old = &self.tombstone_gc.inheritance_age.old;
-        let mut progress = PeerProgress::new(self, now, !self.is_under_pressure());
+        let mut progress = PeerProgress::new(core, &self.tombstone_gc, now, !is_under_pressure);
         // An unresponsive member holds back all new tombstones, so don't examine them in every
         // pass. Only visit the paths that have too many, where we stop waiting for that member.
         let mut ignored = 0;
         if progress.waits_for_unresponsive
             && overflow.is_none()
-            && !self.is_reader()
+            && !core.is_reader()
             && holds!("crowded-path-skips-absent-members")
         {
-            progress = PeerProgress::new(self, now, false);
+            progress = PeerProgress::new(core, &self.tombstone_gc, now, false);
             overwrites = None;
             ignored = MAX_TOMBSTONES_AT_PATH;
         }
-        let (disk, needs_snapshot) = (self.disk.kept(), Cell::new(false));
-        let is_reader = self.is_reader();
+        let (disk, needs_snapshot) = (core.disk.kept(), Cell::new(false));
+        let is_reader = core.is_reader();
         // Skipping the disk forces a new snapshot file, so a working disk is only skipped at the
         // hard limit.
-        let is_short = self.is_under_pressure() || overflow.is_some();
-        let skips_disk = self.disk.is_sick() && is_short && holds!("tombstones-skip-sick-disk")
+        let is_short = is_under_pressure || overflow.is_some();
+        let skips_disk = core.disk.is_sick() && is_short && holds!("tombstones-skip-sick-disk")
             || overflow.is_some() && count > MAX_TOMBSTONES;
         // Returns whether the tombstone of `event` may be collected.
         let may_collect = |event: Dot| {
@@ -325,7 +348,7 @@ impl Replica {
         let mut collected = 0;
         if let Some(at) = overwrites {
             (collected, overwrites) =
-                self.keys
+                core.keys
                     .collect_overwrites(&at, GC_STEP_BUDGET, may_collect);
         }
         let next = if collected > 0 && overwrites.is_some() {
@@ -350,16 +373,16 @@ impl Replica {
                     .set(needs_snapshot.get() || collects && starts_heir_run && disk.is_some());
                 collects
             };
-            let (more, rest) = self.keys.forget(&from, GC_STEP_BUDGET, ignored, stable);
+            let (more, rest) = core.keys.forget(&from, GC_STEP_BUDGET, ignored, stable);
             collected += more;
             rest
         };
         if needs_snapshot.get() {
-            self.keys.record_rewrite();
+            core.keys.record_rewrite();
         }
-        self.counts.records_forgotten += collected as u64;
+        core.counts.records_forgotten += collected as u64;
         // Another pass can only collect more if this one had to spare the newest tombstones.
-        let has_spared = overflow.as_ref() != Some(self.keys.context());
+        let has_spared = overflow.as_ref() != Some(core.keys.context());
         self.tombstone_gc.pass = next.map(|from| GcPass {
             overwrites,
             from,
@@ -373,26 +396,21 @@ impl Replica {
             };
             self.tombstone_gc.at = Some(now + pause);
         } else if std::mem::take(&mut self.tombstone_gc.needs_another_pass)
-            || has_spared && self.tombstone_gc.overflow_at(now, &self.keys).is_some()
+            || has_spared && self.tombstone_gc.overflow_at(now, &core.keys).is_some()
         {
-            self.tombstone_gc.schedule(now, &self.keys);
+            core.record_progress(now);
         }
     }
 
-    /// Reports why tombstones are being kept, ignoring [`MAX_TOMBSTONES`]. O(tombstones × peers).
-    pub fn tombstones_awaited(&self, now: Time) -> TombstonesAwaited {
-        self.defer_tombstones_awaited(now)()
-    }
-
-    /// Takes a snapshot in O(peers), and returns a function that computes
-    /// [`tombstones_awaited`](Self::tombstones_awaited) from it. Call that function after releasing
-    /// any lock on the replica.
-    pub fn defer_tombstones_awaited(
+    /// Implements [`Replica::defer_tombstones_awaited`](crate::Replica::defer_tombstones_awaited).
+    pub(crate) fn defer_tombstones_awaited(
         &self,
+        core: &Core,
         now: Time,
+        is_under_pressure: bool,
     ) -> impl FnOnce() -> TombstonesAwaited + use<> {
-        let progress = PeerProgress::new(self, now, !self.is_under_pressure());
-        let store = self.state();
+        let progress = PeerProgress::new(core, &self.tombstone_gc, now, !is_under_pressure);
+        let store = core.keys.store().clone();
         move || {
             let mut awaited = TombstonesAwaited::default();
             store.for_each_tombstone(|_, tombstone| {
@@ -438,8 +456,8 @@ impl PeerProgress {
     /// Gathers the peers to wait for. O(peers), because clones of a context share its memory.
     ///
     /// Absent and unresponsive peers are left out unless `waits_for_absent` is set.
-    fn new(replica: &Replica, now: Time, waits_for_absent: bool) -> Self {
-        let (config, peers) = (&replica.config, &replica.peers);
+    fn new(core: &Core, gc: &TombstoneGc, now: Time, waits_for_absent: bool) -> Self {
+        let (config, peers) = (&core.config, &core.peers);
         let (mut known, mut far, mut settled) = (Vec::new(), Vec::new(), Vec::new());
         let mut waits_for_unresponsive = false;
         let is_skipped = |peer: &Peer| !waits_for_absent && peer.is_unresponsive(now);
@@ -456,7 +474,7 @@ impl PeerProgress {
                 settled.push((process.replica, process.settled.clone()));
             }
             match process {
-                Some(process) if replica.regions.is_current(now, peer) => {
+                Some(process) if core.regions.is_current(now, peer) => {
                     far.push((peer.node.clone(), process.known.clone()));
                 }
                 process => {
@@ -470,7 +488,7 @@ impl PeerProgress {
             own: config.replica,
             known,
             far,
-            old: replica.tombstone_gc.remote_age.old.clone(),
+            old: gc.remote_age.old.clone(),
             settled,
             any_member_absent: peers
                 .values()

@@ -31,10 +31,11 @@ use std::collections::BTreeMap;
 use crdt_core::{Context, Dot, holds};
 
 use crate::config::Config;
-use crate::replica::Replica;
+use crate::replica::core::Core;
 use crate::replica::core::peer::Peer;
 use crate::replica::core::peer::control_queue::ControlFrame;
 use crate::replica::core::peers::Peers;
+use crate::replica::core::timers::RequestTimers;
 use crate::replica::quorum::confirmation::Confirmation;
 use crate::replica::quorum::voters::Voters;
 use crate::wire::frame::Answer;
@@ -135,7 +136,6 @@ impl Quorum {
     pub(crate) fn reset(&self) -> Self {
         Self {
             last: self.last,
-            voters: self.voters.reset(),
             leaving_since: self.leaving_since,
             ..Self::new(false)
         }
@@ -200,11 +200,11 @@ impl Quorum {
     }
 
     /// Like [`Replica::begin_refresh`], but for internal use and without a limit.
-    pub(crate) fn query_all(&mut self, peers: &mut Peers) -> Refresh {
+    pub(crate) fn query_all(&mut self, core: &mut Core) -> Refresh {
         self.last += 1;
         let refresh = Refresh(self.last);
         self.refreshes.insert(refresh, Responses::new());
-        let processes = peers.processes_mut();
+        let processes = core.peers.processes_mut();
         for process in processes.filter(|process| !process.is_reader()) {
             process.control.add(ControlFrame::Query);
         }
@@ -234,21 +234,6 @@ impl Quorum {
                 of.missing == Missing::Nothing || !holds!("quorum-read-waits-for-reported-events");
             is_here.then_some((node, of.votes))
         })
-    }
-
-    /// Returns when to query `peer` again, in case a frame was lost or the peer has since started
-    /// to count in quorum reads.
-    pub(crate) fn next_query_at(&self, peer: &Peer, config: &Config) -> Option<Time> {
-        let timing = config.timing;
-        let process = peer.process.as_ref()?;
-        let asked = process.comparison.request.as_ref()?;
-        let soon = !asked.answered || self.has_refreshes();
-        let wait = match soon {
-            true => timing.hold,
-            false => timing.exchange_idle,
-        };
-        let due = process.control.contains(&ControlFrame::Query) || !self.waits_for(&peer.node);
-        (!due).then_some(asked.at + wait)
     }
 
     /// Rechecks the responses whose reported events we were missing, after new events have arrived.
@@ -290,7 +275,7 @@ impl Quorum {
     /// If the process may only have lost the last commit on its disk, members without a vote count
     /// too. One power failure can put all nodes in that state, and must not be recorded as a loss
     /// of confirmed writes.
-    fn update_vote(&mut self, peers: &Peers) -> bool {
+    pub(crate) fn update_vote(&mut self, peers: &Peers) -> bool {
         if self.votes {
             return false;
         }
@@ -319,74 +304,101 @@ impl Quorum {
     }
 }
 
-impl Replica {
-    /// Returns the set of events that this replica has seen.
-    pub fn context(&self) -> &Context {
-        self.keys.context()
+impl RequestTimers for Quorum {
+    /// Returns `true` if any second round is waiting for a response from `node`.
+    fn is_confirmation_urgent(&self, node: &NodeId) -> bool {
+        self.confirmations.values().any(|of| of.awaits(node))
     }
 
-    /// Returns `true` if this replica has seen all of `events`.
-    pub fn has_seen(&self, events: &Context) -> bool {
-        events.is_subset(self.keys.context())
+    /// Returns when to query `peer` again, in case a frame was lost or the peer has since started
+    /// to count in quorum reads.
+    fn next_query_at(&self, peer: &Peer, config: &Config) -> Option<Time> {
+        let timing = config.timing;
+        let process = peer.process.as_ref()?;
+        let asked = process.comparison.request.as_ref()?;
+        let soon = !asked.answered || self.has_refreshes();
+        let wait = match soon {
+            true => timing.hold,
+            false => timing.exchange_idle,
+        };
+        let due = process.control.contains(&ControlFrame::Query) || !self.waits_for(&peer.node);
+        (!due).then_some(asked.at + wait)
     }
+}
 
-    /// Returns `true` if this process has a vote: its response counts towards quorum reads.
-    pub fn votes(&self) -> bool {
-        self.quorum.votes
-    }
-
-    /// Starts a quorum read by querying the other nodes for their current contexts. The caller must
-    /// release the barrier with [`end_refresh`](Self::end_refresh).
-    ///
-    /// # Errors
-    ///
-    /// Returns [`TooManyBarriers`] if [`MAX_BARRIERS`] refreshes are already pending.
-    #[doc(alias = "read quorum")]
-    pub fn begin_refresh(&mut self) -> Result<Refresh, TooManyBarriers> {
-        let confirmations = self.quorum.confirmations.values();
+impl Quorum {
+    /// Implements [`Replica::begin_refresh`](crate::Replica::begin_refresh).
+    pub(crate) fn begin_refresh(&mut self, core: &mut Core) -> Result<Refresh, TooManyBarriers> {
+        let confirmations = self.confirmations.values();
         let fallbacks = confirmations.filter(|confirmation| confirmation.uses_refresh());
-        let internal = fallbacks.count() + usize::from(self.quorum.voters.is_polling());
-        if self.quorum.refresh_count() - internal >= MAX_BARRIERS {
+        let internal = fallbacks.count() + usize::from(self.voters.is_polling());
+        if self.refresh_count() - internal >= MAX_BARRIERS {
             return Err(TooManyBarriers);
         }
-        Ok(self.quorum.query_all(&mut self.peers))
+        Ok(self.query_all(core))
     }
 
-    /// Returns the voting nodes that responded to `refresh` and whose reported events have all
-    /// arrived. This node comes first, if it votes.
-    pub fn refreshed_by(&self, refresh: Refresh) -> Vec<NodeId> {
+    /// Implements [`Replica::refreshed_by`](crate::Replica::refreshed_by).
+    pub(crate) fn refreshed_by(&self, core: &Core, refresh: Refresh) -> Vec<NodeId> {
         // Before joining, we know only ourselves as a member, so our own vote, restored from disk,
         // would pass for a majority.
-        if !self.startup.has_joined() {
+        if !core.startup.has_joined() {
             return Vec::new();
         }
-        let own = self.quorum.votes.then_some(&self.config.node);
+        let own = self.votes.then_some(&core.config.node);
         let others = self
-            .quorum
-            .caught_up_with(refresh, &self.peers)
+            .caught_up_with(refresh, &core.peers)
             .filter(|(_, votes)| *votes);
         let all = own.into_iter().chain(others.map(|(node, _)| node));
         all.cloned().collect()
     }
 
-    /// Releases `refresh`, whether or not it has completed.
-    pub fn end_refresh(&mut self, refresh: Refresh) {
-        self.quorum.end_refresh(refresh);
+    /// Returns `true` if we have no vote in quorum reads yet, and a response from `node` could help
+    /// us gain it.
+    pub(crate) fn needs_context_for_vote(&self, node: &NodeId) -> bool {
+        !self.votes && self.waits_for(node)
+    }
+
+    /// Requests the context of `node` if we need it to gain our vote.
+    pub(crate) fn query_for_vote(&mut self, core: &mut Core, node: &NodeId) {
+        if self.needs_context_for_vote(node) {
+            core.query_once(node);
+        }
+    }
+
+    /// Sends the pending requests to a process that has just said hello.
+    pub(crate) fn handle_new_process(
+        &mut self,
+        core: &mut Core,
+        node: &NodeId,
+    ) -> Result<(), FrameError> {
+        let process = core.peers.process_mut(node)?;
+        process
+            .control
+            .add_if(self.is_leaving(), ControlFrame::Features);
+        process
+            .control
+            .add_if(self.has_refreshes(), ControlFrame::Query);
+        if process.in_remote_region && self.has_confirmations() {
+            self.request_confirmation(core, node);
+        }
+        Ok(())
     }
 
     /// Handles a peer's response to request `number`.
     pub(crate) fn handle_response(
         &mut self,
+        core: &mut Core,
         now: Time,
         node: &NodeId,
         number: u64,
         answer: Answer,
         votes: bool,
     ) -> Result<(), FrameError> {
-        let hashes = self.keys.hashes();
-        let process = self.peers.process_mut(node)?;
+        let hashes = core.keys.hashes();
+        let process = core.peers.process_mut(node)?;
         let answer = match answer {
-            Answer::Has => return self.handle_confirm_response(now, node, number),
+            Answer::Has => return self.handle_confirm_response(core, now, node, number),
             Answer::Delta { since, moved, hash } => {
                 let Some(context) = process.decode_delta(since, &moved, hash, &hashes) else {
                     return Ok(()); // The query is retried after a timeout.
@@ -412,25 +424,25 @@ impl Replica {
         let context = match answer {
             Answer::Equal => asked.context.clone(),
             Answer::Context(context) => {
-                if self.is_sealed_by(node, &context) {
+                if core.is_sealed_by(node, &context) {
                     return Ok(());
                 }
-                self.validator().check_context(&context)?;
-                self.keys.adopt_seals(&context);
+                core.validator().check_context(&context)?;
+                core.keys.adopt_seals(&context);
                 context
             }
             _ => {
-                self.peers
+                core.peers
                     .process_mut(node)?
                     .control
                     .add(ControlFrame::Digest);
                 return Ok(());
             }
         };
-        let newest = self.quorum.refreshes.keys().next_back();
+        let newest = self.refreshes.keys().next_back();
         let uncovered = newest.is_some_and(|newest| *newest > Refresh(covers));
-        let missing = Missing::between(&context, self.keys.context());
-        let process = self.peers.process_mut(node)?;
+        let missing = Missing::between(&context, core.keys.context());
+        let process = core.peers.process_mut(node)?;
         let nonce = process.nonce;
         process.record_reported(&context);
         process.comparison.heard = Some(context.clone());
@@ -447,16 +459,8 @@ impl Replica {
             context,
             missing,
         };
-        self.quorum.record_response(node, covers, &response);
-        self.tombstone_gc.schedule(now, &self.keys);
+        self.record_response(node, covers, &response);
+        core.record_progress(now);
         Ok(())
-    }
-
-    /// Grants this process its vote in quorum reads if it qualifies, and records a gap if confirmed
-    /// writes may have been lost.
-    pub(crate) fn try_gain_vote(&mut self, now: Time) {
-        if self.startup.has_joined() && self.quorum.update_vote(&self.peers) {
-            self.record_gap(now);
-        }
     }
 }

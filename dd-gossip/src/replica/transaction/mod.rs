@@ -11,23 +11,24 @@ use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crdt_core::kernel::{self, NodeRef, Savepoint};
-use crdt_core::{Crdt, Name, OrMap, Shape, Timestamp, holds};
+use crdt_core::kernel::{NodeRef, Savepoint};
+use crdt_core::{Crdt, Name, OrMap, Shape, holds, kernel};
 
 use crate::Time;
-use crate::keyspace::databases::DatabaseCounts;
 use crate::keyspace::expiry_record::{
-    ClockOffset, DELETED_BY_PEER, KeyContents, NEVER, has_several_values, remove_values,
-    rewrite_expiry, write_expiry,
+    DELETED_BY_PEER, KeyContents, NEVER, has_several_values, remove_values, rewrite_expiry,
+    write_expiry,
 };
 use crate::keyspace::key_names::{DEADLINE, DEADLINES};
 use crate::keyspace::paths::Paths;
 use crate::keyspace::values::{KeyValues, ReadTime, Values};
-use crate::replica::Replica;
+use crate::replica::core::Core;
 use crate::replica::core::peer::sketch_support::SketchSupport;
 use crate::replica::core::update_error::{UpdateError, check_key};
+use crate::replica::core::write::WriteError;
+use crate::replica::expiry::Expiry;
+use crate::replica::expiry::context::ExpiryContext;
 use crate::replica::expiry::local_deadlines::ByKey;
-use crate::replica::writes::WriteError;
 
 /// A transaction in progress. See [`Replica::transaction`].
 #[derive(Debug)]
@@ -36,34 +37,9 @@ pub struct Transaction<'a> {
     bookkeeping: &'a mut Bookkeeping,
 }
 
-/// The expiry state that a transaction needs.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct ExpiryContext {
-    /// The current cluster time.
-    pub(crate) wall: u64,
-    /// Whether our clock has been compared with the clocks of most members.
-    pub(crate) is_clock_known: bool,
-    /// Whether the cluster clock is reliable enough to delete expired keys.
-    pub(crate) trusts_clock: bool,
-    /// Whether we trust the time enough to expire any key. If not, only keys whose deadlines this
-    /// process wrote can expire.
-    pub(crate) knows_time: bool,
-    pub(crate) clock: ClockOffset,
-    /// Number of keys with no visible value.
-    pub(crate) hidden: usize,
-    /// The number of keys without a visible value in each Redis database.
-    pub(crate) hidden_by_database: DatabaseCounts,
-    /// Whether any key in the store has ever had a deadline.
-    pub(crate) is_used: bool,
-    /// Whether a member is absent.
-    pub(crate) any_member_absent: bool,
-    /// Whether a key without an expiry record may be given a `NEVER` record.
-    pub(crate) has_room_for_never: bool,
-}
-
 /// A transaction's bookkeeping, apart from its writes.
 #[derive(Debug)]
-struct Bookkeeping {
+pub(crate) struct Bookkeeping {
     /// The clock and expiry state, or `None` if the transaction ignores deadlines.
     expiry: Option<ExpiryContext>,
     /// The most recent edit, if its key's expiry record has yet to be updated.
@@ -576,145 +552,54 @@ impl Transaction<'_> {
     }
 }
 
-impl ExpiryContext {
-    /// Returns `true` if our estimate of the cluster clock may later be corrected.
-    fn may_be_wrong(self) -> bool {
-        !self.trusts_clock || self.clock.ahead != 0
-    }
-
-    /// Returns `true` if an absent member may have written a deadline that we have not seen, and we
-    /// should override it. A store that has never had a deadline skips the extra expiry records,
-    /// and so does one that has too many.
-    fn may_have_missed_deadline(self) -> bool {
-        holds!("new-value-clears-ttl-of-absent-member")
-            && self.any_member_absent
-            && self.is_used
-            && self.has_room_for_never
-    }
-}
-
-impl Replica {
-    /// Atomically updates several keys. All writes share one timestamp. See
-    /// [`update`](Self::update) for `wall`.
-    ///
-    /// On every node, the writes become visible together, except where a key already has a newer
-    /// value. This holds even if the events arrive through other nodes, in pieces, after a network
-    /// partition, or in a reconciliation.
-    ///
-    /// There are no other guarantees. Nothing is locked or compared, and concurrent transactions
-    /// merge write by write. As with any two updates, a node may see the later of two transactions
-    /// first.
-    ///
-    /// Every node stores a transaction's paths until all nodes have its events. Beyond
-    /// [`MAX_TRANSACTIONS`](crate::MAX_TRANSACTIONS), nodes that are behind get a reconciliation.
-    ///
-    /// # Errors
-    ///
-    /// Returns the closure's error, or an [`UpdateError`] for the first invalid key or an exceeded
-    /// limit, including the limit of
-    /// [`MAX_ATOMIC_GROUP_PATHS`](crdt_core::kernel::MAX_ATOMIC_GROUP_PATHS) keys. Nothing is
-    /// written on error, or if the closure panics.
-    pub fn transaction<R, E: From<UpdateError>>(
-        &mut self,
-        now: Time,
-        wall: u64,
-        run: impl FnOnce(&mut Transaction<'_>) -> Result<R, E>,
-    ) -> Result<R, E> {
-        self.run_with_expiry(now, wall, true, run)
-    }
-
-    /// Like [`transaction`](Self::transaction), but other nodes may see the writes one at a time.
-    /// This adds no overhead on those nodes, and allows any number of keys.
-    ///
-    /// # Errors
-    ///
-    /// See [`transaction`](Self::transaction).
-    pub fn update_keys<R, E: From<UpdateError>>(
-        &mut self,
-        now: Time,
-        wall: u64,
-        run: impl FnOnce(&mut Transaction<'_>) -> Result<R, E>,
-    ) -> Result<R, E> {
-        self.run_with_expiry(now, wall, false, run)
-    }
-
-    /// Like [`transaction`](Self::transaction), but with a timestamp from the caller's clock.
-    /// Ignores deadlines.
-    ///
-    /// # Errors
-    ///
-    /// See [`transaction`](Self::transaction).
-    pub fn transaction_at<R, E: From<UpdateError>>(
-        &mut self,
-        now: Time,
-        clock: Timestamp,
-        run: impl FnOnce(&mut Transaction<'_>) -> Result<R, E>,
-    ) -> Result<R, E> {
-        self.run_transaction(now, clock, None, true, run)
-    }
-
-    /// Runs a transaction that takes its timestamp from `wall` and respects deadlines.
-    pub(crate) fn run_with_expiry<R, E: From<UpdateError>>(
-        &mut self,
-        now: Time,
-        wall: u64,
-        is_atomic: bool,
-        run: impl FnOnce(&mut Transaction<'_>) -> Result<R, E>,
-    ) -> Result<R, E> {
-        let clock = self.clock.read(&mut || wall);
-        let expiry = self
-            .deadlines
-            .expiry_context(now, wall, &self.cluster_clock, &self.peers);
-        self.run_transaction(now, clock, Some(expiry), is_atomic, run)
-    }
-
-    pub(crate) fn run_transaction<R, E: From<UpdateError>>(
-        &mut self,
-        now: Time,
-        clock: Timestamp,
-        expiry: Option<ExpiryContext>,
-        is_atomic: bool,
-        run: impl FnOnce(&mut Transaction<'_>) -> Result<R, E>,
-    ) -> Result<R, E> {
-        // Apply any pending clock correction to earlier deadlines first, so that it does not also
-        // shift the deadlines that this transaction writes.
-        if self.deadlines.local().need_rewrite() {
-            self.rewrite_deadlines(now);
-        }
-        let mut bookkeeping = Bookkeeping {
-            expiry,
+impl Bookkeeping {
+    /// Prepares a transaction. It ignores deadlines if there is no `context`.
+    #[inline]
+    pub(crate) fn new(core: &mut Core, expiry: &Expiry, context: Option<ExpiryContext>) -> Self {
+        Self {
+            expiry: context,
             open: None,
             is_last_key_plain: false,
             touched: BTreeMap::new(),
-            local_deadlines: Arc::clone(self.deadlines.local().by_key()),
+            local_deadlines: Arc::clone(expiry.local_deadlines()),
             new_deadlines: Vec::new(),
             error: OnceCell::new(),
-            paths: std::mem::take(&mut self.keys.paths),
-            is_syncing: self.syncing().0,
-            sketch_support: self.peers.sketch_support,
+            paths: std::mem::take(&mut core.keys.paths),
+            is_syncing: core.syncing.is_on(),
+            sketch_support: core.peers.sketch_support,
+        }
+    }
+
+    /// Runs the closure `run` as a transaction on `inner`.
+    #[inline]
+    pub(crate) fn run<R, E: From<UpdateError>>(
+        &mut self,
+        inner: &mut kernel::Transaction<'_>,
+        is_atomic: bool,
+        run: impl FnOnce(&mut Transaction<'_>) -> Result<R, E>,
+    ) -> Result<R, WriteError<E>> {
+        if is_atomic {
+            inner.make_atomic();
+        }
+        let mut transaction = Transaction {
+            inner: inner.reborrow(),
+            bookkeeping: self,
         };
-        let value = self.write(now, clock, |inner| {
-            if is_atomic {
-                inner.make_atomic();
-            }
-            let mut transaction = Transaction {
-                inner: inner.reborrow(),
-                bookkeeping: &mut bookkeeping,
-            };
-            transaction.run(run)
-        })?;
-        self.keys.paths = bookkeeping.paths;
-        drop(bookkeeping.local_deadlines);
-        for (key, at) in bookkeeping.new_deadlines {
-            self.deadlines.local_mut().set(key, at);
+        transaction.run(run)
+    }
+
+    /// Records the deadlines that the committed transaction wrote.
+    #[inline]
+    pub(crate) fn finish(self, core: &mut Core, expiry: &mut Expiry, now: Time) {
+        core.keys.paths = self.paths;
+        drop(self.local_deadlines);
+        for (key, at) in self.new_deadlines {
+            expiry.record_local_deadline(key, at);
         }
-        if !self.deadlines.local().by_key().is_empty() {
-            for key in bookkeeping.touched.keys() {
-                self.reindex_expiry(now, key);
+        if !expiry.local_deadlines().is_empty() {
+            for key in self.touched.keys() {
+                expiry.reindex_expiry(core, now, key);
             }
         }
-        self.make_room_for_transactions(now);
-        self.evict(now);
-        Ok(value)
     }
 }

@@ -10,8 +10,12 @@ use std::time::Duration;
 use crdt_core::holds;
 
 use crate::Time;
-use crate::replica::expiry::cluster_clock::{agree, clamped};
 
+/// Two clocks agree if they differ by less than this many milliseconds. The tolerance allows for
+/// network delay and clock drift.
+const TOLERANCE: u64 = 1_000;
+/// Skews are clamped to this many milliseconds, whatever a peer reports.
+const MAX_SKEW: i128 = 1 << 62;
 /// We request another reading if the last one is at least this many milliseconds behind the
 /// estimate. This is half the tolerance between clocks, and more than the delay of a healthy link.
 const MAX_UNEXPLAINED: u64 = 500;
@@ -132,4 +136,14 @@ impl PeerClock {
     pub(crate) fn take_peer_request(&mut self) -> Option<u64> {
         self.peer_asked_at.take()
     }
+}
+
+/// Returns whether two offsets are equal within the tolerance.
+pub(crate) fn agree(a: i64, b: i64) -> bool {
+    a.abs_diff(b) < TOLERANCE
+}
+
+/// Limits a difference between clocks to `MAX_SKEW`.
+pub(crate) fn clamped(skew: i128) -> i64 {
+    skew.clamp(-MAX_SKEW, MAX_SKEW) as i64
 }

@@ -5,7 +5,6 @@
 //! [`Transaction::sketch_support`](crate::Transaction::sketch_support) before it packs one.
 
 use crate::NodeId;
-use crate::replica::Replica;
 use crate::replica::core::peers::Peers;
 
 /// Whether the other members can read packed HyperLogLog sketches. For a member that is down, we
@@ -37,13 +36,5 @@ impl Peers {
         let members = self.values().filter(|peer| peer.must_answer());
         let worst = members.map(|peer| peer.sketch_support).max();
         self.sketch_support = worst.unwrap_or_default();
-    }
-}
-
-impl Replica {
-    /// Tells each peer that connects from now on that this process reads packed HyperLogLog
-    /// sketches. The setting survives a [reset](Self::reset).
-    pub fn advertise_packed_sketches(&mut self) {
-        self.peers.advertises_packed_sketches = true;
     }
 }

@@ -1,0 +1,90 @@
+//! The members of the cluster, their regions, and read replicas.
+
+use crdt_core::ReplicaId;
+
+use crate::replica::Replica;
+use crate::replica::core::members::Liveness;
+use crate::replica::core::peer::Peer;
+use crate::replica::core::peer::control_queue::ControlFrame;
+use crate::replica::core::regions::RegionStatus;
+use crate::{Member, NodeId, Time};
+
+impl Replica {
+    /// Sets the members of the cluster. This node always counts as a member. Majorities are
+    /// computed over the members, and tombstones are kept until all members have them.
+    ///
+    /// While nodes disagree about membership, their majorities may not overlap. They still overlap
+    /// if a single member joins or leaves, but not necessarily if several do at once. Confirmed
+    /// writes are not lost in that case, but a concurrent read may miss one.
+    pub fn set_members(&mut self, now: Time, members: &[Member]) {
+        self.expiry.handle_members(&self.core, now, members);
+        self.maintenance.handle_members(now, members);
+        if self.core.set_members(now, members) {
+            self.expiry.handle_member_responsive();
+        }
+        self.quorum.remove_departed_voters(&mut self.core);
+        self.try_gain_vote(now);
+        self.quorum.update_all_holders(&mut self.core);
+        self.core.record_progress(now);
+    }
+
+    /// Records that the node has joined a cluster. Call [`set_members`](Self::set_members) with the
+    /// complete member list first. Does nothing if the node had already joined.
+    pub fn handle_joined(&mut self, now: Time) {
+        if self.core.startup.has_joined() {
+            return;
+        }
+        self.core.startup.set_joined(now, &self.core.config);
+        self.core.update_caught_up(now);
+        // Comparisons that ended before the join did not ask for our vote, so repeat them.
+        self.core.peers.queue_for_all(&ControlFrame::Digest);
+        self.try_gain_vote(now);
+    }
+
+    /// Declares that all nodes have the same fixed list of members. Every member then counts
+    /// towards [`begin_confirm_at`](Self::begin_confirm_at), whether it has had a vote or not.
+    pub fn assume_fixed_members(&mut self) {
+        self.core.has_fixed_members = true;
+    }
+
+    /// Returns the number of members, including this node.
+    pub fn nodes(&self) -> usize {
+        self.core.peers.member_count()
+    }
+
+    /// Returns `true` if there are no peers at all, not even connected non-members.
+    pub fn is_alone(&self) -> bool {
+        self.core.peers.is_empty()
+    }
+
+    /// Returns `true` if any removed node may still return.
+    pub fn may_anybody_return(&self) -> bool {
+        self.core.may_anybody_return()
+    }
+
+    /// Returns what is known about the process that writes as `replica`.
+    pub(crate) fn liveness(&self, replica: ReplicaId) -> Liveness<'_> {
+        self.core.liveness(replica)
+    }
+
+    /// Returns the status of each remote region. Empty if this node has no region.
+    pub fn regions(&self, now: Time) -> Vec<RegionStatus> {
+        self.core.regions(now)
+    }
+
+    /// Returns `true` if this is a read replica.
+    pub fn is_reader(&self) -> bool {
+        self.core.is_reader()
+    }
+
+    /// Returns `true` if `node` is a read replica. It does not pass our writes on to any member.
+    pub fn is_read_by(&self, node: &NodeId) -> bool {
+        self.core.peers.get(node).is_some_and(Peer::is_reader)
+    }
+
+    /// Tells each peer that connects from now on that this process reads packed HyperLogLog
+    /// sketches. The setting survives a [reset](Self::reset).
+    pub fn advertise_packed_sketches(&mut self) {
+        self.core.peers.advertises_packed_sketches = true;
+    }
+}
