@@ -421,7 +421,9 @@ impl Lease {
             return self.invalidate(replica, now, wall);
         };
         if self.claim.is_none() {
-            if self.should_release(replica, now, period) {
+            let recalls = self.budget.recalls(replica, period);
+            let is_recalled = std::mem::replace(&mut self.recalls, recalls) != recalls;
+            if self.should_release(replica, now, period, is_recalled) {
                 return self.release(replica, now, wall);
             }
             // Top up in advance only while our fair share is nonzero, to leave the last units for
@@ -447,13 +449,16 @@ impl Lease {
         }
     }
 
-    /// Returns whether the leased units are idle or wanted by other nodes. Reports each recall only
-    /// once.
-    fn should_release(&mut self, replica: &Replica, now: Time, period: Period) -> bool {
+    /// Returns whether the leased units are idle or wanted by other nodes.
+    fn should_release(
+        &self,
+        replica: &Replica,
+        now: Time,
+        period: Period,
+        is_recalled: bool,
+    ) -> bool {
         let last_used = self.rate.last_used;
         let is_idle = last_used.is_none_or(|last_used| now >= last_used + IDLE_TIMEOUT);
-        let recalls = self.budget.recalls(replica, period);
-        let is_recalled = std::mem::replace(&mut self.recalls, recalls) != recalls;
         let is_wanted = || {
             (is_recalled || self.budget.remaining(replica, period) < 0)
                 && holds!("lease-is-returned-on-shortage")

@@ -268,7 +268,7 @@ impl Records<'_> {
     ///
     /// Each commit is fsynced before the next starts, so this indicates damage. A single commit
     /// proves nothing, because a power loss can leave any part of it on disk.
-    fn has_later_commit(&mut self) -> io::Result<bool> {
+    fn scan_for_later_commit(&mut self) -> io::Result<bool> {
         let Some(mark) = self.mark else {
             return Ok(false);
         };
@@ -431,7 +431,7 @@ pub(super) fn scan(
         }
         before = at;
     }
-    let is_damaged = records.has_later_commit()?;
+    let is_damaged = records.scan_for_later_commit()?;
     let mut end = end.ok_or_else(|| damaged("the snapshot is incomplete"))?;
     let mut tail = Tail {
         read: &mut *records.read,

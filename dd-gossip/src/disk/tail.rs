@@ -33,7 +33,7 @@ impl Tail<'_> {
         // Also look for the end-of-commit marker (the vote record), because a damaged length field
         // can make a complete commit appear truncated.
         let is_complete = !self.stops_early()? || self.ends_with_vote()?;
-        Ok(is_complete && !self.has_unwritten_sector()?)
+        Ok(is_complete && !self.scan_for_unwritten_sector()?)
     }
 
     /// Returns true if following the records' length fields leads to the end of the file without
@@ -63,7 +63,7 @@ impl Tail<'_> {
     }
 
     /// Returns true if any disk sector reads as all zeros, considering only its bytes in the tail.
-    fn has_unwritten_sector(&mut self) -> io::Result<bool> {
+    fn scan_for_unwritten_sector(&mut self) -> io::Result<bool> {
         let mut buffer = [0; SECTOR as usize];
         let mut at = self.start;
         while at < self.end {

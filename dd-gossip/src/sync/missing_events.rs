@@ -95,7 +95,7 @@ impl MissingPaths {
     }
 
     /// Returns true if there is, or may be, another path.
-    fn has_next(&mut self, store: &DotStore, seen: &Context) -> bool {
+    fn find_next(&mut self, store: &DotStore, seen: &Context) -> bool {
         let mut budget = MAX_VISITED;
         while self.recent.is_empty() && self.listed.firsts.is_empty() {
             if self.continue_pass(store, seen, &mut budget).is_none() {
@@ -347,8 +347,8 @@ impl MissingEvents {
 
     /// Returns true if an [atomic](Self::atomic) walk has, or may have, more missing events for
     /// [`pieces`](Self::pieces) to return.
-    pub(crate) fn has_pieces(&mut self, snapshot: &Snapshot, peer: &Context) -> bool {
-        !self.first.is_empty() || self.paths.has_next(&snapshot.store, peer)
+    pub(crate) fn find_pieces(&mut self, snapshot: &Snapshot, peer: &Context) -> bool {
+        !self.first.is_empty() || self.paths.find_next(&snapshot.store, peer)
     }
 
     /// Returns true if the last call ran out of budget, so that little or no output does not mean

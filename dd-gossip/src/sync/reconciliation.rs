@@ -113,7 +113,7 @@ impl Reconciliation {
 
     /// Handles the response to request `number`, where `differing` flags the differing ranges.
     /// Ignores stale responses, and returns false if the response is invalid.
-    pub(crate) fn answered(
+    pub(crate) fn handle_response(
         &mut self,
         number: u64,
         differing: &[bool],
@@ -179,7 +179,7 @@ mod tests {
             // All ranges but the first differ, until the ranges from one round of splitting no
             // longer fit in a single request.
             let differs: Vec<bool> = (0..request.len()).map(|at| at > 0 && number <= 4).collect();
-            assert!(reconciliation.answered(number, &differs, &index, &seen));
+            assert!(reconciliation.handle_response(number, &differs, &index, &seen));
         }
         assert!(full > 4, "{full} full questions of {number}");
         assert!(reconciliation.waits_since().is_none());

@@ -458,10 +458,10 @@ impl OutgoingSync {
 
     /// Handles the peer's response on which ranges differ. Returns false if the response is
     /// invalid.
-    pub(crate) fn answered(&mut self, number: u64, which: &[bool]) -> bool {
+    pub(crate) fn handle_response(&mut self, number: u64, which: &[bool]) -> bool {
         match &mut self.plan {
             Plan::Reconciliation(ranges) => {
-                ranges.answered(number, which, self.snapshot.live(), &self.peer_context)
+                ranges.handle_response(number, which, self.snapshot.live(), &self.peer_context)
             }
             _ => false,
         }
@@ -547,7 +547,7 @@ impl OutgoingSync {
     fn next_of_push(&mut self, sizes: Sizes) -> Option<Message> {
         match self.next_unit(sizes) {
             Some(Message::Unit(unit))
-                if !self.walk.has_pieces(&self.snapshot, &self.peer_context) =>
+                if !self.walk.find_pieces(&self.snapshot, &self.peer_context) =>
             {
                 self.end_of_push(unit)
             }

@@ -40,6 +40,20 @@ pub enum Damage {
     Ahead,
 }
 
+/// The reason why we must not accept a peer's data.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Refusal {
+    /// This replica has stopped replicating.
+    Stopped,
+    /// The two contexts disagree about a sealed incarnation.
+    SealConflict {
+        /// The latest incarnation of this node that the peer has sealed, if that covers ours.
+        sealed: Option<ReplicaId>,
+        /// Whether this replica is the one to be reset. Otherwise the peer is.
+        must_reset: bool,
+    },
+}
+
 /// What is known to be wrong with this replica.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Health {
@@ -101,39 +115,48 @@ impl Core {
         own.len()
     }
 
-    /// Checks whether our context and `node`'s `context` disagree about the events of a sealed
-    /// (ended) incarnation. Returns `true` if we must not accept the peer's data, because one of
-    /// the two replicas has to be reset.
+    /// Returns why we must not accept data from `node`, whose context is `context`, or `None` if we
+    /// may. The two replicas may disagree about the events of a sealed (ended) incarnation, so that
+    /// one of them has to be reset. Pass the result to [`refuse`](Self::refuse).
     ///
     /// If both sides of a partition sealed each other's processes, only one side is reset.
     /// Otherwise there might be no replica left to catch up from.
     ///
     /// A read replica is reconciled instead of reset, which is cheaper than a full transfer. If it
     /// has removed a value that its source still has, their fingerprints differ afterwards.
-    pub(crate) fn is_sealed_by(&mut self, node: &NodeId, context: &Context) -> bool {
+    pub(crate) fn refusal_of(&self, node: &NodeId, context: &Context) -> Option<Refusal> {
+        let if_stopped = self.health.stopped.then_some(Refusal::Stopped);
         if self.is_reader() {
-            return self.health.stopped;
+            return if_stopped;
         }
-        let own = self.config.replica;
-        let sealed = context.seals().digest_of(own).map(|(last, _)| last);
-        self.health.sealed = self.health.sealed.max(sealed);
+        let sealed = context.seals().digest_of(self.config.replica);
+        let sealed = sealed.map(|(last, _)| last);
         let here = self.keys.context();
         // Reset if the peer has declared our incarnation ended, or has finalized another one with
         // different events than we saw. Otherwise a removal that only we have seen would
         // permanently hide values from this replica.
-        if sealed.is_some()
-            || holds!("contradicting-seal-resets-replica") && here.contradicts(context)
-        {
-            let process = self.peers.process(node);
-            let its_is = process.is_some_and(|process| here.is_sealed(process.replica));
-            let stays = holds!("mutual-seal-resets-one-side") && here.prevails_over(context);
-            if (its_is || context.contradicts(here)) && stays {
-                return true;
-            }
+        let conflicts = sealed.is_some()
+            || holds!("contradicting-seal-resets-replica") && here.contradicts(context);
+        if !conflicts {
+            return if_stopped;
+        }
+        let process = self.peers.process(node);
+        let is_peer_sealed = process.is_some_and(|process| here.is_sealed(process.replica));
+        let prevails = holds!("mutual-seal-resets-one-side") && here.prevails_over(context);
+        let must_reset = !(prevails && (is_peer_sealed || context.contradicts(here)));
+        Some(Refusal::SealConflict { sealed, must_reset })
+    }
+
+    /// Acts on a `refusal` of the data from `node`. Stops replicating if this replica must be reset.
+    pub(crate) fn refuse(&mut self, node: &NodeId, refusal: Refusal) {
+        let Refusal::SealConflict { sealed, must_reset } = refusal else {
+            return;
+        };
+        self.health.sealed = self.health.sealed.max(sealed);
+        if must_reset {
             self.health.sealed_by = Some(node.clone());
             self.stop_replicating(Damage::Sealed);
         }
-        self.health.stopped
     }
 
     /// Handles a rollback: a peer has seen events with our ID that we never created.

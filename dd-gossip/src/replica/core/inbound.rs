@@ -339,7 +339,7 @@ impl Core {
     ) -> Result<(), FrameError> {
         let process = self.peers.process_mut(node)?;
         let asked = process.outgoing.sync.as_mut().filter(|s| s.id() == sync);
-        if asked.is_some_and(|asked| !asked.answered(number, bits)) {
+        if asked.is_some_and(|asked| !asked.handle_response(number, bits)) {
             return Err(FrameError::Untrue(
                 "response to a request that was not sent",
             ));
@@ -431,7 +431,8 @@ impl Core {
         if self.peers.process_mut(node)?.is_reader() {
             return self.handle_read_replica_report(now, node, ask, &context);
         }
-        if self.is_sealed_by(node, &context) {
+        if let Some(refusal) = self.refusal_of(node, &context) {
+            self.refuse(node, refusal);
             return Ok(());
         }
         self.validator().check_context(&context)?;
@@ -448,7 +449,8 @@ impl Core {
         // ended incarnation only once, and we may have seen more events from that incarnation
         // since.
         let known = process.known.whole();
-        if self.is_sealed_by(node, &known) {
+        if let Some(refusal) = self.refusal_of(node, &known) {
+            self.refuse(node, refusal);
             return Ok(());
         }
         self.role

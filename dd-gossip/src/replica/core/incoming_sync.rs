@@ -193,7 +193,8 @@ impl Core {
                 // fail validation.
                 let mut removals = unit.tombstones.iter().map(|(_, tombstone)| &tombstone.seen);
                 let sealed = removals.find(|seen| seen.is_sealed(self.config.replica));
-                if sealed.is_some_and(|seen| self.is_sealed_by(node, seen)) {
+                if let Some(refusal) = sealed.and_then(|seen| self.refusal_of(node, seen)) {
+                    self.refuse(node, refusal);
                     return Ok(());
                 }
                 let events = self.validator().check_unit(&unit)?;
@@ -220,7 +221,8 @@ impl Core {
                 context,
                 ranges,
             } => {
-                if self.is_sealed_by(node, &context) {
+                if let Some(refusal) = self.refusal_of(node, &context) {
+                    self.refuse(node, refusal);
                     return Ok(());
                 }
                 self.validator().check_context(&context)?;
@@ -243,7 +245,8 @@ impl Core {
                 process.push.heard = Some(now);
                 let held = process.catch_up.incoming.newest_buffered();
                 let context = held.map(|held| held.context.clone()).unwrap_or_default();
-                if self.is_sealed_by(node, &context) {
+                if let Some(refusal) = self.refusal_of(node, &context) {
+                    self.refuse(node, refusal);
                     self.abandon_incoming(node);
                     return Ok(());
                 }
@@ -306,7 +309,8 @@ impl Core {
         upper: UpperLayers,
     ) -> Result<(), FrameError> {
         let (context, floor) = (&end.context, &end.floor);
-        if self.is_sealed_by(node, context) {
+        if let Some(refusal) = self.refusal_of(node, context) {
+            self.refuse(node, refusal);
             self.abandon_incoming(node);
             return Ok(());
         }

@@ -424,7 +424,8 @@ impl Quorum {
         let context = match answer {
             Answer::Equal => asked.context.clone(),
             Answer::Context(context) => {
-                if core.is_sealed_by(node, &context) {
+                if let Some(refusal) = core.refusal_of(node, &context) {
+                    core.refuse(node, refusal);
                     return Ok(());
                 }
                 core.validator().check_context(&context)?;
