@@ -117,15 +117,15 @@ impl DotStore {
         &mut self,
         from: &[Name],
         budget: usize,
-        is_stable: impl Fn(Dot) -> bool,
+        mut is_stable: impl FnMut(Dot) -> bool,
     ) -> (usize, Option<Path>) {
         let (Node { tables, subtree }, context) = (&mut self.root, &self.context);
-        let should_drop = |event: &EventHeader| {
+        let mut should_drop = |event: &EventHeader| {
             let dot = event.dot(tables);
             let seen = context.get(dot.replica).map_or(0, Seqs::prefix);
             (dot.seq <= seen + 1 || !holds!("collect-needs-remover-context")) && is_stable(dot)
         };
-        let mut sweep = Sweep::new(&should_drop, budget);
+        let mut sweep = Sweep::new(&mut should_drop, budget);
         subtree.sweep(from, &mut sweep);
         let Sweep {
             stopped_at,

@@ -350,9 +350,9 @@ impl KeySpace {
         &mut self,
         from: &[Name],
         effort: usize,
-        may_go: impl Fn(Dot) -> bool,
+        may_collect: impl FnMut(Dot) -> bool,
     ) -> (usize, Option<Path>) {
-        self.store.collect_overwrites(from, effort, may_go)
+        self.store.collect_overwrites(from, effort, may_collect)
     }
 
     /// Garbage-collects a batch of atomic groups; see [`DotStore::collect_some_atomic_groups`].

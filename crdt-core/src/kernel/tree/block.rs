@@ -144,10 +144,10 @@ impl Block {
         &self,
         indices: Range<usize>,
         hints: impl Fn(Hint) -> bool,
-        is: impl Fn(&[u8]) -> bool,
+        mut is: impl FnMut(&[u8]) -> bool,
     ) -> usize {
         let Range { start, end } = indices;
-        let is = |at: usize| match self.cell(at) {
+        let mut is = |at: usize| match self.cell(at) {
             Cell::Packed(subtree) => is(subtree),
             Cell::OutOfLine(_) => true,
         };

@@ -19,7 +19,7 @@ use crate::kernel::tree::summary::Summary;
 /// One garbage collection pass over the tombstones, in path order.
 pub(in crate::kernel) struct Sweep<'s> {
     /// Decides whether to garbage-collect an event's tombstone.
-    should_drop: &'s dyn Fn(&EventHeader) -> bool,
+    should_drop: &'s mut dyn FnMut(&EventHeader) -> bool,
     /// Remaining work budget, in subtrees. It is checked before each block.
     budget: usize,
     /// The path at which the budget ran out, with its names in reverse order.
@@ -30,7 +30,7 @@ pub(in crate::kernel) struct Sweep<'s> {
 
 impl<'s> Sweep<'s> {
     pub(in crate::kernel) fn new(
-        should_drop: &'s dyn Fn(&EventHeader) -> bool,
+        should_drop: &'s mut dyn FnMut(&EventHeader) -> bool,
         budget: usize,
     ) -> Self {
         Self {
@@ -43,7 +43,7 @@ impl<'s> Sweep<'s> {
 
     /// Returns `true` if the subtrees at the indices `places` in `block` may have a tombstone to
     /// collect. Out-of-line subtrees are assumed to have one, and are inspected later.
-    fn has_any(&self, block: &Block, places: Range<usize>) -> bool {
+    fn finds_any(&mut self, block: &Block, places: Range<usize>) -> bool {
         let should_drop = |subtree: &[u8]| {
             let mut any = false;
             for_each_header(subtree, &mut |head| {
@@ -116,7 +116,7 @@ impl BTree {
                 sweep.budget = sweep.budget.saturating_sub(block.len());
             }
             // Avoid copying a shared block that has nothing to drop.
-            if is_shared && !sweep.has_any(block, block.start_index(from)..block.len()) {
+            if is_shared && !sweep.finds_any(block, block.start_index(from)..block.len()) {
                 return;
             }
         }

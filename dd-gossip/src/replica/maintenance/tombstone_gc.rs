@@ -3,7 +3,6 @@
 //! A pass visits all atomic groups in event order, then all tombstones in path order. It runs in
 //! short steps with pauses in between, so that readers and writers are never blocked for long.
 
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -307,7 +306,6 @@ impl Maintenance {
         self.tombstone_gc
             .inheritance_age
             .rotate(now, context, INHERITANCE_RETENTION);
-        let old = &self.tombstone_gc.inheritance_age.old;
         let mut progress = PeerProgress::new(core, &self.tombstone_gc, now, !is_under_pressure);
         // An unresponsive member holds back all new tombstones, so don't examine them in every
         // pass. Only visit the paths that have too many, where we stop waiting for that member.
@@ -321,65 +319,39 @@ impl Maintenance {
             overwrites = None;
             ignored = MAX_TOMBSTONES_AT_PATH;
         }
-        let (disk, needs_snapshot) = (core.disk.kept(), Cell::new(false));
-        let is_reader = core.is_reader();
         // Skipping the disk forces a new snapshot file, so a working disk is only skipped at the
         // hard limit.
         let is_short = is_under_pressure || overflow.is_some();
         let skips_disk = core.disk.is_sick() && is_short && holds!("tombstones-skip-sick-disk")
             || overflow.is_some() && count > MAX_TOMBSTONES;
-        // Returns whether the tombstone of `event` may be collected.
-        let may_collect = |event: Dot| {
-            let is_on_disk =
-                !holds!("tombstones-wait-for-disk") || disk.is_none_or(|disk| disk.contains(event));
-            // The newer half stays, so that a member can follow its reconciliation with an ordinary
-            // sync.
-            let is_old = || overflow.as_ref().is_some_and(|old| old.contains(event));
-            let has_all = || {
-                progress.missing(event).next().is_none()
-                    || !holds!("tombstone-waits-for-all-members")
-            };
-            // A read replica only accepts data from a source that has seen all its events (see
-            // `read_replicas.rs`). Such a source never sends a value that the tombstone removed.
-            let collects = (is_on_disk || skips_disk) && (is_reader || has_all() || is_old());
-            needs_snapshot.set(needs_snapshot.get() || collects && !is_on_disk);
-            collects
+        let mut step = GcStep {
+            progress,
+            disk: core.disk.kept(),
+            skips_disk,
+            overflow: overflow.as_ref(),
+            past_retention: &self.tombstone_gc.inheritance_age.old,
+            is_reader: core.is_reader(),
+            needs_snapshot: false,
+            has_unsettled: false,
         };
         let mut collected = 0;
         if let Some(at) = overwrites {
-            (collected, overwrites) =
-                core.keys
-                    .collect_overwrites(&at, GC_STEP_BUDGET, may_collect);
+            let select = |event| step.select_event(event);
+            (collected, overwrites) = core.keys.collect_overwrites(&at, GC_STEP_BUDGET, select);
         }
         let next = if collected > 0 && overwrites.is_some() {
             Some(from)
         } else {
-            let waits = &mut self.tombstone_gc.waits;
-            let stable = |here: &Context, _: &Path, tombstone: &Tombstone| {
-                let (event, starts_heir_run) = (tombstone.dot, tombstone.starts_heir_run());
-                let is_settled = is_reader
-                    || progress.is_settled(here, tombstone)
-                    || !holds!("counter-tombstone-waits-for-all");
-                *waits |= !is_settled;
-                let is_new = !is_reader
-                    && starts_heir_run
-                    && !old.contains(event)
-                    && holds!("heir-tombstone-is-retained");
-                let collects = is_settled && !is_new && may_collect(event);
-                // Force a new snapshot file. The current file still has the inheritance tombstone,
-                // through which later commits would remove increments from the incarnation that
-                // inherited the counter.
-                needs_snapshot
-                    .set(needs_snapshot.get() || collects && starts_heir_run && disk.is_some());
-                collects
-            };
-            let (more, rest) = core.keys.forget(&from, GC_STEP_BUDGET, ignored, stable);
+            let select =
+                |here: &Context, _: &Path, tombstone: &Tombstone| step.select(here, tombstone);
+            let (more, rest) = core.keys.forget(&from, GC_STEP_BUDGET, ignored, select);
             collected += more;
             rest
         };
-        if needs_snapshot.get() {
+        if step.needs_snapshot {
             core.keys.record_rewrite();
         }
+        self.tombstone_gc.waits |= step.has_unsettled;
         core.counts.records_forgotten += collected as u64;
         // Another pass can only collect more if this one had to spare the newest tombstones.
         let has_spared = overflow.as_ref() != Some(core.keys.context());
@@ -421,6 +393,63 @@ impl Maintenance {
             });
             awaited
         }
+    }
+}
+
+/// Selects the tombstones that one step of a pass collects, and records what follows from that.
+struct GcStep<'a> {
+    progress: PeerProgress,
+    /// The events on disk, if there is one.
+    disk: Option<&'a Context>,
+    skips_disk: bool,
+    /// The events whose tombstones don't wait for peers, because there are too many.
+    overflow: Option<&'a Context>,
+    /// The events that are older than [`INHERITANCE_RETENTION`].
+    past_retention: &'a Context,
+    is_reader: bool,
+    /// Whether the selected tombstones require a new snapshot file.
+    needs_snapshot: bool,
+    /// Whether a counter tombstone is waiting for peers to report their contexts.
+    has_unsettled: bool,
+}
+
+impl GcStep<'_> {
+    /// Selects the tombstone of `event` if no peer and no disk needs it.
+    fn select_event(&mut self, event: Dot) -> bool {
+        let is_on_disk = !holds!("tombstones-wait-for-disk")
+            || self.disk.is_none_or(|disk| disk.contains(event));
+        // The newer half stays, so that a member can follow its reconciliation with an ordinary
+        // sync.
+        let is_old = || self.overflow.is_some_and(|old| old.contains(event));
+        let has_all = || {
+            self.progress.missing(event).next().is_none()
+                || !holds!("tombstone-waits-for-all-members")
+        };
+        // A read replica only accepts data from a source that has seen all its events (see
+        // `read_replicas.rs`). Such a source never sends a value that the tombstone removed.
+        let collects = (is_on_disk || self.skips_disk) && (self.is_reader || has_all() || is_old());
+        self.needs_snapshot |= collects && !is_on_disk;
+        collects
+    }
+
+    /// Like [`select_event`](Self::select_event), for a `tombstone` that counters may still need.
+    /// `here` is our context.
+    fn select(&mut self, here: &Context, tombstone: &Tombstone) -> bool {
+        let (event, starts_heir_run) = (tombstone.dot, tombstone.starts_heir_run());
+        let is_settled = self.is_reader
+            || self.progress.is_settled(here, tombstone)
+            || !holds!("counter-tombstone-waits-for-all");
+        self.has_unsettled |= !is_settled;
+        let is_new = !self.is_reader
+            && starts_heir_run
+            && !self.past_retention.contains(event)
+            && holds!("heir-tombstone-is-retained");
+        let collects = is_settled && !is_new && self.select_event(event);
+        // Force a new snapshot file. The current file still has the inheritance tombstone, through
+        // which later commits would remove increments from the incarnation that inherited the
+        // counter.
+        self.needs_snapshot |= collects && starts_heir_run && self.disk.is_some();
+        collects
     }
 }
 
