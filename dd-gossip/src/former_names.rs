@@ -11,6 +11,9 @@ use crate::{
 // Traits can't have aliases, so this is a re-export, which can't be marked as deprecated.
 pub use crate::Storage as Files;
 
+// A type alias would not allow importing the variants.
+pub use crate::FeatureSupport as SketchSupport;
+
 #[deprecated(note = "renamed to `Lease`")]
 pub type Hand = Lease;
 
@@ -45,7 +48,20 @@ pub const SHARES: u8 = 1;
 pub const MAX_FLUSH_EVENTS: u64 = crate::MAX_PUSH_EVENTS;
 
 #[doc(hidden)]
+impl crate::Transaction<'_> {
+    #[deprecated(note = "renamed to `app_feature_support`")]
+    pub fn sketch_support(&self) -> SketchSupport {
+        self.app_feature_support()
+    }
+}
+
+#[doc(hidden)]
 impl Replica {
+    #[deprecated(note = "renamed to `advertise_app_feature`")]
+    pub fn advertise_packed_sketches(&mut self) {
+        self.advertise_app_feature();
+    }
+
     #[deprecated(note = "renamed to `stale_views`")]
     pub fn standby(&self) -> &StaleViews {
         self.stale_views()

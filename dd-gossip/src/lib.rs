@@ -16,6 +16,7 @@
 mod budgets;
 mod config;
 mod consistency;
+mod databases;
 mod disk;
 mod former_names;
 mod keyspace;
@@ -32,6 +33,7 @@ pub use budgets::{
 };
 pub use config::{Config, Timing};
 pub use consistency::Consistency;
+pub use databases::{Database, KeyForm};
 pub use dd_gossip_types::{
     ClusterId, ConfigError, FRAME_VERSION, FrameError, NameError, NodeId, Region, Time,
 };
@@ -46,7 +48,6 @@ pub use disk::slices::SlicedFile;
 pub use disk::snapshot::{DiskSnapshot, PersistedState};
 pub use disk::storage::Storage;
 pub use keyspace::changed_keys::Changed;
-pub use keyspace::databases::{Database, KeyForm};
 pub use keyspace::key_names::is_reserved;
 pub use keyspace::key_range::KeyRange;
 pub use keyspace::key_versions::{KeyVersion, KeyVersions};
@@ -55,8 +56,8 @@ pub use keyspace::values::{KeyValues, Values};
 #[doc(hidden)]
 pub use node_launcher::NodeLauncher;
 pub use replica::{
-    Confirm, Counts, Damage, Event, ExpiredValuesKept, PeerStatus, PushProgress, Refresh,
-    RegionStatus, Replica, SketchSupport, Status, TombstonesAwaited, TooManyBarriers, Transaction,
+    Confirm, Counts, Damage, Event, ExpiredValuesKept, FeatureSupport, PeerStatus, PushProgress,
+    Refresh, RegionStatus, Replica, Status, TombstonesAwaited, TooManyBarriers, Transaction,
     UpdateError, check_key,
 };
 pub use salvage::baseline::Baseline;
@@ -132,5 +133,5 @@ pub use limits::*;
 #[allow(deprecated)]
 pub use former_names::{
     Between, Ended, Files, Hand, Kept, MAX_FLUSH_EVENTS, MAX_RECORDS, MAX_SOURCES, RecordsAwaited,
-    SHARES, Standby, Unread,
+    SHARES, SketchSupport, Standby, Unread,
 };

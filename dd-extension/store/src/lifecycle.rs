@@ -275,7 +275,8 @@ impl Running {
             Some(restored) => Replica::resume(settings, restored, Time::ZERO),
             None => Replica::new(settings, Time::ZERO),
         };
-        replica.advertise_packed_sketches();
+        // The feature is that this process reads packed HyperLogLog sketches.
+        replica.advertise_app_feature();
         let log = log.map(|mut log| {
             log.adopt(&replica.disk_snapshot());
             if config.durability == Durability::Acknowledged {

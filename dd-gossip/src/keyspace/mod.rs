@@ -1,7 +1,6 @@
 //! A replica's key space: the dot store that holds all keys, and the state derived from it.
 
 pub(crate) mod changed_keys;
-pub(crate) mod databases;
 pub(crate) mod dot_set;
 pub(crate) mod event_range;
 pub(crate) mod event_sums;
@@ -12,6 +11,7 @@ pub(crate) mod key_range;
 pub(crate) mod key_space;
 pub(crate) mod key_versions;
 pub(crate) mod live_events;
+pub(crate) mod namespaces;
 pub(crate) mod observer;
 pub(crate) mod paths;
 pub(crate) mod snapshot;

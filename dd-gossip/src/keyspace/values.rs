@@ -6,9 +6,9 @@ use std::ops::{Bound, Range};
 use crdt_core::kernel::{ChildrenRef, Finger, NodeRef};
 use crdt_core::{Crdt, Name, Shape};
 
-use crate::keyspace::databases::{Database, DatabaseCounts, KeyForm};
 use crate::keyspace::expiry_record::{ClockOffset, KeyContents};
 use crate::keyspace::key_names::{DEADLINE, USER_KEYS_START};
+use crate::keyspace::namespaces::NamespaceCounts;
 
 /// Characters that end a key prefix, as in `cart/ann` and `session:8f3a`.
 const SEPARATORS: &[u8] = b"/:|-._";
@@ -42,8 +42,8 @@ pub(crate) struct ReadTime {
     pub(crate) clock: ClockOffset,
     /// Number of keys that are in the tree but have no visible value.
     pub(crate) hidden: usize,
-    /// The number of keys without a visible value in each Redis database.
-    pub(crate) hidden_by_database: DatabaseCounts,
+    /// The number of keys without a visible value in each namespace.
+    pub(crate) hidden_by_namespace: NamespaceCounts,
 }
 
 /// The values under a single key, returned by [`Values::key`].
@@ -188,17 +188,20 @@ impl<'a> Values<'a> {
         all.saturating_sub(self.hidden_now(self.read_time.hidden, |_| true))
     }
 
-    /// Returns the number of keys that [`keys`](Self::keys) lists under the
-    /// [prefixes](Database::prefix) of `database`, in O(log² n).
-    pub fn len_in(self, database: Database) -> usize {
-        let stored = |form| {
-            let prefix = database.prefix(form);
-            let first = self.stored_keys(&prefix).next();
-            first.map_or(0, |_| self.indexes_of(&prefix).len())
+    /// Returns the number of keys that [`keys`](Self::keys) lists in `namespace`, which consists of
+    /// `prefixes`, in O(log² n).
+    pub(crate) fn len_in_namespace(self, namespace: usize, prefixes: &[&[u8]]) -> usize {
+        let stored = |prefix: &&[u8]| {
+            let first = self.stored_keys(prefix).next();
+            first.map_or(0, |_| self.indexes_of(prefix).len())
         };
-        let is_inside = |key: &[u8]| Database::split(key).is_some_and(|(own, ..)| own == database);
-        let hidden = self.hidden_now(self.read_time.hidden_by_database.get(database), is_inside);
-        (stored(KeyForm::Short) + stored(KeyForm::Long)).saturating_sub(hidden)
+        let is_inside = |key: &[u8]| prefixes.iter().any(|prefix| key.starts_with(prefix));
+        let hidden = self.hidden_now(self.read_time.hidden_by_namespace.get(namespace), is_inside);
+        prefixes
+            .iter()
+            .map(stored)
+            .sum::<usize>()
+            .saturating_sub(hidden)
     }
 
     /// Corrects `hidden`, the number of hidden keys that satisfy `is_counted`, for the changes made

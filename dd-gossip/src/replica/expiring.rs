@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crdt_core::Name;
 
-use crate::keyspace::databases::Database;
+use crate::databases::Database;
 use crate::replica::Replica;
 use crate::replica::core::update_error::{UpdateError, check_key};
 use crate::{NodeId, Time};
@@ -65,7 +65,7 @@ impl Replica {
     /// Returns the number of visible keys with a deadline under the [prefixes](Database::prefix) of
     /// `database`.
     pub fn expiring_key_count_in(&self, database: Database) -> usize {
-        self.expiry.expiring_key_count_in(database)
+        self.expiry.expiring_key_count_in(database.namespace())
     }
 
     /// Returns the keys whose expired values or obsolete expiry records await deletion. Expired

@@ -5,6 +5,7 @@ use crdt_core::{Context, Limits, ReplicaId};
 
 use crate::Time;
 use crate::config::Config;
+use crate::databases::DATABASES;
 use crate::disk::reader::Restored;
 use crate::keyspace::fingerprint::Hashes;
 use crate::keyspace::key_space::KeySpace;
@@ -65,7 +66,7 @@ impl Replica {
         let mut replica = Self {
             quorum: Quorum::new(core.config.bootstrap),
             maintenance: Maintenance::new(now, &core.config.timing),
-            expiry: Expiry::load(&mut core, now),
+            expiry: Expiry::load(&mut core, now, DATABASES),
             core,
         };
         replica.try_gain_vote(now);

@@ -82,9 +82,9 @@ impl Replica {
         self.core.peers.get(node).is_some_and(Peer::is_reader)
     }
 
-    /// Tells each peer that connects from now on that this process reads packed HyperLogLog
-    /// sketches. The setting survives a [reset](Self::reset).
-    pub fn advertise_packed_sketches(&mut self) {
-        self.core.peers.advertises_packed_sketches = true;
+    /// Tells each peer that connects from now on that this process supports the application's
+    /// feature, such as a new value format. The setting survives a [reset](Self::reset).
+    pub fn advertise_app_feature(&mut self) {
+        self.core.peers.advertises_app_feature = true;
     }
 }

@@ -54,7 +54,7 @@ pub use self::core::events::{Counts, Event, MAX_EVENTS};
 pub use self::core::health::Damage;
 pub use self::core::lag::PushProgress;
 pub(crate) use self::core::members::Liveness;
-pub use self::core::peer::sketch_support::SketchSupport;
+pub use self::core::peer::app_feature::FeatureSupport;
 pub use self::core::pushes::MAX_PUSH_EVENTS;
 pub use self::core::regions::RegionStatus;
 pub use self::core::update_error::{MAX_FAMILY, MIN_IDLE, UpdateError, check_key};

@@ -1,5 +1,6 @@
 //! Integration tests that drive replicas through the public API, supplying frames and time.
 
+mod app_feature;
 mod budgets;
 mod catch_up;
 mod cluster_clock;
@@ -39,7 +40,6 @@ mod regions;
 mod sealing;
 mod sick_members;
 mod situations;
-mod sketch_support;
 mod slices;
 mod support;
 mod surplus;

@@ -84,7 +84,7 @@ impl Writer<'_, '_> {
     /// Returns whether HyperLogLog registers may be written in packed form, which requires that all
     /// members can read that form.
     pub(crate) fn packing(&self) -> Packing {
-        match self.tx.sketch_support() {
+        match self.tx.app_feature_support() {
             SketchSupport::Supported => Packing::Allowed,
             SketchSupport::Unknown => Packing::Keep,
             SketchSupport::Unsupported => Packing::Forbidden,

@@ -214,7 +214,7 @@ impl Core {
         self.health.resync_source = source.map(|node| (node, until));
         self.accepted = previous.accepted;
         self.has_fixed_members = previous.has_fixed_members;
-        self.peers.advertises_packed_sketches = previous.peers.advertises_packed_sketches;
+        self.peers.advertises_app_feature = previous.peers.advertises_app_feature;
         self.syncing.continue_from(&previous.syncing);
         self.keys.adopt_stale_views(previous.keys.stale_views());
         self.keys.adopt_versions(previous.keys.versions());

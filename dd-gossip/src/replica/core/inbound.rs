@@ -9,8 +9,8 @@ use crate::keyspace::snapshot::Snapshot;
 use crate::replica::core::Core;
 use crate::replica::core::events::Event;
 use crate::replica::core::outbound::frame_sizes;
+use crate::replica::core::peer::app_feature::FeatureSupport;
 use crate::replica::core::peer::control_queue::ControlFrame;
-use crate::replica::core::peer::sketch_support::SketchSupport;
 use crate::replica::core::peer::{Peer, Process};
 use crate::replica::core::peers::Mark;
 use crate::replica::core::read_replicas::Role;
@@ -152,8 +152,8 @@ impl Core {
         // Don't attribute a delayed frame from the peer's previous process to the current one,
         // which may have fewer events.
         let is_bound = bind == process.bind_in || !holds!("peer-state-dies-with-process");
-        let is_silent_on_sketches =
-            process.advertised == 0 && peer.sketch_support != SketchSupport::Unsupported;
+        let is_silent_on_feature =
+            process.advertised == 0 && peer.app_feature_support != FeatureSupport::Unsupported;
         let (is_reader, is_local_reader) = (process.is_reader(), self.is_reader());
         // Ignore frames that were sent by or addressed to another incarnation.
         let if_bound = |body| match is_bound {
@@ -163,11 +163,11 @@ impl Core {
         if matches!(body, Body::Features(..)) {
             return Ok(if_bound(body));
         }
-        // A peer that supports packed HyperLogLog sketches advertises that before sending any other
-        // frame, so this peer does not support them.
-        if is_bound && is_silent_on_sketches {
+        // A peer that supports the application's feature advertises that before sending any other
+        // frame, so this peer does not support it.
+        if is_bound && is_silent_on_feature {
             self.peers
-                .record_sketch_support(node, SketchSupport::Unsupported);
+                .record_app_feature_support(node, FeatureSupport::Unsupported);
         }
         if self.role.ignores(node, &self.peers) {
             return Ok(Received::Nothing);
@@ -198,7 +198,7 @@ impl Core {
         let initiates = self.config.node < *node;
         let (own_nonce, hashes) = (self.config.nonce, self.keys.hashes());
         let is_caught_up = self.is_caught_up();
-        let advertises = self.peers.advertises_packed_sketches;
+        let advertises = self.peers.advertises_app_feature;
         let Some(peer) = self.peers.get_mut(node) else {
             return Err(FrameError::NotConnected);
         };

@@ -121,7 +121,7 @@ impl Core {
         self.peers.advance_membership_epoch(changed);
         self.peers
             .retain(|peer| peer.must_answer() || peer.connected);
-        self.peers.update_sketch_support();
+        self.peers.update_app_feature_support();
         self.regions
             .handle_members(now, members, &self.config, self.role, &mut self.peers);
         self.update_caught_up(now);

@@ -9,8 +9,8 @@ use std::ops::Deref;
 
 use crdt_core::{Context, Seqs, holds};
 
+use crate::replica::core::peer::app_feature::FeatureSupport;
 use crate::replica::core::peer::control_queue::ControlFrame;
-use crate::replica::core::peer::sketch_support::SketchSupport;
 use crate::replica::core::peer::{Peer, Process};
 use crate::{FrameError, NodeId, Time};
 
@@ -45,10 +45,10 @@ pub(crate) struct Peers {
     /// Incremented when a node joins or leaves. A multi-step protocol must start over if this
     /// changes while it runs.
     membership_epoch: u64,
-    /// Whether we tell peers that we read packed HyperLogLog sketches.
-    pub(crate) advertises_packed_sketches: bool,
-    /// Whether all members read packed HyperLogLog sketches.
-    pub(crate) sketch_support: SketchSupport,
+    /// Whether we tell peers that we support the application's feature.
+    pub(crate) advertises_app_feature: bool,
+    /// Whether all members support the application's feature.
+    pub(crate) app_feature_support: FeatureSupport,
 }
 
 impl Deref for Peers {
@@ -67,7 +67,7 @@ impl FromIterator<(NodeId, Peer)> for Peers {
             all,
             ..Self::default()
         };
-        peers.update_sketch_support();
+        peers.update_app_feature_support();
         peers
     }
 }

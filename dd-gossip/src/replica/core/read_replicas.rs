@@ -20,9 +20,9 @@ use crdt_core::{Context, holds};
 use crate::replica::core::Core;
 use crate::replica::core::health::Damage;
 use crate::replica::core::outbound::frame_sizes;
+use crate::replica::core::peer::app_feature::FeatureSupport;
 use crate::replica::core::peer::control_queue::ControlFrame;
-use crate::replica::core::peer::sketch_support::SketchSupport;
-use crate::replica::core::peer::{FEATURES, FED, PACKED_SKETCHES, Peer, Process, READS};
+use crate::replica::core::peer::{APP_FEATURE, FEATURES, FED, Peer, Process, READS};
 use crate::replica::core::peers::{Mark, Peers};
 use crate::replica::core::regions::Regions;
 use crate::wire::frame::{Body, WantKind};
@@ -72,8 +72,8 @@ impl Role {
             (true, false) => FEATURES | READS,
             (true, true) => FEATURES | READS | FED,
         };
-        match peers.advertises_packed_sketches {
-            true => features | PACKED_SKETCHES,
+        match peers.advertises_app_feature {
+            true => features | APP_FEATURE,
             false => features,
         }
     }
@@ -144,11 +144,11 @@ impl Peers {
         }
         let is_fed = peer.process.as_ref().is_some_and(Process::is_fed);
         self.mark(Mark::Fed, node, is_fed);
-        let support = match features & PACKED_SKETCHES {
-            0 => SketchSupport::Unsupported,
-            _ => SketchSupport::Supported,
+        let support = match features & APP_FEATURE {
+            0 => FeatureSupport::Unsupported,
+            _ => FeatureSupport::Supported,
         };
-        self.record_sketch_support(node, support);
+        self.record_app_feature_support(node, support);
     }
 }
 

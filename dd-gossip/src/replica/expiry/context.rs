@@ -2,8 +2,8 @@
 
 use crdt_core::holds;
 
-use crate::keyspace::databases::DatabaseCounts;
 use crate::keyspace::expiry_record::ClockOffset;
+use crate::keyspace::namespaces::NamespaceCounts;
 
 /// The expiry state that a transaction needs.
 #[derive(Clone, Copy, Debug)]
@@ -20,8 +20,8 @@ pub(crate) struct ExpiryContext {
     pub(crate) clock: ClockOffset,
     /// Number of keys with no visible value.
     pub(crate) hidden: usize,
-    /// The number of keys without a visible value in each Redis database.
-    pub(crate) hidden_by_database: DatabaseCounts,
+    /// The number of keys without a visible value in each namespace.
+    pub(crate) hidden_by_namespace: NamespaceCounts,
     /// Whether any key in the store has ever had a deadline.
     pub(crate) is_used: bool,
     /// Whether a member is absent.

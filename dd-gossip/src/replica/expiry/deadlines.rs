@@ -10,10 +10,10 @@ use std::time::Duration;
 use crdt_core::{Name, holds};
 
 use crate::Time;
-use crate::keyspace::databases::{Database, DatabaseCounts};
 use crate::keyspace::expiry_record::{KeyContents, NEVER};
 use crate::keyspace::key_names::DEADLINES;
 use crate::keyspace::key_space::KeySpace;
+use crate::keyspace::namespaces::{NamespaceCounts, Namespaces};
 use crate::keyspace::values::ReadTime;
 use crate::replica::core::peers::Peers;
 use crate::replica::expiry::chunked_map::ChunkedMap;
@@ -62,10 +62,11 @@ pub(crate) struct Deadlines {
     hidden: ChangeTimes,
     /// Visible keys whose expiry record is [`NEVER`].
     persistent: ChangeTimes,
-    /// The number of keys from `hidden` in each Redis database.
-    hidden_by_database: DatabaseCounts,
-    /// Number of keys in `by_deadline` under each database's prefixes.
-    expiring_by_database: DatabaseCounts,
+    namespaces: Namespaces,
+    /// The number of keys from `hidden` in each namespace.
+    hidden_by_namespace: NamespaceCounts,
+    /// Number of keys in `by_deadline` in each namespace.
+    expiring_by_namespace: NamespaceCounts,
     /// Whether any key in the store has ever had a deadline.
     is_used: bool,
     local: LocalDeadlines,
@@ -80,6 +81,13 @@ pub(crate) struct Deadlines {
 }
 
 impl Deadlines {
+    pub(crate) fn new(namespaces: Namespaces) -> Self {
+        Self {
+            namespaces,
+            ..Self::default()
+        }
+    }
+
     /// Returns whether any key has ever had a deadline.
     pub(crate) fn is_used(&self) -> bool {
         self.is_used
@@ -122,10 +130,9 @@ impl Deadlines {
         self.by_deadline.len()
     }
 
-    /// Like [`expiring_count`](Self::expiring_count), for the keys under the prefixes of
-    /// `database`.
-    pub(crate) fn expiring_count_in(&self, database: Database) -> usize {
-        self.expiring_by_database.get(database)
+    /// Like [`expiring_count`](Self::expiring_count), for the keys in `namespace`.
+    pub(crate) fn expiring_count_in(&self, namespace: usize) -> usize {
+        self.expiring_by_namespace.get(namespace)
     }
 
     /// Iterates over the keys with data to delete and the time of their last change, ordered by
@@ -183,7 +190,8 @@ impl Deadlines {
             self.never_bytes += NEVER_RECORD_BYTES + waiting_bytes(key);
         } else {
             self.hidden.insert(key.clone(), since);
-            self.hidden_by_database.add(key, 1);
+            self.hidden_by_namespace
+                .add(self.namespaces.split(key).0, 1);
             self.hidden_bytes += waiting_bytes(key);
         }
     }
@@ -191,7 +199,8 @@ impl Deadlines {
     /// Removes `key` from the keys that await deletion. Returns true if it was there and visible.
     fn stop_waiting(&mut self, key: &Name) -> bool {
         let (since, was_visible) = if let Some(since) = self.hidden.remove(key) {
-            self.hidden_by_database.add(key, -1);
+            self.hidden_by_namespace
+                .add(self.namespaces.split(key).0, -1);
             self.hidden_bytes -= waiting_bytes(key);
             (since, false)
         } else if let Some(since) = self.persistent.remove(key) {
@@ -215,7 +224,7 @@ impl Deadlines {
         let read_time = clock.read_time(wall);
         ReadTime {
             hidden,
-            hidden_by_database: self.hidden_by_database,
+            hidden_by_namespace: self.hidden_by_namespace,
             ..read_time
         }
     }
@@ -277,7 +286,7 @@ impl Deadlines {
             knows_time: clock.knows_time(now, peers),
             clock: clock.offset(),
             hidden: self.hidden.len(),
-            hidden_by_database: self.hidden_by_database,
+            hidden_by_namespace: self.hidden_by_namespace,
             is_used: self.is_used,
             any_member_absent: self.is_used && peers.any_member_absent(),
             has_room_for_never: self.has_room_for_never(),
@@ -316,11 +325,12 @@ impl Deadlines {
         // If the key awaits deletion, any change restarts the wait, because the other members must
         // receive that change first.
         let mut was_visible = self.stop_waiting(key);
-        let is_evictable = self.evictable.covers(key);
+        let (namespace, name) = self.namespaces.split(key);
+        let is_evictable = self.evictable.covers(name);
         let mut remove_if_outdated = |at: u64| {
             if Some(at) != visible_deadline && self.by_deadline.remove(&(at, key.clone())).is_some()
             {
-                self.expiring_by_database.add(key, -1);
+                self.expiring_by_namespace.add(namespace, -1);
                 self.heap_bytes -= expiring_bytes(key);
                 was_visible = true;
             }
@@ -336,7 +346,7 @@ impl Deadlines {
         replaced.iter().copied().for_each(remove_if_outdated);
         if let Some(at) = visible_deadline {
             if self.by_deadline.insert((at, key.clone()), ()) {
-                self.expiring_by_database.add(key, 1);
+                self.expiring_by_namespace.add(namespace, 1);
                 self.heap_bytes += expiring_bytes(key);
             }
         } else if stored.is_some() {

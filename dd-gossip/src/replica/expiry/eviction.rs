@@ -10,7 +10,6 @@
 use crdt_core::{Name, PnCounter, Shape, holds};
 
 use crate::Time;
-use crate::keyspace::databases::Database;
 use crate::replica::core::Core;
 use crate::replica::expiry::Expiry;
 use crate::replica::expiry::deadlines::KeysByTime;
@@ -37,11 +36,10 @@ pub(crate) struct Evictable {
 }
 
 impl Evictable {
-    /// Returns whether `key` starts with one of the eviction prefixes, ignoring its database
-    /// prefix. Internal keys of the store and its servers, which start with byte 0 or 1, never
-    /// match.
+    /// Returns whether `key`, from which the prefix of its namespace was removed, starts with one of
+    /// the eviction prefixes. Internal keys of the store and its servers, which start with byte 0
+    /// or 1, never match.
     pub(super) fn covers(&self, key: &[u8]) -> bool {
-        let key = Database::split(key).map_or(key, |(.., name)| name);
         let mut prefixes = self.prefixes.iter();
         prefixes.any(|prefix| key.starts_with(prefix)) && key.first() > Some(&1)
     }

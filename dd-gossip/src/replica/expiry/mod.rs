@@ -48,9 +48,9 @@ use std::fmt;
 
 use crdt_core::{Name, Timestamp, holds};
 
-use crate::keyspace::databases::Database;
 use crate::keyspace::expiry_record::{NEVER, correct_expiry, expiry_of};
 use crate::keyspace::key_names::{DEADLINE, IDLE};
+use crate::keyspace::namespaces::Namespaces;
 use crate::keyspace::values::ReadTime;
 use crate::replica::core::Core;
 use crate::replica::core::intake::REMOVAL_RETRY_INTERVAL;
@@ -85,8 +85,11 @@ pub(crate) struct Expiry {
 impl Expiry {
     /// Builds the indexes from the stored keys, starts the wait for other members' clocks, and
     /// deletes the owned keys that a previous process left.
-    pub(crate) fn load(core: &mut Core, now: Time) -> Self {
-        let mut expiry = Self::default();
+    pub(crate) fn load(core: &mut Core, now: Time, namespaces: Namespaces) -> Self {
+        let mut expiry = Self {
+            deadlines: Deadlines::new(namespaces),
+            ..Self::default()
+        };
         expiry.load_owned_prefixes(core);
         expiry.cluster_clock.start(now);
         expiry.idle.load(now, &core.keys);
@@ -202,8 +205,8 @@ impl Expiry {
     }
 
     /// Implements [`Replica::expiring_key_count_in`](crate::Replica::expiring_key_count_in).
-    pub(crate) fn expiring_key_count_in(&self, database: Database) -> usize {
-        self.deadlines.expiring_count_in(database)
+    pub(crate) fn expiring_key_count_in(&self, namespace: usize) -> usize {
+        self.deadlines.expiring_count_in(namespace)
     }
 
     /// Implements [`Replica::ended_keys`](crate::Replica::ended_keys).

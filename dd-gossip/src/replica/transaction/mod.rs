@@ -23,7 +23,7 @@ use crate::keyspace::key_names::{DEADLINE, DEADLINES};
 use crate::keyspace::paths::Paths;
 use crate::keyspace::values::{KeyValues, ReadTime, Values};
 use crate::replica::core::Core;
-use crate::replica::core::peer::sketch_support::SketchSupport;
+use crate::replica::core::peer::app_feature::FeatureSupport;
 use crate::replica::core::update_error::{UpdateError, check_key};
 use crate::replica::core::write::WriteError;
 use crate::replica::expiry::Expiry;
@@ -57,7 +57,7 @@ pub(crate) struct Bookkeeping {
     error: OnceCell<UpdateError>,
     paths: Paths,
     is_syncing: bool,
-    sketch_support: SketchSupport,
+    app_feature_support: FeatureSupport,
 }
 
 /// The state of a key before an edit, used to update its expiry record once the edit is finished.
@@ -161,7 +161,7 @@ impl Transaction<'_> {
             wall: expiry.wall.max(1),
             clock: expiry.clock,
             hidden: expiry.hidden,
-            hidden_by_database: expiry.hidden_by_database,
+            hidden_by_namespace: expiry.hidden_by_namespace,
         });
         let store = self.inner.store();
         let values = Values::new(Some(store.root().as_ref()), read_time.unwrap_or_default());
@@ -508,9 +508,9 @@ impl Transaction<'_> {
         self.inner.events()
     }
 
-    /// Returns whether the other members can read packed HyperLogLog sketches.
-    pub fn sketch_support(&self) -> SketchSupport {
-        self.bookkeeping.sketch_support
+    /// Returns whether the other members support the application's feature.
+    pub fn app_feature_support(&self) -> FeatureSupport {
+        self.bookkeeping.app_feature_support
     }
 
     /// Estimates the heap size of the store, including this transaction's writes, in O(1).
@@ -566,7 +566,7 @@ impl Bookkeeping {
             error: OnceCell::new(),
             paths: std::mem::take(&mut core.keys.paths),
             is_syncing: core.syncing.is_on(),
-            sketch_support: core.peers.sketch_support,
+            app_feature_support: core.peers.app_feature_support,
         }
     }
 

@@ -1,5 +1,6 @@
 //! Per-peer state. Knowledge about a peer's process is discarded when that process goes away.
 
+pub(crate) mod app_feature;
 pub(crate) mod catch_up;
 pub(crate) mod clock;
 pub(crate) mod comparison;
@@ -7,7 +8,6 @@ pub(crate) mod control_queue;
 pub(crate) mod known;
 pub(crate) mod push;
 mod reply;
-pub(crate) mod sketch_support;
 
 use std::time::Duration;
 
@@ -15,13 +15,13 @@ use crdt_core::{Context, ReplicaId, VersionVector, holds};
 
 use crate::keyspace::fingerprint::Hashes;
 use crate::keyspace::snapshot::Snapshot;
+use crate::replica::core::peer::app_feature::FeatureSupport;
 use crate::replica::core::peer::catch_up::CatchUp;
 use crate::replica::core::peer::clock::PeerClock;
 use crate::replica::core::peer::comparison::ContextComparison;
 use crate::replica::core::peer::control_queue::ControlQueue;
 use crate::replica::core::peer::known::Known;
 use crate::replica::core::peer::push::Push;
-use crate::replica::core::peer::sketch_support::SketchSupport;
 use crate::sync::sender::OutgoingSync;
 use crate::wire::unsettled::Unsettled;
 use crate::{MemberState, NodeId, Region, Time};
@@ -47,10 +47,10 @@ pub(crate) const REPLIES: u64 = 16;
 pub(crate) const SUMS_SEALS: u64 = 32;
 /// All optional features that this version supports.
 pub(crate) const FEATURES: u64 = CARRIES_CUTS | COUNTS_FROM_LAST | REPLIES | SUMS_SEALS;
-/// The peer reads packed HyperLogLog sketches. This bit describes the application rather than the
-/// protocol, so it is only set [on request](crate::Replica::advertise_packed_sketches). Bits 16
+/// The peer supports the application's feature. This bit describes the application rather than the
+/// protocol, so it is only set [on request](crate::Replica::advertise_app_feature). Bits 16
 /// and up belong to [`NodeState`](crate::wire::node_state::NodeState).
-pub(crate) const PACKED_SKETCHES: u64 = 1 << 13;
+pub(crate) const APP_FEATURE: u64 = 1 << 13;
 
 /// A suspected peer that sent us a frame within this time is still considered responsive.
 const MAX_SILENCE: Duration = Duration::from_secs(1);
@@ -92,8 +92,8 @@ pub(crate) struct Peer {
     pub(crate) last_context: Context,
     /// Number of syncs from this peer that began since the last complete one, on any connection.
     pub(crate) sync_attempts: u8,
-    /// Whether the peer's latest process reads packed HyperLogLog sketches.
-    pub(crate) sketch_support: SketchSupport,
+    /// Whether the peer's latest process supports the application's feature.
+    pub(crate) app_feature_support: FeatureSupport,
 }
 
 /// State for one run of a peer's process.
@@ -167,7 +167,7 @@ impl Peer {
             process: None,
             last_context: Context::new(),
             sync_attempts: 0,
-            sketch_support: SketchSupport::Unknown,
+            app_feature_support: FeatureSupport::Unknown,
         }
     }
 

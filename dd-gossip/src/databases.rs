@@ -5,16 +5,27 @@
 //! | `\x01db07:<name>` | the value of `name` in database 7 |
 //! | `\x01db07#<start of name><digest>` | a map from the long `name` to its value |
 //!
-//! The server chooses the keys. A replica only needs the layout to count the keys of each database,
-//! and to match eviction prefixes against names.
+//! The server chooses the keys. A replica registers the prefixes as
+//! [namespaces](crate::keyspace::namespaces), and knows nothing else about them.
 
 use std::fmt;
 
-/// The prefix of every store key in a numbered Redis database. Clients cannot address such a key
+use crate::keyspace::namespaces::{MAX_NAMESPACES, Namespaces};
+use crate::keyspace::values::Values;
+
+/// The key prefixes that every replica registers: one namespace for each database.
+pub(crate) const DATABASES: Namespaces = Namespaces::new(|key| {
+    let (database, _, name) = Database::split(key)?;
+    Some((database.namespace(), name))
+});
+
+const _: () = assert!(Database::COUNT <= MAX_NAMESPACES);
+
+/// The prefix of every store key in a numbered database. Clients cannot address such a key
 /// directly, because all versions of the server escape names that start with the byte 1.
 const MARKER: &[u8; 3] = b"\x01db";
 
-/// One of the 16 databases that a Redis client can select. The default is database 0.
+/// One of the 16 databases that a client can select. The default is database 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Database(u8);
 
@@ -49,6 +60,11 @@ impl Database {
     /// Returns the database's number.
     pub fn index(self) -> u8 {
         self.0
+    }
+
+    /// Returns the number under which the database is registered in [`DATABASES`].
+    pub(crate) fn namespace(self) -> usize {
+        usize::from(self.0)
     }
 
     /// Returns the prefix of this database's store keys of the given `form`.
@@ -91,22 +107,12 @@ impl fmt::Display for Database {
     }
 }
 
-/// The number of keys in each database. The counts are `u32` to keep the struct small, because
-/// every read copies it.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct DatabaseCounts([u32; Database::COUNT]);
-
-impl DatabaseCounts {
-    pub(crate) fn get(&self, database: Database) -> usize {
-        self.0[usize::from(database.0)] as usize
-    }
-
-    /// Adds `change` to the count of the database that `key` is in, if any.
-    pub(crate) fn add(&mut self, key: &[u8], change: i32) {
-        if let Some((database, ..)) = Database::split(key) {
-            let count = &mut self.0[usize::from(database.0)];
-            *count = count.wrapping_add_signed(change);
-        }
+impl Values<'_> {
+    /// Returns the number of keys that [`keys`](Self::keys) lists under the
+    /// [prefixes](Database::prefix) of `database`, in O(log² n).
+    pub fn len_in(self, database: Database) -> usize {
+        let prefixes = [KeyForm::Short, KeyForm::Long].map(|form| database.prefix(form));
+        self.len_in_namespace(database.namespace(), &[&prefixes[0], &prefixes[1]])
     }
 }
 
