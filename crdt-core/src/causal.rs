@@ -348,7 +348,7 @@ impl Untyped {
             return Err(MissingEvents.into());
         }
         self.store.apply(&parts.unit, &mut ());
-        self.store.take_over(&parts.brings, &parts.floor);
+        self.store.merge_context(&parts.brings, &parts.floor);
         Ok(())
     }
 

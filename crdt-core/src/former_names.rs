@@ -36,6 +36,11 @@ pub const MAX_LINK_PATHS: usize = crate::kernel::MAX_ATOMIC_GROUP_PATHS;
 
 #[doc(hidden)]
 impl DotStore {
+    #[deprecated(note = "renamed to `merge_context`")]
+    pub fn take_over(&mut self, context: &Context, floor: &crate::VersionVector) {
+        self.merge_context(context, floor);
+    }
+
     #[deprecated(note = "renamed to `atomic_groups_missing_from`")]
     pub fn atomic_groups_lacked_by<'a>(
         &'a self,

@@ -34,7 +34,7 @@ impl DotStore {
             .for_each(|group| self.insert_atomic_group(group));
         self.root = Merge::new(self, other).run();
         self.clear_recent_paths();
-        self.take_over(&other.context, &other.floor);
+        self.merge_context(&other.context, &other.floor);
     }
 }
 

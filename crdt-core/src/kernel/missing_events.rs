@@ -372,7 +372,7 @@ mod tests {
             }
             let unit = unit.finish();
             b.apply(&unit, &mut ());
-            b.take_over(a.context(), a.floor());
+            b.merge_context(a.context(), a.floor());
             let last = seen.len() - 1;
             for before in [last, last / 2, 0] {
                 let peer = &seen[before];

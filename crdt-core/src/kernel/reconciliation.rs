@@ -152,7 +152,7 @@ impl DotStore {
                 self.apply_removal(path, &PendingRemoval::new(tombstone), observer);
             }
         }
-        self.take_over(context, floor);
+        self.merge_context(context, floor);
     }
 
     /// Returns the dots in `unconfirmed` that the sender has removed. A dot is not removed if the

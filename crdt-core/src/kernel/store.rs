@@ -463,7 +463,7 @@ impl DotStore {
 
     /// Merges a sender's entire `context` and garbage collection `floor` into ours. Call this after
     /// applying the sender's last delta.
-    pub fn take_over(&mut self, context: &Context, floor: &VersionVector) {
+    pub fn merge_context(&mut self, context: &Context, floor: &VersionVector) {
         self.context.union(context);
         if holds!("receiver-joins-sender-floor") {
             self.floor.join(floor);

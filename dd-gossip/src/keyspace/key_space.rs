@@ -258,8 +258,8 @@ impl KeySpace {
         self.record_changes();
     }
 
-    pub(crate) fn take_over(&mut self, context: &Context, floor: &VersionVector) {
-        self.store.take_over(context, floor);
+    pub(crate) fn merge_context(&mut self, context: &Context, floor: &VersionVector) {
+        self.store.merge_context(context, floor);
         self.context_hash = None;
     }
 
@@ -317,7 +317,7 @@ impl KeySpace {
         for unit in units {
             self.commit_part(unit, Vec::new());
         }
-        self.take_over(context, floor);
+        self.merge_context(context, floor);
     }
 
     /// Removes the `dead` events and applies the delta `unit`, without changing the context.
@@ -334,7 +334,7 @@ impl KeySpace {
     }
 
     /// Garbage-collects a batch of tombstones; see [`DotStore::collect_crowded_tombstones`].
-    pub(crate) fn forget(
+    pub(crate) fn collect_tombstones(
         &mut self,
         from: &[Name],
         effort: usize,
@@ -524,7 +524,7 @@ mod tests {
     fn nested_long_steps_keep_the_outermost_view() {
         let hashes = Hashes::new(&"shop".parse().unwrap());
         let mut keys = KeySpace::restore(DotStore::new(), hashes);
-        let flush = keys.publish_stale_view();
+        let push = keys.publish_stale_view();
         write(&mut keys, |tx| {
             tx.at(&[Name::from("first"), Name::from("or_set<u64>")])
                 .add(Value::Unit)
@@ -538,7 +538,7 @@ mod tests {
         assert_eq!(seen(&keys), Some(0));
         drop(unit);
         assert_eq!(seen(&keys), Some(0));
-        drop(flush);
+        drop(push);
         assert_eq!(seen(&keys), None);
     }
 

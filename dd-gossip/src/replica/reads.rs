@@ -43,7 +43,7 @@ impl Replica {
 
     /// Returns a snapshot of the current state for later reads. O(1).
     pub fn freeze(&self) -> View {
-        View::of(self.core.keys.store(), self.expiry.latest_moment())
+        View::of(self.core.keys.store(), self.expiry.latest_read_time())
     }
 
     /// Returns the shapes that have a value at `key`. There is more than one if nodes disagreed on
@@ -72,7 +72,7 @@ impl Replica {
     /// Returns up to `limit` keys that start with `prefix` and sort after `after`, in order.
     pub fn keys(&self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Vec<Name> {
         let root = self.core.keys.store().root().as_ref();
-        Values::new(Some(root), self.expiry.latest_moment()).page(prefix, after, limit)
+        Values::new(Some(root), self.expiry.latest_read_time()).page(prefix, after, limit)
     }
 
     /// Returns the handle through which other threads can read a snapshot of the previous state

@@ -55,7 +55,7 @@ fn assert_large_values(net: &Net, name: &str) {
 }
 
 #[test]
-fn s22_large_values_reach_a_new_node_without_delaying_small_ones() {
+fn large_values_reach_a_new_node_without_delaying_small_ones() {
     let mut net = Net::of(&NAMES);
     net.connect("a", "b");
     net.settle();
@@ -78,7 +78,7 @@ fn s22_large_values_reach_a_new_node_without_delaying_small_ones() {
 }
 
 #[test]
-fn s23_sync_source_of_a_new_node_is_killed() {
+fn sync_source_of_a_new_node_is_killed() {
     let mut net = Net::of(&NAMES);
     net.connect("a", "b");
     net.settle();
@@ -93,7 +93,7 @@ fn s23_sync_source_of_a_new_node_is_killed() {
 }
 
 #[test]
-fn s25_owned_keys_of_a_dead_node_are_deleted_while_a_member_is_absent() {
+fn owned_keys_of_a_dead_node_are_deleted_while_a_member_is_absent() {
     let names = ["a", "b", "c", "d"];
     let mut net = Net::mesh(&names);
     let now = net.now;
@@ -146,7 +146,7 @@ fn s25_owned_keys_of_a_dead_node_are_deleted_while_a_member_is_absent() {
 }
 
 #[test]
-fn s27_five_nodes_split_and_heal() {
+fn five_nodes_split_and_heal() {
     let names = ["a", "b", "c", "d", "e"];
     let mut net = Net::mesh(&names);
     net.run_millis(20_000);

@@ -47,7 +47,7 @@ fn data_file_with_too_many_gaps_opens_and_its_node_catches_up() {
         let seqs = (1..=last).step_by(step);
         let context: Context = seqs.map(|seq| Dot::new(replica_id("z"), seq)).collect();
         let mut store = DotStore::new();
-        store.take_over(&context, &VersionVector::default());
+        store.merge_context(&context, &VersionVector::default());
         store
     };
     let names = ["a", "b"];

@@ -84,7 +84,7 @@ fn context_larger_than_a_frame_is_sent_in_chunks() {
         seen.insert(Dot::new(origin, n + 10));
     }
     let mut store = DotStore::new();
-    store.take_over(&seen, &Default::default());
+    store.merge_context(&seen, &Default::default());
     let mut net = Net::default();
     for (name, other) in [("a", "b"), ("b", "a")] {
         net.put(Replica::restore(

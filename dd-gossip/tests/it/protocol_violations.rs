@@ -108,8 +108,8 @@ fn rejects_local_events_that_were_never_created() {
     refused(&|scripted| scripted.sync(SYNC, std::slice::from_ref(&end)));
     refused(&|scripted| scripted.sync(COMPARISON, std::slice::from_ref(&end)));
     let after = craft::dots(&[own(1), own(2)]);
-    let flush = craft::push(&made_up, &after, &Unit::default());
-    refused(&|scripted| scripted.sync(PUSH, std::slice::from_ref(&flush)));
+    let push = craft::push(&made_up, &after, &Unit::default());
+    refused(&|scripted| scripted.sync(PUSH, std::slice::from_ref(&push)));
 
     for unit in [
         craft::add(&element(), own(2)),
@@ -128,8 +128,8 @@ fn rejects_local_events_that_were_never_created() {
         assert_rejected(&mut b, &scripted, &frames, &error);
         let (mut b, mut scripted) = setup();
         let news = craft::dots(&[theirs(1)]);
-        let flush = craft::push(&news, &craft::dots(&[own(1), theirs(1)]), &unit);
-        let frames = scripted.sync(PUSH, &[flush]);
+        let push = craft::push(&news, &craft::dots(&[own(1), theirs(1)]), &unit);
+        let frames = scripted.sync(PUSH, &[push]);
         assert_rejected(&mut b, &scripted, &frames, &error);
     }
 }
@@ -268,8 +268,8 @@ fn rejects_messages_of_the_wrong_sync_kind() {
     let part = craft::part(&Context::new(), &craft::add(&element(), theirs(1)));
     let end = craft::end(&VersionVector::new(), &craft::dots(&[theirs(1)]));
     let news = craft::dots(&[theirs(1)]);
-    let flush = craft::push(&news, &craft::dots(&[own(1), theirs(1)]), &Unit::default());
-    let messages = [(0, unit), (1, part), (2, end), (3, flush)];
+    let push = craft::push(&news, &craft::dots(&[own(1), theirs(1)]), &Unit::default());
+    let messages = [(0, unit), (1, part), (2, end), (3, push)];
     let fit = [
         (SYNC, 0, false),
         (SYNC, 2, true),

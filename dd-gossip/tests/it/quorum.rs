@@ -210,7 +210,7 @@ fn single_or_bootstrapping_node_votes_immediately() {
 /// state and the read then queries b and c. This case is why a restarted node must catch up before
 /// it counts in quorum reads.
 #[test]
-fn s26_majority_read_sees_a_majority_write_after_a_restart() {
+fn majority_read_sees_a_majority_write_after_a_restart() {
     let mut net = Net::mesh(&NAMES);
     assert_eq!(votes(&net), "abc");
     net.disconnect("a", "c");

@@ -215,11 +215,11 @@ fn sync_ends_under_continuous_writes() {
     }
     assert_eq!(large(&net), Some('x'));
     assert!(net["a"].counts().exchanges_renewed > 100);
-    let flushes = net["a"].counts().flushes_sent;
+    let pushes = net["a"].counts().flushes_sent;
     for _ in 0..20 {
         net.deliver_one();
     }
-    assert!(net["a"].counts().flushes_sent > flushes, "as before");
+    assert!(net["a"].counts().flushes_sent > pushes, "as before");
     net.settle();
     net.assert_equal();
 }

@@ -24,7 +24,7 @@ fn elements(net: &Net, name: &str, key: &str) -> Vec<String> {
 }
 
 #[test]
-fn s17_a_deleted_key_stays_deleted_when_an_older_frame_arrives() {
+fn a_deleted_key_stays_deleted_when_an_older_frame_arrives() {
     let mut net = Net::of(&NAMES);
     net.connect("a", "b");
     insert(&mut net, "a", "key", "old");
@@ -82,7 +82,7 @@ fn s17_a_deleted_key_stays_deleted_when_an_older_frame_arrives() {
 }
 
 #[test]
-fn s17_a_delete_overtakes_the_write_that_it_deletes() {
+fn a_delete_overtakes_the_write_that_it_deletes() {
     let mut net = Net::mesh(&NAMES);
     net.run_millis(5_000);
     insert(&mut net, "a", "key", "old");
@@ -99,7 +99,7 @@ fn s17_a_delete_overtakes_the_write_that_it_deletes() {
 }
 
 #[test]
-fn s18_deleted_keys_leave_nothing_behind() {
+fn deleted_keys_leave_nothing_behind() {
     let mut net = Net::mesh(&NAMES);
     for round in 0..20 {
         for n in 0..100 {
@@ -124,7 +124,7 @@ fn s18_deleted_keys_leave_nothing_behind() {
 }
 
 #[test]
-fn s20_a_node_whose_disk_was_lost_returns_under_its_name() {
+fn a_node_whose_disk_was_lost_returns_under_its_name() {
     let mut net = Net::mesh(&NAMES);
     for n in 0..5 {
         insert(&mut net, "b", "written-before", &format!("{n}"));
@@ -151,7 +151,7 @@ fn s20_a_node_whose_disk_was_lost_returns_under_its_name() {
 }
 
 #[test]
-fn s21_a_node_returns_from_an_old_image() {
+fn a_node_returns_from_an_old_image() {
     for forgotten in [false, true] {
         let mut net = Net::mesh(&NAMES);
         for key in ["deleted", "deleted-and-written-again", "kept"] {
@@ -212,7 +212,7 @@ impl Crdt for FromTheFuture {
 }
 
 #[test]
-fn s29_old_node_relays_and_stores_unknown_types() {
+fn old_node_relays_and_stores_unknown_types() {
     let mut net = Net::of(&NAMES);
     // Node b, in the middle, is the old node that doesn't know the type.
     net.connect("a", "b");

@@ -345,7 +345,7 @@ fn equal_contexts_with_different_states_are_reported() {
     let path = craft::path(&[b"key", b"or_set<str>", b"element"]);
     let (mut store, mut faulty) = (DotStore::new(), DotStore::new());
     store.apply(&craft::add(&path, dot), &mut ());
-    faulty.take_over(&craft::dots(&[dot]), &Default::default());
+    faulty.merge_context(&craft::dots(&[dot]), &Default::default());
     let mut net = Net::default();
     let now = net.now;
     net.put(Replica::restore(config("a", &["b"]), store, now));

@@ -188,7 +188,7 @@ fn long_absent_peer_resurrects_nothing() {
 }
 
 #[test]
-fn s19_peer_absent_while_keys_were_created_and_deleted_ends_empty() {
+fn peer_absent_while_keys_were_created_and_deleted_ends_empty() {
     let mut net = Net::with(NAMES.map(short_absence_config).to_vec());
     net.connect_all();
     net.run_millis(1_000);

@@ -94,7 +94,7 @@ pub struct Counts {
 
 impl Counts {
     /// Counts an aborted incoming sync of the given `kind`.
-    pub(super) fn cut(&mut self, kind: Option<SyncKind>) {
+    pub(super) fn count_aborted(&mut self, kind: Option<SyncKind>) {
         match kind {
             Some(SyncKind::Ordinary) => self.exchanges_cut += 1,
             Some(SyncKind::Reconciliation) => self.comparisons_cut += 1,

@@ -85,8 +85,8 @@ impl Core {
         if let Some(process) = &peer.process {
             peer.last_context = process.known.whole();
             let comes = process.catch_up.incoming.under_way();
-            let is_told = process.control.asks();
-            let is_asked = process.catch_up.asked.is_some() || is_told;
+            let is_queued = process.control.asks();
+            let is_asked = process.catch_up.asked.is_some() || is_queued;
             was_asked = is_asked || comes.is_some_and(|kind| kind != SyncKind::Push);
         }
         let must_answer = peer.must_answer();

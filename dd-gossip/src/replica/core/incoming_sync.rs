@@ -141,7 +141,7 @@ impl Counts {
     /// Counts the sync in progress from `node`, if any, as aborted.
     pub(crate) fn count_aborted_sync(&mut self, node: &NodeId, peers: &Peers) {
         let process = peers.process(node);
-        self.cut(process.and_then(|process| process.catch_up.incoming.under_way()));
+        self.count_aborted(process.and_then(|process| process.catch_up.incoming.under_way()));
     }
 }
 
@@ -165,7 +165,7 @@ impl Core {
             .catch_up
             .incoming
             .bytes_completed_by(data);
-        let _shown = self.keys.publish_stale_view_for(bytes);
+        let _view_guard = self.keys.publish_stale_view_for(bytes);
         let here = self.keys.context().clone();
         let process = self.peers.process_mut(node)?;
         let (from, incoming) = ((process.replica, &here), &mut process.catch_up.incoming);
@@ -185,7 +185,7 @@ impl Core {
             }
             Step::Begin(floor) => {
                 self.validator().check_floor(&floor)?;
-                self.keys.take_over(&Context::new(), &floor);
+                self.keys.merge_context(&Context::new(), &floor);
             }
             Step::Apply(unit) => {
                 // Check whether a tombstone shows that our incarnation was declared ended. Such a
@@ -228,7 +228,7 @@ impl Core {
                 self.validator().check_context(&context)?;
                 let view = self.keys.snapshot();
                 // The comparison may scan many events, so let readers use a stale view.
-                let _shown = self.keys.publish_stale_view();
+                let _view_guard = self.keys.publish_stale_view();
                 let process = self.peers.process_mut(node)?;
                 let answer = process.catch_up.incoming.compare(|| view, context, &ranges);
                 if let Some((number, bits)) = answer {
@@ -287,7 +287,7 @@ impl Core {
             .take_deferred();
         // Publish a snapshot for readers before applying several units. Otherwise a large unit
         // would publish its own snapshot, exposing a partly applied sync.
-        let _shown = (units.len() > 1).then(|| self.keys.publish_stale_view());
+        let _view_guard = (units.len() > 1).then(|| self.keys.publish_stale_view());
         for (unit, events) in &units {
             self.syncing.add(events, self.keys.context());
             self.counts
@@ -321,7 +321,8 @@ impl Core {
         }
         self.apply_deferred(now, node)?;
         if let Some(comparison) = end.comparison {
-            self.validator().check_comparison(&comparison, context)?;
+            self.validator()
+                .check_reconciliation(&comparison, context)?;
             // A peer that contradicts one of our seals (final records of ended incarnations) will
             // be reset, so we must not accept its data. A read replica adopts its source's state
             // regardless of its own.
@@ -341,7 +342,7 @@ impl Core {
             self.counts
                 .count_events(comparison.events(), self.keys.context());
             self.peers.process_mut(node)?.catch_up.brought += comparison.events().count() as u64;
-            let _shown = self
+            let _view_guard = self
                 .has_room_for_stale_view(&comparison, upper.heap_bytes)
                 .then(|| self.keys.publish_stale_view());
             comparison.commit(&mut self.keys, context, floor);
@@ -356,7 +357,7 @@ impl Core {
                 // started.
                 return self.restart_sync(now, node);
             }
-            self.keys.take_over(context, floor);
+            self.keys.merge_context(context, floor);
             self.counts.exchanges_received += 1;
         }
         self.syncing.settle_reported(node, context, &self.peers);
@@ -441,7 +442,7 @@ impl Core {
         now: Time,
         pushes: &[(NodeId, BufferedPush)],
     ) -> Result<(), FrameError> {
-        let _shown = match pushes {
+        let _view_guard = match pushes {
             [(_, only)] if only.units.len() == 1 => self.keys.publish_stale_view_for(only.bytes),
             // Readers use a snapshot while a slow unit is being applied, and any of these units may
             // be slow. Publish the snapshot before the first unit, because one taken between units
@@ -460,7 +461,7 @@ impl Core {
             }
         }
         for (node, held) in pushes {
-            self.keys.take_over(&held.context, &held.floor);
+            self.keys.merge_context(&held.context, &held.floor);
             self.syncing.settle(&held.context, &held.unsettled);
             self.counts.flushes_received += 1;
             let process = self.peers.process_mut(node)?;

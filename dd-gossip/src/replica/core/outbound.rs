@@ -84,9 +84,9 @@ impl Core {
         let has_many = self.is_reader() || self.regions.has_region() || many;
         let process = self.peers.get_mut(node)?.process.as_mut()?;
         let first = process.control.first();
-        let tells = has_many || first.is_some() && !context.seals().is_empty();
+        let sends_features = has_many || first.is_some() && !context.seals().is_empty();
         let is_ack = matches!(first, Some(ControlFrame::Ack(_)));
-        if tells && !is_ack && !std::mem::replace(&mut process.features_sent, true) {
+        if sends_features && !is_ack && !std::mem::replace(&mut process.features_sent, true) {
             return Some(ControlFrame::Features);
         }
         let (open, in_remote_region) = (process.comparison.confirm, process.in_remote_region);
@@ -276,7 +276,7 @@ impl Core {
             .sync
             .as_ref()?
             .is_encoded();
-        let _shown = (!is_encoded).then(|| self.keys.publish_stale_view());
+        let _view_guard = (!is_encoded).then(|| self.keys.publish_stale_view());
         let process = self.peers.process_mut(node).ok()?;
         let sync = process.outgoing.sync.as_mut()?;
         let has_too_many_gaps = sync.has_left_too_many_gaps();

@@ -66,7 +66,7 @@ impl PushCache {
                 if let Some(shared) = self.get(process, &brings, &base, keys.context()) {
                     return Some(shared.clone());
                 }
-                let _shown = keys.publish_stale_view();
+                let _view_guard = keys.publish_stale_view();
                 due_push(base, brings, config, keys).make().0?
             }
         };

@@ -95,9 +95,9 @@ impl Role {
     ) -> Option<Body> {
         let features = self.features_for(node, peers, regions);
         let process = peers.process_mut(node).ok()?;
-        let is_told = std::mem::replace(&mut process.features_sent, true)
+        let is_sent = std::mem::replace(&mut process.features_sent, true)
             || !holds!("read-replica-identifies-itself");
-        (!is_told).then_some(Body::Features(features, NodeState::default()))
+        (!is_sent).then_some(Body::Features(features, NodeState::default()))
     }
 
     /// Returns when this read replica must reset if it is still ahead of the node that it

@@ -146,7 +146,8 @@ impl Core {
                 }
             }
             Timer::Stuck => {
-                self.counts.cut(process.catch_up.incoming.under_way());
+                self.counts
+                    .count_aborted(process.catch_up.incoming.under_way());
                 process.catch_up.incoming.give_up();
             }
             Timer::Push => {

@@ -46,20 +46,20 @@ impl Validator<'_> {
         let events = events_of(unit)?;
         let own = self.replica;
         let minted = self.keys.context().max(own);
-        let made_up = |replica, seq| replica == own && seq > minted;
-        let is = events.iter().any(|dot| made_up(dot.replica, dot.seq));
+        let is_uncreated = |replica, seq| replica == own && seq > minted;
+        let is = events.iter().any(|dot| is_uncreated(dot.replica, dot.seq));
         // Reject a tombstone that covers an event we have not created yet. It would delete that
         // future write on other nodes.
         let saw = unit.tombstones.iter().any(|(_, tombstone)| {
             let mut cuts = tombstone.cuts.iter();
             tombstone.seen.max(own) > minted
-                || cuts.any(|(key, cut)| made_up(key.replica, cut.newest))
+                || cuts.any(|(key, cut)| is_uncreated(key.replica, cut.newest))
         });
         if is || saw {
             return Err(unknown_local::EVENT);
         }
         let mut groups = unit.atomic_groups.iter();
-        if groups.any(|group| made_up(group.replica, group.last)) {
+        if groups.any(|group| is_uncreated(group.replica, group.last)) {
             return Err(unknown_local::TRANSACTION);
         }
         self.check_atomic_groups(unit.atomic_groups.len())?;
@@ -85,7 +85,7 @@ impl Validator<'_> {
     }
 
     /// Validates a complete reconciliation from a peer whose context is `context`.
-    pub(crate) fn check_comparison(
+    pub(crate) fn check_reconciliation(
         &self,
         staged: &Staged,
         context: &Context,

@@ -45,7 +45,7 @@ impl Expiry {
             }
             self.update_cluster_clock(core, now, step);
         }
-        core.keys.set_read_time(self.latest_moment());
+        core.keys.set_read_time(self.latest_read_time());
     }
 
     /// Implements [`Replica::cluster_time`](crate::Replica::cluster_time).
@@ -228,8 +228,8 @@ fn announce_clock_offset(core: &mut Core, is_first: bool) {
     // Skip the announcement if a majority has just confirmed our cluster clock for the first
     // time, and all peers' clocks agree with ours anyway.
     let differs = |reading: Reading| !agree(reading.skew, 0);
-    let is_news = |process: &Process| process.clock.reading().is_some_and(differs);
-    if is_first && !core.peers.processes().any(is_news) {
+    let needs_offset = |process: &Process| process.clock.reading().is_some_and(differs);
+    if is_first && !core.peers.processes().any(needs_offset) {
         return;
     }
     for process in core.peers.processes_mut() {

@@ -155,8 +155,8 @@ impl DeleteBarrier {
                 is_mutual,
             });
         }
-        let is_anybody_absent = unasked.next().is_some();
-        let may_have = is_anybody_absent.then(|| {
+        let any_member_absent = unasked.next().is_some();
+        let may_have = any_member_absent.then(|| {
             let known = self.may_have.take();
             let known =
                 known.filter(|(membership_epoch, _)| *membership_epoch == request.membership_epoch);

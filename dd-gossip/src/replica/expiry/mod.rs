@@ -216,7 +216,7 @@ impl Expiry {
 
     /// Returns the time against which reads check whether a key has expired. It is based on the
     /// most recent wall-clock reading passed to `set_wall`.
-    pub(crate) fn latest_moment(&self) -> ReadTime {
+    pub(crate) fn latest_read_time(&self) -> ReadTime {
         let clock = &self.cluster_clock;
         self.deadlines.read_time(clock, clock.latest())
     }
@@ -369,6 +369,6 @@ impl Expiry {
             .deadlines
             .reindex(now, key, replaced, clock, keys, peers);
         core.counts.keys_expired += u64::from(has_expired);
-        core.keys.set_read_time(self.latest_moment());
+        core.keys.set_read_time(self.latest_read_time());
     }
 }

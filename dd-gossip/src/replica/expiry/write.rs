@@ -47,7 +47,7 @@ impl Expiry {
         now: Time,
         key: &[u8],
     ) -> Result<bool, UpdateError> {
-        let _shown = core.keys.publish_stale_view_if_large(&[Name::new(key)]);
+        let _view_guard = core.keys.publish_stale_view_if_large(&[Name::new(key)]);
         self.write(core, now, Timestamp::ZERO, |tx| Ok(remove_values(tx, key)))
     }
 
@@ -58,7 +58,7 @@ impl Expiry {
         now: Time,
         path: &[Name],
     ) -> Result<bool, UpdateError> {
-        let _shown = core.keys.publish_stale_view_if_large(path);
+        let _view_guard = core.keys.publish_stale_view_if_large(path);
         self.write(core, now, Timestamp::ZERO, |tx| Ok(tx.at(path).remove()))
     }
 }

@@ -344,7 +344,9 @@ impl Maintenance {
         } else {
             let select =
                 |here: &Context, _: &Path, tombstone: &Tombstone| step.select(here, tombstone);
-            let (more, rest) = core.keys.forget(&from, GC_STEP_BUDGET, ignored, select);
+            let (more, rest) = core
+                .keys
+                .collect_tombstones(&from, GC_STEP_BUDGET, ignored, select);
             collected += more;
             rest
         };

@@ -238,7 +238,7 @@ fn fabricated_state(victim: &Replica, rng: &mut Rng) -> DotStore {
     {
         floor.raise(*origin, [1, 1 << 40][rng.below(2)]);
     }
-    state.take_over(&claimed, &floor);
+    state.merge_context(&claimed, &floor);
     state
 }
 

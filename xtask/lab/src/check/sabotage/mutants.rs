@@ -205,7 +205,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("pushes-defer-anti-entropy", "anti-entropy with a peer is deferred while it pushes", Test("dd-gossip", "continuously_pushing_nodes_rarely_compare")),
     rule("confirmation-matches-its-request", "a write confirmation counts for the request that it names, not for later ones", Test("dd-gossip", "stale_response_confirms_nothing")),
     rule("response-covers-only-earlier-requests", "a response counts only for requests that were made before it", Test("dd-gossip", "response_does_not_count_for_reads_started_after_the_query")),
-    rule("vote-needs-majority-state", "a process votes once it has what a majority of the others had", Test("dd-gossip", "s26_majority_read_sees_a_majority_write_after_a_restart")),
+    rule("vote-needs-majority-state", "a process votes once it has what a majority of the others had", Test("dd-gossip", "majority_read_sees_a_majority_write_after_a_restart")),
     rule("new-nodes-do-not-form-majority", "nodes that never had a vote do not turn a minority into a majority", Test("dd-extension", "new_nodes_do_not_make_a_minority_a_majority")),
     rule("leaving-node-holds-nothing", "a node that is leaving does not count in another node's hand-over", Test("dd-extension", "nodes_that_leave_at_once_never_take_confirmed_writes_with_them")),
     rule("leave-waits-for-permits", "a node with open permits does not leave unnoticed by recounts", Test("dd-extension", "leave_waits_for_open_permits_and_grants_no_more")),
