@@ -1,4 +1,4 @@
-//! Checks that Markdown links resolve, modules have no cycles, and nothing is built twice.
+//! Checks that Markdown links resolve, modules keep their layers, and nothing is built twice.
 #![expect(
     clippy::unwrap_used,
     reason = "helpers of tests fail the test that called them"
@@ -185,6 +185,95 @@ fn top_level_modules_have_no_cycles() {
             );
         }
     }
+}
+
+/// The folders of `dd-gossip/src/replica`, each with the other folders that it may use.
+const REPLICA_LAYERS: [(&str, &[&str]); 5] = [
+    ("core", &[]),
+    ("quorum", &["core"]),
+    ("maintenance", &["core"]),
+    ("expiry", &["core", "quorum"]),
+    ("transaction", &["core", "expiry"]),
+];
+
+/// Returns the identifier at the start of `text`.
+fn identifier(text: &str) -> &str {
+    let end = text.find(|c: char| !c.is_alphanumeric() && c != '_');
+    &text[..end.unwrap_or(text.len())]
+}
+
+/// Returns the names that follow each occurrence of `prefix` in `code`, alone or in a braced list.
+fn names_after<'a>(code: &'a str, prefix: &'a str) -> impl Iterator<Item = &'a str> {
+    code.split(prefix)
+        .skip(1)
+        .flat_map(|rest| match rest.starts_with('{') {
+            true => names(rest.split('}').next().unwrap()),
+            false => names(identifier(rest)),
+        })
+}
+
+/// Returns the type whose inherent `impl` block starts on `line`.
+fn extended_type(line: &str) -> Option<&str> {
+    let header = line
+        .strip_prefix("impl")
+        .filter(|_| !line.contains(" for "))?;
+    let after_generics = match header.starts_with('<') {
+        true => header.split_once("> ")?.1,
+        false => header.trim_start(),
+    };
+    Some(identifier(after_generics))
+}
+
+/// A layer must not name a higher one or `Replica`. Nor may it add methods to another layer's
+/// types, which the lower layer could call without an import.
+#[test]
+fn the_replica_layers_only_use_those_below() {
+    let replica = root().join("dd-gossip/src/replica");
+    let crate_root = code(&root().join("dd-gossip/src/lib.rs"));
+    let re_exported: BTreeSet<&str> = names_after(&crate_root, "replica::").collect();
+    assert!(re_exported.contains("Replica"), "{re_exported:?}");
+    let mut layers: BTreeMap<String, Vec<PathBuf>> = BTreeMap::new();
+    for path in files(&replica, "rs") {
+        let mut folders = path
+            .parent()
+            .unwrap()
+            .strip_prefix(&replica)
+            .unwrap()
+            .iter();
+        let layer = folders.next().unwrap_or_default().to_string_lossy();
+        layers.entry(layer.into_owned()).or_default().push(path);
+    }
+    let mut violations = Vec::new();
+    for (layer, paths) in &layers {
+        let all_code: String = paths.iter().map(|path| code(path)).collect();
+        let types = names_after(&all_code, "struct ").chain(names_after(&all_code, "enum "));
+        let types: BTreeSet<&str> = types.collect();
+        for path in paths {
+            let code = code(path);
+            let mut report = |name: &str| violations.push(format!("{}: {name}", path.display()));
+            let extended = code.lines().filter_map(extended_type);
+            extended
+                .filter(|name| !types.contains(name))
+                .for_each(&mut report);
+            if layer.is_empty() {
+                continue;
+            }
+            let listed = REPLICA_LAYERS.iter().find(|(name, _)| name == layer);
+            let (_, below) = listed.expect("add the folder to REPLICA_LAYERS");
+            let used = names_after(&code, "crate::replica::");
+            used.filter(|name| name != layer && !below.contains(name))
+                .for_each(&mut report);
+            names_after(&code, "crate::")
+                .filter(|name| re_exported.contains(name))
+                .for_each(&mut report);
+            if code.contains("super::super")
+                || path.ends_with(format!("{layer}/mod.rs")) && code.contains("super::")
+            {
+                report("super");
+            }
+        }
+    }
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
 }
 
 /// Lists every crate in the dependency tree of `packages`, with its enabled features.

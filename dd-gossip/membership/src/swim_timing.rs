@@ -59,8 +59,8 @@ impl SwimTiming {
     /// Checks that the settings are consistent.
     ///
     /// Each duration must be between [`MIN_INTERVAL`](dd_gossip_types::MIN_INTERVAL) and
-    /// [`MAX_INTERVAL`](dd_gossip_types::MAX_INTERVAL). `answer` must be at most a third of `probe`, and
-    /// `suspect` must be at least `probe`.
+    /// [`MAX_INTERVAL`](dd_gossip_types::MAX_INTERVAL). `answer` must be at most a third of
+    /// `probe`, and `suspect` must be at least `probe`.
     ///
     /// # Errors
     ///

@@ -14,7 +14,8 @@ type Split = fn(&[u8]) -> Option<(usize, &[u8])>;
 pub(crate) struct Namespaces(Split);
 
 impl Namespaces {
-    /// Registers the prefixes that `split` recognises. Its numbers must be below [`MAX_NAMESPACES`].
+    /// Registers the prefixes that `split` recognises. Its numbers must be below
+    /// [`MAX_NAMESPACES`].
     pub(crate) const fn new(split: Split) -> Self {
         Self(split)
     }

@@ -15,8 +15,8 @@
 //! | `quorum` | Write and read quorums | `core` |
 //! | `core` | The keys, the peers and the replication protocol | |
 //!
-//! The other files here hold the methods of [`Replica`], which pass each input to the layers that it
-//! concerns.
+//! The other files here hold the methods of [`Replica`], which pass each input to the layers that
+//! it concerns.
 
 mod barriers;
 pub(crate) mod core;

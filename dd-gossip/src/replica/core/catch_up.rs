@@ -5,10 +5,10 @@
 //! every input that can change its answer. Catching up is final: a replica that later falls behind
 //! reports its lag, but keeps serving, as it does during a partition.
 //!
-//! A node that has not joined a cluster yet knows none or only some of the members, so it would mistake itself for the whole
-//! cluster. It would be caught up and have a vote at once, and would keep that vote after joining
-//! the minority side of a partition. Until it has joined, it therefore does not finish its
-//! catch-up, gains no vote and completes no majority barrier.
+//! A node that has not joined a cluster yet knows none or only some of the members, so it would
+//! mistake itself for the whole cluster. It would be caught up and have a vote at once, and would
+//! keep that vote after joining the minority side of a partition. Until it has joined, it therefore
+//! does not finish its catch-up, gains no vote and completes no majority barrier.
 
 use std::time::Duration;
 

@@ -147,7 +147,8 @@ impl Core {
         Some(Refusal::SealConflict { sealed, must_reset })
     }
 
-    /// Acts on a `refusal` of the data from `node`. Stops replicating if this replica must be reset.
+    /// Acts on a `refusal` of the data from `node`. Stops replicating if this replica must be
+    /// reset.
     pub(crate) fn refuse(&mut self, node: &NodeId, refusal: Refusal) {
         let Refusal::SealConflict { sealed, must_reset } = refusal else {
             return;

@@ -259,8 +259,8 @@ impl Core {
         Ok(())
     }
 
-    /// Handles a peer's report that its context has the `hash` from our last digest. Returns whether
-    /// that digest is still the last one.
+    /// Handles a peer's report that its context has the `hash` from our last digest. Returns
+    /// whether that digest is still the last one.
     pub(crate) fn handle_same(
         &mut self,
         now: Time,

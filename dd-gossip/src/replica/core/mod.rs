@@ -1,8 +1,9 @@
 //! The lowest layer of the replica: the keys, the peers and the protocol that replicates the keys.
 //!
 //! The core pushes local events, merges those of its peers, and repairs losses through
-//! anti-entropy. It never calls the layers above it. What it needs from them arrives as an argument,
-//! and what they need to know is a return value or [recorded progress](Core::record_progress).
+//! anti-entropy. It never calls the layers above it. What it needs from them arrives as an
+//! argument, and what they need to know is a return value or [recorded
+//! progress](Core::record_progress).
 
 pub(super) mod anti_entropy;
 pub(super) mod catch_up;

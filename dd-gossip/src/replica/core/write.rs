@@ -12,8 +12,8 @@ impl Core {
     /// whether it created any events.
     ///
     /// Every write of the application goes through this function, so this is the place to reject
-    /// writes. Events from other nodes must not be rejected because of a local limit, or the replica would diverge
-    /// permanently.
+    /// writes. Events from other nodes must not be rejected because of a local limit, or the
+    /// replica would diverge permanently.
     pub(crate) fn write_raw<R, E: From<UpdateError>>(
         &mut self,
         now: Time,

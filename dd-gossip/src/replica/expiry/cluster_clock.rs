@@ -131,7 +131,8 @@ impl ClusterClock {
         self.is_confirmed && !self.is_disputed
     }
 
-    /// Returns whether the cluster clock is trusted, and all members have had time to report theirs.
+    /// Returns whether the cluster clock is trusted, and all members have had time to report
+    /// theirs.
     pub(crate) fn is_established(&self, now: Time) -> bool {
         let has_waited = self.compared.is_some_and(|at| now >= at + SETTLING_DELAY);
         has_waited && self.is_trusted()

@@ -36,9 +36,9 @@ pub(crate) struct Evictable {
 }
 
 impl Evictable {
-    /// Returns whether `key`, from which the prefix of its namespace was removed, starts with one of
-    /// the eviction prefixes. Internal keys of the store and its servers, which start with byte 0
-    /// or 1, never match.
+    /// Returns whether `key`, from which the prefix of its namespace was removed, starts with one
+    /// of the eviction prefixes. Internal keys of the store and its servers, which start with byte
+    /// 0 or 1, never match.
     pub(super) fn covers(&self, key: &[u8]) -> bool {
         let mut prefixes = self.prefixes.iter();
         prefixes.any(|prefix| key.starts_with(prefix)) && key.first() > Some(&1)

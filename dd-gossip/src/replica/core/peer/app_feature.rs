@@ -2,7 +2,8 @@
 //!
 //! Every version stores and replicates any value, but an older application may misread a new
 //! format. A writer therefore checks
-//! [`Transaction::app_feature_support`](crate::Transaction::app_feature_support) before it uses one.
+//! [`Transaction::app_feature_support`](crate::Transaction::app_feature_support) before it uses
+//! one.
 
 use crate::NodeId;
 use crate::replica::core::peers::Peers;
