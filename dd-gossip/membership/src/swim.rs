@@ -6,7 +6,7 @@
 //! Group Membership Protocol* (2002), including suspicion, and tolerates packet loss.
 //!
 //! The `states` module derives the member states from foca's view and the
-//! [roster](crate::roster), which lists the nodes that belong to the cluster. The `roster_sync`
+//! [roster], which lists the nodes that belong to the cluster. The `roster_sync`
 //! module keeps the nodes' rosters in sync.
 
 mod bootstrap;

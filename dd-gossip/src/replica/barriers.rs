@@ -12,7 +12,8 @@ impl Replica {
     ///
     /// # Errors
     ///
-    /// Returns [`TooManyBarriers`] if [`MAX_BARRIERS`] confirmations are already pending.
+    /// Returns [`TooManyBarriers`] if [`MAX_BARRIERS`](crate::MAX_BARRIERS) confirmations are
+    /// already pending.
     #[doc(alias = "write quorum")]
     pub fn begin_confirm(&mut self, needed: usize) -> Result<Confirm, TooManyBarriers> {
         self.quorum.begin_confirm(&mut self.core, needed)
@@ -27,7 +28,8 @@ impl Replica {
     ///
     /// # Errors
     ///
-    /// [`TooManyBarriers`] if [`MAX_BARRIERS`] confirmations are already waiting.
+    /// [`TooManyBarriers`] if [`MAX_BARRIERS`](crate::MAX_BARRIERS) confirmations are already
+    /// waiting.
     pub fn begin_confirm_at(&mut self, level: Consistency) -> Result<Confirm, TooManyBarriers> {
         self.quorum.begin_confirm_at(&mut self.core, level)
     }
@@ -53,7 +55,8 @@ impl Replica {
     ///
     /// # Errors
     ///
-    /// Returns [`TooManyBarriers`] if [`MAX_BARRIERS`] refreshes are already pending.
+    /// Returns [`TooManyBarriers`] if [`MAX_BARRIERS`](crate::MAX_BARRIERS) refreshes are already
+    /// pending.
     #[doc(alias = "read quorum")]
     pub fn begin_refresh(&mut self) -> Result<Refresh, TooManyBarriers> {
         self.quorum.begin_refresh(&mut self.core)

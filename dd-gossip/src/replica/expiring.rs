@@ -77,8 +77,8 @@ impl Replica {
     /// Sets the idle timeout of keys that start with `prefix`, or removes it if `timeout` is
     /// `None`. Such a key expires once it has not been written for `timeout`.
     ///
-    /// The timeout must be at least [`MIN_IDLE`]. It is rounded up to whole milliseconds and capped
-    /// at [`MAX_IDLE`].
+    /// The timeout must be at least [`MIN_IDLE`](crate::MIN_IDLE). It is rounded up to whole
+    /// milliseconds and capped at [`MAX_IDLE`](crate::MAX_IDLE).
     ///
     /// # Errors
     ///

@@ -155,7 +155,8 @@ impl Replica {
         self.core.can_catch_up()
     }
 
-    /// Returns `true` if this replica has detected damage. See [`Event::Damaged`].
+    /// Returns `true` if this replica has detected damage. See
+    /// [`Event::Damaged`](crate::Event::Damaged).
     pub fn is_damaged(&self) -> bool {
         self.core.health.is_damaged()
     }

@@ -181,12 +181,14 @@ impl Replica {
         self.expiry.cap_never_records(memory_limit);
     }
 
-    /// Lowers the number of tombstones that may wait for peers from [`MAX_TOMBSTONES`] to `count`.
+    /// Lowers the number of tombstones that may wait for peers from
+    /// [`MAX_TOMBSTONES`](crate::MAX_TOMBSTONES) to `count`.
     pub fn set_tombstone_budget(&mut self, count: u64) {
         self.maintenance.set_tombstone_budget(count);
     }
 
-    /// Reports why tombstones are being kept, ignoring [`MAX_TOMBSTONES`]. O(tombstones × peers).
+    /// Reports why tombstones are being kept, ignoring [`MAX_TOMBSTONES`](crate::MAX_TOMBSTONES).
+    /// O(tombstones × peers).
     pub fn tombstones_awaited(&self, now: Time) -> TombstonesAwaited {
         self.defer_tombstones_awaited(now)()
     }

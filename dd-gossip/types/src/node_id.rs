@@ -16,7 +16,7 @@ pub const MAX_NAME: usize = 63;
 /// The name of a node.
 ///
 /// The name is stable across restarts and is bound to the node's certificate. A restart only
-/// changes the incarnation in the node's [`ReplicaId`](crdt_core::ReplicaId).
+/// changes the incarnation in the node's [`ReplicaId`].
 ///
 /// A name consists of 1 to 63 characters from `a-z`, `0-9` and `-`, and must not start or end with
 /// `-`.

@@ -29,9 +29,9 @@ pub(crate) struct Startup {
     is_caught_up: bool,
     /// Whether the process started with data from its disk.
     has_data: bool,
-    /// Events that the replica [needs in any case](Replica::require_for_catch_up).
+    /// Events that the replica [needs in any case](crate::Replica::require_for_catch_up).
     required: Context,
-    /// Whether the members [refuse this node](Replica::set_refused).
+    /// Whether the members [refuse this node](crate::Replica::set_refused).
     is_refused: bool,
     /// Whether the wait for silent members is over.
     has_waited: bool,

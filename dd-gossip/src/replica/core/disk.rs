@@ -18,7 +18,7 @@ pub(crate) struct Disk {
     written: Context,
     /// Whether a write must be on a node's disk to count as confirmed by that node.
     acknowledges: bool,
-    /// Whether the disk [has failed or stalled](Replica::set_disk_sick).
+    /// Whether the disk [has failed or stalled](crate::Replica::set_disk_sick).
     is_sick: bool,
 }
 

@@ -26,7 +26,8 @@ pub enum Event {
     CaughtUp,
     /// A peer has the same context but a different state, so one of the two replicas is corrupt.
     Diverged(NodeId),
-    /// This replica detected that it is damaged, and must be reset with [`Replica::reset`].
+    /// This replica detected that it is damaged, and must be reset with
+    /// [`Replica::reset`](crate::Replica::reset).
     Damaged(Damage),
 }
 
@@ -84,7 +85,8 @@ pub struct Counts {
     pub transactions_forgotten: u64,
     /// Number of keys whose deadline passed while their values were visible on this replica.
     pub keys_expired: u64,
-    /// Number of keys that this replica [evicted](Replica::set_eviction) before their deadline.
+    /// Number of keys that this replica [evicted](crate::Replica::set_eviction) before their
+    /// deadline.
     pub keys_evicted: u64,
     /// Number of finished scrub passes, each of which recomputes and checks the fingerprint.
     pub scrubs: u64,

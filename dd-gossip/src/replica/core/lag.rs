@@ -14,7 +14,8 @@ use crate::{NodeId, Time};
 /// healthy peer stays at zero.
 const LAG_RESOLUTION_MS: u64 = 100;
 
-/// A peer's progress through this replica's own events. See [`Replica::peer_progress`].
+/// A peer's progress through this replica's own events. See
+/// [`Replica::peer_progress`](crate::Replica::peer_progress).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PushProgress {

@@ -20,8 +20,8 @@ use crate::replica::core::members::DELETION_STAGGER;
 use crate::replica::core::peer::Peer;
 use crate::replica::expiry::Expiry;
 
-/// Number of expired or deleted keys awaiting removal above which a replica is under
-/// [memory pressure](Replica::set_memory_pressure), even if it has no memory limit. At about 100
+/// Number of expired or deleted keys awaiting removal above which a replica is under [memory
+/// pressure](crate::Replica::set_memory_pressure), even if it has no memory limit. At about 100
 /// bytes for each key, this amounts to 64 MiB.
 pub const MAX_WAITING: usize = 640 * 1024;
 

@@ -10,9 +10,9 @@
 //!   itself damaged if no peer agrees with it and two agree with each other. For a read replica, a
 //!   single mismatch with its source is enough.
 //!
-//! A damaged replica emits [`Event::Damaged`] once, and its driver must [reset](Replica::reset) it.
-//! If two members disagree and there is no third, the mismatch is [reported](Event::Diverged) but
-//! neither is reset, because the damaged one could win.
+//! A damaged replica emits [`Event::Damaged`] once, and its driver must
+//! [reset](crate::Replica::reset) it. If two members disagree and there is no third, the mismatch
+//! is [reported](Event::Diverged) but neither is reset, because the damaged one could win.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

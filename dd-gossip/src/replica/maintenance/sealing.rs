@@ -34,7 +34,7 @@
 //! A replica that the coordinator did not know as a member may disagree with a seal:
 //!
 //! * If it has seen no events from the sealed incarnation, a reconciliation brings it up to date.
-//! * Otherwise it is [reset](Replica::reset), and peers accept no data from it until then. It may
+//! * Otherwise it is [reset](crate::Replica::reset), and peers accept no data from it until then. It may
 //!   hold removals that the seal does not cover, and the events they removed are indistinguishable
 //!   from garbage-collected ones. Digests only show that two sets differ, so a replica that has
 //!   seen *fewer* events is reset too. The reset loses any events that only this replica had.

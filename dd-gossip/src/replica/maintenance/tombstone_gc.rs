@@ -48,9 +48,9 @@ const INHERITANCE_RETENTION: Duration = Duration::from_secs(60 * 60);
 /// Maximum number of tombstones kept while waiting for peers. At about 100 bytes each, this is 64
 /// MiB.
 ///
-/// Above this or a [lower budget](Replica::set_tombstone_budget), the older half is collected
-/// without waiting, and a peer that is missing them catches up by reconciliation. Newer tombstones
-/// are kept, as are tombstones of counters whose owners have not responded.
+/// Above this or a [lower budget](crate::Replica::set_tombstone_budget), the older half is
+/// collected without waiting, and a peer that is missing them catches up by reconciliation. Newer
+/// tombstones are kept, as are tombstones of counters whose owners have not responded.
 pub const MAX_TOMBSTONES: usize = 640 * 1024;
 
 /// Maximum number of tombstones at one path that wait for an unresponsive member. Each reset of a
@@ -461,7 +461,7 @@ impl GcStep<'_> {
 pub struct TombstonesAwaited {
     /// The number of tombstones that each peer is not known to have. Excludes peers that have been
     /// away for longer than [`Timing::away`](crate::Timing::away), and all absent or unresponsive
-    /// peers under [memory pressure](Replica::set_memory_pressure).
+    /// peers under [memory pressure](crate::Replica::set_memory_pressure).
     pub by_peer: BTreeMap<NodeId, u64>,
     /// The number of counter tombstones that are waiting for all peers to learn of them, or for an
     /// absent node that may hold more increments.

@@ -44,11 +44,12 @@ use crate::{FrameError, NodeId, Time};
 /// Maximum number of pending barriers of each kind (confirmations and refreshes).
 pub const MAX_BARRIERS: usize = 4096;
 
-/// Handle for a pending quorum read. See [`Replica::begin_refresh`].
+/// Handle for a pending quorum read. See [`Replica::begin_refresh`](crate::Replica::begin_refresh).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Refresh(u64);
 
-/// Handle for a pending write confirmation. See [`Replica::begin_confirm`].
+/// Handle for a pending write confirmation. See
+/// [`Replica::begin_confirm`](crate::Replica::begin_confirm).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Confirm(u64);
 
@@ -199,7 +200,8 @@ impl Quorum {
         }
     }
 
-    /// Like [`Replica::begin_refresh`], but for internal use and without a limit.
+    /// Like [`Replica::begin_refresh`](crate::Replica::begin_refresh), but for internal use and
+    /// without a limit.
     pub(crate) fn query_all(&mut self, core: &mut Core) -> Refresh {
         self.last += 1;
         let refresh = Refresh(self.last);

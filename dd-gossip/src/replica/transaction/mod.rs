@@ -3,7 +3,7 @@
 //! Transactions also maintain expiry records. A key's *life* begins with a write to a key that has
 //! no visible value, and starts without a deadline. If the key has an expiry record, or one may
 //! still arrive from an absent member, the write overrides it with `NEVER`. Records of the second
-//! kind are only a precaution, and are [capped](Replica::cap_never_records).
+//! kind are only a precaution, and are [capped](crate::Replica::cap_never_records).
 
 mod salvage;
 
@@ -30,7 +30,7 @@ use crate::replica::expiry::Expiry;
 use crate::replica::expiry::context::ExpiryContext;
 use crate::replica::expiry::local_deadlines::ByKey;
 
-/// A transaction in progress. See [`Replica::transaction`].
+/// A transaction in progress. See [`Replica::transaction`](crate::Replica::transaction).
 #[derive(Debug)]
 pub struct Transaction<'a> {
     inner: kernel::Transaction<'a>,
@@ -148,7 +148,7 @@ impl Transaction<'_> {
     }
 
     /// Returns true if the replica is partway through a long sync, so that reads may see an effect
-    /// without its cause. See [`Replica::syncing`].
+    /// without its cause. See [`Replica::syncing`](crate::Replica::syncing).
     pub fn is_syncing(&self) -> bool {
         self.bookkeeping.is_syncing
     }
@@ -193,8 +193,8 @@ impl Transaction<'_> {
     }
 
     /// Replaces the contents of `key` with `former`, taken from [another
-    /// state](Replica::former_values). Concurrent writes from other nodes are preserved. Returns
-    /// `true` if anything changed.
+    /// state](crate::Replica::former_values). Concurrent writes from other nodes are preserved.
+    /// Returns `true` if anything changed.
     pub fn put_back(&mut self, key: &[u8], former: KeyValues<'_>) -> bool {
         self.finish_edit(None);
         let present = self.values().key(key);
@@ -244,7 +244,7 @@ impl Transaction<'_> {
     }
 
     /// Makes this transaction atomically visible on other nodes, as
-    /// [`transaction`](Replica::transaction) does, unless it ends up writing too many keys.
+    /// [`transaction`](crate::Replica::transaction) does, unless it ends up writing too many keys.
     pub fn make_atomic_if_few(&mut self) {
         self.inner.make_atomic_if_few();
     }
@@ -267,8 +267,9 @@ impl Transaction<'_> {
 
     /// Marks the value that this transaction wrote at `key` as never expiring. Unlike
     /// [`begin_life`](Self::begin_life) without a deadline, this also overrides an earlier deadline
-    /// that a connected node wrote concurrently, within the [cap](Replica::cap_never_records).
-    /// Costs one event, or none in a store that has never had a deadline.
+    /// that a connected node wrote concurrently, within the
+    /// [cap](crate::Replica::cap_never_records). Costs one event, or none in a store that has never
+    /// had a deadline.
     pub fn begin_endless_life(&mut self, key: &[u8]) {
         self.override_expiry(key, |expiry| expiry.has_room_for_never);
     }
