@@ -16,7 +16,7 @@ use crdt_core::codec::{DecodeError, Reader, Writer};
 use dd_gossip_types::{FrameError, MAX_NAME, NodeId, Time};
 
 use crate::Message;
-use crate::reader_slots::text;
+use crate::roster::text;
 
 /// The message type. It differs from those of `Swim`, so each ignores the other's messages.
 pub(super) const REPORT: u8 = 10;

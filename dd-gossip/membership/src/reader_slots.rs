@@ -22,7 +22,7 @@ use bytes::Bytes;
 use crdt_core::codec::{DecodeError, Reader, Writer};
 use dd_gossip_types::{FrameError, MAX_NAME, NodeId, Time};
 
-use crate::roster::MAX_ADDRESS;
+use crate::roster::{MAX_ADDRESS, text};
 
 /// Maximum number of read replicas that one node serves directly. Additional ones replicate from
 /// other read replicas.
@@ -146,14 +146,6 @@ fn decode_report(bytes: &[u8]) -> Result<(NodeId, Served), FrameError> {
 fn read_node(r: &mut Reader<'_>) -> Result<NodeId, FrameError> {
     let name = text(r.bytes()?, MAX_NAME)?.parse();
     name.map_err(|_| DecodeError::Invalid("node name").into())
-}
-
-/// Decodes a name or address of up to `max` bytes.
-pub(super) fn text(bytes: &[u8], max: usize) -> Result<&str, FrameError> {
-    if bytes.len() > max {
-        return Err(FrameError::Limit("length of a member's name or address"));
-    }
-    std::str::from_utf8(bytes).map_err(|_| DecodeError::Invalid("text").into())
 }
 
 #[derive(Clone, Debug)]

@@ -9,7 +9,7 @@ use crdt_core::codec::DecodeError;
 use dd_gossip_types::{FrameError, MAX_NAME, NodeId, Region};
 
 use crate::Message;
-use crate::reader_slots::text;
+use crate::roster::text;
 
 pub(super) const REGION: u8 = 8;
 

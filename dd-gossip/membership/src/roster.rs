@@ -14,8 +14,6 @@ use dd_gossip_types::{FrameError, MAX_NAME, NodeId, Time};
 use siphasher::sip::SipHasher24;
 use siphasher::sip128::{self, Hasher128};
 
-use crate::reader_slots::text;
-
 /// Maximum length of a member's address in bytes. Enough for a DNS name and a port.
 pub const MAX_ADDRESS: usize = 260;
 /// Maximum number of members in the roster (membership table), including those that have left or
@@ -284,6 +282,14 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Vec<RosterUpdate>, FrameError> {
     }
     r.finish()?;
     Ok(updates)
+}
+
+/// Decodes a name or address of up to `max` bytes.
+pub(super) fn text(bytes: &[u8], max: usize) -> Result<&str, FrameError> {
+    if bytes.len() > max {
+        return Err(FrameError::Limit("length of a member's name or address"));
+    }
+    std::str::from_utf8(bytes).map_err(|_| DecodeError::Invalid("text").into())
 }
 
 #[cfg(test)]
