@@ -76,9 +76,16 @@ impl World {
     }
 
     fn link_trouble(&self, a: usize, b: usize, since: Duration) -> Option<Excuse> {
-        let disturbance = self.disturbance(a, since).or(self.disturbance(b, since));
+        let of_node = |node| (self.disturbance(node, since)).or(self.paused_intake(node, since));
+        let disturbance = of_node(a).or_else(|| of_node(b));
         let (a, b) = (&self.machines[a].name, &self.machines[b].name);
         disturbance.or_else(|| self.network.trouble(a, b, since))
+    }
+
+    /// Returns an excuse if `node` had no room for its peers' writes while a commit kept a snapshot.
+    fn paused_intake(&self, node: usize, since: Duration) -> Option<Excuse> {
+        self.machines[node].disk_trouble.get().since(since)?;
+        self.process(node)?.at_ceiling.get().since(since)
     }
 
     /// Returns `true` if a long sync may have occupied `node` at `since` or later. Writes that
@@ -141,7 +148,7 @@ impl World {
     /// Like [`lack_of_majority`](Self::lack_of_majority), for calls that need votes. A restarted
     /// node may have to hear from all members before it votes again.
     pub(crate) fn lack_of_voters(&self, node: usize, since: Duration) -> Option<Excuse> {
-        let converged_at = self.converged_at.get();
+        let converged_at = self.convergence_before(since);
         let has_restarted = |other: &usize| self.disturbance(*other, converged_at).is_some();
         let is_connected = |other: &usize| self.separation(node, *other, since).is_none();
         let is_separated = |other: &usize| self.separation_from_any(*other, since).is_some();

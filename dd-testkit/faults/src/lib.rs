@@ -43,7 +43,7 @@ use tokio::task::{LocalSet, spawn_local};
 use tokio::time::sleep;
 
 use crate::nemesis::Nemesis;
-use crate::workloads::WORKLOADS;
+use crate::workloads::{Setup, WORKLOADS, full_cache};
 use crate::world::{CLUSTER, Phase, World};
 
 pub use crate::checks::{Campaign, Check, Tally};
@@ -51,6 +51,8 @@ pub use crate::checks::{Campaign, Check, Tally};
 /// Number of workloads that run together in one seed. A few per seed keep a seed cheap, so a
 /// campaign covers more combinations of faults.
 const WORKLOADS_PER_SEED: usize = 2;
+/// Share of the seeds in which the workloads run beside a full cache.
+const FULL_CACHE_PERCENT: usize = 25;
 /// Time for the last short TTLs to run out before the final checks.
 const SETTLE_TIME: Duration = Duration::from_secs(workloads::SESSION_TTL_SECS + 3);
 
@@ -127,7 +129,9 @@ pub fn run_workload(seed: u64, index: usize) -> Result<Report, Report> {
 async fn play(seed: u64, first_workload: usize) -> Report {
     let mut rng = Rng::new(seed);
     let small_memory = workloads::small_memory(WORKLOADS[first_workload].0);
-    let world = World::new(seed, small_memory, &mut rng);
+    let has_full_cache = small_memory.is_none() && Rng::new(!seed).chance(FULL_CACHE_PERCENT);
+    let memory = small_memory.or(has_full_cache.then_some(full_cache::MEMORY));
+    let world = World::new(seed, memory, &mut rng);
     world.declare(CLUSTER, monitor::CHECKS);
     spawn_local(monitor::run(Rc::clone(&world)));
     let mut nemesis = Nemesis::new(Rc::clone(&world), Rng::new(rng.next_u64()));
@@ -149,15 +153,13 @@ async fn play(seed: u64, first_workload: usize) -> Report {
     }
     let overloads = chosen[0].0 == "overload";
     let mut tasks = Vec::new();
+    if has_full_cache {
+        let setup = Setup::announce(full_cache::NAME, &world, &mut rng, false);
+        tasks.push((full_cache::NAME, spawn_local(full_cache::fill(setup).await)));
+        nemesis.converge().await;
+    }
     for (index, (name, start)) in chosen.into_iter().take(WORKLOADS_PER_SEED).enumerate() {
-        world.log(format!("workload {name}"));
-        world.count(&format!("workload {name}"), 1);
-        let setup = workloads::Setup {
-            name,
-            world: Rc::clone(&world),
-            rng: Rng::new(rng.next_u64()),
-            writes_bursts: index == 0,
-        };
+        let setup = Setup::announce(name, &world, &mut rng, index == 0);
         tasks.push((name, spawn_local(start(setup))));
     }
 
@@ -167,6 +169,7 @@ async fn play(seed: u64, first_workload: usize) -> Report {
     nemesis.run().await;
     world.phase.set(Phase::Settling);
     sleep(SETTLE_TIME).await;
+    world.await_seal().await;
     nemesis.converge().await;
     world.compare_replicas();
     world.phase.set(Phase::Checking);

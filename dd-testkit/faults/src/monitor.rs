@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
-use dd_gossip::Damage;
+use dd_gossip::{Damage, Timing};
 use dd_store::Repair;
 use dd_store::types::Dot;
 use tokio::time::sleep;
@@ -15,6 +15,8 @@ use crate::process::Process;
 use crate::world::{Phase, World};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
+/// Number of seal intervals, which have jitter, within which a replaced process is sealed.
+const SEAL_INTERVALS: u32 = 2;
 
 const NOT_EXCHANGED: &str = "a write did not reach a connected node";
 const READY_TOO_EARLY: &str = "a ready node lacks data from before the last convergence";
@@ -104,6 +106,19 @@ impl World {
             DIVERGED,
             (node, &status.diverged),
         );
+    }
+
+    /// Waits for the seal that ends `syncing` if the rest of a long sync was lost with its sender.
+    pub(crate) async fn await_seal(&self) {
+        let is_syncing = |node: usize| {
+            let process = self.process(node);
+            process.is_some_and(|it| it.store().is_some_and(|store| store.by_bytes().syncing().0))
+        };
+        let end = self.now() + SEAL_INTERVALS * Timing::default().seal;
+        while self.has_lost_backlog.get() && self.now() < end && (0..self.size).any(is_syncing) {
+            self.count("seconds waited for a seal", 1);
+            sleep(Duration::from_secs(1)).await;
+        }
     }
 
     /// Checks that all running nodes are idle and hold the same data.

@@ -121,15 +121,18 @@ const PROCESS_FAULTS: [ProcessFault; 14] = [
 enum OutageKind {
     Stopped,
     Isolated,
-    /// It receives a few kB per second, and so falls behind like a member that is loading.
+    /// It is replaced by an empty node, which takes most of the outage to load the data.
+    Loading,
+    /// It receives less than the clients write.
     Lagging,
     HungDisk,
     FullDisk,
 }
 
-const OUTAGE_KINDS: [OutageKind; 5] = [
+const OUTAGE_KINDS: [OutageKind; 6] = [
     OutageKind::Stopped,
     OutageKind::Isolated,
+    OutageKind::Loading,
     OutageKind::Lagging,
     OutageKind::HungDisk,
     OutageKind::FullDisk,
@@ -180,15 +183,26 @@ impl Nemesis {
         if kind == OutageKind::Stopped {
             self.stop(node).await;
         }
-        world.outage.set(Some(Outage { node, detected_at }));
+        let excuse = (kind == OutageKind::Lagging).then_some("a link is slower than the writes");
+        world.outage.set(Some(Outage {
+            node,
+            detected_at,
+            excuse,
+        }));
+        let throttle = |bytes_per_sec| {
+            let to = &world.machines[node].name;
+            let others = world.machines.iter().filter(|from| from.name != *to);
+            others.for_each(|from| world.network.throttle(&from.name, to, bytes_per_sec));
+        };
         match kind {
             OutageKind::Stopped => {}
             OutageKind::Isolated => self.isolate(&[node]),
-            OutageKind::Lagging => {
-                let to = &world.machines[node].name;
-                let others = world.machines.iter().filter(|from| from.name != *to);
-                others.for_each(|from| world.network.throttle(&from.name, to, 3_000));
+            OutageKind::Loading => {
+                self.wipe(node);
+                throttle(30_000);
+                world.start(node, 0);
             }
+            OutageKind::Lagging => throttle(3_000),
             OutageKind::HungDisk => self.break_disk(ProcessFault::HungDisk, node),
             OutageKind::FullDisk => self.break_disk(ProcessFault::FullDisk, node),
         }
@@ -200,7 +214,7 @@ impl Nemesis {
             OutageKind::Stopped => world.start(node, 0),
             OutageKind::HungDisk => self.expect_report(node, ProblemKind::DiskStalled).await,
             OutageKind::FullDisk => self.expect_report(node, ProblemKind::DiskFails).await,
-            OutageKind::Isolated | OutageKind::Lagging => {}
+            OutageKind::Isolated | OutageKind::Loading | OutageKind::Lagging => {}
         }
         self.converge().await;
     }
@@ -634,7 +648,7 @@ impl Nemesis {
         let failure = "the cluster did not converge";
         self.world.expect(converged.is_ok(), failure, start);
         if let Ok(events) = converged {
-            self.world.converged_at.set(self.world.now());
+            self.world.converged_at.borrow_mut().push(self.world.now());
             self.world.converged.replace(events);
         }
     }

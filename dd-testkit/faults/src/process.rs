@@ -34,6 +34,8 @@ pub(crate) struct Process {
     pub(crate) ready_at: Cell<Option<Duration>>,
     /// The latest time that the process was paused, or told to stop or leave.
     pub(crate) trouble: Cell<Trouble>,
+    /// The latest time that the process was at its memory ceiling.
+    pub(crate) at_ceiling: Cell<Trouble>,
     /// Set once the process takes no more commands, because it is about to leave the cluster.
     pub(crate) is_draining: Cell<bool>,
     /// A callback that runs just before a graceful stop. It is skipped if the process is not
@@ -58,6 +60,7 @@ impl Process {
             host,
             ready_at: Cell::new(None),
             trouble: Cell::default(),
+            at_ceiling: Cell::default(),
             is_draining: Cell::new(false),
             before_stop: Cell::new(None),
             data: DistributedData::new(),

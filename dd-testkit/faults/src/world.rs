@@ -72,6 +72,8 @@ pub(crate) struct Outage {
     pub(crate) node: usize,
     /// When the other nodes have noticed it, and have had time to free memory.
     pub(crate) detected_at: Duration,
+    /// Why the other nodes may fill up with expired keys all the same.
+    pub(crate) excuse: Option<Excuse>,
 }
 
 /// The middle of a long fault. Clients slow down in it, because commands take most of a run's CPU
@@ -119,10 +121,12 @@ pub(crate) struct World {
     pub(crate) bursts: RefCell<Vec<usize>>,
     /// Crashes that may have lost acknowledged writes.
     pub(crate) losses: RefCell<Vec<Loss>>,
-    /// When all nodes were last seen to be ready and to have converged.
-    pub(crate) converged_at: Cell<Duration>,
-    /// The events that all nodes had at that time.
+    /// Each time at which all nodes were seen to be ready and to have converged.
+    pub(crate) converged_at: RefCell<Vec<Duration>>,
+    /// The events that all nodes had at the last of these times.
     pub(crate) converged: RefCell<Context>,
+    /// Whether a process has ended while it may have been sending a long sync.
+    pub(crate) has_lost_backlog: Cell<bool>,
     pub(crate) lull: Cell<Lull>,
     epoch: Instant,
     /// Seeds the random numbers of each new process.
@@ -155,6 +159,8 @@ impl World {
         let machines: Vec<_> = (0..size + SPARE_NODES).map(machine).collect();
         let names = machines.iter().map(|machine| machine.name.clone());
         let bytes_per_sec = [200_000, 1_000_000, 20_000_000][rng.below(3)];
+        // An empty node has to load a full store within seconds.
+        let bytes_per_sec = bytes_per_sec.max(small_memory.map_or(0, |it| it.limit / 6));
         let mut config = StoreConfig::default();
         config.max_memory = Some(MaxMemory::new(MEMORY_LIMIT).with_ceiling(2 * MEMORY_LIMIT));
         if let Some(SmallMemory { limit, evict }) = small_memory {
@@ -173,7 +179,8 @@ impl World {
             outage: Cell::new(None),
             bursts: RefCell::default(),
             losses: RefCell::default(),
-            converged_at: Cell::default(),
+            converged_at: RefCell::default(),
+            has_lost_backlog: Cell::new(false),
             converged: RefCell::default(),
             lull: Cell::default(),
             epoch: Instant::now(),
@@ -201,6 +208,13 @@ impl World {
     /// Returns the virtual time since the start of the run.
     pub(crate) fn now(&self) -> Duration {
         self.epoch.elapsed()
+    }
+
+    /// Returns when the cluster had last converged at `time`.
+    pub(crate) fn convergence_before(&self, time: Duration) -> Duration {
+        let times = self.converged_at.borrow();
+        let last = times.iter().rfind(|at| **at <= time);
+        last.copied().unwrap_or_default()
     }
 
     pub(crate) fn process(&self, node: usize) -> Option<Rc<Process>> {
@@ -253,6 +267,11 @@ impl World {
         };
         process.trouble.set(Trouble::ongoing("the node is down"));
         machine.killed_at.set(self.now());
+        let since = self.convergence_before(self.now());
+        let was_sending = |to: &Machine| self.network.was_busy(&machine.name, &to.name, since);
+        if self.machines.iter().any(was_sending) {
+            self.has_lost_backlog.set(true);
+        }
         process.host.freeze();
         self.network.set_awake(&machine.name, false);
         machine.disk.crash(&mut self.rng.borrow_mut());

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use dd_store::MAX_WRITE_WAIT;
 use dd_testkit::Rng;
 use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
@@ -25,8 +26,8 @@ const BLOCK_TIME: Duration = Duration::from_secs(2);
 const PATIENCE: Duration = Duration::from_secs(3);
 /// Time in which a node serves a blocked client once it has a job.
 const SERVE_TIME: Duration = Duration::from_millis(2);
-/// Time in which backpressure admits a waiting write: two pulses of the minimum rate.
-const BACKPRESSURE_TIME: Duration = Duration::from_millis(200);
+/// Interval at which a node admits the writers that backpressure holds.
+const PULSE_INTERVAL: Duration = Duration::from_millis(100);
 /// A node may conclude this long after a fault has ended that it has lost the majority.
 const DETECTION_TIME: Duration = Duration::from_secs(2);
 
@@ -144,8 +145,14 @@ impl BlockingPops {
         let is_served = || length == 0 || self.workers.blocked_on(node) != blocked;
         sleep(SERVE_TIME).await;
         // A pop is a write, so backpressure may hold it before it has looked at the queue.
-        if !is_served() {
-            sleep(BACKPRESSURE_TIME).await;
+        let world = client.world();
+        let has_backpressure = || {
+            let process = world.process(node);
+            process.is_some_and(|it| it.store().is_some_and(|store| !store.by_bytes().has_room()))
+        };
+        let end = world.now() + MAX_WRITE_WAIT + PULSE_INTERVAL;
+        while !is_served() && has_backpressure() && world.now() < end {
+            sleep(SERVE_TIME).await;
         }
         let is_served = is_served();
         let excuse = client.world().disturbance(node, first);

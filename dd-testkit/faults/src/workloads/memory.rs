@@ -24,7 +24,7 @@ const CACHE_KEYS_PER_ROUND: usize = 45;
 /// Time within which a full node must accept writes again after data has been deleted.
 const RESUME_TIME: Duration = Duration::from_secs(2);
 /// A TTL in seconds that outlasts every wrong clock.
-const LONG_TTL_SECS: u64 = 864_000;
+pub(super) const LONG_TTL_SECS: u64 = 864_000;
 
 /// Returns the memory settings of `workload`, if it is one of these.
 pub(crate) fn small_memory(workload: &str) -> Option<SmallMemory> {
@@ -101,7 +101,9 @@ impl Workload for Cache {
         let commands = keys.map(|key| format!("SET c:{batch}:{key} value EX 1\n"));
         let written = unless_full(client.call(&commands.collect::<String>()).await)?;
         if is_outage_detected(client) {
-            client.expect(written.is_some(), "refused with a member down", batch);
+            let excuse = outage_of_another(client).and_then(|outage| outage.excuse);
+            let failure = "refused with a member down";
+            client.expect_unless(excuse, written.is_some(), failure, batch);
             client.world().count("cache writes during an outage", 1);
         }
         if client.rng.chance(30) {
@@ -127,8 +129,8 @@ impl Workload for Cache {
 pub(super) struct FullStore;
 
 impl FullStore {
-    /// Fills the store, deletes every second key, and returns whether writes resume in time.
-    async fn fill_and_delete(client: &mut Client) -> Step<bool> {
+    /// Fills the store, deletes every second key, and returns the outcome of a later write.
+    async fn fill_and_delete(client: &mut Client) -> Step<Step> {
         const BATCH: u64 = 100;
         let mut is_full = false;
         // Every key takes more than 10 bytes.
@@ -145,7 +147,12 @@ impl FullStore {
         let commands = keys.map(|key| format!("DEL k:{key}\n"));
         client.call(&commands.collect::<String>()).await?;
         sleep(RESUME_TIME).await;
-        Ok(unless_full(client.call("SET probe 1").await)?.is_some())
+        match client.call("SET probe 1").await {
+            Err(Interrupted::Refused(error)) if error.contains("OOM") => {
+                Ok(Err(Interrupted::Refused(error)))
+            }
+            outcome => outcome.map(|_| Ok(())),
+        }
     }
 }
 
@@ -159,12 +166,16 @@ impl Workload for FullStore {
 
     async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
         let is_checked = is_outage_detected(client);
-        if client.node != OUTAGE_SURVIVOR || !is_checked && !client.rng.chance(5) {
+        if client.node != OUTAGE_SURVIVOR {
             return Ok(());
         }
-        let has_resumed = Self::fill_and_delete(client).await?;
+        if !is_checked && !client.rng.chance(5) {
+            // A node only notices that its disk hangs if it has something to commit.
+            return unless_full(client.call("SET probe 1").await).map(drop);
+        }
+        let probe = Self::fill_and_delete(client).await?;
         if is_checked && is_outage_detected(client) {
-            client.expect(has_resumed, "deleting did not end the refusal", ());
+            client.expect(probe.is_ok(), "deleting did not end the refusal", probe);
             client.world().count("refusals during an outage", 1);
         }
         Ok(())
@@ -174,8 +185,8 @@ impl Workload for FullStore {
         if client.node == OUTAGE_SURVIVOR {
             // The two sides of a partition may each have filled the store.
             client.call("FLUSHALL").await?;
-            let has_resumed = Self::fill_and_delete(client).await?;
-            client.expect(has_resumed, "deleting did not end the refusal", ());
+            let probe = Self::fill_and_delete(client).await?;
+            client.expect(probe.is_ok(), "deleting did not end the refusal", probe);
         }
         Ok(())
     }

@@ -12,6 +12,7 @@ use tokio::time::sleep;
 use super::collections::SET;
 use super::{BURST_SIZE, Workload};
 use crate::client::{Client, Interrupted, Step};
+use crate::health::Trouble;
 
 /// Time after which a node has noticed a change of its resident memory.
 const MEASURE_TIME: Duration = Duration::from_millis(20);
@@ -29,6 +30,10 @@ async fn set_pressure(client: &Client, is_at_ceiling: bool) -> Step {
     process
         .host
         .set_resident_memory(if is_at_ceiling { ceiling } else { 0 });
+    process.at_ceiling.update(|before| match is_at_ceiling {
+        true => Trouble::ongoing("a node at its ceiling waits for its sick disk"),
+        false => before.ended(world.now()),
+    });
     sleep(MEASURE_TIME).await;
     Ok(())
 }

@@ -7,6 +7,7 @@ mod collections;
 mod counters;
 mod databases;
 mod deliveries;
+pub(crate) mod full_cache;
 mod handles;
 mod hyper_log_log;
 mod indexes;
@@ -156,11 +157,39 @@ async fn write_burst(client: &mut Client) -> Step {
 }
 
 pub(crate) struct Setup {
-    pub(crate) name: &'static str,
-    pub(crate) world: Rc<World>,
-    pub(crate) rng: Rng,
+    name: &'static str,
+    world: Rc<World>,
+    rng: Rng,
     /// Whether this workload writes the bursts that the nemesis requests.
-    pub(crate) writes_bursts: bool,
+    writes_bursts: bool,
+}
+
+impl Setup {
+    /// Logs and counts that the workload `name` is about to start.
+    pub(crate) fn announce(
+        name: &'static str,
+        world: &Rc<World>,
+        rng: &mut Rng,
+        writes_bursts: bool,
+    ) -> Self {
+        world.log(format!("workload {name}"));
+        world.count(&format!("workload {name}"), 1);
+        Self {
+            name,
+            world: Rc::clone(world),
+            rng: Rng::new(rng.next_u64()),
+            writes_bursts,
+        }
+    }
+
+    /// Returns an empty history for the workload.
+    fn history(&self) -> Rc<History> {
+        Rc::new(History {
+            name: self.name,
+            world: Rc::clone(&self.world),
+            writes: RefCell::default(),
+        })
+    }
 }
 
 fn start<W: Workload>(workload: W, mut setup: Setup) -> Pin<Box<dyn Future<Output = ()>>> {
@@ -168,11 +197,7 @@ fn start<W: Workload>(workload: W, mut setup: Setup) -> Pin<Box<dyn Future<Outpu
     setup.world.declare(CLUSTER, DRIVER_CHECKS);
     setup.world.declare(setup.name, W::CHECKS);
     let workload = Rc::new(workload);
-    let history = Rc::new(History {
-        name: setup.name,
-        world: Rc::clone(&setup.world),
-        writes: RefCell::default(),
-    });
+    let history = setup.history();
     let clients: Vec<_> = (0..setup.world.machines.len())
         .map(|node| {
             let client = Client::new(Rc::clone(&history), node, Rng::new(setup.rng.next_u64()));

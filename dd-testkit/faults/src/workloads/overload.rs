@@ -32,7 +32,7 @@ const MAX_DRAIN_TIME: Duration = Duration::from_secs(10);
 /// Time in which a node must notice that a peer makes no progress.
 const STALL_DETECTION_TIME: Duration = Duration::from_secs(1);
 /// How long after a pause a node checks for closed connections before it runs commands.
-const STALL_RECOVERY_TIME: Duration = Duration::from_secs(1);
+const STALL_RECOVERY_TIME: Duration = Duration::from_secs(2);
 
 pub(super) struct Overload;
 
@@ -180,7 +180,7 @@ async fn lag_is_reported(client: &Client) -> Step {
                 problem.kind == ProblemKind::Lagging
                     && problem.node.as_ref() == Some(&world.machines[1].name)
             });
-            let example = (node, is_lagging);
+            let example = (node, is_lagging, &problems);
             client.expect(is_reported == is_lagging, "lag was misreported", example);
         }
     }

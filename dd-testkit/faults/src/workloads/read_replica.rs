@@ -6,10 +6,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dd_gossip::Damage;
 use dd_redis::serve_in_memory;
 use dd_store::host::{inherit, run_on};
 use dd_store::types::Context;
-use dd_store::{Cluster, DistributedData, NodeId, ReaderMembership, Store, StoreConfig};
+use dd_store::{Cluster, DistributedData, NodeId, ReaderMembership, Repair, Store, StoreConfig};
 use dd_testkit::{FaultyDisk, Rng};
 use tokio::io::{DuplexStream, duplex};
 use tokio::sync::mpsc::{Sender, channel};
@@ -158,6 +159,18 @@ impl Reader {
         self.source = source.ok_or(NO_SOURCE).and_then(follow);
     }
 
+    /// Checks that the read replica, which has been ready before, still is. It only starts over if
+    /// it has events that the members lost. Returns whether it is ready.
+    fn check_ready(&self, client: &Client) -> bool {
+        let repairs = self.store.status().map(|status| status.repairs);
+        let was_ahead = |repair: &Repair| repair.damage == Damage::Ahead;
+        let is_ready = self.store.is_ready();
+        let excuse = (!is_ready && repairs.iter().flatten().any(was_ahead))
+            .then_some("the read replica resyncs after the members lost writes");
+        client.expect_unless(excuse, is_ready, "the read replica is not ready", repairs);
+        is_ready
+    }
+
     async fn check_reads(&mut self, client: &Client, writes: &Deliveries) {
         for write in writes.take_due(client) {
             let Some(reply) = self.call(client, &format!("GET page:{}", write.item)).await else {
@@ -196,7 +209,7 @@ async fn run_reader(mut client: Client, writes: Rc<Deliveries>) {
     while world.phase.get() != Phase::Checking {
         reader.track_source(&client);
         has_been_ready |= reader.store.is_ready();
-        if has_been_ready {
+        if has_been_ready && reader.check_ready(&client) {
             reader.check_reads(&client, &writes).await;
         }
         sleep(POLL_INTERVAL).await;
@@ -225,6 +238,7 @@ impl Workload for ReadReplica {
         "the read replica did not converge",
         "the read replica did not reply",
         "the read replica has no working source",
+        "the read replica is not ready",
     ];
 
     async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
