@@ -120,6 +120,12 @@ impl World {
         for at in 0..self.nodes.len() {
             self.restart_node(at)?;
         }
+        // A starting replica waits for the events of a member that is up.
+        let nodes = 0..self.nodes.len();
+        let lost = Vec::from_iter(nodes.clone().filter(|at| self.nodes[*at].replica.is_none()));
+        if !lost.is_empty() {
+            nodes.for_each(|at| self.assign_regions(at, &lost));
+        }
         self.bootstrap_if_needed()?;
         self.pass(Duration::from_secs(1))?;
         self.restore_connections();

@@ -118,7 +118,7 @@ impl World {
         // Record the events of the new replica, which starts by rewriting its process's owned keys.
         self.tally.owned_put_right += self.record_new_events(at, &DotStore::new())?.len() as u64;
         self.restore_after_reset(at)?;
-        self.assign_regions(at);
+        self.assign_regions(at, &[]);
         self.pump(at, "a reset")
     }
 }

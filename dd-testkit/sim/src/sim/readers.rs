@@ -211,8 +211,11 @@ impl World {
         let mut result = Ok(());
         while result.is_ok() && !self.has_all(&reader) {
             if self.now > deadline {
+                let source = reader.source.and_then(|(at, id)| self.running(at, id));
+                let source = source.map(|source| source.status());
                 result = Err(format!(
-                    "the read replica has not caught up {CATCH_UP_TIMEOUT:?} after healing: {:?}",
+                    "the read replica has not caught up {CATCH_UP_TIMEOUT:?} after healing: {:?}\n\
+                     its source: {source:?}",
                     reader.replica.status()
                 ));
                 break;

@@ -131,8 +131,9 @@ impl World {
         }
         let body: Vec<u8> = (0..rng.below(200)).map(|_| rng.next_u64() as u8).collect();
         let frame = if self.members.is_some() && rng.chance(30) {
-            // Send a membership message of a kind that this version does not know.
-            membership_frame(&[&[9 + rng.below(247) as u8], body.as_slice()].concat())
+            // Send a membership message of a kind that this version does not know. Kinds are
+            // numbered from zero.
+            membership_frame(&[&[128 + rng.below(128) as u8], body.as_slice()].concat())
         } else {
             let mut w = Writer::new();
             w.byte(FRAME_VERSION);

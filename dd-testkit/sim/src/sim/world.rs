@@ -619,7 +619,7 @@ impl World {
             disks.adopt(self.now, at, &mut replica);
         }
         self.nodes[at].replica = Some(replica);
-        self.assign_regions(at);
+        self.assign_regions(at, &[]);
         match self.owned {
             Some(_) => self.record_automatic_changes(at, &state),
             None => Ok(()),
@@ -635,13 +635,17 @@ impl World {
     }
 
     /// Gives the replica a static member list with regions, in runs without dynamic membership.
-    pub(super) fn assign_regions(&mut self, at: usize) {
+    /// The `lost` nodes are down.
+    pub(super) fn assign_regions(&mut self, at: usize, lost: &[usize]) {
         if self.regions.is_none() || self.members.is_some() {
             return;
         }
         let member = |at: usize| {
-            let member = Member::new(name(at), String::new(), 1, MemberState::Up);
-            member.in_region(self.region(at))
+            let state = match lost.contains(&at) {
+                true => MemberState::Down,
+                false => MemberState::Up,
+            };
+            Member::new(name(at), String::new(), 1, state).in_region(self.region(at))
         };
         let members: Vec<Member> = (0..self.nodes.len()).map(member).collect();
         if let Some(replica) = &mut self.nodes[at].replica {
