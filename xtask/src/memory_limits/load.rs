@@ -19,6 +19,8 @@ const MAX_PIPELINE_COMMANDS: usize = 500;
 const MAX_PIPELINE_BYTES: usize = 256 * 1024;
 /// How long a fill retries rejected writes. A node may reject some while it writes a snapshot.
 const FILL_RETRY_TIME: Duration = Duration::from_secs(10);
+/// Maximum duration of a fill. On a busy machine, keys may expire as fast as they are written.
+const MAX_FILL_TIME: Duration = Duration::from_secs(300);
 const FILL_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Minimum share of the intended write rate. A slower run would not put pressure on memory.
@@ -232,7 +234,10 @@ impl Load {
 
     /// Writes new keys until the node stores `bytes` of data.
     pub(super) fn fill_to(&mut self, bytes: u64) -> Result<()> {
+        let began = Instant::now();
         while self.data()? < bytes {
+            let is_in_time = began.elapsed() < MAX_FILL_TIME;
+            ensure!(is_in_time, "the store did not reach {} MB", bytes / MB);
             self.write_retrying(self.next_pipeline())?;
         }
         Ok(())
