@@ -97,6 +97,12 @@ impl Replica {
         self.core.is_sending()
     }
 
+    /// Abandons the syncs and reconciliations that are being sent, which frees their snapshots.
+    /// Returns their receivers, which ask again.
+    pub fn abandon_transfers(&mut self) -> Vec<NodeId> {
+        self.core.abandon_transfers()
+    }
+
     /// Returns the sender of the largest incomplete reconciliation, and the number of bytes
     /// buffered for it. These bytes are not included in [`data_bytes`](Self::data_bytes).
     pub fn staged_bytes(&self) -> Option<(&NodeId, u64)> {

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use crdt_core::Name;
-use dd_gossip::{DiskLog, Replica};
+use dd_gossip::{DiskLog, ExpiredValuesKept, Replica};
 use dd_testkit::FaultyDisk;
 
 use crate::catch_up::resume;
@@ -167,6 +167,29 @@ fn a_member_that_answers_no_request_does_not_hold_up_other_writers() {
     assert!(stores(&net, "a", "cause") && stores(&net, "a", "effect"));
 }
 
+#[test]
+fn a_member_that_answers_no_request_does_not_hold_up_a_lost_push() {
+    let mut net = cluster(&THREE);
+    net.disconnect("a", "c");
+    set(&mut net, "c", "cause", 100, None);
+    net.run_millis(10);
+    net.connect("a", "c");
+    let is_request = |sent: Sent| sent.from == node("a") && craft::kind(&sent.frame) == craft::WANT;
+    while !is_request(net.deliver_one().expect("a sends a request")) {}
+    net.pause_link("c", "a");
+    net.run_millis(10);
+
+    // Node a ignores a push from b, and wants to fetch it right after its request to c.
+    let now = net.now;
+    net["a"].pause_intake(now, true);
+    set(&mut net, "b", "effect", 100, None);
+    net.run_millis(10);
+    let now = net.now;
+    net["a"].pause_intake(now, false);
+    net.run_millis(300);
+    assert!(stores(&net, "a", "cause") && stores(&net, "a", "effect"));
+}
+
 /// Cuts off `a`, the standby of a pair, while `b` extends a session. Returns whether it survives.
 fn session_survives(prepare_standby: impl FnOnce(&mut Net)) -> bool {
     let mut net = cluster(&["a", "b"]);
@@ -278,4 +301,46 @@ fn nodes_that_dropped_their_data_do_not_catch_up_from_each_other() {
     net.connect("b", "c");
     net.run_millis(20 * SECOND);
     assert!(net["a"].is_caught_up() && stores(&net, "a", "session"));
+}
+
+#[test]
+fn a_member_that_answers_too_late_for_expiry_is_reported() {
+    let mut net = cluster(&THREE);
+    set(&mut net, "a", "token", 100, Some(2 * SECOND));
+    net.run_millis(SECOND);
+    press(&mut net, "a");
+    net.pause_link("a", "c");
+    net.pause_link("b", "c");
+    net.run_millis(10 * SECOND);
+    let reason = Some(ExpiredValuesKept::SlowMember);
+    assert_eq!(net["a"].expired_values_kept(), reason);
+    assert!(stores(&net, "a", "token"));
+
+    net.release("a", "c");
+    net.release("b", "c");
+    net.run_millis(5 * SECOND);
+    assert_eq!(net["a"].expired_values_kept(), None);
+    assert!(!stores(&net, "a", "token"));
+}
+
+#[test]
+fn an_abandoned_transfer_frees_its_snapshot_and_starts_over() {
+    let mut net = cluster(&["a", "b"]);
+    isolate(&mut net, "a");
+    press(&mut net, "b");
+    set(&mut net, "b", "old", 100, None);
+    net.delete("b", "old");
+    for n in 0..500 {
+        set(&mut net, "b", &format!("user:{n}"), 4000, None);
+    }
+    net.run_millis(SECOND);
+    net.connect("a", "b");
+    while net["a"].staged_values() == 0 {
+        assert!(net.deliver_one().is_some());
+    }
+    assert!(net["b"].is_sending());
+    assert_eq!(net["b"].abandon_transfers(), [node("a")]);
+    assert!(!net["b"].is_sending());
+    net.run_millis(10 * SECOND);
+    net.assert_equal();
 }

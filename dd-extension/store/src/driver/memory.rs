@@ -39,6 +39,12 @@ impl Driver {
                 .store(policy.postpones_compaction, Relaxed);
         }
         let (reconciliation, node) = (policy.reconciliation, &self.store.node);
+        if policy.abandons_transfers {
+            for peer in replica.abandon_transfers() {
+                log!(warn, %node, %peer, "not enough memory to keep a snapshot for this slow peer: \
+                    it starts over, and needs a faster link or fewer overwrites to finish");
+            }
+        }
         if reconciliation == Reconciliation::Continue {
             return false;
         }

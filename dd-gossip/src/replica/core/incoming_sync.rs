@@ -487,7 +487,9 @@ impl Core {
     pub(crate) fn restart_sync(&mut self, now: Time, node: &NodeId) -> Result<(), FrameError> {
         self.counts.count_aborted_sync(node, &self.peers);
         let ask = self.may_request_events(now, node);
+        let tries_again = !ask && self.is_close_to(node) && holds!("deferred-push-is-requested");
         let process = self.peers.process_mut(node)?;
+        process.catch_up.deferred_at = tries_again.then_some(now);
         process.catch_up.incoming.give_up();
         process.control.add(ControlFrame::Context { asks: ask });
         process.catch_up.deferred = !ask;

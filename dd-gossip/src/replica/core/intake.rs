@@ -5,7 +5,10 @@
 use std::time::Duration;
 
 use crate::replica::core::Core;
+use crate::replica::core::peer::control_queue::ControlFrame;
+use crate::sync::sender::OutgoingSync;
 use crate::sync::staged::Staged;
+use crate::wire::frame::SyncKind;
 use crate::{NodeId, Time};
 
 /// Interval at which a postponed removal is retried. It is short, because so are the gaps between
@@ -67,6 +70,23 @@ impl Core {
     pub(crate) fn is_sending(&self) -> bool {
         let mut processes = self.peers.processes();
         processes.any(|process| process.outgoing.sync.is_some())
+    }
+
+    /// Implements [`Replica::abandon_transfers`](crate::Replica::abandon_transfers).
+    pub(crate) fn abandon_transfers(&mut self) -> Vec<NodeId> {
+        let mut receivers = Vec::new();
+        for peer in self.peers.values_mut() {
+            let Some(process) = &mut peer.process else {
+                continue;
+            };
+            let is_transfer = |sync: &mut OutgoingSync| sync.kind() != SyncKind::Push;
+            if process.outgoing.sync.take_if(is_transfer).is_some() {
+                process.control.add(ControlFrame::Digest);
+                receivers.push(peer.node.clone());
+            }
+        }
+        self.counts.sessions_broken += receivers.len() as u64;
+        receivers
     }
 
     /// Implements [`Replica::staged_bytes`](crate::Replica::staged_bytes).

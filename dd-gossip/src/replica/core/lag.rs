@@ -24,7 +24,7 @@ pub struct PushProgress {
     /// The sequence number of our newest event that has been sent to the peer, or is part of the
     /// transfer in progress.
     pub sent: u64,
-    /// The sequence number of our newest event that the peer is known to have.
+    /// The sequence number up to which the peer is known to have all our events.
     pub acknowledged: u64,
     /// Whether the peer is a member that is past its first sync on this connection.
     pub is_synced_member: bool,
@@ -46,7 +46,7 @@ impl Core {
             let progress = PushProgress {
                 since: process.since,
                 sent: sent.map_or(0, |sent| sent.max(own)),
-                acknowledged: process.known.max(own),
+                acknowledged: process.known.prefix(own),
                 is_synced_member: peer.member && !process.is_reader() && base.is_some(),
                 push_interval: self.config.timing.flush,
             };

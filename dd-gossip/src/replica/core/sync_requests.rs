@@ -6,7 +6,7 @@ use crate::replica::core::Core;
 use crate::replica::core::peer::Process;
 use crate::replica::core::peer::control_queue::ControlFrame;
 use crate::replica::core::peers::Peers;
-use crate::{NodeId, Time};
+use crate::{MAX_PUSH_EVENTS, NodeId, Time};
 
 impl Peers {
     /// Restarts the comparisons that were deferred in favour of a peer that has since disconnected
@@ -25,9 +25,9 @@ impl Core {
     /// Returns whether we may request missing events from `node`.
     ///
     /// We ask one peer at a time, so that a replica that is far behind does not receive the same
-    /// data from every peer. A peer whose pushes are waiting for missing events only has to give
-    /// way briefly to one that sends nothing. Otherwise a member behind a slow link would hold up
-    /// the writes of healthy ones.
+    /// data from every peer. A peer that we have [nearly caught up with](Self::is_close_to) only has
+    /// to give way briefly to one that sends nothing. Otherwise a member behind a slow link would
+    /// hold up the writes of healthy ones.
     pub(crate) fn may_request_events(&self, now: Time, node: &NodeId) -> bool {
         // Without room for the events, the peer would keep a snapshot and send much of its store
         // for nothing.
@@ -46,9 +46,7 @@ impl Core {
         {
             return false;
         }
-        let has_pushes = |process: &Process| process.catch_up.incoming.buffered_since().is_some();
-        let is_urgent = self.peers.process(node).is_some_and(has_pushes)
-            && holds!("waiting-push-overtakes-silent-source");
+        let is_urgent = self.is_close_to(node) && holds!("waiting-push-overtakes-silent-source");
         let timing = self.config.timing;
         let then = now.before(if is_urgent { timing.hold } else { timing.retry });
         let others = self.peers.values().filter(|peer| peer.node != *node);
@@ -58,6 +56,16 @@ impl Core {
             // together and each could trigger one. Ignore requests queued for an unresponsive peer.
             let will_be = process.control.asks() && peer.seen >= then;
             will_be || process.catch_up.is_under_way(then)
+        })
+    }
+
+    /// Returns true if we follow the pushes of `node`, or have seen its context and lack no more
+    /// events than fit in a push. Fetching these twice is cheap.
+    pub(crate) fn is_close_to(&self, node: &NodeId) -> bool {
+        self.peers.process(node).is_some_and(|process| {
+            let missing = || process.known.whole().difference(self.keys.context()).len();
+            process.catch_up.incoming.buffered_since().is_some()
+                || process.catch_up.first_context.is_some() && missing() <= MAX_PUSH_EVENTS
         })
     }
 }

@@ -35,6 +35,8 @@ pub(crate) enum Timer {
     Answer,
     /// The peer's buffered pushes are still waiting for an earlier one.
     BufferedPush,
+    /// We postponed a request in favour of another peer, which may have sent nothing since.
+    Deferred,
     /// We requested missing events, but the peer is not sending any.
     Asked,
     /// A reconciliation that did not fit in memory may be requested again.
@@ -88,6 +90,7 @@ impl Peer {
                     retry,
                 ),
                 (Timer::BufferedPush, incoming.buffered_since(), hold),
+                (Timer::Deferred, catch_up.deferred_at, hold),
                 (Timer::Asked, catch_up.asked, retry),
                 (Timer::Retry, catch_up.retry_at, Duration::ZERO),
             ]
@@ -180,6 +183,11 @@ impl Core {
                 self.counts.sessions_broken += 1;
                 // The peer is up, so this can't fail.
                 let _ = self.restart_sync(now, node);
+            }
+            Timer::Deferred => {
+                process.catch_up.deferred_at = None;
+                let is_deferred = process.catch_up.deferred;
+                process.control.add_if(is_deferred, ControlFrame::Digest);
             }
             Timer::Retry => {
                 process.catch_up.retry_at = None;

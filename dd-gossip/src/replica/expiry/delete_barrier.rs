@@ -44,6 +44,8 @@ pub(crate) struct DeleteBarrier {
     /// The membership epoch in which we last recorded the events that absent nodes may have, and
     /// those events.
     may_have: Option<(u64, Context)>,
+    /// Whether the previous request got too old before it was answered in full.
+    is_overdue: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -70,9 +72,15 @@ pub(crate) struct Clearance {
 impl DeleteBarrier {
     /// Cancels the open request, if any.
     pub(crate) fn cancel(&mut self, quorum: &mut Quorum) {
+        self.is_overdue = false;
         if let Some(request) = self.request.take() {
             quorum.end_refresh(request.refresh);
         }
+    }
+
+    /// Returns true if some member's answers or events take too long for any request to succeed.
+    pub(crate) fn is_overdue(&self) -> bool {
+        self.is_overdue
     }
 
     /// Replaces the open request with a new one. `context` is our context at the time `since`.
@@ -114,7 +122,10 @@ impl DeleteBarrier {
                     || !holds!("delete-clearance-needs-stable-membership"))
         };
         let Some(request) = self.request.clone().filter(counts) else {
+            let previous = self.request.as_ref();
+            let is_overdue = previous.is_some_and(|it| now > it.at + RESPONSE_LIFETIME);
             self.send_request(core, now, now, core.keys.context().clone(), quorum);
+            self.is_overdue = is_overdue;
             return None;
         };
         let is_skipped = |peer: &Peer| is_under_pressure && peer.is_unresponsive(now);
@@ -140,6 +151,7 @@ impl DeleteBarrier {
         {
             return None;
         }
+        self.is_overdue = false;
         let unasked = core.peers.values();
         let mut unasked = unasked.filter(|peer| peer.is_absent() || is_skipped(peer));
         // An absent node that is still alive gets new events from other nodes, unless it runs no

@@ -79,6 +79,9 @@ pub enum ExpiredValuesKept {
     /// The clocks of a majority of all members have not agreed since this process started, or since
     /// its cluster clock jumped.
     ClockUnconfirmed,
+    /// A connected member takes over five seconds to answer, or to deliver its writes. It may have
+    /// extended the keys.
+    SlowMember,
 }
 
 impl Expiry {
@@ -111,8 +114,11 @@ impl Expiry {
         // With all members present, the usual rules delete expired values.
         let is_stuck = core.peers.values().any(is_unreachable)
             || !self.cluster_clock.allows_deletion(&core.peers);
+        let is_overdue = self.delete_barrier.is_overdue();
         self.reason_to_keep_expired_values(core)
-            .filter(|_| is_affected && is_stuck)
+            .filter(|_| is_stuck)
+            .or(is_overdue.then_some(ExpiredValuesKept::SlowMember))
+            .filter(|_| is_affected)
     }
 
     pub(crate) fn is_under_pressure(&self) -> bool {

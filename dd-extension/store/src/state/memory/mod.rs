@@ -356,6 +356,7 @@ impl Inner {
         if memory.max.is_some() {
             let may_start_over = memory.is_reader || !replica.is_caught_up();
             state.readings.has_peers = replica.can_catch_up();
+            state.readings.cannot_catch_up = replica.lacks_room_to_catch_up();
             state.readings.snapshots = snapshots(replica);
             state.readings.staged = replica.staged_bytes().map(|(sender, bytes)| Staged {
                 bytes,

@@ -44,6 +44,11 @@ const LARGE_PROCESS_PERCENT: u64 = 50;
 const SHRINK_PERCENT: u64 = 70;
 /// From here, clients can't reserve memory, and changes wait for snapshots.
 pub(super) const RESERVABLE_PERCENT: u64 = 80;
+/// From here, a slow transfer whose snapshot has made the process grow is abandoned. This is before
+/// the node would refuse writes.
+const ABANDON_PERCENT: u64 = 85;
+/// The growth during a transfer for which we blame its snapshot.
+const TRANSFER_GROWTH_PERCENT: u64 = 5;
 /// From here, the node sheds load.
 pub(super) const CRITICAL_PERCENT: u64 = 90;
 /// From here, even a cache refuses writes. Slowing them down is not enough during a merge.
@@ -68,6 +73,8 @@ const WRITER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time that local changes wait for transfers to peers, unless memory is critical. A slow
 /// or stopped peer may never let its transfer end.
 const MAX_TRANSFER_WAIT: Duration = Duration::from_secs(1);
+/// Duration after which a transfer counts as slow. A fast network carries the whole store by then.
+const SLOW_TRANSFER_TIME: Duration = Duration::from_secs(10);
 /// Time after a disk commit during which nothing waits for the next append. Appends may follow each
 /// other without a gap, and would then block changes forever.
 const MIN_COMMIT_GAP: Duration = Duration::from_millis(50);
@@ -92,6 +99,8 @@ pub(crate) struct Readings {
     pub(crate) is_ceiling_explicit: bool,
     pub(crate) is_reader: bool,
     pub(crate) is_caught_up: bool,
+    /// Whether a reconciliation did not fit, and none has been committed since.
+    pub(crate) cannot_catch_up: bool,
     pub(crate) can_evict: bool,
     /// Whether a local client has tried to write since the previous reading.
     pub(crate) has_writers: bool,
@@ -191,6 +200,8 @@ pub(crate) struct Policy {
     pub(crate) pauses_removals: bool,
     /// Ignore the writes of peers, and request them again later.
     pub(crate) pauses_intake: bool,
+    /// Abandon the transfers to peers, which then start over.
+    pub(crate) abandons_transfers: bool,
     /// Start no compaction, whose snapshot would keep all that a reconciliation replaces.
     pub(crate) postpones_compaction: bool,
     pub(crate) reconciliation: Reconciliation,
@@ -208,6 +219,8 @@ struct History {
     written_at: Option<Time>,
     /// Since when transfers to peers have been in progress while memory was short.
     sending_since: Option<Time>,
+    /// Since when transfers to peers have been in progress, and the lowest resident memory since.
+    transfers: Option<(Time, u64)>,
     /// Since when the reconciliation that is being received has been too large.
     lacks_room_since: Option<Time>,
 }
@@ -236,9 +249,9 @@ impl Policy {
         let has_writers = history
             .written_at
             .is_some_and(|at| now < at + WRITER_TIMEOUT);
-        // A node that waits for a hung disk receives neither writes nor deletes, like one that is
-        // down.
-        let stops_members = level == Level::Out && !(pauses_intake && readings.is_disk_sick);
+        // A node that receives neither writes nor deletes is like one that is down.
+        let is_cut_off = pauses_intake && readings.is_disk_sick || readings.cannot_catch_up;
+        let stops_members = level == Level::Out && !is_cut_off;
         // We can't see the attempts of their writers.
         let blocks_peers = stops_members && readings.has_peers;
 
@@ -254,6 +267,7 @@ impl Policy {
             slows_writers: waits_locally || is_critical && readings.can_evict,
             pauses_removals,
             pauses_intake,
+            abandons_transfers: history.judge_transfers(now, readings),
             postpones_compaction: readings.second_copy().is_some(),
             reconciliation,
             recheck_after: if pauses_removals
@@ -314,6 +328,22 @@ impl History {
             for_compaction || for_append || for_transfer,
             for_compaction || for_append && readings.staged.is_none() || commit_may_not_fit,
         )
+    }
+
+    /// Returns whether to abandon the transfers to peers. Their snapshots keep all that is
+    /// overwritten meanwhile, so a member on a slow link could otherwise fill its source.
+    fn judge_transfers(&mut self, now: Time, readings: &Readings) -> bool {
+        let (since, lowest) = self.transfers.unwrap_or((now, u64::MAX));
+        let lowest = lowest.min(readings.resident);
+        let growth = readings.ceiling.unwrap_or(0) / 100 * TRANSFER_GROWTH_PERCENT;
+        let is_sending = readings.snapshots.is_sending;
+        let abandons = is_sending
+            && readings.is_ceiling_explicit
+            && readings.reaches(ABANDON_PERCENT)
+            && readings.resident - lowest >= growth
+            && now >= since + SLOW_TRANSFER_TIME;
+        self.transfers = (is_sending && !abandons).then_some((since, lowest));
+        abandons
     }
 
     fn judge_reconciliation(&mut self, now: Time, readings: &Readings) -> Reconciliation {

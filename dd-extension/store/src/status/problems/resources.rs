@@ -211,6 +211,10 @@ impl Diagnosis<'_> {
             ExpiredValuesKept::ClockDisputed => {
                 ("the members' clocks disagree", "Correct the wrong clock")
             }
+            ExpiredValuesKept::SlowMember => (
+                "a member that may have extended them takes too long to answer",
+                "Speed up the link of the member that lags, or stop that member",
+            ),
             _ => (
                 "no majority of the members has agreed with its clock",
                 "Check the clocks. Then bring the other members back, or run `dd-node remove` for \

@@ -16,6 +16,8 @@ pub(crate) struct CatchUp {
     /// Whether the peer has events that we are missing, but we postponed the request because we are
     /// already fetching from another peer.
     pub(crate) deferred: bool,
+    /// When we discarded data from the peer and postponed the request, if we try again soon.
+    pub(crate) deferred_at: Option<Time>,
     /// Whether we ignored data frames from the peer, and must request their events again.
     pub(crate) has_dropped_frames: bool,
     /// Whether we discarded a reconciliation from the peer for lack of memory, and still lack its

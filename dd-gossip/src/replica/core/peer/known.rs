@@ -1,6 +1,7 @@
 //! The events that a peer's process is known to have.
 
 use std::fmt;
+use std::ops::RangeInclusive;
 
 use crdt_core::kernel::AtomicGroup;
 use crdt_core::{Context, Dot, ReplicaId};
@@ -64,23 +65,36 @@ impl Known {
         whole
     }
 
+    /// Returns the sequence number up to which the peer has all events from `origin`. A long sync
+    /// delivers new events ahead of old ones.
+    pub(crate) fn prefix(&self, origin: ReplicaId) -> u64 {
+        self.first_missing(origin, 1..=u64::MAX)
+            .map_or(u64::MAX, |missing| missing - 1)
+    }
+
     /// Returns whether the peer has all events of `group`.
     pub(crate) fn has_group(&self, group: &AtomicGroup) -> bool {
+        self.first_missing(group.replica, group.first..=group.last)
+            .is_none()
+    }
+
+    /// Returns the first of the events `seqs` from `origin` that the peer is not known to have.
+    fn first_missing(&self, origin: ReplicaId, seqs: RangeInclusive<u64>) -> Option<u64> {
         // Check the two contexts separately. Their union would copy every gap in the sequence
         // numbers, and there are tens of thousands of gaps during a long sync.
         let next_missing = |context: &Context, from: u64| {
-            let seqs = context.get(group.replica);
+            let seqs = context.get(origin);
             seqs.map_or(from, |seqs| seqs.next_missing(from))
         };
-        let mut from = group.first;
-        while from <= group.last {
+        let mut from = *seqs.start();
+        while from <= *seqs.end() {
             let next = next_missing(&self.reported, next_missing(&self.acknowledged, from));
             if next == from {
-                return false;
+                return Some(from);
             }
             from = next;
         }
-        true
+        None
     }
 }
 
@@ -108,6 +122,8 @@ mod tests {
             };
             let has_all = (reported | acknowledged) & 0b1_1110 == 0b1_1110;
             assert_eq!(known.has_group(&group), has_all, "{known:?}");
+            let prefix = u64::from((reported | acknowledged).trailing_ones());
+            assert_eq!(known.prefix(replica), prefix, "{known:?}");
         }
     }
 }

@@ -145,6 +145,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("full-node-starts-anyway", "a starting node without room to catch up serves its old data", Test("dd-gossip", "a_starting_node_without_room_to_catch_up_serves_its_old_data")),
     rule("dropped-data-must-return", "a node that dropped its data is not ready until it has that data again", Test("dd-gossip", "nodes_that_dropped_their_data_do_not_catch_up_from_each_other")),
     rule("waiting-push-overtakes-silent-source", "a request to a silent peer does not hold up the pushes of others", Test("dd-gossip", "a_member_that_answers_no_request_does_not_hold_up_other_writers")),
+    rule("deferred-push-is-requested", "a push that was discarded in favour of a silent peer is requested soon", Test("dd-gossip", "a_member_that_answers_no_request_does_not_hold_up_a_lost_push")),
     rule("pressure-needs-half-of-members", "it deletes expired values only if at least half of the members are connected", Test("dd-gossip", "a_minority_under_pressure_keeps_values_that_the_majority_extends")),
     rule("overflow-spares-transactions-in-flight", "above their limit, transactions that responsive peers have are collected first", Test("dd-gossip", "groups_that_overflow_for_an_absent_member_force_no_reconciliation_on_the_others")),
     rule("down-member-is-not-full", "a full member that is down does not block writes", Test("dd-gossip", "a_full_member_stops_blocking_writes_once_it_is_down")),

@@ -44,21 +44,28 @@ impl Readings {
         self
     }
 
+    fn sending(mut self) -> Self {
+        self.snapshots.is_sending = true;
+        self
+    }
+
     fn starting(mut self) -> Self {
         self.is_caught_up = false;
         self
     }
 }
 
-/// Names the restrictions in the first policy for `readings`.
+/// Names the restrictions for `readings`, after an empty process has been sending for 10 s.
 fn effects(readings: Readings) -> String {
-    let policy = Policy::default().next(at(1000), &readings);
+    let before = Policy::default().next(at(0), &store(0, 0).sending());
+    let policy = before.next(at(10_000), &readings);
     let all = [
         (policy.is_under_pressure, "pressure"),
         (policy.level == Level::Low, "low"),
         (policy.level == Level::Out, "full"),
         (policy.eviction_percent < EVICTION_PERCENT, "shrinks"),
         (policy.pauses_intake, "waits"),
+        (policy.abandons_transfers, "abandons"),
         (policy.slows_writers, "slows"),
         (policy.refuses_writes, "refuses"),
         (
@@ -98,6 +105,7 @@ fn thresholds_match_the_manual() {
         ("Data exceeds the limit", (store(100, 0), "pressure low"), (store(101, 0), "pressure full")),
         ("The process reaches 70 %", (cache(30, 69), ""), (cache(30, 70), "shrinks")),
         ("The process reaches 80 %", (cache(30, 79).compacting(), "shrinks"), (cache(30, 80).compacting(), "waits slows")),
+        ("The process reaches 85 %", (store(30, 84).sending(), "slows"), (store(30, 85).sending(), "abandons slows")),
         ("The process reaches 90 %", (store(30, 89).staging(25), "shrinks"), (store(30, 90).staging(25), "shrinks refuses gives-up")),
         ("The process reaches 95 %", (cache(30, 94), "shrinks slows"), (cache(30, 95), "shrinks slows refuses")),
     ];
@@ -233,6 +241,16 @@ fn a_full_node_that_waits_for_a_hung_disk_stops_only_its_own_clients() {
 }
 
 #[test]
+fn a_full_node_that_cannot_catch_up_stops_only_its_own_clients() {
+    let readings = Readings {
+        cannot_catch_up: true,
+        ..store(101, 60)
+    };
+    let policy = Policy::default().next(at(0), &readings);
+    assert!(policy.level == Level::Out && !policy.stops_members);
+}
+
+#[test]
 fn the_default_ceiling_never_stops_replication() {
     for readings in [store(90, 100), store(90, 100).starting()] {
         let readings = Readings {
@@ -271,11 +289,7 @@ fn appends_leave_gaps_for_changes_and_never_interrupt_a_reconciliation() {
 
 #[test]
 fn wait_for_a_transfer_is_bounded_until_memory_is_critical() {
-    let sending = |process| {
-        let mut readings = store(50, process);
-        readings.snapshots.is_sending = true;
-        readings
-    };
+    let sending = |process| store(50, process).sending();
     let mut run = Run::default();
     assert!(run.hold(sending(80), 1000).slows_writers);
     assert!(!run.step(sending(80)).slows_writers);
@@ -283,4 +297,16 @@ fn wait_for_a_transfer_is_bounded_until_memory_is_critical() {
     assert!(critical.slows_writers && !critical.pauses_intake);
     run.step(store(50, 80));
     assert!(run.step(sending(80)).slows_writers);
+}
+
+#[test]
+fn only_a_slow_transfer_that_takes_memory_is_abandoned() {
+    let sending = |process| store(50, process).sending();
+    let mut run = Run::default();
+    assert!(!run.hold(sending(86), 60_000).abandons_transfers);
+    assert!(run.step(sending(91)).abandons_transfers);
+    // The next transfer gets its own time.
+    run.step(sending(60));
+    assert!(!run.hold(sending(86), 9900).abandons_transfers);
+    assert!(run.step(sending(86)).abandons_transfers);
 }
