@@ -5,12 +5,12 @@ use std::sync::OnceLock;
 use dd_gossip::Database;
 use rustc_hash::FxHashMap;
 
+use crate::arguments::{Arguments, is};
 use crate::commands::pops::BlockingRequest;
 use crate::commands::throttle::Throttle;
+use crate::deferral::Deferral;
 use crate::keyspace::{Reader, Writer};
 use crate::number::integer;
-use crate::protocol::arguments::{Arguments, is};
-use crate::protocol::deferral::Deferral;
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::scripts::ScriptName;

@@ -57,11 +57,14 @@ macro_rules! variants {
     )*};
 }
 
+mod arguments;
 mod command;
 mod commands;
 mod config;
 mod control;
+mod deferral;
 mod dispatch;
+mod glob;
 #[doc(hidden)]
 pub mod import;
 mod keyspace;

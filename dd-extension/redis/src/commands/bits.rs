@@ -6,9 +6,9 @@ use std::ops::Range;
 use crdt_core::Crdt;
 
 use crate::MAX_STRING;
+use crate::arguments::{Arguments, index_range, is, to_integer, value_of};
 use crate::keyspace::{Reader, Ttl, Writer};
 use crate::number::integer;
-use crate::protocol::arguments::{Arguments, index_range, is, to_integer, value_of};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::types::bits::{Bits, Change, Field, RedisBits};

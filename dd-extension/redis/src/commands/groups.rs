@@ -1,9 +1,9 @@
 //! Consumer group commands: `XGROUP`, `XACK`, `XPENDING`, `XCLAIM` and `XAUTOCLAIM`.
 
 use super::streams::{id, range, reply_entry};
+use crate::arguments::{Arguments, is, to_count, to_integer, value_of};
 use crate::keyspace::{Reader, Writer};
 use crate::memory::{ELEMENT_OVERHEAD, Meter};
-use crate::protocol::arguments::{Arguments, is, to_count, to_integer, value_of};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::types::Blob;

@@ -4,13 +4,13 @@ use dd_gossip::Database;
 
 use super::scan::Scan;
 use super::value::Value;
+use crate::arguments::{Arguments, TimeOrigin, Unit, deadline, is, value_of};
+use crate::glob;
 use crate::keyspace::cursors::number;
 use crate::keyspace::names::parse_database;
 use crate::keyspace::{Reader, Writer};
 use crate::number::integer;
-use crate::protocol::arguments::{Arguments, TimeOrigin, Unit, deadline, is, value_of};
 use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::glob;
 use crate::protocol::reply::Reply;
 use crate::random::below;
 use crate::types::hyper_log_log::RedisHyperLogLog;

@@ -1,8 +1,8 @@
 //! List commands.
 
+use crate::arguments::{Arguments, index_range, is, to_count, to_integer, value_of};
 use crate::keyspace::{Reader, Writer};
 use crate::memory::{ELEMENT_OVERHEAD, Meter};
-use crate::protocol::arguments::{Arguments, index_range, is, to_count, to_integer, value_of};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::types::{Blob, Items, ItemsView};

@@ -2,9 +2,9 @@
 
 use std::ops::Range;
 
+use crate::arguments::{Arguments, index_range, is, to_float, to_integer, value_of};
 use crate::keyspace::ranks::{Limit, Ranked, Ranks};
 use crate::memory::{Memory, NoRoom};
-use crate::protocol::arguments::{Arguments, index_range, is, to_float, to_integer, value_of};
 use crate::protocol::error_reply::ErrorReply;
 
 type CommandResult = Result<(), ErrorReply>;

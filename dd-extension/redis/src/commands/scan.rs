@@ -2,10 +2,10 @@
 
 use std::ops::Bound;
 
+use crate::arguments::{Arguments, is, to_integer, value_of};
+use crate::glob;
 use crate::keyspace::cursors::{Cursors, number};
-use crate::protocol::arguments::{Arguments, is, to_integer, value_of};
 use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::glob;
 use crate::protocol::reply::Reply;
 
 /// Number of elements to examine per call if the client gives no `COUNT`.

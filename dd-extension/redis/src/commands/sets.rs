@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use crdt_core::kernel::{ChildrenRef, NodeRef};
 
 use super::scan::{self, Scan};
+use crate::arguments::{Arguments, is, to_count, to_integer};
 use crate::keyspace::{Reader, Writer};
 use crate::memory::{ELEMENT_OVERHEAD, Memory, Meter, size_of_all};
-use crate::protocol::arguments::{Arguments, is, to_count, to_integer};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::random::below;

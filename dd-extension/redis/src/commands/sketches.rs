@@ -1,7 +1,7 @@
 //! The HyperLogLog commands: `PFADD`, `PFCOUNT` and `PFMERGE`.
 
+use crate::arguments::Arguments;
 use crate::keyspace::{Reader, Writer};
-use crate::protocol::arguments::Arguments;
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::types::Text;

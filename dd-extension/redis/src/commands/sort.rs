@@ -5,10 +5,10 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 
 use super::sorted_sets::ranks;
+use crate::arguments::{Arguments, is, to_integer, value_of};
 use crate::keyspace::{Reader, Writer};
 use crate::memory::{ELEMENT_OVERHEAD, Meter};
 use crate::number::float;
-use crate::protocol::arguments::{Arguments, is, to_integer, value_of};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::types::{Hash, Items, Kind, RedisSet, RedisSortedSet, text};

@@ -2,8 +2,8 @@
 
 use super::groups::{group_of, no_group};
 use super::streams::{BLOCK, reply_entry};
+use crate::arguments::{Arguments, is, to_integer};
 use crate::keyspace::Reader;
-use crate::protocol::arguments::{Arguments, is, to_integer};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::types::stream::{Id, RedisStream, RedisStreamView, StreamGroupView};

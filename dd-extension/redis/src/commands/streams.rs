@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
+use crate::arguments::{Arguments, is, to_integer, value_of};
 use crate::keyspace::{Reader, Writer};
-use crate::protocol::arguments::{Arguments, is, to_integer, value_of};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::types::Blob;

@@ -3,13 +3,13 @@
 use std::borrow::Cow;
 
 use crate::MAX_STRING;
-use crate::extended::Extended;
-use crate::keyspace::{Reader, Ttl, Writer};
-use crate::number::{ONE, billionths, decimal_text, float, integer};
-use crate::protocol::arguments::{
+use crate::arguments::{
     Arguments, TimeOrigin, Unit, deadline, expiry_option, index_range, is, new_deadline,
     to_integer, value_of,
 };
+use crate::extended::Extended;
+use crate::keyspace::{Reader, Ttl, Writer};
+use crate::number::{ONE, billionths, decimal_text, float, integer};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::types::{Text, TextView, bytes_of, text};

@@ -7,8 +7,8 @@ use dd_gossip::Database;
 use dd_store::SpendError;
 use dd_store::by_bytes::{Budget, ByteStore, MAX_UNITS, Supply};
 
+use crate::arguments::{Arguments, is, to_integer};
 use crate::keyspace::names::limit_key_of;
-use crate::protocol::arguments::{Arguments, is, to_integer};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::protocol::requests::Requests;

@@ -3,8 +3,8 @@
 
 use std::fmt::Write as _;
 
+use crate::arguments::{Arguments, is, to_integer};
 use crate::command::{CommandResult, Next, Table};
-use crate::protocol::arguments::{Arguments, is, to_integer};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::state::session::Session;

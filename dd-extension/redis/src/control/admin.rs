@@ -4,9 +4,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use crdt_core::kernel::NodeRef;
 
+use crate::arguments::{Arguments, is, to_count, to_integer, to_millis};
 use crate::command::{CommandResult, Next};
 use crate::keyspace::Reader;
-use crate::protocol::arguments::{Arguments, is, to_count, to_integer, to_millis};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::state::session::Session;

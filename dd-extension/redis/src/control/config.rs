@@ -1,9 +1,9 @@
 //! `CONFIG` commands, which expose the server settings that clients may read or change.
 
+use crate::arguments::{Arguments, is, value_of};
 use crate::command::{CommandResult, Next};
-use crate::protocol::arguments::{Arguments, is, value_of};
+use crate::glob;
 use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::glob;
 use crate::protocol::reply::Reply;
 use crate::pubsub::notifications::EventKinds;
 use crate::state::session::Session;

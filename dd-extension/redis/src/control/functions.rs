@@ -1,8 +1,8 @@
 //! Stubs for `FUNCTION` and `FCALL`. Functions are not supported, so the server reports having
 //! none.
 
+use crate::arguments::{Arguments, is, value_of};
 use crate::command::CommandResult;
-use crate::protocol::arguments::{Arguments, is, value_of};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 

@@ -1,9 +1,9 @@
 //! Command introspection: `COMMAND`, `ACL CAT` and the `HELP` subcommands.
 
+use crate::arguments::{Arguments, is};
 use crate::command::{Command, CommandResult, Run, Table};
-use crate::protocol::arguments::{Arguments, is};
+use crate::glob;
 use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::glob;
 use crate::protocol::reply::Reply;
 
 /// The handler for a command that was sent without its required subcommand.

@@ -1,7 +1,7 @@
 //! `SCRIPT` commands, which manage this node's script cache and running scripts.
 
+use crate::arguments::{Arguments, is};
 use crate::command::{CommandResult, Next};
-use crate::protocol::arguments::{Arguments, is};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::state::session::Session;

@@ -1,8 +1,8 @@
 //! The `CL.THROTTLE` handler. It is a session command because it may have to wait for other nodes.
 
+use crate::arguments::Arguments;
 use crate::command::Next;
 use crate::commands::throttle::Throttle;
-use crate::protocol::arguments::Arguments;
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::state::session::Session;

@@ -1,7 +1,7 @@
 //! `WAITAOF`, which waits until this node's writes are on its own disk and on those of other nodes.
 
+use crate::arguments::{Arguments, to_count, to_integer, to_millis};
 use crate::command::Next;
-use crate::protocol::arguments::{Arguments, to_count, to_integer, to_millis};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::state::session::Session;

@@ -12,13 +12,13 @@ use std::time::Duration;
 use dd_gossip::UpdateError;
 use tokio::time::Instant;
 
+use crate::arguments::Arguments;
 use crate::command::{Command, Next, Run};
 use crate::commands::keys::check_flush;
 use crate::dispatch::run::{deferral_of, run_on};
 use crate::dispatch::table::COMMANDS;
 use crate::keyspace::names::parse_database;
 use crate::keyspace::{Keys, Writer};
-use crate::protocol::arguments::Arguments;
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::state::session::Session;

@@ -2,12 +2,12 @@
 
 use tokio::time::Instant;
 
+use crate::arguments::{Arguments, is};
 use crate::command::{Command, Run};
 use crate::dispatch::FLUSH_SIZE;
 use crate::dispatch::run::{deferral_of, run_on};
 use crate::dispatch::table::COMMANDS;
 use crate::keyspace::{Keys, Writer};
-use crate::protocol::arguments::{Arguments, is};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::protocol::requests::Requests;

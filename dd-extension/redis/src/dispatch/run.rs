@@ -5,14 +5,14 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use dd_gossip::UpdateError;
 
+use crate::arguments::{Arguments, to_integer};
 use crate::command::{Command, CommandResult, Run};
+use crate::deferral::Deferral;
 use crate::dispatch::large_values::has_large_values;
 use crate::dispatch::table::COMMANDS;
 use crate::keyspace::Keys;
 use crate::keyspace::names::{MAX_KEY_NAME, check_name, parse_database};
 use crate::memory::{NoRoom, size_of_all};
-use crate::protocol::arguments::{Arguments, to_integer};
-use crate::protocol::deferral::Deferral;
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::pubsub::notifications::with_notifications;

@@ -17,8 +17,8 @@ use dd_store::by_bytes::Reclaimable;
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
+use crate::deferral::Preparation;
 use crate::memory::{Memory, SMALL};
-use crate::protocol::deferral::Preparation;
 use crate::protocol::error_reply::ErrorReply;
 
 /// Maximum size of all cached indexes in bytes, on a node without a memory limit.

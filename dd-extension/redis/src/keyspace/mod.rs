@@ -27,6 +27,7 @@ use crdt_core::kernel::NodeRef;
 use crdt_core::{Context, Crdt};
 use dd_gossip::{Database, Transaction, Values, rate_limit_counters};
 
+use crate::deferral::Deferral;
 use crate::keyspace::budget::WriteBudget;
 use crate::keyspace::cursors::Cursors;
 use crate::keyspace::effects::Effects;
@@ -35,7 +36,6 @@ use crate::keyspace::indexes::{INLINE_ELEMENTS, Index, Indexes};
 use crate::keyspace::names::{key_of, limit_key_of};
 use crate::keyspace::stored::Stored;
 use crate::memory::Memory;
-use crate::protocol::deferral::Deferral;
 use crate::protocol::error_reply::ErrorReply;
 use crate::types::bits::{Bits, RedisBits, RedisBitsEdit};
 use crate::types::stream::Horizon;

@@ -8,8 +8,8 @@ use dd_gossip::UpdateError;
 
 use dd_store::StoreError;
 
+use crate::deferral::Deferral;
 use crate::memory::NoRoom;
-use crate::protocol::deferral::Deferral;
 
 /// The error reply of a failed command. A failed command has written nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,9 +9,9 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
+use crate::glob;
 use crate::memory::buffers::Buffers;
 use crate::memory::{Memory, Meter, NoRoom};
-use crate::protocol::glob;
 
 /// Maximum number of bytes of messages queued for one subscriber. A subscriber that falls further
 /// behind is disconnected.

@@ -14,12 +14,12 @@ use dd_gossip::{Changed, Database, View};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
+use crate::arguments::{Arguments, is};
 use crate::keyspace::effects::{Event, Names};
 use crate::keyspace::names::{is_client_key, key_of, name_of_key, parse_database};
 use crate::keyspace::stored::Stored;
 use crate::keyspace::watched::state;
 use crate::keyspace::{Reader, Writer};
-use crate::protocol::arguments::{Arguments, is};
 use crate::protocol::error_reply::ErrorReply;
 use crate::pubsub::channels::Channels;
 use crate::types::name_of;

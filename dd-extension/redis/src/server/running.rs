@@ -14,7 +14,7 @@ use dd_store::by_bytes::WritePermit;
 use tokio::time::timeout;
 
 use crate::command::Next;
-use crate::protocol::deferral::Deferral;
+use crate::deferral::Deferral;
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::scripts::{LongRun, run_long};

@@ -10,10 +10,10 @@ use dd_gossip::Database;
 
 use crate::commands::pops::{BlockingOp, BlockingRequest, NON_BLOCKING, Source};
 use crate::commands::reading::StreamRead;
+use crate::deferral::Deferral;
 use crate::keyspace::cursors::Cursors;
 use crate::keyspace::effects::Names;
 use crate::keyspace::names::key_of;
-use crate::protocol::deferral::Deferral;
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::scripts::{LongRun, run_long};

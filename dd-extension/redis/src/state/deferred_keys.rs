@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::protocol::deferral::Deferral;
+use crate::deferral::Deferral;
 
 /// Maximum number of queued keys. Each keeps a snapshot of its value alive.
 const MAX_KEYS: usize = 1024;

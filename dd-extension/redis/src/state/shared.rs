@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
 use crate::config::RedisConfig;
+use crate::deferral::Deferral;
 use crate::keyspace::budget::WriteBudget;
 use crate::keyspace::cursors::{Cursors, Scans};
 use crate::keyspace::effects::Effects;
@@ -20,7 +21,6 @@ use crate::keyspace::indexes::{INLINE_CHANGES, Indexes};
 use crate::keyspace::recent_positions::RecentPositions;
 use crate::keyspace::{Reader, Writer};
 use crate::memory::Memory;
-use crate::protocol::deferral::Deferral;
 use crate::protocol::error_reply::ErrorReply;
 use crate::pubsub::channels::Channels;
 use crate::pubsub::notifications::{self, EventKinds, Events, Notifier};
