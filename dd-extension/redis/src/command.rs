@@ -8,7 +8,7 @@ use rustc_hash::FxHashMap;
 use crate::arguments::{Arguments, is};
 use crate::commands::pops::BlockingRequest;
 use crate::commands::throttle::Throttle;
-use crate::deferral::Deferral;
+use crate::deferral::{Deferrable, Deferral};
 use crate::keyspace::{Reader, Writer};
 use crate::number::integer;
 use crate::protocol::error_reply::ErrorReply;
@@ -66,7 +66,7 @@ pub(super) enum Run {
     /// no subcommand is given.
     Subcommands(RunTable),
     /// Reads from a snapshot.
-    Read(fn(Reader<'_>, Arguments<'_>, &mut Reply) -> CommandResult),
+    Read(fn(Reader<'_>, Arguments<'_>, &mut Reply) -> Deferrable),
     /// Runs in a write transaction.
     Write(RunWrite),
     /// Runs in a write transaction, with access to this node's subscribers.
@@ -88,7 +88,7 @@ pub(super) enum Run {
 type RunTable = fn(&'static Table, Arguments<'_>, &mut Reply) -> CommandResult;
 
 /// A handler that runs in a write transaction.
-pub(super) type RunWrite = fn(&mut Writer<'_, '_>, Arguments<'_>, &mut Reply) -> CommandResult;
+pub(super) type RunWrite = fn(&mut Writer<'_, '_>, Arguments<'_>, &mut Reply) -> Deferrable;
 
 /// The action that the connection takes after a handler returns.
 pub(super) enum Next {

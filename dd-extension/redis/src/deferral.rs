@@ -1,13 +1,81 @@
 //! The ways to continue a command that cannot finish where it started.
 //!
-//! A handler that would be too slow fails with an error that carries a [`Deferral`]. The error
-//! rolls back the enclosing transaction or script, and the connection runs the command again.
+//! A handler that would be too slow stops with [`Interrupt::Deferred`]. That rolls back the
+//! enclosing transaction or script, and the connection runs the command again. Most handlers can't
+//! be deferred, and return a plain [`ErrorReply`] when they fail.
 
 use std::sync::Arc;
 use std::{fmt, io};
 
+use crdt_core::PayloadError;
+use dd_gossip::UpdateError;
+
+use crate::memory::NoRoom;
+use crate::protocol::error_reply::ErrorReply;
+use crate::store_errors::update_error;
+
+/// The result of work that may have to run again later.
+pub(crate) type Deferrable<T = ()> = Result<T, Interrupt>;
+
+/// The reason why a command stopped early.
+#[derive(Clone, Debug)]
+pub(crate) enum Interrupt {
+    /// The command is over, and the client gets the error.
+    Failed(ErrorReply),
+    /// The command runs again, and the client sees nothing of this attempt.
+    Deferred(Deferral),
+}
+
+impl Interrupt {
+    /// Returns `true` if the enclosing transaction or script has to be rolled back.
+    pub(crate) fn aborts_transaction(&self) -> bool {
+        match self {
+            Self::Failed(error) => error.aborts_transaction(),
+            Self::Deferred(_) => true,
+        }
+    }
+
+    /// Returns an error for a caller that does not rerun commands itself, such as a script.
+    pub(crate) fn to_error(&self) -> ErrorReply {
+        match self {
+            Self::Failed(error) => error.clone(),
+            Self::Deferred(_) => ErrorReply::from_static("ERR the command was deferred"),
+        }
+    }
+}
+
+impl From<Deferral> for Interrupt {
+    fn from(deferral: Deferral) -> Self {
+        Self::Deferred(deferral)
+    }
+}
+
+impl From<ErrorReply> for Interrupt {
+    fn from(error: ErrorReply) -> Self {
+        Self::Failed(error)
+    }
+}
+
+impl From<NoRoom> for Interrupt {
+    fn from(error: NoRoom) -> Self {
+        Self::Failed(error.into())
+    }
+}
+
+impl From<PayloadError> for Interrupt {
+    fn from(error: PayloadError) -> Self {
+        Self::Failed(error.into())
+    }
+}
+
+impl From<UpdateError> for Interrupt {
+    fn from(error: UpdateError) -> Self {
+        Self::Failed(update_error(error))
+    }
+}
+
 /// What has to happen before a command runs again.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(crate) enum Deferral {
     /// The command must move to a thread that may block for a long time.
     OwnThread,
@@ -37,11 +105,3 @@ impl fmt::Debug for Preparation {
         f.write_str("Preparation")
     }
 }
-
-impl PartialEq for Preparation {
-    fn eq(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.0, &other.0)
-    }
-}
-
-impl Eq for Preparation {}

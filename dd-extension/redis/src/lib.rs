@@ -75,13 +75,15 @@ mod random;
 mod scripts;
 mod server;
 mod state;
+mod store_errors;
 
 use dd_redis_types::{self as types, extended, number};
 
-pub use commands::groups::{MAX_CONSUMERS, MAX_GROUPS, MAX_PENDING};
+pub use commands::groups::{MAX_CONSUMERS, MAX_GROUPS};
 pub use commands::reading::MAX_PLACES;
 pub use config::certificate::TlsError;
 pub use config::{MAX_CLIENTS, RedisConfig};
+pub use dd_redis_types::limits::{MAX_ARGUMENTS, MAX_PENDING, MAX_STRING};
 pub use dd_redis_types::stream::{RedisStreamEdit, RedisStreamView};
 pub use dd_redis_types::{
     RedisHash, RedisList, RedisScore, RedisSet, RedisSortedSet, RedisStream, RedisString,
@@ -94,7 +96,7 @@ pub use keyspace::names::MAX_KEY_NAME;
 pub use keyspace::recent_positions::MAX_POSITION_BYTES;
 pub use keyspace::watched::MAX_WATCHED;
 pub use protocol::reply::MAX_REPLY;
-pub use protocol::requests::{MAX_ARGUMENTS, MAX_REQUEST};
+pub use protocol::requests::MAX_REQUEST;
 pub use pubsub::channels::{MAX_SUBSCRIPTIONS, MAX_UNREAD};
 pub use pubsub::notifications::NoNotifications;
 pub use scripts::{MAX_SCRIPT, MAX_SCRIPT_MEMORY, MAX_SCRIPT_TIME, MAX_SCRIPTS, MAX_SCRIPTS_BYTES};
@@ -104,9 +106,3 @@ pub use server::in_memory::serve_in_memory;
 pub use state::buffer_limit::MAX_BUFFERED;
 pub use state::session::MAX_QUEUED;
 pub use state::wait_queue::MAX_WAITED;
-
-/// Maximum size of a string in bytes: the maximum payload size, minus room for a header.
-pub const MAX_STRING: usize = 64 * 1024 * 1024 - 64;
-
-/// The Redis version that this server's replies are compatible with.
-const VERSION: &str = "7.2.0";

@@ -2,17 +2,24 @@
 //! keys to a node with `MIGRATE`.
 
 use super::lists::{End, push};
-use super::rdb::{self, Object, Version};
+use super::rdb::{self, FormatError, Object, PayloadError, Version};
 use super::stream_dump;
 use super::value::Value;
 use crate::arguments::{Arguments, is, to_integer, value_of};
 use crate::keyspace::{Reader, Writer};
+use crate::memory::{Memory, Meter, NoRoom};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::types::Kind;
 use crate::types::stream::RedisStream;
 
 type CommandResult = Result<(), ErrorReply>;
+
+/// The reply to a payload that has a valid checksum but malformed contents.
+const BAD_FORMAT: ErrorReply = ErrorReply::from_static("ERR Bad data format");
+/// The reply to a payload whose checksum is wrong.
+const BAD_CHECKSUM: ErrorReply =
+    ErrorReply::from_static("ERR DUMP payload version or checksum are wrong");
 
 pub(crate) fn dump(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     /// Number of copies of the value that are in memory at once: its elements, the encoded payload
@@ -91,24 +98,41 @@ pub(crate) fn restore(
     let start = if is_absolute { 0 } else { w.wall };
     let deadline = (ttl > 0).then(|| ttl.saturating_add(start));
     let restored = w.attempt(|w| {
-        let (object, size) = rdb::read_payload(payload, w.read().memory)?;
+        let (object, size) = decode(payload, w.read().memory)?;
         // Memory for the payload itself was already reserved as part of the command's arguments.
         w.reserve(size.saturating_sub(payload.len()))?;
         let is_expired = deadline.is_some_and(|deadline| deadline <= w.wall);
         if is_expired || !appends {
             w.delete(name);
         } else if !w.read().exists(name) {
-            return Err(ErrorReply::NO_SUCH_KEY);
+            return Err(ErrorReply::NO_SUCH_KEY.into());
         }
         if is_expired {
             return Ok(());
         }
         w.check_fits(size)?;
-        write(w, name, object, appends, deadline)
+        Ok(write(w, name, object, appends, deadline)?)
     });
-    restored.map_err(|error| with_key(error, name))?;
+    restored.map_err(|interrupt| with_key(interrupt.to_error(), name))?;
     reply.ok();
     Ok(())
+}
+
+/// Decodes `payload`, and returns the value and its size. Fails as soon as there is not enough
+/// `memory` to store the part decoded so far.
+fn decode(payload: &[u8], memory: &Memory) -> Result<(Object, usize), ErrorReply> {
+    let mut decoded = Meter::for_write();
+    let object = rdb::read_payload(payload, &mut |size| decoded.set(memory, size).is_ok());
+    let object = object.map_err(|error| match error {
+        PayloadError::Checksum => BAD_CHECKSUM,
+        PayloadError::Format(error @ FormatError::UnknownType(_)) => {
+            ErrorReply::new(format!("ERR {error}"))
+        }
+        PayloadError::Format(_) => BAD_FORMAT,
+        PayloadError::Refused(refusal) => ErrorReply::new(format!("ERR {refusal}")),
+        PayloadError::NoRoom => NoRoom.into(),
+    })?;
+    Ok((object, decoded.size()))
 }
 
 /// Stores `object` at the key `name`. If `appends` is set, its elements are added to the key's
@@ -153,7 +177,7 @@ pub(crate) fn refusal_prefix(name: &[u8]) -> String {
 /// Adds the key `name` to `error`, because `MIGRATE` passes an error on without saying which of its
 /// keys caused it. Errors that clients recognize by their text or code stay as they are.
 fn with_key(error: ErrorReply, name: &[u8]) -> ErrorReply {
-    if error == rdb::BAD_FORMAT || error == rdb::BAD_CHECKSUM {
+    if error == BAD_FORMAT || error == BAD_CHECKSUM {
         return error;
     }
     match error.to_string().strip_prefix("ERR ") {

@@ -2,11 +2,13 @@
 
 use super::streams::{id, range, reply_entry};
 use crate::arguments::{Arguments, is, to_count, to_integer, value_of};
+use crate::deferral::Deferrable;
 use crate::keyspace::{Reader, Writer};
 use crate::memory::{ELEMENT_OVERHEAD, Meter};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::types::Blob;
+use crate::types::limits::MAX_PENDING;
 use crate::types::stream::{
     Id, Pending, Position, RedisStream, RedisStreamView, Seen, StreamGroupEdit, StreamGroupView,
 };
@@ -17,9 +19,6 @@ type CommandResult = Result<(), ErrorReply>;
 pub const MAX_GROUPS: usize = 10_000;
 /// Maximum number of consumers per group.
 pub const MAX_CONSUMERS: usize = 100_000;
-/// Maximum number of delivered but unacknowledged entries per group. A group only reaches this
-/// limit if its consumers never acknowledge, and would otherwise grow until memory runs out.
-pub const MAX_PENDING: usize = 1_000_000;
 
 /// Resolution of a consumer's last-seen time in milliseconds. Avoids a write for every poll.
 const SEEN_TIME_RESOLUTION: u64 = 1000;
@@ -294,7 +293,7 @@ pub(crate) fn remove_consumer(
     w: &mut Writer<'_, '_>,
     args: Arguments<'_>,
     reply: &mut Reply,
-) -> CommandResult {
+) -> Deferrable {
     let group = existing_group(w.read(), args[0], args[1])?;
     let index = w.read().pending_index([args[0], args[1]], &group)?;
     let owned: Vec<Id> = index.ids(args[2], Id::default()..=Id::MAX).collect();
@@ -340,7 +339,7 @@ fn stream_and_group<'a>(
     })
 }
 
-pub(crate) fn xpending(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
+pub(crate) fn xpending(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Deferrable {
     if args.len() == 2 {
         return reply_pending_summary(r, args, reply);
     }
@@ -353,7 +352,7 @@ pub(crate) fn xpending(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) ->
     let ([first, last, count], consumer) = match rest {
         [first, last, count] => ([first, last, count], None),
         [first, last, count, consumer] => ([first, last, count], Some(*consumer)),
-        _ => return Err(ErrorReply::SYNTAX),
+        _ => return Err(ErrorReply::SYNTAX.into()),
     };
     let count = usize::try_from(to_integer(count)?).unwrap_or(0);
     let (first, last) = range(first, last)?.into_inner();
@@ -392,7 +391,7 @@ pub(crate) fn xpending(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) ->
     Ok(())
 }
 
-fn reply_pending_summary(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
+fn reply_pending_summary(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Deferrable {
     let (_, group) = stream_and_group(r, args)?;
     let pending = group.pending();
     let first = pending.first_key_value().map(|(id, _)| Id(id).to_string());

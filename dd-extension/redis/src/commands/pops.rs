@@ -3,17 +3,17 @@
 
 use std::time::Duration;
 
-use dd_gossip::UpdateError;
-
 use super::lists::{self, End};
 use super::reading::StreamRead;
 use super::sorted_sets;
 use crate::arguments::{Arguments, is, to_count};
+use crate::deferral::Deferrable;
 use crate::keyspace::{Reader, Writer};
 use crate::number::float;
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::pubsub::notifications::with_notifications;
+use crate::store_errors::read_only;
 use crate::types::{Items, RedisSortedSet, RedisStream};
 
 type CommandResult = Result<(), ErrorReply>;
@@ -122,7 +122,7 @@ impl BlockingOp {
         w: &mut Writer<'_, '_>,
         name: &[u8],
         reply: &mut Reply,
-    ) -> Result<bool, ErrorReply> {
+    ) -> Deferrable<bool> {
         let exists = self.finds(w.read(), name)?;
         // As in Redis, keyspace notifications name the equivalent non-blocking command.
         let (command, args): (_, Vec<&[u8]>) = match self {
@@ -140,7 +140,7 @@ impl BlockingOp {
         Ok(exists)
     }
 
-    fn take(&self, w: &mut Writer<'_, '_>, name: &[u8], reply: &mut Reply) -> CommandResult {
+    fn take(&self, w: &mut Writer<'_, '_>, name: &[u8], reply: &mut Reply) -> Deferrable {
         match self {
             Self::Member(end) => sorted_sets::take_one(w, name, *end == End::Right, reply)?,
             Self::One(end) => {
@@ -177,11 +177,7 @@ impl BlockingOp {
 impl BlockingRequest {
     /// Pops from the first non-empty key and writes the reply. Returns `false` without replying if
     /// all keys are empty.
-    pub(crate) fn take(
-        &self,
-        w: &mut Writer<'_, '_>,
-        reply: &mut Reply,
-    ) -> Result<bool, ErrorReply> {
+    pub(crate) fn take(&self, w: &mut Writer<'_, '_>, reply: &mut Reply) -> Deferrable<bool> {
         if let BlockingOp::Entries(reading) = &self.op {
             return reading.take(w, &self.names, reply);
         }
@@ -195,7 +191,7 @@ impl BlockingRequest {
 
     /// Like `take`, but replies with null if all keys are empty. Used when the client does not
     /// block, as inside `MULTI`.
-    pub(crate) fn take_now(&self, w: &mut Writer<'_, '_>, reply: &mut Reply) -> CommandResult {
+    pub(crate) fn take_now(&self, w: &mut Writer<'_, '_>, reply: &mut Reply) -> Deferrable {
         if !self.take(w, reply)? {
             self.reply_null(reply);
         }
@@ -211,7 +207,7 @@ impl BlockingRequest {
                 }
                 Ok(())
             }
-            _ => Err(UpdateError::ReadOnly.into()),
+            _ => Err(read_only()),
         }
     }
 

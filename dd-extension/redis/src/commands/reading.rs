@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 
 use super::groups::{Consumer, group_of, pending_capacity};
 use super::streams::reply_entry;
+use crate::deferral::Deferrable;
 use crate::keyspace::recent_positions::RecentPositions;
 use crate::keyspace::{Reader, Writer};
 use crate::protocol::error_reply::ErrorReply;
@@ -173,9 +174,9 @@ impl StreamRead {
         w: &mut Writer<'_, '_>,
         names: &[Vec<u8>],
         reply: &mut Reply,
-    ) -> Result<bool, ErrorReply> {
+    ) -> Deferrable<bool> {
         let Some(member) = &self.member else {
-            return self.read(w.read(), names, reply);
+            return Ok(self.read(w.read(), names, reply)?);
         };
         let mut found = Vec::new();
         for (name, start) in names.iter().zip(&self.starts) {
@@ -280,9 +281,9 @@ impl StreamRead {
         member: &Consumer,
         from: Id,
         reply: &mut Reply,
-    ) -> CommandResult {
+    ) -> Deferrable {
         let Some((stream, group)) = group_of(w.read(), name, &member.group) else {
-            return Err(ErrorReply::NO_SUCH_KEY);
+            return Err(ErrorReply::NO_SUCH_KEY.into());
         };
         let mut own = Vec::new();
         if let Some(next) = from.0.checked_add(1) {

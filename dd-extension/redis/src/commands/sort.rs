@@ -6,14 +6,13 @@ use std::cmp::Ordering;
 
 use super::sorted_sets::ranks;
 use crate::arguments::{Arguments, is, to_integer, value_of};
+use crate::deferral::Deferrable;
 use crate::keyspace::{Reader, Writer};
 use crate::memory::{ELEMENT_OVERHEAD, Meter};
 use crate::number::float;
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::types::{Hash, Items, Kind, RedisSet, RedisSortedSet, text};
-
-type CommandResult = Result<(), ErrorReply>;
 
 /// The options of a `SORT` command.
 #[derive(Default)]
@@ -60,7 +59,7 @@ impl<'a> Sort<'a> {
     }
 
     /// Returns the elements of the key `name`, sorted and with `LIMIT` applied.
-    fn elements(&self, r: Reader<'_>, name: &[u8]) -> Result<Vec<Vec<u8>>, ErrorReply> {
+    fn elements(&self, r: Reader<'_>, name: &[u8]) -> Deferrable<Vec<Vec<u8>>> {
         /// Memory for the elements and their weights, as a multiple of the value's size.
         const FACTOR: usize = 4;
         r.memory
@@ -113,7 +112,7 @@ impl<'a> Sort<'a> {
     }
 
     /// Returns the sorted elements or, if there are `GET` patterns, the values that they look up.
-    fn results(&self, r: Reader<'_>, name: &[u8]) -> Result<Vec<Option<Vec<u8>>>, ErrorReply> {
+    fn results(&self, r: Reader<'_>, name: &[u8]) -> Deferrable<Vec<Option<Vec<u8>>>> {
         let elements = self.elements(r, name)?;
         if self.gets.is_empty() {
             return Ok(elements.into_iter().map(Some).collect());
@@ -151,7 +150,7 @@ impl Weight {
     }
 }
 
-fn elements(r: Reader<'_>, name: &[u8]) -> Result<Vec<Vec<u8>>, ErrorReply> {
+fn elements(r: Reader<'_>, name: &[u8]) -> Deferrable<Vec<Vec<u8>>> {
     match r.kind(name).as_deref() {
         None => Ok(Vec::new()),
         Some(Items::NAME) => {
@@ -167,7 +166,7 @@ fn elements(r: Reader<'_>, name: &[u8]) -> Result<Vec<Vec<u8>>, ErrorReply> {
                 .map(|ranked| ranked.member.to_vec())
                 .collect())
         }
-        Some(_) => Err(ErrorReply::WRONG_TYPE),
+        Some(_) => Err(ErrorReply::WRONG_TYPE.into()),
     }
 }
 
@@ -211,17 +210,13 @@ fn reply_results(results: &[Option<Vec<u8>>], reply: &mut Reply) {
         .for_each(|result| reply.bulk_or_null(result.as_deref()));
 }
 
-pub(crate) fn sort_ro(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
+pub(crate) fn sort_ro(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Deferrable {
     let sort = Sort::parse(&args[1..], false)?;
     reply_results(&sort.results(r, args[0])?, reply);
     Ok(())
 }
 
-pub(crate) fn sort(
-    w: &mut Writer<'_, '_>,
-    args: Arguments<'_>,
-    reply: &mut Reply,
-) -> CommandResult {
+pub(crate) fn sort(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Deferrable {
     let sort = Sort::parse(&args[1..], true)?;
     let results = sort.results(w.read(), args[0])?;
     let Some(to) = sort.to else {

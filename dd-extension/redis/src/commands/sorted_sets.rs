@@ -7,6 +7,7 @@ use super::ranges::{Bounds, By, RangeOptions, range_options};
 use super::scan::{self, Scan};
 use super::sets::{random, random_count};
 use crate::arguments::{Arguments, is, to_count, to_float};
+use crate::deferral::Deferrable;
 use crate::keyspace::ranks::{Ranked, Ranks};
 use crate::keyspace::{Reader, Writer};
 use crate::memory::ELEMENT_OVERHEAD;
@@ -31,7 +32,7 @@ fn score_of(r: Reader<'_>, name: &[u8], member: &[u8]) -> Result<Option<f64>, Er
     members(r, name)?.get(member).map(score_at).transpose()
 }
 
-pub(super) fn ranks(r: Reader<'_>, name: &[u8]) -> Result<Ranks, ErrorReply> {
+pub(super) fn ranks(r: Reader<'_>, name: &[u8]) -> Deferrable<Ranks> {
     let node = r.node::<RedisSortedSet>(name)?;
     r.index(name, node)
 }
@@ -243,7 +244,7 @@ pub(super) fn write_all(w: &mut Writer<'_, '_>, name: &[u8], members: &[Ranked])
     Ok(())
 }
 
-pub(crate) fn zrange(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
+pub(crate) fn zrange(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Deferrable {
     let (by, options) = range_options(&args[3..])?;
     list(r, args, reply, by, options)
 }
@@ -252,10 +253,10 @@ pub(crate) fn zrangestore(
     w: &mut Writer<'_, '_>,
     args: Arguments<'_>,
     reply: &mut Reply,
-) -> CommandResult {
+) -> Deferrable {
     let (by, options) = range_options(&args[4..])?;
     if options.has_scores {
-        return Err(ErrorReply::SYNTAX);
+        return Err(ErrorReply::SYNTAX.into());
     }
     let mut members = members_in_range(w.read(), &args[1..], by, options)?;
     members.sort_unstable();
@@ -270,7 +271,7 @@ fn members_in_range(
     args: Arguments<'_>,
     by: By,
     options: RangeOptions,
-) -> Result<Vec<Ranked>, ErrorReply> {
+) -> Deferrable<Vec<Ranked>> {
     // Parse the bounds first, so that an invalid bound is reported before a wrong key type.
     let bounds = Bounds::parse(by, args[1], args[2], options.is_reversed)?;
     let ranks = ranks(r, args[0])?;
@@ -284,7 +285,7 @@ fn list(
     reply: &mut Reply,
     by: By,
     options: RangeOptions,
-) -> CommandResult {
+) -> Deferrable {
     reply_members(
         &members_in_range(r, args, by, options)?,
         options.has_scores,
@@ -300,7 +301,7 @@ fn list_as(
     reply: &mut Reply,
     by: By,
     is_reversed: bool,
-) -> CommandResult {
+) -> Deferrable {
     let mut options = RangeOptions {
         is_reversed,
         ..RangeOptions::default()
@@ -313,7 +314,7 @@ fn list_as(
 }
 
 variants! {
-    Reader<'_> => CommandResult;
+    Reader<'_> => Deferrable;
     zrevrange = list_as(By::Rank, true);
     zrangebyscore = list_as(By::Score, false);
     zrevrangebyscore = list_as(By::Score, true);
@@ -325,18 +326,18 @@ variants! {
     zrevrank = rank(true);
 }
 
-fn count(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply, by: By) -> CommandResult {
+fn count(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply, by: By) -> Deferrable {
     let bounds = Bounds::parse(by, args[1], args[2], false)?;
     let ranks = ranks(r, args[0])?;
     reply.count(bounds.rank_range(&ranks, false).len());
     Ok(())
 }
 
-fn rank(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply, is_reversed: bool) -> CommandResult {
+fn rank(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply, is_reversed: bool) -> Deferrable {
     let has_score = match &args[2..] {
         [] => false,
         [option] if is(option, "WITHSCORE") => true,
-        _ => return Err(ErrorReply::SYNTAX),
+        _ => return Err(ErrorReply::SYNTAX.into()),
     };
     let Some(score) = score_of(r, args[0], args[1])? else {
         if has_score {
@@ -379,7 +380,7 @@ fn take(
     name: &[u8],
     count: usize,
     is_reversed: bool,
-) -> Result<Vec<Ranked>, ErrorReply> {
+) -> Deferrable<Vec<Ranked>> {
     let ranks = ranks(w.read(), name)?;
     let taken = RangeOptions {
         is_reversed,
@@ -397,7 +398,7 @@ pub(super) fn take_one(
     name: &[u8],
     is_reversed: bool,
     reply: &mut Reply,
-) -> CommandResult {
+) -> Deferrable {
     for ranked in take(w, name, 1, is_reversed)? {
         reply.array(3);
         reply.bulk(name);
@@ -412,11 +413,11 @@ fn pop(
     args: Arguments<'_>,
     reply: &mut Reply,
     is_reversed: bool,
-) -> CommandResult {
+) -> Deferrable {
     let count = match args[1..] {
         [] => None,
         [count] => Some(to_count(count)?),
-        _ => return Err(ErrorReply::SYNTAX),
+        _ => return Err(ErrorReply::SYNTAX.into()),
     };
     let members = take(w, args[0], count.unwrap_or(1), is_reversed)?;
     match members
@@ -435,7 +436,7 @@ fn pop(
 }
 
 variants! {
-    &mut Writer<'_, '_> => CommandResult;
+    &mut Writer<'_, '_> => Deferrable;
     zpopmin = pop(false);
     zpopmax = pop(true);
     zremrangebyrank = remove_range(By::Rank);
@@ -448,7 +449,7 @@ fn remove_range(
     args: Arguments<'_>,
     reply: &mut Reply,
     by: By,
-) -> CommandResult {
+) -> Deferrable {
     let bounds = Bounds::parse(by, args[1], args[2], false)?;
     let ranks = ranks(w.read(), args[0])?;
     let members = ranks.at(bounds.rank_range(&ranks, false));
@@ -464,7 +465,7 @@ pub(super) fn take_some(
     count: usize,
     is_reversed: bool,
     reply: &mut Reply,
-) -> CommandResult {
+) -> Deferrable {
     let taken = take(w, name, count, is_reversed)?;
     reply.array(2);
     reply.bulk(name);

@@ -5,11 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use super::groups::{MAX_CONSUMERS, MAX_GROUPS, MAX_PENDING};
+use super::groups::{MAX_CONSUMERS, MAX_GROUPS};
 use super::rdb::{Consumer, Delivery, Group, Refusal, Stream, StreamEnd};
 use crate::keyspace::{Reader, Writer};
 use crate::protocol::error_reply::ErrorReply;
 use crate::types::Blob;
+use crate::types::limits::MAX_PENDING;
 use crate::types::stream::{
     Id, Pending, Position, RedisStream, RedisStreamView, Seen, StreamGroupView,
 };
@@ -150,7 +151,8 @@ fn write_group(w: &mut Writer<'_, '_>, name: &[u8], group: Group) -> Result<(), 
         ("pending entries in a group", pending, MAX_PENDING),
     ] {
         if count > max {
-            return Err(Refusal::TooMany(what, max).into());
+            let refusal = Refusal::TooMany(what, max);
+            return Err(ErrorReply::new(format!("ERR {refusal}")));
         }
     }
     Ok(())

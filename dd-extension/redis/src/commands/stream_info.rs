@@ -1,16 +1,18 @@
 //! The `XINFO` command, which describes a stream, its groups and their consumers.
 
 use super::groups::{group_of, no_group};
-use super::streams::{BLOCK, reply_entry};
+use super::streams::reply_entry;
 use crate::arguments::{Arguments, is, to_integer};
+use crate::deferral::Deferrable;
 use crate::keyspace::Reader;
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
+use crate::types::limits::BLOCK;
 use crate::types::stream::{Id, RedisStream, RedisStreamView, StreamGroupView};
 
 type CommandResult = Result<(), ErrorReply>;
 
-pub(crate) fn stream(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
+pub(crate) fn stream(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Deferrable {
     let stream = r
         .get::<RedisStream>(args[0])?
         .ok_or(ErrorReply::NO_SUCH_KEY)?;
@@ -25,7 +27,8 @@ pub(crate) fn stream(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> C
         _ => {
             return Err(ErrorReply::new(
                 "ERR unknown subcommand or wrong number of arguments for 'STREAM'. Try XINFO HELP.",
-            ));
+            )
+            .into());
         }
     };
     let (last, added) = stream.end()?;
@@ -131,7 +134,7 @@ fn reply_full_groups(
     stream: &RedisStreamView<'_>,
     max: usize,
     reply: &mut Reply,
-) -> CommandResult {
+) -> Deferrable {
     reply.array(live_groups(stream.groups().iter()).count());
     for (name, group) in live_groups(stream.groups().iter()) {
         reply.map(7);
@@ -180,7 +183,7 @@ fn reply_full_groups(
     Ok(())
 }
 
-pub(crate) fn consumers(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
+pub(crate) fn consumers(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Deferrable {
     r.get::<RedisStream>(args[0])?
         .ok_or(ErrorReply::NO_SUCH_KEY)?;
     let group = group_of(r, args[0], args[1])

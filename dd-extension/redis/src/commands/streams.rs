@@ -8,6 +8,7 @@ use crate::keyspace::{Reader, Writer};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::types::Blob;
+use crate::types::limits::BLOCK;
 use crate::types::stream::{Entries, Found, Id, RedisStream, Tails};
 
 type CommandResult = Result<(), ErrorReply>;
@@ -18,9 +19,6 @@ const NOT_GREATER: ErrorReply = ErrorReply::from_static(
     "ERR The ID specified in XADD is equal or smaller than the target stream top item",
 );
 
-/// Maximum number of entries per block, as in Redis. Approximate trimming (`~`) removes whole
-/// blocks.
-pub(super) const BLOCK: usize = 100;
 /// Maximum size of a block of several entries in bytes, as in Redis.
 const BLOCK_BYTES: usize = 4096;
 

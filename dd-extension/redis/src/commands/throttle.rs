@@ -12,6 +12,7 @@ use crate::keyspace::names::limit_key_of;
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::protocol::requests::Requests;
+use crate::store_errors::store_error;
 
 /// Minimum window length in milliseconds, because the nodes have to coordinate in every window.
 const MIN_WINDOW_MS: u128 = 1000;
@@ -128,7 +129,7 @@ impl Throttle {
         match store.spend(&self.budget, self.units).await {
             Ok(()) => self.write_reply(store, false, reply),
             Err(SpendError::Spent { .. }) => self.write_reply(store, true, reply),
-            Err(SpendError::Store(error)) => reply.error(&error.into()),
+            Err(SpendError::Store(error)) => reply.error(&store_error(error)),
             Err(error) => reply.error(&ErrorReply::new(format!("ERR {error}"))),
         }
     }

@@ -2,12 +2,12 @@
 
 use dd_gossip::Database;
 
-use crate::VERSION;
 use crate::arguments::{Arguments, is, value_of};
 use crate::command::{CommandResult, Next};
 use crate::keyspace::names::parse_database;
 use crate::keyspace::watched::Watched;
 use crate::number::integer;
+use crate::protocol::VERSION;
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::{Protocol, Reply};
 use crate::state::session::{Queue, ReplyMode, Session};

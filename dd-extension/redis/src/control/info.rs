@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::VERSION;
 use crate::arguments::{Arguments, is};
 use crate::command::Next;
+use crate::protocol::VERSION;
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::state::session::Session;
+use crate::store_errors::store_error;
 
 /// Formats a byte count in human-readable form, such as `1.50K`.
 fn human(bytes: u64) -> String {
@@ -122,7 +123,7 @@ fn persistence(s: &Session) -> Result<Section, ErrorReply> {
     let mut persistence = Section::default()
         .with("loading", u8::from(s.shared.check_ready().is_err()))
         .with("aof_enabled", u8::from(s.shared.has_disk));
-    if let Some(disk) = s.shared.store.by_bytes().disk()? {
+    if let Some(disk) = s.shared.store.by_bytes().disk().map_err(store_error)? {
         let status = if disk.error.is_none() { "ok" } else { "err" };
         persistence = persistence
             .with("rdb_changes_since_last_save", disk.behind)

@@ -17,6 +17,7 @@ use crate::pubsub::relay;
 use crate::pubsub::subscriber_counts;
 use crate::state::session::Session;
 use crate::state::shared::Shared;
+use crate::store_errors::store_error;
 
 type SessionResult = Result<Next, ErrorReply>;
 
@@ -34,7 +35,7 @@ fn send(
         // limit, and another member's may be lower.
         if let Err(error @ StoreError::OutOfMemory { .. }) = shared.store.by_bytes().check_memory()
         {
-            return Err(ErrorReply::from(error).aborting_transaction());
+            return Err(store_error(error).aborting_transaction());
         }
         shared
             .message_quota

@@ -5,6 +5,7 @@ use crate::command::Next;
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::state::session::Session;
+use crate::store_errors::store_error;
 
 pub(crate) fn waitaof(
     s: &mut Session,
@@ -28,7 +29,7 @@ pub(crate) fn waitaof(
     };
     let (nodes, millis) = (to_count(args[1])?, to_millis(args[2])?);
     let store = s.shared.store.by_bytes();
-    let disk = store.disk()?;
+    let disk = store.disk().map_err(store_error)?;
     if local && disk.is_none() {
         return Err(ErrorReply::new(
             "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled. This node \

@@ -9,19 +9,20 @@ mod table;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dd_gossip::UpdateError;
 use tokio::time::Instant;
 
 use crate::arguments::Arguments;
 use crate::command::{Command, Next, Run};
 use crate::commands::keys::check_flush;
-use crate::dispatch::run::{deferral_of, run_on};
+use crate::deferral::{Deferrable, Interrupt};
+use crate::dispatch::run::{conclude, run_on};
 use crate::dispatch::table::COMMANDS;
 use crate::keyspace::names::parse_database;
 use crate::keyspace::{Keys, Writer};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::state::session::Session;
+use crate::store_errors::read_only;
 
 /// Buffered replies are flushed once they reach this many bytes, even if more commands are pending.
 pub(crate) const FLUSH_SIZE: usize = 64 * 1024;
@@ -92,14 +93,9 @@ impl Session {
     /// Runs a command and writes its reply.
     pub(crate) fn run(&mut self, argv: &[&[u8]], reply: &mut Reply) -> Next {
         let start = reply.bytes().len();
-        self.try_run(argv, reply).unwrap_or_else(|error| {
-            reply.truncate(start);
-            if let Some(deferral) = deferral_of(&error) {
-                return Next::Rerun(deferral);
-            }
-            reply.error(&error);
-            Next::Continue
-        })
+        let result = self.try_run(argv, reply);
+        conclude(result, reply, start)
+            .map_or_else(Next::Rerun, |next| next.unwrap_or(Next::Continue))
     }
 
     /// Records the last command in the statistics, given its duration `took` and its encoded
@@ -112,7 +108,7 @@ impl Session {
         }
     }
 
-    fn try_run(&mut self, argv: &[&[u8]], reply: &mut Reply) -> Result<Next, ErrorReply> {
+    fn try_run(&mut self, argv: &[&[u8]], reply: &mut Reply) -> Deferrable<Next> {
         (self.command, self.has_written) = ("", false);
         let command = self.find(argv).inspect_err(|_| {
             if let Ok(command) = COMMANDS.resolve(argv) {
@@ -129,7 +125,7 @@ impl Session {
                 return Err(ErrorReply::new(format!(
                     "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
                     command.name
-                )));
+                )).into());
             }
             if command.name == "ping" {
                 reply.array(2);
@@ -143,14 +139,14 @@ impl Session {
         {
             if command.no_multi {
                 queue.is_refused = true;
-                return Err(ErrorReply::NOT_IN_MULTI);
+                return Err(ErrorReply::NOT_IN_MULTI.into());
             }
             queue.add(&self.shared.memory, argv)?;
             reply.simple_string("QUEUED");
             return Ok(Next::Continue);
         }
         match command.run {
-            Run::Session(run) => return run(self, args, reply),
+            Run::Session(run) => return Ok(run(self, args, reply)?),
             Run::Exec => return self.execute(reply),
             Run::Flush(_) => {
                 check_flush(args)?;
@@ -181,7 +177,7 @@ impl Session {
         argc: usize,
         args: Arguments<'_>,
         reply: &mut Reply,
-    ) -> Result<(), ErrorReply> {
+    ) -> Deferrable {
         let mut run = |keys: Keys<'_, '_, '_>| run_on(command, &self.shared, keys, args, reply);
         if command.writes() {
             let is_atomic = command.spans_keys(argc);
@@ -212,8 +208,8 @@ impl Session {
     pub(crate) fn write<R>(
         &self,
         is_atomic: bool,
-        write: impl FnOnce(&mut Writer<'_, '_>) -> Result<R, ErrorReply>,
-    ) -> Result<R, ErrorReply> {
+        write: impl FnOnce(&mut Writer<'_, '_>) -> Deferrable<R>,
+    ) -> Deferrable<R> {
         let shared = &self.shared;
         shared.write(self.database, &self.cursors, is_atomic, write)
     }
@@ -223,10 +219,10 @@ impl Session {
     fn write_if_allowed<R>(
         &self,
         is_atomic: bool,
-        mut run: impl FnMut(Keys<'_, '_, '_>) -> Result<R, ErrorReply>,
-    ) -> Result<R, ErrorReply> {
+        mut run: impl FnMut(Keys<'_, '_, '_>) -> Deferrable<R>,
+    ) -> Deferrable<R> {
         match self.write(is_atomic, |w| run(Keys::Write(w))) {
-            Err(error) if error == UpdateError::ReadOnly.into() => {
+            Err(Interrupt::Failed(error)) if error == read_only() => {
                 run(Keys::Read(self.reader(&self.shared.view())))
             }
             result => result,
@@ -235,10 +231,11 @@ impl Session {
 
     /// Deletes the store keys `keys` as one batch of a `FLUSHDB` or `FLUSHALL`.
     pub(crate) fn flush(&self, keys: &[Vec<u8>]) -> Result<(), ErrorReply> {
-        self.write(false, |w| {
+        let result = self.write(false, |w| {
             w.flush(keys);
             Ok(())
-        })
+        });
+        result.map_err(|interrupt| interrupt.to_error())
     }
 
     /// Implements `EXEC`: runs the queued commands atomically. A command that fails does not roll
@@ -246,15 +243,16 @@ impl Session {
     ///
     /// Connection and server commands take their own locks, so they run after the transaction.
     /// Their replies are still returned in queue order.
-    pub(crate) fn execute(&mut self, reply: &mut Reply) -> Result<Next, ErrorReply> {
+    pub(crate) fn execute(&mut self, reply: &mut Reply) -> Deferrable<Next> {
         let Some(queue) = self.queue.take() else {
-            return Err(ErrorReply::new("ERR EXEC without MULTI"));
+            return Err(ErrorReply::new("ERR EXEC without MULTI").into());
         };
         let watched = std::mem::take(&mut self.watched);
         if queue.is_refused {
             return Err(ErrorReply::new(
                 "EXECABORT Transaction discarded because of previous errors.",
-            ));
+            )
+            .into());
         }
         let argv = queue.commands.iter();
         let argv = argv.map(|argv| argv.iter().map(Vec::as_slice).collect());
@@ -292,24 +290,20 @@ impl Session {
                     deferred.push((start, command.name, run, args));
                     continue;
                 }
-                let result = run_on(command, &shared, keys.borrow(), args, reply);
-                if let Err(error) = result {
-                    if error.aborts_transaction() {
-                        return Err(error);
-                    }
-                    reply.truncate(start);
-                    reply.error(&error);
-                }
+                match run_on(command, &shared, keys.borrow(), args, reply) {
+                    Err(interrupt) if interrupt.aborts_transaction() => return Err(interrupt),
+                    result => conclude(result, reply, start)?,
+                };
                 let now = Instant::now();
                 calls.push((command.name, now - last, start..reply.bytes().len()));
                 last = now;
             }
             Ok(reply.take_refusal()?)
         });
-        if let Some(deferral) = result.as_ref().err().and_then(deferral_of) {
+        if let Err(deferred @ Interrupt::Deferred(_)) = result {
             // Restore the queue, so that `EXEC` can be retried.
             (self.queue, self.watched) = (Some(queue), watched);
-            return Err(ErrorReply::deferred(deferral));
+            return Err(deferred);
         }
         result?;
         let client = Arc::clone(&self.client);

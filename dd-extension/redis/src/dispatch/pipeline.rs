@@ -4,11 +4,11 @@ use tokio::time::Instant;
 
 use crate::arguments::{Arguments, is};
 use crate::command::{Command, Run};
+use crate::deferral::Deferrable;
 use crate::dispatch::FLUSH_SIZE;
-use crate::dispatch::run::{deferral_of, run_on};
+use crate::dispatch::run::{conclude, run_on};
 use crate::dispatch::table::COMMANDS;
 use crate::keyspace::{Keys, Writer};
-use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::protocol::requests::Requests;
 use crate::state::session::{ReplyMode, Session};
@@ -144,7 +144,7 @@ impl Pipeline<'_> {
     fn run_while(
         &mut self,
         accepts: impl Fn(&Command, usize) -> bool,
-        mut run: impl FnMut(&'static Command, Arguments<'_>, &mut Reply) -> Result<(), ErrorReply>,
+        mut run: impl FnMut(&'static Command, Arguments<'_>, &mut Reply) -> Deferrable,
     ) {
         let mut last = Instant::now();
         // Consecutive calls of one command are added to the client's statistics together.
@@ -158,13 +158,10 @@ impl Pipeline<'_> {
                 break;
             };
             let start = self.reply.bytes().len();
-            if let Err(error) = run(command, &argv[command.name_len()..], self.reply) {
-                self.reply.truncate(start);
-                if deferral_of(&error).is_some() {
-                    // Leave the command in the buffer, to be retried outside the batch.
-                    break;
-                }
-                self.reply.error(&error);
+            let result = run(command, &argv[command.name_len()..], self.reply);
+            if conclude(result, self.reply, start).is_err() {
+                // Leave the deferred command in the buffer, to be retried outside the batch.
+                break;
             }
             let now = Instant::now();
             let (log, client) = (&self.session.shared.slow_log, &self.session.client);

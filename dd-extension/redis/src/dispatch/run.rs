@@ -3,32 +3,48 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use dd_gossip::UpdateError;
-
 use crate::arguments::{Arguments, to_integer};
-use crate::command::{Command, CommandResult, Run};
-use crate::deferral::Deferral;
+use crate::command::{Command, Run};
+use crate::deferral::{Deferrable, Deferral, Interrupt};
 use crate::dispatch::large_values::has_large_values;
 use crate::dispatch::table::COMMANDS;
 use crate::keyspace::Keys;
 use crate::keyspace::names::{MAX_KEY_NAME, check_name, parse_database};
-use crate::memory::{NoRoom, size_of_all};
+use crate::memory::size_of_all;
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::pubsub::notifications::with_notifications;
-use crate::scripts::{ScriptName, is_last_attempt, is_long_script_thread};
+use crate::scripts::{ScriptError, ScriptName, is_last_attempt, is_long_script_thread};
 use crate::state::shared::Shared;
+use crate::store_errors::read_only;
 
 const NOT_IN_SCRIPT: ErrorReply =
     ErrorReply::from_static("ERR This Redis command is not allowed from script");
+const WRONG_ARITY_IN_SCRIPT: ErrorReply =
+    ErrorReply::from_static("ERR Wrong number of args calling Redis command from script");
+const WRITE_IN_READ_ONLY_SCRIPT: ErrorReply =
+    ErrorReply::from_static("ERR Write commands are not allowed from read-only scripts.");
 
-/// Returns how to rerun a command that failed with `error`, or `None` if the error should be sent
-/// to the client instead.
-pub(super) fn deferral_of(error: &ErrorReply) -> Option<Deferral> {
-    if *error == ErrorReply::SCRIPT_TIMEOUT && !is_long_script_thread() {
-        return Some(Deferral::OwnThread);
+/// Completes the reply of a command that started writing at offset `start` and ended with `result`.
+///
+/// A command that failed gets its error as the reply, and yields `None`. A command that was
+/// deferred leaves no reply, and the caller has to run it again.
+#[inline]
+pub(super) fn conclude<T>(
+    result: Deferrable<T>,
+    reply: &mut Reply,
+    start: usize,
+) -> Result<Option<T>, Deferral> {
+    let interrupt = match result {
+        Ok(value) => return Ok(Some(value)),
+        Err(interrupt) => interrupt,
+    };
+    reply.truncate(start);
+    match interrupt {
+        Interrupt::Failed(error) => reply.error(&error),
+        Interrupt::Deferred(deferral) => return Err(deferral),
     }
-    error.deferral.clone()
+    Ok(None)
 }
 
 /// Runs `command` without blocking. Session commands and `EXEC` are rejected.
@@ -41,7 +57,7 @@ pub(crate) fn run_on(
     mut keys: Keys<'_, '_, '_>,
     args: Arguments<'_>,
     reply: &mut Reply,
-) -> CommandResult {
+) -> Deferrable {
     if command.writes() && args.iter().any(|arg| arg.len() > MAX_KEY_NAME) {
         command
             .keys_in_args(args)
@@ -57,7 +73,7 @@ pub(crate) fn run_on(
     reply.take_refusal()?;
     result?;
     match &keys {
-        Keys::Write(w) if command.grows => w.check_growth(),
+        Keys::Write(w) if command.grows => Ok(w.check_growth()?),
         _ => Ok(()),
     }
 }
@@ -68,34 +84,32 @@ fn run_handler(
     mut keys: Keys<'_, '_, '_>,
     args: Arguments<'_>,
     reply: &mut Reply,
-) -> CommandResult {
+) -> Deferrable {
     match (command.run, &mut keys) {
-        (Run::Plain(run), _) => run(args, reply),
-        (Run::Table(run) | Run::Subcommands(run), _) => run(&COMMANDS, args, reply),
+        (Run::Plain(run), _) => Ok(run(args, reply)?),
+        (Run::Table(run) | Run::Subcommands(run), _) => Ok(run(&COMMANDS, args, reply)?),
         (Run::Read(run), keys) => run(keys.read(), args, reply),
         (Run::Write(run) | Run::Flush(run), Keys::Write(w)) => {
             if (command.deletes || command.copies)
                 && !is_long_script_thread()
                 && has_large_values(command, w.read(), args)
             {
-                return Err(ErrorReply::deferred(Deferral::OwnThread));
+                return Err(Deferral::OwnThread.into());
             }
             let keys = || command.keys_in_args(args);
             with_notifications(w, command.name, args, keys, |w| run(w, args, reply))
         }
-        (Run::Publish(run), Keys::Write(w)) => run(shared, w, args, reply),
+        (Run::Publish(run), Keys::Write(w)) => Ok(run(shared, w, args, reply)?),
         (Run::Blocking(request), Keys::Write(w)) => request(args)?.take_now(w, reply),
-        (Run::Blocking(request), Keys::Read(r)) => request(args)?.read_now(*r, reply),
+        (Run::Blocking(request), Keys::Read(r)) => Ok(request(args)?.read_now(*r, reply)?),
         (Run::Script(by), keys) if command.is_read_only => {
             eval(shared, Keys::Read(keys.read()), by, true, args, reply)
         }
         // Run the script even with read-only access, since most scripts only read, even if called
         // with `EVAL`.
         (Run::Script(by), keys) => eval(shared, keys.borrow(), by, false, args, reply),
-        (Run::Write(_) | Run::Flush(_) | Run::Publish(_), Keys::Read(_)) => {
-            Err(UpdateError::ReadOnly.into())
-        }
-        (Run::Session(_) | Run::Exec, _) => Err(NOT_IN_SCRIPT),
+        (Run::Write(_) | Run::Flush(_) | Run::Publish(_), Keys::Read(_)) => Err(read_only().into()),
+        (Run::Session(_) | Run::Exec, _) => Err(NOT_IN_SCRIPT.into()),
     }
 }
 
@@ -107,7 +121,7 @@ fn eval(
     is_read_only: bool,
     args: Arguments<'_>,
     reply: &mut Reply,
-) -> CommandResult {
+) -> Deferrable {
     let (count, rest) = (to_integer(args[1])?, &args[2..]);
     let count = usize::try_from(count)
         .map_err(|_| ErrorReply::new("ERR Number of keys can't be negative"))?;
@@ -133,29 +147,36 @@ fn eval(
         checks_memory: script.allows_oom.is_none(),
         time: None,
     };
-    // Remember any error that aborts the transaction, so that the script fails even if it catches
+    // Remember anything that aborts the transaction, so that the script fails even if it catches
     // the error.
-    let mut abort: Option<ErrorReply> = None;
+    let mut abort: Option<Interrupt> = None;
     let mut call = |argv: &[&[u8]], reply: &mut Reply| match &abort {
-        Some(error) => Err(error.clone()),
-        None => {
-            let result = calls.run(argv, reply);
-            abort = result.clone().err().filter(ErrorReply::aborts_transaction);
-            result
-        }
+        Some(interrupt) => Err(interrupt.to_error()),
+        None => calls.run(argv, reply).map_err(|interrupt| {
+            let error = interrupt.to_error();
+            abort = Some(interrupt).filter(Interrupt::aborts_transaction);
+            error
+        }),
     };
     let result = shared.scripts.run(&script, names, &mut call, reply);
     // A `SELECT` in the script does not affect its caller.
     calls.keys.select(database);
-    // Cached indexes take memory that the script could use, so drop them and retry.
-    if matches!(&result, Err(error) if *error == ErrorReply::from(NoRoom))
-        && abort.is_none()
-        && !is_last_attempt()
-        && shared.store.by_bytes().reclaim_caches()
-    {
-        return Err(ErrorReply::deferred(Deferral::OwnThread));
+    if let Some(interrupt) = abort {
+        return Err(interrupt);
     }
-    abort.map_or(result, Err)
+    let Err(error) = result else {
+        return Ok(());
+    };
+    let may_succeed_later = match error {
+        ScriptError::TimedOut => !is_long_script_thread(),
+        // Cached indexes take memory that the script could use, so drop them and retry.
+        ScriptError::NoRoom => !is_last_attempt() && shared.store.by_bytes().reclaim_caches(),
+        ScriptError::Failed(_) => false,
+    };
+    Err(match may_succeed_later {
+        true => Deferral::OwnThread.into(),
+        false => ErrorReply::from(error).into(),
+    })
 }
 
 /// The context for the commands that one script invocation calls.
@@ -171,14 +192,12 @@ struct Calls<'r, 't, 'a> {
 }
 
 impl Calls<'_, '_, '_> {
-    fn run(&mut self, argv: &[&[u8]], reply: &mut Reply) -> CommandResult {
+    fn run(&mut self, argv: &[&[u8]], reply: &mut Reply) -> Deferrable {
         let command = COMMANDS
             .resolve(argv)
             .map_err(|_| ErrorReply::from_static("ERR Unknown Redis command called from script"))?;
         if !command.accepts_argc(argv.len()) {
-            return Err(ErrorReply::new(
-                "ERR Wrong number of args calling Redis command from script",
-            ));
+            return Err(WRONG_ARITY_IN_SCRIPT.into());
         }
         let args = &argv[command.name_len()..];
         if command.name == "time" {
@@ -195,13 +214,11 @@ impl Calls<'_, '_, '_> {
             return Ok(());
         }
         if matches!(command.run, Run::Script(_)) {
-            return Err(NOT_IN_SCRIPT);
+            return Err(NOT_IN_SCRIPT.into());
         }
         if command.writes() {
             if self.is_read_only {
-                return Err(ErrorReply::new(
-                    "ERR Write commands are not allowed from read-only scripts.",
-                ));
+                return Err(WRITE_IN_READ_ONLY_SCRIPT.into());
             }
             if self.checks_memory && command.grows {
                 self.shared.check_memory()?;

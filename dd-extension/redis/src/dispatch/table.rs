@@ -9,6 +9,7 @@ use crate::control::introspection::{self, help};
 use crate::control::{
     acl, admin, clients, config, connection, functions, info, pubsub, scripts, throttle, wait_aof,
 };
+use crate::deferral::Interrupt;
 use crate::scripts::ScriptName;
 
 /// The defaults for table entries, with all flags off.
@@ -29,6 +30,23 @@ const DEFAULTS: Command = Command {
     copies: false,
 };
 
+/// Creates the [`Run`] of a table entry. A handler with access to keys returns either kind of result,
+/// depending on whether it can be deferred.
+macro_rules! handler {
+    (Read $function:path) => {
+        Run::Read(|r, args, reply| $function(r, args, reply).map_err(Interrupt::from))
+    };
+    (Write $function:path) => {
+        Run::Write(|w, args, reply| $function(w, args, reply).map_err(Interrupt::from))
+    };
+    (Flush $function:path) => {
+        Run::Flush(|w, args, reply| $function(w, args, reply).map_err(Interrupt::from))
+    };
+    ($run:ident $($function:path)?) => {
+        Run::$run $(($function))?
+    };
+}
+
 /// Defines the table. Each line gives a command's name, arity, key positions, handler and flags.
 macro_rules! commands {
     ($($name:literal $arity:literal ($($keys:literal),+) $run:ident $($function:path)? $(, $flag:ident)*;)+) => {
@@ -36,7 +54,7 @@ macro_rules! commands {
             name: $name,
             arity: $arity,
             keys: ($($keys),+),
-            run: Run::$run $(($function))?,
+            run: handler!($run $($function)?),
             $($flag: true,)*
             ..DEFAULTS
         }),+]);

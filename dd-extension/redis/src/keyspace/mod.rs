@@ -27,7 +27,7 @@ use crdt_core::kernel::NodeRef;
 use crdt_core::{Context, Crdt};
 use dd_gossip::{Database, Transaction, Values, rate_limit_counters};
 
-use crate::deferral::Deferral;
+use crate::deferral::{Deferrable, Deferral};
 use crate::keyspace::budget::WriteBudget;
 use crate::keyspace::cursors::Cursors;
 use crate::keyspace::effects::Effects;
@@ -65,7 +65,7 @@ pub(crate) struct Reader<'a> {
     pub(crate) wall: u64,
     /// Counters to update on each lookup. Only set for read-only commands.
     pub(crate) lookups: Option<&'a Lookups>,
-    /// Whether a command that needs a large index should fail and be rerun later, instead of
+    /// Whether a command that needs a large index is deferred, instead of
     /// building the index now.
     pub(crate) may_defer: bool,
 }
@@ -180,12 +180,12 @@ impl<'a> Reader<'a> {
         self,
         name: impl Hash,
         node: Option<NodeRef<'_>>,
-    ) -> Result<I, ErrorReply> {
+    ) -> Deferrable<I> {
         let max_work = self.may_defer.then_some(INLINE_ELEMENTS);
         self.index_within(&name, node, max_work)?.ok_or_else(|| {
             let name = (self.database.index(), &name);
             let preparation = self.indexes.preparation::<I>(self.memory, name, node);
-            ErrorReply::deferred(Deferral::Prepare(preparation))
+            Deferral::Prepare(preparation).into()
         })
     }
 
@@ -248,7 +248,7 @@ pub(crate) struct Writer<'t, 'a> {
     pub(crate) wall: u64,
     /// Whether this is the only node in the cluster.
     pub(crate) is_alone: bool,
-    /// Whether a command that needs a large index should fail and be rerun later, instead of
+    /// Whether a command that needs a large index is deferred, instead of
     /// building the index now.
     pub(crate) may_defer: bool,
     pub(crate) effects: &'t mut Effects,
@@ -307,8 +307,8 @@ impl Writer<'_, '_> {
     /// and the outer transaction continues.
     pub(crate) fn attempt<R>(
         &mut self,
-        part: impl FnOnce(&mut Writer<'_, '_>) -> Result<R, ErrorReply>,
-    ) -> Result<R, ErrorReply> {
+        part: impl FnOnce(&mut Writer<'_, '_>) -> Deferrable<R>,
+    ) -> Deferrable<R> {
         let (indexes, cursors) = (self.indexes, self.cursors);
         let (stalled, budget) = (self.stalled, self.budget);
         let (wall, is_alone) = (self.wall, self.is_alone);

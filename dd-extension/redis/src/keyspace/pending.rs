@@ -5,6 +5,7 @@ use std::ops::{Bound, RangeInclusive};
 
 use crdt_core::{CowMap, Crdt, Element as _, LwwRegister, Name};
 
+use crate::deferral::Deferrable;
 use crate::keyspace::Reader;
 use crate::keyspace::indexes::{Element, INLINE_ELEMENTS, Index};
 use crate::protocol::error_reply::ErrorReply;
@@ -116,7 +117,7 @@ impl Reader<'_> {
         self,
         names: [&[u8]; 2],
         group: &StreamGroupView<'_>,
-    ) -> Result<PendingIndex, ErrorReply> {
+    ) -> Deferrable<PendingIndex> {
         self.index(names, group.pending_node())
     }
 

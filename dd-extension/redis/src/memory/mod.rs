@@ -14,55 +14,65 @@ pub(crate) mod buffers;
 use dd_store::Store;
 use dd_store::by_bytes::ByteStore;
 
-/// Size in bytes up to which a request, reply or write needs no reservation.
-pub(crate) const SMALL: usize = 256 * 1024;
-/// Bytes that a growing allocation may add between two reservations.
-pub(crate) const STEP: usize = 1024 * 1024;
-/// Bytes that each argument or element counts for, on top of its content.
-pub(crate) const ELEMENT_OVERHEAD: usize = 24;
+use crate::protocol::memory::{Ceiling, Reserver};
+pub(crate) use crate::protocol::memory::{NoRoom, SMALL, STEP};
+pub(crate) use crate::types::limits::ELEMENT_OVERHEAD;
+
 /// Peak memory of a write as a multiple of its size. The store, the undo log, the disk log and the
 /// frames for each peer all hold a copy.
 const WRITE_FACTOR: usize = 9;
 
-/// The error returned when the process has too little memory left for an allocation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct NoRoom;
+/// The store's memory ceiling.
+#[derive(Debug)]
+struct StoreCeiling(ByteStore);
 
-/// A handle for reserving memory. The default handle grants everything.
+impl Ceiling for StoreCeiling {
+    fn reserve(&self, bytes: usize) -> Result<(), NoRoom> {
+        self.0.reserve(bytes as u64).map_err(|_| NoRoom)
+    }
+
+    fn reservable(&self) -> usize {
+        usize::try_from(self.0.reservable()).unwrap_or(usize::MAX)
+    }
+}
+
+/// A handle on the store's memory limits. The default handle has no limits.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Memory(Option<ByteStore>);
+pub(crate) struct Memory {
+    /// `None` if the store's data has no limit.
+    store: Option<ByteStore>,
+    pub(crate) reserver: Reserver,
+}
 
 impl Memory {
     pub(crate) fn of(store: &Store) -> Self {
-        Self(Some(store.by_bytes()).filter(|store| store.data_limit().is_some()))
+        let store = store.by_bytes();
+        if store.data_limit().is_none() {
+            return Self::default();
+        }
+        Self {
+            reserver: Reserver::below(StoreCeiling(store.clone())),
+            store: Some(store),
+        }
     }
 
     /// Checks that there is room for an allocation of `bytes`.
     #[inline]
     pub(crate) fn reserve(&self, bytes: usize) -> Result<(), NoRoom> {
-        match &self.0 {
-            Some(store) if bytes > SMALL => store.reserve(bytes as u64).map_err(|_| NoRoom),
-            _ => Ok(()),
-        }
+        self.reserver.reserve(bytes)
     }
 
     /// Fails if the process is so short of memory that it is disconnecting clients.
     pub(crate) fn check_not_critical(&self) -> Result<(), NoRoom> {
-        match &self.0 {
+        match &self.store {
             Some(store) if store.is_memory_critical() => Err(NoRoom),
             _ => Ok(()),
         }
     }
 
-    /// Returns the size of the largest reservation that would succeed.
-    pub(crate) fn reservable(&self) -> usize {
-        let bytes = self.0.as_ref().map_or(u64::MAX, ByteStore::reservable);
-        usize::try_from(bytes).unwrap_or(usize::MAX)
-    }
-
     /// Returns the size of the stored data and its limit, if there is a limit.
     pub(crate) fn data_and_limit(&self) -> Option<(usize, usize)> {
-        let store = self.0.as_ref()?;
+        let store = self.store.as_ref()?;
         let size = |bytes| usize::try_from(bytes).unwrap_or(usize::MAX);
         Some((size(store.memory_in_use()?), size(store.data_limit()?)))
     }

@@ -4,12 +4,8 @@ use std::borrow::Cow;
 use std::fmt;
 
 use crdt_core::PayloadError;
-use dd_gossip::UpdateError;
 
-use dd_store::StoreError;
-
-use crate::deferral::Deferral;
-use crate::memory::NoRoom;
+use crate::protocol::memory::NoRoom;
 
 /// The error reply of a failed command. A failed command has written nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,15 +13,12 @@ pub(crate) struct ErrorReply {
     text: Cow<'static, str>,
     /// Whether the error also aborts the enclosing transaction.
     aborts_transaction: bool,
-    /// Set if the command is to run again, in which case the client does not see the error.
-    pub(crate) deferral: Option<Deferral>,
 }
 
 impl ErrorReply {
     pub(crate) fn new(text: impl Into<Cow<'static, str>>) -> Self {
         Self {
             text: text.into(),
-            deferral: None,
             aborts_transaction: false,
         }
     }
@@ -33,7 +26,6 @@ impl ErrorReply {
     pub(crate) const fn from_static(text: &'static str) -> Self {
         Self {
             text: Cow::Borrowed(text),
-            deferral: None,
             aborts_transaction: false,
         }
     }
@@ -46,22 +38,6 @@ impl ErrorReply {
 
     pub(crate) fn aborts_transaction(&self) -> bool {
         self.aborts_transaction
-    }
-
-    /// A script exceeded its time limit. Clients don't see this error if the script can be retried
-    /// with a longer limit.
-    pub(crate) const SCRIPT_TIMEOUT: Self = Self::from_static(
-        "ERR the script took too long: it was aborted and its writes were rolled back",
-    )
-    .aborting_transaction();
-
-    /// Returns an error that rolls back the transaction, so that the command can run again.
-    pub(crate) fn deferred(deferral: Deferral) -> Self {
-        Self {
-            text: Cow::Borrowed("ERR the command was deferred"),
-            aborts_transaction: true,
-            deferral: Some(deferral),
-        }
     }
 
     pub(crate) const WRONG_TYPE: Self =
@@ -89,7 +65,6 @@ impl ErrorReply {
     /// Clients match on this text, so it must be the same as in Redis.
     pub(crate) const OUT_OF_MEMORY: Self =
         Self::from_static("OOM command not allowed when used memory > 'maxmemory'.");
-    const STOPPING: Self = Self::from_static("LOADING the node is shutting down: use another node");
 
     pub(crate) fn wrong_arity(command: &str) -> Self {
         Self::new(format!(
@@ -105,34 +80,6 @@ impl ErrorReply {
 impl fmt::Display for ErrorReply {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)
-    }
-}
-
-impl From<StoreError> for ErrorReply {
-    fn from(error: StoreError) -> Self {
-        match error {
-            // The `LOADING` code makes clients retry, possibly on another node.
-            StoreError::Stopped => Self::STOPPING,
-            StoreError::Update(error) => error.into(),
-            StoreError::OutOfMemory { node } => Self::new(format!(
-                "{} Node {node} is out of memory, and every node stores all data: delete data, or give that node more memory",
-                Self::OUT_OF_MEMORY
-            )),
-            StoreError::MemoryCeiling => Self::new(format!("OOM {error}")),
-            error => Self::new(format!("ERR {error}")),
-        }
-    }
-}
-
-impl From<UpdateError> for ErrorReply {
-    fn from(error: UpdateError) -> Self {
-        let code = match error {
-            // The `READONLY` code makes clients look for another node.
-            UpdateError::ReadOnly => "READONLY",
-            UpdateError::Stopped => return Self::STOPPING,
-            _ => "ERR",
-        };
-        Self::new(format!("{code} {error}"))
     }
 }
 

@@ -1,8 +1,8 @@
 //! Encodes replies in RESP2 or RESP3, whichever the client selected.
 
-use crate::memory::{Memory, NoRoom, SMALL, STEP};
 use crate::number::float_text;
 use crate::protocol::error_reply::ErrorReply;
+use crate::protocol::memory::{NoRoom, Reserver, SMALL, STEP};
 
 /// Maximum number of bytes of replies buffered for one client. A client that exceeds it is
 /// disconnected.
@@ -21,7 +21,7 @@ pub(crate) enum Protocol {
 pub(crate) struct Reply {
     bytes: Vec<u8>,
     pub(crate) protocol: Protocol,
-    memory: Memory,
+    memory: Reserver,
     /// The length up to which `bytes` may grow before the size and memory limits are checked again.
     allowed: usize,
     is_too_large: bool,
@@ -38,14 +38,14 @@ impl Reply {
     }
 
     /// Creates a buffer that reserves its space from `memory`.
-    pub(crate) fn within(memory: &Memory, protocol: Protocol) -> Self {
+    pub(crate) fn within(memory: &Reserver, protocol: Protocol) -> Self {
         Self {
             memory: memory.clone(),
             ..Self::new(protocol)
         }
     }
 
-    pub(crate) fn memory(&self) -> &Memory {
+    pub(crate) fn memory(&self) -> &Reserver {
         &self.memory
     }
 

@@ -9,10 +9,8 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
-use crate::MAX_STRING;
+use crate::types::limits::{MAX_ARGUMENTS, MAX_STRING};
 
-/// Maximum number of arguments in one command.
-pub const MAX_ARGUMENTS: usize = 1024 * 1024;
 /// Maximum size of one command, in bytes.
 pub const MAX_REQUEST: usize = 2 * MAX_STRING;
 /// Capacity of the argument list to retain between commands.

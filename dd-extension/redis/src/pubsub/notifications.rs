@@ -15,12 +15,12 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 use crate::arguments::{Arguments, is};
+use crate::deferral::Deferrable;
 use crate::keyspace::effects::{Event, Names};
 use crate::keyspace::names::{is_client_key, key_of, name_of_key, parse_database};
 use crate::keyspace::stored::Stored;
 use crate::keyspace::watched::state;
 use crate::keyspace::{Reader, Writer};
-use crate::protocol::error_reply::ErrorReply;
 use crate::pubsub::channels::Channels;
 use crate::types::name_of;
 use dd_store::by_bytes::{ByteStore, KeyChanges, wall};
@@ -215,8 +215,8 @@ pub(crate) fn with_notifications<'k>(
     command: &'static str,
     args: Arguments<'_>,
     keys: impl FnOnce() -> Vec<&'k [u8]>,
-    run: impl FnOnce(&mut Writer<'_, '_>) -> Result<(), ErrorReply>,
-) -> Result<(), ErrorReply> {
+    run: impl FnOnce(&mut Writer<'_, '_>) -> Deferrable,
+) -> Deferrable {
     if !w.effects.has_notifier {
         return run(w);
     }

@@ -8,7 +8,7 @@ use std::cell::RefCell;
 use mlua::Lua;
 
 use super::fault::OUT_OF_MEMORY;
-use crate::memory::{Memory, NoRoom, STEP};
+use crate::protocol::memory::{NoRoom, Reserver, STEP};
 
 /// Maximum memory that a script may use for its values, in bytes.
 pub const MAX_SCRIPT_MEMORY: usize = 256 * 1024 * 1024;
@@ -16,7 +16,7 @@ pub const MAX_SCRIPT_MEMORY: usize = 256 * 1024 * 1024;
 const UNRESERVED_BYTES: usize = 2 * 1024 * 1024;
 
 struct Allowance {
-    memory: Memory,
+    memory: Reserver,
     /// Maximum length of a buffer that a library function builds outside the VM.
     max_buffer: usize,
     /// The VM size in bytes up to which memory has already been reserved.
@@ -40,7 +40,7 @@ impl Drop for Scope {
 }
 
 /// Sets the memory limit of `lua` for a script that starts now.
-pub(super) fn begin(lua: &Lua, memory: &Memory) -> mlua::Result<()> {
+pub(super) fn begin(lua: &Lua, memory: &Reserver) -> mlua::Result<()> {
     // Give the VM half of the available memory. The other half is for buffers outside the VM, which
     // are copied as they grow.
     let growth = (memory.reservable() / 2).max(UNRESERVED_BYTES);

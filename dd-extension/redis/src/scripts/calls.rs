@@ -4,11 +4,12 @@ use mlua::{Lua, Table, Value};
 use smallvec::SmallVec;
 
 use super::allowance::check_len;
+use super::convert;
 use super::fault::{OUT_OF_MEMORY, number_of, reply_error};
 use super::numbers::format_g;
-use super::{Call, convert};
-use crate::memory::Memory;
+use super::runtime::Call;
 use crate::protocol::error_reply::ErrorReply;
+use crate::protocol::memory::Reserver;
 use crate::protocol::reply::{Protocol, Reply};
 use crate::protocol::requests::Argv;
 
@@ -24,7 +25,7 @@ pub(super) struct Calls<'c> {
 }
 
 impl<'c> Calls<'c> {
-    pub(super) fn new(call: &'c mut Call<'c>, memory: &Memory) -> Self {
+    pub(super) fn new(call: &'c mut Call<'c>, memory: &Reserver) -> Self {
         Self {
             call,
             bytes: Vec::with_capacity(INITIAL_CAPACITY),

@@ -79,7 +79,7 @@ struct KillOnDrop<'a>(Option<&'a Scripts>);
 impl Drop for KillOnDrop<'_> {
     fn drop(&mut self) {
         if let Some(scripts) = self.0 {
-            scripts.kill_submitted();
+            scripts.runtime.kill();
         }
     }
 }
@@ -91,7 +91,7 @@ pub(crate) async fn run_long<R: Send + 'static>(
     run: impl FnOnce() -> R + Send + 'static,
 ) -> io::Result<R> {
     // Read the kill count before any script becomes visible to `kill`, so that no kill is missed.
-    let limits = scripts.limits(scripts.time);
+    let limits = scripts.runtime.limits(scripts.time);
     let mut guard = KillOnDrop(long_run.has_scripts.then_some(&**scripts));
     let result = tokio::task::spawn_blocking(move || {
         CURRENT.set(Some((long_run, limits)));

@@ -18,41 +18,42 @@ mod long;
 mod msgpack;
 mod numbers;
 mod pattern;
+mod runtime;
+mod script;
 mod strings;
 mod structs;
 mod vm;
 mod watchdog;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use self::cache::{Cache, digest, parse_digest};
-use self::calls::Calls;
-use self::watchdog::Limits;
+use self::cache::Cache;
+use self::runtime::{Call, Runtime};
+use self::script::{digest, parse_digest};
 use crate::memory::Memory;
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
+use crate::random::below;
 
 pub use self::allowance::MAX_SCRIPT_MEMORY;
-pub(super) use self::cache::Script;
-pub use self::cache::{MAX_SCRIPT, MAX_SCRIPTS, MAX_SCRIPTS_BYTES};
+pub use self::cache::{MAX_SCRIPTS, MAX_SCRIPTS_BYTES};
 pub(super) use self::long::{LongRun, is_last_attempt, is_long_script_thread, run_long};
+pub(super) use self::runtime::ScriptError;
+pub use self::script::MAX_SCRIPT;
+use self::script::Script;
 
 /// Default time limit for a script. A script that exceeds it is aborted and rolled back.
 pub const MAX_SCRIPT_TIME: Duration = Duration::from_secs(5);
 /// Maximum time for which a script may block a runtime thread.
 const INLINE_TIME_LIMIT: Duration = Duration::from_millis(10);
 
-/// Callback that runs a command on behalf of a script.
-pub(super) type Call<'c> = dyn FnMut(&[&[u8]], &mut Reply) -> Result<(), ErrorReply> + 'c;
-
 /// Scripting state shared by all clients.
 #[derive(Debug)]
 pub(super) struct Scripts {
     cache: Cache,
-    /// Incremented each time the running scripts are killed.
-    kills: Arc<AtomicU64>,
+    runtime: Runtime,
     /// Number of scripts that are running on a blocking thread.
     running: AtomicUsize,
     /// Number of running scripts that keep other clients from writing.
@@ -60,19 +61,17 @@ pub(super) struct Scripts {
     time: Duration,
     /// How long a script may run before it moves to a blocking thread.
     inline_time: Duration,
-    memory: Memory,
 }
 
 impl Scripts {
-    pub(super) fn new(time: Duration, memory: Memory) -> Self {
+    pub(super) fn new(time: Duration, memory: &Memory) -> Self {
         Self {
             cache: Cache::within(memory.data_and_limit().map(|(_, limit)| limit)),
-            kills: Arc::default(),
+            runtime: Runtime::new(memory.reserver.clone(), || below(1 << 32) as u32),
             running: AtomicUsize::new(0),
             exclusive: AtomicUsize::new(0),
             time,
             inline_time: INLINE_TIME_LIMIT,
-            memory,
         }
     }
 
@@ -86,12 +85,6 @@ impl Scripts {
     /// Returns how long a client waits for another client's script before it gets a busy error.
     pub(super) fn busy_timeout(&self) -> Duration {
         self.time / 2
-    }
-
-    /// Returns the limits for a script that starts now and may run for `time`.
-    fn limits(&self, time: Duration) -> Limits {
-        let kills = self.kills.load(Ordering::Relaxed);
-        Limits { time, kills }
     }
 
     /// Counts a script on a blocking thread as running. `is_exclusive` is set if all other writers
@@ -117,14 +110,9 @@ impl Scripts {
     pub(super) fn kill(&self) -> bool {
         let is_any = self.running.load(Ordering::Acquire) > 0;
         if is_any {
-            self.kill_submitted();
+            self.runtime.kill();
         }
         is_any
-    }
-
-    /// Aborts the scripts that are running or waiting for a thread.
-    fn kill_submitted(&self) {
-        self.kills.fetch_add(1, Ordering::Relaxed);
     }
 }
 
@@ -155,7 +143,7 @@ impl Scripts {
     /// Compiles `text` and adds it to the cache.
     pub(super) fn load(&self, text: &[u8]) -> Result<Arc<Script>, ErrorReply> {
         let script = Arc::new(Script::new(text)?);
-        vm::with(|vm| vm.compile(&script).map(drop))?;
+        self.runtime.compile(&script)?;
         self.cache.add(&script);
         Ok(script)
     }
@@ -178,14 +166,13 @@ impl Scripts {
         names: (&[&[u8]], &[&[u8]]),
         call: &mut Call<'_>,
         reply: &mut Reply,
-    ) -> Result<(), ErrorReply> {
+    ) -> Result<(), ScriptError> {
         let running = long::Running::begin(self);
         let limits = match &running {
             Some(running) => running.limits,
-            None => self.limits(self.inline_time),
+            None => self.runtime.limits(self.inline_time),
         };
-        let mut calls = Calls::new(call, &self.memory);
-        vm::with(|vm| vm.run(script, names, (limits, &self.kills), &mut calls, reply))
+        self.runtime.run(script, names, limits, call, reply)
     }
 }
 
@@ -195,13 +182,14 @@ mod tests {
 
     #[test]
     fn kill_applies_once_a_long_script_is_registered() {
-        let scripts = Scripts::new(MAX_SCRIPT_TIME, Memory::default());
+        let scripts = Scripts::new(MAX_SCRIPT_TIME, &Memory::default());
         assert!(!scripts.kill());
-        let limits = scripts.limits(MAX_SCRIPT_TIME);
+        let limits = || scripts.runtime.limits(MAX_SCRIPT_TIME);
+        let submitted = limits();
         scripts.begin_long(false);
-        assert_eq!(scripts.limits(INLINE_TIME_LIMIT).kills, limits.kills);
+        assert_eq!(limits(), submitted);
         assert!(scripts.kill());
-        assert_ne!(scripts.limits(INLINE_TIME_LIMIT).kills, limits.kills);
+        assert_ne!(limits(), submitted);
         scripts.end_long(false);
         assert!(!scripts.kill());
     }

@@ -128,11 +128,11 @@ impl Rand48 {
 
 /// Creates `math.random` and `math.randomseed`.
 ///
-/// An explicit seed produces the same sequence as in Redis. The default seed differs between nodes
-/// and restarts, because some scripts generate names from random numbers.
-pub(super) fn random(lua: &Lua) -> mlua::Result<Table> {
+/// An explicit seed produces the same sequence as in Redis. `default_seed` should differ between
+/// nodes and restarts, because some scripts generate names from random numbers.
+pub(super) fn random(lua: &Lua, default_seed: u32) -> mlua::Result<Table> {
     let drawn = Rc::new(Rand48(Cell::default()));
-    drawn.seed(crate::random::below(1 << 32) as i64);
+    drawn.seed(default_seed.into());
     let table = lua.create_table()?;
     let seeds = Rc::clone(&drawn);
     let seed = lua.create_function(move |lua, values: MultiValue| {

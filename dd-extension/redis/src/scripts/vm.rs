@@ -13,14 +13,14 @@ use mlua::state::{GcIncParams, GcMode};
 use mlua::{Error, Function, IntoLua, Lua, LuaOptions, MultiValue, StdLib, Table, Value};
 
 use super::allowance::{self, MAX_SCRIPT_MEMORY};
-use super::cache::{Digest, Script, digest, hex};
 use super::calls::Calls;
 use super::fault::{self, PRELUDE, ReplyError, reply_error, type_name};
 use super::json_read::Settings;
+use super::runtime::ScriptError;
+use super::script::{Digest, Script, digest, hex};
 use super::watchdog::{AbortReason, Limits, Watchdog};
 use super::{convert, json, msgpack, numbers, strings, structs};
-use crate::VERSION;
-use crate::memory::NoRoom;
+use crate::protocol::VERSION;
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::{Protocol, Reply};
 
@@ -28,6 +28,8 @@ use crate::protocol::reply::{Protocol, Reply};
 const MAX_REUSED_MEMORY: usize = 8 * 1024 * 1024;
 /// Maximum number of compiled scripts cached per thread. At the limit, the cache is cleared.
 const MAX_COMPILED: usize = 500;
+/// The log target of `redis.log`, which users name in their log filters.
+const LOG_TARGET: &str = "dd_extension::redis::scripts::machine";
 
 /// State shared by the Rust functions that scripts call.
 #[derive(Default)]
@@ -59,10 +61,11 @@ thread_local! {
 }
 
 /// Calls `f` with this thread's VM, creating the VM if necessary.
-pub(super) fn with<R>(
-    f: impl FnOnce(&mut LuaVm) -> Result<R, ErrorReply>,
-) -> Result<R, ErrorReply> {
-    let vm = VM.take().map_or_else(LuaVm::new, Ok);
+pub(super) fn with<R, E: From<ErrorReply>>(
+    random_seed: fn() -> u32,
+    f: impl FnOnce(&mut LuaVm) -> Result<R, E>,
+) -> Result<R, E> {
+    let vm = VM.take().map_or_else(|| LuaVm::new(random_seed()), Ok);
     let mut vm = vm.map_err(|error| setup_error(&error))?;
     // mlua has a few thousand slots for values referenced from Rust, and panics if they run out. In
     // that case we roll back the script and drop the VM.
@@ -85,7 +88,7 @@ fn setup_error(error: &Error) -> ErrorReply {
 }
 
 impl LuaVm {
-    fn new() -> mlua::Result<Self> {
+    fn new(random_seed: u32) -> mlua::Result<Self> {
         let libraries = StdLib::TABLE | StdLib::STRING | StdLib::MATH;
         let options = LuaOptions::new().catch_rust_panics(false);
         let lua = Lua::new_with(libraries, options)?;
@@ -93,7 +96,7 @@ impl LuaVm {
         let state = Rc::new(State::default());
         let host = lua.create_table()?;
         host.raw_set("string", strings::library(&lua, &watchdog)?)?;
-        host.raw_set("math", numbers::random(&lua)?)?;
+        host.raw_set("math", numbers::random(&lua, random_seed)?)?;
         host.raw_set("bit", numbers::bit(&lua)?)?;
         host.raw_set("cjson", json::library(&lua, &watchdog, &state.json)?)?;
         host.raw_set("cmsgpack", msgpack::library(&lua, &watchdog)?)?;
@@ -163,7 +166,7 @@ impl LuaVm {
         (limits, kills): (Limits, &Arc<AtomicU64>),
         calls: &mut Calls<'_>,
         reply: &mut Reply,
-    ) -> Result<(), ErrorReply> {
+    ) -> Result<(), ScriptError> {
         let function = self.compile(script)?;
         let state = &self.state;
         state.protocol.set(Protocol::Resp2);
@@ -274,11 +277,11 @@ impl Failure {
 }
 
 impl AbortReason {
-    fn error(self, script: &Script) -> ErrorReply {
+    fn error(self, script: &Script) -> ScriptError {
         let script = script.name();
         let text = match self {
-            Self::TimedOut => return ErrorReply::SCRIPT_TIMEOUT,
-            Self::NoRoom => return NoRoom.into(),
+            Self::TimedOut => return ScriptError::TimedOut,
+            Self::NoRoom => return ScriptError::NoRoom,
             Self::Killed => {
                 format!("ERR Script killed by user with SCRIPT KILL... script: {script}")
             }
@@ -286,7 +289,7 @@ impl AbortReason {
                 "ERR not enough memory: the script exceeded the limit of {MAX_SCRIPT_MEMORY} bytes, and its writes were rolled back. script: {script}"
             ),
         };
-        ErrorReply::new(text).aborting_transaction()
+        ErrorReply::new(text).aborting_transaction().into()
     }
 }
 
@@ -397,15 +400,9 @@ fn log(lua: &Lua, argv: &MultiValue) -> mlua::Result<()> {
     });
     let text = texts.collect::<Vec<_>>().join(" ");
     match level {
-        0.0 => {
-            log!(target: "scripts::machine", debug, text, "message from a script")
-        }
-        1.0 | 2.0 => {
-            log!(target: "scripts::machine", info, text, "message from a script")
-        }
-        3.0 => {
-            log!(target: "scripts::machine", warn, text, "message from a script")
-        }
+        0.0 => tracing::debug!(target: LOG_TARGET, text, "message from a script"),
+        1.0 | 2.0 => tracing::info!(target: LOG_TARGET, text, "message from a script"),
+        3.0 => tracing::warn!(target: LOG_TARGET, text, "message from a script"),
         _ => return Err(reply_error("ERR Invalid debug level.")),
     }
     Ok(())

@@ -32,8 +32,8 @@ pub(super) enum AbortReason {
 }
 
 /// The conditions under which a script is aborted.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Limits {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Limits {
     /// Maximum running time.
     pub(super) time: Duration,
     /// The value of the kill counter when the script was submitted. The script is aborted once the

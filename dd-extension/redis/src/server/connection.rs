@@ -58,7 +58,7 @@ async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
     let (shared, client) = (Arc::clone(&session.shared), Arc::clone(&session.client));
     let buffers = &*client.buffers;
     let mut requests = Requests::default();
-    let mut reply = Reply::within(&shared.memory, Protocol::Resp2);
+    let mut reply = Reply::within(&shared.memory.reserver, Protocol::Resp2);
     let mut input = Meter::default();
     let mut buffered = shared.buffered.share();
     // The time at which the incomplete command in the input buffer, if any, started to arrive.

@@ -22,7 +22,7 @@ use crate::state::shared::Shared;
 pub async fn serve_in_memory(store: Store, mut incoming: Receiver<DuplexStream>) {
     let config = RedisConfig::default();
     let mut shared = Shared::new(store, &config);
-    let scripts = Scripts::new(config.script_time, shared.memory.clone());
+    let scripts = Scripts::new(config.script_time, &shared.memory);
     shared.scripts = Arc::new(scripts.always_inline());
     let shared = Arc::new(shared);
     let stopped = shared.store.by_bytes().stopped();

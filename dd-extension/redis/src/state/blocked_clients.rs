@@ -10,7 +10,7 @@ use dd_gossip::Database;
 
 use crate::commands::pops::{BlockingOp, BlockingRequest, NON_BLOCKING, Source};
 use crate::commands::reading::StreamRead;
-use crate::deferral::Deferral;
+use crate::deferral::{Deferrable, Deferral, Interrupt};
 use crate::keyspace::cursors::Cursors;
 use crate::keyspace::effects::Names;
 use crate::keyspace::names::key_of;
@@ -123,7 +123,7 @@ impl Shared {
     /// `may_defer` is set, and otherwise builds the index now.
     fn serve_or_defer(&self, client: &Client, name: &[u8], may_defer: bool) -> Option<Reply> {
         let (database, request) = (client.database, &client.request);
-        let mut reply = Reply::within(&self.memory, client.protocol);
+        let mut reply = Reply::within(&self.memory.reserver, client.protocol);
         if request.source() == Source::Stream {
             // Entries may be held back by a gap in the causal context. The gap can close without
             // any change to the stream's key, so poll until it does.
@@ -153,18 +153,20 @@ impl Shared {
         match taken {
             Ok(true) => Some(reply),
             Ok(false) => None,
-            Err(error) if may_defer && error.deferral.is_some() => {
+            Err(Interrupt::Deferred(deferral)) => {
                 let key = key_of(database, name);
-                if !self.deferred_keys.add(&key, error.deferral?) {
+                if !self.deferred_keys.add(&key, deferral) {
                     self.wait_queue.retry_later(&key);
                 }
                 None
             }
             // Keep waiting: the value of the wrong type may still be replaced by a stream.
-            Err(error) if error == ErrorReply::WRONG_TYPE && request.source() == Source::Stream => {
+            Err(Interrupt::Failed(error))
+                if error == ErrorReply::WRONG_TYPE && request.source() == Source::Stream =>
+            {
                 None
             }
-            Err(error) => {
+            Err(Interrupt::Failed(error)) => {
                 reply.clear();
                 reply.error(&error);
                 Some(reply)
@@ -180,7 +182,7 @@ impl Shared {
         cursors: &Cursors,
         request: &BlockingRequest,
         reply: &mut Reply,
-    ) -> Result<bool, ErrorReply> {
+    ) -> Deferrable<bool> {
         match &request.op {
             BlockingOp::Entries(reading) => {
                 self.read_streams(database, cursors, reading, &request.names, reply)
@@ -202,11 +204,11 @@ impl Shared {
         reading: &StreamRead,
         names: &[Vec<u8>],
         reply: &mut Reply,
-    ) -> Result<bool, ErrorReply> {
+    ) -> Deferrable<bool> {
         if reading.is_read_only() {
             let found = reading.read(self.reader(&self.view(), database, cursors), names, reply);
             reply.take_refusal()?;
-            found
+            Ok(found?)
         } else {
             self.write(database, cursors, false, |w| {
                 let found = reading.take(w, names, reply);
@@ -225,7 +227,7 @@ impl Session {
         &self,
         mut request: BlockingRequest,
         reply: &mut Reply,
-    ) -> Result<Option<WaitHandle>, ErrorReply> {
+    ) -> Deferrable<Option<WaitHandle>> {
         let shared = &self.shared;
         if let BlockingOp::Entries(reading) = &mut request.op {
             reading.resolve_starts(

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
 use crate::config::RedisConfig;
-use crate::deferral::Deferral;
+use crate::deferral::{Deferrable, Deferral, Interrupt};
 use crate::keyspace::budget::WriteBudget;
 use crate::keyspace::cursors::{Cursors, Scans};
 use crate::keyspace::effects::Effects;
@@ -35,6 +35,7 @@ use crate::state::heartbeat::Heartbeat;
 use crate::state::log_throttle::LogThrottle;
 use crate::state::slow_log::SlowLog;
 use crate::state::wait_queue::WaitQueue;
+use crate::store_errors::store_error;
 use dd_store::by_bytes::{Contribution, Secrets, WriteOptions, Writing, wall};
 use dd_store::{Store, StoreError, host};
 
@@ -114,7 +115,7 @@ impl Shared {
             passwords: Secrets::new(config.passwords.clone()),
             idle: config.idle,
             has_logged_lock_hint: AtomicBool::new(false),
-            scripts: Arc::new(Scripts::new(config.script_time, memory.clone())),
+            scripts: Arc::new(Scripts::new(config.script_time, &memory)),
             started: Instant::now(),
             indexes,
             scans: Scans::default(),
@@ -176,8 +177,8 @@ impl Shared {
         database: Database,
         cursors: &Cursors,
         is_atomic: bool,
-        write: impl FnOnce(&mut Writer<'_, '_>) -> Result<R, ErrorReply>,
-    ) -> Result<R, ErrorReply> {
+        write: impl FnOnce(&mut Writer<'_, '_>) -> Deferrable<R>,
+    ) -> Deferrable<R> {
         let options = WriteOptions {
             together: false,
             long: is_long_script_thread(),
@@ -207,16 +208,16 @@ impl Shared {
                 may_defer: !options.long,
                 effects: &mut effects,
             };
-            write(&mut writer).map_err(|error| {
+            write(&mut writer).map_err(|interrupt| match interrupt {
                 // If the transaction made many changes, rerunning it would immediately outdate an
                 // index built in advance. Move it to its own thread instead.
-                match error.deferral.is_some() && writer.tx.events() > INLINE_CHANGES as u64 {
-                    true => ErrorReply::deferred(Deferral::OwnThread),
-                    false => error,
+                Interrupt::Deferred(_) if writer.tx.events() > INLINE_CHANGES as u64 => {
+                    Deferral::OwnThread.into()
                 }
+                interrupt => interrupt,
             })
         };
-        let deliver_effects = |result: &Result<R, ErrorReply>| {
+        let deliver_effects = |result: &Deferrable<R>| {
             if result.is_ok() {
                 self.deliver_effects(effects.take());
             }
@@ -246,7 +247,7 @@ impl Shared {
     /// catching up would serve stale values as if they were current.
     pub(crate) fn check_ready(&self) -> Result<(), ErrorReply> {
         if self.store.by_bytes().is_stopped() {
-            return Err(StoreError::Stopped.into());
+            return Err(store_error(StoreError::Stopped));
         }
         let has_two_peers = || {
             let members = self.store.status().map(|status| status.members);
@@ -269,7 +270,7 @@ impl Shared {
                 StoreError::OutOfMemory { node } if node == *self.store.node() => {
                     ErrorReply::OUT_OF_MEMORY
                 }
-                error => error.into(),
+                error => store_error(error),
             })
     }
 

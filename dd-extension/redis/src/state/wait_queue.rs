@@ -17,6 +17,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until};
 
 use crate::commands::pops::{BlockingRequest, Source};
+use crate::deferral::Deferrable;
 use crate::keyspace::effects::Names;
 use crate::keyspace::names::key_of;
 use crate::protocol::error_reply::ErrorReply;
@@ -249,18 +250,18 @@ impl WaitQueue {
         database: Database,
         request: BlockingRequest,
         reply: &mut Reply,
-        take_now: impl FnOnce(&BlockingRequest, &mut Reply) -> Result<bool, ErrorReply>,
+        take_now: impl FnOnce(&BlockingRequest, &mut Reply) -> Deferrable<bool>,
         take: impl Fn(&Client, &[u8]) -> Option<Reply>,
-    ) -> Result<Option<WaitHandle>, ErrorReply> {
+    ) -> Deferrable<Option<WaitHandle>> {
         let mut queue = self.queue.lock();
         self.serve_queue(&mut queue, &take);
         if take_now(&request, reply)? {
             return Ok(None);
         }
         if queue.names + request.names.len() > MAX_WAITED {
-            return Err(ErrorReply::new(
-                "ERR too many keys have blocked clients: try again later",
-            ));
+            return Err(
+                ErrorReply::new("ERR too many keys have blocked clients: try again later").into(),
+            );
         }
         queue.last_ticket += 1;
         let ticket = queue.last_ticket;

@@ -8,6 +8,7 @@
 pub mod bits;
 pub mod extended;
 pub mod hyper_log_log;
+pub mod limits;
 pub mod number;
 pub mod stream;
 

@@ -5,8 +5,8 @@ use std::io::Read;
 use super::input::Input;
 use super::packed::{Encoding, Item, Unpacker};
 use super::{Dialect, Element, FormatError, Refusal, kind};
-use crate::memory::ELEMENT_OVERHEAD;
 use crate::number::float;
+use crate::types::limits::ELEMENT_OVERHEAD;
 
 const INVALID_SCORE: FormatError = FormatError::Damaged("invalid score");
 

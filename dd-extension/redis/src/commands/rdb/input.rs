@@ -4,7 +4,7 @@ use std::io::{self, Read};
 
 use super::FormatError;
 use super::packed::decompress_lzf;
-use crate::MAX_STRING;
+use crate::types::limits::MAX_STRING;
 
 impl From<io::Error> for FormatError {
     fn from(error: io::Error) -> Self {

@@ -13,27 +13,21 @@ pub(crate) mod file;
 mod input;
 mod object;
 mod packed;
+mod payload;
 mod stream;
 
 use std::io;
 
 pub(crate) use self::decode::Sink;
-use self::decode::{decode, skip_key_metadata};
 pub(crate) use self::encode::{Version, encode};
-use self::input::Input;
 pub(crate) use self::object::{
     Builder, Consumer, Delivery, Element, Group, Object, Stream, StreamEnd,
 };
-use crate::MAX_STRING;
-use crate::memory::{Memory, Meter};
-use crate::protocol::error_reply::ErrorReply;
+pub(crate) use self::payload::{PayloadError, read_payload};
+use crate::types::limits::MAX_STRING;
 
 /// Size in bytes of the checksum that ends a payload or a file.
 const CHECKSUM_LEN: usize = 8;
-/// The first RDB version that is specific to Valkey.
-const FIRST_VALKEY_VERSION: u16 = 80;
-/// Maximum size in bytes of a decoded payload, since a small one can expand to a huge value.
-const MAX_DECODED: usize = 8 * MAX_STRING;
 
 /// The type bytes that precede a value.
 mod kind {
@@ -133,80 +127,3 @@ fn checksum(sum: u64, bytes: &[u8]) -> u64 {
         TABLE[usize::from(sum as u8 ^ byte)] ^ sum >> 8
     })
 }
-
-/// The error for a payload that has a valid checksum but malformed contents.
-pub(super) const BAD_FORMAT: ErrorReply = ErrorReply::from_static("ERR Bad data format");
-/// The reply to a payload whose checksum is wrong.
-pub(super) const BAD_CHECKSUM: ErrorReply =
-    ErrorReply::from_static("ERR DUMP payload version or checksum are wrong");
-
-impl From<FormatError> for ErrorReply {
-    fn from(error: FormatError) -> Self {
-        match error {
-            FormatError::UnknownType(_) => Self::new(format!("ERR {error}")),
-            _ => BAD_FORMAT,
-        }
-    }
-}
-
-impl From<Refusal> for ErrorReply {
-    fn from(refusal: Refusal) -> Self {
-        Self::new(format!("ERR {refusal}"))
-    }
-}
-
-/// A sink that collects a whole value, and fails once there is not enough memory to store it.
-struct Collector<'a> {
-    builder: Builder,
-    memory: &'a Memory,
-    decoded: Meter,
-}
-
-impl Sink for Collector<'_> {
-    type Error = ErrorReply;
-
-    fn reserve(&mut self, bytes: usize) -> Result<(), ErrorReply> {
-        if self.decoded.size().saturating_add(bytes) > MAX_DECODED {
-            return Err(Refusal::TooMany("bytes in the decoded value", MAX_DECODED).into());
-        }
-        Ok(self.decoded.add(self.memory, bytes)?)
-    }
-
-    fn push(&mut self, element: Element) -> Result<(), ErrorReply> {
-        self.builder.push(element);
-        Ok(())
-    }
-}
-
-/// Decodes a `DUMP` payload, and returns the value and its size. Fails as soon as there is not
-/// enough `memory` to store the part decoded so far.
-pub(super) fn read_payload(payload: &[u8], memory: &Memory) -> Result<(Object, usize), ErrorReply> {
-    let parts = payload.split_last_chunk::<CHECKSUM_LEN>();
-    let (checked, _) = parts
-        .filter(|(checked, sum)| checksum(0, checked) == u64::from_le_bytes(**sum))
-        .ok_or(BAD_CHECKSUM)?;
-    let (mut body, version) = checked.split_last_chunk().ok_or(BAD_CHECKSUM)?;
-    let dialect = match u16::from_le_bytes(*version) {
-        ..FIRST_VALKEY_VERSION => Dialect::Redis,
-        _ => Dialect::Valkey,
-    };
-    let mut input = Input(&mut body);
-    let mut type_byte = input.byte()?;
-    if (dialect, type_byte) == (Dialect::Redis, kind::KEY_METADATA) {
-        skip_key_metadata(&mut input)?;
-        type_byte = input.byte()?;
-    }
-    let mut collector = Collector {
-        builder: Builder::default(),
-        memory,
-        decoded: Meter::for_write(),
-    };
-    if let Some(refusal) = decode(&mut input, dialect, type_byte, &mut collector)? {
-        return Err(refusal.into());
-    }
-    let object = collector.builder.take().filter(|_| body.is_empty());
-    Ok((object.ok_or(BAD_FORMAT)?, collector.decoded.size()))
-}
-
-#[cfg(test)]
-mod tests;

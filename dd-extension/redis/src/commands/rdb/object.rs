@@ -1,7 +1,7 @@
 //! Values in the Redis data model, and the elements from which the decoder builds them.
 
-use crate::memory::ELEMENT_OVERHEAD;
 use crate::types::Blob;
+use crate::types::limits::ELEMENT_OVERHEAD;
 use crate::types::stream::{Id, Seen};
 
 /// A value, or a piece of a large one.

@@ -18,11 +18,8 @@ use super::decode::{Decoder, Sink};
 use super::encode::{Version, write_number, write_text};
 use super::packed::{Encoding, INVALID, Item, Listpack, Unpacker};
 use super::{Consumer, Delivery, Element, FormatError, Group, Refusal, Stream, StreamEnd, kind};
-use crate::commands::groups::MAX_PENDING;
-use crate::commands::streams::BLOCK;
-use crate::memory::ELEMENT_OVERHEAD;
-use crate::protocol::requests::MAX_ARGUMENTS;
 use crate::types::Blob;
+use crate::types::limits::{BLOCK, ELEMENT_OVERHEAD, MAX_ARGUMENTS, MAX_PENDING};
 use crate::types::stream::{Id, Seen};
 
 /// The flag of an entry that was deleted, but is still in its listpack.

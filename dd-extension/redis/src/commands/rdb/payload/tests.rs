@@ -1,8 +1,9 @@
+use super::super::Version;
 use super::*;
 use crate::types::Blob;
 
-fn read(payload: &[u8]) -> Result<Object, ErrorReply> {
-    read_payload(payload, &Memory::default()).map(|(object, _)| object)
+fn read(payload: &[u8]) -> Result<Object, PayloadError> {
+    read_payload(payload, &mut |_| true)
 }
 
 fn with_footer(body: &[u8]) -> Vec<u8> {
@@ -64,17 +65,28 @@ fn corrupt_payloads_are_rejected() {
 
 #[test]
 fn decoded_size_is_limited() {
-    let memory = Memory::default();
     let mut collector = Collector {
         builder: Builder::default(),
-        memory: &memory,
-        decoded: Meter::for_write(),
+        size: 0,
+        make_room: &mut |_| true,
     };
     collector.reserve(MAX_DECODED - 100).unwrap();
     let mut decode_string = || {
         let mut input = Input(&WRITTEN[4][1..]);
         decode(&mut input, Dialect::Redis, kind::STRING, &mut collector)
     };
-    let error = decode_string().unwrap_err().to_string();
-    assert!(error.starts_with("ERR too many bytes"), "{error}");
+    let result = decode_string();
+    assert!(
+        matches!(result, Err(PayloadError::Refused(Refusal::TooMany(..)))),
+        "{result:?}"
+    );
+}
+
+#[test]
+fn decoding_stops_when_the_caller_has_no_room() {
+    // The string is compressed, and expands to 100 bytes.
+    let payload = with_footer(WRITTEN[4]);
+    let result = read_payload(&payload, &mut |size| size < 100);
+    assert!(matches!(result, Err(PayloadError::NoRoom)), "{result:?}");
+    assert!(read_payload(&payload, &mut |size| size < 200).is_ok());
 }
