@@ -35,10 +35,6 @@ pub struct ClusterConfig {
     pub(crate) join_timeout: Duration,
     pub(crate) membership: SwimTiming,
     pub(crate) nodes: Option<usize>,
-    /// Whether nodes that are looking for a cluster may bootstrap one together.
-    pub(crate) together: bool,
-    /// Whether the node is a read replica.
-    pub(crate) reads: bool,
     pub(crate) region: Option<Region>,
     pub(crate) data: Option<PathBuf>,
     pub(crate) waiting: Option<watch::Sender<String>>,
@@ -56,8 +52,6 @@ impl ClusterConfig {
             join_timeout: Duration::from_secs(10),
             membership: SwimTiming::default(),
             nodes: None,
-            together: false,
-            reads: false,
             region: None,
             data: None,
             waiting: None,

@@ -46,6 +46,20 @@ pub(crate) struct Rejoin {
     renewal: Mutex<Renewal>,
 }
 
+/// What a starting node sets out to do. A node whose data directory lists it as a member resumes
+/// that membership instead, and static peers replace the search for a cluster.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    /// Create a new cluster at once.
+    Bootstrap,
+    /// Look for an existing cluster at the seeds.
+    Join,
+    /// Look for an existing cluster, or create one together with the other nodes that are looking.
+    JoinOrBootstrap,
+    /// Look for a node that feeds this one as a read replica.
+    ReadReplica,
+}
+
 /// How a QUIC cluster discovers its members.
 #[derive(Clone)]
 enum Members {
@@ -80,8 +94,8 @@ impl Rejoin {
         let transport = QuicTransport::bind(identity.clone(), self.quic.clone())?;
         *self.renewal.lock() = transport.renewal();
         drop(identity);
-        let start_mode = StartMode::Again(before);
-        self.members.over(Box::new(transport), node, start_mode)
+        let initial = InitialMembers::Saved(before);
+        self.members.over(Box::new(transport), node, initial)
     }
 
     /// Returns the expected cluster size, if configured.
@@ -125,14 +139,16 @@ impl Cluster {
     /// # Errors
     ///
     /// Returns a [`JoinError`] if the configuration is invalid or the address cannot be bound.
-    pub async fn join_or_bootstrap(mut config: ClusterConfig) -> Result<Self, JoinError> {
-        config.together = true;
+    pub async fn join_or_bootstrap(config: ClusterConfig) -> Result<Self, JoinError> {
         let nodes = config.nodes.ok_or(JoinError::Nodes)?;
         let (seeds, progress) = (config.seeds.clone(), config.waiting.clone());
-        if nodes == 1 && seeds.is_empty() {
-            return Self::begin(config, true).await;
-        }
-        let cluster = Self::begin(config, false).await?;
+        let mode = match nodes {
+            1 if seeds.is_empty() => return Self::start(config, Mode::Bootstrap).await,
+            // A single node only bootstraps if it is its own seed, which we check while it waits.
+            1 => Mode::Join,
+            _ => Mode::JoinOrBootstrap,
+        };
+        let cluster = Self::start(config, mode).await?;
         let mut joined = cluster.shared().joined.subscribe();
         // Update the status channel early, but only log if the wait drags on.
         let (mut wait, mut last_logged) = (SINGLE_NODE_PROBE_TIMEOUT, Instant::now());
@@ -176,9 +192,14 @@ impl Cluster {
     /// Returns a [`JoinError`] if the configuration is invalid, the address cannot be bound, or no
     /// member responds. The error includes the seeds' responses.
     pub async fn join(config: ClusterConfig) -> Result<Self, JoinError> {
+        Self::start_and_wait(config, Mode::Join).await
+    }
+
+    /// Starts the node, and waits up to the join timeout for a cluster to respond.
+    async fn start_and_wait(config: ClusterConfig, mode: Mode) -> Result<Self, JoinError> {
         let limit = config.join_timeout;
         let seeds = config.seeds.clone();
-        let cluster = Self::begin(config, false).await?;
+        let cluster = Self::start(config, mode).await?;
         if is_joined(&mut cluster.shared().joined.subscribe(), limit).await {
             return Ok(cluster);
         }
@@ -223,12 +244,11 @@ impl Cluster {
     ///
     /// Fails like [`join`](Self::join), and with [`JoinError::NoSource`] if no node feeds this one.
     #[doc(alias("read replica"))]
-    pub async fn read(mut config: ClusterConfig) -> Result<Self, JoinError> {
+    pub async fn read(config: ClusterConfig) -> Result<Self, JoinError> {
         if !config.peers.is_empty() {
             return Err(JoinError::ReaderWithPeers);
         }
-        config.reads = true;
-        let read = Self::join(config).await;
+        let read = Self::start_and_wait(config, Mode::ReadReplica).await;
         read.map_err(|error| match error {
             JoinError::NoAnswer {
                 seeds,
@@ -260,9 +280,9 @@ impl Cluster {
     /// responds.
     pub async fn bootstrap(config: ClusterConfig) -> Result<Self, JoinError> {
         if config.seeds.is_empty() {
-            return Self::begin(config, true).await;
+            return Self::start(config, Mode::Bootstrap).await;
         }
-        let cluster = Self::begin(config, false).await?;
+        let cluster = Self::start(config, Mode::Join).await?;
         if cluster.resumes() {
             return Ok(cluster);
         }
@@ -283,7 +303,8 @@ impl Cluster {
         Ok(cluster.begun_here())
     }
 
-    async fn begin(config: ClusterConfig, founds: bool) -> Result<Self, JoinError> {
+    /// Binds the transport and starts the membership protocol, without waiting for other nodes.
+    async fn start(config: ClusterConfig, mode: Mode) -> Result<Self, JoinError> {
         let ClusterConfig {
             mut quic,
             identity,
@@ -293,17 +314,14 @@ impl Cluster {
             join_timeout: _,
             membership: timing,
             nodes,
-            together,
-            reads,
             region,
             data,
             waiting: _,
         } = config;
         timing.validate()?;
-        let keeps = nodes.is_none_or(|nodes| nodes > 0);
-        ConfigError::unless(keeps, "nodes", "must be at least 1")?;
+        ConfigError::unless(nodes != Some(0), "nodes", "must be at least 1")?;
         let identity = identity.ok_or(JoinError::NoIdentity)?;
-        if !founds && seeds.is_empty() && peers.is_empty() {
+        if mode != Mode::Bootstrap && seeds.is_empty() && peers.is_empty() {
             return Err(JoinError::NoSeeds);
         }
         if !seeds.is_empty() && !peers.is_empty() {
@@ -315,13 +333,13 @@ impl Cluster {
         let node = identity.node().clone();
         let folder = data.map(|path| DataDir::open(&path)).transpose()?;
         let saved_members = match &folder {
-            Some(folder) if reads => folder.mark_as_read_replica()?,
+            Some(folder) if mode == Mode::ReadReplica => folder.mark_as_read_replica()?,
             Some(folder) => folder.members()?,
             None => Vec::new(),
         };
         // A read replica must not use a member's data directory, even if that member has left. The
         // member could not rejoin later from a read replica's data.
-        if reads && !saved_members.is_empty() {
+        if mode == Mode::ReadReplica && !saved_members.is_empty() {
             return Err(JoinError::WasMember { node });
         }
         // A node that left or was removed joins as a new member.
@@ -337,23 +355,20 @@ impl Cluster {
                 Some(address) => address,
                 None => advertise::find(&transport, &seeds).await?,
             };
-            if reads {
-                Members::Read {
+            match mode {
+                Mode::ReadReplica => Members::Read {
                     seeds,
                     advertise,
                     region,
-                }
-            } else {
-                Members::Found {
+                },
+                Mode::Bootstrap | Mode::Join | Mode::JoinOrBootstrap => Members::Found {
                     seeds,
                     advertise,
                     timing,
                     nodes,
-                    // A single node only bootstraps if it is its own seed, which
-                    // `join_or_bootstrap` checks while it waits.
-                    together: together && nodes != Some(1),
+                    together: mode == Mode::JoinOrBootstrap,
                     region,
-                }
+                },
             }
         } else {
             let peer = |(node, address): (String, String)| Ok((node.parse::<NodeId>()?, address));
@@ -362,13 +377,12 @@ impl Cluster {
         };
         let id = identity.cluster().clone();
         let own = identity.clone();
-        let start_mode = match &saved_members {
-            Some(saved_members) => StartMode::Again(saved_members),
-            None if founds => StartMode::Cluster,
-            None => StartMode::Looking,
+        let initial = match (&saved_members, mode) {
+            (Some(saved_members), _) => InitialMembers::Saved(saved_members),
+            (None, Mode::Bootstrap) => InitialMembers::OnlyThisNode,
+            (None, _) => InitialMembers::Unknown,
         };
-        let founds = founds && saved_members.is_none();
-        let parts = members.over(Box::new(transport), &node, start_mode)?;
+        let parts = members.over(Box::new(transport), &node, initial)?;
         let listed = matches!(members, Members::Listed(_));
         let rejoin = Rejoin {
             quic,
@@ -387,10 +401,9 @@ impl Cluster {
         cluster.track_certificate(&own);
         cluster.set_data_dir(folder, saved_members.is_some());
         cluster.drive(parts);
-        Ok(if founds {
-            cluster.begun_here()
-        } else {
-            cluster
+        Ok(match initial {
+            InitialMembers::OnlyThisNode => cluster.begun_here(),
+            InitialMembers::Unknown | InitialMembers::Saved(_) => cluster,
         })
     }
 
@@ -480,14 +493,15 @@ fn waiting(met: usize, nodes: usize, reasons: &[(String, String)]) -> String {
     text
 }
 
-/// How the membership protocol starts.
-enum StartMode<'m> {
-    /// Look for an existing cluster.
-    Looking,
-    /// Bootstrap a new cluster.
-    Cluster,
-    /// Resume with these previously known members.
-    Again(&'m [Member]),
+/// The members that the membership protocol starts with.
+#[derive(Clone, Copy)]
+enum InitialMembers<'m> {
+    /// The node is looking for a cluster.
+    Unknown,
+    /// The node bootstraps a new cluster.
+    OnlyThisNode,
+    /// The node resumes with the members that it knew before.
+    Saved(&'m [Member]),
 }
 
 impl Members {
@@ -496,7 +510,7 @@ impl Members {
         &self,
         mut transport: Box<dyn Transport>,
         own: &NodeId,
-        start_mode: StartMode<'_>,
+        initial: InitialMembers<'_>,
     ) -> Result<NetworkParts, JoinError> {
         match self {
             Self::Listed(peers) => NetworkParts::listed(own, peers, transport),
@@ -537,7 +551,7 @@ impl Members {
                 let address = advertise.clone();
                 // Record our own address as already dialled, so that we never dial it.
                 let dialled = [(own.clone(), address.clone())].into_iter().collect();
-                let founds = matches!(start_mode, StartMode::Cluster);
+                let founds = matches!(initial, InitialMembers::OnlyThisNode);
                 let own = own.clone();
                 let mut swim = Swim::new(own, address, generation, founds, *timing, random);
                 swim = swim.in_region(region.clone());
@@ -547,7 +561,7 @@ impl Members {
                 if !together {
                     swim = swim.only_joining();
                 }
-                if let StartMode::Again(members) = start_mode {
+                if let InitialMembers::Saved(members) = initial {
                     let members = if holds!("members-are-persisted") {
                         members
                     } else {

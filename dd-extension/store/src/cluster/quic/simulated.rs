@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use dd_gossip::{ClusterId, Member, NodeId, SwimTiming, Transport};
 
-use super::{Members, PROGRESS_INTERVAL, StartMode, is_joined};
+use super::{InitialMembers, Members, PROGRESS_INTERVAL, is_joined};
 use crate::cluster::Cluster;
 use crate::data_dir::DataDir;
 use crate::error::JoinError;
@@ -37,11 +37,11 @@ impl Cluster {
             together: true,
             region: None,
         };
-        let start_mode = match resumes {
-            true => StartMode::Again(&saved),
-            false => StartMode::Looking,
+        let initial = match resumes {
+            true => InitialMembers::Saved(&saved),
+            false => InitialMembers::Unknown,
         };
-        let parts = members.over(transport, &node, start_mode)?;
+        let parts = members.over(transport, &node, initial)?;
         let cluster = Self::over(id, node, None, false, None, parts.membership.as_ref());
         cluster.set_data_dir(Some(folder), resumes);
         cluster.drive(parts);
