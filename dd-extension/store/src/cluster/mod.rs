@@ -1,6 +1,7 @@
 //! The cluster handle: a node's name, the member list and the network.
 
 pub(crate) mod certificate;
+pub(crate) mod dial_failure;
 pub(crate) mod incarnation;
 pub(crate) mod members;
 pub(crate) mod network;

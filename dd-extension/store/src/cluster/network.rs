@@ -14,15 +14,15 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use dd_gossip::{
-    FedReader, LOOKUP_FAILED, Member, MemberState, Membership, NOBODY_ANSWERED, NodeId, Replica,
-    SendError, StaticMembers, Time, Transport, TransportEvent, membership_frame,
-    membership_message,
+    FedReader, Member, MemberState, Membership, NodeId, Replica, SendError, StaticMembers, Time,
+    Transport, TransportEvent, membership_frame, membership_message,
 };
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Duration, Instant, Sleep, sleep_until};
 
 use crate::cluster::certificate::Certificate;
+use crate::cluster::dial_failure::DialFailure;
 use crate::error::JoinError;
 
 /// Maximum number of membership messages queued for a blocked peer. Beyond this we disconnect the
@@ -302,11 +302,10 @@ impl NetworkHandle {
         let Some(node) = self.dialled.keys().find(|node| node.as_str() == name) else {
             return;
         };
-        if reason.starts_with(NOBODY_ANSWERED) || reason.starts_with(LOOKUP_FAILED) {
-            self.refused_by.remove(node);
-        } else {
-            self.refused_by.insert(node.clone());
-        }
+        match DialFailure::from_reason(reason) {
+            DialFailure::NoAnswer | DialFailure::LookupFailed => self.refused_by.remove(node),
+            DialFailure::Rejected => self.refused_by.insert(node.clone()),
+        };
     }
 
     /// Returns all known read replicas.
@@ -592,7 +591,7 @@ pub(crate) async fn idle(slot: Slot) {
                 Poll::Ready(NetworkEvent::Transport(TransportEvent::Refused { whom, reason })) => {
                     // Seeds are often down during a rolling restart. If none responds, the code
                     // that waits to join reports that.
-                    if reason.starts_with(NOBODY_ANSWERED) {
+                    if DialFailure::from_reason(&reason) == DialFailure::NoAnswer {
                         log!(info, whom, reason, "peer is unreachable");
                     } else {
                         log!(warn, whom, reason, "a connection with a peer was refused");

@@ -14,11 +14,12 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use crdt_core::{Name, ReplicaId, printable};
-use dd_gossip::{Event, NOBODY_ANSWERED, NodeId, Replica, SendError, Time, TransportEvent};
+use dd_gossip::{Event, NodeId, Replica, SendError, Time, TransportEvent};
 use parking_lot::RwLockWriteGuard;
 use tokio::sync::watch;
 use tokio::time::{Instant, Sleep, sleep_until, timeout, timeout_at};
 
+use crate::cluster::dial_failure::DialFailure;
 use crate::cluster::network::{NetworkEvent, NetworkHandle};
 use crate::config::CHUNK_SIZE;
 use crate::driver::pacing::{MAX_EVENTS_PER_TICK, PULSE_INTERVAL, Pacer};
@@ -356,7 +357,7 @@ impl Driver {
                 }
             }
             TransportEvent::Refused { whom, reason } => {
-                if !reason.starts_with(NOBODY_ANSWERED) {
+                if DialFailure::from_reason(&reason) != DialFailure::NoAnswer {
                     log!(warn, node = %self.store.node, whom, reason, "a connection with a peer was refused");
                 } else if self.peers.is_empty() {
                     log!(warn, node = %self.store.node, whom, reason, "peer is unreachable");
@@ -376,7 +377,7 @@ impl Driver {
     }
 
     fn record_refusal(&self, whom: String, reason: String) {
-        if !reason.starts_with(NOBODY_ANSWERED) {
+        if DialFailure::from_reason(&reason) != DialFailure::NoAnswer {
             self.store
                 .diagnostics
                 .refusal_count

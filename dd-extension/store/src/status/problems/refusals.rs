@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
-use dd_gossip::{Member, NOBODY_ANSWERED, NodeId};
+use dd_gossip::{Member, NodeId};
 
 use super::{Diagnosis, ProblemKind, listed};
+use crate::cluster::dial_failure::DialFailure;
 
 /// How long a refusal is listed after it was reported. A persistent refusal is reported only once,
 /// so it stays listed while the member is disconnected.
@@ -33,7 +34,7 @@ impl<'s> Diagnosis<'s> {
                 .iter()
                 .find(|member| identifies(member, peer_label));
             let is_resolved = match member {
-                _ if reason.starts_with(NOBODY_ANSWERED) => {
+                _ if DialFailure::from_reason(reason) == DialFailure::NoAnswer => {
                     member.is_some() || peer_label.starts_with("seed ") && has_met
                 }
                 // If the refusal is labelled with just the node's name, the peer misbehaved while
@@ -53,11 +54,9 @@ impl<'s> Diagnosis<'s> {
         }
         for (reason, (last, all)) in reasons {
             let all: Vec<&str> = all.into_iter().collect();
-            let is_silence = reason.starts_with(NOBODY_ANSWERED);
-            let how = if is_silence {
-                "is unreachable"
-            } else {
-                "was refused"
+            let how = match DialFailure::from_reason(reason) {
+                DialFailure::NoAnswer => "is unreachable",
+                DialFailure::LookupFailed | DialFailure::Rejected => "was refused",
             };
             let text = format!("{} {how}", listed(&all));
             let problem = self.report(ProblemKind::Refused, text, reason);
