@@ -146,22 +146,23 @@ pub mod transport {
 }
 
 /// The replicated data types. See [Choosing a type](crate::guide::types) for a comparison.
-// This repeats the list in `dd_store::types`. Inlining that module would also document its hidden
-// re-exports.
+// The rest of `crdt-core` is reachable but not documented. `xtask/tests/tidy.rs` checks that this list
+// has every data type.
 pub mod types {
     #[doc(hidden)]
     pub use dd_store::types::*;
     #[doc(inline)]
     pub use dd_store::types::{
-        Causal, Crdt, Delta, DwFlag, DwFlagEdit, DwFlagView, Element, EncodesAs, EwFlag,
-        EwFlagEdit, EwFlagView, GCounter, GCounterEdit, GCounterMap, GCounterView, GSet, GSetEdit,
-        Joined, JoinedEdit, JoinedView, Json, Lattice, Limits, List, ListEdit, ListView, LwwMap,
-        LwwMapEdit, LwwMapView, LwwRegister, LwwRegisterEdit, LwwRegisterView, MaxRegister,
-        MaxRegisterEdit, MaxRegisterView, MinRegister, MinRegisterEdit, MinRegisterView,
-        MvRegister, MvRegisterEdit, MvRegisterView, OrMap, OrMapEdit, OrMapView, OrMultiMap, OrSet,
-        OrSetEdit, Payload, PayloadError, PnCounter, PnCounterEdit, PnCounterMap, PnCounterView,
-        RemoveWinsSet, RemoveWinsSetEdit, RemoveWinsSetView, ReplicaId, SetView, Shape,
-        WrittenFrom, record,
+        Causal, CountedRegister, CountedRegisterEdit, CountedRegisterView, Crdt, Delta, DwFlag,
+        DwFlagEdit, DwFlagView, Element, EncodesAs, EwFlag, EwFlagEdit, EwFlagView, GCounter,
+        GCounterEdit, GCounterMap, GCounterView, GSet, GSetEdit, Joined, JoinedEdit, JoinedView,
+        Json, Lattice, Limits, List, ListEdit, ListIter, ListView, LwwMap, LwwMapEdit, LwwMapIter,
+        LwwMapView, LwwRegister, LwwRegisterEdit, LwwRegisterView, MaxRegister, MaxRegisterEdit,
+        MaxRegisterView, MinRegister, MinRegisterEdit, MinRegisterView, MvRegister, MvRegisterEdit,
+        MvRegisterView, OrMap, OrMapEdit, OrMapIter, OrMapView, OrMultiMap, OrSet, OrSetEdit,
+        Payload, PayloadError, PnCounter, PnCounterEdit, PnCounterMap, PnCounterView, RecordEdit,
+        RecordView, RemoveWinsSet, RemoveWinsSetEdit, RemoveWinsSetIter, RemoveWinsSetView,
+        ReplicaId, SetIter, SetView, Shape, WrittenFrom, record,
     };
 }
 

@@ -336,6 +336,24 @@ fn dd_node_is_installable_and_built_once() {
     assert_eq!(others, ["dd-node"], "update `default-members`");
 }
 
+/// Every data type of `crdt-core` must be in the documentation of `dd_extension::types`.
+#[test]
+fn all_data_types_are_documented_for_applications() {
+    let list = |path: &str, start: &str| {
+        let code = code(&root().join(path));
+        let list = code.split_once(start).unwrap().1.split_once('}').unwrap().0;
+        names(list).map(str::to_owned).collect::<BTreeSet<_>>()
+    };
+    let defined = list("crdt-core/src/lib.rs", "pub use types::{");
+    let documented = list("dd-extension/src/lib.rs", "pub use dd_store::types::{");
+    assert!(defined.contains("GCounter"), "{defined:?}");
+    let missing: Vec<_> = defined.difference(&documented).collect();
+    assert!(
+        missing.is_empty(),
+        "add to `types` in dd-extension/src/lib.rs: {missing:?}"
+    );
+}
+
 /// Every error type that applications can name must convert into `dd_extension::Error`.
 #[test]
 fn all_error_types_convert_into_the_common_error() {

@@ -125,22 +125,10 @@ pub use dd_transport_quic::{
     SharedSecret, TokenError, TokenNames, TokenOptions,
 };
 
-/// The replicated data types and their supporting items.
+/// The replicated data types, and the rest of `crdt-core`.
+// `dd_extension::types` has the list of the items that are documented for applications.
 pub mod types {
     pub use crate::json::Json;
-    #[doc(inline)]
-    pub use crdt_core::{
-        Causal, Crdt, Delta, DwFlag, DwFlagEdit, DwFlagView, Element, EncodesAs, EwFlag,
-        EwFlagEdit, EwFlagView, GCounter, GCounterEdit, GCounterMap, GCounterView, GSet, GSetEdit,
-        Joined, JoinedEdit, JoinedView, Lattice, Limits, List, ListEdit, ListView, LwwMap,
-        LwwMapEdit, LwwMapView, LwwRegister, LwwRegisterEdit, LwwRegisterView, MaxRegister,
-        MaxRegisterEdit, MaxRegisterView, MinRegister, MinRegisterEdit, MinRegisterView,
-        MvRegister, MvRegisterEdit, MvRegisterView, OrMap, OrMapEdit, OrMapView, OrMultiMap, OrSet,
-        OrSetEdit, Payload, PayloadError, PnCounter, PnCounterEdit, PnCounterMap, PnCounterView,
-        RemoveWinsSet, RemoveWinsSetEdit, RemoveWinsSetView, ReplicaId, SetView, Shape,
-        WrittenFrom, record,
-    };
-    // Keep the rest of `crdt_core` reachable, including its kernel.
-    #[doc(hidden)]
+    #[doc(no_inline)]
     pub use crdt_core::*;
 }
