@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use xtask::cargo::root;
 
 /// The crates whose top-level modules must not have dependency cycles.
-const CRATES: [&str; 9] = [
+const CRATES: &[&str] = &[
     "crdt-core",
     "dd-gossip",
     "dd-gossip/membership",
@@ -20,6 +20,9 @@ const CRATES: [&str; 9] = [
     "dd-transport-quic/identity",
     "dd-extension/node",
     "dd-extension/redis",
+    "dd-extension/redis/lua",
+    "dd-extension/redis/protocol",
+    "dd-extension/redis/rdb",
     "dd-extension/store",
 ];
 
@@ -358,7 +361,13 @@ fn all_data_types_are_documented_for_applications() {
 #[test]
 fn all_error_types_convert_into_the_common_error() {
     // `dd-extension` does not export these.
-    const INTERNAL: [&str; 2] = ["DiskError", "ReadError"];
+    const INTERNAL: &[&str] = &[
+        "DiskError",
+        "FormatError",
+        "Malformed",
+        "ReadError",
+        "Refusal",
+    ];
     let conversions = code(&root().join("dd-extension/src/error.rs"));
     let libraries = CRATES.iter().filter(|package| !package.ends_with("/node"));
     let mut errors = Vec::new();

@@ -1,7 +1,8 @@
 //! Helpers for parsing command arguments and options.
 
+use dd_redis_protocol::ErrorReply;
+
 use crate::number::{float, integer};
-use crate::protocol::error_reply::ErrorReply;
 
 /// The arguments after the command name. The command table specifies how many are allowed.
 pub(crate) type Arguments<'a> = &'a [&'a [u8]];

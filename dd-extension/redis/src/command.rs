@@ -3,6 +3,7 @@
 use std::sync::OnceLock;
 
 use dd_gossip::Database;
+use dd_redis_protocol::{ErrorReply, Reply};
 use rustc_hash::FxHashMap;
 
 use crate::arguments::{Arguments, is};
@@ -11,8 +12,6 @@ use crate::commands::throttle::Throttle;
 use crate::deferral::{Deferrable, Deferral};
 use crate::keyspace::{Reader, Writer};
 use crate::number::integer;
-use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::reply::Reply;
 use crate::scripts::ScriptName;
 use crate::state::session::Session;
 use crate::state::shared::Shared;

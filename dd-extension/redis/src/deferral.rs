@@ -9,9 +9,9 @@ use std::{fmt, io};
 
 use crdt_core::PayloadError;
 use dd_gossip::UpdateError;
+use dd_redis_protocol::ErrorReply;
 
 use crate::memory::NoRoom;
-use crate::protocol::error_reply::ErrorReply;
 use crate::store_errors::update_error;
 
 /// The result of work that may have to run again later.

@@ -1,9 +1,8 @@
 //! Translates the store's errors into the replies that Redis clients expect.
 
 use dd_gossip::UpdateError;
+use dd_redis_protocol::ErrorReply;
 use dd_store::StoreError;
-
-use crate::protocol::error_reply::ErrorReply;
 
 /// The `LOADING` code makes clients retry, possibly on another node.
 const STOPPING: ErrorReply =

@@ -5,14 +5,13 @@ use std::collections::BTreeMap;
 
 use crdt_core::Crdt;
 use crdt_core::kernel::{ChildrenRef, NodeRef};
+use dd_redis_protocol::{ErrorReply, Reply};
 
 use super::sorted_sets::{reply_members, write_all};
 use crate::arguments::{Arguments, is, to_count, to_float, to_integer, value_of};
 use crate::keyspace::ranks::Ranked;
 use crate::keyspace::{Reader, Writer};
 use crate::memory::{Meter, NoRoom};
-use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::reply::Reply;
 use crate::types::{RedisScore, RedisSet, RedisSortedSet, score};
 
 type CommandResult = Result<(), ErrorReply>;

@@ -4,13 +4,12 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 use crdt_core::Crdt;
+use dd_redis_protocol::{ErrorReply, Reply};
 
 use crate::MAX_STRING;
 use crate::arguments::{Arguments, index_range, is, to_integer, value_of};
 use crate::keyspace::{Reader, Ttl, Writer};
 use crate::number::integer;
-use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::reply::Reply;
 use crate::types::bits::{Bits, Change, Field, RedisBits};
 
 type CommandResult = Result<(), ErrorReply>;

@@ -1,15 +1,15 @@
 //! `DUMP` and `RESTORE`, which serialize and deserialize values. They also let a Redis server move
 //! keys to a node with `MIGRATE`.
 
+use dd_redis_protocol::{ErrorReply, Reply};
+use dd_redis_rdb::{self as rdb, FormatError, Object, PayloadError, Version};
+
 use super::lists::{End, push};
-use super::rdb::{self, FormatError, Object, PayloadError, Version};
 use super::stream_dump;
 use super::value::Value;
 use crate::arguments::{Arguments, is, to_integer, value_of};
 use crate::keyspace::{Reader, Writer};
 use crate::memory::{Memory, Meter, NoRoom};
-use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::reply::Reply;
 use crate::types::Kind;
 use crate::types::stream::RedisStream;
 

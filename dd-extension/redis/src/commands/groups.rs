@@ -1,12 +1,12 @@
 //! Consumer group commands: `XGROUP`, `XACK`, `XPENDING`, `XCLAIM` and `XAUTOCLAIM`.
 
+use dd_redis_protocol::{ErrorReply, Reply};
+
 use super::streams::{id, range, reply_entry};
 use crate::arguments::{Arguments, is, to_count, to_integer, value_of};
 use crate::deferral::Deferrable;
 use crate::keyspace::{Reader, Writer};
 use crate::memory::{ELEMENT_OVERHEAD, Meter};
-use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::reply::Reply;
 use crate::types::Blob;
 use crate::types::limits::MAX_PENDING;
 use crate::types::stream::{

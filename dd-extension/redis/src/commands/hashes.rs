@@ -2,6 +2,7 @@
 
 use crdt_core::kernel::{ChildrenRef, NodeRef};
 use crdt_core::{Crdt, OrMapView};
+use dd_redis_protocol::{ErrorReply, Protocol, Reply};
 
 use super::scan::{self, Scan};
 use super::sets::{random, random_count};
@@ -10,8 +11,6 @@ use crate::arguments::{Arguments, is, to_float, to_integer};
 use crate::extended::Extended;
 use crate::keyspace::{Reader, Writer};
 use crate::number::ONE;
-use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::reply::{Protocol, Reply};
 use crate::random::below;
 use crate::types::{Hash, RedisHash, Text, bytes_of, text};
 

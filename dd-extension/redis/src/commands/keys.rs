@@ -1,6 +1,7 @@
 //! Commands that apply to keys of any type: deletion, expiry, listing and copying.
 
 use dd_gossip::Database;
+use dd_redis_protocol::{ErrorReply, Reply};
 
 use super::scan::Scan;
 use super::value::Value;
@@ -10,8 +11,6 @@ use crate::keyspace::cursors::number;
 use crate::keyspace::names::parse_database;
 use crate::keyspace::{Reader, Writer};
 use crate::number::integer;
-use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::reply::Reply;
 use crate::random::below;
 use crate::types::hyper_log_log::RedisHyperLogLog;
 use crate::types::stream::RedisStream;

@@ -1,10 +1,10 @@
 //! List commands.
 
+use dd_redis_protocol::{ErrorReply, Reply};
+
 use crate::arguments::{Arguments, index_range, is, to_count, to_integer, value_of};
 use crate::keyspace::{Reader, Writer};
 use crate::memory::{ELEMENT_OVERHEAD, Meter};
-use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::reply::Reply;
 use crate::types::{Blob, Items, ItemsView};
 
 type CommandResult = Result<(), ErrorReply>;

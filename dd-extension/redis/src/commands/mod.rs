@@ -9,7 +9,6 @@ pub(crate) mod keys;
 pub(crate) mod lists;
 pub(crate) mod pops;
 mod ranges;
-pub(crate) mod rdb;
 pub(crate) mod reading;
 mod scan;
 pub(crate) mod sets;

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use dd_redis_protocol::{ErrorReply, Reply};
+
 use super::lists::{self, End};
 use super::reading::StreamRead;
 use super::sorted_sets;
@@ -10,8 +12,6 @@ use crate::arguments::{Arguments, is, to_count};
 use crate::deferral::Deferrable;
 use crate::keyspace::{Reader, Writer};
 use crate::number::float;
-use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::reply::Reply;
 use crate::pubsub::notifications::with_notifications;
 use crate::store_errors::read_only;
 use crate::types::{Items, RedisSortedSet, RedisStream};

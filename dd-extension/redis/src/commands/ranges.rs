@@ -2,10 +2,11 @@
 
 use std::ops::Range;
 
+use dd_redis_protocol::ErrorReply;
+
 use crate::arguments::{Arguments, index_range, is, to_float, to_integer, value_of};
 use crate::keyspace::ranks::{Limit, Ranked, Ranks};
 use crate::memory::{Memory, NoRoom};
-use crate::protocol::error_reply::ErrorReply;
 
 type CommandResult = Result<(), ErrorReply>;
 

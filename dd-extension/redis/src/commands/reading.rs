@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use dd_redis_protocol::{ErrorReply, Protocol, Reply};
 use parking_lot::Mutex;
 
 use super::groups::{Consumer, group_of, pending_capacity};
@@ -11,8 +12,6 @@ use super::streams::reply_entry;
 use crate::deferral::Deferrable;
 use crate::keyspace::recent_positions::RecentPositions;
 use crate::keyspace::{Reader, Writer};
-use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::reply::{Protocol, Reply};
 use crate::types::stream::{Id, Pending, Position, RedisStream};
 
 type CommandResult = Result<(), ErrorReply>;

@@ -2,11 +2,11 @@
 
 use std::ops::Bound;
 
+use dd_redis_protocol::{ErrorReply, Reply};
+
 use crate::arguments::{Arguments, is, to_integer, value_of};
 use crate::glob;
 use crate::keyspace::cursors::{Cursors, number};
-use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::reply::Reply;
 
 /// Number of elements to examine per call if the client gives no `COUNT`.
 const DEFAULT_COUNT: usize = 10;

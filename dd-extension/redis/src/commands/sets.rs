@@ -3,13 +3,12 @@
 use std::collections::BTreeSet;
 
 use crdt_core::kernel::{ChildrenRef, NodeRef};
+use dd_redis_protocol::{ErrorReply, Reply};
 
 use super::scan::{self, Scan};
 use crate::arguments::{Arguments, is, to_count, to_integer};
 use crate::keyspace::{Reader, Writer};
 use crate::memory::{ELEMENT_OVERHEAD, Memory, Meter, size_of_all};
-use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::reply::Reply;
 use crate::random::below;
 use crate::types::RedisSet;
 

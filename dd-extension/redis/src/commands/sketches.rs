@@ -1,9 +1,9 @@
 //! The HyperLogLog commands: `PFADD`, `PFCOUNT` and `PFMERGE`.
 
+use dd_redis_protocol::{ErrorReply, Reply};
+
 use crate::arguments::Arguments;
 use crate::keyspace::{Reader, Writer};
-use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::reply::Reply;
 use crate::types::Text;
 use crate::types::hyper_log_log::{RedisHyperLogLog, Registers, element};
 

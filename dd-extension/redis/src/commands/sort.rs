@@ -4,14 +4,14 @@
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
+use dd_redis_protocol::{ErrorReply, Reply};
+
 use super::sorted_sets::ranks;
 use crate::arguments::{Arguments, is, to_integer, value_of};
 use crate::deferral::Deferrable;
 use crate::keyspace::{Reader, Writer};
 use crate::memory::{ELEMENT_OVERHEAD, Meter};
 use crate::number::float;
-use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::reply::Reply;
 use crate::types::{Hash, Items, Kind, RedisSet, RedisSortedSet, text};
 
 /// The options of a `SORT` command.

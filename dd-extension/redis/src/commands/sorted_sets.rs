@@ -2,6 +2,7 @@
 
 use crdt_core::kernel::{ChildrenRef, NodeRef};
 use crdt_core::{CountedRegisterEdit, Crdt};
+use dd_redis_protocol::{ErrorReply, Protocol, Reply};
 
 use super::ranges::{Bounds, By, RangeOptions, range_options};
 use super::scan::{self, Scan};
@@ -12,8 +13,6 @@ use crate::keyspace::ranks::{Ranked, Ranks};
 use crate::keyspace::{Reader, Writer};
 use crate::memory::ELEMENT_OVERHEAD;
 use crate::number::float_in_billionths;
-use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::reply::{Protocol, Reply};
 use crate::random::below;
 use crate::types::{RedisScore, RedisSortedSet, score};
 

@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 
+use dd_redis_protocol::ErrorReply;
+use dd_redis_rdb::{Consumer, Delivery, Group, Refusal, Stream, StreamEnd};
+
 use super::groups::{MAX_CONSUMERS, MAX_GROUPS};
-use super::rdb::{Consumer, Delivery, Group, Refusal, Stream, StreamEnd};
 use crate::keyspace::{Reader, Writer};
-use crate::protocol::error_reply::ErrorReply;
 use crate::types::Blob;
 use crate::types::limits::MAX_PENDING;
 use crate::types::stream::{

@@ -1,12 +1,12 @@
 //! The `XINFO` command, which describes a stream, its groups and their consumers.
 
+use dd_redis_protocol::{ErrorReply, Reply};
+
 use super::groups::{group_of, no_group};
 use super::streams::reply_entry;
 use crate::arguments::{Arguments, is, to_integer};
 use crate::deferral::Deferrable;
 use crate::keyspace::Reader;
-use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::reply::Reply;
 use crate::types::limits::BLOCK;
 use crate::types::stream::{Id, RedisStream, RedisStreamView, StreamGroupView};
 

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dd_redis_protocol::ErrorReply;
+
 use super::groups::Consumer;
 use super::pops::{BlockingOp, BlockingRequest, NON_BLOCKING};
 use super::reading::{Start, StreamRead};
 use super::streams::id;
 use crate::arguments::{Arguments, is, to_integer, to_millis, value_of};
-use crate::protocol::error_reply::ErrorReply;
 
 pub(crate) fn xread(args: Arguments<'_>) -> Result<BlockingRequest, ErrorReply> {
     parse(args, false)

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
+use dd_redis_protocol::{ErrorReply, Reply};
+
 use crate::arguments::{Arguments, is, to_integer, value_of};
 use crate::keyspace::{Reader, Writer};
-use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::reply::Reply;
 use crate::types::Blob;
 use crate::types::limits::BLOCK;
 use crate::types::stream::{Entries, Found, Id, RedisStream, Tails};

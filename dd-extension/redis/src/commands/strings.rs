@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use dd_redis_protocol::{ErrorReply, Reply};
+
 use crate::MAX_STRING;
 use crate::arguments::{
     Arguments, TimeOrigin, Unit, deadline, expiry_option, index_range, is, new_deadline,
@@ -10,8 +12,6 @@ use crate::arguments::{
 use crate::extended::Extended;
 use crate::keyspace::{Reader, Ttl, Writer};
 use crate::number::{ONE, billionths, decimal_text, float, integer};
-use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::reply::Reply;
 use crate::types::{Text, TextView, bytes_of, text};
 use crdt_core::kernel::NodeRef;
 use crdt_core::{CountedRegisterEdit, Crdt};

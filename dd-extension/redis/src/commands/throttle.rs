@@ -4,14 +4,12 @@ use std::collections::BTreeMap;
 
 use crdt_core::holds;
 use dd_gossip::Database;
+use dd_redis_protocol::{ErrorReply, Reply, Requests};
 use dd_store::SpendError;
 use dd_store::by_bytes::{Budget, ByteStore, MAX_UNITS, Supply};
 
 use crate::arguments::{Arguments, is, to_integer};
 use crate::keyspace::names::limit_key_of;
-use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::reply::Reply;
-use crate::protocol::requests::Requests;
 use crate::store_errors::store_error;
 
 /// Minimum window length in milliseconds, because the nodes have to coordinate in every window.

@@ -1,11 +1,11 @@
 //! Owned copies of entire values, for `RENAME`, `COPY`, `DUMP` and `RESTORE`.
 
 use crdt_core::CountedRegisterView;
+use dd_redis_protocol::ErrorReply;
 use ring::digest::{Context, SHA256};
 
 use super::sketches;
 use crate::keyspace::{Reader, Ttl, Writer};
-use crate::protocol::error_reply::ErrorReply;
 use crate::types::hyper_log_log::{RedisHyperLogLog, Registers};
 use crate::types::stream::{Copied, RedisStream};
 use crate::types::{Blob, Hash, Items, Kind, RedisSet, RedisSortedSet, Text, score, text};

@@ -3,10 +3,10 @@
 
 use std::fmt::Write as _;
 
+use dd_redis_protocol::{ErrorReply, Reply};
+
 use crate::arguments::{Arguments, is, to_integer};
 use crate::command::{CommandResult, Next, Table};
-use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::reply::Reply;
 use crate::state::session::Session;
 
 type SessionResult = Result<Next, ErrorReply>;

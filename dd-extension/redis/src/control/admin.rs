@@ -3,12 +3,11 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use crdt_core::kernel::NodeRef;
+use dd_redis_protocol::{ErrorReply, Reply};
 
 use crate::arguments::{Arguments, is, to_count, to_integer, to_millis};
 use crate::command::{CommandResult, Next};
 use crate::keyspace::Reader;
-use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::reply::Reply;
 use crate::state::session::Session;
 use crate::store_errors::store_error;
 

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dd_redis_protocol::{ErrorReply, Reply};
+
 use super::connection::client_name;
 use crate::arguments::{Arguments, is, to_integer, to_millis, value_of};
 use crate::command::Next;
 use crate::number::integer;
-use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::reply::Reply;
 use crate::state::clients::Client;
 use crate::state::session::{ReplyMode, Session};
 

@@ -1,10 +1,10 @@
 //! `CONFIG` commands, which expose the server settings that clients may read or change.
 
+use dd_redis_protocol::{ErrorReply, Reply};
+
 use crate::arguments::{Arguments, is, value_of};
 use crate::command::{CommandResult, Next};
 use crate::glob;
-use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::reply::Reply;
 use crate::pubsub::notifications::EventKinds;
 use crate::state::session::Session;
 use crate::state::slow_log;

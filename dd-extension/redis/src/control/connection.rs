@@ -1,15 +1,13 @@
 //! Connection commands: authentication, protocol negotiation and transaction state.
 
 use dd_gossip::Database;
+use dd_redis_protocol::{ErrorReply, Protocol, Reply, VERSION};
 
 use crate::arguments::{Arguments, is, value_of};
 use crate::command::{CommandResult, Next};
 use crate::keyspace::names::parse_database;
 use crate::keyspace::watched::Watched;
 use crate::number::integer;
-use crate::protocol::VERSION;
-use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::reply::{Protocol, Reply};
 use crate::state::session::{Queue, ReplyMode, Session};
 
 type SessionResult = Result<Next, ErrorReply>;

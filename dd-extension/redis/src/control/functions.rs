@@ -1,10 +1,10 @@
 //! Stubs for `FUNCTION` and `FCALL`. Functions are not supported, so the server reports having
 //! none.
 
+use dd_redis_protocol::{ErrorReply, Reply};
+
 use crate::arguments::{Arguments, is, value_of};
 use crate::command::CommandResult;
-use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::reply::Reply;
 
 pub(crate) fn list(args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     let mut rest = args.iter();

@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use dd_redis_protocol::{ErrorReply, Reply, VERSION};
+
 use crate::arguments::{Arguments, is};
 use crate::command::Next;
-use crate::protocol::VERSION;
-use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::reply::Reply;
 use crate::state::session::Session;
 use crate::store_errors::store_error;
 

@@ -1,10 +1,10 @@
 //! Command introspection: `COMMAND`, `ACL CAT` and the `HELP` subcommands.
 
+use dd_redis_protocol::{ErrorReply, Reply};
+
 use crate::arguments::{Arguments, is};
 use crate::command::{Command, CommandResult, Run, Table};
 use crate::glob;
-use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::reply::Reply;
 
 /// The handler for a command that was sent without its required subcommand.
 pub(crate) fn missing_subcommand(

@@ -2,14 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use dd_redis_protocol::{ErrorReply, Reply};
 use dd_store::StoreError;
 
 use crate::arguments::Arguments;
 use crate::command::{CommandResult, Next};
 use crate::glob;
 use crate::keyspace::Writer;
-use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::reply::Reply;
 use crate::pubsub::channels::{
     MAX_SUBSCRIPTIONS, Subscriber, SubscriptionKind, internal_name, shard_name,
 };

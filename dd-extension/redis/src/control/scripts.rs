@@ -1,9 +1,9 @@
 //! `SCRIPT` commands, which manage this node's script cache and running scripts.
 
+use dd_redis_protocol::{ErrorReply, Reply};
+
 use crate::arguments::{Arguments, is};
 use crate::command::{CommandResult, Next};
-use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::reply::Reply;
 use crate::state::session::Session;
 
 type SessionResult = Result<Next, ErrorReply>;

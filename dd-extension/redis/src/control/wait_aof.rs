@@ -1,9 +1,9 @@
 //! `WAITAOF`, which waits until this node's writes are on its own disk and on those of other nodes.
 
+use dd_redis_protocol::{ErrorReply, Reply};
+
 use crate::arguments::{Arguments, to_count, to_integer, to_millis};
 use crate::command::Next;
-use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::reply::Reply;
 use crate::state::session::Session;
 use crate::store_errors::store_error;
 

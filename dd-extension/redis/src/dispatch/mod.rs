@@ -9,6 +9,7 @@ mod table;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dd_redis_protocol::{ErrorReply, Reply};
 use tokio::time::Instant;
 
 use crate::arguments::Arguments;
@@ -19,8 +20,6 @@ use crate::dispatch::run::{conclude, run_on};
 use crate::dispatch::table::COMMANDS;
 use crate::keyspace::names::parse_database;
 use crate::keyspace::{Keys, Writer};
-use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::reply::Reply;
 use crate::state::session::Session;
 use crate::store_errors::read_only;
 

@@ -1,5 +1,6 @@
 //! A fast path that runs pipelined commands in batches.
 
+use dd_redis_protocol::{Reply, Requests};
 use tokio::time::Instant;
 
 use crate::arguments::{Arguments, is};
@@ -9,8 +10,6 @@ use crate::dispatch::FLUSH_SIZE;
 use crate::dispatch::run::{conclude, run_on};
 use crate::dispatch::table::COMMANDS;
 use crate::keyspace::{Keys, Writer};
-use crate::protocol::reply::Reply;
-use crate::protocol::requests::Requests;
 use crate::state::session::{ReplyMode, Session};
 use crate::state::stats::CommandStats;
 

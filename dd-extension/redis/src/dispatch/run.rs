@@ -3,6 +3,9 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use dd_redis_lua::ScriptError;
+use dd_redis_protocol::{ErrorReply, Reply};
+
 use crate::arguments::{Arguments, to_integer};
 use crate::command::{Command, Run};
 use crate::deferral::{Deferrable, Deferral, Interrupt};
@@ -11,10 +14,8 @@ use crate::dispatch::table::COMMANDS;
 use crate::keyspace::Keys;
 use crate::keyspace::names::{MAX_KEY_NAME, check_name, parse_database};
 use crate::memory::size_of_all;
-use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::reply::Reply;
 use crate::pubsub::notifications::with_notifications;
-use crate::scripts::{ScriptError, ScriptName, is_last_attempt, is_long_script_thread};
+use crate::scripts::{ScriptName, is_last_attempt, is_long_script_thread};
 use crate::state::shared::Shared;
 use crate::store_errors::read_only;
 

@@ -8,13 +8,12 @@ mod connection;
 
 use std::io::{self, Read, Write};
 
+use dd_redis_rdb::{Builder, Element, FormatError, Key, Object, Sink, Snapshot, Version, encode};
 use dd_store::by_bytes::wall;
 
 use self::connection::{Connection, Outcome};
 use crate::MAX_STRING;
 use crate::commands::dump::refusal_prefix;
-use crate::commands::rdb::file::{Key, Snapshot};
-use crate::commands::rdb::{Builder, Element, FormatError, Object, Sink, Version, encode};
 use crate::memory::SMALL;
 
 /// Size in bytes at which a collection is split into several commands. Each command is then small

@@ -8,10 +8,10 @@ use std::cell::Cell;
 
 use crdt_core::kernel::{NodeRef, ValueRef};
 use dd_gossip::Transaction;
+use dd_redis_protocol::ErrorReply;
 
 use crate::keyspace::{Reader, Writer};
 use crate::memory::{ELEMENT_OVERHEAD, Memory, Meter, SMALL};
-use crate::protocol::error_reply::ErrorReply;
 
 /// How far a write that started below the memory limit may grow the data, as a percentage of that
 /// limit.

@@ -6,9 +6,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use dd_redis_protocol::ErrorReply;
 use parking_lot::Mutex;
-
-use crate::protocol::error_reply::ErrorReply;
 
 /// Maximum number of open scans per client. Beyond it, the client's oldest cursors are evicted.
 pub const MAX_SCANS: usize = 1024;

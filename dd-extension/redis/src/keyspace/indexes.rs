@@ -13,13 +13,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crdt_core::kernel::{ChildrenRef, Node, NodeRef};
+use dd_redis_protocol::ErrorReply;
 use dd_store::by_bytes::Reclaimable;
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
 use crate::deferral::Preparation;
 use crate::memory::{Memory, SMALL};
-use crate::protocol::error_reply::ErrorReply;
 
 /// Maximum size of all cached indexes in bytes, on a node without a memory limit.
 const MAX_INDEX_BYTES: usize = 1024 * 1024 * 1024;

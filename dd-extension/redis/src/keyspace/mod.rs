@@ -26,6 +26,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use crdt_core::kernel::NodeRef;
 use crdt_core::{Context, Crdt};
 use dd_gossip::{Database, Transaction, Values, rate_limit_counters};
+use dd_redis_protocol::ErrorReply;
 
 use crate::deferral::{Deferrable, Deferral};
 use crate::keyspace::budget::WriteBudget;
@@ -36,7 +37,6 @@ use crate::keyspace::indexes::{INLINE_ELEMENTS, Index, Indexes};
 use crate::keyspace::names::{key_of, limit_key_of};
 use crate::keyspace::stored::Stored;
 use crate::memory::Memory;
-use crate::protocol::error_reply::ErrorReply;
 use crate::types::bits::{Bits, RedisBits, RedisBitsEdit};
 use crate::types::stream::Horizon;
 use crate::types::{Kind, RedisString, Text, TextView, bytes_of, name_of};

@@ -14,11 +14,11 @@ use std::borrow::Cow;
 use std::ops::Bound;
 
 use dd_gossip::{Database, KeyForm, MAX_KEY, Values};
+use dd_redis_protocol::ErrorReply;
 use ring::digest::{SHA256, digest};
 
 use crate::keyspace::stored::Stored;
 use crate::number::integer;
-use crate::protocol::error_reply::ErrorReply;
 
 /// Maximum length of a Redis key in bytes. A Redis key that is too long to be a store key is stored
 /// as the key of a map entry, so the default size limit for map keys applies.

@@ -4,11 +4,11 @@
 use std::ops::{Bound, RangeInclusive};
 
 use crdt_core::{CowMap, Crdt, Element as _, LwwRegister, Name};
+use dd_redis_protocol::ErrorReply;
 
 use crate::deferral::Deferrable;
 use crate::keyspace::Reader;
 use crate::keyspace::indexes::{Element, INLINE_ELEMENTS, Index};
-use crate::protocol::error_reply::ErrorReply;
 use crate::types::stream::{Id, Pending, StreamGroupView};
 
 /// Estimated size of one ID in the index, in bytes, allowing for partly empty map nodes.

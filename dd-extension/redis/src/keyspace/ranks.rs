@@ -3,9 +3,9 @@
 use std::ops::{Bound, Range};
 
 use crdt_core::{CowMap, Crdt, Group, Measure, Name};
+use dd_redis_protocol::ErrorReply;
 
 use crate::keyspace::indexes::{Element, Index};
-use crate::protocol::error_reply::ErrorReply;
 use crate::types::{RedisScore, score};
 
 /// A member and its score, ordered by score and then by member.

@@ -7,23 +7,21 @@ use std::borrow::Cow;
 
 use crdt_core::Crdt;
 use dd_gossip::SketchSupport;
+use dd_redis_protocol::ErrorReply;
 
 use crate::keyspace::stored::Stored;
 use crate::keyspace::{Reader, Writer};
-use crate::protocol::error_reply::ErrorReply;
 use crate::types::bits::RedisBits;
 use crate::types::hyper_log_log::{
     NotASketch, Packing, RedisHyperLogLog, RedisHyperLogLogView, Registers,
 };
 use crate::types::{Kind, Text, bytes_of};
 
-impl From<NotASketch> for ErrorReply {
-    fn from(error: NotASketch) -> Self {
-        Self::from_static(match error {
-            NotASketch::OtherString => "WRONGTYPE Key is not a valid HyperLogLog string value.",
-            NotASketch::Corrupted => "INVALIDOBJ Corrupted HLL object detected",
-        })
-    }
+fn not_a_sketch(error: NotASketch) -> ErrorReply {
+    ErrorReply::from_static(match error {
+        NotASketch::OtherString => "WRONGTYPE Key is not a valid HyperLogLog string value.",
+        NotASketch::Corrupted => "INVALIDOBJ Corrupted HLL object detected",
+    })
 }
 
 /// Returns the sketch among the `values` of one key as a Redis string, if there is one.
@@ -50,12 +48,12 @@ impl<'a> Reader<'a> {
         let sketch = sketch.map(|node| RedisHyperLogLog::view(Some(node)));
         let parse = |string: Cow<'_, [u8]>| {
             let mut registers = Registers::default();
-            registers.merge_string(&string)?;
+            registers.merge_string(&string).map_err(not_a_sketch)?;
             Ok(Some(registers))
         };
         let string = match values.value(Text::own_shape()) {
             _ if values.value(RedisBits::own_shape()).is_some() => {
-                Err(NotASketch::OtherString.into())
+                Err(not_a_sketch(NotASketch::OtherString))
             }
             Some(node) => parse(bytes_of(&Text::view(Some(node)))?),
             None if values.shapes().next().is_some() => Err(ErrorReply::WRONG_TYPE),

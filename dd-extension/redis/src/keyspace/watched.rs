@@ -4,11 +4,11 @@
 use crdt_core::Crdt;
 use crdt_core::kernel::Node;
 use dd_gossip::Values;
+use dd_redis_protocol::ErrorReply;
 
 use crate::keyspace::Reader;
 use crate::keyspace::stored::Stored;
 use crate::memory::{Meter, size_of_all};
-use crate::protocol::error_reply::ErrorReply;
 use crate::types::bits::RedisBits;
 use crate::types::hyper_log_log::{RedisHyperLogLog, Registers};
 use crate::types::{Kind, RedisScore, RedisSet, RedisSortedSet, score};

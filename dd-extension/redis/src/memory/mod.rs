@@ -11,12 +11,12 @@
 
 pub(crate) mod buffers;
 
+use dd_redis_protocol::{Ceiling, Reserver};
 use dd_store::Store;
 use dd_store::by_bytes::ByteStore;
 
-use crate::protocol::memory::{Ceiling, Reserver};
-pub(crate) use crate::protocol::memory::{NoRoom, SMALL, STEP};
 pub(crate) use crate::types::limits::ELEMENT_OVERHEAD;
+pub(crate) use dd_redis_protocol::{NoRoom, SMALL, STEP};
 
 /// Peak memory of a write as a multiple of its size. The store, the undo log, the disk log and the
 /// frames for each peer all hold a copy.

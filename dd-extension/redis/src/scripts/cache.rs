@@ -3,9 +3,8 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
+use dd_redis_lua::{Digest, MAX_SCRIPT, Script};
 use parking_lot::Mutex;
-
-use super::script::{Digest, MAX_SCRIPT, Script};
 
 /// Maximum number of cached scripts per node. At the limit, a script that has not been used
 /// recently is evicted, and clients have to send it again.

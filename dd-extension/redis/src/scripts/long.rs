@@ -7,8 +7,9 @@ use std::cell::Cell;
 use std::io;
 use std::sync::Arc;
 
+use dd_redis_lua::Limits;
+
 use super::Scripts;
-use super::watchdog::Limits;
 
 /// Describes a command that runs on its own thread.
 #[derive(Clone, Copy, Debug)]

@@ -1,4 +1,5 @@
-//! Lua 5.1 scripting. Each script runs as one transaction.
+//! Caches and schedules Lua scripts, which `dd-redis-lua` executes. Each script runs as one
+//! transaction.
 //!
 //! A script runs on the node that the client is connected to and holds the replica lock. Other
 //! nodes see its writes atomically.
@@ -7,42 +8,22 @@
 //! is rolled back and restarted on a blocking thread. Other writers then wait without blocking the
 //! runtime, and readers see the state from before the script.
 
-mod allowance;
 mod cache;
-mod calls;
-mod convert;
-mod fault;
-mod json;
-mod json_read;
 mod long;
-mod msgpack;
-mod numbers;
-mod pattern;
-mod runtime;
-mod script;
-mod strings;
-mod structs;
-mod vm;
-mod watchdog;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use dd_redis_lua::{Call, Runtime, Script, ScriptError, digest, parse_digest};
+use dd_redis_protocol::{ErrorReply, Reply};
+
 use self::cache::Cache;
-use self::runtime::{Call, Runtime};
-use self::script::{digest, parse_digest};
 use crate::memory::Memory;
-use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::reply::Reply;
 use crate::random::below;
 
-pub use self::allowance::MAX_SCRIPT_MEMORY;
 pub use self::cache::{MAX_SCRIPTS, MAX_SCRIPTS_BYTES};
 pub(super) use self::long::{LongRun, is_last_attempt, is_long_script_thread, run_long};
-pub(super) use self::runtime::ScriptError;
-pub use self::script::MAX_SCRIPT;
-use self::script::Script;
 
 /// Default time limit for a script. A script that exceeds it is aborted and rolled back.
 pub const MAX_SCRIPT_TIME: Duration = Duration::from_secs(5);

@@ -1,8 +1,8 @@
 //! Holds a client's writes while replication is behind. Reads never wait.
 
+use dd_redis_protocol::Requests;
 use tokio::time::timeout;
 
-use crate::protocol::requests::Requests;
 use crate::state::session::Session;
 use dd_store::MAX_WRITE_WAIT;
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use crdt_core::holds;
 use dd_gossip::Database;
+use dd_redis_protocol::{ErrorReply, MAX_REPLY, Protocol, Reply, Requests};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -16,9 +17,6 @@ use crate::command::Next;
 use crate::dispatch::FLUSH_SIZE;
 use crate::memory::Meter;
 use crate::memory::buffers::Buffers;
-use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::reply::{MAX_REPLY, Protocol, Reply};
-use crate::protocol::requests::Requests;
 use crate::pubsub::channels::{Message, Subscriber, shard_name};
 use crate::server::backpressure::{must_wait, wait_for_room};
 use crate::server::counted::Counted;
@@ -130,7 +128,9 @@ async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
             if !session.wants_reply() {
                 reply.truncate(start);
             }
-            if reply.is_too_large() || !buffered.set(requests.len() + reply.bytes().len()) {
+            if reply.is_too_large()
+                || !buffered.set(requests.buffered_bytes() + reply.bytes().len())
+            {
                 return Err(large_reply_error());
             }
             if reply.bytes().len() >= FLUSH_SIZE {
@@ -170,7 +170,7 @@ async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
         if !receive(&mut stream, &mut session, &mut requests, &mut reply, until).await? {
             return Ok(());
         }
-        if !buffered.set(requests.len()) {
+        if !buffered.set(requests.buffered_bytes()) {
             let text = "ERR the server's client buffers are full: try again later";
             reply.error(&ErrorReply::new(text));
             return write(&mut stream, &mut reply, buffers).await;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use crdt_core::Seqs;
 use dd_gossip::Database;
+use dd_redis_protocol::{ErrorReply, Reply};
 
 use crate::commands::pops::{BlockingOp, BlockingRequest, NON_BLOCKING, Source};
 use crate::commands::reading::StreamRead;
@@ -14,8 +15,6 @@ use crate::deferral::{Deferrable, Deferral, Interrupt};
 use crate::keyspace::cursors::Cursors;
 use crate::keyspace::effects::Names;
 use crate::keyspace::names::key_of;
-use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::reply::Reply;
 use crate::scripts::{LongRun, run_long};
 use crate::state::session::Session;
 use crate::state::shared::Shared;

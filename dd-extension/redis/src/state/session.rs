@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use dd_gossip::{Database, View};
+use dd_redis_protocol::{ErrorReply, MAX_REQUEST, Protocol, Reply};
 use tokio::time::Instant;
 
 use crate::commands::reading::StreamPositions;
@@ -10,9 +11,6 @@ use crate::keyspace::Reader;
 use crate::keyspace::cursors::Cursors;
 use crate::keyspace::watched::Watched;
 use crate::memory::{ELEMENT_OVERHEAD, Memory, Meter, size_of_all};
-use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::reply::{Protocol, Reply};
-use crate::protocol::requests::MAX_REQUEST;
 use crate::pubsub::channels::{Subscriber, SubscriptionKind};
 use crate::state::clients::Client;
 use crate::state::shared::Shared;

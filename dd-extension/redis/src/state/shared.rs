@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use crdt_core::holds;
 use dd_gossip::{Database, View};
 use dd_gossip::{Member, MemberState};
+use dd_redis_protocol::ErrorReply;
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
@@ -21,7 +22,6 @@ use crate::keyspace::indexes::{INLINE_CHANGES, Indexes};
 use crate::keyspace::recent_positions::RecentPositions;
 use crate::keyspace::{Reader, Writer};
 use crate::memory::Memory;
-use crate::protocol::error_reply::ErrorReply;
 use crate::pubsub::channels::Channels;
 use crate::pubsub::notifications::{self, EventKinds, Events, Notifier};
 use crate::pubsub::quota::MessageQuota;

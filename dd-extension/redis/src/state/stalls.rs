@@ -9,11 +9,11 @@ use std::convert::Infallible;
 use std::io;
 use std::time::Duration;
 
+use dd_redis_protocol::Requests;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::task::unconstrained;
 use tokio::time::sleep;
 
-use crate::protocol::requests::Requests;
 use crate::state::heartbeat::HEARTBEAT_MS;
 use crate::state::shared::Shared;
 
@@ -72,7 +72,7 @@ impl Shared {
         if !self.check_stall() {
             return Ok(());
         }
-        while requests.len() < MAX_READ_AHEAD {
+        while requests.buffered_bytes() < MAX_READ_AHEAD {
             tokio::select! {
                 biased;
                 read = unconstrained(stream.read_buf(requests.buffer())) => {

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use dd_gossip::{Changed, Database};
+use dd_redis_protocol::{ErrorReply, Protocol, Reply, Requests};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::{Notify, oneshot};
@@ -20,9 +21,6 @@ use crate::commands::pops::{BlockingRequest, Source};
 use crate::deferral::Deferrable;
 use crate::keyspace::effects::Names;
 use crate::keyspace::names::key_of;
-use crate::protocol::error_reply::ErrorReply;
-use crate::protocol::reply::{Protocol, Reply};
-use crate::protocol::requests::Requests;
 use dd_store::Store;
 use dd_store::by_bytes::KeyChanges;
 
@@ -340,7 +338,7 @@ impl WaitHandle {
                     // queue.
                     return Ok(self.reply.try_recv().ok());
                 }
-                read = stream.read_buf(requests.buffer()), if requests.len() < MAX_READ_AHEAD => {
+                read = stream.read_buf(requests.buffer()), if requests.buffered_bytes() < MAX_READ_AHEAD => {
                     if read? == 0 {
                         return Err(io::ErrorKind::UnexpectedEof.into());
                     }
