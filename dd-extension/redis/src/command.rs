@@ -2,11 +2,11 @@
 
 use std::sync::OnceLock;
 
-use dd_gossip::Database;
 use dd_redis_protocol::{ErrorReply, Reply};
 use rustc_hash::FxHashMap;
 
 use crate::arguments::{Arguments, is};
+use crate::commands::keys::FlushScope;
 use crate::commands::pops::BlockingRequest;
 use crate::commands::throttle::Throttle;
 use crate::deferral::{Deferrable, Deferral};
@@ -28,7 +28,12 @@ pub(super) struct Command {
     /// The positions of the first and the last key, and the step between keys. A negative last
     /// position counts from the end.
     pub(super) keys: (i32, i32, i32),
+    /// Where to find the keys that are not at fixed positions.
+    pub(super) more_keys: MoreKeys,
     pub(super) run: Run,
+    /// The command has subcommands, each with its own table entry. Its handler runs only if no
+    /// subcommand is given.
+    pub(super) has_subcommands: bool,
     /// The command may grow the store, so it is rejected when memory is exhausted. Redis calls this
     /// flag `denyoom`.
     pub(super) grows: bool,
@@ -40,18 +45,45 @@ pub(super) struct Command {
     pub(super) before_auth: bool,
     /// The command is allowed while a RESP2 client has subscriptions.
     pub(super) while_subscribed: bool,
+    /// Writes the reply in place of the handler while a RESP2 client has subscriptions.
+    pub(super) subscriber_reply: Option<fn(Arguments<'_>, &mut Reply)>,
+    /// The reply is sent even if the client has turned replies off, like a pub/sub message.
+    pub(super) always_replies: bool,
     /// The command is rejected until the node has caught up with its peers, even though it reads no
     /// keys. Load balancers use such a command as a readiness check.
     pub(super) when_ready: bool,
     /// The command writes nothing, but its handler or the resulting [`Next`] action takes the
     /// replica lock.
     pub(super) locks: bool,
-    /// The command runs a read-only script.
+    /// The command never modifies the store, although others with the same kind of handler may.
     pub(super) is_read_only: bool,
     /// The command may delete the whole values at its keys.
     pub(super) deletes: bool,
     /// The command copies the whole value at its first key, and may delete the values at its keys.
     pub(super) copies: bool,
+    /// The command names one key, but writes it in two databases.
+    pub(super) spans_databases: bool,
+    /// The command's argument is the database for the commands that follow it, also inside a
+    /// transaction or script.
+    pub(super) selects: bool,
+    /// The command returns the session to its initial state, including database 0.
+    pub(super) resets: bool,
+    /// The command reads the clock. Within a script, all its calls return the first one's reply.
+    pub(super) reads_clock: bool,
+}
+
+/// The keys of a command whose positions depend on its arguments.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum MoreKeys {
+    None,
+    /// The `numkeys` argument at this position is followed by that many keys, at least one.
+    Counted(usize),
+    /// The command runs a script or function, whose name is followed by any number of counted keys.
+    OfCode,
+    /// The argument after `STORE` is a key.
+    AfterStore,
+    /// `STREAMS` is followed by the keys, and then by one ID per key.
+    AfterStreams,
 }
 
 /// A command's handler. The variant determines what the handler can access.
@@ -59,15 +91,10 @@ pub(super) struct Command {
 pub(super) enum Run {
     /// Needs no access to the store.
     Plain(fn(Arguments<'_>, &mut Reply) -> CommandResult),
-    /// Inspects the command table.
-    Table(RunTable),
-    /// A command with subcommands, each of which has its own table entry. The handler runs only if
-    /// no subcommand is given.
-    Subcommands(RunTable),
     /// Reads from a snapshot.
     Read(fn(Reader<'_>, Arguments<'_>, &mut Reply) -> Deferrable),
     /// Runs in a write transaction.
-    Write(RunWrite),
+    Write(fn(&mut Writer<'_, '_>, Arguments<'_>, &mut Reply) -> Deferrable),
     /// Runs in a write transaction, with access to this node's subscribers.
     Publish(fn(&Shared, &mut Writer<'_, '_>, Arguments<'_>, &mut Reply) -> CommandResult),
     /// Pops elements or reads stream entries, and may block until there are some. Never blocks
@@ -75,7 +102,7 @@ pub(super) enum Run {
     Blocking(fn(Arguments<'_>) -> Result<BlockingRequest, ErrorReply>),
     /// Deletes all keys, in batches so that other clients can make progress. Inside `MULTI` it runs
     /// as part of the transaction.
-    Flush(RunWrite),
+    Flush(FlushScope),
     /// Runs a script, which can call other commands.
     Script(ScriptName),
     /// Acts on the connection or the server. Inside `MULTI` it runs after the transaction.
@@ -83,11 +110,6 @@ pub(super) enum Run {
     /// Runs the commands queued since `MULTI`.
     Exec,
 }
-
-type RunTable = fn(&'static Table, Arguments<'_>, &mut Reply) -> CommandResult;
-
-/// A handler that runs in a write transaction.
-pub(super) type RunWrite = fn(&mut Writer<'_, '_>, Arguments<'_>, &mut Reply) -> Deferrable;
 
 /// The action that the connection takes after a handler returns.
 pub(super) enum Next {
@@ -116,8 +138,8 @@ pub(super) enum Next {
     Block(WaitHandle),
     /// Wait for other nodes to give up part of their share of a rate limit (`CL.THROTTLE`).
     Throttle(Throttle),
-    /// Delete all keys of one database, or of all databases if `None`.
-    Flush(Option<Database>),
+    /// Delete all keys, in batches.
+    Flush(FlushScope),
     /// Reply once all writes are on disk.
     Save,
     /// Run the command again, because it was too slow to run inline and was rolled back.
@@ -146,7 +168,7 @@ impl Command {
 
     /// Returns `true` if the command runs a script or function, which may have any number of keys.
     pub(super) fn runs_code(&self) -> bool {
-        matches!(self.run, Run::Script(_)) || self.name.starts_with("fcall")
+        self.more_keys == MoreKeys::OfCode
     }
 
     /// Returns the number of keys at fixed positions in a call with `argc` arguments.
@@ -161,9 +183,9 @@ impl Command {
     }
 
     /// Returns `true` if a call with `argc` arguments writes several keys, which must then change
-    /// atomically. `MOVE` names one key, but writes it in two databases.
+    /// atomically.
     pub(super) fn spans_keys(&self, argc: usize) -> bool {
-        self.count_keys(argc) > 1 || self.name == "move"
+        self.count_keys(argc) > 1 || self.spans_databases
     }
 
     /// Returns the number of words in the name: two for a subcommand such as `CLIENT ID`, otherwise
@@ -180,28 +202,30 @@ impl Command {
         let step = usize::try_from(self.keys.2).unwrap_or(0).max(1);
         let mut keys: Vec<&[u8]> = argv.iter().skip(first).step_by(step).copied().collect();
         keys.truncate(count);
-        let numkeys = NUMKEYS_POSITIONS
-            .iter()
-            .find(|(name, _)| *name == self.name);
-        if let Some((_, position)) = numkeys {
-            let count = integer(argv.get(*position)?).and_then(|count| usize::try_from(count).ok());
-            let rest = &argv[position + 1..];
-            keys.extend(rest.get(..count.filter(|count| *count > 0)?)?);
-        }
-        if self.runs_code() {
-            // As in Redis, an invalid number of keys counts as none.
-            let count = integer(argv.get(2)?).and_then(|count| usize::try_from(count).ok());
-            keys.extend(argv[3..].get(..count.unwrap_or(0)).unwrap_or_default());
-        }
-        if self.name == "sort" {
-            let store = argv.iter().rposition(|arg| is(arg, "STORE"));
-            keys.extend(store.and_then(|store| argv.get(store + 1)));
-        }
-        if matches!(self.name, "xread" | "xreadgroup") {
-            let streams = argv.iter().position(|arg| is(arg, "STREAMS"))?;
-            // `STREAMS` is followed by the keys, and then by one ID per key.
-            let rest = &argv[streams + 1..];
-            keys.extend(&rest[..rest.len() / 2]);
+        let count_at = |position: usize| {
+            let count = integer(argv.get(position)?);
+            count.and_then(|count| usize::try_from(count).ok())
+        };
+        match self.more_keys {
+            MoreKeys::None => {}
+            MoreKeys::Counted(position) => {
+                let count = count_at(position).filter(|count| *count > 0)?;
+                keys.extend(argv[position + 1..].get(..count)?);
+            }
+            MoreKeys::OfCode => {
+                // As in Redis, an invalid number of keys counts as none.
+                let count = count_at(2).unwrap_or(0);
+                keys.extend(argv.get(3..)?.get(..count).unwrap_or_default());
+            }
+            MoreKeys::AfterStore => {
+                let store = argv.iter().rposition(|arg| is(arg, "STORE"));
+                keys.extend(store.and_then(|store| argv.get(store + 1)));
+            }
+            MoreKeys::AfterStreams => {
+                let streams = argv.iter().position(|arg| is(arg, "STREAMS"))?;
+                let rest = &argv[streams + 1..];
+                keys.extend(&rest[..rest.len() / 2]);
+            }
         }
         Some(keys)
     }
@@ -218,22 +242,6 @@ impl Command {
         self.keys_of(&argv).unwrap_or_default()
     }
 }
-
-/// Commands that have a `numkeys` argument, with its position.
-const NUMKEYS_POSITIONS: [(&str, usize); 12] = [
-    ("lmpop", 1),
-    ("blmpop", 2),
-    ("sintercard", 1),
-    ("zmpop", 1),
-    ("bzmpop", 2),
-    ("zunion", 1),
-    ("zinter", 1),
-    ("zdiff", 1),
-    ("zintercard", 1),
-    ("zunionstore", 2),
-    ("zinterstore", 2),
-    ("zdiffstore", 2),
-];
 
 /// A table of commands, indexed by name.
 pub(super) struct Table {
@@ -269,8 +277,7 @@ impl Table {
     /// Looks up the command or subcommand that `argv` starts with.
     pub(super) fn resolve(&self, argv: &[&[u8]]) -> Result<&'static Command, ErrorReply> {
         let command = self.find(argv[0]).ok_or_else(|| unknown_command(argv))?;
-        let has_subcommands = matches!(command.run, Run::Subcommands(_));
-        let Some(subcommand) = argv.get(1).filter(|_| has_subcommands) else {
+        let Some(subcommand) = argv.get(1).filter(|_| command.has_subcommands) else {
             return Ok(command);
         };
         let name = [command.name.as_bytes(), b"|", subcommand].concat();

@@ -389,32 +389,35 @@ pub(crate) fn check_flush(args: Arguments<'_>) -> CommandResult {
     }
 }
 
-/// `FLUSHDB` in a single step, for use inside a transaction.
-pub(crate) fn flushdb(
+/// The databases that a flush empties.
+#[derive(Clone, Copy)]
+pub(crate) enum FlushScope {
+    /// `FLUSHDB`.
+    Selected,
+    /// `FLUSHALL`.
+    All,
+}
+
+impl FlushScope {
+    /// Returns the databases to empty for a client that uses the `selected` one.
+    pub(crate) fn databases(self, selected: Database) -> impl Iterator<Item = Database> {
+        Database::all().filter(move |database| matches!(self, Self::All) || *database == selected)
+    }
+}
+
+/// Flushes in a single step, for use inside a transaction.
+pub(crate) fn flush(
     w: &mut Writer<'_, '_>,
     args: Arguments<'_>,
     reply: &mut Reply,
+    scope: FlushScope,
 ) -> CommandResult {
     check_flush(args)?;
-    flush(w, w.database);
+    for database in scope.databases(w.database) {
+        let keys = w.read().of(database).stored_keys(None);
+        let keys: Vec<Vec<u8>> = keys.map(<[u8]>::to_vec).collect();
+        w.flush(&keys);
+    }
     reply.ok();
     Ok(())
-}
-
-/// `FLUSHALL` in a single step, for use inside a transaction.
-pub(crate) fn flushall(
-    w: &mut Writer<'_, '_>,
-    args: Arguments<'_>,
-    reply: &mut Reply,
-) -> CommandResult {
-    check_flush(args)?;
-    Database::all().for_each(|database| flush(w, database));
-    reply.ok();
-    Ok(())
-}
-
-fn flush(w: &mut Writer<'_, '_>, database: Database) {
-    let keys = w.read().of(database).stored_keys(None);
-    let keys: Vec<Vec<u8>> = keys.map(<[u8]>::to_vec).collect();
-    w.flush(&keys);
 }

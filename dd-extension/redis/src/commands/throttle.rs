@@ -4,22 +4,19 @@ use std::collections::BTreeMap;
 
 use crdt_core::holds;
 use dd_gossip::Database;
-use dd_redis_protocol::{ErrorReply, Reply, Requests};
+use dd_redis_protocol::{ErrorReply, Reply};
 use dd_store::SpendError;
 use dd_store::by_bytes::{Budget, ByteStore, MAX_UNITS, Supply};
 
-use crate::arguments::{Arguments, is, to_integer};
+use crate::arguments::{Arguments, to_integer};
 use crate::keyspace::names::limit_key_of;
 use crate::store_errors::store_error;
 
 /// Minimum window length in milliseconds, because the nodes have to coordinate in every window.
 const MIN_WINDOW_MS: u128 = 1000;
-/// Maximum number of bytes of buffered input to search for further `CL.THROTTLE` calls.
-const MAX_LOOKAHEAD: usize = 64 * 1024;
 
 /// A client's request for units of a rate limit.
 pub(crate) struct Throttle {
-    database: Database,
     budget: Budget,
     limit: u64,
     units: u64,
@@ -49,7 +46,6 @@ impl Throttle {
         let window = limit.saturating_mul(millis).div_ceil(count);
         let limit = limit as u64;
         Ok(Self {
-            database,
             budget: Budget {
                 key: limit_key_of(database, args[0]).into_owned(),
                 supply: Supply::Every {
@@ -81,30 +77,18 @@ impl Throttle {
         None
     }
 
-    /// Starts requesting units of the shared rate limit for this call, and for the `CL.THROTTLE`
-    /// calls pipelined after it in `requests`, so that they share round trips to other nodes. The
-    /// calls themselves still run in order.
-    pub(crate) fn claim_ahead(&self, store: &ByteStore, requests: &Requests) {
-        // Skip the lookahead if no input is buffered, or if units are already being requested, in
-        // which case an earlier call has already scanned the pipeline.
-        if !requests.is_incomplete() || !store.claim_ahead(&self.budget, self.units, self.units) {
+    /// Starts requesting units of the shared rate limit for this call, and for the calls that
+    /// `pipelined` finds after it, so that they share round trips to other nodes. The calls
+    /// themselves still run in order.
+    pub(crate) fn claim_ahead(&self, store: &ByteStore, pipelined: impl FnOnce() -> Vec<Self>) {
+        // Skip the lookahead if units are already being requested, in which case an earlier call
+        // has already scanned the pipeline.
+        if !store.claim_ahead(&self.budget, self.units, self.units) {
             return;
         }
         let mut calls = BTreeMap::from([(self.budget.clone(), vec![self.units])]);
-        let mut ahead = requests.lookahead(MAX_LOOKAHEAD);
-        while let Ok(Some(argv)) = ahead.next(true) {
-            // Stop at `SELECT` and `RESET`, because later calls may use another database.
-            if argv
-                .first()
-                .is_some_and(|name| is(name, "SELECT") || is(name, "RESET"))
-            {
-                break;
-            }
-            if argv.len() >= 5
-                && is(argv[0], "CL.THROTTLE")
-                && let Ok(call) = Self::parse(self.database, &argv[1..])
-                && (1..=call.limit).contains(&call.units)
-            {
+        for call in pipelined() {
+            if (1..=call.limit).contains(&call.units) {
                 calls.entry(call.budget).or_default().push(call.units);
             }
         }

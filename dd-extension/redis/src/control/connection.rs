@@ -181,6 +181,13 @@ pub(crate) fn ping(args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     Ok(())
 }
 
+/// Replies to `PING` in the form of a pub/sub message, which is all that a subscriber expects.
+pub(crate) fn subscriber_ping(args: Arguments<'_>, reply: &mut Reply) {
+    reply.array(2);
+    reply.bulk_str("pong");
+    reply.bulk(args.first().copied().unwrap_or_default());
+}
+
 pub(crate) fn echo(args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     reply.bulk(args[0]);
     Ok(())

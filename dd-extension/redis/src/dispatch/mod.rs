@@ -1,5 +1,9 @@
 //! Command dispatch: looks up each command in the [table](crate::dispatch::table), and either runs
 //! it or queues it for `EXEC`.
+//!
+//! A command that uses keys can come alone, in a [batch](pipeline), from `EXEC` or from a script.
+//! These only differ in how they obtain the snapshot or transaction: all call [`run_on`]. What is
+//! special about a command is a field of its table entry, so nothing here tests for a name.
 
 mod large_values;
 mod pipeline;
@@ -42,7 +46,7 @@ impl Session {
     /// this excludes commands that take the replica lock only to read: `XREAD`, and the `EXEC` of a
     /// transaction without writes.
     pub(crate) fn creates_events(&self, argv: &[&[u8]]) -> bool {
-        let is_write = |command: &Command| command.writes() && command.name != "xread";
+        let is_write = |command: &Command| command.writes() && !command.is_read_only;
         let is_queued_write = |argv: &Vec<Vec<u8>>| {
             let argv: Vec<&[u8]> = argv.iter().map(Vec::as_slice).collect();
             COMMANDS.resolve(&argv).is_ok_and(is_write)
@@ -73,10 +77,11 @@ impl Session {
     /// aborts an open transaction, so that a client that retries does not queue its commands twice.
     /// The transaction is discarded now if the command is `EXEC`, and at the next `EXEC` otherwise.
     pub(crate) fn refuse(&mut self, argv: &[&[u8]], error: ErrorReply) -> ErrorReply {
-        self.command = "";
+        (self.command, self.must_reply) = ("", false);
+        let is_exec = |command: &Command| matches!(command.run, Run::Exec);
         match &mut self.queue {
             None => error,
-            Some(_) if argv[0].eq_ignore_ascii_case(b"EXEC") => {
+            Some(_) if COMMANDS.find(argv[0]).is_some_and(is_exec) => {
                 (self.queue, self.watched) = Default::default();
                 ErrorReply::new(format!(
                     "EXECABORT Transaction discarded because of: {error}"
@@ -108,7 +113,7 @@ impl Session {
     }
 
     fn try_run(&mut self, argv: &[&[u8]], reply: &mut Reply) -> Deferrable<Next> {
-        (self.command, self.has_written) = ("", false);
+        (self.command, self.has_written, self.must_reply) = ("", false, false);
         let command = self.find(argv).inspect_err(|_| {
             if let Ok(command) = COMMANDS.resolve(argv) {
                 self.client.stats.count_rejected(command.name);
@@ -118,6 +123,7 @@ impl Session {
             }
         })?;
         (self.command, self.has_written) = (command.name, command.writes());
+        self.must_reply = command.always_replies;
         let args = &argv[command.name_len()..];
         if self.is_in_subscriber_mode(reply) {
             if !command.while_subscribed {
@@ -126,10 +132,8 @@ impl Session {
                     command.name
                 )).into());
             }
-            if command.name == "ping" {
-                reply.array(2);
-                reply.bulk_str("pong");
-                reply.bulk(args.first().copied().unwrap_or_default());
+            if let Some(write_reply) = command.subscriber_reply {
+                write_reply(args, reply);
                 return Ok(Next::Continue);
             }
         }
@@ -147,16 +151,14 @@ impl Session {
         match command.run {
             Run::Session(run) => return Ok(run(self, args, reply)?),
             Run::Exec => return self.execute(reply),
-            Run::Flush(_) => {
+            Run::Flush(scope) => {
                 check_flush(args)?;
-                let only = (command.name == "flushdb").then_some(self.database);
-                return Ok(Next::Flush(only));
+                return Ok(Next::Flush(scope));
             }
             Run::Plain(run) => {
                 run(args, reply)?;
                 reply.take_refusal()?;
             }
-            Run::Table(run) | Run::Subcommands(run) => run(&COMMANDS, args, reply)?,
             Run::Blocking(request) => {
                 self.shared.check_ready()?;
                 let handle = self.take_or_wait(request(args)?, reply)?;
@@ -281,7 +283,7 @@ impl Session {
                 if let Run::Session(run) = command.run {
                     // `SELECT` only changes the session after the transaction, so switch databases
                     // here for the commands that follow it.
-                    if command.name == "select"
+                    if command.selects
                         && let Ok(database) = parse_database(args[0])
                     {
                         keys.select(database);

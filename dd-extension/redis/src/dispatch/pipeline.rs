@@ -13,7 +13,32 @@ use crate::keyspace::{Keys, Writer};
 use crate::state::session::{ReplyMode, Session};
 use crate::state::stats::CommandStats;
 
+/// Maximum number of bytes of buffered input to search for further calls of a command.
+const MAX_LOOKAHEAD: usize = 64 * 1024;
+
 impl Session {
+    /// Applies `parse` to the arguments of the buffered calls that repeat the last command, without
+    /// running them. Stops at a command after which the calls may use another database.
+    pub(crate) fn parse_repeats<T>(
+        &self,
+        requests: &Requests,
+        parse: impl Fn(Arguments<'_>) -> Option<T>,
+    ) -> Vec<T> {
+        let (mut ahead, mut calls) = (requests.lookahead(MAX_LOOKAHEAD), Vec::new());
+        while let Ok(Some(argv)) = ahead.next(true) {
+            let Some(command) = COMMANDS.find(argv[0]) else {
+                continue;
+            };
+            if command.selects || command.resets {
+                break;
+            }
+            if command.name == self.command && command.accepts_argc(argv.len()) {
+                calls.extend(parse(&argv[1..]));
+            }
+        }
+        calls
+    }
+
     /// Runs a batch of pipelined commands, and returns how many it ran.
     ///
     /// A batch consists of either reads, which share one snapshot, or [eligible](can_batch) writes,

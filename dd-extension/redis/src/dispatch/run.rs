@@ -1,13 +1,12 @@
 //! Runs commands against the keyspace, whether they come directly from a client, from `EXEC` or
 //! from a script.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
-
 use dd_redis_lua::ScriptError;
 use dd_redis_protocol::{ErrorReply, Reply};
 
 use crate::arguments::{Arguments, to_integer};
 use crate::command::{Command, Run};
+use crate::commands::keys::flush;
 use crate::deferral::{Deferrable, Deferral, Interrupt};
 use crate::dispatch::large_values::has_large_values;
 use crate::dispatch::table::COMMANDS;
@@ -88,9 +87,8 @@ fn run_handler(
 ) -> Deferrable {
     match (command.run, &mut keys) {
         (Run::Plain(run), _) => Ok(run(args, reply)?),
-        (Run::Table(run) | Run::Subcommands(run), _) => Ok(run(&COMMANDS, args, reply)?),
         (Run::Read(run), keys) => run(keys.read(), args, reply),
-        (Run::Write(run) | Run::Flush(run), Keys::Write(w)) => {
+        (Run::Write(run), Keys::Write(w)) => {
             if (command.deletes || command.copies)
                 && !is_long_script_thread()
                 && has_large_values(command, w.read(), args)
@@ -100,6 +98,7 @@ fn run_handler(
             let keys = || command.keys_in_args(args);
             with_notifications(w, command.name, args, keys, |w| run(w, args, reply))
         }
+        (Run::Flush(scope), Keys::Write(w)) => Ok(flush(w, args, reply, scope)?),
         (Run::Publish(run), Keys::Write(w)) => Ok(run(shared, w, args, reply)?),
         (Run::Blocking(request), Keys::Write(w)) => request(args)?.take_now(w, reply),
         (Run::Blocking(request), Keys::Read(r)) => Ok(request(args)?.read_now(*r, reply)?),
@@ -146,7 +145,7 @@ fn eval(
         keys,
         is_read_only: is_read_only || script.is_read_only,
         checks_memory: script.allows_oom.is_none(),
-        time: None,
+        time: Vec::new(),
     };
     // Remember anything that aborts the transaction, so that the script fails even if it catches
     // the error.
@@ -188,8 +187,8 @@ struct Calls<'r, 't, 'a> {
     /// Whether commands that grow the store fail while memory is exhausted. The script's first
     /// write clears this, so that the script is not stopped halfway.
     checks_memory: bool,
-    /// The result of the first `TIME` call, which all later calls return too.
-    time: Option<Duration>,
+    /// The encoded reply to the first `TIME` call, which all later calls get too.
+    time: Vec<u8>,
 }
 
 impl Calls<'_, '_, '_> {
@@ -201,15 +200,16 @@ impl Calls<'_, '_, '_> {
             return Err(WRONG_ARITY_IN_SCRIPT.into());
         }
         let args = &argv[command.name_len()..];
-        if command.name == "time" {
-            let now = || SystemTime::now().duration_since(UNIX_EPOCH);
-            let time = *self.time.get_or_insert_with(|| now().unwrap_or_default());
-            reply.array(2);
-            reply.bulk_str(&time.as_secs().to_string());
-            reply.bulk_str(&time.subsec_micros().to_string());
+        if command.reads_clock {
+            if self.time.is_empty() {
+                let mut first = Reply::new(reply.protocol);
+                run_on(command, self.shared, self.keys.borrow(), args, &mut first)?;
+                self.time = first.bytes().to_vec();
+            }
+            reply.append_raw(&self.time);
             return Ok(());
         }
-        if command.name == "select" {
+        if command.selects {
             self.keys.select(parse_database(args[0])?);
             reply.ok();
             return Ok(());

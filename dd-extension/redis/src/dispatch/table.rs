@@ -1,6 +1,8 @@
 //! The table of all supported commands.
 
+use crate::command::MoreKeys::{self, AfterStore, AfterStreams, Counted, OfCode};
 use crate::command::{Command, Run, Table};
+use crate::commands::keys::FlushScope;
 use crate::commands::{
     aggregates, bits, dump, groups, hashes, keys, lists, pops, sets, sketches, sort, sorted_sets,
     stream_info, stream_reads, streams, strings,
@@ -17,21 +19,29 @@ const DEFAULTS: Command = Command {
     name: "",
     arity: 0,
     keys: (0, 0, 0),
+    more_keys: MoreKeys::None,
     run: Run::Exec,
+    has_subcommands: false,
     grows: false,
     in_multi: false,
     no_multi: false,
     before_auth: false,
     while_subscribed: false,
+    subscriber_reply: None,
+    always_replies: false,
     when_ready: false,
     locks: false,
     is_read_only: false,
     deletes: false,
     copies: false,
+    spans_databases: false,
+    selects: false,
+    resets: false,
+    reads_clock: false,
 };
 
 /// Creates the [`Run`] of a table entry. A handler with access to keys returns either kind of result,
-/// depending on whether it can be deferred.
+/// depending on whether it can be deferred. A `Table` handler inspects the table itself.
 macro_rules! handler {
     (Read $function:path) => {
         Run::Read(|r, args, reply| $function(r, args, reply).map_err(Interrupt::from))
@@ -39,23 +49,33 @@ macro_rules! handler {
     (Write $function:path) => {
         Run::Write(|w, args, reply| $function(w, args, reply).map_err(Interrupt::from))
     };
-    (Flush $function:path) => {
-        Run::Flush(|w, args, reply| $function(w, args, reply).map_err(Interrupt::from))
+    (Table $function:path) => {
+        Run::Plain(|args, reply| $function(&COMMANDS, args, reply))
     };
     ($run:ident $($function:path)?) => {
         Run::$run $(($function))?
     };
 }
 
-/// Defines the table. Each line gives a command's name, arity, key positions, handler and flags.
+macro_rules! value_or_true {
+    () => {
+        true
+    };
+    ($value:expr) => {
+        $value
+    };
+}
+
+/// Defines the table. Each line gives a command's name, arity, key positions and handler, and the
+/// other fields of [`Command`] that differ from [`DEFAULTS`].
 macro_rules! commands {
-    ($($name:literal $arity:literal ($($keys:literal),+) $run:ident $($function:path)? $(, $flag:ident)*;)+) => {
+    ($($name:literal $arity:literal ($($keys:literal),+) $run:ident $($function:path)? $(, $flag:ident $(= $value:expr)?)*;)+) => {
         pub(crate) static COMMANDS: Table = Table::new(&[$(Command {
             name: $name,
             arity: $arity,
             keys: ($($keys),+),
             run: handler!($run $($function)?),
-            $($flag: true,)*
+            $($flag: value_or_true!($($value)?),)*
             ..DEFAULTS
         }),+]);
     };
@@ -113,15 +133,15 @@ commands! {
     "scan" -2 (0, 0, 0) Read keys::scan;
     "dbsize" 1 (0, 0, 0) Read keys::dbsize;
     "randomkey" 1 (0, 0, 0) Read keys::randomkey;
-    "sort" -2 (1, 1, 1) Write sort::sort, grows;
+    "sort" -2 (1, 1, 1) Write sort::sort, grows, more_keys = AfterStore;
     "sort_ro" -2 (1, 1, 1) Read sort::sort_ro;
     "rename" 3 (1, 2, 1) Write keys::rename, copies;
     "renamenx" 3 (1, 2, 1) Write keys::renamenx, copies;
     "copy" -3 (1, 2, 1) Write keys::copy, grows, copies;
     "dump" 2 (1, 1, 1) Read dump::dump;
     "restore" -4 (1, 1, 1) Write dump::restore, grows;
-    "move" 3 (1, 1, 1) Write keys::move_to, copies;
-    "object" -2 (0, 0, 0) Subcommands introspection::missing_subcommand;
+    "move" 3 (1, 1, 1) Write keys::move_to, copies, spans_databases;
+    "object" -2 (0, 0, 0) Table introspection::missing_subcommand, has_subcommands;
     "object|encoding" 3 (2, 2, 1) Read keys::encoding;
     "object|refcount" 3 (2, 2, 1) Read keys::refcount;
     "object|idletime" 3 (2, 2, 1) Read keys::idletime;
@@ -144,7 +164,7 @@ commands! {
     "sinterstore" -3 (1, -1, 1) Write sets::sinterstore, grows;
     "sunionstore" -3 (1, -1, 1) Write sets::sunionstore, grows;
     "sdiffstore" -3 (1, -1, 1) Write sets::sdiffstore, grows;
-    "sintercard" -3 (0, 0, 0) Read sets::sintercard;
+    "sintercard" -3 (0, 0, 0) Read sets::sintercard, more_keys = Counted(1);
 
     "hset" -4 (1, 1, 1) Write hashes::hset, grows;
     "hmset" -4 (1, 1, 1) Write hashes::hmset, grows;
@@ -179,15 +199,15 @@ commands! {
     "lpos" -3 (1, 1, 1) Read lists::lpos;
     "lmove" 5 (1, 2, 1) Blocking pops::lmove, grows;
     "rpoplpush" 3 (1, 2, 1) Blocking pops::lmove, grows;
-    "lmpop" -4 (0, 0, 0) Blocking pops::lmpop;
+    "lmpop" -4 (0, 0, 0) Blocking pops::lmpop, more_keys = Counted(1);
     "blpop" -3 (1, -2, 1) Blocking pops::blpop;
     "brpop" -3 (1, -2, 1) Blocking pops::brpop;
     "blmove" 6 (1, 2, 1) Blocking pops::blmove, grows;
     "brpoplpush" 4 (1, 2, 1) Blocking pops::blmove, grows;
-    "blmpop" -5 (0, 0, 0) Blocking pops::blmpop;
+    "blmpop" -5 (0, 0, 0) Blocking pops::blmpop, more_keys = Counted(2);
     "bzpopmin" -3 (1, -2, 1) Blocking pops::bzpopmin;
     "bzpopmax" -3 (1, -2, 1) Blocking pops::bzpopmax;
-    "bzmpop" -5 (0, 0, 0) Blocking pops::bzmpop;
+    "bzmpop" -5 (0, 0, 0) Blocking pops::bzmpop, more_keys = Counted(2);
 
     "zadd" -4 (1, 1, 1) Write sorted_sets::zadd, grows;
     "zincrby" 4 (1, 1, 1) Write sorted_sets::zincrby, grows;
@@ -212,14 +232,14 @@ commands! {
     "zremrangebylex" 4 (1, 1, 1) Write sorted_sets::zremrangebylex;
     "zrangestore" -5 (1, 2, 1) Write sorted_sets::zrangestore, grows;
     "zrandmember" -2 (1, 1, 1) Read sorted_sets::zrandmember;
-    "zmpop" -4 (0, 0, 0) Blocking pops::zmpop;
-    "zunion" -3 (0, 0, 0) Read aggregates::zunion;
-    "zinter" -3 (0, 0, 0) Read aggregates::zinter;
-    "zdiff" -3 (0, 0, 0) Read aggregates::zdiff;
-    "zunionstore" -4 (1, 1, 1) Write aggregates::zunionstore, grows;
-    "zinterstore" -4 (1, 1, 1) Write aggregates::zinterstore, grows;
-    "zdiffstore" -4 (1, 1, 1) Write aggregates::zdiffstore, grows;
-    "zintercard" -3 (0, 0, 0) Read aggregates::zintercard;
+    "zmpop" -4 (0, 0, 0) Blocking pops::zmpop, more_keys = Counted(1);
+    "zunion" -3 (0, 0, 0) Read aggregates::zunion, more_keys = Counted(1);
+    "zinter" -3 (0, 0, 0) Read aggregates::zinter, more_keys = Counted(1);
+    "zdiff" -3 (0, 0, 0) Read aggregates::zdiff, more_keys = Counted(1);
+    "zunionstore" -4 (1, 1, 1) Write aggregates::zunionstore, grows, more_keys = Counted(2);
+    "zinterstore" -4 (1, 1, 1) Write aggregates::zinterstore, grows, more_keys = Counted(2);
+    "zdiffstore" -4 (1, 1, 1) Write aggregates::zdiffstore, grows, more_keys = Counted(2);
+    "zintercard" -3 (0, 0, 0) Read aggregates::zintercard, more_keys = Counted(1);
     "zscan" -3 (1, 1, 1) Read sorted_sets::zscan;
 
     "xadd" -5 (1, 1, 1) Write streams::xadd, grows;
@@ -229,20 +249,20 @@ commands! {
     "xlen" 2 (1, 1, 1) Read streams::xlen;
     "xrange" -4 (1, 1, 1) Read streams::xrange;
     "xrevrange" -4 (1, 1, 1) Read streams::xrevrange;
-    "xread" -4 (0, 0, 0) Blocking stream_reads::xread;
-    "xreadgroup" -7 (0, 0, 0) Blocking stream_reads::xreadgroup;
+    "xread" -4 (0, 0, 0) Blocking stream_reads::xread, is_read_only, more_keys = AfterStreams;
+    "xreadgroup" -7 (0, 0, 0) Blocking stream_reads::xreadgroup, more_keys = AfterStreams;
     "xack" -4 (1, 1, 1) Write groups::xack;
     "xpending" -3 (1, 1, 1) Read groups::xpending;
     "xclaim" -6 (1, 1, 1) Write groups::xclaim;
     "xautoclaim" -6 (1, 1, 1) Write groups::xautoclaim;
-    "xgroup" -2 (0, 0, 0) Subcommands introspection::missing_subcommand, grows;
+    "xgroup" -2 (0, 0, 0) Table introspection::missing_subcommand, has_subcommands, grows;
     "xgroup|create" -5 (2, 2, 1) Write groups::create, grows;
     "xgroup|setid" -5 (2, 2, 1) Write groups::set_id;
     "xgroup|destroy" 4 (2, 2, 1) Write groups::destroy;
     "xgroup|createconsumer" 5 (2, 2, 1) Write groups::add_consumer, grows;
     "xgroup|delconsumer" 5 (2, 2, 1) Write groups::remove_consumer;
     "xgroup|help" 2 (0, 0, 0) Table help::xgroup;
-    "xinfo" -2 (0, 0, 0) Subcommands introspection::missing_subcommand;
+    "xinfo" -2 (0, 0, 0) Table introspection::missing_subcommand, has_subcommands;
     "xinfo|stream" -3 (2, 2, 1) Read stream_info::stream;
     "xinfo|groups" 3 (2, 2, 1) Read stream_info::groups;
     "xinfo|consumers" 4 (2, 2, 1) Read stream_info::consumers;
@@ -251,14 +271,14 @@ commands! {
     "cl.throttle" -5 (1, 1, 1) Session throttle::throttle, no_multi, locks;
 
     "publish" 3 (0, 0, 0) Publish pubsub::publish;
-    "subscribe" -2 (0, 0, 0) Session pubsub::subscribe, while_subscribed;
-    "unsubscribe" -1 (0, 0, 0) Session pubsub::unsubscribe, while_subscribed;
-    "psubscribe" -2 (0, 0, 0) Session pubsub::psubscribe, while_subscribed;
-    "punsubscribe" -1 (0, 0, 0) Session pubsub::punsubscribe, while_subscribed;
+    "subscribe" -2 (0, 0, 0) Session pubsub::subscribe, while_subscribed, always_replies;
+    "unsubscribe" -1 (0, 0, 0) Session pubsub::unsubscribe, while_subscribed, always_replies;
+    "psubscribe" -2 (0, 0, 0) Session pubsub::psubscribe, while_subscribed, always_replies;
+    "punsubscribe" -1 (0, 0, 0) Session pubsub::punsubscribe, while_subscribed, always_replies;
     "spublish" 3 (0, 0, 0) Publish pubsub::spublish;
-    "ssubscribe" -2 (0, 0, 0) Session pubsub::ssubscribe, while_subscribed;
-    "sunsubscribe" -1 (0, 0, 0) Session pubsub::sunsubscribe, while_subscribed;
-    "pubsub" -2 (0, 0, 0) Subcommands introspection::missing_subcommand;
+    "ssubscribe" -2 (0, 0, 0) Session pubsub::ssubscribe, while_subscribed, always_replies;
+    "sunsubscribe" -1 (0, 0, 0) Session pubsub::sunsubscribe, while_subscribed, always_replies;
+    "pubsub" -2 (0, 0, 0) Table introspection::missing_subcommand, has_subcommands;
     "pubsub|channels" -2 (0, 0, 0) Session pubsub::channels;
     "pubsub|numsub" -2 (0, 0, 0) Session pubsub::numsub;
     "pubsub|numpat" 2 (0, 0, 0) Session pubsub::numpat;
@@ -273,10 +293,10 @@ commands! {
     "unwatch" 1 (0, 0, 0) Session connection::unwatch;
     "auth" -2 (0, 0, 0) Session connection::auth, before_auth;
     "hello" -1 (0, 0, 0) Session connection::hello, before_auth;
-    "select" 2 (0, 0, 0) Session connection::select;
+    "select" 2 (0, 0, 0) Session connection::select, selects;
     "quit" -1 (0, 0, 0) Session connection::quit, in_multi, before_auth, while_subscribed;
-    "reset" 1 (0, 0, 0) Session connection::reset, in_multi, before_auth, while_subscribed;
-    "client" -2 (0, 0, 0) Subcommands introspection::missing_subcommand;
+    "reset" 1 (0, 0, 0) Session connection::reset, in_multi, before_auth, while_subscribed, resets;
+    "client" -2 (0, 0, 0) Table introspection::missing_subcommand, has_subcommands;
     "client|id" 2 (0, 0, 0) Session clients::id;
     "client|getname" 2 (0, 0, 0) Session clients::getname;
     "client|setname" 3 (0, 0, 0) Session clients::setname;
@@ -294,18 +314,18 @@ commands! {
     "client|trackinginfo" 2 (0, 0, 0) Session clients::trackinginfo;
     "client|getredir" 2 (0, 0, 0) Session clients::getredir;
     "client|help" 2 (0, 0, 0) Table help::client;
-    "eval" -3 (0, 0, 0) Script ScriptName::Text;
-    "evalsha" -3 (0, 0, 0) Script ScriptName::Digest;
-    "eval_ro" -3 (0, 0, 0) Script ScriptName::Text, is_read_only;
-    "evalsha_ro" -3 (0, 0, 0) Script ScriptName::Digest, is_read_only;
-    "script" -2 (0, 0, 0) Subcommands introspection::missing_subcommand;
+    "eval" -3 (0, 0, 0) Script ScriptName::Text, more_keys = OfCode;
+    "evalsha" -3 (0, 0, 0) Script ScriptName::Digest, more_keys = OfCode;
+    "eval_ro" -3 (0, 0, 0) Script ScriptName::Text, is_read_only, more_keys = OfCode;
+    "evalsha_ro" -3 (0, 0, 0) Script ScriptName::Digest, is_read_only, more_keys = OfCode;
+    "script" -2 (0, 0, 0) Table introspection::missing_subcommand, has_subcommands;
     "script|load" 3 (0, 0, 0) Session scripts::load;
     "script|exists" -3 (0, 0, 0) Session scripts::exists;
     "script|flush" -2 (0, 0, 0) Session scripts::flush;
     "script|kill" 2 (0, 0, 0) Session scripts::kill;
     "script|debug" 3 (0, 0, 0) Plain scripts::debug;
     "script|help" 2 (0, 0, 0) Table help::script;
-    "function" -2 (0, 0, 0) Subcommands introspection::missing_subcommand, grows;
+    "function" -2 (0, 0, 0) Table introspection::missing_subcommand, has_subcommands, grows;
     "function|list" -2 (0, 0, 0) Plain functions::list;
     "function|stats" 2 (0, 0, 0) Plain functions::stats;
     "function|load" -3 (0, 0, 0) Plain functions::load, grows;
@@ -313,24 +333,24 @@ commands! {
     "function|flush" -2 (0, 0, 0) Plain functions::flush;
     "function|kill" 2 (0, 0, 0) Plain functions::kill;
     "function|help" 2 (0, 0, 0) Table help::function;
-    "fcall" -3 (0, 0, 0) Plain functions::call;
-    "fcall_ro" -3 (0, 0, 0) Plain functions::call;
+    "fcall" -3 (0, 0, 0) Plain functions::call, more_keys = OfCode;
+    "fcall_ro" -3 (0, 0, 0) Plain functions::call, more_keys = OfCode;
 
-    "ping" -1 (0, 0, 0) Plain connection::ping, while_subscribed, when_ready;
+    "ping" -1 (0, 0, 0) Plain connection::ping, while_subscribed, when_ready, subscriber_reply = Some(connection::subscriber_ping);
     "echo" 2 (0, 0, 0) Plain connection::echo;
-    "time" 1 (0, 0, 0) Plain admin::time;
+    "time" 1 (0, 0, 0) Plain admin::time, reads_clock;
     "wait" 3 (0, 0, 0) Session admin::wait, locks;
     "waitaof" 4 (0, 0, 0) Session wait_aof::waitaof, locks;
     "info" -1 (0, 0, 0) Session info::info, locks;
-    "flushdb" -1 (0, 0, 0) Flush keys::flushdb;
-    "flushall" -1 (0, 0, 0) Flush keys::flushall;
-    "command" -1 (0, 0, 0) Subcommands introspection::commands;
+    "flushdb" -1 (0, 0, 0) Flush FlushScope::Selected;
+    "flushall" -1 (0, 0, 0) Flush FlushScope::All;
+    "command" -1 (0, 0, 0) Table introspection::commands, has_subcommands;
     "command|count" 2 (0, 0, 0) Table introspection::command_count;
     "command|list" -2 (0, 0, 0) Table introspection::command_list;
     "command|info" -2 (0, 0, 0) Table introspection::command_info;
     "command|getkeys" -3 (0, 0, 0) Table introspection::command_getkeys;
     "command|help" 2 (0, 0, 0) Table help::command;
-    "config" -2 (0, 0, 0) Subcommands introspection::missing_subcommand;
+    "config" -2 (0, 0, 0) Table introspection::missing_subcommand, has_subcommands;
     "config|get" -3 (0, 0, 0) Session config::get;
     "config|set" -4 (0, 0, 0) Session config::set;
     "config|resetstat" 2 (0, 0, 0) Session config::resetstat;
@@ -341,23 +361,23 @@ commands! {
     "bgsave" -1 (0, 0, 0) Session admin::bgsave;
     "bgrewriteaof" 1 (0, 0, 0) Session admin::bgrewriteaof;
     "lastsave" 1 (0, 0, 0) Session admin::lastsave;
-    "slowlog" -2 (0, 0, 0) Subcommands introspection::missing_subcommand;
+    "slowlog" -2 (0, 0, 0) Table introspection::missing_subcommand, has_subcommands;
     "slowlog|get" -2 (0, 0, 0) Session admin::slow_get;
     "slowlog|len" 2 (0, 0, 0) Session admin::slow_len;
     "slowlog|reset" 2 (0, 0, 0) Session admin::slow_reset;
     "slowlog|help" 2 (0, 0, 0) Table help::slowlog;
-    "latency" -2 (0, 0, 0) Subcommands introspection::missing_subcommand;
+    "latency" -2 (0, 0, 0) Table introspection::missing_subcommand, has_subcommands;
     "latency|latest" 2 (0, 0, 0) Plain admin::no_latencies;
     "latency|history" 3 (0, 0, 0) Plain admin::no_latencies;
     "latency|reset" -2 (0, 0, 0) Plain admin::latency_reset;
     "latency|help" 2 (0, 0, 0) Table help::latency;
-    "memory" -2 (0, 0, 0) Subcommands introspection::missing_subcommand;
+    "memory" -2 (0, 0, 0) Table introspection::missing_subcommand, has_subcommands;
     "memory|usage" -3 (2, 2, 1) Read admin::memory_usage;
     "memory|help" 2 (0, 0, 0) Table help::memory;
-    "module" -2 (0, 0, 0) Subcommands introspection::missing_subcommand;
+    "module" -2 (0, 0, 0) Table introspection::missing_subcommand, has_subcommands;
     "module|list" 2 (0, 0, 0) Plain admin::modules;
     "module|help" 2 (0, 0, 0) Table help::module;
-    "acl" -2 (0, 0, 0) Subcommands introspection::missing_subcommand;
+    "acl" -2 (0, 0, 0) Table introspection::missing_subcommand, has_subcommands;
     "acl|whoami" 2 (0, 0, 0) Plain acl::whoami;
     "acl|users" 2 (0, 0, 0) Plain acl::users;
     "acl|list" 2 (0, 0, 0) Session acl::rules;
@@ -408,7 +428,7 @@ mod tests {
             .filter_map(|command| command.name.split_once('|'));
         let with_subcommands: BTreeSet<&str> = subcommands.map(|(parent, _)| parent).collect();
         let parents = COMMANDS.commands.iter();
-        let parents = parents.filter(|command| matches!(command.run, Run::Subcommands(_)));
+        let parents = parents.filter(|command| command.has_subcommands);
         let parents: BTreeSet<&str> = parents.map(|command| command.name).collect();
         assert_eq!(with_subcommands, parents);
     }

@@ -13,7 +13,10 @@ use dd_redis_protocol::{ErrorReply, MAX_REPLY, Protocol, Reply, Requests};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, sleep_until, timeout};
 
+use crate::arguments::Arguments;
 use crate::command::Next;
+use crate::commands::keys::FlushScope;
+use crate::commands::throttle::Throttle;
 use crate::dispatch::FLUSH_SIZE;
 use crate::memory::Meter;
 use crate::memory::buffers::Buffers;
@@ -264,14 +267,17 @@ async fn finish(
             Ok(()) => reply.ok(),
             Err(error) => reply.error(&ErrorReply::new(format!("ERR {error}"))),
         },
-        Next::Flush(only) => match flush(session, only).await {
+        Next::Flush(scope) => match flush(session, scope).await {
             Ok(()) => reply.ok(),
             Err(error) => reply.error(&error),
         },
         Next::Throttle(throttle) => {
             let store = session.shared.store.by_bytes();
             let permit = store.write_permit().await;
-            throttle.claim_ahead(&store, requests);
+            if requests.is_incomplete() {
+                let parse = |args: Arguments<'_>| Throttle::parse(session.database, args).ok();
+                throttle.claim_ahead(&store, || session.parse_repeats(requests, parse));
+            }
             drop(permit);
             throttle.wait(&store, reply).await;
         }
@@ -392,13 +398,11 @@ fn wait_timeout(millis: u64) -> Duration {
     }
 }
 
-/// Deletes the keys of the database `only`, or of all databases if it is `None`.
-async fn flush(session: &Session, only: Option<Database>) -> Result<(), ErrorReply> {
+/// Deletes all keys of the databases in `scope`.
+async fn flush(session: &Session, scope: FlushScope) -> Result<(), ErrorReply> {
     session.shared.check_ready()?;
-    for database in Database::all() {
-        if only.is_none_or(|only| only == database) {
-            delete_all(session, database).await?;
-        }
+    for database in scope.databases(session.database) {
+        delete_all(session, database).await?;
     }
     Ok(())
 }

@@ -36,6 +36,8 @@ pub(crate) struct Session {
     pub(crate) command: &'static str,
     /// Whether the last command was a write.
     pub(crate) has_written: bool,
+    /// Whether the last command's reply is sent regardless of `reply_mode`.
+    pub(crate) must_reply: bool,
 }
 
 /// The mode set by `CLIENT REPLY`.
@@ -74,6 +76,7 @@ impl Session {
             reply_mode: ReplyMode::On,
             command: "",
             has_written: false,
+            must_reply: false,
         }
     }
 
@@ -102,7 +105,6 @@ impl Session {
     }
 
     /// Returns `true` if the reply to the last command should be sent, and advances the reply mode.
-    /// Like pub/sub messages, subscribe and unsubscribe confirmations are always sent.
     pub(crate) fn wants_reply(&mut self) -> bool {
         match self.reply_mode {
             ReplyMode::On => return true,
@@ -110,7 +112,7 @@ impl Session {
             ReplyMode::SkipNext => self.reply_mode = ReplyMode::SkipThis,
             ReplyMode::SkipThis => self.reply_mode = ReplyMode::On,
         }
-        self.command.ends_with("subscribe")
+        self.must_reply
     }
 
     pub(crate) fn reader<'a>(&'a self, view: &'a View) -> Reader<'a> {
