@@ -60,7 +60,7 @@ impl CloseSignal {
     }
 
     /// Returns true if the stream was closed. Otherwise registers the task to be woken on close.
-    pub(crate) fn is_closed(&self, cx: &Context<'_>) -> bool {
+    pub(crate) fn poll_closed(&self, cx: &Context<'_>) -> bool {
         let mut state = self.0.lock();
         if !state.closed
             && !state

@@ -47,7 +47,7 @@ impl Dialler {
     /// Runs until the transport is closed or dropped.
     pub(crate) async fn run(mut self) {
         // An earlier dialler may have tried this node at another address, so respect its backoff.
-        if !self.may_skip_backoff() && !self.wait_for_backoff().await {
+        if !self.try_skip_backoff() && !self.wait_for_backoff().await {
             return;
         }
         loop {
@@ -95,7 +95,7 @@ impl Dialler {
                     if changed.is_err() {
                         return false;
                     }
-                    if self.may_skip_backoff() {
+                    if self.try_skip_backoff() {
                         return true;
                     }
                 }
@@ -103,10 +103,10 @@ impl Dialler {
         }
     }
 
-    fn may_skip_backoff(&self) -> bool {
+    fn try_skip_backoff(&self) -> bool {
         let now = Instant::now();
         self.shared
-            .with(|registry| registry.redials.may_skip_backoff(&self.node, now))
+            .with(|registry| registry.redials.try_skip_backoff(&self.node, now))
     }
 
     fn report_error(&mut self, error: DialError) {

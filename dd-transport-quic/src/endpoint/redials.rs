@@ -61,7 +61,7 @@ impl Redials {
     ///
     /// This is allowed only once per maximum delay, because two processes that share a name make
     /// the address change constantly.
-    pub(crate) fn may_skip_backoff(&mut self, node: &NodeId, now: Instant) -> bool {
+    pub(crate) fn try_skip_backoff(&mut self, node: &NodeId, now: Instant) -> bool {
         let max = self.max;
         let redial = self.node(node);
         let recent = redial.last_bypass.is_some_and(|last| now - last < max);
@@ -124,7 +124,7 @@ mod tests {
         let start = Instant::now();
         let last_bypass = (0..600).filter(|n| {
             let now = start + Duration::from_millis(100 * n);
-            redials.may_skip_backoff(&node, now)
+            redials.try_skip_backoff(&node, now)
         });
         assert_eq!(last_bypass.count(), 6);
     }

@@ -65,7 +65,7 @@ impl Import {
         let mut report = |event: Event<'_>| match event {
             Event::Progress(counts) => {
                 last = counts;
-                if progress.is_due() {
+                if progress.try_acquire() {
                     print_progress(counts, total, bytes.get());
                 }
             }
@@ -123,7 +123,7 @@ impl Import {
         let source = Counted {
             source: &file,
             on_read: |bytes| {
-                if progress.is_due() {
+                if progress.try_acquire() {
                     let (bytes, size) = (ByteSize(bytes), ByteSize(metadata.len()));
                     print_error(format_args!("checked {bytes} of {size}"));
                 }
@@ -213,7 +213,7 @@ impl Throttle {
         Self(Instant::now())
     }
 
-    fn is_due(&mut self) -> bool {
+    fn try_acquire(&mut self) -> bool {
         let is_due = self.0.elapsed() >= PROGRESS_INTERVAL;
         if is_due {
             *self = Self::new();

@@ -115,7 +115,7 @@ impl Requests {
 
     /// Parses the next command without consuming it. Returns `true` if it is complete.
     #[inline]
-    pub fn has_next(&mut self, is_authenticated: bool) -> Result<bool, Malformed> {
+    pub fn parse_next(&mut self, is_authenticated: bool) -> Result<bool, Malformed> {
         let limits = if is_authenticated {
             AUTHENTICATED
         } else {
@@ -155,7 +155,7 @@ impl Requests {
     /// Consumes and returns the next command, or returns `None` if it is incomplete.
     #[inline]
     pub fn next(&mut self, is_authenticated: bool) -> Result<Option<Argv<'_>>, Malformed> {
-        if !self.has_next(is_authenticated)? {
+        if !self.parse_next(is_authenticated)? {
             return Ok(None);
         }
         (self.start, self.expected, self.next) = (self.at, None, None);

@@ -59,7 +59,7 @@ pub(crate) struct BlockingRequest {
 
 impl BlockingOp {
     /// Returns whether the key `name` exists. Fails if it has the wrong type for this operation.
-    pub(crate) fn finds(&self, r: Reader<'_>, name: &[u8]) -> Result<bool, ErrorReply> {
+    pub(crate) fn key_exists(&self, r: Reader<'_>, name: &[u8]) -> Result<bool, ErrorReply> {
         let node = match self.source() {
             Source::List => r.node::<Items>(name)?,
             Source::SortedSet => r.node::<RedisSortedSet>(name)?,
@@ -123,7 +123,7 @@ impl BlockingOp {
         name: &[u8],
         reply: &mut Reply,
     ) -> Deferrable<bool> {
-        let exists = self.finds(w.read(), name)?;
+        let exists = self.key_exists(w.read(), name)?;
         // As in Redis, keyspace notifications name the equivalent non-blocking command.
         let (command, args): (_, Vec<&[u8]>) = match self {
             Self::One(End::Left) | Self::Several(End::Left, _) => ("lpop", vec![name]),

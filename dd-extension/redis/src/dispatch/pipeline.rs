@@ -55,7 +55,7 @@ impl Session {
         if !is_plain
             || self.subscriber.is_some()
             || !self.is_authenticated
-            || requests.has_next(true) != Ok(true)
+            || requests.parse_next(true) != Ok(true)
             || !requests.is_followed()
             || self.shared.check_ready().is_err()
         {
@@ -175,7 +175,7 @@ impl Pipeline<'_> {
         let (stats, mut calls) = (&self.session.client.stats, CommandStats::default());
         while last < self.until
             && self.reply.bytes().len() < FLUSH_SIZE
-            && self.requests.has_next(true) == Ok(true)
+            && self.requests.parse_next(true) == Ok(true)
         {
             let argv = self.requests.argv();
             let Some(command) = self.find(&argv, &accepts) else {

@@ -302,7 +302,7 @@ impl Events {
     /// Returns `true` if `key` still needs a notification for the `changes` that the store
     /// reported. Changes that local commands have already published are subtracted, unless the
     /// record of them is stale.
-    fn has_unpublished(&self, key: &[u8], changes: u64) -> bool {
+    fn take_unpublished(&self, key: &[u8], changes: u64) -> bool {
         let mut all = self.published.lock();
         let Some((published, at)) = all.get_mut(key) else {
             return true;
@@ -414,7 +414,7 @@ impl Notifier {
             // A long key is stored under a hash, so once it is deleted, only the older snapshot has
             // its full name.
             if is_client_key(&key)
-                && self.events.has_unpublished(&key, changes)
+                && self.events.take_unpublished(&key, changes)
                 && let Some(event) = self.event(&key, before, &now)
                 && let Some((database, name)) = [&now, before]
                     .into_iter()

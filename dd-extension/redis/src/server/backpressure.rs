@@ -10,7 +10,7 @@ use dd_store::MAX_WRITE_WAIT;
 pub(super) fn must_wait(session: &Session, requests: &mut Requests) -> bool {
     !session.shared.store.by_bytes().has_room()
         && session.is_authenticated
-        && requests.has_next(true) == Ok(true)
+        && requests.parse_next(true) == Ok(true)
         && session.creates_events(&requests.argv())
 }
 

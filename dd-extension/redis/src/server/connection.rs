@@ -128,7 +128,7 @@ async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
                 }
             }
             session.count_call(took, reply.bytes().get(start..).unwrap_or_default());
-            if !session.wants_reply() {
+            if !session.advance_reply_mode() {
                 reply.truncate(start);
             }
             if reply.is_too_large()
@@ -217,7 +217,7 @@ fn check_no_http(command: &[u8], shared: &Shared, client: SocketAddr) -> io::Res
     if !command.eq_ignore_ascii_case(b"post") && !command.eq_ignore_ascii_case(b"host:") {
         return Ok(());
     }
-    if shared.http_warnings.allows() {
+    if shared.http_warnings.try_acquire() {
         log!(target: "connection", warn, %client, "disconnected a client that sent an HTTP request to the Redis server, possibly from \
              a web page in a browser");
     }

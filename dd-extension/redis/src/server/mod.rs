@@ -205,7 +205,7 @@ async fn accept(listener: Listeners, shared: Arc<Shared>, config: RedisConfig) {
         let (stream, address) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                if accept_warnings.allows() {
+                if accept_warnings.try_acquire() {
                     log!(warn, %error, "failed to accept a Redis client connection");
                 }
                 sleep(ACCEPT_RETRY_DELAY).await;
@@ -220,14 +220,14 @@ async fn accept(listener: Listeners, shared: Arc<Shared>, config: RedisConfig) {
             let counts = &shared.clients.counts;
             counts.refused.fetch_add(1, Ordering::Relaxed);
             drop(client);
-            if accept_warnings.allows() && is_low_on_files {
+            if accept_warnings.try_acquire() && is_low_on_files {
                 log!(
                     warn,
                     clients,
                     "refusing new Redis clients because the open file limit is too low: raise \
                      it with LimitNOFILE in systemd or `ulimit -n` in a shell"
                 );
-            } else if accept_warnings.allows() {
+            } else if accept_warnings.try_acquire() {
                 log!(
                     warn,
                     clients,
@@ -266,7 +266,7 @@ fn reload_certificate(tls: &TlsConfig, reload_warnings: &LogThrottle) {
         Ok(false) => {}
         // The error may be temporary, for example if the certificate file has been replaced but the
         // key file has not yet.
-        Err(error) if reload_warnings.allows() => {
+        Err(error) if reload_warnings.try_acquire() => {
             log!(warn, %error, "failed to reload the Redis TLS certificate; keeping the previous one");
         }
         Err(_) => {}

@@ -143,7 +143,7 @@ impl Shared {
             }
             op => self.write(database, &cursors, request.is_atomic(), |w| {
                 w.may_defer = may_defer;
-                let exists = op.finds(w.read(), name) == Ok(true);
+                let exists = op.key_exists(w.read(), name) == Ok(true);
                 let is_served = exists && op.run(w, name, &mut reply)?;
                 reply.take_refusal()?;
                 Ok(is_served)

@@ -13,7 +13,7 @@ pub(crate) struct LogThrottle(Mutex<Option<Instant>>);
 
 impl LogThrottle {
     /// Returns `true` if the message should be logged now.
-    pub(crate) fn allows(&self) -> bool {
+    pub(crate) fn try_acquire(&self) -> bool {
         let mut last = self.0.lock();
         let allows = last.is_none_or(|last| last.elapsed() >= LOG_INTERVAL);
         if allows {
@@ -30,10 +30,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn message_is_allowed_once_per_interval() {
         let message = LogThrottle::default();
-        assert!(message.allows() && !message.allows());
+        assert!(message.try_acquire() && !message.try_acquire());
         tokio::time::advance(LOG_INTERVAL - Duration::from_millis(1)).await;
-        assert!(!message.allows());
+        assert!(!message.try_acquire());
         tokio::time::advance(Duration::from_millis(1)).await;
-        assert!(message.allows() && !message.allows());
+        assert!(message.try_acquire() && !message.try_acquire());
     }
 }

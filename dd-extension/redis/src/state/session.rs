@@ -104,8 +104,8 @@ impl Session {
         info.last = Instant::now();
     }
 
-    /// Returns `true` if the reply to the last command should be sent, and advances the reply mode.
-    pub(crate) fn wants_reply(&mut self) -> bool {
+    /// Advances the reply mode past the last command, and returns whether to send its reply.
+    pub(crate) fn advance_reply_mode(&mut self) -> bool {
         match self.reply_mode {
             ReplyMode::On => return true,
             ReplyMode::Off => {}

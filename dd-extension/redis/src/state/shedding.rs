@@ -48,7 +48,7 @@ impl Shared {
         let mut excess = large.iter().map(|(bytes, _)| bytes).sum::<usize>() / 2;
         for (bytes, client) in large {
             client.buffers.evict();
-            if warnings.allows() {
+            if warnings.try_acquire() {
                 log!(
                     warn,
                     client = client.address(),

@@ -77,7 +77,7 @@ impl<T: Crdt> Subscription<T> {
     fn poll_change(&mut self, cx: &mut Context<'_>) -> Poll<Option<Change<T>>> {
         loop {
             // Check before waiting: a store that has already stopped would never wake us.
-            if self.end.is_closed(cx) || running(&self.store).is_none() {
+            if self.end.poll_closed(cx) || running(&self.store).is_none() {
                 return Poll::Ready(None);
             }
             ready!(self.coop.poll_proceed(cx));
@@ -190,7 +190,7 @@ impl<T: Crdt> SubscriptionAll<T> {
 
     fn poll_change(&mut self, cx: &mut Context<'_>) -> Poll<Option<(Key<T>, Change<T>)>> {
         loop {
-            if self.end.is_closed(cx) {
+            if self.end.poll_closed(cx) {
                 return Poll::Ready(None);
             }
             let Some(store) = running(&self.store) else {

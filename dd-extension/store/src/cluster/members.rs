@@ -66,7 +66,7 @@ impl MemberChanges {
 
     fn poll_change(&mut self, cx: &mut Context<'_>) -> Poll<Option<MemberChange>> {
         loop {
-            if self.end.is_closed(cx) {
+            if self.end.poll_closed(cx) {
                 return Poll::Ready(None);
             }
             ready!(self.coop.poll_proceed(cx));

@@ -70,7 +70,7 @@ impl ShrinkPolicy {
 
     /// Records the `usage` that is about to be committed. Returns true if the file should be
     /// compacted.
-    pub(super) fn is_due(
+    pub(super) fn poll_due(
         &mut self,
         now: Time,
         usage: Usage,
@@ -111,7 +111,7 @@ mod tests {
     fn a_large_file_is_compacted_once_half_is_gone_and_retried_later() {
         for (bytes, keys, expected) in [(501, 2001, false), (500, 4000, true), (1000, 2000, true)] {
             let (mut policy, usage) = (ShrinkPolicy::new(Time::ZERO, FULL), Usage { bytes, keys });
-            let mut is_due = |now| policy.is_due(now, usage, LARGE_FILE, true);
+            let mut is_due = |now| policy.poll_due(now, usage, LARGE_FILE, true);
             assert_eq!(is_due(Time::ZERO), expected);
             assert!(!is_due(Time::ZERO + RETRY_DELAY / 2));
             assert_eq!(is_due(Time::ZERO + RETRY_DELAY), expected);
@@ -122,18 +122,18 @@ mod tests {
     fn deleting_one_of_two_keys_does_not_rewrite_a_large_file() {
         let usage = |keys| Usage { keys, ..FULL };
         let mut policy = ShrinkPolicy::new(Time::ZERO, usage(2));
-        assert!(!policy.is_due(Time::ZERO, usage(1), LARGE_FILE, true));
+        assert!(!policy.poll_due(Time::ZERO, usage(1), LARGE_FILE, true));
     }
 
     #[test]
     fn a_small_file_is_compacted_later_and_only_without_a_history() {
         let (mut policy, empty) = (ShrinkPolicy::new(Time::ZERO, FULL), Usage::default());
         let later = Time::ZERO + MIN_SMALL_FILE_AGE;
-        assert!(!policy.is_due(Time::ZERO, empty, LARGE_FILE - 1, false));
-        assert!(!policy.is_due(later, empty, LARGE_FILE - 1, true));
-        assert!(policy.is_due(later, empty, LARGE_FILE - 1, false));
-        assert!(!ShrinkPolicy::new(Time::ZERO, empty).is_due(later, empty, 100, false));
+        assert!(!policy.poll_due(Time::ZERO, empty, LARGE_FILE - 1, false));
+        assert!(!policy.poll_due(later, empty, LARGE_FILE - 1, true));
+        assert!(policy.poll_due(later, empty, LARGE_FILE - 1, false));
+        assert!(!ShrinkPolicy::new(Time::ZERO, empty).poll_due(later, empty, 100, false));
         let mut resumed = ShrinkPolicy::resume(later, empty, LARGE_FILE);
-        assert!(resumed.is_due(later, empty, LARGE_FILE, false));
+        assert!(resumed.poll_due(later, empty, LARGE_FILE, false));
     }
 }

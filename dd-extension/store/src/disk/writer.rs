@@ -242,7 +242,7 @@ impl DiskWriter {
         let has_history = self.disk.history_since().is_some();
         let is_staging = self.disk.is_staging_copy.load(Ordering::Relaxed);
         let has_shrunk =
-            !is_staging && shrink.is_due(self.store.now(), usage, self.log.size(), has_history);
+            !is_staging && shrink.poll_due(self.store.now(), usage, self.log.size(), has_history);
         if self
             .disk
             .is_compaction_requested

@@ -91,7 +91,7 @@ impl PresenceChanges {
     fn poll_change(&mut self, cx: &mut Context<'_>) -> Poll<Option<PresenceChange>> {
         loop {
             let store = self.store.upgrade().filter(|store| !store.is_stopped());
-            let Some(store) = store.filter(|_| !self.end.is_closed(cx)) else {
+            let Some(store) = store.filter(|_| !self.end.poll_closed(cx)) else {
                 return Poll::Ready(None);
             };
             if let Some(change) = self.queue.pop_front() {
