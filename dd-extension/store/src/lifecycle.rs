@@ -223,7 +223,7 @@ impl Default for DistributedData {
 }
 
 /// Returns the names of the current members known to `network`.
-fn others(network: &NetworkHandle) -> Vec<NodeId> {
+fn other_members(network: &NetworkHandle) -> Vec<NodeId> {
     let members = network.members().into_iter();
     let members = members.filter(|member| member.state.is_member());
     members.map(|member| member.node).collect()
@@ -250,7 +250,7 @@ impl Running {
             peers: if cluster.is_reader() {
                 Vec::new()
             } else {
-                others(&network)
+                other_members(&network)
             },
             // A new cluster has no earlier writes, unless there is state on disk.
             bootstrap: cluster.take_bootstrap_flag() && !has_state,

@@ -191,7 +191,7 @@ async fn node_that_lost_its_data_recovers_from_peers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stop_flushes_recent_writes_to_peers() {
+async fn stop_pushes_recent_writes_to_peers() {
     let network = MemoryNetwork::new();
     let [a, b] = mesh(&network, ["a", "b"]).await;
     soon(a.store.ready()).await.unwrap();

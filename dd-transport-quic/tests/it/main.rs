@@ -6,9 +6,9 @@
 )]
 
 mod close;
+mod connections;
 mod dates;
 mod enrolment;
-mod exchange;
 mod flow;
 mod hostile;
 mod node;

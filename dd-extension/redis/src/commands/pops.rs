@@ -281,7 +281,7 @@ pub(crate) fn blmove(args: Arguments<'_>) -> Result<BlockingRequest, ErrorReply>
 }
 
 /// Parses the arguments of `LMPOP` and `ZMPOP`: `numkeys key [key ...] end [COUNT count]`.
-fn several(
+fn parse_multi_pop(
     args: Arguments<'_>,
     ends: [&str; 2],
     op: fn(End, usize) -> BlockingOp,
@@ -307,11 +307,11 @@ fn several(
 }
 
 pub(crate) fn lmpop(args: Arguments<'_>) -> Result<BlockingRequest, ErrorReply> {
-    several(args, OF_LIST, BlockingOp::Several, NON_BLOCKING)
+    parse_multi_pop(args, OF_LIST, BlockingOp::Several, NON_BLOCKING)
 }
 
 pub(crate) fn blmpop(args: Arguments<'_>) -> Result<BlockingRequest, ErrorReply> {
-    several(
+    parse_multi_pop(
         &args[1..],
         OF_LIST,
         BlockingOp::Several,
@@ -320,11 +320,11 @@ pub(crate) fn blmpop(args: Arguments<'_>) -> Result<BlockingRequest, ErrorReply>
 }
 
 pub(crate) fn zmpop(args: Arguments<'_>) -> Result<BlockingRequest, ErrorReply> {
-    several(args, OF_SORTED_SET, BlockingOp::Members, NON_BLOCKING)
+    parse_multi_pop(args, OF_SORTED_SET, BlockingOp::Members, NON_BLOCKING)
 }
 
 pub(crate) fn bzmpop(args: Arguments<'_>) -> Result<BlockingRequest, ErrorReply> {
-    several(
+    parse_multi_pop(
         &args[1..],
         OF_SORTED_SET,
         BlockingOp::Members,

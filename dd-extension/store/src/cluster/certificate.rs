@@ -22,7 +22,7 @@ pub(crate) struct Validity {
     pub(crate) until: SystemTime,
     node: NodeId,
     /// When the certificate becomes due for renewal.
-    ends_soon: SystemTime,
+    renew_from: SystemTime,
     logged: CertificateState,
 }
 
@@ -49,19 +49,19 @@ impl fmt::Display for CertificateState {
 }
 
 impl Validity {
-    /// Tracks a certificate that is due for renewal at `ends_soon` and expires at `until`.
-    pub(crate) fn new(node: NodeId, ends_soon: SystemTime, until: SystemTime) -> Self {
+    /// Tracks a certificate that is due for renewal at `renew_from` and expires at `until`.
+    pub(crate) fn new(node: NodeId, renew_from: SystemTime, until: SystemTime) -> Self {
         Self {
             until,
             node,
-            ends_soon,
+            renew_from,
             logged: CertificateState::Valid,
         }
     }
 
     /// Logs an expiry warning if one is due. Returns the delay until the next check.
     pub(crate) fn check_expiry(&mut self, now: SystemTime) -> Duration {
-        let notice = self.notice(now);
+        let notice = self.take_unlogged_state(now);
         let node = &self.node;
         match notice {
             Some(CertificateState::EndsSoon) => {
@@ -83,7 +83,7 @@ impl Validity {
     pub(crate) fn state(&self, now: SystemTime) -> CertificateState {
         if now >= self.until {
             CertificateState::Over
-        } else if now >= self.ends_soon {
+        } else if now >= self.renew_from {
             CertificateState::EndsSoon
         } else {
             CertificateState::Valid
@@ -91,7 +91,7 @@ impl Validity {
     }
 
     /// Returns the state to log, if it has not been logged yet.
-    fn notice(&mut self, now: SystemTime) -> Option<CertificateState> {
+    fn take_unlogged_state(&mut self, now: SystemTime) -> Option<CertificateState> {
         let due = self.state(now);
         if due <= self.logged {
             return None;
@@ -101,7 +101,7 @@ impl Validity {
     }
 
     fn next_check_in(&self, now: SystemTime) -> Duration {
-        let ahead = [self.ends_soon, self.until].into_iter();
+        let ahead = [self.renew_from, self.until].into_iter();
         let next = ahead.filter_map(|at| at.duration_since(now).ok()).min();
         next.unwrap_or(MAX_CHECK_INTERVAL)
             .clamp(MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL)
@@ -117,17 +117,23 @@ mod tests {
         let begin = SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000);
         let at = |seconds| begin + Duration::from_secs(seconds);
         let mut one = Validity::new("a".parse().unwrap(), at(60), at(90));
-        assert_eq!(one.notice(at(59)), None);
+        assert_eq!(one.take_unlogged_state(at(59)), None);
         assert_eq!(one.next_check_in(at(59)), Duration::from_secs(1));
-        assert_eq!(one.notice(at(60)), Some(CertificateState::EndsSoon));
-        assert_eq!(one.notice(at(61)), None);
+        assert_eq!(
+            one.take_unlogged_state(at(60)),
+            Some(CertificateState::EndsSoon)
+        );
+        assert_eq!(one.take_unlogged_state(at(61)), None);
         assert_eq!(one.next_check_in(at(61)), Duration::from_secs(29));
-        assert_eq!(one.notice(at(90)), Some(CertificateState::Over));
-        assert_eq!(one.notice(at(91)), None);
+        assert_eq!(
+            one.take_unlogged_state(at(90)),
+            Some(CertificateState::Over)
+        );
+        assert_eq!(one.take_unlogged_state(at(91)), None);
         assert_eq!(one.next_check_in(at(91)), MAX_CHECK_INTERVAL);
         // After the clock is set back, no warning repeats, but the reported state follows the
         // clock.
-        assert_eq!(one.notice(at(70)), None);
+        assert_eq!(one.take_unlogged_state(at(70)), None);
         let shown = [
             (59, "valid"),
             (60, "ends soon"),
@@ -139,8 +145,14 @@ mod tests {
         }
         // Check certificates that are expired, nearly expired or far from expiry when first used.
         let taken = || Validity::new("a".parse().unwrap(), at(1000), at(2000));
-        assert_eq!(taken().notice(at(2000)), Some(CertificateState::Over));
-        assert_eq!(taken().notice(at(1999)), Some(CertificateState::EndsSoon));
+        assert_eq!(
+            taken().take_unlogged_state(at(2000)),
+            Some(CertificateState::Over)
+        );
+        assert_eq!(
+            taken().take_unlogged_state(at(1999)),
+            Some(CertificateState::EndsSoon)
+        );
         assert_eq!(taken().next_check_in(begin), MAX_CHECK_INTERVAL);
     }
 }

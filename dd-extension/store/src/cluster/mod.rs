@@ -37,7 +37,7 @@ use crate::host;
 /// Timeout for closing connections.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time allowed for sending the leave announcement.
-const FAREWELL: Duration = Duration::from_millis(100);
+const LEAVE_ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// A handle to the cluster that this node belongs to. Pass it to
 /// [`DistributedData::start`](crate::DistributedData::start). Clones refer to the same cluster.
@@ -69,7 +69,7 @@ struct Inner {
     /// How to rejoin after a stop. `None` for a custom transport.
     rejoin: Option<Rejoin>,
     /// Whether the cluster is new. There are then no earlier writes to fetch from other nodes.
-    founded: AtomicBool,
+    is_new: AtomicBool,
     shared: Arc<Shared>,
     slot: Slot,
     idle: Mutex<Option<AbortHandle>>,
@@ -95,7 +95,7 @@ impl Cluster {
         transport: Box<dyn Transport>,
     ) -> Result<Self, JoinError> {
         let parts = NetworkParts::listed(&node, &peers, transport)?;
-        Ok(Self::of(id, node, true, parts))
+        Ok(Self::from_parts(id, node, true, parts))
     }
 
     /// Marks the cluster as newly created by this node, as [`bootstrap`](Self::bootstrap) does for
@@ -105,7 +105,7 @@ impl Cluster {
     /// earlier writes. The membership service is not notified, so create its [`Swim`] as a founder.
     #[must_use]
     pub fn begun_here(self) -> Self {
-        self.0.founded.store(true, Ordering::Relaxed);
+        self.0.is_new.store(true, Ordering::Relaxed);
         self
     }
 
@@ -130,7 +130,7 @@ impl Cluster {
             dialled,
             seeds: Vec::new(),
         };
-        Self::of(id, node, false, parts)
+        Self::from_parts(id, node, false, parts)
     }
 
     /// Persists this node's store in `folder`, as `ClusterConfig::data` does for QUIC. The
@@ -149,9 +149,9 @@ impl Cluster {
         Ok(self)
     }
 
-    fn of(id: ClusterId, node: NodeId, listed: bool, parts: NetworkParts) -> Self {
+    fn from_parts(id: ClusterId, node: NodeId, listed: bool, parts: NetworkParts) -> Self {
         let membership = parts.membership.as_ref();
-        let cluster = Self::over(id, node, None, listed, None, membership);
+        let cluster = Self::new(id, node, None, listed, None, membership);
         cluster.drive(parts);
         cluster
     }
@@ -166,7 +166,7 @@ impl Cluster {
         self.0.listed
     }
 
-    pub(crate) fn over(
+    pub(crate) fn new(
         id: ClusterId,
         node: NodeId,
         local: Option<SocketAddr>,
@@ -183,7 +183,7 @@ impl Cluster {
             listed,
             reads: membership.is_reader(),
             rejoin,
-            founded: AtomicBool::new(membership.has_begun()),
+            is_new: AtomicBool::new(membership.has_begun()),
             slot: Slot::default(),
             idle: Mutex::new(None),
             folder: OnceLock::new(),
@@ -222,7 +222,7 @@ impl Cluster {
     }
 
     /// Closes the connections of a cluster that never ran a store, freeing its address for a retry.
-    pub(crate) async fn end(&self) {
+    pub(crate) async fn close(&self) {
         if let Some(idle) = self.0.idle.lock().take() {
             idle.abort();
         }
@@ -289,7 +289,11 @@ impl Cluster {
         // A running store replicates its writes before it replies. If it stops in the meantime it
         // never replies, so only wait while it is running.
         let has_store = || self.0.shared.has_network() && self.0.slot.lock().is_none();
-        while timeout(FAREWELL, &mut left).await.is_err() && has_store() {}
+        while timeout(LEAVE_ANNOUNCEMENT_TIMEOUT, &mut left)
+            .await
+            .is_err()
+            && has_store()
+        {}
         let mut members = self.0.shared.members.subscribe();
         let gone = members.wait_for(|members| {
             let own = members.iter().find(|member| member.node == self.0.node);
@@ -297,8 +301,8 @@ impl Cluster {
         });
         // Use a timeout: without a store or runtime the request is never handled, and a static peer
         // list does not support leaving.
-        if timeout(FAREWELL, gone).await.is_ok() {
-            sleep(FAREWELL).await;
+        if timeout(LEAVE_ANNOUNCEMENT_TIMEOUT, gone).await.is_ok() {
+            sleep(LEAVE_ANNOUNCEMENT_TIMEOUT).await;
         }
     }
 
@@ -364,7 +368,7 @@ impl Cluster {
     }
 
     /// Returns the other nodes that this node has met.
-    pub(crate) fn others(&self) -> Vec<NodeId> {
+    pub(crate) fn met_nodes(&self) -> Vec<NodeId> {
         let members = self.0.shared.members.borrow();
         let met = members.iter().map(|member| member.node.clone());
         met.filter(|node| node != self.node()).collect()
@@ -377,7 +381,7 @@ impl Cluster {
     /// Returns true, at most once, if this node bootstrapped the cluster. Only the first store to
     /// start can assume that there are no earlier writes.
     pub(crate) fn take_bootstrap_flag(&self) -> bool {
-        self.0.founded.swap(false, Ordering::Relaxed)
+        self.0.is_new.swap(false, Ordering::Relaxed)
     }
 
     /// Takes the network handle that was created on joining, or binds a new one to the same
@@ -395,7 +399,7 @@ impl Cluster {
         let rejoin = self.0.rejoin.as_ref().ok_or(StartError::TransportUsed)?;
         // The process is still a member. Until other nodes respond, it uses its previous member
         // list.
-        let parts = rejoin.again(self.node(), &self.members())?;
+        let parts = rejoin.rebind(self.node(), &self.members())?;
         // Drop requests that the previous network handle left unhandled.
         self.0.shared.clear_requests();
         Ok(NetworkHandle::new(parts, self.0.shared.clone()))
@@ -426,7 +430,7 @@ pub(crate) enum Rejoin {}
 
 #[cfg(not(feature = "quic"))]
 impl Rejoin {
-    fn again(&self, _node: &NodeId, _before: &[Member]) -> Result<NetworkParts, JoinError> {
+    fn rebind(&self, _node: &NodeId, _before: &[Member]) -> Result<NetworkParts, JoinError> {
         match *self {}
     }
 

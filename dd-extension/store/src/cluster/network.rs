@@ -102,7 +102,7 @@ impl Shared {
         Arc::strong_count(&self.network_alive) > 1
     }
 
-    pub(crate) fn found(&self) -> oneshot::Receiver<bool> {
+    pub(crate) fn request_bootstrap(&self) -> oneshot::Receiver<bool> {
         let (sender, receiver) = oneshot::channel();
         self.request(|requests| requests.found = Some(sender));
         receiver
@@ -199,7 +199,7 @@ pub(crate) struct NetworkHandle {
     /// The address at which each member is dialled.
     dialled: BTreeMap<NodeId, String>,
     seeds: Vec<String>,
-    tries_seeds: bool,
+    is_dialling_seeds: bool,
     connected: BTreeSet<NodeId>,
     /// The dialled members whose last connection failed for another reason than their absence.
     refused_by: BTreeSet<NodeId>,
@@ -231,7 +231,7 @@ impl NetworkHandle {
             started: Instant::now(),
             dialled,
             seeds,
-            tries_seeds: true,
+            is_dialling_seeds: true,
             connected: BTreeSet::new(),
             refused_by: BTreeSet::new(),
             waiting: BTreeMap::new(),
@@ -440,7 +440,7 @@ impl NetworkHandle {
             return false;
         }
         self.version = Some(version);
-        self.try_seeds();
+        self.update_seed_dialling();
         self.dial();
         *self.shared.readers.lock() = self.membership.readers();
         let members = self.membership.members();
@@ -457,9 +457,9 @@ impl NetworkHandle {
     }
 
     /// Starts or stops dialling the seeds, depending on whether the membership protocol needs them.
-    fn try_seeds(&mut self) {
+    fn update_seed_dialling(&mut self) {
         let needs = self.membership.needs_seeds();
-        if std::mem::replace(&mut self.tries_seeds, needs) == needs {
+        if std::mem::replace(&mut self.is_dialling_seeds, needs) == needs {
             return;
         }
         if !needs {
@@ -609,7 +609,7 @@ pub(crate) async fn idle(slot: Slot) {
 
 impl fmt::Debug for NetworkHandle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Wire")
+        f.debug_struct("NetworkHandle")
             .field("transport", &self.transport)
             .field("membership", &self.membership)
             .finish_non_exhaustive()

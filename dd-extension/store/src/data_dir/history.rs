@@ -193,14 +193,16 @@ impl History {
             .and_then(|mut times| writeln!(times, "{RETIRED}{}", self.uptime.running()));
         self.warn(retired, file);
         let oldest = wall().saturating_sub(as_millis(self.keep));
-        let forgotten = self.outlived().and_then(|max| self.prune(oldest, max));
+        let forgotten = self
+            .expired_file_count()
+            .and_then(|max| self.prune(oldest, max));
         self.warn(forgotten, file);
         has_moved
     }
 
     /// Returns how many of the oldest history files have expired: the node has run for the whole
     /// retention period since they were moved to the history.
-    fn outlived(&self) -> io::Result<usize> {
+    fn expired_file_count(&self) -> io::Result<usize> {
         let Some(limit) = self.uptime.running().checked_sub(as_millis(self.keep)) else {
             return Ok(0);
         };
@@ -247,13 +249,16 @@ impl History {
     }
 
     /// Returns the earliest time covered by the history of `folder`, in Unix milliseconds.
-    pub(crate) fn begins(&self, folder: &Path) -> Option<u64> {
+    pub(crate) fn earliest_time(&self, folder: &Path) -> Option<u64> {
         let files = files(&self.folder).unwrap_or_default();
         let is_there = |file: &&HistoryFile| {
             let name = file.store.file_name();
             file.store.exists() || name.is_some_and(|name| folder.join(name).exists())
         };
-        files.iter().filter(is_there).find_map(HistoryFile::begins)
+        files
+            .iter()
+            .filter(is_there)
+            .find_map(HistoryFile::earliest_time)
     }
 
     /// Returns the history paths of `file` and its `.times` file, or `None` if it isn't a store
@@ -317,7 +322,7 @@ impl HistoryFile {
         })
     }
 
-    fn begins(&self) -> Option<u64> {
+    fn earliest_time(&self) -> Option<u64> {
         self.commits.first().map(|(at, _)| *at)
     }
 

@@ -364,7 +364,7 @@ impl DataDirFiles {
     /// Publishes the earliest time covered by the history. Call this whenever it may have changed.
     fn publish_history_start(&self) {
         if let Some(history) = &self.history {
-            let begins = history.begins(&self.path).unwrap_or_default();
+            let begins = history.earliest_time(&self.path).unwrap_or_default();
             self.history_start.store(begins, Ordering::Relaxed);
         }
     }

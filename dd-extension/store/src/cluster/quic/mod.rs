@@ -84,7 +84,7 @@ enum Members {
 
 impl Rejoin {
     /// Rebinds the same address as the same node, resuming with the member list `before`.
-    pub(crate) fn again(
+    pub(crate) fn rebind(
         &self,
         node: &NodeId,
         before: &[Member],
@@ -95,7 +95,7 @@ impl Rejoin {
         *self.renewal.lock() = transport.renewal();
         drop(identity);
         let initial = InitialMembers::Saved(before);
-        self.members.over(Box::new(transport), node, initial)
+        self.members.start(Box::new(transport), node, initial)
     }
 
     /// Returns the expected cluster size, if configured.
@@ -152,19 +152,22 @@ impl Cluster {
         let mut joined = cluster.shared().joined.subscribe();
         // Update the status channel early, but only log if the wait drags on.
         let (mut wait, mut last_logged) = (SINGLE_NODE_PROBE_TIMEOUT, Instant::now());
-        while !is_joined(&mut joined, wait).await {
-            if nodes == 1 && cluster.is_among(&seeds).await {
+        while !joins_within(&mut joined, wait).await {
+            if nodes == 1 && cluster.is_own_seed(&seeds).await {
                 // Ignore whether this call bootstrapped the cluster: we check the `begun` flag for
                 // that after the loop.
-                let _ = cluster.shared().found().await;
+                let _ = cluster.shared().request_bootstrap().await;
                 continue;
             }
             if nodes > 1 {
                 wait = PROGRESS_INTERVAL;
             }
-            let (met, reasons) = (cluster.others().len() + 1, cluster.reasons(&seeds).await);
+            let (met, reasons) = (
+                cluster.met_nodes().len() + 1,
+                cluster.dial_failures(&seeds).await,
+            );
             if let Some(progress) = &progress {
-                progress.send_replace(waiting(met, nodes, &reasons));
+                progress.send_replace(describe_wait(met, nodes, &reasons));
             }
             if last_logged.elapsed() >= PROGRESS_INTERVAL {
                 last_logged = Instant::now();
@@ -200,21 +203,21 @@ impl Cluster {
         let limit = config.join_timeout;
         let seeds = config.seeds.clone();
         let cluster = Self::start(config, mode).await?;
-        if is_joined(&mut cluster.shared().joined.subscribe(), limit).await {
+        if joins_within(&mut cluster.shared().joined.subscribe(), limit).await {
             return Ok(cluster);
         }
         let error = JoinError::NoAnswer {
-            reasons: cluster.reasons(&seeds).await,
+            reasons: cluster.dial_failures(&seeds).await,
             seeds,
             waited: limit,
-            newcomers: cluster.others(),
+            newcomers: cluster.met_nodes(),
         };
-        if !cluster.others().is_empty() {
+        if !cluster.met_nodes().is_empty() {
             // Tell the other waiting nodes that we are leaving. Otherwise, once one of them joins a
             // cluster, it would count us as a member until we are removed.
             cluster.leave().await;
         }
-        cluster.end().await;
+        cluster.close().await;
         Err(error)
     }
 
@@ -286,18 +289,18 @@ impl Cluster {
         if cluster.resumes() {
             return Ok(cluster);
         }
-        let met = is_joined(
+        let met = joins_within(
             &mut cluster.shared().joined.subscribe(),
             BOOTSTRAP_PROBE_TIMEOUT,
         )
         .await;
         // Bootstrapping can still fail if a member responded just after the timeout.
-        if met || !matches!(cluster.shared().found().await, Ok(true)) {
-            let nodes = cluster.others();
+        if met || !matches!(cluster.shared().request_bootstrap().await, Ok(true)) {
+            let nodes = cluster.met_nodes();
             // The existing cluster has already added this node. Leave it, or we would count as a
             // member until an operator removed us.
             cluster.leave().await;
-            cluster.end().await;
+            cluster.close().await;
             return Err(JoinError::Exists { nodes });
         }
         Ok(cluster.begun_here())
@@ -382,7 +385,7 @@ impl Cluster {
             (None, Mode::Bootstrap) => InitialMembers::OnlyThisNode,
             (None, _) => InitialMembers::Unknown,
         };
-        let parts = members.over(Box::new(transport), &node, initial)?;
+        let parts = members.start(Box::new(transport), &node, initial)?;
         let listed = matches!(members, Members::Listed(_));
         let rejoin = Rejoin {
             quic,
@@ -390,7 +393,7 @@ impl Cluster {
             members,
             renewal,
         };
-        let cluster = Self::over(
+        let cluster = Self::new(
             id,
             node,
             Some(local),
@@ -433,17 +436,17 @@ impl Cluster {
 
     /// Starts tracking the expiry of the certificate in `identity`.
     fn track_certificate(&self, identity: &Identity) {
-        let (ends_soon, until) = (identity.renew_from(), identity.valid_until());
-        let validity = Validity::new(self.node().clone(), ends_soon, until);
+        let (renew_from, until) = (identity.renew_from(), identity.valid_until());
+        let validity = Validity::new(self.node().clone(), renew_from, until);
         *self.shared().certificate.lock() = Some(validity);
     }
 
     /// Returns recent refusals and connection failures with their reasons, including entries for
     /// seeds that the transport has not reported on yet.
-    async fn reasons(&self, seeds: &[String]) -> Vec<(String, String)> {
+    async fn dial_failures(&self, seeds: &[String]) -> Vec<(String, String)> {
         let refusals = self.shared().refusals.lock().clone();
         let mut reasons: Vec<_> = refusals.into();
-        let newcomers = !self.others().is_empty();
+        let newcomers = !self.met_nodes().is_empty();
         for seed in seeds {
             let whom = format!("seed {seed}");
             if reasons.iter().any(|(known, _)| *known == whom) {
@@ -459,7 +462,7 @@ impl Cluster {
     }
 
     /// Returns true if one of `seeds` points to this node.
-    async fn is_among(&self, seeds: &[String]) -> bool {
+    async fn is_own_seed(&self, seeds: &[String]) -> bool {
         for seed in seeds {
             if self.is_own_address(seed).await {
                 return true;
@@ -482,7 +485,7 @@ impl Cluster {
 }
 
 /// Formats a human-readable status for a node that is waiting for a cluster.
-fn waiting(met: usize, nodes: usize, reasons: &[(String, String)]) -> String {
+fn describe_wait(met: usize, nodes: usize, reasons: &[(String, String)]) -> String {
     let mut text = format!(
         "this node is waiting: {met} of {nodes} nodes have met, including this one, and a \
          majority is needed to bootstrap the cluster"
@@ -506,7 +509,7 @@ enum InitialMembers<'m> {
 
 impl Members {
     /// Starts dialling on `transport`, and creates the matching membership protocol.
-    fn over(
+    fn start(
         &self,
         mut transport: Box<dyn Transport>,
         own: &NodeId,
@@ -551,9 +554,9 @@ impl Members {
                 let address = advertise.clone();
                 // Record our own address as already dialled, so that we never dial it.
                 let dialled = [(own.clone(), address.clone())].into_iter().collect();
-                let founds = matches!(initial, InitialMembers::OnlyThisNode);
+                let bootstraps = matches!(initial, InitialMembers::OnlyThisNode);
                 let own = own.clone();
-                let mut swim = Swim::new(own, address, generation, founds, *timing, random);
+                let mut swim = Swim::new(own, address, generation, bootstraps, *timing, random);
                 swim = swim.in_region(region.clone());
                 if let Some(nodes) = *nodes {
                     swim = swim.of_nodes(nodes);
@@ -585,7 +588,7 @@ impl Members {
 ///
 /// This is a separate function so that the watch guard returned by `wait_for` is dropped here.
 /// Holding it across an await would make the caller's future `!Send`.
-async fn is_joined(joined: &mut watch::Receiver<bool>, limit: Duration) -> bool {
+async fn joins_within(joined: &mut watch::Receiver<bool>, limit: Duration) -> bool {
     matches!(
         timeout(limit, joined.wait_for(|joined| *joined)).await,
         Ok(Ok(_))

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use dd_gossip::{ClusterId, Member, NodeId, SwimTiming, Transport};
 
-use super::{InitialMembers, Members, PROGRESS_INTERVAL, is_joined};
+use super::{InitialMembers, Members, PROGRESS_INTERVAL, joins_within};
 use crate::cluster::Cluster;
 use crate::data_dir::DataDir;
 use crate::error::JoinError;
@@ -41,12 +41,12 @@ impl Cluster {
             true => InitialMembers::Saved(&saved),
             false => InitialMembers::Unknown,
         };
-        let parts = members.over(transport, &node, initial)?;
-        let cluster = Self::over(id, node, None, false, None, parts.membership.as_ref());
+        let parts = members.start(transport, &node, initial)?;
+        let cluster = Self::new(id, node, None, false, None, parts.membership.as_ref());
         cluster.set_data_dir(Some(folder), resumes);
         cluster.drive(parts);
         let mut joined = cluster.shared().joined.subscribe();
-        while !is_joined(&mut joined, PROGRESS_INTERVAL).await {}
+        while !joins_within(&mut joined, PROGRESS_INTERVAL).await {}
         if cluster.shared().begun.load(Ordering::Relaxed) {
             return Ok(cluster.begun_here());
         }
