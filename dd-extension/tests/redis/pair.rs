@@ -17,6 +17,10 @@ pub(crate) struct Pair {
 
 impl Pair {
     pub(crate) async fn start() -> Self {
+        Self::start_with(StoreConfig::default()).await
+    }
+
+    pub(crate) async fn start_with(config: StoreConfig) -> Self {
         let network = MemoryNetwork::new();
         let ids: [NodeId; 2] = ["a", "b"].map(|name| name.parse().unwrap());
         let serve = |id: &NodeId| {
@@ -24,7 +28,7 @@ impl Pair {
             let transport = Box::new(network.transport(id.clone()));
             let name = "shop".parse().unwrap();
             let cluster = Cluster::with_transport(name, id.clone(), peers, transport).unwrap();
-            Served::of(cluster, RedisConfig::default(), StoreConfig::default())
+            Served::of(cluster, RedisConfig::default(), config)
         };
         let nodes = [serve(&ids[0]).await, serve(&ids[1]).await];
         for node in &nodes {
