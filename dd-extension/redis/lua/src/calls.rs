@@ -8,10 +8,12 @@ use crate::allowance::check_len;
 use crate::convert;
 use crate::fault::{OUT_OF_MEMORY, number_of, reply_error};
 use crate::numbers::format_g;
-use crate::runtime::Call;
 
 /// Initial size of the argument buffer in bytes, which is enough for most commands.
 const INITIAL_CAPACITY: usize = 128;
+
+/// Callback that runs a command on behalf of a script.
+pub type Call<'c> = dyn FnMut(&[&[u8]], &mut Reply) -> Result<(), ErrorReply> + 'c;
 
 /// Runs the commands of one script invocation, reusing its buffers.
 pub(crate) struct Calls<'c> {

@@ -8,6 +8,7 @@
 mod allowance;
 mod calls;
 mod convert;
+mod error;
 mod fault;
 mod json;
 mod json_read;
@@ -22,6 +23,8 @@ mod vm;
 mod watchdog;
 
 pub use allowance::MAX_SCRIPT_MEMORY;
-pub use runtime::{Call, Runtime, ScriptError};
+pub use calls::Call;
+pub use error::ScriptError;
+pub use runtime::Runtime;
 pub use script::{Digest, MAX_SCRIPT, Script, digest, parse_digest};
 pub use watchdog::Limits;

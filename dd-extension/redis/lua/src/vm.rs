@@ -15,9 +15,9 @@ use mlua::{Error, Function, IntoLua, Lua, LuaOptions, MultiValue, StdLib, Table,
 
 use crate::allowance::{self, MAX_SCRIPT_MEMORY};
 use crate::calls::Calls;
+use crate::error::ScriptError;
 use crate::fault::{self, PRELUDE, ReplyError, reply_error, type_name};
 use crate::json_read::Settings;
-use crate::runtime::ScriptError;
 use crate::script::{Digest, Script, digest, hex};
 use crate::watchdog::{AbortReason, Limits, Watchdog};
 use crate::{convert, json, msgpack, numbers, strings, structs};

@@ -14,6 +14,7 @@ mod encode;
 mod file;
 mod input;
 mod object;
+mod output;
 mod packed;
 mod payload;
 mod stream;
@@ -23,9 +24,10 @@ use std::io;
 use dd_redis_types::limits::MAX_STRING;
 
 pub use self::decode::Sink;
-pub use self::encode::{Version, encode};
+pub use self::encode::encode;
 pub use self::file::{Key, Snapshot};
 pub use self::object::{Builder, Consumer, Delivery, Element, Group, Object, Stream, StreamEnd};
+pub use self::output::Version;
 pub use self::payload::{PayloadError, read_payload};
 
 /// Size in bytes of the checksum that ends a payload or a file.

@@ -19,7 +19,7 @@ use dd_redis_types::limits::{BLOCK, ELEMENT_OVERHEAD, MAX_ARGUMENTS, MAX_PENDING
 use dd_redis_types::stream::{Id, Seen};
 
 use crate::decode::{Decoder, Sink};
-use crate::encode::{Version, write_number, write_text};
+use crate::output::{Version, write_number, write_text};
 use crate::packed::{Encoding, INVALID, Item, Listpack, Unpacker};
 use crate::{Consumer, Delivery, Element, FormatError, Group, Refusal, Stream, StreamEnd, kind};
 
