@@ -6,7 +6,8 @@ use crate::replica::core::Core;
 use crate::replica::core::peer::Process;
 use crate::replica::core::peer::control_queue::ControlFrame;
 use crate::replica::core::peers::Peers;
-use crate::{MAX_PUSH_EVENTS, NodeId, Time};
+use crate::replica::core::pushes::MAX_PUSH_EVENTS;
+use crate::{NodeId, Time};
 
 impl Peers {
     /// Restarts the comparisons that were deferred in favour of a peer that has since disconnected
