@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::{BURST_SIZE, Workload};
+use super::{BURST_SIZE, Workload, write_burst};
 use crate::client::{Client, Interrupted, Step};
 use crate::health::DELIVERY_TIME;
 use crate::resp::{Connection, Value};
@@ -120,6 +120,10 @@ impl Workload for PubSub {
     }
 
     async fn burst(&self, client: &mut Client, session: &mut Session) -> Step {
+        // Beside a full cache, the limit is so small that a burst exceeds the quota for messages.
+        if !client.world().config.evict.is_empty() {
+            return write_burst(client).await;
+        }
         self.publish(client, session, BURST_SIZE).await
     }
 }

@@ -136,8 +136,11 @@ impl Reader {
             world.disturbance(node, since).or(trouble).is_none()
         };
         let source = (0..world.machines.len()).find(is_source);
+        // A member that tries to leave feeds its read replicas until it stops.
+        let is_leaving = |node| world.process(node).is_some_and(|it| it.is_draining.get());
+        let is_fed = source.is_some_and(is_leaving);
         let source = source.filter(|node| world.disturbance(*node, now).is_none());
-        if source.is_some() {
+        if source.is_some() || is_fed {
             self.served_at = now;
         }
         let since = now.saturating_sub(FAILOVER_TIME);
