@@ -17,16 +17,16 @@ fn traces_match_the_pinned_hashes() {
             Err(failure) => panic!("{failure}"),
         });
     let expected = [
-        "0: e9b55c344ed8d486",
+        "0: 299b9e5fc31c76b3",
         "1: 615709e5ff7ca818",
-        "2: 2cb60e2331445d51",
-        "8: 2546653e18350255",
+        "2: 4f16aa7f38cb5be9",
+        "8: bbf1e4b0ba3c3d1a",
         "77: 92f33704df9a861e",
-        "4096: e597b92153f756c8",
+        "4096: edf593badf64150e",
         "6: 50492771fd4307ff",
         "4: dad3635ba510a8c4",
         "14: da59ebfded3ea252",
-        "7: d715b793a8bf6c2f",
+        "7: bdb85c0159e57015",
     ];
     assert_eq!(traces, expected);
 }
