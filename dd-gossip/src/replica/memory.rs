@@ -97,8 +97,10 @@ impl Replica {
         self.core.is_sending()
     }
 
-    /// Abandons the syncs and reconciliations that are being sent, which frees their snapshots.
-    /// Returns their receivers, which ask again.
+    /// Abandons the reconciliations that are being sent, which frees their snapshots. Returns their
+    /// receivers, which ask again.
+    ///
+    /// An ordinary sync continues. Starting over would often turn it into a reconciliation.
     pub fn abandon_transfers(&mut self) -> Vec<NodeId> {
         self.core.abandon_transfers()
     }

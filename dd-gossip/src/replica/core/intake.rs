@@ -79,7 +79,7 @@ impl Core {
             let Some(process) = &mut peer.process else {
                 continue;
             };
-            let is_transfer = |sync: &mut OutgoingSync| sync.kind() != SyncKind::Push;
+            let is_transfer = |sync: &mut OutgoingSync| sync.kind() == SyncKind::Reconciliation;
             if process.outgoing.sync.take_if(is_transfer).is_some() {
                 process.control.add(ControlFrame::Digest);
                 receivers.push(peer.node.clone());
