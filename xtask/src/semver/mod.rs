@@ -1,0 +1,137 @@
+//! `cargo xtask semver`: compares the public API with an earlier commit.
+//!
+//! `cargo-semver-checks` does not follow re-exports from other crates. It would see almost nothing
+//! in `dd-extension`, and report an item that moved to another crate as missing. We therefore run
+//! rustdoc ourselves, and give the tool each public crate [merged](merge) with the others.
+
+mod merge;
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use clap::Args;
+use serde_json::Value;
+use xtask::cargo::{WRAPPER, cargo, root};
+
+/// The last commit that existing programs were written against.
+const BASELINE: &str = "8c66413a";
+
+/// The crates that applications depend on. The others have no stable API of their own.
+const PUBLIC: [&str; 5] = [
+    "crdt_core",
+    "dd_gossip",
+    "dd_transport_quic",
+    "dd_extension",
+    "dd_testkit",
+];
+/// The optional features that add to the API.
+const FEATURES: &str = "dd-extension/redis,dd-extension/status-page";
+const RUSTDOC_FLAGS: &str = "-Zunstable-options --output-format=json --document-private-items \
+                             --document-hidden-items --cap-lints=allow";
+
+/// Check that the public API is compatible with an earlier commit, using cargo-semver-checks
+#[derive(Debug, Args)]
+pub(crate) struct Semver {
+    /// The Git revision to compare with
+    #[arg(long, value_name = "REVISION", default_value = BASELINE)]
+    baseline: String,
+}
+
+impl Semver {
+    pub(crate) fn run(&self) -> Result<()> {
+        let version = cargo().args(["semver-checks", "--version"]).output();
+        ensure!(
+            version.is_ok_and(|output| output.status.success()),
+            "cargo-semver-checks is missing: run `cargo install --locked cargo-semver-checks`"
+        );
+        let dir = root().join("target/semver");
+        fs::create_dir_all(&dir).context("creating target/semver")?;
+        let source = tempfile::tempdir_in(&dir).context("creating a directory for the baseline")?;
+        export(&self.baseline, source.path())?;
+        let sides = [
+            ("baseline", document(source.path(), &dir)?),
+            ("current", document(root(), &dir)?),
+        ];
+        let mut failed = Vec::new();
+        for name in PUBLIC {
+            let mut check = cargo();
+            // Allow additions and nothing else, whatever the version numbers are.
+            check.args(["semver-checks", "--release-type", "minor"]);
+            for (side, crates) in &sides {
+                let path = dir.join(format!("{name}-{side}.json"));
+                fs::write(&path, merge::merge(name, crates)?.to_string())
+                    .with_context(|| format!("writing {}", path.display()))?;
+                check.arg(format!("--{side}-rustdoc")).arg(path);
+            }
+            eprintln!("Comparing {name} with {}.", self.baseline);
+            let status = check.status().context("running cargo-semver-checks")?;
+            if !status.success() {
+                failed.push(name);
+            }
+        }
+        ensure!(failed.is_empty(), "the check failed for {failed:?}");
+        Ok(())
+    }
+}
+
+/// Writes the files of `revision` to `dir`.
+fn export(revision: &str, dir: &Path) -> Result<()> {
+    let archive = dir.join("source.tar");
+    let mut git = Command::new("git");
+    git.current_dir(root());
+    run(git.args(["archive", revision, "--output"]).arg(&archive))?;
+    run(Command::new("tar").current_dir(dir).arg("-xf").arg(archive))
+}
+
+/// Returns rustdoc's JSON for each published library of the workspace at `source`, by crate name.
+fn document(source: &Path, target: &Path) -> Result<BTreeMap<String, Value>> {
+    let cargo = |args: &[&str]| {
+        let mut command = cargo();
+        command.current_dir(source).args(args).env_remove(WRAPPER);
+        command.env("CARGO_TARGET_DIR", target);
+        // JSON output is unstable, and this enables it on a stable toolchain.
+        command.env("RUSTC_BOOTSTRAP", "1");
+        command.env("RUSTDOCFLAGS", RUSTDOC_FLAGS);
+        command
+    };
+    let metadata = cargo(&["metadata", "--no-deps", "--format-version=1"]).output();
+    let metadata = metadata.context("running cargo metadata")?.stdout;
+    let metadata: Value = serde_json::from_slice(&metadata).context("reading cargo metadata")?;
+    let packages = metadata["packages"].as_array().into_iter().flatten();
+    let names: Vec<&str> = packages
+        .filter(|package| package["publish"].is_null())
+        .filter_map(|package| package["name"].as_str())
+        // This library only exists for its binary.
+        .filter(|name| *name != "dd-node")
+        .collect();
+    let selection = || names.iter().flat_map(|name| ["--package", name]);
+    // Both workspaces share the dependencies in `target`, but cargo can't tell their crates apart.
+    run(cargo(&["clean", "--quiet"]).args(selection()))?;
+    let doc = [
+        "doc",
+        "--quiet",
+        "--no-deps",
+        "--lib",
+        "--features",
+        FEATURES,
+    ];
+    run(cargo(&doc).args(selection()))?;
+    let read = |package: &&str| {
+        let name = package.replace('-', "_");
+        let path = target.join(format!("doc/{name}.json"));
+        let json = fs::read(&path).with_context(|| format!("reading {}", path.display()))?;
+        fs::remove_file(&path).with_context(|| format!("removing {}", path.display()))?;
+        Ok((name, serde_json::from_slice(&json)?))
+    };
+    names.iter().map(read).collect()
+}
+
+fn run(command: &mut Command) -> Result<()> {
+    let status = command.status();
+    let status = status.with_context(|| format!("starting {command:?}"))?;
+    ensure!(status.success(), "{command:?} failed");
+    Ok(())
+}
