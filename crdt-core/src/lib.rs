@@ -237,6 +237,7 @@ extern crate alloc;
 #[cfg(test)]
 extern crate std;
 
+mod advice;
 mod causal;
 mod causality;
 mod clock;
@@ -256,6 +257,8 @@ mod saved_format;
 mod size_limits;
 mod types;
 
+#[doc(hidden)]
+pub use advice::{advice, advise_for_command_line};
 pub use causal::{ApplyError, Causal, MissingEvents, Updated};
 pub use causality::context::Context;
 pub use causality::id::{Dot, ReplicaId};

@@ -170,7 +170,8 @@ pub enum PayloadError {
     /// Decoding left this number of bytes unread. The value was written as a different type, or the
     /// type has since changed, for example by removing a field.
     #[error(
-        "cannot decode the stored payload as this type: {0} bytes are left over. {TYPE_CHANGED_HINT}"
+        "cannot decode the stored payload as this type: {0} bytes are left over. {hint}",
+        hint = type_changed_hint()
     )]
     LeftOver(usize),
     /// The stored bytes are missing the header that this kind of register writes.
@@ -204,10 +205,14 @@ pub enum PayloadError {
     TooDeep,
 }
 
-/// Error message suffix that gives the likely cause of a decoding failure and how to fix it.
-const TYPE_CHANGED_HINT: &str = "Most likely the type has changed since it was written: read the value as its original type, \
-     write it again, and make the payload an enum of versions (see `Payload`, \"Types that \
-     evolve\")";
+/// Returns the likely cause of a decoding failure, and how to fix it.
+fn type_changed_hint() -> String {
+    let reference = crate::advice(" (see `Payload`, \"Types that evolve\")", "");
+    format!(
+        "Most likely the type has changed since it was written: read the value as its original \
+         type, write it again, and make the payload an enum of versions{reference}"
+    )
+}
 
 fn describe_error(error: &postcard::Error) -> String {
     use postcard::Error as E;
@@ -219,7 +224,10 @@ fn describe_error(error: &postcard::Error) -> String {
         | E::SerdeSerCustom
         | E::CollectStrError => format!("failed to serialize the payload: {error}"),
         _ => {
-            format!("cannot decode the stored payload as this type ({error}). {TYPE_CHANGED_HINT}")
+            format!(
+                "cannot decode the stored payload as this type ({error}). {}",
+                type_changed_hint()
+            )
         }
     }
 }

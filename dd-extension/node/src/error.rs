@@ -1,75 +1,15 @@
-//! The error type of `dd-node`, and the rewriting of library messages for its users.
+//! The error type of `dd-node`.
 //!
-//! The libraries address Rust programmers, so their messages name the function or setting that
-//! fixes a problem. Users of `dd-node` need the equivalent option or command instead. Errors, logs
-//! and the status report therefore pass through [`rewrite_for_cli`] before they are printed.
+//! Library errors are printed as they are. A message that names a Rust function or setting has to
+//! use [`crdt_core::advice`] to name the equivalent option or command, which a test here checks.
 
 pub(crate) type Failure = Box<dyn std::error::Error + Send + Sync>;
-
-/// Parts of library messages, and their replacements. They are applied in order, so a phrase comes
-/// before any name that it contains.
-const REPLACEMENTS: &[(&str, &str)] = &[
-    // Advice that has no equivalent in `dd-node`, or that is already given in both forms.
-    (", or by a `Cluster` in this process", ""),
-    (", or stop the store and drop the `Cluster`", ""),
-    (
-        ", or, if you trust everyone who can reach the address, call \
-         Identity::allow_dev_beyond_loopback",
-        "",
-    ),
-    (
-        ", use certificates issued by an Authority",
-        ", or use --secret-file or certificates from `dd-node certs`",
-    ),
-    (", `Authority::renewed`", ""),
-    (", `CertificateFolder::replace`", ""),
-    ("`StoreConfig::history`, or ", ""),
-    (" or Store::problems", ""),
-    (" (see `Payload`, \"Types that evolve\")", ""),
-    (
-        "max_connections; raise the setting or connect",
-        "its connection limit; connect",
-    ),
-    (
-        "get a `token` from a member after reading or writing there, and wait for it here with \
-         `caught_up_to`",
-        "run this command on a member",
-    ),
-    // Names of Rust functions and settings, and their `dd-node` equivalents.
-    ("Authority::issue", "`dd-node certs`"),
-    ("`Cluster::bootstrap`", "--bootstrap"),
-    ("`ClusterConfig::data`", "--data DIR"),
-    ("`Identity::dev(...)`", "--dev SECRET"),
-    ("`StoreConfig::history`", "--history DURATION"),
-    ("`StoreConfig::max_memory`", "--max-memory SIZE"),
-    ("Store::problems", "dd-node status"),
-    ("`advertise(...)`", "--advertise HOST:PORT"),
-    ("`identity(...)`", "--ca, --cert and --key"),
-    ("`nodes(...)`", "--nodes COUNT"),
-    ("`seed(...)`", "--seed HOST:PORT"),
-    ("setting evict", "--evict"),
-    ("setting max_memory", "--max-memory"),
-    ("setting nodes", "--nodes"),
-];
-
-/// Rewrites a library message to mention options and commands instead of Rust items.
-pub(crate) fn rewrite_for_cli(message: &str) -> String {
-    let mut message = message.to_owned();
-    for (from, to) in REPLACEMENTS {
-        if message.contains(from) {
-            message = message.replace(from, to);
-        }
-    }
-    message
-}
 
 #[cfg(test)]
 mod tests {
     use std::path::Path;
 
     use dd_store::JoinError;
-
-    use super::rewrite_for_cli;
 
     /// The sources of the libraries whose messages `dd-node` prints, relative to this crate.
     const LIBRARIES: [&str; 7] = [
@@ -91,7 +31,8 @@ mod tests {
         "`serve_changes`",
     ];
 
-    /// Returns the string literals in `code`, with continuation lines joined.
+    /// Returns the string literals in `code`, with continuation lines joined, except for the
+    /// advice to Rust programmers.
     fn literals(code: &str) -> Vec<String> {
         let lines = code.lines().map(str::trim_start);
         let lines: Vec<_> = lines.filter(|line| !line.starts_with("//")).collect();
@@ -102,8 +43,10 @@ mod tests {
             .replace("\\\\", "/")
             .replace("\\\n", "")
             .replace("\\\"", "\0");
-        let literals = code.split('"').skip(1).step_by(2);
-        literals.map(|text| text.replace('\0', "\"")).collect()
+        let parts: Vec<&str> = code.split('"').collect();
+        let literals = parts.chunks_exact(2);
+        let literals = literals.filter(|pair| !pair[0].trim_end().ends_with("advice("));
+        literals.map(|pair| pair[1].replace('\0', "\"")).collect()
     }
 
     /// Adds the messages in the non-test code under `path` to `found`.
@@ -148,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn no_library_message_names_a_rust_item_after_rewriting() {
+    fn no_library_message_names_a_rust_item_on_the_command_line() {
         let mut messages = Vec::new();
         for library in LIBRARIES {
             let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(library);
@@ -160,13 +103,10 @@ mod tests {
                 is_rust_item(word) && !UNREACHABLE.iter().any(|item| word.contains(item))
             })
         };
-        assert!(messages.iter().any(names_item), "the search finds nothing");
-        let rewritten = messages.iter().map(|message| rewrite_for_cli(message));
-        let remaining: Vec<_> = rewritten.filter(names_item).collect();
-        assert!(
-            remaining.is_empty(),
-            "extend REPLACEMENTS for {remaining:#?}"
-        );
+        let has_advice = messages.iter().any(|text| text == "--data DIR");
+        assert!(has_advice, "the search finds nothing");
+        let remaining: Vec<_> = messages.into_iter().filter(names_item).collect();
+        assert!(remaining.is_empty(), "use `advice` in {remaining:#?}");
     }
 
     #[test]
@@ -184,8 +124,9 @@ mod tests {
                 listen: "0.0.0.0:7400".parse().unwrap(),
             },
         ];
+        crdt_core::advise_for_command_line();
         for error in errors {
-            let message = rewrite_for_cli(&error.to_string());
+            let message = error.to_string();
             assert!(message.contains(" --"), "{message}");
             assert!(
                 !message.contains("::") && !message.contains("(...)"),

@@ -37,6 +37,7 @@ use process::{allocator, huge_pages, logs, output};
 pub async fn main() -> ExitCode {
     let huge_pages = huge_pages::disable();
     allocator::configure();
+    crdt_core::advise_for_command_line();
     let command = Cli::command();
     let arguments: Vec<_> = std::env::args_os().collect();
     let cli = sources::matches(&command, &arguments, std::env::vars_os())

@@ -161,12 +161,17 @@ impl StoreConfig {
             ConfigError::unless(keeps, "durability", "must be from 1 ms to 365 days")?;
         }
         let keeps = self.max_memory.is_none_or(|max| max.bytes() > 0);
-        ConfigError::unless(keeps, "max_memory", "must be more than 0")?;
+        ConfigError::unless(
+            keeps,
+            crdt_core::advice("max_memory", "--max-memory"),
+            "must be more than 0",
+        )?;
+        let evict = crdt_core::advice("evict", "--evict");
         let limits_data = self.max_memory.is_some_and(MaxMemory::limits_data);
         let keeps = self.evict.is_empty() || limits_data;
-        ConfigError::unless(keeps, "evict", "needs a memory limit on the stored data")?;
+        ConfigError::unless(keeps, evict, "needs a memory limit on the stored data")?;
         let keeps = self.evict.len() <= MAX_FAMILIES;
-        ConfigError::unless(keeps, "evict", "must have at most 256 prefixes")?;
+        ConfigError::unless(keeps, evict, "must have at most 256 prefixes")?;
         let keeps = self.deadline <= MAX_DEADLINE;
         ConfigError::unless(keeps, "deadline", "must be at most 30 s")
     }

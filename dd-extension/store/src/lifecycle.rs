@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::thread;
 
+use crdt_core::advice;
 use dd_gossip::{
     Config, ConfigError, DiskLog, DiskNotice, NodeId, OpenError, Opened, Replica, Storage, Time,
 };
@@ -102,18 +103,13 @@ impl DistributedData {
                 Some(open(cluster, Arc::clone(folder), config).await?)
             }
             None => {
-                let keeps = config.durability != Durability::Acknowledged;
-                ConfigError::unless(
-                    keeps,
-                    "durability",
+                let rule = advice(
                     "requires a data directory: set one with `ClusterConfig::data`",
-                )?;
-                let keeps = config.history.is_none();
-                ConfigError::unless(
-                    keeps,
-                    "history",
-                    "requires a data directory: set one with `ClusterConfig::data`",
-                )?;
+                    "requires a data directory: set one with --data DIR",
+                );
+                let needs_disk = config.durability == Durability::Acknowledged;
+                ConfigError::unless(!needs_disk, "durability", rule)?;
+                ConfigError::unless(config.history.is_none(), "history", rule)?;
                 None
             }
         };

@@ -200,7 +200,9 @@ impl Registry {
     /// Checks that the limits allow a new connection to `peer`.
     pub(crate) fn check_capacity(&self, peer: &NodeId) -> Result<(), &'static str> {
         if !self.is_connected(peer) && self.established.len() >= self.config.max_connections {
-            return Err("it has reached max_connections; raise the setting or connect fewer peers");
+            return Err(
+                "it has reached its connection limit (max_connections); connect fewer peers",
+            );
         }
         if self.events.changes() >= QUEUED_CHANGES_PER_CONNECTION * self.config.max_connections {
             return Err("its application is not consuming transport events");

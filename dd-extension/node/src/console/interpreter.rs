@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 
 use super::status::{members, status};
 use super::write::{write, write_together};
-use crate::error::{Failure, rewrite_for_cli};
+use crate::error::Failure;
 use crate::node::running::Running;
 use crate::node::value::{Counts, Fields, Tags, Text, Texts, describe};
 use crate::process::output::print_line;
@@ -82,7 +82,7 @@ impl Interpreter {
     }
 
     async fn print_failure(&mut self, error: &Failure) {
-        self.reject(rewrite_for_cli(&error.to_string())).await;
+        self.reject(error.to_string()).await;
     }
 
     /// Runs `line` and prints the response. Returns false if the node should stop.

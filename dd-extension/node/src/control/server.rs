@@ -23,7 +23,7 @@ use super::protocol::Request;
 use super::restore::{RestoredKeys, restore_keys};
 use super::socket_path::with_short_path;
 use super::who::Writes;
-use crate::error::{Failure, rewrite_for_cli};
+use crate::error::Failure;
 use crate::node::running::Running;
 use crate::node::value::describe;
 
@@ -210,8 +210,7 @@ async fn write_reply(
     write: &mut (impl AsyncWrite + Unpin),
     reply: &Result<impl Serialize, String>,
 ) {
-    let reply = reply.as_ref().map_err(|error| rewrite_for_cli(error));
-    if let Ok(mut bytes) = serde_json::to_vec(&reply) {
+    if let Ok(mut bytes) = serde_json::to_vec(reply) {
         bytes.push(b'\n');
         // Ignore errors, because the client may have disconnected.
         let _ = timeout(REQUEST_TIMEOUT, write.write_all(&bytes)).await;

@@ -10,8 +10,6 @@ use dd_store::types::{Crdt, GCounter, GSet, LwwMap, LwwRegister, MvRegister, OrM
 use dd_store::types::{PnCounter, Shape};
 use dd_store::{Key, Store, StoreError};
 
-use crate::error::rewrite_for_cli;
-
 // Types that commands can write.
 pub(crate) type Tags = OrSet<String>;
 pub(crate) type Text = LwwRegister<String>;
@@ -94,7 +92,7 @@ fn value(store: &Store, key: &str, shape: &Shape) -> Result<String, StoreError> 
 
 /// Formats the placeholder for a value that can't be decoded as a string.
 fn not_text(error: impl Display) -> String {
-    rewrite_for_cli(&format!("(not text: {error})"))
+    format!("(not text: {error})")
 }
 
 fn item(text: String) -> String {

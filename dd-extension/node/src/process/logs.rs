@@ -11,7 +11,6 @@ use tracing_subscriber::filter::{Directive, LevelFilter};
 use tracing_subscriber::fmt::format::{Writer, debug_fn};
 
 use super::output::print_error;
-use crate::error::rewrite_for_cli;
 
 const VARIABLE: &str = "RUST_LOG";
 /// The log level used if `RUST_LOG` is empty or can't be parsed.
@@ -47,10 +46,7 @@ pub(crate) fn start() {
 /// Writes one log field, escaping unprintable characters. Fields can contain key names and strings
 /// from other nodes or clients.
 fn field(line: &mut Writer<'_>, field: &Field, value: &dyn Debug) -> fmt::Result {
-    let mut value = format!("{value:?}");
-    if field.name() != "key" {
-        value = rewrite_for_cli(&value);
-    }
+    let value = format!("{value:?}");
     match field.name() {
         "message" => write!(line, "{}", printable(&value)),
         name => write!(line, "{name}={}", printable(&value)),

@@ -9,8 +9,6 @@ use crdt_core::printable;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-use crate::error::rewrite_for_cli;
-
 /// The log target. Users name it in their filters, so it does not follow the module path.
 const LOG_TARGET: &str = "dd_node::output";
 /// Maximum number of queued output lines. Kept small because lines can be long.
@@ -80,11 +78,7 @@ pub(crate) async fn finish() {
     let _ = timeout(FLUSH_TIMEOUT, finish).await;
 }
 
-/// Prints `line` to standard error, rewritten by [`rewrite_for_cli`]. Ignores write errors.
+/// Prints `line` to standard error. Ignores write errors.
 pub(crate) fn print_error(line: impl Display) {
-    let _ = writeln!(
-        stderr().lock(),
-        "{}",
-        printable(&rewrite_for_cli(&line.to_string()))
-    );
+    let _ = writeln!(stderr().lock(), "{}", printable(&line.to_string()));
 }

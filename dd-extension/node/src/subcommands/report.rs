@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use crdt_core::printable;
 use serde_json::Value;
 
-use crate::error::{Failure, rewrite_for_cli};
+use crate::error::Failure;
 
 /// Formats the JSON status `json` as a list of problems, a summary and a table of nodes.
 pub(crate) fn report(json: &Value) -> Result<String, Failure> {
@@ -153,8 +153,8 @@ fn problems(json: &Value, out: &mut String) -> Result<(), Failure> {
     }
     for problem in list(&json["problems"]) {
         let severity = text(&problem["severity"]).to_uppercase();
-        let what = rewrite_for_cli(&text(&problem["text"]));
-        let remedy = rewrite_for_cli(&text(&problem["remedy"]));
+        let what = text(&problem["text"]);
+        let remedy = text(&problem["remedy"]);
         write!(out, "{severity:8} {what}")?;
         if let Some(since) = problem["since_ms"].as_u64() {
             write!(out, ", since {} UTC, {}", date(Some(since)), ago(since))?;
@@ -199,7 +199,7 @@ pub(crate) fn check(json: &Value) -> (String, u8) {
     };
     let texts: Vec<String> = urgent
         .iter()
-        .map(|problem| rewrite_for_cli(&text(&problem["text"])))
+        .map(|problem| text(&problem["text"]))
         .collect();
     let node = text(&json["node"]);
     match &texts[..] {

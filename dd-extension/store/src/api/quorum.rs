@@ -5,8 +5,8 @@ use std::str::FromStr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crdt_core::Context;
 use crdt_core::codec::{DecodeError, Reader, Writer};
+use crdt_core::{Context, advice};
 use dd_gossip::{Consistency, NodeId, Replica, Time, TooManyBarriers};
 
 use crate::api::Store;
@@ -44,8 +44,12 @@ pub enum BarrierError {
     },
     /// This node is a [read replica](crate::Cluster::read).
     #[error(
-        "a read replica does not take part in quorums: get a `token` from a member after reading \
-         or writing there, and wait for it here with `caught_up_to`"
+        "a read replica does not take part in quorums: {}",
+        advice(
+            "get a `token` from a member after reading or writing there, and wait for it here \
+             with `caught_up_to`",
+            "run this command on a member",
+        )
     )]
     Reader,
     /// The node cannot [leave](crate::Cluster::try_leave), because [permits](crate::Permit) were

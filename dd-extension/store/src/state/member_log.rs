@@ -103,7 +103,8 @@ impl MemberLog {
         for (node, (since, warned)) in &mut self.down {
             if !*warned && now >= *since + DOWN_WARNING_DELAY {
                 *warned = true;
-                log!(warn, member = %node, "a member is down: see dd-node status or Store::problems for what to do");
+                let status = crdt_core::advice("Store::problems", "dd-node status");
+                log!(warn, member = %node, "a member is down: see {status} for what to do");
             }
         }
     }

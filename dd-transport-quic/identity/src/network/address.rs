@@ -16,9 +16,16 @@ pub const MAX_ADDRESSES: usize = 4;
 /// Maximum number of resolved addresses to try per attempt when dialling a seed. Each may belong to
 /// a different node.
 pub const MAX_SEED_ADDRESSES: usize = 16;
-const BEYOND_LOOPBACK: &str = "a development identity must not dial a non-loopback address; use 127.0.0.1 or ::1, use \
-     certificates issued by an Authority, or, if you trust everyone who can reach the address, \
-     call Identity::allow_dev_beyond_loopback";
+
+fn beyond_loopback() -> &'static str {
+    crdt_core::advice(
+        "a development identity must not dial a non-loopback address; use 127.0.0.1 or ::1, use \
+         certificates issued by an Authority, or, if you trust everyone who can reach the address, \
+         call Identity::allow_dev_beyond_loopback",
+        "a development identity must not dial a non-loopback address; use 127.0.0.1 or ::1, or use \
+         --secret-file or certificates from `dd-node certs`",
+    )
+}
 
 /// A syntactically valid host and port. DNS names are resolved again on every attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,7 +76,7 @@ impl Address {
             return Err(invalid("an IPv6 address must be in brackets: [::1]:7400"));
         }
         match host.parse::<IpAddr>() {
-            Ok(ip) if loopback_only && !ip.is_loopback() => return Err(invalid(BEYOND_LOOPBACK)),
+            Ok(ip) if loopback_only && !ip.is_loopback() => return Err(invalid(beyond_loopback())),
             Err(_) if bracketed.is_some() => {
                 return Err(invalid("the host in brackets is not an IPv6 address"));
             }
@@ -112,7 +119,7 @@ impl Address {
         if self.loopback_only {
             usable.retain(|address| address.ip().is_loopback());
             if usable.is_empty() {
-                return Err(BEYOND_LOOPBACK.to_owned());
+                return Err(beyond_loopback().to_owned());
             }
         }
         usable.truncate(max);

@@ -322,7 +322,11 @@ impl Cluster {
             waiting: _,
         } = config;
         timing.validate()?;
-        ConfigError::unless(nodes != Some(0), "nodes", "must be at least 1")?;
+        ConfigError::unless(
+            nodes != Some(0),
+            crdt_core::advice("nodes", "--nodes"),
+            "must be at least 1",
+        )?;
         let identity = identity.ok_or(JoinError::NoIdentity)?;
         if mode != Mode::Bootstrap && seeds.is_empty() && peers.is_empty() {
             return Err(JoinError::NoSeeds);
