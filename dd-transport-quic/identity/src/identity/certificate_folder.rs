@@ -290,7 +290,7 @@ mod tests {
         assert_eq!(identity(&path, "b").node().as_str(), "b");
 
         let error = folder.issue(&shop, &ids(&["c", "b"])).unwrap_err();
-        assert!(error.to_string().contains("--replace"), "{error}");
+        assert!(error.to_string().contains("::replace"), "{error}");
         let error = folder.issue(&"mall".parse().unwrap(), &ids(&["c"]));
         let error = error.unwrap_err().to_string();
         assert!(error.contains("choose another directory"), "{error}");
