@@ -8,19 +8,22 @@ mod context;
 mod cow_map;
 mod edit;
 mod element;
-mod exhaustive;
 mod field_names;
 mod finger;
 mod former_names;
 mod golden;
-mod hostile;
 mod large;
-mod laws;
 mod leaf;
 mod list;
 mod nesting;
-mod reconciliation;
 mod seals;
 mod situations;
+#[allow(
+    dead_code,
+    unused_imports,
+    unused_macros,
+    reason = "shared with another suite"
+)]
+#[path = "../support/mod.rs"]
 mod support;
 mod traps;

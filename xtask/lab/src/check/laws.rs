@@ -29,7 +29,7 @@ impl Laws {
             "--package",
             "dd-suites",
             "--test",
-            "core",
+            "histories",
             "--",
             "laws::",
             "exhaustive::",
