@@ -79,7 +79,7 @@ impl fmt::Display for Paced {
 
 /// A connection that sends the same commands for many key numbers.
 pub(super) struct Load {
-    client: Client,
+    pub(super) client: Client,
     /// The commands for one key and the offsets of its number in them, by number of digits.
     encoded: [(Vec<u8>, Vec<usize>); DIGITS],
     /// The number of digits to which key numbers are padded with zeros.

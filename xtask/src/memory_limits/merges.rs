@@ -79,6 +79,8 @@ pub(super) fn large_values(run: &Run, sides: Sides, storage: Storage, kill: Kill
         Kill::Nobody => nodes.set_isolated(CUT_OFF, false),
         Kill::Sender | Kill::Receiver => heal_and_kill(run, &mut nodes, kill)?,
     }
+    // The first node may have been restarted.
+    majority.client = nodes.client(0)?;
     cache::check_writable(run, &mut nodes, &mut majority)?;
     check_none_lost(run, &mut nodes, "session:old:", SESSIONS)?;
     check_none_lost(run, &mut nodes, "session:majority:", SESSIONS)?;
