@@ -210,7 +210,8 @@ pub(crate) enum Body {
     Features(u64, NodeState),
     /// The sender's clock, in milliseconds since the Unix epoch.
     Clock(u64),
-    /// The receiver's events that are on the sender's disk.
+    /// The receiver's events that are on the sender's disk. A receiver that is leaving may get
+    /// those of all origins.
     Kept(Context),
     /// Asks whether the receiver has all of the sender's events up to `newest`.
     Confirm {

@@ -20,6 +20,8 @@ const ASKED_AT: u64 = 1 << 20;
 const CLOCK_RESPONSE: u64 = 1 << 21;
 /// Feature bit: the sender is about to leave the cluster.
 const LEAVING: u64 = 1 << 22;
+/// Feature bit: only the events on the sender's disk count in the receiver's hand-over.
+const HAND_OVER_TO_DISK: u64 = 1 << 23;
 /// Maximum number of unsettled origins that are sent, so that they fit in a frame. An origin is
 /// unsettled if some of its events may have arrived ahead of their causes.
 const MAX_UNSETTLED: usize = 2048;
@@ -35,6 +37,9 @@ pub(crate) struct NodeState {
     pub(crate) lag_secs: u64,
     /// Whether the sender is about to leave the cluster.
     pub(crate) is_leaving: bool,
+    /// Whether the receiver, which is leaving, may only count the events on the sender's disk. The
+    /// sender then reports all of those, not only the receiver's own.
+    pub(crate) hand_over_to_disk: bool,
 }
 
 /// The sender's state in the cluster clock protocol.
@@ -82,6 +87,9 @@ impl NodeState {
         }
         if self.is_leaving {
             features |= LEAVING;
+        }
+        if self.hand_over_to_disk {
+            features |= HAND_OVER_TO_DISK;
         }
         w.varint(features);
         if !self.unsettled.is_empty() {
@@ -135,6 +143,7 @@ impl NodeState {
         }
         state.clock.wants_reading = features & WANTS_READING != 0;
         state.is_leaving = features & LEAVING != 0;
+        state.hand_over_to_disk = features & HAND_OVER_TO_DISK != 0;
         Ok(state)
     }
 }

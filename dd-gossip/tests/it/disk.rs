@@ -415,6 +415,34 @@ fn commit(net: &mut Net, disk: &mut NodeDisk) {
     net.run_millis(100);
 }
 
+/// Returns whether `name` can hand over its data within a second.
+fn hands_over(net: &mut Net, name: &str) -> bool {
+    assert!(net[name].try_announce_leave());
+    let events = net[name].context().clone();
+    let refresh = net[name].begin_refresh().unwrap();
+    net.run_millis(1_000);
+    net[name].end_refresh(refresh);
+    net[name].is_handed_over(&events)
+}
+
+#[test]
+fn a_hand_over_counts_only_disks_that_confirm_writes_or_are_sick() {
+    let (mut net, [_, _, mut of_c]) = with_disks();
+    net.write::<PnCounter>("b", "hits", |hits| hits.add(3));
+    net.run_millis(1_000);
+    assert!(!hands_over(&mut net, "a"), "all have it in memory");
+    commit(&mut net, &mut of_c);
+    assert!(hands_over(&mut net, "a"));
+
+    let mut net = Net::mesh(&["a", "b"]);
+    net.write::<PnCounter>("a", "hits", |hits| hits.add(3));
+    for is_sick in [true, false] {
+        let now = net.now;
+        net["b"].set_disk_sick(now, is_sick);
+        assert_eq!(hands_over(&mut net, "a"), !is_sick);
+    }
+}
+
 #[test]
 fn persisted_nodes_confirm_writes_and_vote_after_power_loss() {
     let (mut net, mut disks) = with_disks();

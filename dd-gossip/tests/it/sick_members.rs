@@ -190,6 +190,28 @@ fn a_member_that_answers_no_request_does_not_hold_up_a_lost_push() {
     assert!(stores(&net, "a", "cause") && stores(&net, "a", "effect"));
 }
 
+#[test]
+fn a_member_that_receives_no_request_does_not_hold_up_a_lost_push() {
+    let mut net = cluster(&THREE);
+    // Node a loses a push from c, and asks for it again after each later one.
+    net.pause_link("a", "c");
+    set(&mut net, "c", "lost", 100, None);
+    while net.poll("c", "a").is_some() {}
+    let write_on_c = |net: &mut Net, count| {
+        for _ in 0..count {
+            set(net, "c", "busy", 100, None);
+            net.run_millis(50);
+        }
+    };
+    write_on_c(&mut net, 2);
+
+    set(&mut net, "b", "healthy", 100, None);
+    while net.poll("b", "a").is_some() {}
+    set(&mut net, "b", "next", 100, None);
+    write_on_c(&mut net, 12);
+    assert!(stores(&net, "a", "healthy") && stores(&net, "a", "next"));
+}
+
 /// Cuts off `a`, the standby of a pair, while `b` extends a session. Returns whether it survives.
 fn session_survives(prepare_standby: impl FnOnce(&mut Net)) -> bool {
     let mut net = cluster(&["a", "b"]);

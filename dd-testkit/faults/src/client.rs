@@ -193,6 +193,7 @@ impl Client {
         });
         let update = |change: &dyn Fn(&mut Write)| change(&mut history.writes.borrow_mut()[index]);
 
+        let previous = history.world.latest_event(self.node);
         let reply = self.call(commands).await;
         if let Err(Interrupted::Refused(_)) = reply {
             update(&|write| write.kind = "refused");
@@ -208,7 +209,9 @@ impl Client {
         self.acknowledged.extend(event.map(|event| (index, event)));
 
         if self.rng.chance(20) {
-            let is_replicated = self.replicate(event).await?;
+            // If the write changed nothing, `WAIT` counts the nodes that confirmed an earlier one.
+            let new_event = event.filter(|_| event != previous);
+            let is_replicated = self.replicate(new_event).await?;
             update(&|write| write.is_replicated = is_replicated);
         } else if self.rng.chance(2) {
             let is_saved = self.save(SAVE_COMMANDS[index % 2]).await?;

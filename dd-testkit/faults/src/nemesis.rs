@@ -29,6 +29,8 @@ const REPLICATION_LAG: Duration = Duration::from_millis(100);
 const TORN_COMMIT_TIME: Duration = Duration::from_millis(1100);
 /// Time that each commit takes on a slow disk.
 const SLOW_COMMIT_TIME: Duration = Duration::from_millis(2500);
+/// Time in which a write reaches a node, and the node finds that its disk is full.
+const SICK_DISK_TIME: Duration = Duration::from_secs(3);
 const SICK_DISK: Excuse = "the node's disk is sick";
 /// Quiet time between episodes. It lets every node persist what it received.
 const REST_TIME: Duration = Duration::from_millis(1500);
@@ -76,7 +78,8 @@ enum ProcessFault {
     /// Like `WrongClock`, while another member is down.
     WrongClockMemberDown,
     RollingRestart,
-    /// A node leaves the cluster and joins again with its data.
+    /// A node leaves the cluster and joins again with its data. In a long episode, it first tries
+    /// while all other disks are full.
     LeaveAndRejoin,
     /// A majority is cut off, and all its nodes try to leave at once. Those that succeed come back
     /// without their data.
@@ -382,6 +385,9 @@ impl Nemesis {
                 }
             }
             ProcessFault::LeaveAndRejoin => {
+                if duration > SICK_DISK_TIME * 2 {
+                    self.leave_beside_full_disks(victim).await;
+                }
                 if let Some(process) = world.process(victim) {
                     match process.try_leave().await {
                         // The others no longer ask it before they seal departed incarnations.
@@ -454,6 +460,31 @@ impl Nemesis {
             let saved = timeout(REST_TIME, process.run(store.persisted())).await;
             let is_saved = matches!(saved, Ok(Ok(())));
             world.expect(is_saved, "a repaired disk did not commit", (node, saved));
+        }
+    }
+
+    /// Fills the disks of all other nodes, and checks that `node` can't hand over newer writes.
+    async fn leave_beside_full_disks(&self, node: usize) {
+        let world = &self.world;
+        let mut others = world.running_nodes();
+        others.retain(|other| *other != node);
+        world.log(format!("the disks of {others:?} are full"));
+        for other in &others {
+            self.break_disk(ProcessFault::FullDisk, *other);
+        }
+        let (start, saved) = (world.now(), world.latest_event(node));
+        sleep(SICK_DISK_TIME).await;
+        let has_written = world.latest_event(node) != saved;
+        sleep(SICK_DISK_TIME).await;
+        if let Some(process) = world.process(node).filter(|_| has_written) {
+            let excuse = world.separation_from_any(node, start);
+            let excuse = excuse.filter(|_| world.config.durability != Durability::Acknowledged);
+            let failure = "a node left although no other disk had its writes";
+            world.expect_unless(excuse, !process.try_leave().await, failure, node);
+        }
+        others.iter().for_each(|other| world.repair_disk(*other));
+        for other in others {
+            self.repair_disk(other).await;
         }
     }
 

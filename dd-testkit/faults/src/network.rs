@@ -90,6 +90,16 @@ impl State {
         self.faults.insert(direction, Trouble::ongoing(excuse));
     }
 
+    /// Records that frames from `from` to `to` queue up until `end`.
+    fn record_backlog(&mut self, from: &NodeId, to: &NodeId, end: Instant) {
+        let link = (from.clone(), to.clone());
+        let end = end - self.epoch;
+        let backlog = self.backlogs.entry(link).or_default();
+        if backlog.since(end).is_none() {
+            *backlog = Trouble::until("the link is busy", end);
+        }
+    }
+
     fn is_blocked(&self, from: &NodeId, to: &NodeId) -> bool {
         !self.blocked.is_empty() && self.blocked.contains(&(from.clone(), to.clone()))
     }
@@ -348,11 +358,16 @@ impl Transport for SlowTransport {
 
     fn send(&mut self, peer: &NodeId, frame: Bytes) -> Result<(), SendError> {
         let queue = self.queues.get_mut(peer).ok_or(SendError::NotConnected)?;
+        let mut state = self.state.lock();
         if queue.bytes >= SEND_WINDOW {
             queue.was_full = true;
+            // On a link with a high latency, frames wait for the window rather than in the queue.
+            let opens_at = queue.frames.front().map(|(due, _)| *due);
+            if let Some(due) = opens_at.filter(|due| *due > Instant::now() + BUSY_DELAY) {
+                state.record_backlog(self.inner.node(), peer, due);
+            }
             return Err(SendError::Full);
         }
-        let mut state = self.state.lock();
         let link = state.link(self.inner.node(), peer);
         let micros = frame.len() as u64 * 1_000_000 / link.bytes_per_sec;
         let earliest = Instant::now() + link.latency;
@@ -364,9 +379,7 @@ impl Transport for SlowTransport {
         let due = start + Duration::from_micros(micros);
         queue.frames.push_back((due, frame));
         if due > earliest + BUSY_DELAY {
-            let backlog = Trouble::until("the link is busy", due - state.epoch);
-            let link = (self.inner.node().clone(), peer.clone());
-            state.backlogs.insert(link, backlog);
+            state.record_backlog(self.inner.node(), peer, due);
         }
         Ok(())
     }

@@ -42,6 +42,7 @@ const CHECKS: &[&str] = &[
     "the cluster did not converge",
     "a repaired disk did not commit",
     "a member could not be removed",
+    "a node left although no other disk had its writes",
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -164,7 +165,7 @@ impl World {
         let mut config = StoreConfig::default();
         config.max_memory = Some(MaxMemory::new(MEMORY_LIMIT).with_ceiling(2 * MEMORY_LIMIT));
         if let Some(SmallMemory { limit, evict }) = small_memory {
-            config.max_memory = Some(MaxMemory::new(limit));
+            config.max_memory = Some(MaxMemory::new(limit).with_ceiling(2 * MEMORY_LIMIT));
             config.evict = evict;
         }
         if rng.chance(15) {

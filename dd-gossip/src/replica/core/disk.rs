@@ -35,6 +35,16 @@ impl Disk {
         self.acknowledges
     }
 
+    pub(crate) fn written(&self) -> &Context {
+        &self.written
+    }
+
+    /// Returns `true` if a leaving peer may only count the events on this disk, because writes are
+    /// confirmed from disk or because the others may never reach it.
+    pub(crate) fn decides_hand_over(&self) -> bool {
+        (self.acknowledges || self.is_sick) && holds!("hand-over-counts-disks")
+    }
+
     /// Returns `true` if this node's copy of `events` counts towards a write quorum, because the
     /// events are on disk or the quorum does not require persistence.
     pub(crate) fn confirms(&self, events: &Context) -> bool {

@@ -85,8 +85,7 @@ impl Core {
         if let Some(process) = &peer.process {
             peer.last_context = process.known.whole();
             let comes = process.catch_up.incoming.under_way();
-            let is_queued = process.control.asks();
-            let is_asked = process.catch_up.asked.is_some() || is_queued;
+            let is_asked = process.catch_up.asked.is_some();
             was_asked = is_asked || comes.is_some_and(|kind| kind != SyncKind::Push);
         }
         let must_answer = peer.must_answer();
@@ -256,6 +255,7 @@ impl Core {
         let process = self.peers.process_mut(node)?;
         process.push.reported_lag = Duration::from_secs(state.lag_secs);
         process.is_leaving = state.is_leaving;
+        process.on_disk = state.hand_over_to_disk.then(Context::new);
         Ok(())
     }
 
@@ -313,6 +313,11 @@ impl Core {
         let process = self.peers.process_mut(node)?;
         process.control.add(ControlFrame::Answer { number, hash });
         process.comparison.record_query(number);
+        if process.is_leaving {
+            let reports_disk = self.disk.decides_hand_over();
+            process.control.add(ControlFrame::Features);
+            process.control.add_if(reports_disk, ControlFrame::Kept);
+        }
         Ok(())
     }
 
@@ -347,12 +352,15 @@ impl Core {
         Ok(())
     }
 
-    /// Records which of our events a peer has on its disk.
+    /// Records which events a peer has on its disk.
     pub(crate) fn handle_persisted_report(
         &mut self,
         node: &NodeId,
         context: &Context,
     ) -> Result<(), FrameError> {
+        if let Some(on_disk) = &mut self.peers.process_mut(node)?.on_disk {
+            on_disk.clone_from(context);
+        }
         let context = context.restrict([self.config.replica]);
         // Ignore the report if the peer has declared our incarnation ended. We detect that
         // case when the peer reports its context.
@@ -408,9 +416,7 @@ impl Core {
                 .compare_with_source(now, node, self.keys.context(), &self.peers);
             self.record_progress(now);
         } else {
-            process
-                .control
-                .add(ControlFrame::Context { asks: ask && takes });
+            process.queue_context(now, ask && takes);
             process.catch_up.deferred = !ask && !is_reader && takes;
         }
         Ok(equal)
@@ -477,10 +483,9 @@ impl Core {
         if missing && !process.catch_up.is_under_way(then) {
             // If every context report were answered, two replicas that are both catching up from a
             // third would exchange contexts endlessly.
-            let answers = asks || ask != WantKind::Nothing;
-            let asks_now = asks || process.control.asks();
-            let due = ControlFrame::Context { asks: asks_now };
-            process.control.add_if(answers, due);
+            if asks || ask != WantKind::Nothing {
+                process.queue_context(now, asks);
+            }
             process.catch_up.deferred = !asks;
         }
         self.record_progress(now);

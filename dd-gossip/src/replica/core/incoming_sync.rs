@@ -491,7 +491,7 @@ impl Core {
         let process = self.peers.process_mut(node)?;
         process.catch_up.deferred_at = tries_again.then_some(now);
         process.catch_up.incoming.give_up();
-        process.control.add(ControlFrame::Context { asks: ask });
+        process.queue_context(now, ask);
         process.catch_up.deferred = !ask;
         Ok(())
     }

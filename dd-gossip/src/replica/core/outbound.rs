@@ -115,16 +115,20 @@ impl Core {
             clock,
             lag_secs: process.push.lag.as_secs(),
             is_leaving,
+            hand_over_to_disk: process.is_leaving && self.disk.decides_hand_over(),
         };
         let features = self.role.features_for(node, &self.peers, &self.regions);
         Some(Body::Features(features, state))
     }
 
     /// Builds the report of which events of `node` are on our disk. The peer does not need to know
-    /// about those of other origins.
+    /// about those of other origins, unless it is handing over its data.
     pub(crate) fn persisted_frame(&self, node: &NodeId) -> Option<Body> {
-        let replica = self.peers.process(node)?.replica;
-        self.disk.events_of(replica).map(Body::Kept)
+        let process = self.peers.process(node)?;
+        match process.is_leaving {
+            true => Some(Body::Kept(self.disk.written().truncated(MAX_CONTEXT))),
+            false => self.disk.events_of(process.replica).map(Body::Kept),
+        }
     }
 
     /// Builds a request to confirm that `node` has our events up to `newest`.
@@ -228,7 +232,7 @@ impl Core {
         comparison.reported.union(&part);
         let is_last = comparison.unreported.is_empty();
         if is_last && asks {
-            process.catch_up.asked = Some(now);
+            process.catch_up.asked.get_or_insert(now);
             process.catch_up.deferred = false;
         }
         process

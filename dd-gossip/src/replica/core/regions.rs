@@ -556,7 +556,7 @@ impl Core {
             other.is_backup_gateway = true;
         }
         if let Ok(process) = self.peers.process_mut(&expected.node) {
-            process.control.add(ControlFrame::Context { asks: true });
+            process.queue_context(now, true);
         }
     }
 

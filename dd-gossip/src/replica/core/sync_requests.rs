@@ -9,6 +9,20 @@ use crate::replica::core::peers::Peers;
 use crate::replica::core::pushes::MAX_PUSH_EVENTS;
 use crate::{NodeId, Time};
 
+impl Process {
+    /// Queues a report of our context. If `asks` is set, it also requests the events that we lack.
+    ///
+    /// The request counts from now, because several digests can arrive before it is sent. Repeating
+    /// it does not restart the wait, or a peer that gets none of our frames would block the others.
+    pub(crate) fn queue_context(&mut self, now: Time, asks: bool) {
+        if asks && (self.catch_up.asked.is_none() || !holds!("repeated-request-keeps-its-age")) {
+            self.catch_up.asked = Some(now);
+        }
+        let asks = asks || self.control.asks();
+        self.control.add(ControlFrame::Context { asks });
+    }
+}
+
 impl Peers {
     /// Restarts the comparisons that were deferred in favour of a peer that has since disconnected
     /// or stopped responding.
@@ -51,13 +65,8 @@ impl Core {
         let timing = self.config.timing;
         let then = now.before(if is_urgent { timing.hold } else { timing.retry });
         let others = self.peers.values().filter(|peer| peer.node != *node);
-        let mut others = others.filter_map(|peer| Some((peer, peer.process.as_ref()?)));
-        !others.any(|(peer, process)| {
-            // Count requests that are queued but not sent yet, because several digests can arrive
-            // together and each could trigger one. Ignore requests queued for an unresponsive peer.
-            let will_be = process.control.asks() && peer.seen >= then;
-            will_be || process.catch_up.is_under_way(then)
-        })
+        let mut others = others.filter_map(|peer| peer.process.as_ref());
+        !others.any(|process| process.catch_up.is_under_way(then))
     }
 
     /// Returns true if we follow the pushes of `node`, or have seen its context and lack no more

@@ -6,6 +6,9 @@
 //! A node first announces that it is leaving, and then queries its peers. A peer's announcement
 //! precedes its later responses. If a response arrives without one, the peer had the reported
 //! events before it began to leave, and has to hand them over itself.
+//!
+//! If a peer confirms writes from disk, or its disk is sick, it also reports what that disk has
+//! before it responds. Only those events count, because one crash would lose the rest.
 
 use crdt_core::{Context, holds};
 
@@ -41,7 +44,10 @@ impl Quorum {
         };
         let has_events = |process: &Process| {
             let heard = process.comparison.heard.as_ref();
-            process.comparison.heard_covers > since && heard.is_some_and(|it| events.is_subset(it))
+            let on_disk = process.on_disk.as_ref();
+            process.comparison.heard_covers > since
+                && heard.is_some_and(|it| events.is_subset(it))
+                && on_disk.is_none_or(|it| events.is_subset(it))
         };
         core.is_reader() || events.is_empty() || self.is_majority_with(core, has_events)
     }

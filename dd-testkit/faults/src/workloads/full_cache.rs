@@ -4,6 +4,7 @@
 use dd_testkit::Rng;
 
 use super::memory::LONG_TTL_SECS;
+use super::memory_ceiling::{MEASURE_TIME, is_refused};
 use super::payload::payload;
 use super::{Setup, Workload, start};
 use crate::client::{Client, Step};
@@ -45,7 +46,17 @@ impl Workload for FullCache {
     async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
         let key = client.rng.next_u64() >> 32;
         let command = format!("SET fill:{key} {} EX {LONG_TTL_SECS}", payload(key));
-        client.call(&command).await.map(drop)
+        let start = client.world().now();
+        let outcome = client.call(&command).await;
+        let process = client.world().process(client.node);
+        match process.and_then(|it| {
+            it.at_ceiling
+                .get()
+                .since(start.saturating_sub(MEASURE_TIME))
+        }) {
+            Some(_) => is_refused(outcome).map(drop),
+            None => outcome.map(drop),
+        }
     }
 
     async fn check(&self, client: &mut Client, (): &mut ()) -> Step {

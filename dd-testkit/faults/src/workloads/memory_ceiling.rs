@@ -15,7 +15,7 @@ use crate::client::{Client, Interrupted, Step};
 use crate::health::Trouble;
 
 /// Time after which a node has noticed a change of its resident memory.
-const MEASURE_TIME: Duration = Duration::from_millis(20);
+pub(super) const MEASURE_TIME: Duration = Duration::from_millis(20);
 const CEILING_ERROR: &str = "OOM this node is close to its memory ceiling";
 
 pub(super) struct MemoryCeiling;
@@ -39,7 +39,7 @@ async fn set_pressure(client: &Client, is_at_ceiling: bool) -> Step {
 }
 
 /// Returns `true` if a node at its ceiling refused the step, and passes on any other error.
-fn is_refused<T>(outcome: Step<T>) -> Step<bool> {
+pub(super) fn is_refused<T>(outcome: Step<T>) -> Step<bool> {
     match outcome {
         Err(Interrupted::Refused(error)) if error.starts_with(CEILING_ERROR) => Ok(true),
         outcome => outcome.map(|_| false),

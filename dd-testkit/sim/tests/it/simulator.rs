@@ -17,16 +17,16 @@ fn traces_match_the_pinned_hashes() {
             Err(failure) => panic!("{failure}"),
         });
     let expected = [
-        "0: 299b9e5fc31c76b3",
+        "0: f0750b030e4ff4d6",
         "1: 615709e5ff7ca818",
         "2: 4f16aa7f38cb5be9",
-        "8: bbf1e4b0ba3c3d1a",
-        "77: 92f33704df9a861e",
-        "4096: edf593badf64150e",
+        "8: 429df0a141cf79bf",
+        "77: 346fdefbf716b92a",
+        "4096: 1ee69ac0fbadca4d",
         "6: 50492771fd4307ff",
         "4: dad3635ba510a8c4",
         "14: da59ebfded3ea252",
-        "7: bdb85c0159e57015",
+        "7: f6b046294b5432b2",
     ];
     assert_eq!(traces, expected);
 }

@@ -11,7 +11,8 @@ pub(crate) struct CatchUp {
     pub(crate) first_context: Option<Context>,
     /// When the peer reported a context with events that we were missing, and that context.
     pub(crate) missing: Option<(Time, Context)>,
-    /// When we requested missing events from the peer. Cleared once they arrive.
+    /// When we first requested missing events from the peer, or last received some of them.
+    /// Cleared once all have arrived.
     pub(crate) asked: Option<Time>,
     /// Whether the peer has events that we are missing, but we postponed the request because we are
     /// already fetching from another peer.

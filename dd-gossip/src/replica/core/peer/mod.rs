@@ -132,6 +132,8 @@ pub(crate) struct Process {
     pub(crate) wants_sync: bool,
     /// Whether the peer has announced that it is about to leave the cluster.
     pub(crate) is_leaving: bool,
+    /// The events on the peer's disk, if we are leaving and only these count in our hand-over.
+    pub(crate) on_disk: Option<Context>,
 }
 
 /// State of the outgoing syncs to a peer, which run one at a time.
@@ -265,6 +267,7 @@ impl Process {
             outgoing: Outgoing::default(),
             wants_sync: false,
             is_leaving: false,
+            on_disk: None,
         }
     }
 
