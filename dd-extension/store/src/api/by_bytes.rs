@@ -226,7 +226,7 @@ impl ByteStore {
     /// Returns true if this process has reached 90% of its [memory ceiling](crate::MaxMemory), and
     /// should free the memory that it holds for clients.
     pub fn is_memory_critical(&self) -> bool {
-        self.0.inner.memory.is_critical(self.0.inner.now())
+        self.0.inner.memory.check_critical(self.0.inner.now())
     }
 
     /// Returns the process's resident memory in bytes, if the operating system reports it.

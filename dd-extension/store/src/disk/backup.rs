@@ -152,7 +152,7 @@ impl Stream {
     /// Returns true if memory is short and the store has changed since the backup began, so that
     /// the backup's snapshot keeps old values in memory.
     fn pins_scarce_memory(&self) -> bool {
-        self.store.memory.is_critical(self.store.now())
+        self.store.memory.check_critical(self.store.now())
             && *self.store.replica.read().state().context() != self.context
     }
 }

@@ -340,7 +340,7 @@ impl Store {
     /// may exceed the memory limit by 10%, so that the backup of a full store fits.
     fn check_room_to_restore(&self, now: Time) -> Result<(), StoreError> {
         let memory = &self.inner.memory;
-        if memory.is_critical(now) {
+        if memory.check_critical(now) {
             return Err(StoreError::MemoryCeiling);
         }
         // Only allow the extra 10% if our own usage is near our limit. Otherwise the member that is

@@ -59,7 +59,7 @@ struct Source<'s> {
 
 impl Source<'_> {
     fn read(&mut self, at: u64, into: &mut [u8]) -> io::Result<usize> {
-        self.is_cancelled = self.store.memory.is_critical(self.store.now());
+        self.is_cancelled = self.store.memory.check_critical(self.store.now());
         if self.is_cancelled {
             return Err(ErrorKind::OutOfMemory.into());
         }

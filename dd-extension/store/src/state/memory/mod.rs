@@ -202,15 +202,16 @@ impl Memory {
         state.peak
     }
 
-    /// Returns true if the process is so close to its ceiling that it must shed load.
-    pub(crate) fn is_critical(&self, now: Time) -> bool {
+    /// Returns true if the process is so close to its ceiling that it must shed load. May measure
+    /// the process and release memory.
+    pub(crate) fn check_critical(&self, now: Time) -> bool {
         let ceiling = &mut self.state.lock().ceiling;
         ceiling
             .as_mut()
-            .is_some_and(|ceiling| ceiling.is_critical(now))
+            .is_some_and(|ceiling| ceiling.check_critical(now))
     }
 
-    /// Like [`is_critical`](Self::is_critical) for a given reading, and without side effects.
+    /// Like [`check_critical`](Self::check_critical) for a given reading, and without side effects.
     pub(crate) fn is_near_ceiling(&self, resident: u64) -> bool {
         let ceiling = &self.state.lock().ceiling;
         ceiling.as_ref().is_some_and(|it| it.is_near(resident))

@@ -76,8 +76,9 @@ impl Ceiling {
         self.resident
     }
 
-    /// Returns true if the process is so close to the ceiling that it must shed load.
-    pub(super) fn is_critical(&mut self, now: Time) -> bool {
+    /// Returns true if the process is so close to the ceiling that it must shed load. May measure
+    /// the process and release memory.
+    pub(super) fn check_critical(&mut self, now: Time) -> bool {
         self.read(now) >= self.percent(CRITICAL_PERCENT)
     }
 
