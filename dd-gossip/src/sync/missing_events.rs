@@ -463,7 +463,7 @@ impl LiveListing {
     }
 
     /// Adds the next live dots to `part`, up to about `weight` bytes.
-    pub(crate) fn add_kept(
+    pub(crate) fn add_live_dots(
         &mut self,
         snapshot: &Snapshot,
         peer: &Context,

@@ -207,7 +207,7 @@ pub(crate) struct Base {
 impl SharedPush {
     /// Returns a copy to cache for other peers. Returns `None` if the push has several messages or
     /// a large one, because caching it would retain a lot of obsolete data.
-    pub(crate) fn for_others(&self) -> Option<Self> {
+    pub(crate) fn to_cacheable(&self) -> Option<Self> {
         let is_small = self.push.ended && self.push.message.len() <= MAX_SHARED;
         is_small.then(|| self.clone())
     }
@@ -581,7 +581,7 @@ impl OutgoingSync {
         if !waits {
             let rest = weight.saturating_sub(missing);
             let listing = reconciliation.listing();
-            listing.add_kept(snapshot, peer_context, rest, &mut part);
+            listing.add_live_dots(snapshot, peer_context, rest, &mut part);
         }
         part.unit.normalize();
         let is_searching = self.walk.is_searching();

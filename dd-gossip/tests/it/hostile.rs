@@ -326,7 +326,7 @@ fn frames_bound_to_another_process_are_ignored() {
 
 /// Returns the frames of a sync: `padding` empty messages, three messages with data, and the end
 /// marker.
-fn exchange(scripted: &mut ScriptedPeer, padding: usize) -> Vec<Bytes> {
+fn sync_frames(scripted: &mut ScriptedPeer, padding: usize) -> Vec<Bytes> {
     let a = scripted.replica;
     let set = crdt_core::Shape::of::<OrSet<String>>();
     // With enough empty messages at the start, the sync is too long to be buffered, and is applied
@@ -346,7 +346,7 @@ fn exchange(scripted: &mut ScriptedPeer, padding: usize) -> Vec<Bytes> {
 fn duplicate_frames_are_ignored() {
     let mut b = Replica::new(config("b", &["a"]), Time::ZERO);
     let mut scripted = ScriptedPeer::connect("a", &mut b, config("b", &[]).nonce);
-    let frames = exchange(&mut scripted, 0);
+    let frames = sync_frames(&mut scripted, 0);
     for at in 0..frames.len() {
         for repeated in frames[..=at].iter().rev() {
             assert_eq!(scripted.send(&mut b, repeated), Ok(()));
@@ -395,7 +395,7 @@ fn lost_frame_aborts_the_sync_without_adopting_its_context() {
     for (padding, lost) in cases.into_iter().flatten() {
         let mut b = Replica::new(config("b", &["a"]), Time::ZERO);
         let mut scripted = ScriptedPeer::connect("a", &mut b, config("b", &[]).nonce);
-        let mut frames = exchange(&mut scripted, padding);
+        let mut frames = sync_frames(&mut scripted, padding);
         let late = frames.remove(padding + lost);
         for frame in frames.iter().chain([&late]) {
             assert_eq!(scripted.send(&mut b, frame), Ok(()));
@@ -428,8 +428,8 @@ fn end_without_a_sync_is_not_adopted() {
     for (padding, applied) in [(0, 0), (craft::SHORT_SYNC_FRAMES, 1)] {
         let mut b = Replica::new(config("b", &["a"]), Time::ZERO);
         let mut scripted = ScriptedPeer::connect("a", &mut b, config("b", &[]).nonce);
-        let old = exchange(&mut scripted, padding);
-        let new = exchange(&mut scripted, padding);
+        let old = sync_frames(&mut scripted, padding);
+        let new = sync_frames(&mut scripted, padding);
         for frame in old[..=padding].iter().chain(&new[..=padding]) {
             assert_eq!(scripted.send(&mut b, frame), Ok(()));
         }

@@ -311,11 +311,11 @@ impl CountGuard {
         handle.refreshed(Consistency::All).await?;
         self.has_all_claims = true;
         let (mut checked, mut nodes) = (Ok(()), Vec::new());
-        let is_over = |replica: &Replica| {
+        let is_finished = |replica: &Replica| {
             (checked, nodes) = (count.check(replica), count.awaited_nodes(replica));
             checked.is_err() || nodes.is_empty()
         };
-        match handle.wait_until(timeout, is_over).await? {
+        match handle.wait_until(timeout, is_finished).await? {
             true => Ok(checked?),
             false => Err(CountBudgetError::Permits { nodes }),
         }

@@ -151,9 +151,9 @@ pub struct SubscriptionAll<T> {
 #[derive(Debug)]
 enum Scan {
     /// Scanning the keys in the store.
-    There(Option<Name>),
+    Stored(Option<Name>),
     /// Scanning the previously delivered keys, to find deletes that were not tracked individually.
-    Told(Option<Name>),
+    Delivered(Option<Name>),
     Done,
 }
 
@@ -167,7 +167,7 @@ impl<T: Crdt> SubscriptionAll<T> {
             dirty,
             delivered: BTreeMap::new(),
             waiting: BTreeMap::new(),
-            scan: Scan::There(None),
+            scan: Scan::Stored(None),
             initial: true,
             end: CloseSignal::default(),
             coop: CoopBudget::default(),
@@ -245,7 +245,7 @@ impl<T: Crdt> SubscriptionAll<T> {
     /// Advances the scan by one page. Returns false if no scan is in progress.
     fn next_page(&mut self, store: &Inner) -> bool {
         match std::mem::replace(&mut self.scan, Scan::Done) {
-            Scan::There(after) => {
+            Scan::Stored(after) => {
                 let list =
                     |prefix: &[u8], after: Option<&[u8]>, limit| store.keys(prefix, after, limit);
                 let page = self.keys.page(list, after.as_deref(), PAGE_SIZE);
@@ -255,19 +255,19 @@ impl<T: Crdt> SubscriptionAll<T> {
                     UNKNOWN_CHANGE_COUNT
                 };
                 if let Some(last) = page.last() {
-                    self.scan = Scan::There(Some(last.clone()));
+                    self.scan = Scan::Stored(Some(last.clone()));
                 } else if !std::mem::take(&mut self.initial) {
-                    self.scan = Scan::Told(None);
+                    self.scan = Scan::Delivered(None);
                 }
                 self.waiting = page.into_iter().map(|name| (name, changes)).collect();
                 true
             }
-            Scan::Told(after) => {
+            Scan::Delivered(after) => {
                 let after = after.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
                 let delivered = self.delivered.range::<Name, _>((after, Bound::Unbounded));
                 let page: Vec<&Name> = delivered.map(|(name, _)| name).take(PAGE_SIZE).collect();
                 if let Some(last) = page.last() {
-                    self.scan = Scan::Told(Some(Name::clone(last)));
+                    self.scan = Scan::Delivered(Some(Name::clone(last)));
                 }
                 let gone = |name: &&Name| store.value(name, &self.shape).is_none();
                 let gone = page.into_iter().filter(gone).cloned();
@@ -281,7 +281,7 @@ impl<T: Crdt> SubscriptionAll<T> {
     fn take_dirty(&mut self) -> bool {
         let mut due = self.dirty.due.lock();
         if std::mem::take(&mut due.all) {
-            self.scan = Scan::There(None);
+            self.scan = Scan::Stored(None);
             return true;
         }
         self.waiting = std::mem::take(&mut due.keys);

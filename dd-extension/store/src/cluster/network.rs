@@ -46,7 +46,7 @@ pub(crate) enum NetworkEvent {
 
 impl NetworkEvent {
     /// Returns the peer that this event shows to be alive, if any.
-    pub(crate) fn heard(&self) -> Option<&NodeId> {
+    pub(crate) fn live_peer(&self) -> Option<&NodeId> {
         match self {
             Self::Transport(
                 TransportEvent::Frame { peer, .. } | TransportEvent::Writable { peer },

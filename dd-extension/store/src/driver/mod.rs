@@ -282,7 +282,7 @@ impl Driver {
             () = self.store.driver.wakeup.notified(), if !has_more_work => WakeReason::Work,
             () = poll_fn(|cx| timer.as_mut().poll(cx)), if !has_more_work => WakeReason::Work,
         };
-        self.store.awake();
+        self.store.mark_awake();
         self.store.record_stall(self.store.now().since(late_from));
         reason
     }
@@ -637,7 +637,7 @@ impl Driver {
                 () = store.driver.wakeup.notified() => continue,
                 () = sleep_until(store.instant(deadline.unwrap_or(now))), if deadline.is_some() => continue,
             };
-            if event.heard().is_some_and(|peer| lacking.contains(peer)) {
+            if event.live_peer().is_some_and(|peer| lacking.contains(peer)) {
                 silent_at = Instant::now() + SILENCE_LIMIT;
             }
             let permit = write_permits.read().await;

@@ -117,7 +117,7 @@ pub(crate) struct LifecycleFlags {
 pub(crate) struct DriverWaker {
     pub(crate) wakeup: Notify,
     /// The driver's next wakeup in nanoseconds since startup, or `u64::MAX` while it is awake.
-    /// `Inner::sleep` sets it under the replica lock, and `Inner::awake` resets it without the
+    /// `Inner::sleep` sets it under the replica lock, and `Inner::mark_awake` resets it without the
     /// lock.
     sleeps_until: AtomicU64,
 }
@@ -238,7 +238,7 @@ impl Inner {
     }
 
     /// Records that the driver is awake.
-    pub(crate) fn awake(&self) {
+    pub(crate) fn mark_awake(&self) {
         self.driver.sleeps_until.store(u64::MAX, Ordering::Relaxed);
     }
 

@@ -250,17 +250,17 @@ impl Subscribers {
         behind.get()
     }
 
-    pub(crate) fn each(&self, tell: impl Fn(&DirtyKeys)) {
+    pub(crate) fn each(&self, notify: impl Fn(&DirtyKeys)) {
         for watchers in [&self.by_key, &self.by_prefix] {
             watchers
                 .lock()
                 .values()
                 .flatten()
-                .for_each(|dirty| tell(dirty));
+                .for_each(|dirty| notify(dirty));
         }
         let by_rest = self.by_rest.lock();
         let watchers = by_rest.values().flat_map(Watchers::values).flatten();
-        watchers.for_each(|dirty| tell(dirty));
+        watchers.for_each(|dirty| notify(dirty));
     }
 }
 

@@ -40,7 +40,7 @@ pub(crate) struct Peers {
     /// The most recently touched peer, cached because handling a frame looks it up many times.
     last: Option<NodeId>,
     /// The earliest timer deadline of each peer that is not in `touched`.
-    dues: BTreeMap<NodeId, Time>,
+    deadlines: BTreeMap<NodeId, Time>,
     by_due: BTreeSet<(Time, NodeId)>,
     /// Incremented when a node joins or leaves. A multi-step protocol must start over if this
     /// changes while it runs.
@@ -85,7 +85,7 @@ impl Peers {
         if self.last.as_ref() != Some(node) {
             self.last = Some(node.clone());
             self.touched.insert(peer.node.clone());
-            if let Some(due) = self.dues.remove(node) {
+            if let Some(due) = self.deadlines.remove(node) {
                 self.by_due.remove(&(due, peer.node.clone()));
             }
         }
@@ -103,7 +103,7 @@ impl Peers {
         if !std::mem::replace(&mut self.are_all_touched, true) {
             let connected = self.all.values().filter(|peer| peer.connected);
             self.touched.extend(connected.map(|peer| peer.node.clone()));
-            self.dues.clear();
+            self.deadlines.clear();
             self.by_due.clear();
         }
         self.all.values_mut()
@@ -221,11 +221,11 @@ impl Peers {
     pub(crate) fn settle(&mut self, node: &NodeId, due: Option<Time>) {
         self.touched.remove(node);
         (self.last, self.are_all_touched) = (None, false);
-        if let Some(previous) = self.dues.remove(node) {
+        if let Some(previous) = self.deadlines.remove(node) {
             self.by_due.remove(&(previous, node.clone()));
         }
         if let Some(due) = due {
-            self.dues.insert(node.clone(), due);
+            self.deadlines.insert(node.clone(), due);
             self.by_due.insert((due, node.clone()));
         }
     }

@@ -71,7 +71,7 @@ impl PushCache {
             }
         };
         let has_others = peers.processes().nth(1).is_some();
-        self.slots[slot] = has_others.then(|| push.for_others()).flatten();
+        self.slots[slot] = has_others.then(|| push.to_cacheable()).flatten();
         Some(push)
     }
 }

@@ -163,22 +163,24 @@ fn check_places(unit: &Unit) -> Result<(), FrameError> {
     Ok(())
 }
 
-/// Checks that `path` has at least `depth` components, and a valid key and shape. `proper` caches
-/// the last valid shape.
+/// Checks that `path` has at least `depth` components, and a valid key and shape. Does not parse
+/// the shape again if it equals `last_valid_shape`.
 fn check_path<'a>(
     path: &'a Path,
     depth: usize,
-    proper: &mut Option<&'a Name>,
+    last_valid_shape: &mut Option<&'a Name>,
 ) -> Result<(), FrameError> {
     let key = path.first().map_or(0, |key| key.len());
     if path.len() < depth || !(1..=MAX_KEY).contains(&key) {
         return Err(FrameError::Untrue("a path with an invalid key"));
     }
-    let shape = path.get(1).filter(|shape| Some(*shape) != *proper);
+    let shape = path
+        .get(1)
+        .filter(|shape| Some(*shape) != *last_valid_shape);
     let Some(shape) = shape else { return Ok(()) };
     if Shape::parse(shape).is_none() {
         return Err(FrameError::Untrue("a path with an invalid shape"));
     }
-    *proper = Some(shape);
+    *last_valid_shape = Some(shape);
     Ok(())
 }

@@ -82,7 +82,7 @@ pub(crate) struct TombstoneGc {
 #[derive(Clone, Debug, Default)]
 struct ContextHistory {
     at: Time,
-    then: Context,
+    recent: Context,
     old: Context,
 }
 
@@ -91,7 +91,7 @@ impl ContextHistory {
     fn rotate(&mut self, now: Time, context: &Context, ago: Duration) {
         if now >= self.at + ago {
             self.at = now;
-            self.old = std::mem::replace(&mut self.then, context.clone());
+            self.old = std::mem::replace(&mut self.recent, context.clone());
         }
     }
 }
@@ -573,7 +573,7 @@ impl PeerProgress {
             return true;
         }
         let mut processes = self.settled.iter();
-        let is_heard = processes.all(|(_, settled)| settled.contains(tombstone.dot));
+        let is_settled_everywhere = processes.all(|(_, settled)| settled.contains(tombstone.dot));
         let runs = |replica| {
             replica == self.own || self.settled.iter().any(|(running, _)| *running == replica)
         };
@@ -584,7 +584,7 @@ impl PeerProgress {
             return false;
         }
         let is_known = !tombstone.starts_heir_run() && counted().all(runs);
-        is_heard
+        is_settled_everywhere
             && (is_known
                 || !self.any_member_absent
                 || !holds!("heir-tombstone-waits-for-absent-members"))

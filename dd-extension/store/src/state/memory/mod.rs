@@ -99,7 +99,7 @@ impl State {
         }
     }
 
-    fn is_out(&self) -> bool {
+    fn is_out_of_memory(&self) -> bool {
         self.policy.level == Level::Out
     }
 }
@@ -288,7 +288,12 @@ impl Memory {
 
     fn schedule_check(&self, state: &State) {
         let next_check_at = match self.max {
-            _ if state.is_out() || state.other.is_some() || state.policy.refuses_writes => 0,
+            _ if state.is_out_of_memory()
+                || state.other.is_some()
+                || state.policy.refuses_writes =>
+            {
+                0
+            }
             Some(_) => nanos(state.measure_at),
             None => u64::MAX,
         };
@@ -306,13 +311,13 @@ impl Inner {
             memory.has_writers.store(true, Ordering::Relaxed);
         }
         let data = memory.data.load(Ordering::Relaxed);
-        let is_over = memory.limit().is_some_and(|limit| data > limit);
-        if !is_over && nanos(now) < memory.next_check_at.load(Ordering::Relaxed) {
+        let is_over_limit = memory.limit().is_some_and(|limit| data > limit);
+        if !is_over_limit && nanos(now) < memory.next_check_at.load(Ordering::Relaxed) {
             return Ok(());
         }
         let mut state = memory.state.lock();
         // While out of memory, measure on every call, because a delete may just have freed some.
-        if now >= state.measure_at || state.is_out() || is_over {
+        if now >= state.measure_at || state.is_out_of_memory() || is_over_limit {
             memory.measure(now, &mut state);
             let next = state.policy.next(now, &state.readings);
             if next != state.policy {
@@ -324,7 +329,7 @@ impl Inner {
             state.log_level(&self.node);
             memory.schedule_check(&state);
         }
-        let local = state.is_out().then_some(&self.node);
+        let local = state.is_out_of_memory().then_some(&self.node);
         match local.or(state.other.as_ref()).cloned() {
             Some(node) => Err(StoreError::OutOfMemory { node }),
             None if state.policy.refuses_writes => Err(StoreError::MemoryCeiling),
@@ -369,7 +374,7 @@ impl Inner {
         state.log_level(&self.node);
         // Tombstones can't be freed until they are on disk, and freeing them may make room.
         if let Some(disk) = &self.disk
-            && state.is_out()
+            && state.is_out_of_memory()
             && now >= state.commit_at
             && replica.events_not_on_disk().is_some_and(|count| count > 0)
         {
