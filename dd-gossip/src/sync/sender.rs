@@ -129,7 +129,7 @@ struct Rebasing {
 #[derive(Clone, Debug)]
 pub(crate) struct SharedPush {
     base: Base,
-    brings: PushOrigins,
+    origins: PushOrigins,
     push: OutgoingSync,
 }
 
@@ -138,7 +138,7 @@ pub(crate) struct SharedPush {
 pub struct DuePush {
     pub(crate) snapshot: Snapshot,
     pub(crate) base: Base,
-    pub(crate) brings: PushOrigins,
+    pub(crate) origins: PushOrigins,
     pub(crate) sizes: Sizes,
     pub(crate) hashes: Hashes,
 }
@@ -213,16 +213,16 @@ impl SharedPush {
     }
 
     /// Returns true if this push can be reused for a peer that has the state `base` and needs the
-    /// events of the origins `brings`.
-    pub(crate) fn fits(&self, brings: &PushOrigins, base: &Base) -> bool {
-        self.brings == *brings && self.base == *base
+    /// events of `origins`.
+    pub(crate) fn fits(&self, origins: &PushOrigins, base: &Base) -> bool {
+        self.origins == *origins && self.base == *base
     }
 
     /// Returns true if the push is up to date with our current context `here`, or is large enough
     /// to be worth sending anyway.
     pub(crate) fn is_current(&self, here: &Context) -> bool {
         let then = self.push.context();
-        match self.brings {
+        match self.origins {
             // Events from other origins do not matter, and newer local events go in the next push.
             PushOrigins::Own(own) => {
                 let newest = then.max(own);
@@ -275,17 +275,17 @@ impl OutgoingSync {
         let DuePush {
             snapshot,
             base,
-            brings,
+            origins,
             sizes,
             hashes,
         } = due;
         let before = &base.context;
         let context = snapshot.store.context();
-        let mut peer_context = match brings {
+        let mut peer_context = match origins {
             PushOrigins::All => before.clone(),
             _ => context.clone(),
         };
-        for origin in brings.origins() {
+        for origin in origins.origins() {
             peer_context.set(*origin, before.get(*origin).cloned().unwrap_or_default());
         }
         let raised = floor_within_context(&snapshot.store).beyond(&base.floor);
@@ -302,13 +302,13 @@ impl OutgoingSync {
         let last_end = base.last_end.as_ref();
         let moved = last_end.and_then(|end| {
             let news = context.difference(end);
-            Some((ContextDelta::of(&news, end)?, brings.of(&news)))
+            Some((ContextDelta::of(&news, end)?, origins.of(&news)))
         });
         let (news, carried) = match moved {
             Some((moved, carried)) => (SeenEvents::Delta(moved), carried),
             None => {
                 let news = context.difference(before);
-                let carried = brings.of(&news);
+                let carried = origins.of(&news);
                 (SeenEvents::Listed(news), carried)
             }
         };
@@ -323,7 +323,11 @@ impl OutgoingSync {
         });
         let mut push = Self::new(0, plan, snapshot, peer_context, walk);
         push.message = push.next_of_push(sizes)?.encode();
-        Some(SharedPush { base, brings, push })
+        Some(SharedPush {
+            base,
+            origins,
+            push,
+        })
     }
 
     fn new(
@@ -393,7 +397,7 @@ impl OutgoingSync {
     /// Returns true if the sync should be rebased (continued from a newer snapshot), at most once
     /// per `interval`. `context` is our current context, and `has` checks whether the peer is known
     /// to have a set of events.
-    pub(crate) fn is_outdated(
+    pub(crate) fn poll_rebase(
         &mut self,
         now: Time,
         interval: Duration,
@@ -416,7 +420,7 @@ impl OutgoingSync {
     /// Rebases the sync: continues it from the newer `snapshot`. Returns false, and disables
     /// rebasing, if the garbage collection floor or the seals (entries for departed incarnations)
     /// prevent it, or if transactions require too much data to be sent atomically.
-    pub(crate) fn renew(&mut self, snapshot: Snapshot) -> bool {
+    pub(crate) fn rebase(&mut self, snapshot: Snapshot) -> bool {
         let (later, store) = (&snapshot.store, &self.snapshot.store);
         // Stop rebasing if the peer is missing an event at or below the new garbage collection
         // floor. Otherwise the peer would keep values whose tombstones have since been collected.

@@ -36,10 +36,10 @@ impl Process {
 
         let has = |news: &Context| self.known.has_all(news);
         if let Some(sync) = &mut self.outgoing.sync
-            && sync.is_outdated(now, interval, keys.context(), has)
+            && sync.poll_rebase(now, interval, keys.context(), has)
         {
-            let renewed = sync.renew(keys.snapshot());
-            counts.exchanges_renewed += u64::from(renewed);
+            let rebased = sync.rebase(keys.snapshot());
+            counts.exchanges_renewed += u64::from(rebased);
         }
     }
 }

@@ -157,8 +157,9 @@ impl Peers {
         for process in self.untouched_mut() {
             // Without all of the peer's events, we could inherit increments whose removal is still
             // in flight, and those increments would survive the removal.
-            if process.stated.is_subset(here) || !holds!("reported-context-counts-once-received") {
-                process.settled = process.stated.clone();
+            if process.reported.is_subset(here) || !holds!("reported-context-counts-once-received")
+            {
+                process.settled = process.reported.clone();
             }
         }
     }

@@ -38,12 +38,12 @@ impl PushCache {
     pub(crate) fn get(
         &self,
         process: &Process,
-        brings: &PushOrigins,
+        origins: &PushOrigins,
         base: &Base,
         here: &Context,
     ) -> Option<&SharedPush> {
         let shared = self.slots[slot_of(process)].as_ref();
-        shared.filter(|push| push.is_current(here) && push.fits(brings, base))
+        shared.filter(|push| push.is_current(here) && push.fits(origins, base))
     }
 
     /// Returns a push for a peer that is missing `missing` events, or `None` if they can't be sent
@@ -51,7 +51,7 @@ impl PushCache {
     fn get_or_build(
         &mut self,
         node: &NodeId,
-        (brings, missing): (PushOrigins, u64),
+        (origins, missing): (PushOrigins, u64),
         made: Option<SharedPush>,
         config: &Config,
         keys: &KeySpace,
@@ -59,15 +59,15 @@ impl PushCache {
     ) -> Option<SharedPush> {
         let process = peers.process(node)?;
         let (base, slot) = (base_of(process)?, slot_of(process));
-        let push = match made.filter(|made| made.fits(&brings, &base)) {
+        let push = match made.filter(|made| made.fits(&origins, &base)) {
             Some(made) => made,
             None if missing > MAX_PUSH_EVENTS => return None,
             None => {
-                if let Some(shared) = self.get(process, &brings, &base, keys.context()) {
+                if let Some(shared) = self.get(process, &origins, &base, keys.context()) {
                     return Some(shared.clone());
                 }
                 let _view_guard = keys.publish_stale_view();
-                due_push(base, brings, config, keys).make().0?
+                due_push(base, origins, config, keys).make().0?
             }
         };
         let has_others = peers.processes().nth(1).is_some();
@@ -84,16 +84,16 @@ impl Core {
         if !is_due || !self.sends_to(node) || process.is_fed() && !self.may_feed(now) {
             return None;
         }
-        let (brings, missing) = self.events_to_push(now, node)?;
+        let (origins, missing) = self.events_to_push(now, node)?;
         if !(LARGE_PUSH..=MAX_PUSH_EVENTS).contains(&missing) {
             return None;
         }
         let base = base_of(process)?;
         let is_encoded = self
             .push_cache
-            .get(process, &brings, &base, self.keys.context())
+            .get(process, &origins, &base, self.keys.context())
             .is_some();
-        (!is_encoded).then(|| due_push(base, brings, &self.config, &self.keys))
+        (!is_encoded).then(|| due_push(base, origins, &self.config, &self.keys))
     }
 
     /// Implements [`Replica::begin_push`](crate::Replica::begin_push).
@@ -142,7 +142,7 @@ impl Core {
             return None;
         }
         process.push.is_due = false;
-        let (brings, missing) = news.filter(|(_, missing)| *missing > 0)?;
+        let (origins, missing) = news.filter(|(_, missing)| *missing > 0)?;
         process.push.last = Some(now);
         process.outgoing.syncs += 1;
         let id = process.outgoing.syncs;
@@ -150,7 +150,7 @@ impl Core {
         let push = is_small.then(|| {
             self.push_cache.get_or_build(
                 node,
-                (brings, missing),
+                (origins, missing),
                 made,
                 &self.config,
                 &self.keys,
@@ -257,11 +257,11 @@ fn slot_of(process: &Process) -> usize {
 }
 
 /// Captures everything that is needed to build a push.
-fn due_push(base: Base, brings: PushOrigins, config: &Config, keys: &KeySpace) -> DuePush {
+fn due_push(base: Base, origins: PushOrigins, config: &Config, keys: &KeySpace) -> DuePush {
     DuePush {
         snapshot: keys.snapshot(),
         base,
-        brings,
+        origins,
         sizes: frame_sizes(config),
         hashes: keys.hashes(),
     }

@@ -505,11 +505,11 @@ impl Core {
                 let (origins, lens): (Vec<ReplicaId>, Vec<u64>) =
                     brought.map(|(origin, seqs)| (origin, seqs.len())).unzip();
                 let is_own = origins.iter().all(|origin| *origin == own);
-                let brings = match is_own {
+                let origins = match is_own {
                     true => PushOrigins::Own(own),
                     false => PushOrigins::Some(origins),
                 };
-                Some((brings, lens.into_iter().sum()))
+                Some((origins, lens.into_iter().sum()))
             }
         }
     }

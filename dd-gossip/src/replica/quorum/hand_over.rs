@@ -43,10 +43,10 @@ impl Quorum {
             return false;
         };
         let has_events = |process: &Process| {
-            let heard = process.comparison.heard.as_ref();
+            let response = process.comparison.response.as_ref();
             let on_disk = process.on_disk.as_ref();
-            process.comparison.heard_covers > since
-                && heard.is_some_and(|it| events.is_subset(it))
+            process.comparison.response_covers > since
+                && response.is_some_and(|it| events.is_subset(it))
                 && on_disk.is_none_or(|it| events.is_subset(it))
         };
         core.is_reader() || events.is_empty() || self.is_majority_with(core, has_events)

@@ -82,11 +82,11 @@ enum Missing {
 }
 
 impl Missing {
-    fn between(stated: &Context, here: &Context) -> Self {
-        let mut events = stated.without(here);
+    fn between(reported: &Context, here: &Context) -> Self {
+        let mut events = reported.without(here);
         match events.next() {
             Some((origin, first, _)) => Self::Event(Dot::new(origin, first)),
-            None if stated.has_seals_in(here) => Self::Nothing,
+            None if reported.has_seals_in(here) => Self::Nothing,
             None => Self::Seals,
         }
     }
@@ -448,8 +448,8 @@ impl Quorum {
         let process = core.peers.process_mut(node)?;
         let nonce = process.nonce;
         process.record_reported(&context);
-        process.comparison.heard = Some(context.clone());
-        process.comparison.heard_covers = covers;
+        process.comparison.response = Some(context.clone());
+        process.comparison.response_covers = covers;
         process.control.add_if(uncovered, ControlFrame::Query);
         if missing != Missing::Nothing {
             // The missing events are usually in flight, so wait before requesting them.

@@ -19,9 +19,9 @@ pub(crate) struct ContextComparison {
     pub(crate) request: Option<ContextRequest>,
     pub(crate) request_count: u64,
     /// The context in the peer's last response. Its next response may be a delta against this one.
-    pub(crate) heard: Option<Context>,
-    /// The newest refresh that began before we sent the query for `heard`.
-    pub(crate) heard_covers: u64,
+    pub(crate) response: Option<Context>,
+    /// The newest refresh that began before we sent the query for `response`.
+    pub(crate) response_covers: u64,
     /// The last context that the peer is known to have received from us in a response.
     /// `latest_response` holds our latest response, which may have been lost, with its query
     /// number.

@@ -117,7 +117,7 @@ pub(crate) struct Process {
     /// Union of the contexts that the peer reported, each of which covers all events it had created
     /// by then. Acknowledgements don't count, because earlier events from the peer may still be in
     /// flight.
-    pub(crate) stated: Context,
+    pub(crate) reported: Context,
     /// Our events that the peer reported as persisted.
     pub(crate) kept: Context,
     /// The latest reported context whose events we have all received. Any event still to come from
@@ -257,7 +257,7 @@ impl Process {
             features_sent: false,
             clock: PeerClock::default(),
             known: Known::default(),
-            stated: Context::new(),
+            reported: Context::new(),
             kept: Context::new(),
             settled: Context::new(),
             control: ControlQueue::default(),
@@ -300,13 +300,13 @@ impl Process {
     pub(crate) fn record_reported(&mut self, context: &Context) {
         self.record_partial_report(context);
         let first_context = &mut self.catch_up.first_context;
-        first_context.get_or_insert_with(|| self.stated.clone());
+        first_context.get_or_insert_with(|| self.reported.clone());
     }
 
     /// Records that the peer has at least the events in `context`.
     pub(crate) fn record_partial_report(&mut self, context: &Context) {
         self.known.add_reported(context);
-        self.stated.union(context);
+        self.reported.union(context);
     }
 
     /// Records that both replicas had exactly `context` at some point.

@@ -53,7 +53,7 @@ impl Process {
         hashes: &Hashes,
     ) -> Option<Context> {
         let last_end = self.catch_up.incoming.last_end();
-        let bases = last_end.into_iter().chain(&self.comparison.heard);
+        let bases = last_end.into_iter().chain(&self.comparison.response);
         let mut bases = bases.filter(|previous| hashes.context(previous) as u64 == since);
         let context = moved.added_to(bases.next()?)?;
         (hashes.context(&context) as u64 == hash).then_some(context)
