@@ -47,7 +47,6 @@ pub const SHARES: u8 = 1;
 #[deprecated(note = "renamed to `MAX_PUSH_EVENTS`")]
 pub const MAX_FLUSH_EVENTS: u64 = crate::MAX_PUSH_EVENTS;
 
-#[doc(hidden)]
 impl crate::Transaction<'_> {
     #[deprecated(note = "renamed to `app_feature_support`")]
     pub fn sketch_support(&self) -> SketchSupport {
@@ -55,13 +54,15 @@ impl crate::Transaction<'_> {
     }
 }
 
-#[doc(hidden)]
 impl Replica {
     #[deprecated(note = "renamed to `advertise_app_feature`")]
     pub fn advertise_packed_sketches(&mut self) {
         self.advertise_app_feature();
     }
+}
 
+#[doc(hidden)]
+impl Replica {
     #[deprecated(note = "renamed to `stale_views`")]
     pub fn standby(&self) -> &StaleViews {
         self.stale_views()

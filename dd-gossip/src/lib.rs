@@ -47,6 +47,7 @@ pub use disk::reader::{DiskFile, ReadError, Restored};
 pub use disk::slices::SlicedFile;
 pub use disk::snapshot::{DiskSnapshot, PersistedState};
 pub use disk::storage::Storage;
+pub use former_names::SketchSupport;
 pub use keyspace::changed_keys::Changed;
 pub use keyspace::key_names::is_reserved;
 pub use keyspace::key_range::KeyRange;
@@ -133,5 +134,5 @@ pub use limits::*;
 #[allow(deprecated)]
 pub use former_names::{
     Between, Ended, Files, Hand, Kept, MAX_FLUSH_EVENTS, MAX_RECORDS, MAX_SOURCES, RecordsAwaited,
-    SHARES, SketchSupport, Standby, Unread,
+    SHARES, Standby, Unread,
 };

@@ -1,5 +1,6 @@
 //! The kinds of problems and their severities.
 
+use std::cmp::Ordering;
 use std::fmt;
 
 /// How urgent a problem is.
@@ -22,8 +23,9 @@ impl fmt::Display for Severity {
     }
 }
 
-/// The kind of a problem. Variants are ordered from most to least urgent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
+/// The kind of a problem. More urgent kinds compare as less.
+// Add variants at the end, so that the others keep their numbers, and rank them in `ALL`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum ProblemKind {
@@ -43,12 +45,8 @@ pub enum ProblemKind {
     OutOfMemory,
     /// This node's process is close to its memory ceiling, so the node rejects its own clients.
     MemoryCeiling,
-    /// This node has no room to receive the data that it has missed, and serves old data.
-    CannotCatchUp,
     /// A member can't write to its disk.
     DiskFails,
-    /// A commit to this node's disk has made no progress for several seconds.
-    DiskStalled,
     /// This node's certificate has expired.
     CertificateEnded,
     /// This node refused a peer, or was refused by one.
@@ -102,10 +100,14 @@ pub enum ProblemKind {
     Behind,
     /// Members run different versions.
     MixedVersions,
+    /// This node has no room to receive the data that it has missed, and serves old data.
+    CannotCatchUp,
+    /// A commit to this node's disk has made no progress for several seconds.
+    DiskStalled,
 }
 
 impl ProblemKind {
-    #[cfg(feature = "metrics")]
+    /// All kinds, from most to least urgent.
     pub(crate) const ALL: [Self; 36] = [
         Self::Diverged,
         Self::NoSource,
@@ -154,6 +156,19 @@ impl ProblemKind {
         } else {
             Severity::Note
         }
+    }
+}
+
+impl Ord for ProblemKind {
+    fn cmp(&self, other: &Self) -> Ordering {
+        let rank = |kind| Self::ALL.iter().position(|it| it == kind);
+        rank(self).cmp(&rank(other))
+    }
+}
+
+impl PartialOrd for ProblemKind {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
     }
 }
 
