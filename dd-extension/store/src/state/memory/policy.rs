@@ -251,7 +251,8 @@ impl Policy {
             .is_some_and(|at| now < at + WRITER_TIMEOUT);
         // A node that receives neither writes nor deletes is like one that is down.
         let is_cut_off = pauses_intake && readings.is_disk_sick || readings.cannot_catch_up;
-        let stops_members = level == Level::Out && !is_cut_off;
+        // A node that is loading may get new keys before the deletes that made room for them.
+        let stops_members = level == Level::Out && readings.is_caught_up && !is_cut_off;
         // We can't see the attempts of their writers.
         let blocks_peers = stops_members && readings.has_peers;
 

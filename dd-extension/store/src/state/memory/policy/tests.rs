@@ -241,13 +241,16 @@ fn a_full_node_that_waits_for_a_hung_disk_stops_only_its_own_clients() {
 }
 
 #[test]
-fn a_full_node_that_cannot_catch_up_stops_only_its_own_clients() {
-    let readings = Readings {
-        cannot_catch_up: true,
-        ..store(101, 60)
-    };
-    let policy = Policy::default().next(at(0), &readings);
-    assert!(policy.level == Level::Out && !policy.stops_members);
+fn a_full_node_that_has_not_caught_up_stops_only_its_own_clients() {
+    for cannot_catch_up in [false, true] {
+        let readings = Readings {
+            cannot_catch_up,
+            is_caught_up: cannot_catch_up,
+            ..store(101, 60)
+        };
+        let policy = Policy::default().next(at(0), &readings);
+        assert!(policy.level == Level::Out && !policy.stops_members);
+    }
 }
 
 #[test]
