@@ -297,6 +297,11 @@ impl DotStore {
         self.atomic_groups.len()
     }
 
+    /// Estimates the heap size of the retained atomic groups, in O(1).
+    pub fn atomic_group_bytes(&self) -> usize {
+        self.atomic_groups.heap_bytes()
+    }
+
     /// Iterates over the atomic groups that have an event missing from the context `peer`.
     pub fn atomic_groups_missing_from<'a>(
         &'a self,

@@ -190,7 +190,8 @@ impl Replica {
     }
 
     /// Lowers the number of tombstones that may wait for peers from
-    /// [`MAX_TOMBSTONES`](crate::MAX_TOMBSTONES) to `count`.
+    /// [`MAX_TOMBSTONES`](crate::MAX_TOMBSTONES) to `count`. Every 100 bytes of transaction records
+    /// count as one tombstone.
     pub fn set_tombstone_budget(&mut self, count: u64) {
         self.maintenance.set_tombstone_budget(count);
     }

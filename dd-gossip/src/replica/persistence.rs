@@ -49,10 +49,13 @@ impl Replica {
         self.core.acknowledge_from_disk();
     }
 
-    /// Returns `true` if writes are [confirmed from disk](Self::acknowledge_from_disk) and some
-    /// events have not reached the local disk yet.
+    /// Returns `true` if some events have not reached the local disk yet, and should be committed
+    /// now: writes are [confirmed from disk](Self::acknowledge_from_disk), or a peer is leaving.
     pub fn awaits_disk(&self) -> bool {
-        !self.core.disk.confirms(self.core.keys.context())
+        let (disk, events) = (&self.core.disk, self.core.keys.context());
+        let takes_over =
+            disk.decides_hand_over() && self.core.peers.processes().any(|it| it.is_leaving);
+        !disk.confirms(events) || takes_over && !events.is_subset(disk.written())
     }
 
     /// Returns the number of events not yet persisted, or `None` if there is no disk.

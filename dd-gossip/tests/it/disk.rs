@@ -426,21 +426,22 @@ fn hands_over(net: &mut Net, name: &str) -> bool {
 }
 
 #[test]
-fn a_hand_over_counts_only_disks_that_confirm_writes_or_are_sick() {
-    let (mut net, [_, _, mut of_c]) = with_disks();
-    net.write::<PnCounter>("b", "hits", |hits| hits.add(3));
-    net.run_millis(1_000);
-    assert!(!hands_over(&mut net, "a"), "all have it in memory");
-    commit(&mut net, &mut of_c);
-    assert!(hands_over(&mut net, "a"));
-
+fn a_hand_over_counts_what_is_on_the_disks() {
     let mut net = Net::mesh(&["a", "b"]);
     net.write::<PnCounter>("a", "hits", |hits| hits.add(3));
-    for is_sick in [true, false] {
-        let now = net.now;
-        net["b"].set_disk_sick(now, is_sick);
-        assert_eq!(hands_over(&mut net, "a"), !is_sick);
-    }
+    assert!(hands_over(&mut net, "a"), "b has no disk");
+    net["a"].set_leaving(false);
+    net.run_millis(100);
+
+    let (name, disk) = ("b", FaultyDisk::new());
+    let opened = DiskLog::open(disk.clone(), &cluster(), &node(name), 1);
+    let (now, log) = (net.now, opened.unwrap().log);
+    net[name].handle_kept(now, &log.kept());
+    assert!(!net[name].awaits_disk());
+    assert!(!hands_over(&mut net, "a"), "b has it in memory");
+    assert!(net[name].awaits_disk());
+    commit(&mut net, &mut NodeDisk { name, disk, log });
+    assert!(hands_over(&mut net, "a") && !net[name].awaits_disk());
 }
 
 #[test]

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use crdt_core::Name;
-use dd_gossip::{DiskLog, ExpiredValuesKept, Replica};
+use crdt_core::{LwwRegister, Name};
+use dd_gossip::{DiskLog, ExpiredValuesKept, Replica, UpdateError};
 use dd_testkit::FaultyDisk;
 
 use crate::catch_up::resume;
@@ -72,6 +72,44 @@ fn a_burst_of_deletes_is_collected_although_nothing_follows_it() {
     assert_eq!(tombstones(&mut net), 1_000, "peers get two seconds");
     net.run_millis(2 * SECOND);
     assert_eq!(tombstones(&mut net), 0);
+}
+
+#[test]
+fn transaction_records_above_the_budget_stop_waiting_for_a_lagging_member() {
+    const BUDGET: u64 = 500_000;
+    let mut net = cluster(&THREE);
+    net["a"].set_tombstone_budget(BUDGET / 100);
+    stall(&mut net, "c", true);
+    let keys = Vec::from_iter((0..25).map(|n| format!("{n:k>200}")));
+    for round in 0..400_u32 {
+        let (now, wall) = (net.now, wall(&net));
+        let written = net["a"].transaction(now, wall, |tx| {
+            for key in &keys {
+                tx.edit::<LwwRegister<u32>>(key.as_bytes()).set(&round);
+            }
+            Ok::<_, UpdateError>(())
+        });
+        assert_eq!(written, Ok(()));
+        net.run_millis(100);
+        assert!(net["a"].data_bytes() < BUDGET * 3 / 2, "round {round}");
+    }
+    assert_eq!(net["b"].counts().comparisons_received, 0);
+    stall(&mut net, "c", false);
+    net.converge();
+}
+
+#[test]
+fn a_lagging_member_that_keeps_reconnecting_does_not_stop_expiry() {
+    let mut net = cluster(&THREE);
+    stall(&mut net, "c", true);
+    set(&mut net, "a", "token", 100, Some(SECOND));
+    press(&mut net, "a");
+    for _ in 0..10 {
+        net.run_millis(700);
+        net.disconnect("a", "c");
+        net.connect("a", "c");
+    }
+    assert!(!stores(&net, "a", "token"));
 }
 
 #[test]

@@ -29,8 +29,10 @@ const REPLICATION_LAG: Duration = Duration::from_millis(100);
 const TORN_COMMIT_TIME: Duration = Duration::from_millis(1100);
 /// Time that each commit takes on a slow disk.
 const SLOW_COMMIT_TIME: Duration = Duration::from_millis(2500);
-/// Time in which a write reaches a node, and the node finds that its disk is full.
-const SICK_DISK_TIME: Duration = Duration::from_secs(3);
+/// Time after which a node may not have noticed that its disk is full.
+const UNNOTICED_FAULT_TIME: Duration = Duration::from_millis(300);
+/// Minimum duration of an episode in which a node also tries to leave beside full disks.
+const LONG_LEAVE_TIME: Duration = Duration::from_secs(6);
 const SICK_DISK: Excuse = "the node's disk is sick";
 /// Quiet time between episodes. It lets every node persist what it received.
 const REST_TIME: Duration = Duration::from_millis(1500);
@@ -385,7 +387,7 @@ impl Nemesis {
                 }
             }
             ProcessFault::LeaveAndRejoin => {
-                if duration > SICK_DISK_TIME * 2 {
+                if duration > LONG_LEAVE_TIME {
                     self.leave_beside_full_disks(victim).await;
                 }
                 if let Some(process) = world.process(victim) {
@@ -472,15 +474,12 @@ impl Nemesis {
         for other in &others {
             self.break_disk(ProcessFault::FullDisk, *other);
         }
-        let (start, saved) = (world.now(), world.latest_event(node));
-        sleep(SICK_DISK_TIME).await;
+        let saved = world.latest_event(node);
+        sleep(UNNOTICED_FAULT_TIME).await;
         let has_written = world.latest_event(node) != saved;
-        sleep(SICK_DISK_TIME).await;
         if let Some(process) = world.process(node).filter(|_| has_written) {
-            let excuse = world.separation_from_any(node, start);
-            let excuse = excuse.filter(|_| world.config.durability != Durability::Acknowledged);
             let failure = "a node left although no other disk had its writes";
-            world.expect_unless(excuse, !process.try_leave().await, failure, node);
+            world.expect(!process.try_leave().await, failure, node);
         }
         others.iter().for_each(|other| world.repair_disk(*other));
         for other in others {

@@ -39,10 +39,10 @@ impl Disk {
         &self.written
     }
 
-    /// Returns `true` if a leaving peer may only count the events on this disk, because writes are
-    /// confirmed from disk or because the others may never reach it.
+    /// Returns `true` if a leaving peer may only count the events on this disk. Any disk may fail
+    /// before it has the others.
     pub(crate) fn decides_hand_over(&self) -> bool {
-        (self.acknowledges || self.is_sick) && holds!("hand-over-counts-disks")
+        self.kept.is_some() && holds!("hand-over-counts-disks")
     }
 
     /// Returns `true` if this node's copy of `events` counts towards a write quorum, because the

@@ -44,7 +44,7 @@ pub(crate) struct DeleteBarrier {
     /// The membership epoch in which we last recorded the events that absent nodes may have, and
     /// those events.
     may_have: Option<(u64, Context)>,
-    /// Whether the previous request got too old before it was answered in full.
+    /// Whether we had to ask again after waiting for longer than a response is valid.
     is_overdue: bool,
 }
 
@@ -52,8 +52,10 @@ pub(crate) struct DeleteBarrier {
 struct BarrierRequest {
     refresh: Refresh,
     at: Time,
-    /// When the first attempt was made. `context` is our context at that time.
+    /// When the first attempt that still counts was made. `context` is our context at that time.
     since: Time,
+    /// When we began to wait. Unlike `since`, a member that keeps restarting does not advance it.
+    waits_since: Time,
     context: Context,
     membership_epoch: u64,
 }
@@ -92,8 +94,12 @@ impl DeleteBarrier {
         context: Context,
         quorum: &mut Quorum,
     ) {
+        let previous = self.request.as_ref();
+        let previous = previous.filter(|_| holds!("restarts-do-not-prolong-the-barrier"));
+        let waits_since = previous.map_or(since, |it| it.waits_since);
         self.cancel(quorum);
         self.request = Some(BarrierRequest {
+            waits_since,
             refresh: quorum.query_all(core),
             at: now,
             since,
@@ -123,7 +129,7 @@ impl DeleteBarrier {
         };
         let Some(request) = self.request.clone().filter(counts) else {
             let previous = self.request.as_ref();
-            let is_overdue = previous.is_some_and(|it| now > it.at + RESPONSE_LIFETIME);
+            let is_overdue = previous.is_some_and(|it| now > it.waits_since + RESPONSE_LIFETIME);
             self.send_request(core, now, now, core.keys.context().clone(), quorum);
             self.is_overdue = is_overdue;
             return None;
@@ -138,7 +144,7 @@ impl DeleteBarrier {
         let responses: Vec<&Context> = responses.collect::<Option<_>>()?;
         let is_mutual = responses.iter().all(|has| request.context.is_subset(has));
         let stops_waiting = is_under_pressure
-            && now >= request.since + MAX_MUTUAL_WAIT
+            && now >= request.waits_since + MAX_MUTUAL_WAIT
             && holds!("pressure-skips-lagging-members");
         if !is_mutual && !stops_waiting {
             // Some of our events have not reached all peers yet.

@@ -50,8 +50,10 @@ const INHERITANCE_RETENTION: Duration = Duration::from_secs(60 * 60);
 ///
 /// Above this or a [lower budget](crate::Replica::set_tombstone_budget), the older half is
 /// collected without waiting, and a peer that is missing them catches up by reconciliation. Newer
-/// tombstones are kept, as are tombstones of counters whose owners have not responded.
+/// tombstones are kept, as are tombstones of counters whose owners have not responded. Transaction
+/// records share this budget, by their size.
 pub const MAX_TOMBSTONES: usize = 640 * 1024;
+const TOMBSTONE_BYTES: usize = 100;
 
 /// Maximum number of tombstones at one path that wait for an unresponsive member. Each reset of a
 /// counter leaves one, and every write to that counter has to pass them all.
@@ -76,6 +78,8 @@ pub(crate) struct TombstoneGc {
     budget: Option<usize>,
     /// When the tombstones passed half of their budget, and our context at that time.
     older_half: Option<(Time, Context)>,
+    /// The older half that last overflowed, until a scan has collected its atomic groups too.
+    overflowed: Option<Context>,
 }
 
 /// Past copies of our context. Tombstones have no timestamp, so these determine their age.
@@ -127,7 +131,9 @@ impl TombstoneGc {
     /// Tracks the older half of the tombstones in `keys`. If there are too many, returns the time
     /// from which that half may be collected.
     fn overflow_at(&mut self, now: Time, keys: &KeySpace) -> Option<Time> {
-        let count = keys.store().tombstone_count();
+        let groups = keys.store().atomic_group_bytes() / TOMBSTONE_BYTES;
+        let groups = groups * usize::from(holds!("transactions-share-the-budget"));
+        let count = keys.store().tombstone_count() + groups;
         let budget = self.budget.filter(|_| holds!("tombstones-have-a-budget"));
         let budget = budget.map_or(MAX_TOMBSTONES, |budget| budget.min(MAX_TOMBSTONES));
         if count <= budget / 2 {
@@ -209,7 +215,7 @@ impl Maintenance {
 
     /// Continues the scan of atomic groups, collecting those that every peer has. Does not wait for
     /// peers that have been away too long, for absent peers under memory pressure, nor for any peer
-    /// while there are too many groups.
+    /// while there are too many groups or they have overflowed the budget.
     fn collect_transactions(
         &mut self,
         core: &mut Core,
@@ -229,22 +235,25 @@ impl Maintenance {
         }
         let progress = PeerProgress::new(core, &self.tombstone_gc, now, !is_under_pressure);
         // An unresponsive member holds back all new groups, so don't examine them in every pass.
-        if excess == 0 && progress.waits_for_unresponsive {
+        let overflowed = self.tombstone_gc.overflowed.as_ref();
+        if excess == 0 && overflowed.is_none() && progress.waits_for_unresponsive {
             self.tombstone_gc.atomic_groups = None;
             return;
         }
         // No need to wait for the disk: a commit holds all events up to one point in time, with or
         // without their groups.
         let may_collect = |group: &AtomicGroup| {
-            let is_everywhere = progress.all_have(group);
-            let collects =
-                is_everywhere || excess > 0 || !holds!("transaction-kept-until-replicated");
+            let collects = progress.all_have(group)
+                || excess > 0
+                || overflowed.is_some_and(|it| it.contains(group.end()))
+                || !holds!("transaction-kept-until-replicated");
             excess -= usize::from(collects && excess > 0);
             collects
         };
         let from = self.tombstone_gc.atomic_groups.take();
         let (collected, next) = core.keys.collect_atomic_groups(from, max, may_collect);
         self.tombstone_gc.atomic_groups = next;
+        self.tombstone_gc.overflowed.take_if(|_| next.is_none());
         core.counts.transactions_forgotten += collected as u64;
     }
 
@@ -290,7 +299,8 @@ impl Maintenance {
         let pass = self.tombstone_gc.pass.take();
         // Once there are too many tombstones, abandon a pass that waits for peers.
         let pass = pass.filter(|pass| pass.overflow.is_some() || !too_many);
-        if pass.is_none() {
+        let is_new = pass.is_none();
+        if is_new {
             core.peers.settle_reported_contexts(core.keys.context());
         }
         let GcPass {
@@ -302,6 +312,10 @@ impl Maintenance {
             from: Path::default(),
             overflow: (self.tombstone_gc.older_half.take_if(|_| too_many)).map(|(_, then)| then),
         });
+        if is_new && overflow.is_some() && core.keys.store().atomic_group_count() > 0 {
+            self.tombstone_gc.overflowed.clone_from(&overflow);
+            self.tombstone_gc.needs_another_pass = true;
+        }
         let context = core.keys.context();
         self.tombstone_gc
             .inheritance_age

@@ -7,8 +7,8 @@
 //! precedes its later responses. If a response arrives without one, the peer had the reported
 //! events before it began to leave, and has to hand them over itself.
 //!
-//! If a peer confirms writes from disk, or its disk is sick, it also reports what that disk has
-//! before it responds. Only those events count, because one crash would lose the rest.
+//! A peer with a disk commits at once, and reports what the disk has before each response. Only
+//! those events count, because one crash would lose the rest.
 
 use crdt_core::{Context, holds};
 
