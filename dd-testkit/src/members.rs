@@ -22,6 +22,8 @@ pub struct Members {
     order: u64,
     /// Loss rate of unreliable packets, in percent.
     pub loss: usize,
+    /// The links, as (from, to), that lose every message although they stay connected.
+    pub silent: BTreeSet<(usize, usize)>,
     /// The expected cluster size that nodes are started with.
     pub of_nodes: Option<usize>,
     /// Assigns a region to each node when it starts.
@@ -47,6 +49,7 @@ impl Members {
             arrivals: BTreeMap::new(),
             order: 0,
             loss: 0,
+            silent: BTreeSet::new(),
             of_nodes: None,
             region_of: |_| None,
             sent: (0, 0),
@@ -237,7 +240,7 @@ impl Members {
             let Some(to) = Self::number(&message.to) else {
                 continue;
             };
-            if message.lossy && self.rng.chance(self.loss) {
+            if message.lossy && self.rng.chance(self.loss) || self.silent.contains(&(at, to)) {
                 continue;
             }
             let delay = Duration::from_micros(1_000 + self.rng.below(20_000) as u64);

@@ -242,7 +242,6 @@ impl Membership for Swim {
 
     fn handle_connected(&mut self, now: Time, node: &NodeId) {
         self.connected.insert(node.clone(), now);
-        self.replacement.members_at_disconnect.remove(node);
         self.send_region(node);
         self.greet(now, node);
         let entry = self.roster.get(node).filter(|entry| entry.gone.is_none());
@@ -268,18 +267,8 @@ impl Membership for Swim {
         self.connected.remove(node);
         self.regions.pending.remove(node);
         self.sync.remove(node);
-        // Record the current members, but only if `node` is in the membership table. Read replicas
-        // come and go under arbitrary names.
-        if self.roster.get(node).is_some() {
-            let members = self
-                .states
-                .list
-                .iter()
-                .filter(|(.., state)| state.is_member());
-            let members = members.map(|(node, ..)| node.clone()).collect();
-            self.replacement
-                .members_at_disconnect
-                .insert(node.clone(), members);
+        if !holds!("replacement-counts-known-peers") {
+            self.record_known_members(node);
         }
         self.slots.release(node);
         self.messages.retain(|message| message.to != *node);

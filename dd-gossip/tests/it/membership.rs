@@ -773,14 +773,17 @@ fn new_nodes_on_one_side_of_a_partition_do_not_remove_the_other_side() {
     members.connect(1, 2);
     members.connect(0, 2);
     members.pass(5 * SECOND);
-    members.disconnect(0, 2);
-    members.disconnect(1, 2);
-    members.pass(3 * SECOND);
+    // The new nodes join before the connections across the partition time out.
+    members.silent.extend([(0, 2), (2, 0), (1, 2), (2, 1)]);
+    members.pass(SECOND);
     for new in [3, 4] {
         members.start(new, false);
         members.connect(new, 2);
     }
     members.connect(3, 4);
+    members.pass(3 * SECOND);
+    members.disconnect(0, 2);
+    members.disconnect(1, 2);
     members.pass(120 * SECOND);
     for lost in [0, 1] {
         assert_eq!(members.state(2, lost), Some(MemberState::Down));

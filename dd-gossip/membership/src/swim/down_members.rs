@@ -12,6 +12,7 @@
 //! for another day. See [`Member::may_return`].
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use crdt_core::holds;
 use dd_gossip_types::{NodeId, Time};
@@ -35,8 +36,8 @@ const MIN_UPTIME_FACTOR: u32 = 12;
 #[derive(Debug, Default)]
 pub(super) struct Replacement {
     pub(super) down_members: BTreeMap<NodeId, Downtime>,
-    /// For each disconnected node, the member set at the time that we lost the connection.
-    pub(super) members_at_disconnect: BTreeMap<NodeId, BTreeSet<NodeId>>,
+    /// For each node, the members at the time that it last reported the same roster as ours.
+    pub(super) known_members: BTreeMap<NodeId, Arc<BTreeSet<NodeId>>>,
     pub(super) surplus: Surplus,
 }
 
@@ -48,6 +49,15 @@ pub(super) struct Downtime {
 }
 
 impl Swim {
+    /// Records that `node` knows the current members, unless it is not in the roster. Read replicas
+    /// come and go under arbitrary names.
+    pub(super) fn record_known_members(&mut self, node: &NodeId) {
+        if self.roster.get(node).is_some() {
+            let members = Arc::clone(&self.states.members);
+            self.replacement.known_members.insert(node.clone(), members);
+        }
+    }
+
     /// Returns the members that are down and have been replaced, each with the time to remove it.
     ///
     /// The two sides of a partition must not remove each other. Members are therefore removed only
@@ -88,11 +98,12 @@ impl Swim {
         let first = members().map(|(node, ..)| node).min();
         let has_first =
             first.is_some_and(|first| !self.replacement.down_members.contains_key(first));
-        // Require a majority of the nodes that were members when `node` disconnected. Newer members
-        // don't count, because they may have joined the minority side of a partition.
+        // Require a majority of the members that `node` knew. Newer members don't count, because
+        // they may have joined the minority side of a partition, even before its connections timed
+        // out.
         let majority_remains = |node: &&NodeId| {
             self.replacement
-                .members_at_disconnect
+                .known_members
                 .get(*node)
                 .is_some_and(|before| {
                     // Check connections, because an unresponsive node still appears to be up for a
@@ -156,6 +167,6 @@ mod tests {
                 .unwrap();
             swim.handle_disconnected(Time::ZERO, &reader);
         }
-        assert!(swim.replacement.members_at_disconnect.is_empty());
+        assert!(swim.replacement.known_members.is_empty());
     }
 }

@@ -275,6 +275,9 @@ impl Swim {
         // their entries, in order to delete the keys that the departed nodes owned.
         let is_newcomer = flags & JOINED == 0;
         let is_equal = hash == self.roster.hash() && !(is_newcomer && self.roster.has_departed());
+        if is_equal {
+            self.record_known_members(from);
+        }
         if flags & WANTS_COMPARISON != 0 {
             if is_equal {
                 self.send_complete(from);

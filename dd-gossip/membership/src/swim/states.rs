@@ -1,6 +1,7 @@
 //! Derives the member states from the roster and the failure detector.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use crdt_core::holds;
 use dd_gossip_types::rng::mix;
@@ -16,6 +17,8 @@ use crate::swim_id::SwimId;
 pub(super) struct States {
     /// Each member with its generation and state, sorted by name.
     pub(super) list: Vec<(NodeId, u64, MemberState)>,
+    /// The nodes in `list` that have neither left nor been removed.
+    pub(super) members: Arc<BTreeSet<NodeId>>,
     /// The roster's change count and foca's state hash when `list` was last computed.
     hash: Option<(u64, u64)>,
     /// When the set of live members last changed. `None` until we have been given the current time.
@@ -49,7 +52,7 @@ impl Swim {
                 .or_insert(Downtime { since, logged });
         }
         self.replacement
-            .members_at_disconnect
+            .known_members
             .retain(|node, _| self.roster.get(node).is_some());
         // Keep the regions of connected nodes, because a region arrives before the node's roster
         // entry.
@@ -64,6 +67,11 @@ impl Swim {
         };
         if alive(&states) != alive(&self.states.list) {
             self.states.stable_since = Some(now);
+        }
+        let members = states.iter().filter(|(.., state)| state.is_member());
+        let members = members.map(|(node, ..)| node);
+        if !members.clone().eq(self.states.members.iter()) {
+            self.states.members = Arc::new(members.cloned().collect());
         }
         self.states.list = states;
         self.update_surplus(now);
