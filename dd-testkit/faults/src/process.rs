@@ -26,7 +26,7 @@ const LISTEN_BACKLOG: usize = 64;
 const SOCKET_BUFFER: usize = 16 * 1024 * 1024;
 /// Time for the commands that were already sent to finish before a node leaves.
 const DRAIN_TIME: Duration = Duration::from_millis(250);
-const STOPPING: Excuse = "the node is stopping";
+pub(crate) const STOPPING: Excuse = "the node is stopping";
 
 pub(crate) struct Process {
     pub(crate) host: Arc<SimHost>,

@@ -175,7 +175,9 @@ impl Workload for FullStore {
         }
         let probe = Self::fill_and_delete(client).await?;
         if is_checked && is_outage_detected(client) {
-            client.expect(probe.is_ok(), "deleting did not end the refusal", probe);
+            let excuse = outage_of_another(client).and_then(|outage| outage.excuse);
+            let failure = "deleting did not end the refusal";
+            client.expect_unless(excuse, probe.is_ok(), failure, probe);
             client.world().count("refusals during an outage", 1);
         }
         Ok(())

@@ -23,6 +23,7 @@ use super::payload::payload;
 use crate::checks::Excuse;
 use crate::client::{Client, Step};
 use crate::host::SimHost;
+use crate::process::STOPPING;
 use crate::resp::{Connection, Value};
 use crate::world::{Phase, World};
 
@@ -136,9 +137,8 @@ impl Reader {
             world.disturbance(node, since).or(trouble).is_none()
         };
         let source = (0..world.machines.len()).find(is_source);
-        // A member that tries to leave feeds its read replicas until it stops.
-        let is_leaving = |node| world.process(node).is_some_and(|it| it.is_draining.get());
-        let is_fed = source.is_some_and(is_leaving);
+        // A member that is leaving or stopping feeds its read replicas until it is gone.
+        let is_fed = source.is_some_and(|node| world.disturbance(node, now) == Some(STOPPING));
         let source = source.filter(|node| world.disturbance(*node, now).is_none());
         if source.is_some() || is_fed {
             self.served_at = now;
