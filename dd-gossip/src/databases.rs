@@ -10,14 +10,15 @@
 
 use std::fmt;
 
+use crdt_core::Name;
+
+use crate::keyspace::key_range::KeyRange;
 use crate::keyspace::namespaces::{MAX_NAMESPACES, Namespaces};
 use crate::keyspace::values::Values;
 
 /// The key prefixes that every replica registers: one namespace for each database.
-pub(crate) const DATABASES: Namespaces = Namespaces::new(|key| {
-    let (database, _, name) = Database::split(key)?;
-    Some((database.namespace(), name))
-});
+pub(crate) const DATABASES: Namespaces =
+    Namespaces::new(|key| Some(Database::split(key)?.0.namespace()));
 
 const _: () = assert!(Database::COUNT <= MAX_NAMESPACES);
 
@@ -75,6 +76,24 @@ impl Database {
             KeyForm::Long => b'#',
         };
         [a, b, c, b'0' + self.0 / 10, b'0' + self.0 % 10, separator]
+    }
+
+    /// Returns the ranges of store keys that hold this database's names that start with `prefix`.
+    /// Leaves out names that start with the byte 0 or 1, as internal keys do.
+    pub(crate) fn ranges(self, prefix: &[u8]) -> Vec<KeyRange> {
+        const FIRST_BYTE: u8 = 2;
+        let [short, long] = [KeyForm::Short, KeyForm::Long].map(|form| self.prefix(form));
+        let plain = (self == Self::ZERO).then_some(&[][..]);
+        let forms = [&short[..], &long[..]].into_iter().chain(plain);
+        let range = |form: &[u8]| match prefix.first() {
+            Some(..FIRST_BYTE) => None,
+            Some(_) => Some(KeyRange::of_prefix(&[form, prefix].concat())),
+            None => Some(KeyRange {
+                start: Some(Name::new(&[form, &[FIRST_BYTE]].concat())),
+                ..KeyRange::of_prefix(form)
+            }),
+        };
+        forms.filter_map(range).collect()
     }
 
     /// Splits `key` into its database, its form and the bytes after the [prefix](Self::prefix).

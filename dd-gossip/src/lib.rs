@@ -42,10 +42,10 @@ pub use dd_membership::{
     SwimTiming,
 };
 pub use disk::error::{DiskError, OpenError};
-pub use disk::log::{CompactionHook, DiskLog, DiskNotice, Opened};
+pub use disk::log::{CompactionHook, DiskLog, DiskNotice, Opened, SnapshotSource};
 pub use disk::reader::{DiskFile, ReadError, Restored};
 pub use disk::slices::SlicedFile;
-pub use disk::snapshot::{DiskSnapshot, PersistedState};
+pub use disk::snapshot::{DiskSnapshot, PersistedState, SnapshotWatch};
 pub use disk::storage::Storage;
 pub use former_names::SketchSupport;
 pub use keyspace::changed_keys::Changed;
@@ -53,6 +53,7 @@ pub use keyspace::key_names::is_reserved;
 pub use keyspace::key_range::KeyRange;
 pub use keyspace::key_versions::{KeyVersion, KeyVersions};
 pub use keyspace::stale_view::{StaleViews, View};
+pub use keyspace::use_counts::UseCounts;
 pub use keyspace::values::{KeyValues, Values};
 #[doc(hidden)]
 pub use node_launcher::NodeLauncher;

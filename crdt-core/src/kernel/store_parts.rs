@@ -125,6 +125,21 @@ impl DotStore {
         Some(NextPart(last.map_or(Position::Groups, Position::After)))
     }
 
+    /// Frees most of the keys that precede `next`. See [`release_before`](Self::release_before).
+    pub fn release_parts_before(&mut self, next: &NextPart) {
+        if let Position::After(key) = &next.0 {
+            self.release_before(key);
+        }
+    }
+
+    /// Frees most of the keys that precede `key`, so that the store of which this is a snapshot can
+    /// change them without making copies.
+    ///
+    /// Afterwards, this store may only be read from `key` onwards.
+    pub fn release_before(&mut self, key: &[u8]) {
+        self.root.subtree.below.release_before(key);
+    }
+
     /// Replays `unit`, a commit from the write-ahead log, skipping events that are already in the
     /// context.
     ///

@@ -16,6 +16,7 @@ use dd_store::{
 };
 use tokio::sync::watch;
 
+use crate::config::eviction;
 use crate::config::options::{Acknowledge, Args};
 use crate::config::secret_file::SecretFile;
 use crate::console::input::{self, Input};
@@ -169,9 +170,9 @@ async fn start(
     }
     config.history = args.history;
     config.max_memory = memory::max_memory(args.max_memory);
-    // `StoreConfig` is `Copy`, so it needs prefixes that live as long as the process.
-    let prefixes = args.evict.iter().map(|prefix| &*prefix.clone().leak());
-    config.evict = prefixes.collect::<Vec<&str>>().leak();
+    for warning in eviction::configure(&mut config, &args.evict, &args.cache) {
+        tracing::warn!(target: LOG_TARGET, "{warning}");
+    }
     let store = DD.start(cluster, config).await?;
     let address = cluster.local_addr();
     let address = address.map_or_else(String::new, |address| address.to_string());

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crdt_core::Limits;
-use dd_gossip::{ConfigError, MAX_FAMILIES, MAX_INTERVAL, MIN_INTERVAL, Timing};
+use crdt_core::{Limits, Name};
+use dd_gossip::{ConfigError, Database, MAX_FAMILIES, MAX_INTERVAL, MIN_INTERVAL, Timing};
 
 use crate::api::quorum::MAX_DEADLINE;
 use crate::state::memory::limit::MaxMemory;
@@ -94,9 +94,9 @@ pub struct StoreConfig {
     /// Key prefixes to evict from, at most 256. Empty by default, so that no key is evicted.
     ///
     /// Above 90% of [`max_memory`](Self::max_memory), this node deletes keys that start with one of
-    /// the prefixes and have a [deadline](crate::Store::expire_at), nearest deadline first. The
-    /// deletes are replicated. Owned keys and budgets are never evicted. The empty prefix matches
-    /// all keys, including locks and sessions.
+    /// the prefixes and have a [deadline](crate::Store::expire_at), least used first. The deletes
+    /// are replicated. Owned keys and budgets are never evicted. The empty prefix matches all keys,
+    /// including locks and sessions.
     ///
     /// ```
     /// use dd_extension::{MaxMemory, StoreConfig};
@@ -106,6 +106,20 @@ pub struct StoreConfig {
     /// config.evict = &["cache/"];
     /// ```
     pub evict: &'static [&'static str],
+    /// Caches to evict from, at most 256. Empty by default.
+    ///
+    /// Like [`evict`](Self::evict), but also covers keys without a deadline. Each cache is the
+    /// number of a Redis database and a key prefix, which may be empty. The keys of the Rust API are
+    /// in database 0.
+    ///
+    /// ```
+    /// use dd_extension::{MaxMemory, StoreConfig};
+    ///
+    /// let mut config = StoreConfig::default();
+    /// config.max_memory = Some(MaxMemory::new(2_000_000_000).without_ceiling());
+    /// config.cache = &[(0, "views/"), (1, "")];
+    /// ```
+    pub cache: &'static [(u8, &'static str)],
 }
 
 impl StoreConfig {
@@ -122,6 +136,7 @@ impl StoreConfig {
             deadline: Duration::from_secs(3),
             max_memory: None,
             evict: &[],
+            cache: &[],
         }
     }
 
@@ -147,6 +162,12 @@ impl StoreConfig {
         config
     }
 
+    /// Returns the caches whose database exists.
+    pub(crate) fn caches(&self) -> Vec<(Database, Name)> {
+        let parse = |(index, prefix): &(u8, &str)| Some((Database::new(*index)?, (*prefix).into()));
+        self.cache.iter().filter_map(parse).collect()
+    }
+
     /// Validates the configuration. [`start`](crate::DistributedData::start) also calls this.
     ///
     /// # Errors
@@ -167,11 +188,16 @@ impl StoreConfig {
             "must be more than 0",
         )?;
         let evict = crdt_core::advice("evict", "--evict");
+        let cache = crdt_core::advice("cache", "--cache");
         let limits_data = self.max_memory.is_some_and(MaxMemory::limits_data);
-        let keeps = self.evict.is_empty() || limits_data;
-        ConfigError::unless(keeps, evict, "needs a memory limit on the stored data")?;
-        let keeps = self.evict.len() <= MAX_FAMILIES;
-        ConfigError::unless(keeps, evict, "must have at most 256 prefixes")?;
+        for (setting, len) in [(evict, self.evict.len()), (cache, self.cache.len())] {
+            let keeps = len == 0 || limits_data;
+            ConfigError::unless(keeps, setting, "needs a memory limit on the stored data")?;
+            let keeps = len <= MAX_FAMILIES;
+            ConfigError::unless(keeps, setting, "must have at most 256 prefixes")?;
+        }
+        let keeps = self.caches().len() == self.cache.len();
+        ConfigError::unless(keeps, cache, "must name databases from 0 to 15")?;
         let keeps = self.deadline <= MAX_DEADLINE;
         ConfigError::unless(keeps, "deadline", "must be at most 30 s")
     }

@@ -295,9 +295,9 @@ impl Running {
         if config.history.is_some() {
             replica.note_replaced();
         }
-        if let Some(max) = config.max_memory.filter(|_| !config.evict.is_empty()) {
-            let prefixes = config.evict.iter().map(|prefix| (*prefix).into());
-            replica.set_eviction(Time::ZERO, prefixes.collect(), max.bytes());
+        if let Some(max) = config.max_memory {
+            let prefixes: Vec<_> = config.evict.iter().map(|it| (*it).into()).collect();
+            replica.set_eviction_with_caches(&prefixes, &config.caches(), max.bytes());
         }
         let (commands, command_receiver) = watch::channel(DriverCommand::Run);
         let mut inner = Inner::new(
@@ -309,7 +309,7 @@ impl Running {
             config.max_memory,
             cluster.rejoin().and_then(|rejoin| rejoin.nodes()),
         );
-        inner.memory.evicts = !config.evict.is_empty();
+        (inner.memory.evict, inner.memory.cache) = (config.evict, config.cache);
         inner.departure.permit_timeout = config.stop_timeout;
         let store = Store {
             inner: Arc::new(inner),

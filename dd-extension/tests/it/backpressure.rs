@@ -1,6 +1,6 @@
 //! Pacing an application's writes with `Store::wait_for_room`.
 
-use dd_extension::types::OrSet;
+use dd_extension::types::{LwwRegister, OrSet};
 use dd_extension::{Consistency, Key, Store, StoreError};
 use dd_gossip::MAX_PUSH_EVENTS;
 use dd_testkit::MemoryNetwork;
@@ -60,4 +60,22 @@ async fn writer_on_another_executor_is_woken() {
     });
     assert_eq!(is_pending.recv(), Ok(true));
     assert_eq!(soon(result).await, Ok(Ok(())));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_writer_of_large_values_stays_close_to_its_peer() {
+    let [a, b] = mesh(&MemoryNetwork::new(), ["a", "b"]).await;
+    a.store.ready().await.unwrap();
+    a.store.update(&IDS, |ids| ids.insert(&0)).unwrap();
+    a.store.confirmed(Consistency::All).await.unwrap();
+    let (key, value) = (
+        |n| Key::<LwwRegister<String>>::of(format!("page:{n}")),
+        "x".repeat(100_000),
+    );
+    for n in 0..100 {
+        a.store.wait_for_room().await.unwrap();
+        a.store.update(&key(n), |page| page.set(&value)).unwrap();
+    }
+    let arrived = b.store.status().unwrap().replica.keys;
+    assert!(arrived >= 50, "{arrived}");
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dd_extension::redis::RedisConfig;
-use dd_extension::{Cluster, MaxMemory, StoreConfig};
+use dd_extension::{Cluster, MaxMemory, ProblemKind, StoreConfig};
 
 use crate::pair::Pair;
 use crate::served::{Served, dev};
@@ -22,9 +22,61 @@ async fn info_and_config_report_eviction() {
     }
     let info = client.ask("INFO");
     assert!(info.contains("evicted_keys:1\\r"), "{info}");
-    assert!(info.contains("maxmemory_policy:volatile-ttl"), "{info}");
+    assert!(info.contains("maxmemory_policy:volatile-lfu"), "{info}");
     let policy = client.ask("CONFIG GET maxmemory-policy");
-    assert!(policy.contains("volatile-ttl"), "{policy}");
+    assert!(policy.contains("volatile-lfu"), "{policy}");
+}
+
+async fn cache_in_database_1(limit: u64) -> Served {
+    let mut config = StoreConfig::default();
+    config.max_memory = Some(MaxMemory::new(limit).with_ceiling(u64::MAX));
+    config.cache = &[(1, "")];
+    let cluster = Cluster::bootstrap(dev("a")).await.unwrap();
+    Served::of(cluster, RedisConfig::default(), config).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cache_keeps_what_is_read_and_reports_what_it_evicts() {
+    let served = cache_in_database_1(200_000).await;
+    let [mut client, mut subscriber] = [(); 2].map(|()| served.connect());
+    assert_eq!(client.ask("SET session 1 EX 9000"), "+OK");
+    let policy = client.ask("CONFIG GET maxmemory-policy");
+    assert!(policy.contains("noeviction"), "{policy}");
+    client.ask("SELECT 1");
+    let policy = client.ask("CONFIG GET maxmemory-policy");
+    assert!(policy.contains("allkeys-lfu"), "{policy}");
+    client.ask("CONFIG SET notify-keyspace-events Ege");
+    subscriber.ask("PSUBSCRIBE __keyevent@*");
+
+    let value = "x".repeat(1_000);
+    assert_eq!(client.ask("MSET read 1 touched 1"), "+OK");
+    for n in 0..1_000 {
+        assert_eq!(client.ask(&format!("SET {n} {value}")), "+OK");
+        assert_eq!(client.ask("STRLEN read"), ":1");
+        assert_eq!(client.ask("TOUCH touched"), ":1");
+    }
+    let message = subscriber.reply();
+    assert!(message.contains("__keyevent@1__:evicted"), "{message}");
+    client.ask("SELECT 0");
+    assert_eq!(client.ask("EXISTS session"), ":1");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn memory_is_low_when_other_data_crowds_out_the_cache() {
+    let served = cache_in_database_1(1_000_000).await;
+    let is_low = || {
+        let problems = served.store.status().unwrap().problems();
+        problems.iter().any(|it| it.kind == ProblemKind::MemoryLow)
+    };
+    let (mut client, value) = (served.connect(), "x".repeat(4_000));
+    for (database, keys, expected) in [(1, 300, false), (0, 188, true)] {
+        client.ask(&format!("SELECT {database}"));
+        for n in 0..keys {
+            assert_eq!(client.ask(&format!("SET {n} {value}")), "+OK");
+        }
+        assert!(served.store.status().unwrap().can_evict);
+        assert_eq!(is_low(), expected, "database {database}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -9,17 +9,11 @@
 //!
 //! Nodes of all versions must spend from the same counters, so these names cannot change.
 
-use std::sync::LazyLock;
+use crdt_core::{Name, PnCounter};
 
-use crdt_core::{MaxRegister, Name, PnCounter, Shape};
-
-use crate::budgets::{Budget, Period, StockPeriod};
+use crate::budgets::{Budget, Period};
+pub(super) use crate::keyspace::budget_keys::{COUNTER_SHAPE, PERIOD_SHAPE};
 use crate::keyspace::values::{KeyValues, Values};
-
-// Cached because every spend needs them.
-pub(super) static PERIOD_SHAPE: LazyLock<Shape> =
-    LazyLock::new(Shape::of::<MaxRegister<StockPeriod>>);
-pub(super) static COUNTER_SHAPE: LazyLock<Shape> = LazyLock::new(Shape::of::<PnCounter>);
 
 const RECALL_SUFFIX: &str = ".recall";
 /// Maximum number of keys to scan per prefix `<budget>#<digit>` when looking for a budget's

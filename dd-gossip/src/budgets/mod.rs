@@ -41,6 +41,7 @@ pub use reservation::Reservation;
 
 use crate::Time;
 use crate::budgets::keys::{COUNTER_SHAPE, PERIOD_SHAPE};
+pub(crate) use crate::keyspace::budget_keys::StockPeriod;
 use crate::replica::{Liveness, Replica, UpdateError};
 
 /// Maximum number of units that one call can move. Large enough for any amount of money in cents.
@@ -76,15 +77,6 @@ pub struct Budget {
     /// How the budget gets its units.
     pub supply: Supply,
 }
-
-/// Identifies a period of a stock: the span from one count of its inventory to the next. The fields
-/// are:
-///
-/// 1. The number of gaps known when it began. A gap is a possible loss of confirmed writes.
-/// 2. The sequence number of the count.
-/// 3. The replica that performed the count.
-/// 4. Whether that replica has filled in the units.
-pub(crate) type StockPeriod = (u64, u64, [u8; ReplicaId::LEN], bool);
 
 /// The time span in which leased units can be spent. A lease is void once its period has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

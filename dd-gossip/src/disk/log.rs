@@ -1,14 +1,14 @@
 //! Manages a store's data files: recovers them at startup, appends commits after the base snapshot,
 //! and compacts the file when its log has grown.
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use crdt_core::{Context, holds};
 use dd_gossip_types::rng::Rng;
 
 use crate::disk::error::{DiskError, OpenError};
-use crate::disk::reader::{DiskFile, ReadError, Restored, read, scan};
+use crate::disk::reader::{DiskFile, ReadError, Records, Restored, read, scan};
 use crate::disk::record::{FORMAT, FileMarker, MAX_RECORD, Record};
 use crate::disk::snapshot::{DiskSnapshot, PersistedState};
 use crate::disk::storage::Storage;
@@ -102,6 +102,29 @@ fn has_all(context: &Context, previous: &Context) -> bool {
 /// `None` if the snapshot can't be committed.
 pub type CompactionHook<'b> =
     &'b mut dyn FnMut(&mut dyn FnMut(&DiskSnapshot) -> Option<PersistedState>);
+
+/// Provides newer snapshots during [`DiskLog::commit_from`].
+pub trait SnapshotSource {
+    /// Takes a snapshot, to replace one that a failed compaction has used up.
+    fn snapshot(&mut self) -> DiskSnapshot;
+
+    /// Called periodically during a compaction, like a [`CompactionHook`]. `commit` appends a
+    /// snapshot to the old file, or returns `None` if it can't.
+    fn between_parts(&mut self, commit: &mut dyn FnMut(DiskSnapshot) -> Option<PersistedState>);
+}
+
+/// The arguments of [`DiskLog::commit_with`], as a [`SnapshotSource`].
+struct Borrowed<'b>(&'b DiskSnapshot, CompactionHook<'b>);
+
+impl SnapshotSource for Borrowed<'_> {
+    fn snapshot(&mut self) -> DiskSnapshot {
+        self.0.clone()
+    }
+
+    fn between_parts(&mut self, commit: &mut dyn FnMut(DiskSnapshot) -> Option<PersistedState>) {
+        (self.1)(&mut |snapshot| commit(snapshot.clone()));
+    }
+}
 
 /// A non-fatal problem with the data files that deserves attention.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -477,49 +500,60 @@ impl<F: Storage> DiskLog<F> {
         snapshot: &DiskSnapshot,
         hook: CompactionHook<'_>,
     ) -> Result<PersistedState, DiskError> {
+        self.commit_from(snapshot.clone(), &mut Borrowed(snapshot, hook))
+    }
+
+    /// Like [`commit_with`](Self::commit_with), but releases each key range of a snapshot once it
+    /// is encoded. Writes that are made meanwhile then copy much less of the store.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`commit`](Self::commit).
+    pub fn commit_from(
+        &mut self,
+        mut snapshot: DiskSnapshot,
+        source: &mut dyn SnapshotSource,
+    ) -> Result<PersistedState, DiskError> {
         let is_requested = std::mem::take(&mut self.is_compaction_requested);
-        let current = self.current.as_ref();
-        if !current.is_some_and(|current| current.can_append(snapshot)) {
-            return self.write_snapshot_file(snapshot, hook);
-        }
-        if self.has(snapshot) && !is_requested {
+        let is_up_to_date = self.has(&snapshot);
+        let current = self.current.as_mut();
+        let Some(current) = current.filter(|current| current.can_append(&snapshot)) else {
+            return self.write_snapshot_file(snapshot, source);
+        };
+        if is_up_to_date && !is_requested {
             return Ok(self.kept());
         }
-        let length = self.size();
-        let is_too_long = current.is_some_and(|current| current.length > current.compact_at);
-        if is_requested || is_too_long && !self.is_compaction_postponed {
-            match self.write_snapshot_file(snapshot, hook) {
-                Err(error)
-                    if self
-                        .current
-                        .as_ref()
-                        .is_some_and(|file| !file.needs_rewrite) =>
-                {
-                    tracing::warn!(node = %self.node, %error, "failed to compact the data file");
-                    let later = self.compact_at(self.size());
-                    if let Some(current) = &mut self.current {
-                        current.compact_at = later;
-                        // If commits were appended during the failed compaction, the file is
-                        // already newer than `snapshot`, so there is nothing to append.
-                        if current.length > length {
-                            return Ok(current.kept.clone());
-                        }
-                    }
-                }
-                result => return result,
-            }
+        let length = current.length;
+        if !is_requested && (length <= current.compact_at || self.is_compaction_postponed) {
+            return append(&mut self.files, current, &mut snapshot, self.max_record);
         }
-        match &mut self.current {
-            Some(current) => append(&mut self.files, current, snapshot, self.max_record),
-            None => self.write_snapshot_file(snapshot, &mut |_| {}),
+        let error = match self.write_snapshot_file(snapshot, source) {
+            Ok(kept) => return Ok(kept),
+            Err(error) => error,
+        };
+        let later = self.compact_at(self.size());
+        let Some(current) = self.current.as_mut().filter(|file| !file.needs_rewrite) else {
+            return Err(error);
+        };
+        tracing::warn!(node = %self.node, %error, "failed to compact the data file");
+        current.compact_at = later;
+        // If commits were appended during the failed compaction, the file is already newer than
+        // the snapshot.
+        if current.length > length {
+            return Ok(current.kept.clone());
+        }
+        let mut snapshot = source.snapshot();
+        match current.can_append(&snapshot) {
+            true => append(&mut self.files, current, &mut snapshot, self.max_record),
+            false => Err(error),
         }
     }
 
     /// Writes a new file, and removes the old one if the new one has all its events.
     fn write_snapshot_file(
         &mut self,
-        snapshot: &DiskSnapshot,
-        hook: CompactionHook<'_>,
+        mut snapshot: DiskSnapshot,
+        source: &mut dyn SnapshotSource,
     ) -> Result<PersistedState, DiskError> {
         let number = format!("{:08}", self.next);
         let (partial, name) = (
@@ -528,37 +562,25 @@ impl<F: Storage> DiskLog<F> {
         );
         let mark = (self.rng.next_u64() as u32).to_le_bytes();
         let header = Record::header(&self.cluster, &self.node);
-        let mut newest = None;
+        let (epoch, old_length, mut newest) = (snapshot.rewrite_epoch, self.size(), None);
         let (files, current, max) = (&mut self.files, &mut self.current, self.max_record);
         let mut step = |files: &mut dyn Storage| {
-            hook(&mut |newer| {
-                let follows = newer.rewrite_epoch == snapshot.rewrite_epoch;
-                let current = current.as_mut().filter(|_| follows);
-                let current = current.filter(|current| current.can_append(newer))?;
-                let kept = append(files, current, newer, max).ok()?;
-                newest = Some(newer.clone());
+            source.between_parts(&mut |mut newer| {
+                let current = current.as_mut().filter(|_| newer.rewrite_epoch == epoch);
+                let current = current.filter(|current| current.can_append(&newer))?;
+                let kept = append(files, current, &mut newer, max).ok()?;
+                newest = Some(newer);
                 Some(kept)
             });
         };
         let begin = (mark, &header, max);
-        let mut written = write_file(files, &partial, begin, snapshot, &mut step);
-        // Append the commits made in the meantime to the new file as a single commit.
-        if let (Ok((length, vote)), Some(newest)) = (&mut written, &newest) {
-            let mut file = ActiveFile {
-                name: partial.clone(),
-                mark,
-                length: *length,
-                compact_at: u64::MAX,
-                kept: snapshot.kept(),
-                vote: *vote,
-                needs_rewrite: false,
-            };
-            match append(&mut self.files, &mut file, newest, max) {
-                Ok(_) => (*length, *vote) = (file.length, file.vote),
-                Err(error) => written = Err(error),
-            }
+        let mut written = write_file(files, &partial, begin, &mut snapshot, &mut step);
+        if let (Ok((length, _)), Some(old)) = (&written, current.as_ref())
+            && newest.is_some()
+        {
+            written = copy_commits(files, (old, old_length), (&partial, mark, *length));
         }
-        let snapshot = newest.as_ref().unwrap_or(snapshot);
+        let snapshot = newest.as_ref().unwrap_or(&snapshot);
         self.files.note_replaced(&snapshot.replaced);
         let named = written.and_then(|(length, vote)| {
             let file = ActiveFile {
@@ -645,7 +667,7 @@ impl<F: Storage> DiskLog<F> {
 fn append(
     files: &mut dyn Storage,
     current: &mut ActiveFile,
-    snapshot: &DiskSnapshot,
+    snapshot: &mut DiskSnapshot,
     max_record: usize,
 ) -> Result<PersistedState, DiskError> {
     let before = current.length;
@@ -686,7 +708,7 @@ fn write_file(
     files: &mut dyn Storage,
     name: &str,
     (mark, header, max_record): (FileMarker, &Record<'_>, usize),
-    snapshot: &DiskSnapshot,
+    snapshot: &mut DiskSnapshot,
     step: &mut dyn FnMut(&mut dyn Storage),
 ) -> Result<(u64, Option<u64>), DiskError> {
     let (mut at, mut synced, mut vote) = (0, 0, None);
@@ -710,6 +732,34 @@ fn write_file(
     };
     write(header)?;
     snapshot.base(&mut write)?;
+    files.sync(name).map_err(DiskError::of("syncing a file"))?;
+    Ok((at, vote))
+}
+
+/// Copies the commits that `old` has from the offset `from` to the end of the new file `name`, which
+/// has the marker `mark` and the length `at`. Fsyncs it, and returns the same as [`write_file`].
+///
+/// The first commit may repeat events of the new base snapshot, which recovery skips.
+fn copy_commits(
+    files: &mut dyn Storage,
+    (old, mut from): (&ActiveFile, u64),
+    (name, mark, mut at): (&str, FileMarker, u64),
+) -> Result<(u64, Option<u64>), DiskError> {
+    let unreadable = |error: String| DiskError::of("reading a file")(io::Error::other(error));
+    let mut vote = None;
+    while from < old.length {
+        let mut read = |at, into: &mut [u8]| files.read(&old.name, at, into);
+        let mut records = Records::within(&mut read, old.mark, from..old.length);
+        let body = records.next_valid();
+        let body = body.map_err(|error| unreadable(error.to_string()))?;
+        from = records.at;
+        let record = Record::read(&body).map_err(|error| unreadable(error.to_string()))?;
+        vote = matches!(record, Record::Vote).then_some(at);
+        let bytes = record.to_bytes(mark, at, MAX_RECORD)?;
+        at += bytes.len() as u64;
+        let appended = files.append(name, &bytes);
+        appended.map_err(DiskError::of("writing a file"))?;
+    }
     files.sync(name).map_err(DiskError::of("syncing a file"))?;
     Ok((at, vote))
 }

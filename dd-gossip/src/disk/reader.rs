@@ -1,6 +1,7 @@
 //! Reads a data file and recovers the state at its last complete commit.
 
 use std::io;
+use std::ops::Range;
 
 use crdt_core::codec::{DecodeError, Reader};
 use crdt_core::kernel::{DotStore, StoreParts, Unit};
@@ -71,6 +72,7 @@ impl Restored {
             rewrite_epoch: RewriteEpoch { nonce: 0, count: 0 },
             votes: false,
             replaced: Vec::new(),
+            holds_values: Default::default(),
         }
     }
 
@@ -233,7 +235,17 @@ pub(super) struct Records<'f> {
     mark: Option<FileMarker>,
 }
 
-impl Records<'_> {
+impl<'f> Records<'f> {
+    /// Reads the records in the byte range `range` of a file with the marker `mark`.
+    pub(super) fn within(read: ReadAt<'f>, mark: FileMarker, range: Range<u64>) -> Self {
+        Self {
+            read,
+            length: range.end,
+            at: range.start,
+            mark: Some(mark),
+        }
+    }
+
     /// Returns the next record's kind and body, or `None` at the end or at an invalid record.
     fn next(&mut self) -> io::Result<Option<Vec<u8>>> {
         let mut bytes = [0; HEAD_LEN];

@@ -1,19 +1,24 @@
 //! Point-in-time snapshots of a replica, for writing to disk.
+//!
+//! While a snapshot holds a block of the tree, a write to that block has to copy it. Encoding
+//! therefore goes in key order, and releases the keys that it has passed.
 
-use std::collections::VecDeque;
+use std::ops::Bound;
+use std::sync::{Arc, Weak};
 
 use crdt_core::codec::Writer;
-use crdt_core::kernel::NextPart;
-use crdt_core::{Context, Name, ReplicaId, VersionVector};
+use crdt_core::kernel::{NextPart, Unit, UnitBuilder};
+use crdt_core::{Context, Name, Path, ReplicaId, VersionVector};
 
 use crate::disk::record::Record;
 use crate::keyspace::snapshot::Snapshot;
-use crate::sync::missing_events::MissingEvents;
 
 /// Approximate size in bytes of one part of a snapshot file.
 const PART_SIZE: usize = 1024 * 1024;
 /// Approximate size in bytes of one delta (`Unit`) of a commit.
 const UNIT_SIZE: usize = 48 * 1024;
+/// Number of tree nodes that a commit searches for new events before it encodes and releases them.
+const NODES_PER_BATCH: usize = 8 * 1024;
 
 /// A replica's complete state at one point in time. Taking one is O(1).
 #[derive(Clone, Debug)]
@@ -25,6 +30,19 @@ pub struct DiskSnapshot {
     pub(crate) votes: bool,
     /// The key and writer of each write that another node overwrote before it reached the disk.
     pub(crate) replaced: Vec<(Name, ReplicaId)>,
+    /// Dropped together with the values.
+    pub(crate) holds_values: Arc<()>,
+}
+
+/// Tells whether a [`DiskSnapshot`] still holds values, and so takes memory.
+#[derive(Clone, Debug, Default)]
+pub struct SnapshotWatch(Weak<()>);
+
+impl SnapshotWatch {
+    /// Returns `true` until the snapshot and its clones have been encoded or dropped.
+    pub fn is_held(&self) -> bool {
+        self.0.strong_count() > 0
+    }
 }
 
 /// Identifies a process, and counts the changes to its state that can't be appended as a commit and
@@ -70,6 +88,11 @@ impl DiskSnapshot {
         }
     }
 
+    /// Returns a handle that tells when the snapshot has released its values.
+    pub fn watch(&self) -> SnapshotWatch {
+        SnapshotWatch(Arc::downgrade(&self.holds_values))
+    }
+
     pub(crate) fn kept(&self) -> PersistedState {
         PersistedState {
             context: self.context().clone(),
@@ -83,18 +106,19 @@ impl DiskSnapshot {
         kept.rewrite_epoch == Some(self.rewrite_epoch)
     }
 
-    /// Passes each record of a full snapshot to `write`.
+    /// Passes each record of a full snapshot to `write`. The snapshot loses its values.
     pub(crate) fn base<E>(
-        &self,
+        &mut self,
         write: &mut dyn FnMut(&Record<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
-        let store = &self.snapshot.store;
+        let store = &mut self.snapshot.store;
         write(&Record::Begin {
             context: store.context().clone(),
             floor: store.floor().clone(),
         })?;
         let mut next = Some(NextPart::default());
         while let Some(part) = next {
+            store.release_parts_before(&part);
             let mut w = Writer::new();
             next = store.encode_part(&part, PART_SIZE, &mut w);
             write(&Record::Part(&w.finish()))?;
@@ -102,26 +126,51 @@ impl DiskSnapshot {
         self.end(write)
     }
 
-    /// Passes to `write` each record of a commit that holds the events missing from `kept`.
+    /// Passes to `write` each record of a commit that holds the events missing from `kept`. The
+    /// snapshot loses its values.
     pub(crate) fn since<E>(
-        &self,
+        &mut self,
         kept: &Context,
         write: &mut dyn FnMut(&Record<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
-        let atomic_groups = self.snapshot.store.atomic_groups_missing_from(kept);
-        let atomic_groups: VecDeque<_> = atomic_groups.cloned().collect();
-        let mut walk = MissingEvents::for_newest(atomic_groups, &self.snapshot.store, kept);
-        while let Some(unit) = walk.pieces(&self.snapshot, kept, UNIT_SIZE) {
-            if !unit.is_empty() {
-                let mut w = Writer::with_room(unit.weight());
-                unit.encode(&mut w);
-                write(&Record::Unit(&w.finish()))?;
+        let mut write_unit = |unit: Unit| {
+            if unit.is_empty() {
+                return Ok(());
             }
+            let mut w = Writer::with_room(unit.weight());
+            unit.encode(&mut w);
+            write(&Record::Unit(&w.finish()))
+        };
+        let store = &mut self.snapshot.store;
+        let mut after: Option<Path> = None;
+        loop {
+            let mut builder = UnitBuilder::new(store, kept);
+            if after.is_none() {
+                let groups = store.atomic_groups_missing_from(kept);
+                groups.for_each(|group| builder.group(group));
+            }
+            let (mut paths, mut budget) = (Vec::<Path>::new(), NODES_PER_BATCH);
+            let from = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+            let mut list = |path: &[Name], _| paths.push(path.into());
+            after = store.for_each_missing(kept, .., from, &mut budget, &mut list);
+            for path in &paths {
+                if !builder.has_room(UNIT_SIZE) {
+                    let full = std::mem::replace(&mut builder, UnitBuilder::new(store, kept));
+                    write_unit(full.finish())?;
+                }
+                builder.piece(path);
+            }
+            write_unit(builder.finish())?;
+            let Some(last) = &after else {
+                return self.end(write);
+            };
+            store.release_before(last.first().map_or(&[], Name::as_bytes));
         }
-        self.end(write)
     }
 
-    fn end<E>(&self, write: &mut dyn FnMut(&Record<'_>) -> Result<(), E>) -> Result<(), E> {
+    fn end<E>(&mut self, write: &mut dyn FnMut(&Record<'_>) -> Result<(), E>) -> Result<(), E> {
+        self.snapshot = self.snapshot.without_values();
+        self.holds_values = Arc::default();
         let store = &self.snapshot.store;
         write(&Record::Commit {
             context: store.context().clone(),

@@ -17,6 +17,7 @@ use crate::keyspace::changed_keys::{Changed, Changes};
 use crate::keyspace::expiry_record::has_several_values;
 use crate::keyspace::fingerprint::Hashes;
 use crate::keyspace::key_names::{DEADLINE, keys_of};
+use crate::keyspace::key_range::KeyRanges;
 use crate::keyspace::key_versions::KeyVersions;
 use crate::keyspace::observer::{FingerprintObserver, KeyObserver, ReplacedDeadlines};
 use crate::keyspace::paths::Paths;
@@ -42,6 +43,8 @@ pub(crate) struct KeySpace {
     conflicts: BTreeSet<Name>,
     /// Changed keys with one of these prefixes are also added to `watched_changes`.
     watched_prefixes: Vec<Name>,
+    /// So are those in these ranges.
+    watched_ranges: KeyRanges,
     watched_changes: ReplacedDeadlines,
     stale_views: StaleViews,
     /// The time that stale views (the snapshots that readers see during a long write) use to hide
@@ -52,6 +55,8 @@ pub(crate) struct KeySpace {
     /// Counts changes that cannot be expressed as events: reconciliations, and tombstones that were
     /// dropped early. Each of them requires a new snapshot file.
     rewrites: u64,
+    /// The total size of the payloads of local writes, in bytes.
+    bytes_written: u64,
 }
 
 impl KeySpace {
@@ -65,11 +70,13 @@ impl KeySpace {
             changes: Changes::default(),
             conflicts: BTreeSet::new(),
             watched_prefixes: Vec::new(),
+            watched_ranges: KeyRanges::default(),
             watched_changes: ReplacedDeadlines::new(),
             stale_views: StaleViews::default(),
             read_time: ReadTime::default(),
             paths: Paths::default(),
             rewrites: 0,
+            bytes_written: 0,
         }
     }
 
@@ -92,6 +99,10 @@ impl KeySpace {
 
     pub(crate) fn rewrites(&self) -> u64 {
         self.rewrites
+    }
+
+    pub(crate) fn bytes_written(&self) -> u64 {
+        self.bytes_written
     }
 
     pub(crate) fn record_rewrite(&mut self) {
@@ -209,6 +220,11 @@ impl KeySpace {
         self.watched_prefixes = prefixes;
     }
 
+    /// Sets further keys whose changes `take_watched` reports.
+    pub(crate) fn watch_ranges(&mut self, ranges: KeyRanges) {
+        self.watched_ranges = ranges;
+    }
+
     pub(crate) fn has_watched(&self) -> bool {
         !self.watched_changes.is_empty()
     }
@@ -227,6 +243,7 @@ impl KeySpace {
         update: impl FnOnce(&mut Transaction<'_>) -> Result<R, E>,
     ) -> Result<R, E> {
         let (store, observer) = (&mut self.store, &mut self.observer);
+        observer.payload_bytes = 0;
         let mut events = 0;
         let update = |tx: &mut Transaction<'_>| update(tx).inspect(|_| events = tx.events());
         let done = store.transact_in_place(replica, clock, limits, update, observer);
@@ -239,6 +256,8 @@ impl KeySpace {
                 .expiry_changes
                 .values_mut()
                 .for_each(Vec::clear);
+        } else {
+            self.bytes_written += self.observer.payload_bytes;
         }
         self.record_changes();
         done
@@ -428,6 +447,7 @@ impl KeySpace {
             };
             if !change.is_expiry_changed
                 && (self.watched_prefixes.iter().any(has_prefix)
+                    || self.watched_ranges.contains(&key)
                     || change.may_have_expiry && self.read_time.wall > 0 && has_expiry())
             {
                 self.watched_changes.entry(key.clone()).or_default();

@@ -1,17 +1,22 @@
 //! An index of the sequence numbers of all live events, grouped by origin.
 //!
 //! Two replicas compare these during a reconciliation. The index is built from a snapshot when the
-//! reconciliation starts, so writes do not have to maintain it.
+//! reconciliation starts, so writes do not have to maintain it. The sender builds it in short steps,
+//! because it serves clients meanwhile.
 
 use std::collections::BTreeMap;
 
-use crdt_core::kernel::{DotStore, ValueRef};
+use crdt_core::kernel::{DotStore, EntryRef, ValueRef};
 use crdt_core::{Context, CowMap, Dot, Group, Path, ReplicaId};
 
 use crate::keyspace::event_sums::{EventSums, Sums};
 
 /// Number of events between two stored prefix sums.
 const PREFIX_SUM_STRIDE: usize = 64;
+/// Number of events that one step of building the index reads, in about 0.2 ms.
+const EVENTS_PER_STEP: usize = 1024;
+/// Events whose sequence numbers differ only in this many low bits are sorted in one step.
+const BUCKET_BITS: u32 = 12;
 
 /// The live events of a store. Cloning this is as expensive as building it.
 #[derive(Clone, Debug, Default)]
@@ -33,14 +38,9 @@ pub(crate) struct LiveSeqs {
 impl LiveEvents {
     pub(crate) fn of(store: &DotStore) -> Self {
         let mut live = LiveEventsBuilder::default();
-        store.each_live(&mut |to, entry| {
-            let cut = match entry.value {
-                ValueRef::Run(run) => run.cut_seq,
-                ValueRef::Unit | ValueRef::Bytes(_) => 0,
-            };
-            live.push(entry.dot, cut, || to.names().into());
-        });
-        live.finish()
+        store.each_live(&mut |to, entry| live.push(entry, || to.names().into()));
+        while live.sort_bucket().is_some() {}
+        live.index
     }
 
     /// Iterates over `origin` and all greater origins, with their live events.
@@ -72,53 +72,79 @@ impl LiveEvents {
     }
 }
 
-/// A builder for [`LiveEvents`], optimized for consecutive events from the same origin.
-#[derive(Default)]
-struct LiveEventsBuilder {
-    origins: BTreeMap<ReplicaId, Vec<u64>>,
-    last: Option<(ReplicaId, Vec<u64>)>,
-    cuts: CowMap<(Dot, u64), Path, EventSums>,
+/// Builds a [`LiveEvents`]: sorts all events into buckets, and then appends the buckets in order.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct LiveEventsBuilder {
+    /// The path after which to go on reading the store.
+    after: Option<Path>,
+    has_read_all: bool,
+    /// The low bits of the sequence numbers, by origin and high bits.
+    buckets: BTreeMap<(ReplicaId, u64), Vec<u16>>,
+    index: LiveEvents,
 }
 
 impl LiveEventsBuilder {
-    fn push(&mut self, dot: Dot, cut: u64, path: impl FnOnce() -> Path) {
-        match &mut self.last {
-            Some((origin, numbers)) if *origin == dot.replica => numbers.push(dot.seq),
-            _ => {
-                self.flush();
-                let mut numbers = self.origins.remove(&dot.replica).unwrap_or_default();
-                numbers.push(dot.seq);
-                self.last = Some((dot.replica, numbers));
+    /// Does a bounded amount of work on the index of `store`. Returns the index once it is complete.
+    pub(crate) fn step(&mut self, store: &DotStore) -> Option<LiveEvents> {
+        if !self.has_read_all {
+            let after = self.after.take();
+            let mut push = |path: &[_], entry: EntryRef<'_>| self.push(entry, || path.into());
+            let root = store.root().as_ref();
+            self.after = root.visit_some(after.as_deref(), EVENTS_PER_STEP, &mut push);
+            if self.after.is_some() {
+                return None;
             }
+            self.has_read_all = true;
         }
-        if cut > 0 {
-            self.cuts.insert((dot, cut), path());
+        let mut sorted = 0;
+        while sorted < EVENTS_PER_STEP {
+            let Some(more) = self.sort_bucket() else {
+                return Some(std::mem::take(&mut self.index));
+            };
+            sorted += more;
+        }
+        None
+    }
+
+    fn push(&mut self, entry: EntryRef<'_>, path: impl FnOnce() -> Path) {
+        let Dot { replica, seq } = entry.dot;
+        let bucket = self.buckets.entry((replica, seq >> BUCKET_BITS));
+        bucket.or_default().push((seq % (1 << BUCKET_BITS)) as u16);
+        if let ValueRef::Run(run) = entry.value
+            && run.cut_seq > 0
+        {
+            self.index.cuts.insert((entry.dot, run.cut_seq), path());
         }
     }
 
-    fn flush(&mut self) {
-        self.origins.extend(self.last.take());
-    }
-
-    fn finish(mut self) -> LiveEvents {
-        self.flush();
-        let origins = self.origins.into_iter();
-        LiveEvents {
-            origins: origins.map(|(id, all)| (id, LiveSeqs::of(all))).collect(),
-            cuts: self.cuts,
+    /// Moves the first bucket into the index, and returns its number of events.
+    fn sort_bucket(&mut self) -> Option<usize> {
+        let ((origin, high), mut bucket) = self.buckets.pop_first()?;
+        bucket.sort_unstable();
+        let seqs = self.index.origins.entry(origin).or_insert_with(|| {
+            let rest = self.buckets.range(..=(origin, u64::MAX));
+            let rest: usize = rest.map(|(_, bucket)| bucket.len()).sum();
+            LiveSeqs {
+                all: Vec::with_capacity(bucket.len() + rest),
+                sums: vec![Sums::default()],
+            }
+        });
+        for low in &bucket {
+            seqs.push(high << BUCKET_BITS | u64::from(*low));
         }
+        Some(bucket.len())
     }
 }
 
 impl LiveSeqs {
-    fn of(mut all: Vec<u64>) -> Self {
-        all.sort_unstable();
-        let mut sums = vec![Sums::default()];
-        for step in all.chunks_exact(PREFIX_SUM_STRIDE) {
-            let before = sums.last().copied().unwrap_or_default();
-            sums.push(before.plus(sum_of(step)));
+    /// Appends `seq`, which must be the greatest so far.
+    fn push(&mut self, seq: u64) {
+        self.all.push(seq);
+        if self.all.len().is_multiple_of(PREFIX_SUM_STRIDE) {
+            let before = self.sums.last().copied().unwrap_or_default();
+            let stride = &self.all[self.all.len() - PREFIX_SUM_STRIDE..];
+            self.sums.push(before.plus(sum_of(stride)));
         }
-        Self { all, sums }
     }
 
     pub(crate) fn contains(&self, seq: u64) -> bool {
@@ -207,5 +233,32 @@ pub(crate) mod tests {
             assert_eq!(numbers.nth(len as u64), None);
             assert!((0..len as u64).all(|n| numbers.nth(n) == Some(3 * n + 3)));
         }
+    }
+
+    #[test]
+    fn the_index_is_built_in_bounded_steps() {
+        use crate::{Config, Replica, Time, UpdateError};
+
+        let (cluster, node) = ("test".parse().unwrap(), "a".parse().unwrap());
+        let mut replica = Replica::new(
+            Config::new(cluster, node, ReplicaId::new(1, 1), 1),
+            Time::ZERO,
+        );
+        for n in 0..10_000_u64 {
+            let key = (n * 7919 % 10_000).to_string();
+            let write =
+                |set: &mut crdt_core::OrSetEdit<'_, u64>| Ok::<_, UpdateError>(set.insert(&n));
+            replica
+                .update::<crdt_core::OrSet<u64>, _, _>(Time::ZERO, 1, key.as_bytes(), write)
+                .unwrap();
+        }
+        let (store, mut builder) = (replica.state(), LiveEventsBuilder::default());
+        let mut steps = (1..).map(|step| (step, builder.step(&store)));
+        let (steps, index) = steps
+            .find_map(|(step, index)| Some((step, index?)))
+            .unwrap();
+        assert!(steps > 10_000 / EVENTS_PER_STEP, "{steps}");
+        let (_, seqs) = index.from(ReplicaId::new(1, 1)).next().unwrap();
+        assert!(seqs.from(0).eq(1..=10_000));
     }
 }

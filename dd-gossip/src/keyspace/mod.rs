@@ -1,5 +1,6 @@
 //! A replica's key space: the dot store that holds all keys, and the state derived from it.
 
+pub(crate) mod budget_keys;
 pub(crate) mod changed_keys;
 pub(crate) mod dot_set;
 pub(crate) mod event_range;
@@ -16,4 +17,5 @@ pub(crate) mod observer;
 pub(crate) mod paths;
 pub(crate) mod snapshot;
 pub(crate) mod stale_view;
+pub(crate) mod use_counts;
 pub(crate) mod values;

@@ -1,28 +1,26 @@
 //! Namespaces: registered key prefixes whose keys are counted separately.
-//!
-//! Eviction also ignores such a prefix when it matches a key against its own prefixes.
 
 /// Maximum number of namespaces. Every read copies a count for each.
 pub(crate) const MAX_NAMESPACES: usize = 16;
 
-/// Splits a key into the number of its namespace and the bytes after the prefix.
-type Split = fn(&[u8]) -> Option<(usize, &[u8])>;
+/// Returns the number of a key's namespace.
+type Lookup = fn(&[u8]) -> Option<usize>;
 
 /// The registered prefixes. They are given as a function, because every write with a deadline looks
 /// one up.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Namespaces(Split);
+pub(crate) struct Namespaces(Lookup);
 
 impl Namespaces {
-    /// Registers the prefixes that `split` recognises. Its numbers must be below
+    /// Registers the prefixes that `lookup` recognises. Its numbers must be below
     /// [`MAX_NAMESPACES`].
-    pub(crate) const fn new(split: Split) -> Self {
-        Self(split)
+    pub(crate) const fn new(lookup: Lookup) -> Self {
+        Self(lookup)
     }
 
-    /// Returns the namespace of `key`, if it has one, and the rest of the key.
-    pub(crate) fn split(self, key: &[u8]) -> (Option<usize>, &[u8]) {
-        self.0(key).map_or((None, key), |(namespace, name)| (Some(namespace), name))
+    /// Returns the namespace of `key`, if it has one.
+    pub(crate) fn of(self, key: &[u8]) -> Option<usize> {
+        self.0(key)
     }
 }
 

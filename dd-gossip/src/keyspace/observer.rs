@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crdt_core::codec::Writer;
-use crdt_core::kernel::{ChangeObserver, EntryRef};
+use crdt_core::kernel::{ChangeObserver, EntryRef, ValueRef};
 use crdt_core::{Context, Dot, Name, ReplicaId};
 
 use crate::keyspace::expiry_record::deadline_in;
@@ -52,6 +52,8 @@ pub(crate) struct KeyObserver {
     pub(crate) keys: Vec<(Name, KeyChange)>,
     /// The changed keys whose expiry record changed.
     pub(crate) expiry_changes: ReplacedDeadlines,
+    /// The size of the payloads that were added since this was last reset, in bytes.
+    pub(crate) payload_bytes: u64,
     /// Writes that were removed, or overwritten by another replica. Maps the key and the writer to
     /// the writer's last affected sequence number. `None` if tracking is disabled.
     replaced: Option<BTreeMap<(Name, ReplicaId), u64>>,
@@ -64,6 +66,7 @@ impl KeyObserver {
             scratch: Writer::new(),
             keys: Vec::new(),
             expiry_changes: BTreeMap::new(),
+            payload_bytes: 0,
             replaced: None,
         }
     }
@@ -178,6 +181,9 @@ impl KeyObserver {
         let mut contribution = |entry| self.hashes.entry_after_path(entry, &mut self.scratch);
         let sum = new.map_or(0, &mut contribution);
         let sum = sum.wrapping_sub(removed.map_or(0, contribution));
+        if let Some(ValueRef::Bytes(payload)) = new.map(|entry| entry.value) {
+            self.payload_bytes += payload.len() as u64;
+        }
         if let (Some(key), Some(removed), Some(replaced)) =
             (path.first(), removed, &mut self.replaced)
             && new.is_none_or(|new| new.dot.replica != removed.dot.replica)

@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use crdt_core::kernel::DotStore;
 
-use crate::keyspace::live_events::LiveEvents;
+use crate::keyspace::live_events::{LiveEvents, LiveEventsBuilder};
 
 /// An immutable view of the key space. Taking one is O(1).
 #[derive(Clone, Debug)]
@@ -25,7 +25,13 @@ impl Snapshot {
         Self::of(DotStore::with(context, floor))
     }
 
-    /// Returns the index of live events. The first call builds it, in O(n).
+    /// Runs one step of building the index of live events, and returns it once it is complete.
+    pub(crate) fn poll_live(&self, builder: &mut LiveEventsBuilder) -> Option<&LiveEvents> {
+        let index = builder.step(&self.store)?;
+        Some(self.live.get_or_init(|| index))
+    }
+
+    /// Returns the index of live events. Builds it if necessary, in O(n).
     pub(crate) fn live(&self) -> &LiveEvents {
         self.live.get_or_init(|| LiveEvents::of(&self.store))
     }

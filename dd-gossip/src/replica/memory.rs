@@ -9,9 +9,12 @@ use std::iter::once;
 
 use crdt_core::{Name, OrSet, ReplicaId, Timestamp, holds};
 
+use crate::databases::Database;
 use crate::keyspace::key_names::OUT_OF_MEMORY;
+use crate::keyspace::use_counts::UseCounts;
 use crate::replica::Replica;
 use crate::replica::core::update_error::UpdateError;
+use crate::replica::expiry::cache_keys::EvictionRules;
 use crate::replica::expiry::pressure::ExpiredValuesKept;
 use crate::replica::maintenance::tombstone_gc::TombstonesAwaited;
 use crate::{MemberState, NodeId, Time};
@@ -164,11 +167,51 @@ impl Replica {
     /// Makes this replica evict keys while its [data](Self::data_bytes) exceeds 90% of `limit`
     /// bytes. Replaces any earlier setting. Does nothing on a read replica.
     ///
-    /// Only keys that start with one of `prefixes` and have a deadline are evicted, nearest
-    /// deadline first. Owned keys and budgets are exempt. Takes O(keys with a deadline).
-    pub fn set_eviction(&mut self, now: Time, prefixes: Vec<Name>, limit: u64) {
-        self.expiry
-            .set_eviction(&mut self.core, now, prefixes, limit);
+    /// Only keys that start with one of `prefixes`, in any database, and have a deadline are
+    /// evicted. The least [used](Self::use_counts) go first. Owned keys and budgets are exempt.
+    pub fn set_eviction(&mut self, _now: Time, prefixes: Vec<Name>, limit: u64) {
+        self.set_eviction_with_caches(&prefixes, &[], limit);
+    }
+
+    /// Like [`set_eviction`](Self::set_eviction), but also evicts from `caches`: the keys of a
+    /// database that start with a prefix, with or without a deadline. Keys without a database's
+    /// prefix belong to database 0.
+    pub fn set_eviction_with_caches(
+        &mut self,
+        prefixes: &[Name],
+        caches: &[(Database, Name)],
+        limit: u64,
+    ) {
+        let cached = || caches.iter().flat_map(|(it, prefix)| it.ranges(prefix));
+        let expiring = prefixes
+            .iter()
+            .flat_map(|prefix| Database::all().flat_map(|it| it.ranges(prefix)));
+        let rules = EvictionRules {
+            with_deadline: expiring.chain(cached()).collect(),
+            without_deadline: cached().collect(),
+        };
+        self.expiry.set_eviction(&mut self.core, rules, limit);
+    }
+
+    /// Returns the handle through which readers report their uses of keys, on any thread.
+    pub fn use_counts(&self) -> &UseCounts {
+        self.expiry.use_counts()
+    }
+
+    /// Starts or stops remembering evicted keys for [`take_eviction`](Self::take_eviction). At most
+    /// 65 536 are remembered.
+    pub fn track_evictions(&mut self, is_on: bool) {
+        self.expiry.track_evictions(is_on);
+    }
+
+    /// Returns whether this replica has evicted `key` since the last call for that key.
+    pub fn take_eviction(&mut self, key: &[u8]) -> bool {
+        self.expiry.take_eviction(key)
+    }
+
+    /// Estimates the part of the [data](Self::data_bytes) that can be evicted, from a recent sample.
+    pub fn evictable_bytes(&self) -> u64 {
+        self.expiry.evictable_bytes(&self.core)
     }
 
     /// Evicts above `percent` of the limit, instead of above 90%.
@@ -176,7 +219,8 @@ impl Replica {
         self.expiry.set_eviction_target(percent);
     }
 
-    /// Returns whether there are keys to evict when memory runs short.
+    /// Returns whether there are keys to evict when memory runs short. After the last one has gone,
+    /// this may stay true until the replica next has to evict.
     pub fn can_evict(&self) -> bool {
         self.expiry.can_evict()
     }

@@ -149,6 +149,11 @@ impl Replica {
         self.core.keys.context().max(self.core.config.replica)
     }
 
+    /// Returns the total size of the payloads that this incarnation has written, in bytes.
+    pub fn bytes_written(&self) -> u64 {
+        self.core.keys.bytes_written()
+    }
+
     /// Returns the progress of the connected members of this region, and of the read replicas that
     /// this replica feeds, ordered by name.
     pub fn peer_progress(&self) -> impl Iterator<Item = (&NodeId, PushProgress)> {

@@ -28,7 +28,9 @@ impl Replica {
     ) -> Result<R, E> {
         let clock = self.core.clock.read(&mut || wall);
         if !self.expiry.has_deadlines() {
-            return self.update_at::<T, R, E>(now, clock, key, update);
+            let value = self.update_at::<T, R, E>(now, clock, key, update)?;
+            self.expiry.evict(&mut self.core, now);
+            return Ok(value);
         }
         check_key(key)?;
         let place = self.core.keys.store().key(key);

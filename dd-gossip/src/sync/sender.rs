@@ -20,6 +20,7 @@ use crdt_core::{Context, Dot, MAX_RANGES, ReplicaId, VersionVector, holds};
 
 use crate::Time;
 use crate::keyspace::fingerprint::Hashes;
+use crate::keyspace::live_events::LiveEventsBuilder;
 use crate::keyspace::snapshot::Snapshot;
 use crate::sync::atomic_groups::{ConnectedGroups, SearchBudget};
 use crate::sync::missing_events::MissingEvents;
@@ -101,6 +102,8 @@ enum Plan {
     /// Sends all events that the peer is missing. Holds the context that the peer has once the
     /// messages built so far have arrived.
     Everything(Context),
+    /// The start of a reconciliation, which sends missing events while it indexes the live ones.
+    Indexing(Box<LiveEventsBuilder>),
     /// Sends all missing events, and also the ranges whose live events differ.
     Reconciliation(Box<Reconciliation>),
 }
@@ -239,16 +242,12 @@ impl SharedPush {
 }
 
 impl OutgoingSync {
-    /// Starts a sync of all events missing from `peer_context`, with `chunk` data bytes per frame.
+    /// Starts a sync of all events missing from `peer_context`.
+    ///
     /// Falls back to a reconciliation if the peer may have missed a garbage-collected tombstone, if
     /// its context has too many gaps, or if transactions require too much data to be sent
     /// atomically.
-    pub(crate) fn ordinary(
-        id: u64,
-        snapshot: Snapshot,
-        peer_context: Context,
-        chunk: usize,
-    ) -> Self {
+    pub(crate) fn ordinary(id: u64, snapshot: Snapshot, peer_context: Context) -> Self {
         let store = &snapshot.store;
         if !store.is_behind_floor(&peer_context)
             && !has_too_many_gaps(&peer_context, store.context())
@@ -264,9 +263,7 @@ impl OutgoingSync {
         // Send the groups too. Otherwise the peer would forward a transaction's events one by one.
         let atomic_groups = atomic_groups.filter(|_| holds!("reconciliation-sends-transactions"));
         let walk = MissingEvents::atomic(atomic_groups.collect());
-        let missing = store.context().difference(&peer_context).len();
-        let ranges = Reconciliation::new(snapshot.live(), &peer_context, missing, chunk);
-        let plan = Plan::Reconciliation(Box::new(ranges));
+        let plan = Plan::Indexing(Box::default());
         Self::new(id, plan, snapshot, peer_context, walk)
     }
 
@@ -365,7 +362,7 @@ impl OutgoingSync {
         match self.plan {
             Plan::Push(_) => SyncKind::Push,
             Plan::Everything(_) => SyncKind::Ordinary,
-            Plan::Reconciliation(_) => SyncKind::Reconciliation,
+            Plan::Indexing(_) | Plan::Reconciliation(_) => SyncKind::Reconciliation,
         }
     }
 
@@ -532,7 +529,7 @@ impl OutgoingSync {
                 None
             }
             Plan::Everything(_) => self.next_old_or_new(sizes),
-            Plan::Reconciliation(_) => match self.next_comparison(now, sizes.weight()) {
+            Plan::Indexing(_) | Plan::Reconciliation(_) => match self.next_comparison(now, sizes) {
                 Poll::Ready(next) => next,
                 Poll::Pending => return None,
             },
@@ -562,11 +559,23 @@ impl OutgoingSync {
 
     /// Returns the next reconciliation message, `None` after the last one, or `Pending` while
     /// waiting for the peer.
-    fn next_comparison(&mut self, now: Time, weight: usize) -> Poll<Option<Message>> {
+    fn next_comparison(&mut self, now: Time, sizes: Sizes) -> Poll<Option<Message>> {
+        let (snapshot, peer_context, weight) = (&self.snapshot, &self.peer_context, sizes.weight());
+        if let Plan::Indexing(builder) = &mut self.plan {
+            let Some(index) = snapshot.poll_live(builder) else {
+                let mut part = ComparisonPart::default();
+                self.walk
+                    .add_missing(snapshot, peer_context, weight, &mut part);
+                part.unit.normalize();
+                return Poll::Ready(Some(Message::Part(part)));
+            };
+            let missing = snapshot.store.context().difference(peer_context).len();
+            let ranges = Reconciliation::new(index, peer_context, missing, sizes.chunk);
+            self.plan = Plan::Reconciliation(Box::new(ranges));
+        }
         let Plan::Reconciliation(reconciliation) = &mut self.plan else {
             return Poll::Ready(None);
         };
-        let (snapshot, peer_context) = (&self.snapshot, &self.peer_context);
         if let Some(ranges) = reconciliation.next_request(now, snapshot.live(), peer_context) {
             let first = !std::mem::replace(&mut self.begun, true);
             let context = first.then(|| snapshot.store.context().clone());

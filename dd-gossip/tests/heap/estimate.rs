@@ -1,5 +1,6 @@
 //! Compares `Replica::data_bytes` with the growth of the heap.
 
+use std::ops::Bound;
 use std::time::Duration;
 
 use crdt_core::{List, LwwMap, LwwRegister, OrSet, PnCounter};
@@ -166,4 +167,56 @@ fn the_tree_does_not_shrink_allocations_in_place() {
         let resized = (ALLOCATOR.stats() - before).bytes_reallocated;
         assert!(resized >= 0, "{key} resized allocations by {resized} B");
     }
+}
+
+/// Returns the heap size of one of 2000 keys with a TTL, each of which `write` fills.
+fn heap_per_key(write: impl Fn(&mut Transaction<'_>, &[u8])) -> usize {
+    let mut alone = Alone::new();
+    let before = live();
+    for number in 0..2_000 {
+        let key = key(number, true);
+        alone.write(|tx| {
+            write(tx, key.as_bytes());
+            tx.expire_at(key.as_bytes(), Some(WALL + 1_000_000));
+        });
+        alone.replica.forget_changes();
+    }
+    (live() - before) as usize / 2_000
+}
+
+#[test]
+fn ordinary_values_have_little_overhead() {
+    let _turn = exclusive();
+    for len in [400, 500, 1_000, 2_000, 4_000] {
+        let overhead = heap_per_key(|tx, key| set(tx, key, len)) - len;
+        assert!(overhead < 250, "{overhead} bytes for a value of {len}");
+    }
+    let map = heap_per_key(|tx, key| {
+        let mut map = tx.edit::<LwwMap<String, String>>(key);
+        (0..20).for_each(|n| _ = map.insert(&format!("field{n}"), &"v".repeat(16)));
+    });
+    assert!(map < 1_100, "{map} bytes for 20 fields");
+}
+
+#[test]
+fn a_snapshot_frees_the_keys_that_it_releases() {
+    let _turn = exclusive();
+    let before = live();
+    let mut alone = Alone::new();
+    (0..5_000).for_each(|n| alone.write(|tx| set(tx, key(n, false).as_bytes(), 100)));
+    let mut snapshot = alone.replica.state();
+    drop(alone);
+    let whole = live() - before;
+    let from = key(4_000, false);
+    snapshot.release_before(from.as_bytes());
+    assert!(
+        live() - before < whole / 4,
+        "{} of {whole}",
+        live() - before
+    );
+    let rest = snapshot.root().children();
+    assert_eq!(
+        rest.iter_from(Bound::Included(from.as_bytes())).count(),
+        1_000
+    );
 }

@@ -1,6 +1,7 @@
 //! Eviction of keys by prefix.
 
 use crdt_core::{Name, PnCounter, ReplicaId};
+use dd_gossip::Database;
 
 use crate::catch_up::resume;
 use crate::memory_pressure::{
@@ -24,11 +25,9 @@ fn fill(net: &mut Net, count: usize, size: usize) {
 }
 
 #[test]
-fn the_nearest_deadlines_under_the_prefix_are_evicted() {
+fn only_keys_under_the_prefix_with_a_deadline_are_evicted() {
     for absent in [None, Some("c")] {
         let mut net = cluster(&THREE);
-        set(&mut net, "a", "c:old", 100, Some(DAY / 2));
-        set(&mut net, "a", "c:extended", 100, Some(DAY / 2));
         set(&mut net, "a", "c:persistent", 100, None);
         set(&mut net, "a", "lock", 100, Some(DAY / 4));
         net.run_millis(SECOND);
@@ -36,9 +35,6 @@ fn the_nearest_deadlines_under_the_prefix_are_evicted() {
         // The node that evicts is not the one that clients write to.
         enable(&mut net, "b", "c:");
         press(&mut net, "b");
-        run(&mut net, "a", |tx, wall| {
-            assert!(tx.expire_at(b"c:extended", Some(wall + 2 * DAY)));
-        });
         fill(&mut net, 300, 2_000);
         let bytes = net["b"].data_bytes();
         assert!((LIMIT * 8 / 10..LIMIT).contains(&bytes), "{bytes}");
@@ -46,11 +42,99 @@ fn the_nearest_deadlines_under_the_prefix_are_evicted() {
         net.converge();
         let evicted = net["b"].counts().keys_evicted;
         assert!((200..250).contains(&evicted), "{evicted}");
-        let mut expected: Vec<String> = (evicted - 1..300).map(|n| format!("c:{n:04}")).collect();
-        expected.extend(["c:extended", "c:persistent", "lock"].map(String::from));
-        let expected: Vec<Name> = expected.iter().map(|key| key.as_str().into()).collect();
-        assert_eq!(net["c"].keys(b"", None, 999), expected);
+        assert_eq!(net["c"].keys(b"", None, 999).len() as u64, 302 - evicted);
+        assert!(stores(&net, "c", "c:persistent") && stores(&net, "c", "lock"));
     }
+}
+
+#[test]
+fn busy_keys_survive_among_idle_ones() {
+    let mut net = cluster(&["a"]);
+    enable(&mut net, "a", "c:");
+    // The second hot set has to displace the first.
+    for hot in ["c:hot", "c:new"] {
+        let hot: Vec<String> = (0..20).map(|n| format!("{hot}:{n}")).collect();
+        let mut misses = 0;
+        for round in 0..300 {
+            for key in &hot {
+                if stores(&net, "a", key) {
+                    net["a"].use_counts().record(key.as_bytes());
+                } else {
+                    misses += u32::from(round > 0);
+                    set(&mut net, "a", key, 1_000, Some(DAY / 2));
+                }
+            }
+            for n in 0..5 {
+                set(
+                    &mut net,
+                    "a",
+                    &format!("c:{round}:{n}:{}", hot[0]),
+                    1_000,
+                    Some(DAY),
+                );
+            }
+            net.run_millis(100);
+        }
+        assert!(misses <= 5, "{misses} of 6000 reads missed");
+    }
+    let stale = net["a"].keys(b"c:hot", None, 99).len();
+    assert!(stale < 10, "{stale} keys of the first hot set are left");
+}
+
+#[test]
+fn a_cache_covers_one_database_with_or_without_deadlines() {
+    let mut net = cluster(&THREE);
+    let caches = [(1, ""), (0, "views/")];
+    let caches = caches.map(|(it, prefix)| (Database::new(it).unwrap(), Name::from(prefix)));
+    net["a"].set_eviction_with_caches(&[], &caches, LIMIT);
+    let others = ["session", "views", "\u{1}db02:views/a", "\u{1}db10:a"];
+    for key in others {
+        set(&mut net, "a", key, 100, None);
+    }
+    assert!(!net["a"].can_evict());
+    for prefix in ["\u{1}db01:", "views/"] {
+        for n in 0..300 {
+            set(&mut net, "a", &format!("{prefix}{n}"), 2_000, None);
+            assert!(net["a"].data_bytes() < LIMIT);
+            net.run_millis(5);
+        }
+        assert!(net["a"].evictable_bytes() > LIMIT * 7 / 10);
+    }
+    net.converge();
+    assert!(others.iter().all(|key| stores(&net, "c", key)));
+}
+
+#[test]
+fn tiny_keys_are_not_all_evicted_while_their_tombstones_wait() {
+    let mut net = cluster(&THREE);
+    net["a"].set_eviction_with_caches(&[], &[(Database::ZERO, Name::from(""))], LIMIT);
+    net.pause_link("c", "a");
+    let mut written = 0;
+    while net["a"].counts().keys_evicted < 100 {
+        set(&mut net, "a", &format!("{written}"), 1, None);
+        written += 1;
+    }
+    let evicted = net["a"].counts().keys_evicted;
+    assert!(evicted < 200, "{evicted} of {written}");
+}
+
+#[test]
+fn a_few_candidates_are_found_among_many_other_keys() {
+    let mut net = cluster(&["a"]);
+    enable(&mut net, "a", "");
+    for n in 0..2_500 {
+        set(&mut net, "a", &format!("{n}"), 1, None);
+    }
+    set(&mut net, "a", "999:cached", 1, Some(DAY));
+    assert!(net["a"].evictable_bytes() < LIMIT / 10);
+    set(&mut net, "a", "large", LIMIT as usize, None);
+    net.run_millis(SECOND);
+    assert!(!stores(&net, "a", "999:cached") && !net["a"].can_evict());
+    set(&mut net, "a", "another", 1, None);
+    assert!(!net["a"].can_evict());
+    set(&mut net, "a", "0:cached", 1, Some(DAY));
+    net.run_millis(SECOND);
+    assert!(!stores(&net, "a", "0:cached") && !net["a"].can_evict());
 }
 
 #[test]
@@ -80,15 +164,23 @@ fn internal_owned_and_budget_keys_are_not_evicted() {
     set(&mut net, "a", "page#1", 1, Some(DAY / 2));
     run(&mut net, "a", |tx, wall| {
         tx.edit::<PnCounter>(b"limit#17").add(-1);
+        tx.edit::<PnCounter>(b"tickets#0.1.af").add(5);
         tx.expire_at(b"limit#17", Some(wall + DAY / 2));
     });
     fill(&mut net, 30, 10_000);
-    for key in ["online/a/ann", "\u{1}\u{2}messages", "limit#17"] {
+    net["a"].set_eviction_with_caches(&[], &[(Database::ZERO, Name::from(""))], LIMIT);
+    net["a"].set_eviction_target(0);
+    net.run_millis(SECOND);
+    assert!(!net["a"].can_evict(), "only exempt keys are left");
+    for key in [
+        "online/a/ann",
+        "\u{1}\u{2}messages",
+        "limit#17",
+        "tickets#0.1.af",
+    ] {
         assert!(stores(&net, "a", key), "{key}");
     }
     assert!(!stores(&net, "a", "page#1"));
-    set(&mut net, "a", "large", LIMIT as usize, None);
-    assert!(!net["a"].can_evict(), "only exempt keys are left");
 }
 
 #[test]
@@ -114,13 +206,16 @@ fn a_write_that_is_concurrent_with_an_eviction_keeps_the_deadline() {
 fn an_isolated_node_evicts_expired_values_first() {
     let mut net = cluster(&THREE);
     enable(&mut net, "a", "c:");
-    set(&mut net, "a", "c:expired", 100_000, Some(2 * SECOND));
+    for n in 0..100 {
+        set(&mut net, "a", &format!("c:old{n}"), 1_000, Some(2 * SECOND));
+        (0..10).for_each(|_| net["a"].use_counts().record(format!("c:old{n}").as_bytes()));
+    }
     net.run_millis(SECOND);
     isolate(&mut net, "a");
     net.run_millis(10 * SECOND);
-    fill(&mut net, 12, 10_000);
-    assert!(!stores(&net, "a", "c:expired"));
-    assert_eq!(net["a"].expiring_key_count(), 12);
+    fill(&mut net, 10, 10_000);
+    assert!((0..100).any(|n| !stores(&net, "a", &format!("c:old{n}"))));
+    assert_eq!(net["a"].expiring_key_count(), 10);
 }
 
 #[test]

@@ -183,7 +183,8 @@ fn data_in_flight_is_limited_while_a_response_is_pending() {
     }
     assert!(asked);
     let sent = craft::data_bytes(&net.frames(since, "a", "c"));
-    assert!((250_000..400_000).contains(&sent), "{sent}");
+    // One more value is sent while the index is built, before the request.
+    assert!((300_000..450_000).contains(&sent), "{sent}");
     net.release("c", "a");
     net.converge();
     assert_eq!(net["c"].status().keys, net["a"].status().keys);

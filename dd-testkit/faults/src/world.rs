@@ -62,6 +62,8 @@ pub(crate) struct SmallMemory {
     pub(crate) limit: u64,
     /// The prefixes to evict from.
     pub(crate) evict: &'static [&'static str],
+    /// The caches, whose keys need no TTL to be evicted.
+    pub(crate) cache: &'static [(u8, &'static str)],
 }
 
 /// A node that is never the subject of an [`Outage`].
@@ -164,9 +166,14 @@ impl World {
         let bytes_per_sec = bytes_per_sec.max(small_memory.map_or(0, |it| it.limit / 6));
         let mut config = StoreConfig::default();
         config.max_memory = Some(MaxMemory::new(MEMORY_LIMIT).with_ceiling(2 * MEMORY_LIMIT));
-        if let Some(SmallMemory { limit, evict }) = small_memory {
+        if let Some(SmallMemory {
+            limit,
+            evict,
+            cache,
+        }) = small_memory
+        {
             config.max_memory = Some(MaxMemory::new(limit).with_ceiling(2 * MEMORY_LIMIT));
-            config.evict = evict;
+            (config.evict, config.cache) = (evict, cache);
         }
         if rng.chance(15) {
             config.durability = Durability::Acknowledged;

@@ -12,8 +12,10 @@ use crate::kernel::tree::event::any_live;
 use crate::kernel::tree::hint::Hint;
 use crate::kernel::tree::names::{self, Names, growth_step};
 use crate::kernel::tree::packed::{
-    self, Found, MAX_PACKED, Packed, PackedChildren, find, repack, summarize_children, write_unit,
+    self, Found, MAX_PACKED, Packed, PackedChildren, find, fits, repack, summarize_children,
+    write_unit,
 };
+use crate::kernel::tree::separate::Separate;
 use crate::kernel::tree::subtree::Subtree;
 use crate::kernel::tree::summary::Summary;
 use crate::kernel::tree::sweep::Sweep;
@@ -21,7 +23,7 @@ use crate::kernel::tree::tables::Tables;
 
 /// Maximum number of subtrees in a block.
 const CAPACITY: usize = 64;
-/// Maximum size in bytes of a block's packed subtrees, and separately of its names. Does not apply
+/// Maximum size in bytes of a block's inline subtrees, and separately of its names. Does not apply
 /// to a block with a single subtree.
 const MAX_BYTES: usize = 8 * 1024;
 /// Minimum length in bytes of a name worth interning. Shorter names would save little.
@@ -39,14 +41,13 @@ const BYTES_PER_SPARE_BYTE: usize = 8;
 #[derive(Clone, Debug, Default)]
 pub(in crate::kernel) struct Block {
     names: Names,
-    /// The packed subtrees, concatenated.
+    /// The small packed subtrees, concatenated.
     packed: Vec<u8>,
     ends: Vec<End>,
-    /// The subtrees that are too large to pack, each with its index in the block. Their range in
-    /// `packed` is empty.
-    out_of_line: Vec<(u8, Arc<Subtree>)>,
-    /// The total [heap size](Subtree::heap_bytes) of the subtrees in `out_of_line`.
-    out_of_line_bytes: usize,
+    /// The other subtrees, each with its index in the block. Their range in `packed` is empty.
+    separate: Vec<(u8, Separate)>,
+    /// The total [heap size](Separate::heap_bytes) of the subtrees in `separate`.
+    separate_bytes: usize,
     /// The index of the last insertion.
     inserted: u8,
     /// Number of consecutive insertions that each went directly after the previous one.
@@ -79,7 +80,7 @@ impl Cell<'_> {
     fn hint(&self) -> Hint {
         match self {
             Self::Packed(subtree) => Hint::from_packed(subtree),
-            Self::OutOfLine(_) => Hint::ANY,
+            Self::OutOfLine(subtree) => Hint::from_subtree(subtree),
         }
     }
 }
@@ -110,25 +111,44 @@ impl Block {
             if !self.ends[at].hint.has_tombstones() {
                 continue;
             }
-            if let Ok(out_of_line) = self.find_out_of_line(at) {
-                let is_start = from.first().is_some_and(|name| **name == *self.name(at));
-                let from = if is_start { &from[1..] } else { &[] };
-                let subtree = &mut self.out_of_line[out_of_line].1;
-                if subtree.below.summary.tombstones > 0 || !subtree.events.is_empty() {
+            let is_start = from.first().is_some_and(|name| **name == *self.name(at));
+            let range = self.range(at);
+            let separate = self.find_separate(at).ok();
+            match separate.map(|index| &mut self.separate[index].1) {
+                None => sweep.sweep_packed(&mut self.packed[range]),
+                Some(Separate::Packed(subtree)) => {
+                    // Avoid copying a shared value that has nothing to drop.
+                    if Arc::strong_count(subtree) == 1 || sweep.finds_in(subtree) {
+                        sweep.sweep_packed(Arc::make_mut(subtree));
+                    }
+                }
+                Some(Separate::OutOfLine(subtree)) => {
+                    let from = if is_start { &from[1..] } else { &[] };
                     Arc::make_mut(subtree).sweep(from, sweep);
                 }
-                if let Some(stopped_at) = &mut sweep.stopped_at {
-                    stopped_at.push(Name::new(self.name(at)));
-                    return;
-                }
-            } else {
-                let range = self.range(at);
-                let subtree = &mut self.packed[range];
-                if sweep.sweep_packed(subtree) {
-                    self.ends[at].hint = Hint::from_packed(subtree);
-                }
+            }
+            self.ends[at].hint = self.cell(at).hint();
+            if let Some(stopped_at) = &mut sweep.stopped_at {
+                stopped_at.push(Name::new(self.name(at)));
+                return;
             }
         }
+    }
+
+    /// Counts the subtrees at `indices` whose hint satisfies `is`.
+    #[inline]
+    pub(in crate::kernel) fn count(
+        &self,
+        indices: Range<usize>,
+        is: impl Fn(Hint) -> bool,
+    ) -> usize {
+        self.ends[indices].iter().filter(|end| is(end.hint)).count()
+    }
+
+    /// Returns the index of the `n`th live subtree, counting from 0.
+    pub(in crate::kernel) fn nth_live(&self, n: usize) -> Option<usize> {
+        let mut live = (0..).zip(&self.ends).filter(|(_, end)| end.hint.is_live());
+        live.nth(n).map(|(at, _)| at)
     }
 
     /// Returns the index of the first subtree whose name is not less than the first name in `from`.
@@ -160,16 +180,21 @@ impl Block {
     pub(in crate::kernel) fn cell(&self, at: usize) -> Cell<'_> {
         let range = self.range(at);
         if range.is_empty()
-            && let Ok(out_of_line) = self.find_out_of_line(at)
+            && let Ok(index) = self.find_separate(at)
         {
-            return Cell::OutOfLine(&self.out_of_line[out_of_line].1);
+            return self.separate[index].1.cell();
         }
         Cell::Packed(&self.packed[range])
     }
 
-    fn find_out_of_line(&self, at: usize) -> Result<usize, usize> {
-        self.out_of_line
-            .binary_search_by_key(&at, |(index, _)| usize::from(*index))
+    /// Searches `separate` for the subtree at index `at`.
+    #[inline]
+    fn find_separate(&self, at: usize) -> Result<usize, usize> {
+        // In a block of large values, every subtree is separate.
+        match self.separate.get(at) {
+            Some((index, _)) if usize::from(*index) == at => Ok(at),
+            _ => (self.separate).binary_search_by_key(&at, |(index, _)| usize::from(*index)),
+        }
     }
 
     /// Estimates the heap size of this block and its subtrees, in O(1).
@@ -178,11 +203,19 @@ impl Block {
     #[inline]
     pub(in crate::kernel) fn heap_bytes(&self) -> usize {
         let used = self.names.heap_bytes() + self.packed.len() + size_of_val(&*self.ends);
-        BLOCK_OVERHEAD + used + used / BYTES_PER_SPARE_BYTE + self.out_of_line_bytes
+        BLOCK_OVERHEAD + used + used / BYTES_PER_SPARE_BYTE + self.separate_bytes
     }
 
-    fn count_out_of_line_bytes(&self) -> usize {
-        let subtrees = self.out_of_line.iter();
+    /// Estimates the part of [`heap_bytes`](Self::heap_bytes) that the subtrees before `at` take.
+    pub(in crate::kernel) fn heap_bytes_before(&self, at: usize) -> usize {
+        let (Ok(index) | Err(index)) = self.find_separate(at);
+        let separate = self.separate[..index].iter().map(|(_, it)| it.heap_bytes());
+        let shared = self.heap_bytes() - self.separate_bytes;
+        shared * at / self.len().max(1) + separate.sum::<usize>()
+    }
+
+    fn count_separate_bytes(&self) -> usize {
+        let subtrees = self.separate.iter();
         subtrees.map(|(_, subtree)| subtree.heap_bytes()).sum()
     }
 
@@ -266,20 +299,21 @@ impl Block {
         let same_layout = replaced.len() == new_events.len() && (below.is_empty() || !edit.clears);
         if same_layout && any_live(&subtree[replaced.clone()]) == any_live(new_events) {
             // Fast path: usually an event is replaced by one of the same size, in place.
-            let start = found.map_or(0, |at| self.range(at).start);
-            let replaced = start + replaced.start..start + replaced.end;
-            self.packed[replaced].copy_from_slice(new_events);
-            if let Ok(at) = found {
+            if let Ok(at) = found
+                && !new_events.is_empty()
+            {
                 let hint = Hint::from_events(new_events);
                 let is_whole = edit.rewrite.is_alone && is_only && events.len() == new_events.len();
+                let previous = self.ends[at].hint;
+                let subtree = self.packed_mut(at);
+                subtree[replaced].copy_from_slice(new_events);
                 self.ends[at].hint = if is_whole {
                     hint
                 } else if !is_only && hint.has_tombstones() {
-                    // Skip the scan. The subtree has a tombstone and also events in other branches,
-                    // so the result would be `Hint::ANY`.
-                    Hint::ANY
+                    // Skip the scan. Collecting the tombstone makes the hint exact again.
+                    previous.widened()
                 } else {
-                    Hint::from_packed(&self.packed[self.range(at)])
+                    Hint::from_packed(subtree)
                 };
             }
             return 0;
@@ -290,7 +324,7 @@ impl Block {
         if !is_too_large {
             repack(subtree, path, edit, &mut buffer);
         }
-        let is_live = if is_too_large || buffer.len() > MAX_PACKED {
+        let is_live = if is_too_large || !fits(buffer.written()) {
             let mut subtree = Subtree::unpacked(edit.tables(), subtree);
             subtree.change(path, edit);
             let is_live = subtree.is_live();
@@ -305,17 +339,35 @@ impl Block {
         i32::from(is_live) - i32::from(was_live)
     }
 
+    /// Returns the bytes of the packed subtree at `at`, after copying them if they are shared.
+    #[inline]
+    fn packed_mut(&mut self, at: usize) -> &mut [u8] {
+        let range = self.range(at);
+        if range.is_empty()
+            && let Ok(index) = self.find_separate(at)
+            && let Separate::Packed(subtree) = &mut self.separate[index].1
+        {
+            return Arc::make_mut(subtree);
+        }
+        &mut self.packed[range]
+    }
+
     fn change_out_of_line(&mut self, at: usize, path: &[Name], edit: &mut Edit<'_>) -> i32 {
-        let Ok(out_of_line) = self.find_out_of_line(at) else {
+        let separate = self.find_separate(at).ok();
+        let Some(Separate::OutOfLine(subtree)) = separate.map(|index| &mut self.separate[index].1)
+        else {
             return 0;
         };
         edit.rewrite.is_only = false;
-        let subtree = Arc::make_mut(&mut self.out_of_line[out_of_line].1);
+        let subtree = Arc::make_mut(subtree);
         let was_live = subtree.is_live();
-        self.out_of_line_bytes -= subtree.heap_bytes();
+        self.separate_bytes -= subtree.heap_bytes();
         subtree.change(path, edit);
-        self.out_of_line_bytes += subtree.heap_bytes();
+        self.separate_bytes += subtree.heap_bytes();
         let is_live = subtree.is_live();
+        if is_live != was_live || edit.rewrite.changes_tombstone_count() {
+            self.ends[at].hint = Hint::from_subtree(subtree);
+        }
         if edit.resizes
             && let Some(packed) = subtree.to_packed(edit.tables())
         {
@@ -331,20 +383,18 @@ impl Block {
         let is_empty = matches!(cell, Cell::Packed([]));
         match found {
             Ok(at) if is_empty => self.remove(at),
-            Ok(at) => {
-                if let Ok(out_of_line) = self.find_out_of_line(at) {
-                    self.remove_out_of_line(out_of_line);
-                }
-                self.fill(at, cell);
-            }
+            Ok(at) => self.fill(at, cell),
             Err(_) if is_empty => {}
             Err(at) => self.insert(at, name, cell),
         }
     }
 
-    fn remove_out_of_line(&mut self, index: usize) {
-        let (_, subtree) = self.out_of_line.remove(index);
-        self.out_of_line_bytes -= subtree.heap_bytes();
+    fn remove_separate(&mut self, index: usize) {
+        let (_, subtree) = self.separate.remove(index);
+        self.separate_bytes -= subtree.heap_bytes();
+        if self.separate.len() < self.separate.capacity() / 2 {
+            shrink_to_fit(&mut self.separate);
+        }
     }
 
     fn insert(&mut self, at: usize, name: &[u8], cell: Cell<'_>) {
@@ -358,10 +408,8 @@ impl Block {
         let start = at.checked_sub(1).map_or(0, |before| self.ends[before].at);
         let hint = Hint::default();
         self.ends.insert(at, End { at: start, hint });
-        let first_after = self
-            .find_out_of_line(at)
-            .unwrap_or_else(|out_of_line| out_of_line);
-        self.out_of_line[first_after..]
+        let (Ok(first_after) | Err(first_after)) = self.find_separate(at);
+        self.separate[first_after..]
             .iter_mut()
             .for_each(|(index, _)| *index += 1);
         self.fill(at, cell);
@@ -370,12 +418,11 @@ impl Block {
     /// Appends a subtree whose `name` sorts after all existing names. Call [`close`](Self::close)
     /// after the last one.
     pub(in crate::kernel) fn push(&mut self, name: &[u8], cell: Cell<'_>) {
-        match cell {
-            Cell::Packed(subtree) => self.packed.extend_from_slice(subtree),
-            Cell::OutOfLine(subtree) => {
-                self.out_of_line_bytes += subtree.heap_bytes();
-                self.out_of_line
-                    .push((self.len() as u8, Arc::clone(subtree)));
+        match Separate::of(cell) {
+            Err(subtree) => self.packed.extend_from_slice(subtree),
+            Ok(subtree) => {
+                self.separate_bytes += subtree.heap_bytes();
+                self.separate.push((self.len() as u8, subtree));
             }
         }
         self.end(name, cell.hint());
@@ -386,7 +433,7 @@ impl Block {
         let mut packed = Writer::from(core::mem::take(&mut self.packed));
         write_unit(origin, seq, &mut packed);
         self.packed = packed.finish();
-        self.end(name, Hint::from_seq(seq));
+        self.end(name, Hint::from_unit(seq));
     }
 
     /// Records the name, end offset and hint of the subtree that was just appended.
@@ -405,23 +452,31 @@ impl Block {
         self.names.index();
         shrink_to_fit(&mut self.packed);
         shrink_to_fit(&mut self.ends);
-        shrink_to_fit(&mut self.out_of_line);
+        shrink_to_fit(&mut self.separate);
     }
 
-    /// Stores `cell` at index `at`, which must not currently hold an out-of-line subtree.
+    /// Stores `cell` at index `at`, replacing the subtree there.
     fn fill(&mut self, at: usize, cell: Cell<'_>) {
         self.ends[at].hint = cell.hint();
-        match cell {
-            Cell::Packed(subtree) => self.splice(at, subtree),
-            Cell::OutOfLine(subtree) => {
+        match (Separate::of(cell), self.find_separate(at)) {
+            (Err(subtree), found) => {
+                if let Ok(index) = found {
+                    self.remove_separate(index);
+                }
+                self.splice(at, subtree);
+            }
+            (Ok(subtree), Ok(index)) => {
+                self.separate_bytes += subtree.heap_bytes();
+                let previous = core::mem::replace(&mut self.separate[index].1, subtree);
+                self.separate_bytes -= previous.heap_bytes();
+            }
+            (Ok(subtree), Err(index)) => {
                 self.splice(at, &[]);
-                let out_of_line = self
-                    .find_out_of_line(at)
-                    .unwrap_or_else(|out_of_line| out_of_line);
-                self.out_of_line_bytes += subtree.heap_bytes();
-                self.out_of_line.reserve_exact(1);
-                self.out_of_line
-                    .insert(out_of_line, (at as u8, Arc::clone(subtree)));
+                self.separate_bytes += subtree.heap_bytes();
+                if self.separate.len() == self.separate.capacity() {
+                    self.separate.reserve_exact(1 + self.separate.len() / 4);
+                }
+                self.separate.insert(index, (at as u8, subtree));
             }
         }
     }
@@ -455,14 +510,12 @@ impl Block {
         self.splice(at, &[]);
         self.ends.remove(at);
         self.names.remove(at);
-        let first_after = match self.find_out_of_line(at) {
-            Ok(out_of_line) => {
-                self.remove_out_of_line(out_of_line);
-                out_of_line
-            }
-            Err(first_after) => first_after,
-        };
-        self.out_of_line[first_after..]
+        let found = self.find_separate(at);
+        if let Ok(index) = found {
+            self.remove_separate(index);
+        }
+        let (Ok(first_after) | Err(first_after)) = found;
+        self.separate[first_after..]
             .iter_mut()
             .for_each(|(index, _)| *index -= 1);
     }
@@ -478,27 +531,25 @@ impl Block {
             (self.len() / 2, growth_step(self.len() / 2))
         };
         let start = self.range(at).start;
-        let out_of_line = self
-            .find_out_of_line(at)
-            .unwrap_or_else(|out_of_line| out_of_line);
+        let (Ok(separate) | Err(separate)) = self.find_separate(at);
         let mut right = Self {
             names: self.names.split_off(at),
             packed: self.packed.split_off(start),
             ends: self.ends.split_off(at),
-            out_of_line: self.out_of_line.split_off(out_of_line),
+            separate: self.separate.split_off(separate),
             ..Self::default()
         };
-        right.out_of_line_bytes = right.count_out_of_line_bytes();
-        self.out_of_line_bytes -= right.out_of_line_bytes;
-        debug_assert_eq!(self.out_of_line_bytes, self.count_out_of_line_bytes());
+        right.separate_bytes = right.count_separate_bytes();
+        self.separate_bytes -= right.separate_bytes;
+        debug_assert_eq!(self.separate_bytes, self.count_separate_bytes());
         let ends = right.ends.iter_mut();
         ends.for_each(|end| end.at -= start as u16);
         right
-            .out_of_line
+            .separate
             .iter_mut()
             .for_each(|(index, _)| *index -= at as u8);
         self.ascending = 0;
-        shrink_to_fit(&mut self.out_of_line);
+        shrink_to_fit(&mut self.separate);
         shrink_to(&mut self.ends, at + spare);
         shrink_to(&mut self.packed, start + start / at.max(1) * spare);
         right

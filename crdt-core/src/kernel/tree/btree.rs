@@ -10,7 +10,7 @@ use crate::encoding::name::Name;
 use crate::kernel::tree::block::{Block, Cell};
 use crate::kernel::tree::edit::Edit;
 use crate::kernel::tree::names::{Names, compare, growth_step};
-use crate::kernel::tree::packed::MAX_PACKED;
+use crate::kernel::tree::packed::fits;
 use crate::kernel::tree::subtree::Subtree;
 use crate::kernel::tree::summary::Summary;
 use crate::kernel::tree::tables::Tables;
@@ -175,7 +175,7 @@ impl BTree {
         }
         let mut all = BTreeBuilder::default();
         for (name, subtree) in subtrees {
-            if subtree.len() > MAX_PACKED {
+            if !fits(subtree) {
                 let subtree = Arc::new(Subtree::unpacked(tables, subtree));
                 all.push(name, Cell::OutOfLine(&subtree), tables);
             } else {
@@ -287,6 +287,19 @@ impl BTree {
             *self = Self::new(Branch::Inner(inner), edit.tables());
         }
         self.collapse_root();
+    }
+
+    /// Drops the branches whose names all precede `name`. The summaries still count them, so the
+    /// tree may then only be read from `name` onwards.
+    pub(in crate::kernel) fn release_before(&mut self, name: &[u8]) {
+        let root = self.root.as_mut();
+        if let Some(root) = root.filter(|root| matches!(***root, Branch::Inner(_)))
+            && let Branch::Inner(inner) = Arc::make_mut(root)
+        {
+            let at = inner.child_index(name);
+            inner.trees[..at].fill_with(Self::default);
+            inner.trees[at].release_before(name);
+        }
     }
 
     /// Removes root levels that have a single child.

@@ -9,12 +9,11 @@ use crate::encoding::name::Name;
 use crate::kernel::tree::block::Cell;
 use crate::kernel::tree::btree::BTreeBuilder;
 use crate::kernel::tree::node::Node;
-use crate::kernel::tree::packed::{MAX_PACKED, PackedChildren, close, write_child, write_unit};
+use crate::kernel::tree::packed::{
+    MAX_INLINE, MAX_PACKED, MAX_PACKED_EVENTS, PackedChildren, close, fits, write_child, write_unit,
+};
 use crate::kernel::tree::subtree::Subtree;
 use crate::kernel::tree::tables::Tables;
-
-/// Maximum size of a packed subtree's header, in bytes.
-const MAX_HEADER_LEN: usize = 2;
 
 /// A subtree under construction. Write its events first, then push its children in name order.
 #[derive(Debug, Default)]
@@ -23,6 +22,8 @@ pub(in crate::kernel) struct SubtreeBuilder {
     packed: Writer,
     /// Length of the events in `packed`, set when the first child is pushed.
     events: Option<usize>,
+    /// Number of children pushed so far, if `events` is set.
+    children: usize,
     below: Option<BTreeBuilder>,
     /// Scratch buffer for packing a child.
     unit: Writer,
@@ -54,10 +55,15 @@ impl SubtreeBuilder {
     /// Appends `cell` as the child `name`.
     pub(in crate::kernel) fn push(&mut self, name: &[u8], cell: Cell<'_>, tables: &mut Tables) {
         let start = self.packed.len();
+        self.children = self.events.map_or(1, |_| self.children + 1);
         let events = *self.events.get_or_insert(start);
         if let (None, Cell::Packed(subtree)) = (&self.below, cell) {
             write_child(tables, name, subtree, &mut self.packed);
-            if self.packed.len() + MAX_HEADER_LEN <= MAX_PACKED {
+            let max = match self.children <= MAX_PACKED_EVENTS {
+                true => MAX_PACKED,
+                false => MAX_INLINE,
+            };
+            if self.packed.len() <= max {
                 return;
             }
             self.packed.truncate(start);
@@ -83,7 +89,7 @@ impl SubtreeBuilder {
             let events = self.events.take().unwrap_or(self.packed.len());
             close(0, events, tables, &mut self.packed);
             let subtree = self.packed.written();
-            if subtree.len() > MAX_PACKED {
+            if !fits(subtree) {
                 let subtree = Arc::new(Subtree::unpacked(tables, subtree));
                 above.push(name, Cell::OutOfLine(&subtree), tables);
             } else if !subtree.is_empty() {

@@ -9,6 +9,7 @@ use crate::kernel::tree::block::{Block, Cell};
 use crate::kernel::tree::btree::{BTree, Branch};
 use crate::kernel::tree::differences::Differences;
 use crate::kernel::tree::finger::Finger;
+use crate::kernel::tree::hint::Hint;
 use crate::kernel::tree::node::NodeRef;
 use crate::kernel::tree::packed::{PackedChildren, is_live};
 use crate::kernel::tree::subtree::Subtree;
@@ -227,9 +228,45 @@ impl<'a> ChildrenRef<'a> {
                         is_here
                     })?;
                 }
-                Branch::Block(block) => {
-                    let mut live = (0..block.len()).filter(|at| block.cell(*at).is_live());
-                    return Some(self.child_at(block, live.nth(n)?));
+                Branch::Block(block) => return Some(self.child_at(block, block.nth_live(n)?)),
+            }
+        }
+    }
+
+    /// Returns the number of live children, and an estimate of the heap size of all children.
+    pub fn measure(self) -> (usize, usize) {
+        let bytes = match self.below {
+            ChildStorage::Packed(below) => below.len(),
+            ChildStorage::OutOfLine(subtree) => subtree.below.heap_bytes,
+        };
+        (self.len(), bytes)
+    }
+
+    /// Returns the number of live children whose names precede `name`, and an estimate of the heap
+    /// size of all children that do. Takes O(log n).
+    pub fn measure_before(self, name: &[u8]) -> (usize, usize) {
+        let ChildStorage::OutOfLine(subtree) = self.below else {
+            let before = self.iter().take_while(|(other, _)| *other < name);
+            return before.fold((0, 0), |(count, bytes), (name, child)| {
+                (count + 1, bytes + name.len() + child.heap_bytes())
+            });
+        };
+        let (mut tree, mut count, mut bytes) = (&subtree.below, 0, 0);
+        loop {
+            match tree.root.as_deref() {
+                None => return (count, bytes),
+                Some(Branch::Inner(inner)) => {
+                    let at = inner.child_index(name);
+                    for before in &inner.trees[..at] {
+                        count += before.summary.live as usize;
+                        bytes += before.heap_bytes;
+                    }
+                    tree = &inner.trees[at];
+                }
+                Some(Branch::Block(block)) => {
+                    let (Ok(at) | Err(at)) = block.search(name);
+                    let count = count + block.count(0..at, Hint::is_live);
+                    return (count, bytes + block.heap_bytes_before(at));
                 }
             }
         }

@@ -2,23 +2,24 @@
 
 use crate::kernel::tree::event::{EventHeader, EventHeaders};
 use crate::kernel::tree::packed::for_each_header;
+use crate::kernel::tree::subtree::Subtree;
 
-/// A two-byte summary of a subtree. It records whether the subtree has tombstones, and whether it
-/// has more than one event. For a single event, it also holds the approximate sequence number.
+/// A two-byte summary of a subtree. It records whether anything in it is live, and whether it has
+/// tombstones. If all its events have about the same sequence number, as a value and its deadline
+/// usually do, it also holds that number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::kernel) struct Hint(u16);
 
 const TOMBSTONES: u16 = 1 << 15;
-const SEVERAL: u16 = 1 << 14;
-/// Mask for the low bits of a hint, which hold the sequence number divided by 128. This value wraps
+const LIVE: u16 = 1 << 14;
+/// Set if the events may have any sequence numbers.
+const ANY_SEQ: u16 = 1 << 13;
+/// Mask for the low bits of a hint, which hold the sequence number divided by 256. This value wraps
 /// around after 2 097 152 events.
-const SEQ_MASK: u16 = SEVERAL - 1;
-const SEQ_SHIFT: u32 = 7;
+const SEQ_MASK: u16 = ANY_SEQ - 1;
+const SEQ_SHIFT: u32 = 8;
 
 impl Hint {
-    /// The hint for a subtree that must always be inspected.
-    pub(in crate::kernel) const ANY: Self = Self(TOMBSTONES | SEVERAL);
-
     pub(in crate::kernel) fn from_packed(subtree: &[u8]) -> Self {
         let mut hint = None;
         for_each_header(subtree, &mut |event| hint = Self::with(hint, event));
@@ -32,22 +33,50 @@ impl Hint {
             .unwrap_or_default()
     }
 
-    fn with(others: Option<Self>, event: EventHeader) -> Option<Self> {
-        let bits = match others {
-            None => Self::from_seq(event.seq).0,
-            Some(Self(others)) => others | SEVERAL,
-        };
-        Some(Self(bits | if event.removes() { TOMBSTONES } else { 0 }))
+    /// Returns the hint for an out-of-line subtree.
+    pub(in crate::kernel) fn from_subtree(subtree: &Subtree) -> Self {
+        let below = &subtree.below.summary;
+        let flags = Self::flags(below.live > 0, below.tombstones > 0);
+        Self(Self::from_events(&subtree.events).0 | flags | ANY_SEQ)
     }
 
-    /// Returns the hint for a subtree whose only event has sequence number `seq` and no removal.
-    pub(in crate::kernel) fn from_seq(seq: u64) -> Self {
-        Self((seq >> SEQ_SHIFT) as u16 & SEQ_MASK)
+    /// Returns the hint for a subtree whose only event is live, has the sequence number `seq` and
+    /// has no removal.
+    pub(in crate::kernel) fn from_unit(seq: u64) -> Self {
+        Self(coarse(seq) | LIVE)
+    }
+
+    fn with(others: Option<Self>, event: EventHeader) -> Option<Self> {
+        let seq = coarse(event.seq);
+        let bits = match others {
+            None => seq,
+            Some(Self(others)) if others & SEQ_MASK == seq => others,
+            Some(Self(others)) => others | ANY_SEQ,
+        };
+        Some(Self(bits | Self::flags(event.is_live(), event.removes())))
+    }
+
+    fn flags(is_live: bool, has_tombstones: bool) -> u16 {
+        (u16::from(is_live) * LIVE) | (u16::from(has_tombstones) * TOMBSTONES)
+    }
+
+    /// Returns the hint for the same subtree after it has gained a tombstone, and any events.
+    pub(in crate::kernel) fn widened(self) -> Self {
+        Self(self.0 | TOMBSTONES | ANY_SEQ)
     }
 
     pub(in crate::kernel) fn has_tombstones(self) -> bool {
         self.0 & TOMBSTONES != 0
     }
+
+    pub(in crate::kernel) fn is_live(self) -> bool {
+        self.0 & LIVE != 0
+    }
+}
+
+/// Returns `seq` at the resolution of hints.
+fn coarse(seq: u64) -> u16 {
+    (seq >> SEQ_SHIFT) as u16 & SEQ_MASK
 }
 
 /// A range of sequence numbers from one origin, at the resolution of hints.
@@ -61,7 +90,7 @@ impl Window {
     pub(in crate::kernel) fn new(first: u64, last: u64) -> Self {
         let len = (last >> SEQ_SHIFT).saturating_sub(first >> SEQ_SHIFT);
         Self {
-            first: Hint::from_seq(first).0,
+            first: coarse(first),
             len: len.min(SEQ_MASK.into()) as u16,
         }
     }
@@ -69,7 +98,7 @@ impl Window {
     /// Returns `false` if a subtree with this `hint` definitely has no event in the range.
     #[inline]
     pub(in crate::kernel) fn may_contain(self, hint: Hint) -> bool {
-        hint.0 & SEVERAL != 0 || hint.0.wrapping_sub(self.first) & SEQ_MASK <= self.len
+        hint.0 & ANY_SEQ != 0 || hint.0.wrapping_sub(self.first) & SEQ_MASK <= self.len
     }
 }
 
@@ -80,26 +109,26 @@ mod tests {
     #[test]
     fn a_window_matches_its_events_with_few_false_positives() {
         let period = (u64::from(SEQ_MASK) + 1) << SEQ_SHIFT;
-        for first in [1, 127, 128, 5_000, period - 1, period, 3 * period + 77] {
+        for first in [1, 255, 256, 5_000, period - 1, period, 3 * period + 77] {
             for len in [
                 0,
                 1,
-                127,
-                128,
+                255,
+                256,
                 1_000,
                 period / 2,
-                period - 129,
+                period - 257,
                 period,
                 5 * period,
             ] {
                 let window = Window::new(first, first + len);
                 for seq in [first, first + len / 2, first + len] {
                     assert!(
-                        window.may_contain(Hint::from_seq(seq)),
+                        window.may_contain(Hint::from_unit(seq)),
                         "{first} {len} {seq}"
                     );
                 }
-                let next = Hint::from_seq(first + len + 128);
+                let next = Hint::from_unit(first + len + 256);
                 let steps = ((first + len) >> SEQ_SHIFT) - (first >> SEQ_SHIFT);
                 assert_eq!(
                     window.may_contain(next),

@@ -230,7 +230,7 @@ impl<'a> NodeRef<'a> {
         }
     }
 
-    /// Returns `true` if the subtree is packed, and so takes at most a few hundred bytes.
+    /// Returns `true` if the subtree is packed, and so has few events and takes at most 8 KiB.
     pub fn is_small(self) -> bool {
         matches!(self.below, ChildStorage::Packed(_))
     }

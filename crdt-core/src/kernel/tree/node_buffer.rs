@@ -1,19 +1,23 @@
-//! A reusable copy of a node that needs no heap allocation.
+//! A reusable copy of a node.
+
+use alloc::vec::Vec;
 
 use crate::kernel::tree::children::ChildStorage;
 use crate::kernel::tree::node::NodeRef;
-use crate::kernel::tree::packed::MAX_PACKED;
+use crate::kernel::tree::packed::MAX_INLINE;
 use crate::kernel::tree::subtree::Subtree;
 use crate::kernel::tree::tables::Tables;
 
 /// Stack space for a copy of a node, so that it can be read after the tree's lock is released.
 ///
-/// Unlike [`NodeRef::to_node`], this leaves a small subtree packed, and does not allocate.
+/// Unlike [`NodeRef::to_node`], this leaves a packed subtree packed. It only allocates for one of
+/// over 512 bytes.
 #[derive(Debug)]
 pub struct NodeBuffer {
     tables: Tables,
     out_of_line: Option<Subtree>,
-    packed: [u8; MAX_PACKED],
+    packed: [u8; MAX_INLINE],
+    large: Vec<u8>,
 }
 
 impl NodeBuffer {
@@ -23,7 +27,8 @@ impl NodeBuffer {
         Self {
             tables: Tables::EMPTY,
             out_of_line: None,
-            packed: [0; MAX_PACKED],
+            packed: [0; MAX_INLINE],
+            large: Vec::new(),
         }
     }
 
@@ -32,9 +37,13 @@ impl NodeBuffer {
     pub fn copy(&mut self, node: NodeRef<'_>) -> NodeRef<'_> {
         self.tables = node.tables.clone();
         match node.below {
-            ChildStorage::Packed(below) if node.events.len() + below.len() <= MAX_PACKED => {
-                let (events, rest) = self.packed.split_at_mut(node.events.len());
-                let children = &mut rest[..below.len()];
+            ChildStorage::Packed(below) => {
+                let len = node.events.len() + below.len();
+                let packed = self.packed.get_mut(..len).unwrap_or_else(|| {
+                    self.large.resize(len, 0);
+                    &mut self.large
+                });
+                let (events, children) = packed.split_at_mut(node.events.len());
                 events.copy_from_slice(node.events);
                 children.copy_from_slice(below);
                 NodeRef {
@@ -43,8 +52,8 @@ impl NodeBuffer {
                     below: ChildStorage::Packed(children),
                 }
             }
-            _ => {
-                let subtree = self.out_of_line.insert(node.to_node().subtree);
+            ChildStorage::OutOfLine(subtree) => {
+                let subtree = self.out_of_line.insert(subtree.clone());
                 NodeRef::from_subtree(&self.tables, subtree)
             }
         }

@@ -20,9 +20,31 @@ use crate::kernel::tree::names::compare;
 use crate::kernel::tree::summary::Summary;
 use crate::kernel::tree::tables::Tables;
 
+/// Maximum size in bytes of a packed subtree that is stored in its block. A larger one gets its own
+/// allocation, so that copying the block or changing a neighbour does not move it.
+pub(in crate::kernel) const MAX_INLINE: usize = 512;
 /// Maximum size of a packed subtree, in bytes. A larger one is stored out of line, so that a small
-/// change does not rewrite all of it.
-pub(in crate::kernel) const MAX_PACKED: usize = 512;
+/// change does not rewrite all of it. That costs about 700 bytes, or under a tenth.
+pub(in crate::kernel) const MAX_PACKED: usize = 8 * 1024;
+/// Maximum number of events in a packed subtree above [`MAX_INLINE`]. Lookups scan them.
+pub(in crate::kernel) const MAX_PACKED_EVENTS: usize = 32;
+
+/// Returns whether the packed `subtree` may stay packed.
+#[inline]
+pub(in crate::kernel) fn fits(subtree: &[u8]) -> bool {
+    subtree.len() <= MAX_INLINE || fits_share(subtree, 1)
+}
+
+/// Returns whether the packed `subtree` is within the limits for packing, divided by `divisor`.
+pub(in crate::kernel) fn fits_share(subtree: &[u8], divisor: usize) -> bool {
+    let count_events = || {
+        let mut events = 0;
+        for_each_header(subtree, &mut |_| events += 1);
+        events
+    };
+    subtree.len() <= MAX_INLINE / divisor
+        || subtree.len() <= MAX_PACKED / divisor && count_events() <= MAX_PACKED_EVENTS / divisor
+}
 
 /// A packed subtree, split into its parts. An empty byte string is an empty subtree.
 #[derive(Clone, Copy, Debug, Default)]
@@ -169,26 +191,26 @@ pub(in crate::kernel) fn repack(subtree: &[u8], path: &[Name], edit: &Edit<'_>, 
     };
     w.raw(previous.events);
     let events = w.len();
-    let mut edited = false;
-    for (other, child) in PackedChildren::new(edit.tables(), previous.below) {
-        let order = if edited {
-            Ordering::Less
-        } else {
-            compare(other, name)
+    // The other children are copied as they are.
+    let mut after = PackedChildren::new(edit.tables(), previous.below);
+    let (before, child) = loop {
+        let before = &previous.below[..previous.below.len() - after.rest.len()];
+        let mut next = after.clone();
+        let Some((other, child)) = next.next() else {
+            break (before, &[][..]);
         };
-        if order == Ordering::Greater {
-            put_child(&[], name, path, edit, w);
+        match compare(other, name) {
+            Ordering::Less => after = next,
+            Ordering::Equal => {
+                after = next;
+                break (before, child);
+            }
+            Ordering::Greater => break (before, &[][..]),
         }
-        edited |= order.is_ge();
-        if order == Ordering::Equal {
-            put_child(child, name, path, edit, w);
-        } else {
-            write_child(edit.tables(), other, child, w);
-        }
-    }
-    if !edited {
-        put_child(&[], name, path, edit, w);
-    }
+    };
+    w.raw(before);
+    put_child(child, name, path, edit, w);
+    w.raw(after.rest);
     close(start, events, edit.tables(), w);
 }
 

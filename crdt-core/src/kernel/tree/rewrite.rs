@@ -220,6 +220,10 @@ impl<'r> Rewrite<'r> {
         self.heirs -= below.heirs as i32;
     }
 
+    pub(in crate::kernel) fn changes_tombstone_count(&self) -> bool {
+        self.tombstones != 0
+    }
+
     /// Applies the changes to the summary of an enclosing B+tree node, except for its `live` count.
     pub(in crate::kernel) fn add_to(&self, summary: &mut Summary) {
         summary.dots = summary.dots.wrapping_add_signed(self.dots);

@@ -10,7 +10,9 @@ use crate::kernel::tree::block::Cell;
 use crate::kernel::tree::btree::BTree;
 use crate::kernel::tree::edit::Edit;
 use crate::kernel::tree::event::any_live;
-use crate::kernel::tree::packed::{MAX_PACKED, Packed, PackedChildren, close, write_child};
+use crate::kernel::tree::packed::{
+    MAX_PACKED, Packed, PackedChildren, close, fits_share, write_child,
+};
 use crate::kernel::tree::tables::Tables;
 
 /// An out-of-line subtree is packed again only if it has at most this many children.
@@ -41,10 +43,10 @@ impl Subtree {
         }
     }
 
-    /// Returns the packed form of this subtree, if it has become small enough.
+    /// Returns the packed form of this subtree, if it has shrunk to half the limits for packing.
     pub(in crate::kernel) fn to_packed(&self, tables: &Tables) -> Option<Vec<u8>> {
         let only_block = self.below.only_block(MAX_REPACKED_CHILDREN)?;
-        if self.events.len() > MAX_PACKED / 2 {
+        if self.heap_bytes() > MAX_PACKED {
             return None;
         }
         let mut w = Writer::new();
@@ -57,7 +59,7 @@ impl Subtree {
             write_child(tables, block.name(at), subtree, &mut w);
         }
         close(0, self.events.len(), tables, &mut w);
-        (w.len() <= MAX_PACKED / 2).then(|| w.finish())
+        fits_share(w.written(), 2).then(|| w.finish())
     }
 
     /// Estimates the heap size of this subtree, in O(1).

@@ -20,7 +20,7 @@ use crate::kernel::tree::summary::Summary;
 pub(in crate::kernel) struct Sweep<'s> {
     /// Decides whether to garbage-collect an event's tombstone.
     should_drop: &'s mut dyn FnMut(&EventHeader) -> bool,
-    /// Remaining work budget, in subtrees. It is checked before each block.
+    /// Remaining work budget, in subtrees that are visited or copied. It is checked before each block.
     budget: usize,
     /// The path at which the budget ran out, with its names in reverse order.
     pub(in crate::kernel) stopped_at: Option<Vec<Name>>,
@@ -44,15 +44,17 @@ impl<'s> Sweep<'s> {
     /// Returns `true` if the subtrees at the indices `places` in `block` may have a tombstone to
     /// collect. Out-of-line subtrees are assumed to have one, and are inspected later.
     fn finds_any(&mut self, block: &Block, places: Range<usize>) -> bool {
-        let should_drop = |subtree: &[u8]| {
-            let mut any = false;
-            for_each_header(subtree, &mut |head| {
-                any |= head.is_overwrite() && (self.should_drop)(&head);
-            });
-            any
-        };
         let end = places.end;
-        block.find(places, Hint::has_tombstones, should_drop) < end
+        block.find(places, Hint::has_tombstones, |it| self.finds_in(it)) < end
+    }
+
+    /// Returns `true` if the packed `subtree` has a tombstone to collect.
+    pub(in crate::kernel) fn finds_in(&mut self, subtree: &[u8]) -> bool {
+        let mut any = false;
+        for_each_header(subtree, &mut |head| {
+            any |= head.is_overwrite() && (self.should_drop)(&head);
+        });
+        any
     }
 
     fn events(&mut self, events: &mut [u8]) {
@@ -71,9 +73,8 @@ impl<'s> Sweep<'s> {
         });
     }
 
-    /// Sweeps the packed subtree `subtree`. Returns `true` if anything was dropped.
-    pub(in crate::kernel) fn sweep_packed(&mut self, subtree: &mut [u8]) -> bool {
-        let before = self.dropped.tombstones;
+    /// Sweeps the packed subtree `subtree`.
+    pub(in crate::kernel) fn sweep_packed(&mut self, subtree: &mut [u8]) {
         let Packed { events, below, .. } = Packed::new(subtree);
         let mut end = subtree.len() - below.len();
         let start = end - events.len();
@@ -86,7 +87,6 @@ impl<'s> Sweep<'s> {
             end = subtree.len() - rest.len();
             self.sweep_packed(&mut subtree[end - len..end]);
         }
-        self.dropped.tombstones > before
     }
 }
 
@@ -113,7 +113,11 @@ impl BTree {
             }
             // Descending to the resume position costs no budget, so that every pass makes progress.
             if from.len() <= 1 {
-                sweep.budget = sweep.budget.saturating_sub(block.len());
+                let visited = match is_shared {
+                    true => block.len(),
+                    false => block.count(0..block.len(), Hint::has_tombstones),
+                };
+                sweep.budget = sweep.budget.saturating_sub(1 + visited);
             }
             // Avoid copying a shared block that has nothing to drop.
             if is_shared && !sweep.finds_any(block, block.start_index(from)..block.len()) {

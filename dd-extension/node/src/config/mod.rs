@@ -1,6 +1,7 @@
 //! The node's options, and the files that they refer to.
 
 pub(crate) mod address;
+pub(crate) mod eviction;
 pub(crate) mod identity;
 pub(crate) mod options;
 pub(crate) mod redis;

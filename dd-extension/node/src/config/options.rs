@@ -70,9 +70,13 @@ pub(crate) struct Args {
     #[arg(long, value_name = "SIZE", value_parser = parse_limit)]
     pub(crate) max_memory: Option<ByteSize>,
     /// Above 90% of the memory limit, delete keys that start with this prefix and have a TTL,
-    /// nearest expiry first. Can be repeated. Use the same prefixes on all nodes
+    /// least used first. Can be repeated. Use the same prefixes on all nodes
     #[arg(long, value_name = "PREFIX")]
     pub(crate) evict: Vec<String>,
+    /// Like --evict, for the keys of one Redis database, with or without a TTL: `--cache 1`, or
+    /// `--cache 0:views/`. Can be repeated
+    #[arg(long, value_name = "DB[:PREFIX]", value_parser = super::eviction::parse_cache)]
+    pub(crate) cache: Vec<(u8, String)>,
     /// Unix socket for admin commands such as `dd-node members` and `dd-node status`. Defaults to
     /// dd-node.sock in the --data directory
     #[cfg(unix)]

@@ -199,10 +199,7 @@ fn from_environment(
                 Vec::new()
             }
         } else if takes_several(arg) {
-            value
-                .split(',')
-                .map(|value| without_quotes(arg, variable_name, value.trim()).to_owned())
-                .collect()
+            list_items(arg, variable_name, value)
         } else {
             vec![value.to_owned()]
         };
@@ -210,6 +207,20 @@ fn from_environment(
     }
     let name = "the environment".to_owned();
     Ok(OptionSource { name, values })
+}
+
+/// Splits a comma-separated list. Skips empty items, as a trailing comma leaves one, which as a
+/// prefix would match every key.
+fn list_items(arg: &Arg, variable_name: &str, list: &str) -> Vec<String> {
+    let (empty, items): (Vec<_>, Vec<_>) =
+        (list.split(',').map(str::trim)).partition(|item| item.is_empty());
+    if !empty.is_empty() {
+        print_error(format_args!(
+            "{variable_name}: ignoring an empty item in the list"
+        ));
+    }
+    let unquoted = |item| without_quotes(arg, variable_name, item).to_owned();
+    items.into_iter().map(unquoted).collect()
 }
 
 /// Returns true for the variables that Kubernetes sets in every pod for a service whose name starts
@@ -394,6 +405,20 @@ mod tests {
         assert_eq!(taken("node", r#""a"#), r#""a"#);
         assert_eq!(taken("seed", r#""a:1","b:2""#), r#""a:1","b:2""#);
         assert_eq!(taken("dev", r#""secret""#), r#""secret""#);
+    }
+
+    #[test]
+    fn empty_items_of_a_list_are_ignored() {
+        let environment = [
+            ("DD_NODE_EVICT", "cache:,"),
+            ("DD_NODE_CACHE", ",1, ,0:views/"),
+            ("DD_NODE_SEED", "a:1,,b:2,"),
+        ];
+        let args = parse(&[], &environment, "").unwrap();
+        assert_eq!(args.evict, ["cache:"]);
+        assert_eq!(args.cache, [(1, String::new()), (0, "views/".to_owned())]);
+        assert_eq!(args.seeds, ["a:1", "b:2"]);
+        assert_eq!(parse(&["--evict", ""], &[], "").unwrap().evict, [""]);
     }
 
     #[test]

@@ -35,6 +35,12 @@ pub(crate) fn exists(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> C
     Ok(())
 }
 
+pub(crate) fn touch(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
+    let found = args.iter().filter_map(|name| r.find(name));
+    reply.count(found.filter(|it| it.shapes().next().is_some()).count());
+    Ok(())
+}
+
 pub(crate) fn kind(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     reply.simple_string(r.kind(args[0]).as_deref().unwrap_or("none"));
     Ok(())

@@ -110,11 +110,12 @@ fn memory(s: &Session) -> Result<Section, ErrorReply> {
     Ok(memory.with("maxmemory_policy", eviction_policy(s)))
 }
 
-/// Returns the Redis name of the node's eviction policy.
+/// Returns the Redis name of the eviction policy for the selected database.
 pub(super) fn eviction_policy(s: &Session) -> &'static str {
-    match s.shared.store.by_bytes().evicts() {
-        true => "volatile-ttl",
-        false => "noeviction",
+    match s.shared.store.by_bytes().evicts_from(s.database) {
+        (_, true) => "allkeys-lfu",
+        (true, false) => "volatile-lfu",
+        (false, false) => "noeviction",
     }
 }
 

@@ -118,7 +118,7 @@ commands! {
     "del" -2 (1, -1, 1) Write keys::del, deletes;
     "unlink" -2 (1, -1, 1) Write keys::del, deletes;
     "exists" -2 (1, -1, 1) Read keys::exists;
-    "touch" -2 (1, -1, 1) Read keys::exists;
+    "touch" -2 (1, -1, 1) Read keys::touch;
     "type" 2 (1, 1, 1) Read keys::kind;
     "expire" -3 (1, 1, 1) Write keys::expire_in_seconds;
     "pexpire" -3 (1, 1, 1) Write keys::expire_in_millis;

@@ -98,8 +98,13 @@ impl<'a> Reader<'a> {
         Stored::at(self.values, &self.key(name))
     }
 
-    fn find(self, name: &[u8]) -> Option<Stored<'a>> {
-        let found = self.stored(name);
+    /// Looks up `name`, and counts that as a hit or a miss, and as a use of the key.
+    pub(crate) fn find(self, name: &[u8]) -> Option<Stored<'a>> {
+        let key = self.key(name);
+        let found = Stored::at(self.values, &key);
+        if found.is_some() {
+            self.memory.record_use(&key);
+        }
         if let Some(lookups) = self.lookups {
             let count = match found {
                 Some(_) => &lookups.hits,

@@ -62,6 +62,14 @@ impl Memory {
         self.reserver.reserve(bytes)
     }
 
+    /// Counts a read of the store key `key` that found a value, so that eviction prefers other keys.
+    #[inline]
+    pub(crate) fn record_use(&self, key: &[u8]) {
+        if let Some(store) = &self.store {
+            store.record_use(key);
+        }
+    }
+
     /// Fails if the process is so short of memory that it is disconnecting clients.
     pub(crate) fn check_not_critical(&self) -> Result<(), NoRoom> {
         match &self.store {

@@ -360,6 +360,7 @@ impl Notifier {
     ) -> Self {
         events.is_on.store(true, Ordering::Relaxed);
         let store = store.by_bytes();
+        store.track_evictions(true);
         Self {
             channels: Arc::clone(channels),
             events: Arc::clone(events),
@@ -445,6 +446,9 @@ impl Notifier {
             let entry = TYPES.iter().find(|(name, ..)| *name == kind);
             return entry.map(|(_, letter, event)| (*letter, *event));
         }
+        if self.store.take_eviction(key_bytes) {
+            return Some((b'e', "evicted"));
+        }
         // Read at time 0 to include keys that have expired but are not yet deleted.
         let previous = Stored::at(before.values(0), key_bytes)?;
         previous.shapes().next()?;
@@ -465,6 +469,7 @@ impl Notifier {
 impl Drop for Notifier {
     fn drop(&mut self) {
         self.events.is_on.store(false, Ordering::Relaxed);
+        self.store.track_evictions(false);
     }
 }
 

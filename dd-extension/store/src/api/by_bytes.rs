@@ -192,7 +192,7 @@ impl ByteStore {
     /// # Errors
     ///
     /// Returns [`StoreError::MemoryCeiling`] if the process would exceed 80% of its
-    /// [ceiling](crate::MaxMemory).
+    /// [ceiling](crate::MaxMemory), or 90% if it has keys to evict.
     pub fn reserve(&self, bytes: u64) -> Result<(), StoreError> {
         self.0.inner.memory.reserve(self.0.inner.now(), bytes)
     }
@@ -401,7 +401,32 @@ impl ByteStore {
 
     /// Returns whether this node is configured to [evict](crate::StoreConfig::evict) keys.
     pub fn evicts(&self) -> bool {
-        self.0.inner.memory.evicts
+        let memory = &self.0.inner.memory;
+        !memory.evict.is_empty() || !memory.cache.is_empty()
+    }
+
+    /// Returns whether this node may evict keys of `database` that have a deadline, and whether it
+    /// may also evict some that have none.
+    pub fn evicts_from(&self, database: Database) -> (bool, bool) {
+        let memory = &self.0.inner.memory;
+        let is_cache = memory.cache.iter().any(|(it, _)| *it == database.index());
+        (is_cache || !memory.evict.is_empty(), is_cache)
+    }
+
+    /// Counts a read of `key` that found a value, so that eviction prefers other keys.
+    #[inline]
+    pub fn record_use(&self, key: &[u8]) {
+        self.0.inner.memory.uses.record(key);
+    }
+
+    /// Starts or stops remembering evicted keys for [`take_eviction`](Self::take_eviction).
+    pub fn track_evictions(&self, is_on: bool) {
+        self.0.inner.replica.write().track_evictions(is_on);
+    }
+
+    /// Returns whether this node has evicted `key` since the last call for that key.
+    pub fn take_eviction(&self, key: &[u8]) -> bool {
+        self.evicts() && self.0.inner.replica.write().take_eviction(key)
     }
 
     /// Returns the number of keys that this node has evicted since it started.

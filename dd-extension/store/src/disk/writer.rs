@@ -9,7 +9,9 @@ use std::task::{Context, Waker};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant, SystemTime};
 
-use dd_gossip::{DiskError, DiskLog, DiskSnapshot, PersistedState, Replica, Storage};
+use dd_gossip::{
+    DiskError, DiskLog, DiskSnapshot, PersistedState, Replica, SnapshotSource, Storage,
+};
 use tokio::sync::oneshot;
 
 use crate::config::Durability;
@@ -287,35 +289,20 @@ impl DiskWriter {
     ) -> Result<PersistedState, DiskError> {
         let is_new = !self.log.has(&snapshot);
         let (store, disk) = (&self.store, &self.disk);
-        // Make the first commit to the old file immediately, so that waiting callers are not
-        // delayed until the new file is complete.
-        let (mut last, mut is_possible) = (None::<Instant>, true);
-        let mut between = |commit: &mut dyn FnMut(&DiskSnapshot) -> Option<PersistedState>| {
-            disk.is_writing_snapshot.store(true, Ordering::Relaxed);
-            disk.record_progress();
-            let is_due = last.is_none_or(|last| last.elapsed() >= interval);
-            let between = is_possible.then(|| disk.poll(is_due));
-            let Some(between) = between.flatten() else {
-                return;
-            };
-            let snapshot = self::snapshot(&store.replica.read(), votes);
-            if let Some(kept) = commit(&snapshot) {
-                store.replica.write().handle_written(&kept);
-                store.driver.wake();
-                store.progress.notify_waiters();
-                disk.finish(between.number, None);
-                last = Some(Instant::now());
-            } else {
-                is_possible = false;
-                disk.defer_interim(&between);
-            }
-        };
+        *disk.snapshot.lock() = snapshot.watch();
         disk.is_committing.store(is_new, Ordering::Relaxed);
         if let Some(host) = host::current().filter(|_| is_new) {
             host.wait_for_disk().await;
         }
-        let committed = self.log.commit_with(&snapshot, &mut between);
-        drop(snapshot);
+        let mut source = InterimCommits {
+            store,
+            disk,
+            votes,
+            interval,
+            last: None,
+            is_possible: true,
+        };
+        let committed = self.log.commit_from(snapshot, &mut source);
         if disk.is_committing.swap(false, Ordering::Relaxed) {
             *disk.committed_at.lock() = store.now();
         }
@@ -349,6 +336,44 @@ impl DiskWriter {
             out of the directory");
         self.disk.status.lock().deleted = Some(SystemTime::now());
         Ok(())
+    }
+}
+
+/// Keeps committing to the old data file while a new one is being written.
+struct InterimCommits<'a> {
+    store: &'a Inner,
+    disk: &'a Disk,
+    votes: bool,
+    interval: Duration,
+    /// When the last one ended. The first is made immediately, so that waiting callers are not
+    /// delayed until the new file is complete.
+    last: Option<Instant>,
+    is_possible: bool,
+}
+
+impl SnapshotSource for InterimCommits<'_> {
+    fn snapshot(&mut self) -> DiskSnapshot {
+        snapshot(&self.store.replica.read(), self.votes)
+    }
+
+    fn between_parts(&mut self, commit: &mut dyn FnMut(DiskSnapshot) -> Option<PersistedState>) {
+        let (store, disk) = (self.store, self.disk);
+        disk.is_writing_snapshot.store(true, Ordering::Relaxed);
+        disk.record_progress();
+        let is_due = self.last.is_none_or(|last| last.elapsed() >= self.interval);
+        let Some(interim) = self.is_possible.then(|| disk.poll(is_due)).flatten() else {
+            return;
+        };
+        if let Some(kept) = commit(self.snapshot()) {
+            store.replica.write().handle_written(&kept);
+            store.driver.wake();
+            store.progress.notify_waiters();
+            disk.finish(interim.number, None);
+            self.last = Some(Instant::now());
+        } else {
+            self.is_possible = false;
+            disk.defer_interim(&interim);
+        }
     }
 }
 

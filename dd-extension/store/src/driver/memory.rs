@@ -14,9 +14,10 @@ impl Driver {
     pub(super) fn apply_memory_policy(&self, now: Time, replica: &mut Replica) -> bool {
         let disk = self.store.disk.as_deref();
         let is_disk_sick = disk.is_some_and(|disk| disk.is_sick());
+        let holding = disk.filter(|disk| disk.snapshot.lock().is_held());
         let snapshots = |replica: &Replica| Snapshots {
-            is_compacting: disk.is_some_and(|disk| disk.is_writing_snapshot.load(Relaxed)),
-            is_appending: disk.is_some_and(|disk| disk.is_committing.load(Relaxed)),
+            is_compacting: holding.is_some_and(|disk| disk.is_writing_snapshot.load(Relaxed)),
+            is_appending: holding.is_some_and(|disk| disk.is_committing.load(Relaxed)),
             committed_at: disk.map_or(Time::ZERO, |disk| *disk.committed_at.lock()),
             is_sending: replica.is_sending(),
         };

@@ -80,7 +80,7 @@ pub(crate) struct Driver {
     paced: ReplicaId,
     /// When to next wake the writers that are waiting because of backpressure.
     pulse_at: Time,
-    /// The number of events that this replica had created when frames were last sent.
+    /// The weight that this replica had written when frames were last sent.
     transmitted: u64,
 }
 
@@ -230,7 +230,7 @@ impl Driver {
         if self.paced != replica.replica_id() {
             (self.paced, self.pacer) = (replica.replica_id(), Pacer::default());
         }
-        gate.record_written(replica.events_written());
+        gate.record_written(&replica);
         self.has_more_work |= self.pacer.update(now, &mut replica);
         drop(replica);
         if now >= self.pulse_at {

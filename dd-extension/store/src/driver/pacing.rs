@@ -5,6 +5,9 @@
 //! end of the smallest window. A link with a long round trip therefore gets a large window, and a
 //! slow link or peer gets a small one.
 //!
+//! An event with a large payload counts as several: all event numbers here are
+//! [weights](weight_written), and those that peers acknowledge are converted.
+//!
 //! Only a peer that can catch up limits writers: a member of this region that is past its first
 //! sync, is making progress, and was healthy recently.
 
@@ -12,6 +15,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use dd_gossip::{MAX_PUSH_EVENTS, NodeId, PushProgress, Replica, Time};
+
+use crate::state::backpressure::weight_written;
 
 /// Number of events that writers may create between two driver ticks. Writers and the driver may
 /// share a thread, and pipelining clients would otherwise write more than fits in a push.
@@ -70,7 +75,7 @@ impl Pacer {
     /// Returns `true` if a peer was missing events when the peers were last scanned, or if events
     /// have been written since.
     pub(super) fn has_backlog(&self) -> bool {
-        !self.times.0.is_empty()
+        !self.times.runs.is_empty()
     }
 
     /// Records that the transport has delivered queued frames to `node`. This is the only sign of
@@ -101,10 +106,10 @@ impl Pacer {
     /// Processes new writes and acknowledgements, and stores each peer's lag in `replica`. Returns
     /// `true` if the replica now has a frame to send.
     pub(super) fn update(&mut self, now: Time, replica: &mut Replica) -> bool {
-        let written = replica.events_written();
+        let written = weight_written(replica);
         if written > self.written {
             self.written = written;
-            self.times.record(now, written);
+            self.times.record(now, replica.events_written(), written);
         }
         let peer_limit = self.peer_limit.unwrap_or(u64::MAX);
         self.guaranteed = self.guaranteed.max(written.min(peer_limit));
@@ -125,7 +130,9 @@ impl Pacer {
         let (_, written_before) = std::mem::replace(&mut self.scanned, (now, self.written));
         let mut previous = std::mem::take(&mut self.peers);
         self.peer_limit = None;
-        for (node, progress) in replica.peer_progress() {
+        for (node, mut progress) in replica.peer_progress() {
+            progress.acknowledged = self.times.weight_up_to(progress.acknowledged);
+            progress.sent = self.times.weight_up_to(progress.sent);
             let peer = previous.remove(node);
             let mut peer = peer
                 .filter(|peer| peer.since == progress.since)
@@ -139,39 +146,63 @@ impl Pacer {
     }
 }
 
-/// The write times of the events that some peer is missing. Each entry covers consecutive events,
-/// and holds the last event's sequence number and the time at which the first was written.
+/// The write times and weights of the events that some peer is missing.
 #[derive(Debug, Default)]
-struct WriteTimes(VecDeque<(u64, Time)>);
+struct WriteTimes {
+    runs: VecDeque<Run>,
+    /// The part of the weight of all earlier events that stems from their payloads.
+    earlier_payloads: u64,
+}
+
+/// Consecutive events.
+#[derive(Clone, Copy, Debug)]
+struct Run {
+    /// When the first event was written.
+    at: Time,
+    /// The sequence number of the last event.
+    last: u64,
+    /// The weight of all events up to that one.
+    weight: u64,
+}
 
 impl WriteTimes {
-    fn record(&mut self, now: Time, written: u64) {
-        if self.0.len() >= MAX_WRITE_TIMES {
+    fn record(&mut self, at: Time, last: u64, weight: u64) {
+        if self.runs.len() >= MAX_WRITE_TIMES {
             // Merge entries whose times differ by little compared with their age, so that the
             // relative error in the measured lag stays small.
-            let mut runs = Vec::from(std::mem::take(&mut self.0));
-            runs.dedup_by(|(last, at), (kept_last, kept_at)| {
-                let is_close = at.since(*kept_at) <= now.since(*at) / 8 + Duration::from_millis(1);
+            let mut runs = Vec::from(std::mem::take(&mut self.runs));
+            runs.dedup_by(|run, kept| {
+                let tolerance = at.since(run.at) / 8 + Duration::from_millis(1);
+                let is_close = run.at.since(kept.at) <= tolerance;
                 if is_close {
-                    *kept_last = *last;
+                    (kept.last, kept.weight) = (run.last, run.weight);
                 }
                 is_close
             });
-            self.0 = runs.into();
+            self.runs = runs.into();
         }
-        self.0.push_back((written, now));
+        self.runs.push_back(Run { at, last, weight });
     }
 
-    /// Returns the age of the event after `acknowledged`, or zero if there is none.
+    /// Returns the weight of the events up to `event`. Counts only the payloads of complete runs.
+    fn weight_up_to(&self, event: u64) -> u64 {
+        let complete = self.runs.partition_point(|run| run.last <= event);
+        let run = complete.checked_sub(1).map(|index| self.runs[index]);
+        event.saturating_add(run.map_or(self.earlier_payloads, |run| run.weight - run.last))
+    }
+
+    /// Returns the age of the event after the weight `acknowledged`, or zero if there is none.
     fn age_after(&self, now: Time, acknowledged: u64) -> Duration {
-        let index = self.0.partition_point(|(last, _)| *last <= acknowledged);
-        let run = self.0.get(index);
-        run.map_or(Duration::ZERO, |(_, at)| now.since(*at))
+        let index = self.runs.partition_point(|run| run.weight <= acknowledged);
+        let run = self.runs.get(index);
+        run.map_or(Duration::ZERO, |run| now.since(run.at))
     }
 
-    fn forget_up_to(&mut self, event: u64) {
-        let count = self.0.partition_point(|(last, _)| *last <= event);
-        self.0.drain(..count);
+    fn forget_up_to(&mut self, weight: u64) {
+        let count = self.runs.partition_point(|run| run.weight <= weight);
+        if let Some(run) = self.runs.drain(..count).next_back() {
+            self.earlier_payloads = run.weight - run.last;
+        }
     }
 }
 
@@ -328,7 +359,7 @@ mod tests {
                 let room = limit.unwrap_or(u64::MAX).saturating_sub(self.written);
                 if room > 0 {
                     self.written += room.min(WRITE_RATE);
-                    self.times.record(now, self.written);
+                    self.times.record(now, self.written, self.written);
                 }
             }
             ((self.written - before) * 100 / (millis * WRITE_RATE), lag)
@@ -390,8 +421,8 @@ mod tests {
     fn write_times_are_bounded_and_stay_accurate() {
         let mut times = WriteTimes::default();
         for event in 1..=100_000 {
-            times.record(at(event), event);
-            assert!(times.0.len() <= MAX_WRITE_TIMES);
+            times.record(at(event), event, event);
+            assert!(times.runs.len() <= MAX_WRITE_TIMES);
         }
         for age in [10, 1000, 50_000] {
             let measured = times.age_after(at(100_001), 100_000 - age).as_millis() as u64;

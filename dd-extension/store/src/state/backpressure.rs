@@ -1,12 +1,14 @@
 //! Backpressure that makes writers wait while replication is behind.
 //!
-//! The driver sets a limit on this node's own events (see `driver/pacing.rs`), and writers that ask
-//! for room wait until it is above the number written. The driver also times the waits, because a
+//! The driver sets a limit on the [weight](weight_written) of this node's own writes (see
+//! `driver/pacing.rs`), and writers that ask for room wait until it is above the weight written.
+//! The driver also times the waits, because a
 //! writer may run on an executor without a timer.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use dd_gossip::Replica;
 use tokio::sync::{Mutex, Notify};
 use tokio::time::Instant;
 
@@ -14,9 +16,19 @@ use tokio::time::Instant;
 /// timeouts of Redis clients.
 pub const MAX_WRITE_WAIT: Duration = Duration::from_secs(1);
 
+/// Bytes of payload that weigh as much as one event.
+const BYTES_PER_EVENT: u64 = 1024;
+
+/// Returns the weight of all that `replica` has written: one for each event, and one for each KiB of
+/// payload.
+pub(crate) fn weight_written(replica: &Replica) -> u64 {
+    let bytes = replica.bytes_written() * u64::from(crdt_core::holds!("backpressure-counts-bytes"));
+    replica.events_written() + bytes / BYTES_PER_EVENT
+}
+
 #[derive(Debug)]
 pub(crate) struct WriteBackpressure {
-    /// Number of events that this incarnation has created.
+    /// The weight of this incarnation's writes.
     written: AtomicU64,
     /// Writers wait once `written` reaches this value.
     limit: AtomicU64,
@@ -47,10 +59,10 @@ impl Default for WriteBackpressure {
 }
 
 impl WriteBackpressure {
-    /// Records the number of events that this replica has created. Call this while holding the
-    /// replica lock.
-    pub(crate) fn record_written(&self, events: u64) {
-        self.written.store(events, Ordering::Relaxed);
+    /// Records the weight of the writes of `replica`. Call this while holding the replica lock.
+    pub(crate) fn record_written(&self, replica: &Replica) {
+        self.written
+            .store(weight_written(replica), Ordering::Relaxed);
     }
 
     pub(crate) fn written(&self) -> u64 {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use dd_gossip::{Replica, Time};
+use dd_gossip::{Replica, SnapshotWatch, Time};
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
@@ -83,7 +83,9 @@ pub(crate) struct Disk {
     history_start: Arc<HistoryStart>,
     /// Set when a caller wants a new data file, and cleared when the writer starts on it.
     pub(crate) is_compaction_requested: AtomicBool,
-    /// Whether the writer holds a snapshot of the store, to append it or to write a new file.
+    /// The snapshot of the latest commit, which releases its values before the fsync.
+    pub(crate) snapshot: Mutex<SnapshotWatch>,
+    /// Whether the writer is appending a snapshot of the store, or writing it to a new file.
     pub(crate) is_committing: AtomicBool,
     /// When the commit in progress, if any, last made progress.
     progress_at: Mutex<Option<Instant>>,
@@ -155,6 +157,7 @@ impl Disk {
             outcome: watch::Sender::default(),
             status: Mutex::default(),
             is_compaction_requested: AtomicBool::new(false),
+            snapshot: Mutex::default(),
             is_committing: AtomicBool::new(false),
             progress_at: Mutex::default(),
             is_simulated: host::current().is_some(),

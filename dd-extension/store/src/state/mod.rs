@@ -200,7 +200,7 @@ impl Inner {
     /// Call this while still holding the replica lock for the write.
     pub(crate) fn wake_after(&self, replica: &Replica) {
         self.memory.record_data(replica);
-        self.backpressure.record_written(replica.events_written());
+        self.backpressure.record_written(replica);
         let due = nanos(replica.poll_timeout());
         if due < self.driver.sleeps_until.load(Ordering::Relaxed) || !self.subscribers.is_empty() {
             self.driver.wake();

@@ -58,6 +58,9 @@ impl Inner {
             Source::Stale(view) => (view.values(0), true),
         };
         let found = values.key(key);
+        if found.is_some() {
+            self.memory.uses.record(key);
+        }
         copy(Stored {
             node: found.and_then(|found| found.place(shape)),
             deadline: found.and_then(|found| found.deadline()),

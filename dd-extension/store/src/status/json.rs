@@ -62,6 +62,12 @@ impl Serialize for Problem {
 fn as_json(status: &StoreStatus) -> Value {
     let (replica, counts) = (&status.replica, &status.replica.counts);
     let names = |nodes: &mut dyn Iterator<Item = &NodeId>| nodes.map(NodeId::as_str).collect();
+    let cache = |(database, prefix): &(u8, &str)| json!({"database": database, "prefix": prefix});
+    let eviction = json!({
+        "evict": status.evict,
+        "cache": status.cache.iter().map(cache).collect::<Value>(),
+        "evictable_bytes": status.memory_evictable,
+    });
     let (out_of_memory, readers): (Value, Value) = (
         names(&mut status.out_of_memory.iter()),
         names(&mut status.readers()),
@@ -100,6 +106,7 @@ fn as_json(status: &StoreStatus) -> Value {
         "memory_ceiling_bytes": status.memory_ceiling,
         "memory_in_use_bytes": status.memory_in_use,
         "memory_limit_bytes": status.memory_limit,
+        "eviction": eviction,
         "out_of_memory": out_of_memory,
         "replica": replica.replica.to_string(),
         "role": if status.is_reader { "reader" } else { "member" },

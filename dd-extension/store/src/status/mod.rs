@@ -166,6 +166,12 @@ pub struct StoreStatus {
     pub out_of_memory_since: BTreeMap<NodeId, SystemTime>,
     /// Whether this node has keys to [evict](crate::StoreConfig::evict) when memory runs short.
     pub can_evict: bool,
+    /// An estimate of the part of [`memory_in_use`](Self::memory_in_use) that can be evicted.
+    pub memory_evictable: u64,
+    /// This node's [`StoreConfig::evict`](crate::StoreConfig::evict).
+    pub evict: &'static [&'static str],
+    /// This node's [`StoreConfig::cache`](crate::StoreConfig::cache).
+    pub cache: &'static [(u8, &'static str)],
     /// Why this node keeps expired values although it is short of memory, if it does.
     pub expired_values_kept: Option<ExpiredValuesKept>,
     /// The disk status, if the node has a data directory.
@@ -320,6 +326,9 @@ impl StoreStatus {
             out_of_memory,
             out_of_memory_since: store.memory.out_since(),
             can_evict: store.memory.can_evict(),
+            memory_evictable: store.memory.evictable(),
+            evict: store.memory.evict,
+            cache: store.memory.cache,
             expired_values_kept,
             refusal_count: store.diagnostics.refusal_count.load(Ordering::Relaxed),
             write_wait: store.backpressure.waited(),

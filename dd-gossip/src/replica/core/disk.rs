@@ -101,6 +101,7 @@ impl Core {
             },
             votes: false,
             replaced: self.keys.observer().replaced_beyond(&self.disk.written),
+            holds_values: Default::default(),
         }
     }
 

@@ -4,11 +4,9 @@ use std::time::Duration;
 
 use crdt_core::{Context, ReplicaId, holds};
 
-use crate::config::Config;
 use crate::keyspace::snapshot::Snapshot;
 use crate::replica::core::Core;
 use crate::replica::core::events::Event;
-use crate::replica::core::outbound::frame_sizes;
 use crate::replica::core::peer::app_feature::FeatureSupport;
 use crate::replica::core::peer::control_queue::ControlFrame;
 use crate::replica::core::peer::{Peer, Process};
@@ -34,19 +32,11 @@ pub(crate) enum Received {
 
 impl Process {
     /// Starts or cancels a sync to the peer, as requested by `ask`.
-    fn handle_sync_request(
-        &mut self,
-        ask: WantKind,
-        snapshot: Snapshot,
-        config: &Config,
-        role: Role,
-    ) {
-        let (chunk, is_reader) = (frame_sizes(config).chunk, role.is_reader());
-
+    fn handle_sync_request(&mut self, ask: WantKind, snapshot: Snapshot, role: Role) {
         match ask {
             // A read replica ignores this request, because the node that it replicates from never
             // accepts events from it.
-            WantKind::Everything if !is_reader => self.begin_sync(snapshot, chunk),
+            WantKind::Everything if !role.is_reader() => self.begin_sync(snapshot),
             WantKind::Stop => {
                 self.outgoing.sync = None;
                 self.push.unacknowledged.clear();
@@ -462,7 +452,7 @@ impl Core {
         self.role
             .compare_with_source(now, node, self.keys.context(), &self.peers);
         let process = self.peers.process_mut(node)?;
-        process.handle_sync_request(ask, snapshot, &self.config, self.role);
+        process.handle_sync_request(ask, snapshot, self.role);
         // Reports are incremental, so compare with everything the peer is known to have.
         let known = process.known.whole();
         let missing = !self.has_seen(&known);

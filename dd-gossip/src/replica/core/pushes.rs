@@ -158,16 +158,8 @@ impl Core {
             )
         });
         push.flatten().map(|push| push.into_sync(id)).or_else(|| {
-            let (known, chunk) = (
-                self.peers.process(node)?.known.whole(),
-                frame_sizes(&self.config).chunk,
-            );
-            Some(OutgoingSync::ordinary(
-                id,
-                self.keys.snapshot(),
-                known,
-                chunk,
-            ))
+            let known = self.peers.process(node)?.known.whole();
+            Some(OutgoingSync::ordinary(id, self.keys.snapshot(), known))
         })
     }
 

@@ -19,7 +19,6 @@ use crdt_core::{Context, holds};
 
 use crate::replica::core::Core;
 use crate::replica::core::health::Damage;
-use crate::replica::core::outbound::frame_sizes;
 use crate::replica::core::peer::app_feature::FeatureSupport;
 use crate::replica::core::peer::control_queue::ControlFrame;
 use crate::replica::core::peer::{APP_FEATURE, FEATURES, FED, Peer, Process, READS};
@@ -203,7 +202,6 @@ impl Core {
         if waiting.is_empty() || !self.may_feed(now) {
             return;
         }
-        let chunk = frame_sizes(&self.config).chunk;
         for node in waiting {
             let snapshot = self.keys.snapshot();
             let Ok(process) = self.peers.process_mut(&node) else {
@@ -216,7 +214,7 @@ impl Core {
                 || !holds!("read-replica-refuses-stale-source")
             {
                 process.wants_sync = false;
-                process.begin_sync(snapshot, chunk);
+                process.begin_sync(snapshot);
             }
         }
     }

@@ -19,7 +19,6 @@ use crate::replica::core::peers::Peers;
 use crate::replica::expiry::chunked_map::ChunkedMap;
 use crate::replica::expiry::cluster_clock::ClusterClock;
 use crate::replica::expiry::context::ExpiryContext;
-use crate::replica::expiry::eviction::Evictable;
 use crate::replica::expiry::local_deadlines::LocalDeadlines;
 
 /// The share of the memory limit, in percent, up to which keys without an expiry record are given a
@@ -77,7 +76,6 @@ pub(crate) struct Deadlines {
     never_bytes: usize,
     /// The value of `never_bytes` from which precautionary records are no longer written.
     max_never_bytes: Option<u64>,
-    pub(super) evictable: Evictable,
 }
 
 impl Deadlines {
@@ -95,7 +93,7 @@ impl Deadlines {
 
     /// Estimates the heap size of the index.
     pub(crate) fn heap_bytes(&self) -> usize {
-        self.heap_bytes + self.evictable.heap_bytes()
+        self.heap_bytes
     }
 
     /// Returns the number of keys that have an expiry record but no visible value.
@@ -190,8 +188,7 @@ impl Deadlines {
             self.never_bytes += NEVER_RECORD_BYTES + waiting_bytes(key);
         } else {
             self.hidden.insert(key.clone(), since);
-            self.hidden_by_namespace
-                .add(self.namespaces.split(key).0, 1);
+            self.hidden_by_namespace.add(self.namespaces.of(key), 1);
             self.hidden_bytes += waiting_bytes(key);
         }
     }
@@ -199,8 +196,7 @@ impl Deadlines {
     /// Removes `key` from the keys that await deletion. Returns true if it was there and visible.
     fn stop_waiting(&mut self, key: &Name) -> bool {
         let (since, was_visible) = if let Some(since) = self.hidden.remove(key) {
-            self.hidden_by_namespace
-                .add(self.namespaces.split(key).0, -1);
+            self.hidden_by_namespace.add(self.namespaces.of(key), -1);
             self.hidden_bytes -= waiting_bytes(key);
             (since, false)
         } else if let Some(since) = self.persistent.remove(key) {
@@ -317,25 +313,20 @@ impl Deadlines {
         let stored = only.or_else(|| contents.expiry());
         let is_visible = contents.has_value
             && stored.is_some_and(|at| !self.has_passed(now, key, at, clock, peers));
-        let value_deadline = stored.filter(|at| *at < NEVER && contents.has_value);
-        let visible_deadline = value_deadline.filter(|_| is_visible);
+        let visible_deadline = stored.filter(|at| *at < NEVER && is_visible);
         self.is_used |= stored.is_some();
         self.local.compare(key, stored);
 
         // If the key awaits deletion, any change restarts the wait, because the other members must
         // receive that change first.
         let mut was_visible = self.stop_waiting(key);
-        let (namespace, name) = self.namespaces.split(key);
-        let is_evictable = self.evictable.covers(name);
+        let namespace = self.namespaces.of(key);
         let mut remove_if_outdated = |at: u64| {
             if Some(at) != visible_deadline && self.by_deadline.remove(&(at, key.clone())).is_some()
             {
                 self.expiring_by_namespace.add(namespace, -1);
                 self.heap_bytes -= expiring_bytes(key);
                 was_visible = true;
-            }
-            if is_evictable && Some(at) != value_deadline {
-                self.evictable.remove(key, at);
             }
         };
         match only {
@@ -351,9 +342,6 @@ impl Deadlines {
             }
         } else if stored.is_some() {
             self.start_waiting(now, key, is_visible);
-        }
-        if let Some(at) = value_deadline.filter(|_| is_evictable) {
-            self.evictable.insert(key, at);
         }
         was_visible && stored.is_some() && contents.has_value && !is_visible
     }

@@ -1,111 +1,234 @@
-//! Eviction: deletes cache keys before their deadline when the data approaches the memory limit.
+//! Eviction: deletes cache keys when the data approaches the memory limit.
 //!
-//! Victims are the keys under the configured prefixes that have a deadline, nearest deadline first.
-//! They are removed with ordinary deletes. That does not wait for the other members, and
-//! replicas that evict at the same time pick the same victims.
+//! The victim is the least [used](UseCounts) of a few [random](super::cache_keys) cache keys, or an
+//! expired value among them. It is removed with an ordinary delete, which does not wait for the
+//! other members. Each replica judges by its own reads, and by the writes of all.
 //!
 //! Each eviction must lower the amount that is compared with the target. Otherwise a replica whose
 //! garbage collection is held up would evict all keys at once.
 
-use crdt_core::{Name, PnCounter, Shape, holds};
+use std::collections::BTreeSet;
+
+use crdt_core::{Name, holds};
+use dd_gossip_types::rng::Rng;
 
 use crate::Time;
+use crate::keyspace::expiry_record::KeyContents;
+use crate::keyspace::use_counts::UseCounts;
 use crate::replica::core::Core;
 use crate::replica::expiry::Expiry;
-use crate::replica::expiry::deadlines::KeysByTime;
+use crate::replica::expiry::cache_keys::{CacheKeys, Candidate, EvictionRules, Scan, Survey};
+use crate::replica::expiry::owned::Owned;
 
 /// Percentage of the memory limit above which keys are evicted, until the driver sets another.
 const DEFAULT_TARGET_PERCENT: u64 = 90;
 /// Percentage of the memory limit set aside for the expiry records of evicted keys, which are kept
 /// for a second or two after the eviction.
 const DEADLINES_PERCENT: u64 = 5;
+/// Bytes that a deleted key with a short name takes until its tombstone is collected.
+const TOMBSTONE_BYTES: u64 = 32;
 /// Maximum number of keys evicted per step. Clients are blocked during a step.
 const EVICTION_BATCH: usize = 1024;
+/// Number of candidates from which a victim is chosen.
+const SAMPLE_SIZE: usize = 8;
+/// Maximum number of random keys drawn for one victim. If none is a candidate, we scan instead.
+const MAX_DRAWS: usize = 64;
+/// Maximum number of keys scanned per step.
+const SCAN_BATCH: usize = 1024;
+/// Number of changes to cache keys after which a new survey is taken.
+const CHANGES_PER_SURVEY: usize = 512;
+/// All use counts are halved once in the time that the cache takes to turn over this many times.
+const TURNOVERS_PER_HALVING: usize = 2;
+/// Maximum number of counters halved for each cache key that is removed.
+const MAX_HALVED: usize = 4096;
+/// Maximum number of evicted keys that are remembered until the application asks about them.
+const MAX_TRACKED: usize = 65_536;
 
-/// The eviction settings, and the index of the keys that may be evicted.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Evictable {
-    prefixes: Vec<Name>,
+/// The eviction settings, and the state of the search for victims.
+#[derive(Clone, Debug)]
+pub(crate) struct Eviction {
+    rules: EvictionRules,
     /// The memory limit in bytes.
     limit: u64,
     /// The percentage of `limit` above which keys are evicted.
     target_percent: u64,
-    /// The keys under `prefixes` that have a value and a deadline, ordered by the deadline. Expired
-    /// values are included, because a replica in a minority has no other way to delete them.
-    by_deadline: KeysByTime,
+    uses: UseCounts,
+    /// The index of the next use counter to halve.
+    halve_from: usize,
+    rng: Rng,
+    survey: Survey,
+    /// The size of the tree at the last survey, and the number of changes to cache keys since.
+    surveyed: (u64, usize),
+    /// False if there is known to be no candidate.
+    may_have_candidates: bool,
+    /// Where the scan for a candidate continues, and whether it has found none since the first key.
+    scan: (Name, bool),
+    /// The keys that this replica has evicted, if the application wants to know.
+    tracked: Option<BTreeSet<Name>>,
 }
 
-impl Evictable {
-    /// Returns whether `key`, from which the prefix of its namespace was removed, starts with one
-    /// of the eviction prefixes. Internal keys of the store and its servers, which start with byte
-    /// 0 or 1, never match.
-    pub(super) fn covers(&self, key: &[u8]) -> bool {
-        let mut prefixes = self.prefixes.iter();
-        prefixes.any(|prefix| key.starts_with(prefix)) && key.first() > Some(&1)
+impl Default for Eviction {
+    fn default() -> Self {
+        Self {
+            rules: EvictionRules::default(),
+            limit: 0,
+            target_percent: DEFAULT_TARGET_PERCENT,
+            uses: UseCounts::default(),
+            halve_from: 0,
+            rng: Rng::new(0),
+            survey: Survey::default(),
+            surveyed: (0, 0),
+            may_have_candidates: false,
+            scan: (Name::new(&[]), true),
+            tracked: None,
+        }
     }
+}
 
-    pub(super) fn insert(&mut self, key: &Name, deadline: u64) {
-        self.by_deadline.insert((deadline, key.clone()), ());
-    }
-
-    pub(super) fn remove(&mut self, key: &Name, deadline: u64) {
-        self.by_deadline.remove(&(deadline, key.clone()));
-    }
-
-    /// Removes and returns the key with the nearest deadline.
-    fn pop_nearest(&mut self) -> Option<Name> {
-        let (deadline, key) = self.by_deadline.first()?.clone();
-        self.remove(&key, deadline);
-        Some(key)
-    }
-
-    /// Estimates the heap size of the index.
-    pub(super) fn heap_bytes(&self) -> usize {
-        self.by_deadline.len() * KeysByTime::ENTRY_BYTES
-    }
-
+impl Eviction {
     fn percent(&self, percent: u64) -> u64 {
         self.limit / 100 * percent
+    }
+
+    fn take_survey(&mut self, core: &Core, owned: &Owned) {
+        self.survey = cache_keys(core, &self.rules, owned).survey(&mut self.rng);
+        self.surveyed = (tree_bytes(core), 0);
+        self.may_have_candidates &= !self.survey.has_none;
+    }
+
+    /// Accounts for a local or remote change to `key`.
+    #[inline]
+    pub(super) fn handle_change(&mut self, core: &Core, owned: &Owned, key: &Name) {
+        if !self.rules.with_deadline.contains(key) {
+            return;
+        }
+        let node = core.keys.store().key(key);
+        match node {
+            // In a full cache, a key leaves for each one that arrives.
+            None => {
+                let share = self.uses.len() / (TURNOVERS_PER_HALVING * self.survey.len).max(1);
+                self.halve_from = self.uses.halve(self.halve_from, share.clamp(1, MAX_HALVED));
+            }
+            Some(node) if KeyContents::of(node.children()).has_value => {
+                self.uses.record(key);
+                // The scan in progress may have passed this key.
+                let is_in_doubt = !self.may_have_candidates || self.scan.1;
+                if is_in_doubt
+                    && (cache_keys(core, &self.rules, owned).candidate(key, node)).is_some()
+                {
+                    (self.may_have_candidates, self.scan.1) = (true, false);
+                }
+            }
+            Some(_) => {}
+        }
+        self.surveyed.1 += 1;
+        let has_resized = self.surveyed.0.abs_diff(tree_bytes(core)) > self.percent(1);
+        let may_be_empty = node.is_none() && self.surveyed.1 >= self.survey.len;
+        if has_resized || may_be_empty || self.surveyed.1 >= CHANGES_PER_SURVEY {
+            self.take_survey(core, owned);
+        }
+    }
+
+    /// Returns the best victim among a few random keys. `time` is the cluster time.
+    fn draw_victim(&mut self, core: &Core, owned: &Owned, time: u64) -> Option<Name> {
+        let keys = cache_keys(core, &self.rules, owned);
+        let draws = (0..MAX_DRAWS).filter_map(|_| keys.draw(&self.survey, &mut self.rng));
+        let value = |it: &Candidate<'_>| {
+            let is_visible = it.deadline.is_none_or(|at| at > time);
+            let uses = self.uses.get(it.key) * u64::from(holds!("eviction-keeps-used-keys"));
+            (is_visible, uses, it.deadline.unwrap_or(u64::MAX))
+        };
+        let victim = draws.take(SAMPLE_SIZE).min_by_key(value)?;
+        Some(Name::new(victim.key))
+    }
+
+    /// Continues the scan for a candidate by up to `max` keys.
+    fn scan_for_victim(&mut self, core: &Core, owned: &Owned, max: usize) -> Option<Name> {
+        let (from, is_fruitless) = &mut self.scan;
+        match cache_keys(core, &self.rules, owned).scan(from, max) {
+            Scan::Found(key) => {
+                (*from, *is_fruitless) = (key.clone(), false);
+                return Some(key);
+            }
+            Scan::Paused(key) => *from = key,
+            Scan::Ended => {
+                self.may_have_candidates = !*is_fruitless;
+                (*from, *is_fruitless) = (Name::new(&[]), true);
+            }
+        }
+        None
     }
 }
 
 impl Expiry {
     /// Implements [`Replica::set_eviction`](crate::Replica::set_eviction).
-    pub(crate) fn set_eviction(
-        &mut self,
-        core: &mut Core,
-        now: Time,
-        prefixes: Vec<Name>,
-        limit: u64,
-    ) {
+    pub(crate) fn set_eviction(&mut self, core: &mut Core, rules: EvictionRules, limit: u64) {
         if core.is_reader() {
             return;
         }
-        self.deadlines.evictable = Evictable {
-            prefixes,
+        core.keys.watch_ranges(rules.without_deadline.clone());
+        let previous = std::mem::take(&mut self.eviction);
+        self.eviction = Eviction {
+            rules,
             limit,
-            target_percent: DEFAULT_TARGET_PERCENT,
-            by_deadline: KeysByTime::default(),
+            uses: previous.uses,
+            rng: Rng::new(core.config.seed),
+            tracked: previous.tracked,
+            ..Eviction::default()
         };
-        self.reindex_all_expiry(core, now);
+        let eviction = &mut self.eviction;
+        if !eviction.rules.with_deadline.is_empty() {
+            eviction.uses.enable(limit);
+            let first = eviction.scan_for_victim(core, &self.owned, usize::MAX);
+            eviction.may_have_candidates = first.is_some();
+            eviction.take_survey(core, &self.owned);
+        }
     }
 
     /// Implements [`Replica::set_eviction_target`](crate::Replica::set_eviction_target).
     pub(crate) fn set_eviction_target(&mut self, percent: u64) {
-        self.deadlines.evictable.target_percent = percent.min(100);
+        self.eviction.target_percent = percent.min(100);
     }
 
     /// Implements [`Replica::can_evict`](crate::Replica::can_evict).
     pub(crate) fn can_evict(&self) -> bool {
-        !self.deadlines.evictable.by_deadline.is_empty()
+        self.eviction.may_have_candidates
+    }
+
+    /// Implements [`Replica::evictable_bytes`](crate::Replica::evictable_bytes).
+    pub(crate) fn evictable_bytes(&self, core: &Core) -> u64 {
+        if !self.can_evict() {
+            return 0;
+        }
+        // Changes to cache keys since the survey are small, and the indexes grow with the tree.
+        let (tree, data) = (tree_bytes(core).max(1), self.data_bytes(core));
+        let candidates = self.eviction.survey.candidate_bytes.min(tree);
+        (u128::from(data) * u128::from(candidates) / u128::from(tree)) as u64
+    }
+
+    pub(crate) fn use_counts(&self) -> &UseCounts {
+        &self.eviction.uses
+    }
+
+    /// Implements [`Replica::track_evictions`](crate::Replica::track_evictions).
+    pub(crate) fn track_evictions(&mut self, is_on: bool) {
+        self.eviction.tracked = is_on.then(BTreeSet::new);
+    }
+
+    /// Implements [`Replica::take_eviction`](crate::Replica::take_eviction).
+    pub(crate) fn take_eviction(&mut self, key: &[u8]) -> bool {
+        let tracked = self.eviction.tracked.as_mut();
+        tracked.is_some_and(|tracked| tracked.remove(key))
     }
 
     /// Copies the eviction settings of the replica that this one replaces after a reset.
-    pub(super) fn inherit_eviction(&mut self, core: &mut Core, now: Time, previous: &Self) {
-        let Evictable {
-            prefixes, limit, ..
-        } = &previous.deadlines.evictable;
-        self.set_eviction(core, now, prefixes.clone(), *limit);
+    pub(super) fn inherit_eviction(&mut self, core: &mut Core, previous: &Self) {
+        self.eviction.clone_from(&previous.eviction);
+        self.set_eviction(
+            core,
+            previous.eviction.rules.clone(),
+            previous.eviction.limit,
+        );
     }
 
     /// Returns whether [`evict`](Self::evict) has work to do.
@@ -114,10 +237,16 @@ impl Expiry {
         if !self.can_evict() || !core.is_caught_up() {
             return false;
         }
-        let evictable = &self.deadlines.evictable;
-        let leaving = self.deadlines.hidden_bytes() as u64;
-        let leaving = leaving.min(evictable.percent(DEADLINES_PERCENT));
-        self.data_bytes(core) - leaving > evictable.percent(evictable.target_percent)
+        let eviction = &self.eviction;
+        let deadlines = self.deadlines.hidden_bytes() as u64;
+        let deadlines = deadlines.min(eviction.percent(DEADLINES_PERCENT));
+        // A tiny key that is not in the deadline index frees nothing until its tombstone is gone.
+        let tombstones = match eviction.rules.without_deadline.is_empty() {
+            false if holds!("eviction-discounts-tombstones") => core.keys.store().tombstone_count(),
+            _ => 0,
+        };
+        let tombstones = tombstones as u64 * TOMBSTONE_BYTES;
+        self.data_bytes(core) > eviction.percent(eviction.target_percent) + deadlines + tombstones
     }
 
     /// Evicts a batch of keys if the data exceeds the target.
@@ -129,46 +258,55 @@ impl Expiry {
     }
 
     fn evict_batch(&mut self, core: &mut Core, now: Time) {
+        let mut has_scanned = false;
         for _ in 0..EVICTION_BATCH {
             if !self.must_evict(core) {
                 return;
             }
-            // A key that is exempt from eviction stays out of the index until it changes, so it is
-            // examined only once.
-            if let Some(key) = self.deadlines.evictable.pop_nearest()
-                && !self.is_exempt_from_eviction(core, &key)
-            {
-                self.evict_key(core, now, &key);
-            }
+            let time = self.latest_read_time().wall;
+            let (eviction, owned) = (&mut self.eviction, &self.owned);
+            let victim = eviction.draw_victim(core, owned, time).or_else(|| {
+                if std::mem::replace(&mut has_scanned, true) {
+                    return None;
+                }
+                // Other keys may have shifted the indexes.
+                eviction.take_survey(core, owned);
+                let drawn = eviction.draw_victim(core, owned, time);
+                drawn.or_else(|| eviction.scan_for_victim(core, owned, SCAN_BATCH))
+            });
+            let Some(key) = victim else { return };
+            self.evict_key(core, now, &key);
         }
-    }
-
-    fn is_exempt_from_eviction(&self, core: &Core, key: &Name) -> bool {
-        self.owned.covers(key) || is_window_counter(key, &core.keys.shapes(key))
     }
 
     fn evict_key(&mut self, core: &mut Core, now: Time, key: &Name) {
         let was_visible = !self.deadlines.is_hidden(key);
         // If memory allows, delete the value but keep its deadline, so that a concurrent write to
         // the key expires too.
-        let room = self.deadlines.evictable.percent(DEADLINES_PERCENT);
+        let room = self.eviction.percent(DEADLINES_PERCENT);
         let has_room = (self.deadlines.hidden_bytes() as u64) < room;
         let removed = match has_room && holds!("eviction-keeps-deadline") {
             true => self.remove_key(core, now, key),
             false => self.remove_at(core, now, std::slice::from_ref(key)),
         };
-        match removed {
-            Ok(_) => core.counts.keys_evicted += u64::from(was_visible),
-            Err(error) => tracing::warn!(%error, "failed to evict a key"),
+        if let Err(error) = removed {
+            return tracing::warn!(%error, "failed to evict a key");
+        }
+        core.counts.keys_evicted += u64::from(was_visible);
+        if let Some(tracked) = self.eviction.tracked.as_mut().filter(|_| was_visible) {
+            if tracked.len() == MAX_TRACKED {
+                tracked.clear();
+            }
+            tracked.insert(key.clone());
         }
     }
 }
 
-/// Returns whether `key`, whose values have the types `shapes`, looks like the counter for one time
-/// window of a [rate limit](crate::Budget). Evicting such a counter would let the window's units be
-/// spent again.
-fn is_window_counter(key: &[u8], shapes: &[Shape]) -> bool {
-    let digits = key.iter().rev().take_while(|byte| byte.is_ascii_digit());
-    let (name, window) = key.split_at(key.len() - digits.count());
-    name.ends_with(b"#") && !window.is_empty() && shapes.contains(&Shape::of::<PnCounter>())
+fn cache_keys<'a>(core: &'a Core, rules: &'a EvictionRules, owned: &'a Owned) -> CacheKeys<'a> {
+    let keys = core.keys.store().root().children();
+    CacheKeys { keys, rules, owned }
+}
+
+fn tree_bytes(core: &Core) -> u64 {
+    core.keys.store().heap_bytes() as u64
 }

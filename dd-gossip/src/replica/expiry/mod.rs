@@ -27,9 +27,10 @@
 //! do. While the owner of an owned key is a member, no other node deletes that key, because the
 //! owner would write it again.
 //!
-//! A replica that is short of memory [deletes sooner](pressure), and can [evict](eviction) keys
-//! before their deadline.
+//! A replica that is short of memory [deletes sooner](pressure), and can [evict](eviction) cache
+//! keys.
 
+pub(super) mod cache_keys;
 mod chunked_map;
 pub(super) mod clock_exchange;
 pub(super) mod cluster_clock;
@@ -59,6 +60,7 @@ use crate::replica::expiry::cluster_clock::ClusterClock;
 use crate::replica::expiry::context::ExpiryContext;
 use crate::replica::expiry::deadlines::Deadlines;
 use crate::replica::expiry::delete_barrier::DeleteBarrier;
+use crate::replica::expiry::eviction::Eviction;
 use crate::replica::expiry::expired_keys::ExpiredKeys;
 use crate::replica::expiry::idle_timeouts::IdleTimeouts;
 use crate::replica::expiry::local_deadlines::{ByKey, LocalDeadlines};
@@ -80,6 +82,7 @@ pub(crate) struct Expiry {
     delete_barrier: DeleteBarrier,
     owned: Owned,
     pressure: Pressure,
+    eviction: Eviction,
 }
 
 impl Expiry {
@@ -104,7 +107,7 @@ impl Expiry {
     /// Carries over the eviction settings and the owned keys after a reset. The process is still
     /// running, so it keeps them.
     pub(crate) fn continue_from(&mut self, core: &mut Core, now: Time, previous: &Self) {
-        self.inherit_eviction(core, now, previous);
+        self.inherit_eviction(core, previous);
         self.inherit_owned_keys(core, now, &previous.owned);
     }
 
@@ -296,6 +299,7 @@ impl Expiry {
         }
         self.reindex_changed_expiry(core, now, key, replaced);
         self.idle.handle_change(now, key, &core.keys);
+        self.eviction.handle_change(core, &self.owned, key);
         false
     }
 

@@ -80,6 +80,8 @@ pub(crate) struct TombstoneGc {
     older_half: Option<(Time, Context)>,
     /// The older half that last overflowed, until a scan has collected its atomic groups too.
     overflowed: Option<Context>,
+    /// The events that were on disk when the last pass started.
+    on_disk: Option<Context>,
 }
 
 /// Past copies of our context. Tombstones have no timestamp, so these determine their age.
@@ -302,6 +304,16 @@ impl Maintenance {
         let is_new = pass.is_none();
         if is_new {
             core.peers.settle_reported_contexts(core.keys.context());
+            // Tombstones wait for the disk, so while commits keep coming, one pass after each of
+            // them is enough.
+            let on_disk = core.disk.kept();
+            let awaits_commit = on_disk.is_some_and(|it| it != core.keys.context())
+                && on_disk == self.tombstone_gc.on_disk.as_ref()
+                && !core.disk.is_sick();
+            if awaits_commit && !is_under_pressure && overflow_at.is_none() {
+                return;
+            }
+            self.tombstone_gc.on_disk = on_disk.cloned();
         }
         let GcPass {
             mut overwrites,

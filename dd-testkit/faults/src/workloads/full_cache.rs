@@ -14,7 +14,8 @@ pub(crate) const NAME: &str = "full cache";
 /// The limit leaves room for the data of any two workloads.
 pub(crate) const MEMORY: SmallMemory = SmallMemory {
     limit: 6_000_000,
-    evict: &["fill:"],
+    evict: &[],
+    cache: &[(0, "fill:")],
 };
 /// Size of the values that fill the cache at the start, in bytes.
 const FILL_SIZE: usize = 4000;
@@ -45,7 +46,10 @@ impl Workload for FullCache {
 
     async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
         let key = client.rng.next_u64() >> 32;
-        let command = format!("SET fill:{key} {} EX {LONG_TTL_SECS}", payload(key));
+        let command = match key % 2 {
+            0 => format!("SET fill:{key} {} EX {LONG_TTL_SECS}", payload(key)),
+            _ => format!("SET fill:{key} {}", payload(key)),
+        };
         let start = client.world().now();
         let outcome = client.call(&command).await;
         let process = client.world().process(client.node);

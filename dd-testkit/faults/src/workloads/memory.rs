@@ -28,13 +28,17 @@ pub(super) const LONG_TTL_SECS: u64 = 864_000;
 
 /// Returns the memory settings of `workload`, if it is one of these.
 pub(crate) fn small_memory(workload: &str) -> Option<SmallMemory> {
-    let (limit, evict): (u64, &'static [&'static str]) = match workload {
-        "cache" => (CACHE_LIMIT, &[]),
-        "full store" => (SMALL_LIMIT, &[]),
-        "eviction" => (EVICTION_LIMIT, &["c:"]),
+    let (limit, evict, cache): (u64, &[_], &[_]) = match workload {
+        "cache" => (CACHE_LIMIT, &[], &[]),
+        "full store" => (SMALL_LIMIT, &[], &[]),
+        "eviction" => (EVICTION_LIMIT, &["c:"], &[(0, "view:"), (1, "")]),
         _ => return None,
     };
-    Some(SmallMemory { limit, evict })
+    Some(SmallMemory {
+        limit,
+        evict,
+        cache,
+    })
 }
 
 /// Returns `None` if the command was refused for lack of memory.
@@ -198,8 +202,8 @@ impl Workload for FullStore {
     }
 }
 
-/// Clients write several times the limit under an evictable prefix. No write is refused, other keys
-/// stay, and so does most of the cache.
+/// Clients write several times the limit under evictable prefixes, with and without a TTL. No write
+/// is refused, other keys stay, and so does most of the cache.
 pub(super) struct Eviction;
 
 impl Eviction {
@@ -209,11 +213,14 @@ impl Eviction {
 
     async fn write(client: &mut Client, watched: &mut <Self as Workload>::Session) -> Step {
         let (key, value) = (client.rng.next_u64(), "x".repeat(Self::VALUE_SIZE));
-        let command = format!("SET c:{key} {value} EX {}", 2 * LONG_TTL_SECS);
-        client.call(&command).await?;
+        let (key, ttl) = match key % 2 {
+            0 => (format!("c:{key}"), format!(" EX {}", 2 * LONG_TTL_SECS)),
+            _ => (format!("view:{key}"), String::new()),
+        };
+        client.call(&format!("SET {key} {value}{ttl}")).await?;
         let watch = async |store: &Store| {
             if watched.len() < Self::WATCHED_KEYS {
-                let key = Key::<CountedRegister<Vec<u8>>>::of(format!("c:{key}"));
+                let key = Key::<CountedRegister<Vec<u8>>>::of(key);
                 watched.push(Watched::new(store, key, |value| {
                     (!value.is_empty()).into()
                 })?);
@@ -259,7 +266,8 @@ impl Workload for Eviction {
             let written = items(client.history.durable(kind));
             client.expect_none("evicted another key", &written - &present);
         }
-        let cached = (numbers(client, "c:").await?.len() * Self::VALUE_SIZE) as u64;
+        let cached = numbers(client, "c:").await?.len() + numbers(client, "view:").await?.len();
+        let cached = (cached * Self::VALUE_SIZE) as u64;
         let expected = EVICTION_LIMIT / 2..EVICTION_LIMIT;
         client.expect(expected.contains(&cached), "wrong cache size", cached);
         Ok(())

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
-use dd_gossip::{NodeId, Replica, Time};
+use dd_gossip::{NodeId, Replica, Time, UseCounts};
 use parking_lot::Mutex;
 
 use crate::error::StoreError;
@@ -40,13 +40,17 @@ pub(crate) struct Memory {
     data: Arc<AtomicU64>,
     /// Whether the replica had keys to evict at that time.
     can_evict: AtomicBool,
+    /// The part of `data` that it could evict.
+    evictable: AtomicU64,
     /// Whether a client has tried to write since the last driver tick.
     has_writers: AtomicBool,
     /// Updates skip the full check until this time, in nanoseconds since startup. It is 0 while
     /// writes are rejected.
     next_check_at: AtomicU64,
-    /// Whether eviction is configured.
-    pub(crate) evicts: bool,
+    /// The configured [`evict`](crate::StoreConfig::evict) and [`cache`](crate::StoreConfig::cache).
+    pub(crate) evict: &'static [&'static str],
+    pub(crate) cache: &'static [(u8, &'static str)],
+    pub(crate) uses: UseCounts,
     state: Mutex<State>,
 }
 
@@ -75,9 +79,7 @@ struct State {
 impl State {
     /// Logs the current level, unless that was done since usage was last well below it.
     fn log_level(&mut self, node: &NodeId) {
-        let Readings {
-            in_use, limit: max, ..
-        } = self.readings;
+        let (in_use, max) = (self.readings.unevictable(), self.readings.limit);
         if in_use <= max / 100 * (LOW_PERCENT - HYSTERESIS_PERCENT) {
             self.logged = Level::Enough;
         }
@@ -114,9 +116,12 @@ impl Memory {
             is_reader: replica.is_reader(),
             data,
             can_evict: AtomicBool::new(false),
+            evictable: AtomicU64::new(0),
             has_writers: AtomicBool::new(false),
             next_check_at: AtomicU64::new(0),
-            evicts: false,
+            evict: &[],
+            cache: &[],
+            uses: replica.use_counts().clone(),
             state: Mutex::new(State {
                 ceiling,
                 ..State::default()
@@ -179,10 +184,16 @@ impl Memory {
         self.can_evict.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn evictable(&self) -> u64 {
+        self.evictable.load(Ordering::Relaxed)
+    }
+
     /// Records the size of the stored data. Call this before releasing the lock after a write.
     pub(crate) fn record_data(&self, replica: &Replica) {
         self.data.store(replica.data_bytes(), Ordering::Relaxed);
         self.can_evict.store(replica.can_evict(), Ordering::Relaxed);
+        self.evictable
+            .store(replica.evictable_bytes(), Ordering::Relaxed);
     }
 
     /// Returns the bytes that count towards the limit.
@@ -222,7 +233,7 @@ impl Memory {
         let ceiling = &mut self.state.lock().ceiling;
         match ceiling
             .as_mut()
-            .is_none_or(|ceiling| ceiling.reserve(now, bytes))
+            .is_none_or(|ceiling| ceiling.reserve(now, bytes, self.reservable_percent()))
         {
             true => Ok(()),
             false => Err(StoreError::MemoryCeiling),
@@ -232,9 +243,13 @@ impl Memory {
     /// Returns the size of the largest reservation that would succeed.
     pub(crate) fn reservable(&self, now: Time) -> u64 {
         let ceiling = &mut self.state.lock().ceiling;
-        ceiling
-            .as_mut()
-            .map_or(u64::MAX, |ceiling| ceiling.reservable(now))
+        ceiling.as_mut().map_or(u64::MAX, |ceiling| {
+            ceiling.reservable(now, self.reservable_percent())
+        })
+    }
+
+    fn reservable_percent(&self) -> u64 {
+        policy::reservable_percent(self.can_evict())
     }
 
     /// Registers a cache to clear when the process is close to its ceiling, if it has one.
@@ -281,6 +296,7 @@ impl Memory {
             is_ceiling_explicit: !self.has_default_ceiling(),
             is_reader: self.is_reader,
             can_evict: self.can_evict(),
+            evictable: self.evictable(),
             has_writers: false,
             ..state.readings
         };
@@ -311,6 +327,7 @@ impl Inner {
             memory.has_writers.store(true, Ordering::Relaxed);
         }
         let data = memory.data.load(Ordering::Relaxed);
+        let data = data.saturating_sub(memory.evictable());
         let is_over_limit = memory.limit().is_some_and(|limit| data > limit);
         if !is_over_limit && nanos(now) < memory.next_check_at.load(Ordering::Relaxed) {
             return Ok(());

@@ -6,8 +6,8 @@
 //!
 //! Besides the data, two things take much resident memory:
 //!
-//! * A disk commit or a transfer to a peer works on a snapshot. While that exists, every change
-//!   copies the block that it touches and frees nothing. Random overwrites, or one garbage
+//! * A disk commit or a transfer to a peer works on a snapshot. While that holds a block, a change
+//!   to the block copies it and frees nothing. Random overwrites, or one garbage
 //!   collection pass, can double the size of the process in under a second.
 //! * A reconciliation stages the new data next to the old until it is complete.
 
@@ -29,7 +29,7 @@ const PRESSURE_PERCENT: u64 = 75;
 const PRESSURE_PERCENT_IN_LARGE_PROCESS: u64 = 40;
 /// How far the data must fall below the threshold before pressure ends.
 pub(super) const HYSTERESIS_PERCENT: u64 = 5;
-/// Above this, a node that has nothing to evict warns that its memory is low.
+/// If the data that can't be evicted exceeds this, the node warns that its memory is low.
 pub(crate) const LOW_PERCENT: u64 = 80;
 /// The normal eviction target.
 const EVICTION_PERCENT: u64 = 90;
@@ -42,8 +42,8 @@ const MIN_EVICTION_PERCENT: u64 = 50;
 const LARGE_PROCESS_PERCENT: u64 = 50;
 /// From here, a cache shrinks.
 const SHRINK_PERCENT: u64 = 70;
-/// From here, clients can't reserve memory, and changes wait for snapshots.
-pub(super) const RESERVABLE_PERCENT: u64 = 80;
+/// From here, changes wait for snapshots, and only the clients of a cache can reserve memory.
+const RESERVABLE_PERCENT: u64 = 80;
 /// From here, a slow transfer whose snapshot has made the process grow is abandoned. This is before
 /// the node would refuse writes.
 const ABANDON_PERCENT: u64 = 85;
@@ -88,6 +88,17 @@ const RETRY_DELAY: Duration = Duration::from_secs(60);
 /// driver.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Returns the percentage of the ceiling up to which clients can reserve memory for large requests.
+///
+/// A cache grows until the process reaches [`SHRINK_PERCENT`], and evicts to get back there. Its
+/// clients would otherwise have half the room that a store of the same size usually leaves them.
+pub(super) fn reservable_percent(can_evict: bool) -> u64 {
+    match can_evict {
+        true => CRITICAL_PERCENT,
+        false => RESERVABLE_PERCENT,
+    }
+}
+
 /// What the policy knows about the node. Sizes are in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Readings {
@@ -102,6 +113,8 @@ pub(crate) struct Readings {
     /// Whether a reconciliation did not fit, and none has been committed since.
     pub(crate) cannot_catch_up: bool,
     pub(crate) can_evict: bool,
+    /// The part of `in_use` that can be evicted.
+    pub(crate) evictable: u64,
     /// Whether a local client has tried to write since the previous reading.
     pub(crate) has_writers: bool,
     /// Whether another member is connected.
@@ -134,8 +147,13 @@ pub(crate) struct Staged {
 }
 
 impl Readings {
-    fn data_exceeds(&self, percent: u64) -> bool {
-        u128::from(self.in_use) * 100 > u128::from(self.limit) * u128::from(percent)
+    pub(super) fn unevictable(&self) -> u64 {
+        self.in_use.saturating_sub(self.evictable)
+    }
+
+    /// Returns true if `bytes` exceed `percent` of the limit.
+    fn exceeds(&self, bytes: u64, percent: u64) -> bool {
+        u128::from(bytes) * 100 > u128::from(self.limit) * u128::from(percent)
     }
 
     /// Returns true if the process would reach `percent` of its ceiling with `more` bytes.
@@ -161,9 +179,9 @@ impl Readings {
 pub(crate) enum Level {
     #[default]
     Enough,
-    /// More than [`LOW_PERCENT`] of the limit is in use, and nothing can be evicted.
+    /// Data that can't be evicted takes more than [`LOW_PERCENT`] of the limit.
     Low,
-    /// The limit has been exceeded, so the node refuses writes that grow the store.
+    /// That data exceeds the limit, so the node refuses writes that grow the store.
     Out,
 }
 
@@ -286,9 +304,10 @@ impl Policy {
     fn next_level(&self, readings: &Readings) -> Level {
         // Without hysteresis, the level would flap with each request, and be broadcast each time.
         let full_percent = if self.level == Level::Out { 99 } else { 100 };
-        if readings.can_evict || !readings.data_exceeds(LOW_PERCENT) {
+        let exceeds = |percent| readings.exceeds(readings.unevictable(), percent);
+        if !exceeds(LOW_PERCENT) {
             Level::Enough
-        } else if readings.is_reader || !readings.data_exceeds(full_percent) {
+        } else if readings.is_reader || !exceeds(full_percent) {
             Level::Low
         } else {
             Level::Out
@@ -300,7 +319,8 @@ impl Policy {
             true => PRESSURE_PERCENT_IN_LARGE_PROCESS,
             false => PRESSURE_PERCENT,
         };
-        readings.data_exceeds(percent - u64::from(self.is_under_pressure) * HYSTERESIS_PERCENT)
+        let percent = percent - u64::from(self.is_under_pressure) * HYSTERESIS_PERCENT;
+        readings.exceeds(readings.in_use, percent)
     }
 }
 

@@ -10,7 +10,7 @@ use dd_gossip::Time;
 
 use crate::host;
 use crate::state::memory::limit::MaxMemory;
-use crate::state::memory::policy::{CRITICAL_PERCENT, RESERVABLE_PERCENT};
+use crate::state::memory::policy::CRITICAL_PERCENT;
 
 /// How long a measurement of resident memory is reused. Measuring takes a few microseconds.
 pub(super) const MEASURE_INTERVAL: Duration = Duration::from_millis(10);
@@ -82,29 +82,29 @@ impl Ceiling {
         self.read(now) >= self.percent(CRITICAL_PERCENT)
     }
 
-    /// Reserves `bytes` if the process has room for them, and returns whether it did. The caller
-    /// must allocate them immediately, because the next measurement discards all reservations.
-    pub(super) fn reserve(&mut self, now: Time, bytes: u64) -> bool {
+    /// Reserves `bytes` if the process then stays within `percent` of the ceiling, and returns
+    /// whether it did. The caller must allocate them immediately, because the next measurement
+    /// discards all reservations.
+    pub(super) fn reserve(&mut self, now: Time, bytes: u64, percent: u64) -> bool {
         // Earlier reservations may have been freed, so measure again before refusing.
-        if now >= self.measure_at || !self.has_room(bytes) {
+        if now >= self.measure_at || !self.has_room(bytes, percent) {
             self.measure(now);
             // Don't clear the caches for a request that can never fit.
-            if !self.has_room(bytes) && bytes < self.percent(RESERVABLE_PERCENT) {
+            if !self.has_room(bytes, percent) && bytes < self.percent(percent) {
                 self.release(now);
             }
         }
-        let has_room = self.has_room(bytes);
+        let has_room = self.has_room(bytes, percent);
         self.reserved += if has_room { bytes } else { 0 };
         has_room
     }
 
     /// Returns the size of the largest reservation that would succeed.
-    pub(super) fn reservable(&mut self, now: Time) -> u64 {
+    pub(super) fn reservable(&mut self, now: Time, percent: u64) -> u64 {
         if now >= self.measure_at {
             self.measure(now);
         }
-        self.percent(RESERVABLE_PERCENT)
-            .saturating_sub(self.resident)
+        self.percent(percent).saturating_sub(self.resident)
     }
 
     /// Returns true if a process with `resident` bytes must shed load.
@@ -118,9 +118,9 @@ impl Ceiling {
         resident.min(data.map_or(u64::MAX, |data| data.saturating_mul(MAX_OVERHEAD_FACTOR)))
     }
 
-    fn has_room(&self, bytes: u64) -> bool {
+    fn has_room(&self, bytes: u64, percent: u64) -> bool {
         let expected = self.resident.saturating_add(self.reserved);
-        expected.saturating_add(bytes) <= self.percent(RESERVABLE_PERCENT)
+        expected.saturating_add(bytes) <= self.percent(percent)
     }
 
     /// Clears the caches, returns freed memory to the operating system if the allocator can, and

@@ -110,12 +110,16 @@ impl Diagnosis<'_> {
             problem.since = status.out_of_memory_since.get(node).copied();
         }
         if let (Some(in_use), Some(limit)) = (status.memory_in_use, status.memory_limit)
+            && let in_use = in_use.saturating_sub(status.memory_evictable)
             && in_use > limit / 100 * LOW_PERCENT
-            && !status.can_evict
             && !status.out_of_memory.contains(local)
         {
             let (in_use, limit) = (in_use / 1_000_000, limit / 1_000_000);
-            let text = format!("{local} uses {in_use} MB of its {limit} MB memory limit");
+            let what = match status.evict.is_empty() && status.cache.is_empty() {
+                true => "",
+                false => " for data that it may not evict, which leaves little room for its cache",
+            };
+            let text = format!("{local} uses {in_use} MB of its {limit} MB memory limit{what}");
             let remedy = "Delete data, or raise the limit. At the limit, all nodes reject writes \
                 that grow the store";
             self.report(ProblemKind::MemoryLow, text, remedy).node = Some(local.clone());

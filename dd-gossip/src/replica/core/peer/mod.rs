@@ -321,10 +321,10 @@ impl Process {
     }
 
     /// Starts a sync of all events in `snapshot` that the peer is missing.
-    pub(crate) fn begin_sync(&mut self, snapshot: Snapshot, chunk: usize) {
+    pub(crate) fn begin_sync(&mut self, snapshot: Snapshot) {
         self.outgoing.syncs += 1;
         let (id, known) = (self.outgoing.syncs, self.known.whole());
-        self.outgoing.sync = Some(OutgoingSync::ordinary(id, snapshot, known, chunk));
+        self.outgoing.sync = Some(OutgoingSync::ordinary(id, snapshot, known));
         self.push.unacknowledged.clear();
     }
 

@@ -25,6 +25,7 @@ fn store(data: u64, process: u64) -> Readings {
 fn cache(data: u64, process: u64) -> Readings {
     Readings {
         can_evict: true,
+        evictable: u64::MAX,
         ..store(data, process)
     }
 }
