@@ -6,6 +6,7 @@ use dd_redis_protocol::{ErrorReply, Reply};
 use rustc_hash::FxHashMap;
 
 use crate::arguments::{Arguments, is};
+use crate::commands::hashes::NO_FIELD_TTLS;
 use crate::commands::keys::FlushScope;
 use crate::commands::pops::BlockingRequest;
 use crate::commands::throttle::Throttle;
@@ -309,7 +310,7 @@ const UNSUPPORTED_HINTS: [(&str, &str); 9] = [
 ];
 
 /// The commands for TTLs on hash fields, which are not supported.
-const FIELD_TTL_COMMANDS: [&str; 11] = [
+const FIELD_TTL_COMMANDS: [&str; 10] = [
     "hexpire",
     "hexpireat",
     "hexpiretime",
@@ -319,7 +320,6 @@ const FIELD_TTL_COMMANDS: [&str; 11] = [
     "hpexpireat",
     "hpexpiretime",
     "hpttl",
-    "hsetex",
     "httl",
 ];
 
@@ -333,8 +333,7 @@ fn unknown_command(argv: &[&[u8]]) -> ErrorReply {
     let arguments = argv[1..].iter().take(4).map(|arg| quote(arg) + " ");
     let arguments: String = arguments.collect();
     let name = quote(argv[0]);
-    let hint = "hash fields have no TTL, so use EXPIRE on separate keys";
-    let field_ttls = FIELD_TTL_COMMANDS.map(|name| (name, hint));
+    let field_ttls = FIELD_TTL_COMMANDS.map(|name| (name, NO_FIELD_TTLS));
     let mut hints = UNSUPPORTED_HINTS.iter().chain(&field_ttls);
     if let Some((_, hint)) = hints.find(|(name, _)| is(argv[0], name)) {
         return ErrorReply::new(format!("ERR unknown command {name} here: {hint}"));

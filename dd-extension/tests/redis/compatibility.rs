@@ -222,3 +222,37 @@ async fn command_reference_lists_every_missing_command() {
     let missing = names.filter(|name| !own.contains(&format!("\"{name}\"")) && !is_listed(name));
     assert_eq!(missing.collect::<Vec<_>>(), [""; 0]);
 }
+
+/// A live migration forwards the commands that Redis sends to its replicas.
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_are_accepted_as_redis_replicates_them() {
+    let served = Served::alone().await;
+    let mut client = served.connect();
+    for (command, start) in [
+        ("HSETEX h KEEPTTL FIELDS 1 price 1.25", ":1"),
+        ("HSETEX h FNX FIELDS 2 new 1 price 2", ":0"),
+        ("HSETEX h FXX FIELDS 2 new 1 price 2", ":0"),
+        ("HSETEX h FNX FIELDS 1 new 1", ":1"),
+        ("HSETEX h FXX KEEPTTL FIELDS 1 new 2", ":1"),
+        (
+            "HSETEX h PXAT 9 FIELDS 1 a 1",
+            "-ERR hash fields have no TTL",
+        ),
+        ("HSETEX h FNX FXX FIELDS 1 a 1", "-ERR syntax error"),
+        ("HSETEX h FIELDS 2 a 1", "-ERR numfields"),
+        ("HSETEX h FIELDS 1 a 1 b", "-ERR numfields"),
+        ("HGETALL h", r#"*["new", "2", "price", "1.25"]"#),
+        ("HSETEX missing FXX FIELDS 1 a 1", ":0"),
+        ("EXISTS missing", ":0"),
+        ("XADD s 1-0 a 1", r#""1-0""#),
+        ("XADD s 2-0 a 1", r#""2-0""#),
+        ("XADD s 5-0 a 1", r#""5-0""#),
+        ("XADD s MINID = 5-0 LIMIT 1 7-0 a 1", r#""7-0""#),
+        ("XLEN s", ":2"),
+        ("XTRIM s MAXLEN = 0 LIMIT 1", ":2"),
+        ("HSETEX s FIELDS 1 a 1", "-WRONGTYPE"),
+    ] {
+        let reply = client.ask(command);
+        assert!(reply.starts_with(start), "{command}: {reply}");
+    }
+}

@@ -7,7 +7,7 @@ use dd_redis_protocol::{ErrorReply, Protocol, Reply};
 use super::scan::{self, Scan};
 use super::sets::{random, random_count};
 use super::strings::{increment_float, sum};
-use crate::arguments::{Arguments, is, to_float, to_integer};
+use crate::arguments::{Arguments, is, to_float, to_integer, value_of};
 use crate::extended::Extended;
 use crate::keyspace::{Reader, Writer};
 use crate::number::ONE;
@@ -15,6 +15,9 @@ use crate::random::below;
 use crate::types::{Hash, RedisHash, Text, bytes_of, text};
 
 type CommandResult = Result<(), ErrorReply>;
+
+/// The advice for a client that tries to give a field a TTL.
+pub(crate) const NO_FIELD_TTLS: &str = "hash fields have no TTL, so use EXPIRE on separate keys";
 
 fn field(hash: &OrMapView<'_, Vec<u8>, Text>, field: &[u8]) -> Result<Option<Vec<u8>>, ErrorReply> {
     Ok(hash.get(field).as_ref().map(text).transpose()?)
@@ -71,6 +74,49 @@ pub(crate) fn hsetnx(
         hash.entry(args[1]).set(args[2]);
     }
     reply.flag(is_new);
+    Ok(())
+}
+
+/// Runs `HSETEX` unless it sets a TTL. Redis 8 replicates `HINCRBYFLOAT` as `HSETEX … KEEPTTL`.
+pub(crate) fn hsetex(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
+    let (name, mut rest, mut must_exist) = (args[0], args[1..].iter(), None);
+    loop {
+        let option = value_of(&mut rest)?;
+        if is(option, "FIELDS") {
+            break;
+        } else if must_exist.is_none() && (is(option, "FNX") || is(option, "FXX")) {
+            must_exist = Some(is(option, "FXX"));
+        } else if ["EX", "PX", "EXAT", "PXAT"]
+            .iter()
+            .any(|ttl| is(option, ttl))
+        {
+            return Err(ErrorReply::new(format!("ERR {NO_FIELD_TTLS}")));
+        } else if !is(option, "KEEPTTL") {
+            return Err(ErrorReply::SYNTAX);
+        }
+    }
+    let count = usize::try_from(to_integer(value_of(&mut rest)?)?);
+    let pairs = rest.as_slice().chunks_exact(2);
+    if count != Ok(pairs.len()) || pairs.len() == 0 || !pairs.remainder().is_empty() {
+        return Err(ErrorReply::from_static(
+            "ERR numfields should be greater than 0 and match the provided number of fields",
+        ));
+    }
+    let existing = fields(w.read(), name)?;
+    let is_allowed = must_exist.is_none_or(|wanted| {
+        pairs
+            .clone()
+            .all(|pair| existing.contains(pair[0]) == wanted)
+    });
+    if is_allowed {
+        let mut hash = w.edit_known::<RedisHash>(name);
+        pairs.for_each(|pair| hash.entry(pair[0]).set_parts(&[pair[1]]));
+    }
+    reply.flag(is_allowed);
     Ok(())
 }
 

@@ -87,7 +87,7 @@ impl Options {
     /// arguments consumed. `adds` is true for `XADD`.
     fn parse(args: Arguments<'_>, adds: bool) -> Result<(Self, usize), ErrorReply> {
         let (mut options, mut rest) = (Self::default(), args.iter());
-        let mut read = 0;
+        let (mut read, mut is_exact) = (0, false);
         while let Some(option) = rest.next() {
             let has_value = !rest.as_slice().is_empty();
             if has_value && (is(option, "MAXLEN") || is(option, "MINID")) {
@@ -99,6 +99,7 @@ impl Options {
                 let mut value = value_of(&mut rest)?;
                 if !rest.as_slice().is_empty() && [&b"~"[..], b"="].contains(&value) {
                     options.is_approximate = value == b"~";
+                    is_exact = !options.is_approximate;
                     value = value_of(&mut rest)?;
                 }
                 options.strategy = Some(if is(option, "MINID") {
@@ -120,6 +121,11 @@ impl Options {
                 return Err(ErrorReply::SYNTAX);
             }
             read = args.len() - rest.as_slice().len();
+        }
+        // Redis replicates an approximate trim as an exact one with `=`, but leaves its `LIMIT` in
+        // the command. Replicas ignore that limit.
+        if is_exact {
+            options.limit = None;
         }
         let error = match (options.strategy, options.limit) {
             (None, Some(_)) => {

@@ -169,6 +169,7 @@ commands! {
     "hset" -4 (1, 1, 1) Write hashes::hset, grows;
     "hmset" -4 (1, 1, 1) Write hashes::hmset, grows;
     "hsetnx" 4 (1, 1, 1) Write hashes::hsetnx, grows;
+    "hsetex" -6 (1, 1, 1) Write hashes::hsetex, grows;
     "hget" 3 (1, 1, 1) Read hashes::hget;
     "hmget" -3 (1, 1, 1) Read hashes::hmget;
     "hgetall" 2 (1, 1, 1) Read hashes::hgetall;

@@ -148,7 +148,7 @@ fn name_of_event(command: &'static str, index: usize, args: Arguments<'_>) -> Op
         ("bitfield", _) => "setbit",
         ("bitop", 0) => "set",
         ("pfmerge", 0) => "pfadd",
-        ("hmset" | "hsetnx", _) => "hset",
+        ("hmset" | "hsetnx" | "hsetex", _) => "hset",
         ("zincrby", _) => "zincr",
         ("zadd", _) if args.iter().any(|option| is(option, "INCR")) => "zincr",
         ("lpushx", _) => "lpush",
