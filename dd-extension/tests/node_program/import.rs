@@ -433,3 +433,168 @@ fn only_a_file_with_a_checksum_is_called_intact() {
     let (_, printed) = import(&[FIXTURE, "--to", &address], Stdio::null());
     assert!(printed.contains("the file is intact"), "{printed}");
 }
+
+/// Writes a snapshot of `records` without a checksum into `directory`, and returns its path.
+fn write_snapshot(directory: &Path, records: &[u8]) -> String {
+    let path = directory.join("dump.rdb");
+    std::fs::write(&path, [b"REDIS0009", records, &[0xff], &[0; 8]].concat()).unwrap();
+    path.to_str().unwrap().to_owned()
+}
+
+#[test]
+fn nothing_is_written_to_a_server_that_is_not_a_node() {
+    let directory = tempfile::tempdir().unwrap();
+    let Some(redis) = start_redis(directory.path()) else {
+        return;
+    };
+    let mut there = Client::connect(redis.address()).unwrap();
+    run(&mut there, "SET balance 5");
+    let file = write_snapshot(directory.path(), b"\0\x07balance\x03100");
+    let address = redis.address().to_string();
+    for name in ["the server is Redis", "the server is an unknown program"] {
+        let (code, printed) = import(&[&file, "--to", &address], Stdio::null());
+        let printed = printed.replace("Valkey", "Redis");
+        assert!(code == Some(1) && printed.contains(name), "{printed}");
+        assert_eq!(there.ask("GET balance").unwrap(), "\"5\"");
+        run(&mut there, "ACL SETUSER default -info");
+    }
+}
+
+#[test]
+fn the_base_of_an_append_only_file_is_not_taken_for_a_snapshot() {
+    let directory = tempfile::tempdir().unwrap();
+    if start_redis(directory.path()).is_none() {
+        return;
+    }
+    let dir = directory.path().to_str().unwrap();
+    let options = [
+        "--dir",
+        dir,
+        "--appendonly",
+        "yes",
+        "--appendfsync",
+        "always",
+    ];
+    let redis = Redis::start(&options).unwrap();
+    let [base, increment] = ["base.rdb", "incr.aof"]
+        .map(|suffix| format!("{dir}/appendonlydir/appendonly.aof.1.{suffix}"));
+    let (_node, address) = start_node(&[]);
+    let expect = |file: &str, expected_code: i32, messages: &[&str]| {
+        let input = std::fs::File::open(&base).unwrap().into();
+        let (code, printed) = import(&[file, "--to", &address], input);
+        assert_eq!(code, Some(expected_code), "{printed}");
+        for message in [messages, &["redis-cli --rdb"]].concat() {
+            assert!(printed.contains(message), "{printed}");
+        }
+    };
+    let warning = ["warning: this is only the base", "s ago, on "];
+    std::fs::write(format!("{dir}/appendonlydir/other.1.incr.aof"), "*1").unwrap();
+    expect(&base, 0, &warning);
+
+    run(&mut Client::connect(redis.address()).unwrap(), "SET new 1");
+    expect(
+        &base,
+        1,
+        &["lacks the writes in", "appendonly.aof.1.incr.aof"],
+    );
+    expect(&increment, 1, &["this is an append-only file"]);
+    expect("-", 0, &warning);
+}
+
+#[test]
+fn the_age_of_a_snapshot_is_printed() {
+    let directory = tempfile::tempdir().unwrap();
+    let (_node, address) = start_node(&[]);
+    for (records, message) in [
+        (
+            &b"\xfa\x05ctime\x0a1000000000"[..],
+            "ago, on Sun, 09 Sep 2001 01:46:40 GMT",
+        ),
+        (b"", "does not say when it was taken"),
+    ] {
+        let file = write_snapshot(directory.path(), records);
+        let (code, printed) = import(&[&file, "--to", &address], Stdio::null());
+        assert!(code == Some(0) && printed.contains(message), "{printed}");
+        assert!(!printed.contains("warning"), "{printed}");
+    }
+}
+
+#[test]
+fn keys_that_lose_the_ttls_of_their_members_are_named() {
+    let directory = tempfile::tempdir().unwrap();
+    let ttl = b"\xfa\x13keydb-subexpire-key\x01m\xfa\x14keydb-subexpire-when\x0d4102444800000";
+    let records: [&[u8]; 8] = [
+        b"\x02\x05first\x01\x01m",
+        ttl,
+        ttl,
+        b"\xfe\x02\x02\x05plain\x01\x01m",
+        b"\xfc\x01\0\0\0\0\0\0\0\x02\x07expired\x01\x01m",
+        ttl,
+        b"\x04\x04last\x01\x01m\x01v",
+        ttl,
+    ];
+    let file = write_snapshot(directory.path(), &records.concat());
+    let (_node, address) = start_node(&[]);
+    let (code, printed) = import(&[&file, "--to", &address], Stdio::null());
+    assert_eq!(code, Some(1), "{printed}");
+    for message in [
+        "member TTLs of \"first\" in database 0",
+        "member TTLs of \"last\" in database 2",
+        "error: 2 keys lost",
+        "imported: 3, already expired: 1",
+    ] {
+        assert!(printed.contains(message), "{printed}");
+    }
+}
+
+/// Returns the records of `count` strings of 4 kB with a TTL.
+fn cache_entries(count: u32) -> Vec<u8> {
+    let record = |n| {
+        let (deadline, key) = (DEADLINE.to_le_bytes(), format!("cache:{n:05}"));
+        let value = [b'x'; 4000];
+        [
+            b"\xfc",
+            &deadline[..],
+            b"\0\x0b",
+            key.as_bytes(),
+            b"\x4f\xa0",
+            &value,
+        ]
+        .concat()
+    };
+    (0..count).flat_map(record).collect()
+}
+
+#[test]
+fn an_import_stops_at_a_full_store_with_one_reason() {
+    let directory = tempfile::tempdir().unwrap();
+    let item = [&b"\x4f\xa0"[..], &[b'x'; 4000]].concat();
+    let list = [&b"\x01\x04list\x4b\xb8"[..], &item.repeat(3000)].concat();
+    for records in [list, cache_entries(3000)] {
+        let file = write_snapshot(directory.path(), &records);
+        let (_node, address) = start_node(&["--max-memory", "8MB"]);
+        let (code, printed) = import(&[&file, "--to", &address], Stdio::null());
+        assert_eq!(code, Some(1), "{printed:.999}");
+        assert_eq!(printed.matches("OOM").count(), 1, "{printed:.999}");
+        assert!(printed.contains("the store is full"), "{printed}");
+        // The count is exact, and no part of the list remains.
+        let keys = Client::connect(&address).unwrap().ask("DBSIZE").unwrap();
+        let summary = format!("imported: {}, already expired: 0, skipped: 0", &keys[1..]);
+        assert!(printed.contains(&summary), "{keys}: {printed}");
+    }
+}
+
+#[test]
+fn evictions_during_an_import_are_reported() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = write_snapshot(directory.path(), &cache_entries(3000));
+    let (_node, address) = start_node(&["--max-memory", "8MB", "--evict", "cache:"]);
+    let (code, printed) = import(&[&file, "--to", &address], Stdio::null());
+    assert_eq!(code, Some(0), "{printed}");
+    let number_after = |text: &str| -> u64 {
+        let (_, rest) = printed.split_once(text).expect(&printed);
+        rest.split([' ', '.']).next().unwrap().parse().unwrap()
+    };
+    let (evicted, stored) = (number_after("evicted "), number_after("holds "));
+    assert!(stored <= 2000 && evicted + stored >= 3000, "{printed}");
+}

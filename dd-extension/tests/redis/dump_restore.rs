@@ -111,7 +111,7 @@ async fn restore_decides_by_the_type_and_says_why_it_refuses() {
         ),
         (b"\x07\0\0", 12, "values of the module type AAAAAAAAA"),
         (b"\x1a\0", 80, "unknown RDB type 26"),
-        (b"\x40\0", 14, "unknown RDB type 64"),
+        (b"\x41\0", 14, "unknown RDB type 65"),
     ] {
         let reply = restore(body, version);
         let expected = format!("-ERR cannot restore \"k\": {reason}");

@@ -231,3 +231,59 @@ async fn mutated_snapshots_are_rejected_or_imported() {
     }
     assert!(accepted > seeds / 50, "only {accepted} were accepted");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn extensions_of_other_servers_are_read() {
+    let records: [&[u8]; 5] = [
+        // Redis Enterprise: a slot number and an idle time.
+        b"\x79\x7f\xff\x6b\x41\0\0\x01a\x011",
+        // Dragonfly: a sticky key, and one with memcached flags.
+        b"\xdc\x01\0\0\0\0\x01b\x012",
+        b"\xdc\x02\0\0\0\x09\0\0\0\0\x01c\x013",
+        // KeyDB: a cron job with one key and two arguments, and the timestamp of an active replica.
+        b"\x40\x03job\x08return 1\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x01\x01k\x02\x01x\x01y",
+        b"\xfa\x0bmvcc-tstamp\x1418446744073709551615\0\x01d\x014",
+    ];
+    let node = Served::alone().await;
+    let (counts, skipped) = import_into(&node, &snapshot_of(&records.concat())[..]);
+    assert_eq!(counts.unwrap().imported, 4);
+    assert_eq!(skipped, ["0 job: KeyDB's cron jobs are not supported"]);
+    let values = node.connect().ask("MGET a b c d");
+    assert_eq!(values, r#"*["1", "2", "3", "4"]"#);
+}
+
+#[test]
+fn only_padding_to_a_whole_page_may_follow_a_snapshot() {
+    let padded = |snapshot: &[u8], len: usize, byte: u8| {
+        let mut padded = snapshot.to_vec();
+        padded.resize(len, byte);
+        check(&padded[..]).map_err(|error| error.to_string())
+    };
+    for byte in [0, b'*', 0xff] {
+        assert_eq!(padded(REDIS, 4096, byte), Ok(check(REDIS).unwrap()));
+        for len in [4095, 4097, 8192] {
+            assert!(padded(REDIS, len, byte).is_err(), "{len}");
+        }
+    }
+    let preamble = snapshot_of(b"\xfa\x0caof-preamble\xc0\x01");
+    let error = padded(&preamble, 4096, b'*').unwrap_err();
+    assert!(error.contains("append-only file"), "{error}");
+}
+
+#[test]
+fn unsupported_encodings_are_named() {
+    for (type_byte, name) in [
+        (9, "zipmap"),
+        (23, "release candidate"),
+        (30, "Dragonfly's encoding of JSON"),
+        (101, "Redis Enterprise"),
+        (201, "SAVE RDB"),
+    ] {
+        let error = check(&snapshot_of(&[type_byte, 1, b'k', 0])[..]).unwrap_err();
+        let error = error.to_string();
+        assert!(
+            error.contains(name) && !error.contains("damaged"),
+            "{error}"
+        );
+    }
+}

@@ -6,21 +6,21 @@ use std::io::{self, Read, Seek, Write, stdin, stdout};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytesize::ByteSize;
 use clap::Args;
-use dd_redis::import::{Counts, Event, ImportError, check, import};
+use dd_redis::import::{Counts, Event, HOW_TO_GET_A_SNAPSHOT, ImportError, Origin, check, import};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
+use super::progress::Progress;
 use crate::config::secrets;
+use crate::dates;
 use crate::error::Failure;
 use crate::process::output::print_error;
 
-/// Interval between two progress lines.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// Time after which a node that neither reads nor replies counts as failed.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -31,7 +31,7 @@ pub(crate) struct Import {
     /// The RDB file, or - for standard input. A file is checked for damage before any key is
     /// imported
     file: PathBuf,
-    /// Address of the node's Redis server (its --redis), such as localhost:6379
+    /// Address of the node's Redis server (its --redis), such as node-a:6379
     #[arg(long, value_name = "HOST:PORT")]
     to: String,
     /// File containing the node's Redis password. If there are two, the first is used
@@ -60,21 +60,29 @@ impl Import {
         let (source, total) = self.open()?;
 
         let bytes = Cell::new(0);
-        let mut progress = Throttle::new();
+        let mut progress = Progress::new();
         let mut last = Counts::default();
         let mut report = |event: Event<'_>| match event {
+            Event::Opened(origin) => describe_origin(origin),
             Event::Progress(counts) => {
                 last = counts;
-                if progress.try_acquire() {
-                    print_progress(counts, total, bytes.get());
-                }
+                let done = counts.imported + counts.expired + counts.skipped;
+                progress.update(total.map(|total| (done, total)), || {
+                    let total = total.map_or_else(String::new, |total| format!(" of {total}"));
+                    format!("{done}{total} keys done, {} read", ByteSize(bytes.get()))
+                });
             }
             Event::Skipped {
                 database,
                 key,
                 reason,
-            } => print_error(format_args!(
+            } => progress.print(format_args!(
                 "skipped \"{}\" in database {database}: {reason}",
+                key.escape_ascii()
+            )),
+            Event::MemberTtlsDropped { database, key } => progress.print(format_args!(
+                "dropped the member TTLs of \"{}\" in database {database}: its members no longer \
+                 expire",
                 key.escape_ascii()
             )),
         };
@@ -85,14 +93,9 @@ impl Import {
         };
         let mut connect = || self.connect(tls.as_ref());
         let result = import(source, &mut connect, password.as_deref(), &mut report);
+        drop(progress);
         if result.is_ok() || last != Counts::default() {
-            writeln!(
-                stdout(),
-                "imported: {}, already expired: {}, skipped: {}",
-                last.imported,
-                last.expired,
-                last.skipped
-            )?;
+            summarize(last)?;
         }
         let counts = result.map_err(|error| self.explain(&error))?;
         if counts.function_libraries > 0 {
@@ -100,10 +103,12 @@ impl Import {
                 "note: the snapshot's function libraries were ignored; nodes only run EVAL",
             );
         }
-        match counts.skipped {
-            0 => Ok(()),
-            1 => Err("1 key was not imported".into()),
-            skipped => Err(format!("{skipped} keys were not imported").into()),
+        match (counts.skipped, counts.without_member_ttls) {
+            (0, 0) => Ok(()),
+            (0, 1) => Err("1 key lost the TTLs of its members".into()),
+            (0, keys) => Err(format!("{keys} keys lost the TTLs of their members").into()),
+            (1, _) => Err("1 key was not imported".into()),
+            (skipped, _) => Err(format!("{skipped} keys were not imported").into()),
         }
     }
 
@@ -119,19 +124,20 @@ impl Import {
         if !metadata.is_file() {
             return Ok((Box::new(file), None));
         }
-        let mut progress = Throttle::new();
+        let (mut progress, size) = (Progress::new(), metadata.len());
         let source = Counted {
             source: &file,
-            on_read: |bytes| {
-                if progress.try_acquire() {
-                    let (bytes, size) = (ByteSize(bytes), ByteSize(metadata.len()));
-                    print_error(format_args!("checked {bytes} of {size}"));
-                }
+            on_read: move |bytes| {
+                let text = || format!("checked {} of {}", ByteSize(bytes), ByteSize(size));
+                progress.update(Some((bytes, size)), text);
             },
             total: 0,
         };
         let summary = check(source)
             .map_err(|error| format!("{}. No key was imported", self.explain(&error)))?;
+        if summary.origin.is_aof_base {
+            self.refuse_outdated_base()?;
+        }
         file.rewind().map_err(in_file)?;
         let verdict = match summary.has_checksum {
             true => "the file is intact",
@@ -140,6 +146,27 @@ impl Import {
         let keys = summary.keys;
         print_error(format_args!("{verdict}; keys to import: {keys}"));
         Ok((Box::new(file), Some(keys)))
+    }
+
+    /// Fails if the file, which is the base of an append-only file, has an increment with writes
+    /// beside it.
+    fn refuse_outdated_base(&self) -> Result<(), Failure> {
+        match increment_beside(&self.file) {
+            Ok(None) => Ok(()),
+            Ok(Some(increment)) => Err(format!(
+                "{} is only the base of an append-only file, and lacks the writes in {}: \
+                 {HOW_TO_GET_A_SNAPSHOT}. No key was imported",
+                self.file.display(),
+                increment.display()
+            )
+            .into()),
+            Err(error) => {
+                print_error(format_args!(
+                    "warning: failed to look for newer writes beside the file: {error}"
+                ));
+                Ok(())
+            }
+        }
     }
 
     fn tls(&self, authorities: &Path) -> Result<Tls, Failure> {
@@ -184,6 +211,8 @@ impl Import {
         let advice = match error {
             ImportError::Snapshot { .. } => return format!("{}: {error}", self.file.display()),
             ImportError::Refused(reply) if reply.starts_with("NOAUTH") => " Use --password-file.",
+            ImportError::NotANode(_) => ". Give --to the --redis address of a node",
+            ImportError::Full(_) => ". Raise --max-memory on all nodes, and import the file again",
             ImportError::Connection(_) if self.tls_ca.is_none() => {
                 ". Check that the node serves Redis there, and use --tls-ca if it requires TLS"
             }
@@ -198,28 +227,64 @@ struct Tls {
     name: ServerName<'static>,
 }
 
-fn print_progress(counts: Counts, total: Option<u64>, bytes: u64) {
-    let done = counts.imported + counts.expired + counts.skipped;
-    let total = total.map_or_else(String::new, |total| format!(" of {total}"));
-    let bytes = ByteSize(bytes);
-    print_error(format_args!("{done}{total} keys done, {bytes} read"));
+/// Finds a non-empty increment of the append-only file whose base is `base`. Redis calls them
+/// `NAME.1.base.rdb` and `NAME.1.incr.aof`. If the base was renamed, any increment counts.
+fn increment_beside(base: &Path) -> io::Result<Option<PathBuf>> {
+    fn name_of<'a>(path: &'a Path, suffix: &str) -> Option<&'a str> {
+        let numbered = path.file_name()?.to_str()?.strip_suffix(suffix)?;
+        Some(numbered.rsplit_once('.')?.0)
+    }
+    let base = base.canonicalize()?;
+    let own = name_of(&base, ".base.rdb");
+    for entry in base.parent().unwrap_or(&base).read_dir()? {
+        let path = entry?.path();
+        let name = name_of(&path, ".incr.aof");
+        if name.is_some() && (own.is_none() || name == own) && path.metadata()?.len() > 0 {
+            return Ok(Some(path));
+        }
+    }
+    Ok(None)
 }
 
-/// Limits how often progress is printed.
-struct Throttle(Instant);
-
-impl Throttle {
-    fn new() -> Self {
-        Self(Instant::now())
-    }
-
-    fn try_acquire(&mut self) -> bool {
-        let is_due = self.0.elapsed() >= PROGRESS_INTERVAL;
-        if is_due {
-            *self = Self::new();
+/// Prints the age of the snapshot, and warns if it may lack writes of the server that wrote it.
+fn describe_origin(origin: Origin) {
+    let taken = origin.taken.map(Duration::from_secs);
+    let taken = taken.and_then(|since| UNIX_EPOCH.checked_add(since));
+    match taken.and_then(|time| Some((time, dates::date(time)?))) {
+        Some((time, date)) => {
+            let age = SystemTime::now().duration_since(time).unwrap_or_default();
+            let age = humantime::format_duration(Duration::from_secs(age.as_secs()));
+            print_error(format_args!("the snapshot was taken {age} ago, on {date}"));
         }
-        is_due
+        None => print_error("the snapshot does not say when it was taken"),
     }
+    if origin.is_aof_base {
+        print_error(format_args!(
+            "warning: this is only the base of an append-only file, without any later writes. To \
+             import those too, {HOW_TO_GET_A_SNAPSHOT}"
+        ));
+    }
+}
+
+/// Prints what became of the keys, and warns if the store has not kept them.
+fn summarize(counts: Counts) -> io::Result<()> {
+    let (imported, expired, skipped) = (counts.imported, counts.expired, counts.skipped);
+    writeln!(
+        stdout(),
+        "imported: {imported}, already expired: {expired}, skipped: {skipped}"
+    )?;
+    match (counts.stored, counts.evicted) {
+        (Some(stored), evicted @ 1..) => print_error(format_args!(
+            "warning: the node evicted {evicted} keys during the import, and holds {stored}. To \
+             keep all keys, raise --max-memory on all nodes and import the file again"
+        )),
+        (Some(stored), 0) if stored < imported => print_error(format_args!(
+            "warning: the node holds only {stored} keys. The others have expired since, or were \
+             deleted by a client, or evicted by another node"
+        )),
+        _ => {}
+    }
+    Ok(())
 }
 
 /// A reader that calls `on_read` with the total number of bytes read so far.

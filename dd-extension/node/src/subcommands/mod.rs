@@ -7,6 +7,7 @@ mod data;
 mod import;
 #[cfg(unix)]
 mod key_words;
+mod progress;
 #[cfg(unix)]
 mod report;
 

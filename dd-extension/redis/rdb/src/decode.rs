@@ -123,6 +123,10 @@ impl<R: Read, S: Sink> Decoder<'_, R, S> {
                 self.refuse(Refusal::Array);
                 Ok(skip_array(self.input)?)
             }
+            kind::KEYDB_CRON_JOB => {
+                self.refuse(Refusal::CronJob);
+                Ok(skip_cron_job(self.input)?)
+            }
             _ => Err(FormatError::UnknownType(type_byte).into()),
         }
     }
@@ -281,6 +285,16 @@ fn skip_array(input: &mut Input<impl Read>) -> Result<(), FormatError> {
             1 | 2 => _ = input.array::<8>()?,
             _ => return Err(FormatError::Damaged("invalid array element")),
         }
+    }
+    Ok(())
+}
+
+/// Skips a cron job of KeyDB: its script, start time, interval, keys and arguments.
+fn skip_cron_job(input: &mut Input<impl Read>) -> Result<(), FormatError> {
+    input.skip_string()?;
+    input.array::<16>()?;
+    for _list in 0..2 {
+        (0..input.number()?).try_for_each(|_| input.skip_string())?;
     }
     Ok(())
 }

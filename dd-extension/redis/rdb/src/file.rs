@@ -2,12 +2,17 @@
 
 use std::io::{self, BufReader, Read};
 
+use dd_redis_types::number::integer;
+
 use crate::decode::{Sink, decode, skip_key_metadata, skip_module_data};
 use crate::input::Input;
 use crate::{CHECKSUM_LEN, Dialect, FormatError, Refusal, checksum, kind};
 
 /// The opcodes that introduce the records of an RDB file other than keys.
-mod opcode {
+pub(crate) mod opcode {
+    pub(crate) const ENTERPRISE_IDLE_TIME: u8 = 107;
+    pub(crate) const ENTERPRISE_SLOT: u8 = 121;
+    pub(crate) const DRAGONFLY_FLAGS: u8 = 220;
     pub(crate) const SLOT_SIZES: u8 = 244;
     pub(crate) const FUNCTIONS: u8 = 245;
     pub(crate) const MODULE_STATE: u8 = 247;
@@ -25,6 +30,22 @@ mod opcode {
 const FIRST_VERSION_WITH_CHECKSUM: u16 = 5;
 /// Size in bytes of the marker that ends a snapshot which `redis-cli --rdb` wrote to a pipe.
 const TRANSFER_MARKER_LEN: usize = 40;
+/// Dragonfly pads its files with arbitrary bytes to a multiple of this size.
+const PADDED_SIZE: u64 = 4096;
+/// The flag with which Dragonfly announces four more bytes, the flags of a memcached client.
+const HAS_MEMCACHED_FLAGS: u32 = 2;
+/// Maximum length in bytes of the names and values of the properties that we read.
+const MAX_PROPERTY_LEN: u64 = 32;
+
+/// What a snapshot says about itself, before its first key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Origin {
+    /// When the snapshot was taken, in seconds since the Unix epoch.
+    pub taken: Option<u64>,
+    /// Whether it is the base of an append-only file, whose later writes are stored as commands.
+    pub is_aof_base: bool,
+}
 
 /// A key read from the snapshot. Its value comes next in the file.
 #[derive(Debug)]
@@ -61,6 +82,11 @@ pub struct Snapshot<R> {
     dialect: Dialect,
     version: u16,
     database: u64,
+    /// When and why the snapshot was taken. Known after the first call of `next_key`.
+    pub origin: Origin,
+    /// Whether the key before the latest call of `next_key` has members with their own TTLs. KeyDB
+    /// writes those after the value.
+    pub previous_has_member_ttls: bool,
     /// The number of function libraries that were skipped so far.
     pub function_libraries: u64,
     /// Whether the file ended with a checksum. Only known once the end is reached.
@@ -79,6 +105,7 @@ impl<R: Read> Snapshot<R> {
         let (dialect, digits) = match &header {
             [b'R', b'E', b'D', b'I', b'S', digits @ ..] => (Dialect::Redis, &digits[..]),
             [b'V', b'A', b'L', b'K', b'E', b'Y', digits @ ..] => (Dialect::Valkey, &digits[..]),
+            [b'*', b'1'..=b'9', ..] => return Err(FormatError::AppendOnly),
             _ => return Err(FormatError::NotRdb),
         };
         let version = String::from_utf8_lossy(digits).parse();
@@ -87,6 +114,8 @@ impl<R: Read> Snapshot<R> {
             dialect,
             version: version.map_err(|_| FormatError::NotRdb)?,
             database: 0,
+            origin: Origin::default(),
+            previous_has_member_ttls: false,
             function_libraries: 0,
             has_checksum: false,
         })
@@ -99,6 +128,7 @@ impl<R: Read> Snapshot<R> {
 
     /// Reads up to the next value. At the end, verifies the checksum and returns `None`.
     pub fn next_key(&mut self) -> Result<Option<Key>, FormatError> {
+        self.previous_has_member_ttls = false;
         let (input, mut deadline) = (&mut self.input, None);
         let type_byte = loop {
             match input.byte()? {
@@ -110,11 +140,24 @@ impl<R: Read> Snapshot<R> {
                 }
                 opcode::DATABASE_SIZES => input.skip_numbers(2)?,
                 opcode::SLOT_SIZES => input.skip_numbers(3)?,
-                opcode::IDLE_TIME => input.skip_numbers(1)?,
+                opcode::IDLE_TIME | opcode::ENTERPRISE_IDLE_TIME | opcode::ENTERPRISE_SLOT => {
+                    input.skip_numbers(1)?;
+                }
+                opcode::DRAGONFLY_FLAGS => {
+                    if u32::from_le_bytes(input.array()?) & HAS_MEMCACHED_FLAGS != 0 {
+                        input.array::<4>()?;
+                    }
+                }
                 opcode::FREQUENCY => _ = input.byte()?,
                 opcode::PROPERTY => {
-                    input.skip_string()?;
-                    input.skip_string()?;
+                    let name = input.short_string(MAX_PROPERTY_LEN)?;
+                    let value = integer(&input.short_string(MAX_PROPERTY_LEN)?);
+                    match &name[..] {
+                        b"ctime" => self.origin.taken = value.and_then(|at| at.try_into().ok()),
+                        b"aof-base" | b"aof-preamble" => self.origin.is_aof_base = value == Some(1),
+                        b"keydb-subexpire-key" => self.previous_has_member_ttls = true,
+                        _ => {}
+                    }
                 }
                 opcode::FUNCTIONS => {
                     input.skip_string()?;
@@ -125,7 +168,7 @@ impl<R: Read> Snapshot<R> {
                     skip_module_data(input)?;
                 }
                 kind::KEY_METADATA if self.dialect == Dialect::Redis => skip_key_metadata(input)?,
-                type_byte @ ..=kind::ARRAY => break type_byte,
+                type_byte @ (..=kind::ARRAY | kind::KEYDB_CRON_JOB) => break type_byte,
                 unknown => return Err(FormatError::UnknownType(unknown)),
             }
         };
@@ -159,15 +202,16 @@ impl<R: Read> Snapshot<R> {
         }
         let mut rest = Vec::new();
         let source = &mut self.input.0.source;
-        source
-            .take(TRANSFER_MARKER_LEN as u64 + 1)
-            .read_to_end(&mut rest)?;
+        source.take(PADDED_SIZE).read_to_end(&mut rest)?;
         let is_marker = rest.len() == TRANSFER_MARKER_LEN && rest.iter().all(u8::is_ascii_hexdigit);
-        if !rest.is_empty() && !is_marker {
-            return Err(FormatError::Damaged(
-                "data follows the snapshot, as in an append-only file",
-            ));
+        let padded_len = self.offset().next_multiple_of(PADDED_SIZE);
+        let is_padding = self.offset() + rest.len() as u64 == padded_len;
+        match &rest[..] {
+            [] => Ok(()),
+            _ if self.origin.is_aof_base => Err(FormatError::AppendOnly),
+            _ if is_marker || is_padding => Ok(()),
+            [b'*', ..] => Err(FormatError::AppendOnly),
+            _ => Err(FormatError::Damaged("data follows the snapshot")),
         }
-        Ok(())
     }
 }

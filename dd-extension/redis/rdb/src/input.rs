@@ -122,6 +122,14 @@ impl<R: Read> Input<R> {
         self.skip_string_body(header)
     }
 
+    /// Reads a string, or skips it and returns an empty one if it has more than `max_len` bytes.
+    pub(crate) fn short_string(&mut self, max_len: u64) -> Result<Vec<u8>, FormatError> {
+        match self.string_header()? {
+            header if header.size() <= max_len => self.string_body(header),
+            header => self.skip_string_body(header).map(|()| Vec::new()),
+        }
+    }
+
     /// Reads `len` bytes, allocating only slightly ahead of the data that has arrived.
     pub(crate) fn bytes(&mut self, len: u64) -> Result<Vec<u8>, FormatError> {
         /// Maximum number of bytes to read at once.

@@ -25,13 +25,17 @@ use dd_redis_types::limits::MAX_STRING;
 
 pub use self::decode::Sink;
 pub use self::encode::encode;
-pub use self::file::{Key, Snapshot};
+pub use self::file::{Key, Origin, Snapshot};
 pub use self::object::{Builder, Consumer, Delivery, Element, Group, Object, Stream, StreamEnd};
 pub use self::output::Version;
 pub use self::payload::{PayloadError, read_payload};
 
 /// Size in bytes of the checksum that ends a payload or a file.
 const CHECKSUM_LEN: usize = 8;
+
+/// The advice for someone who has an append-only file.
+pub const HOW_TO_GET_A_SNAPSHOT: &str =
+    "fetch a snapshot from the running server with `redis-cli --rdb dump.rdb`";
 
 /// The type bytes that precede a value.
 mod kind {
@@ -64,6 +68,7 @@ mod kind {
     pub(crate) const STREAM_WITH_PRODUCERS: u8 = 26;
     pub(crate) const STREAM_WITH_RELEASES: u8 = 27;
     pub(crate) const ARRAY: u8 = 28;
+    pub(crate) const KEYDB_CRON_JOB: u8 = 64;
     /// Marks metadata that Redis modules attached to a key. The key's actual type byte follows the
     /// metadata.
     pub(crate) const KEY_METADATA: u8 = 243;
@@ -90,15 +95,39 @@ pub enum FormatError {
         "not an RDB file: it must start with REDIS or VALKEY, so unpack it if it is compressed"
     )]
     NotRdb,
+    /// The input consists of commands, or continues with them after a snapshot.
+    #[error("this is an append-only file, not a snapshot: {HOW_TO_GET_A_SNAPSHOT}")]
+    AppendOnly,
     /// A value has a type byte that we can't read or skip.
-    #[error(
-        "unknown RDB type {0}: the data is damaged, or uses a feature of a newer server than Redis \
-         8.8 or Valkey 9.1"
-    )]
+    #[error("{}", describe_type(*.0))]
     UnknownType(u8),
     /// Reading the input failed.
     #[error("{0}")]
     Io(io::Error),
+}
+
+/// Explains the unsupported type or opcode `byte`.
+fn describe_type(byte: u8) -> String {
+    let what = match byte {
+        6 | 22 | 23 | 246 => {
+            "an encoding of a Redis release candidate, or of Dragonfly's field TTLs: load the data \
+             into a stable Redis or Valkey, and save it again"
+        }
+        9 => "a zipmap, as Redis 2.4 wrote: load the data into a newer Redis, and save it again",
+        30..=37 => {
+            "Dragonfly's encoding of JSON, member TTLs or a filter, or a type of a newer server: \
+             delete such keys, and save the data again"
+        }
+        100..=102 => "an extension of Redis Enterprise: copy the keys with RedisShake",
+        200..=240 => "part of Dragonfly's own snapshot format: save the data with SAVE RDB",
+        _ => {
+            return format!(
+                "unknown RDB type {byte}: the data is damaged, or uses a feature of a newer server \
+                 than Redis 8.8 or Valkey 9.1"
+            );
+        }
+    };
+    format!("unsupported RDB type {byte}, which is {what}")
 }
 
 /// The reason why a well-formed value can't be stored.
@@ -113,6 +142,9 @@ pub enum Refusal {
     /// The value is an array.
     #[error("arrays are not supported")]
     Array,
+    /// The value is a job that `KEYDB.CRON` created.
+    #[error("KeyDB's cron jobs are not supported")]
+    CronJob,
     /// The value contains a string of this many bytes.
     #[error("a string of {0} bytes is too long, the maximum is {MAX_STRING}")]
     TooLong(u64),

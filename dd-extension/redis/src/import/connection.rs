@@ -1,20 +1,53 @@
-//! A minimal blocking Redis client, for commands whose replies are a single line.
+//! A minimal blocking Redis client, for `INFO` and for commands whose replies are a single line.
 
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::time::Duration;
 
 use super::ImportError;
 use crate::memory::SMALL;
+use crate::number::integer;
 
 /// Maximum length in bytes of a reply.
-const MAX_REPLY_LINE: u64 = 64 * 1024;
+const MAX_REPLY: u64 = 64 * 1024;
 /// The error codes that end the import, because they affect every command and not just one key.
 const FATAL_CODES: [&str; 5] = ["NOAUTH", "WRONGPASS", "READONLY", "LOADING", "BUSY "];
-/// Delay before retrying commands that the node rejected because it was close to its memory
-/// ceiling. The usual cause is a snapshot being written to disk, which is temporary.
+/// Delay before retrying commands that the node rejected for lack of memory.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
-/// Maximum number of consecutive retries, which amounts to a minute.
-const MAX_RETRIES: u32 = 300;
+/// Maximum number of consecutive retries while the node is close to its memory ceiling, which
+/// amounts to a minute. The usual cause is a snapshot being written to disk, which is temporary.
+const MAX_CEILING_RETRIES: u32 = 300;
+/// Maximum number of consecutive retries while the store is full. They give eviction two seconds to
+/// make room.
+const MAX_FULL_RETRIES: u32 = 10;
+
+/// Returns whether the error `reply` says that the node has no memory for any write, as opposed to
+/// one large value.
+pub(super) fn is_out_of_memory(reply: &str) -> bool {
+    reply.starts_with("OOM")
+        && (reply.contains("memory ceiling") || reply.contains("used memory >"))
+}
+
+/// One section of the reply to `INFO`.
+pub(super) struct Info(String);
+
+impl Info {
+    fn field(&self, name: &str) -> Option<&str> {
+        let mut lines = self.0.lines();
+        lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
+    }
+
+    /// Returns the number of keys that the node has evicted, from the section `stats`.
+    pub(super) fn evicted_keys(&self) -> Option<u64> {
+        self.field("evicted_keys")?.parse().ok()
+    }
+
+    /// Returns the number of keys in all databases, from the section `keyspace`.
+    pub(super) fn keys(&self) -> u64 {
+        let counts = self.0.split(":keys=").skip(1);
+        let counts = counts.filter_map(|rest| rest.split(',').next()?.parse::<u64>().ok());
+        counts.sum()
+    }
+}
 
 /// The result of one command, with the reason if it failed.
 pub(super) type Outcome = Result<(), String>;
@@ -48,14 +81,41 @@ impl<'a, S: Read + Write> Connection<'a, S> {
         Ok(connection)
     }
 
-    /// Authenticates a new connection, checks that the node responds, and selects the database.
+    /// Authenticates a new connection, checks that the server is a node, and selects the database.
     fn greet(&mut self) -> Result<(), ImportError> {
         if let Some(password) = self.password {
             let authenticated = self.round_trip(&[b"AUTH", password])?;
             authenticated.map_err(ImportError::Refused)?;
         }
         self.round_trip(&[b"PING"])?.map_err(ImportError::Refused)?;
+        // Only a node reports a node name. Redis would accept most of the import, and lose its
+        // newer values.
+        let server = self.info("server")?;
+        if server.field("node").is_none() {
+            let version = |(name, field)| Some(format!("{name} {}", server.field(field)?));
+            let known = [("Valkey", "valkey_version"), ("Redis", "redis_version")];
+            let known = known.into_iter().find_map(version);
+            let name = known.unwrap_or_else(|| "an unknown program".to_owned());
+            return Err(ImportError::NotANode(name));
+        }
         self.select(self.database)?.map_err(ImportError::Refused)
+    }
+
+    /// Requests a `section` of `INFO`, which is empty if the server rejects the command. The
+    /// pipeline must be empty.
+    pub(super) fn info(&mut self, section: &str) -> Result<Info, ImportError> {
+        self.queue(&["INFO", section]);
+        self.flush()?;
+        let line = self.line()?;
+        let Some(len) = line.strip_prefix(b"$") else {
+            return self.outcome(&line).map(|_| Info(String::new()));
+        };
+        let len = integer(len).and_then(|len| u64::try_from(len).ok());
+        let len = len.filter(|len| *len <= MAX_REPLY).ok_or_else(not_redis)?;
+        let mut text = vec![0; len as usize + b"\r\n".len()];
+        let read = self.stream.read_exact(&mut text);
+        read.map_err(ImportError::Connection)?;
+        Ok(Info(String::from_utf8_lossy(&text).into_owned()))
     }
 
     /// Selects `database`. The pipeline must be empty.
@@ -73,30 +133,40 @@ impl<'a, S: Read + Write> Connection<'a, S> {
     /// before we can read its reply. In that case we reconnect, and only this command fails.
     pub(super) fn call(&mut self, command: &[&[u8]]) -> Result<Outcome, ImportError> {
         let is_large = command.iter().map(|part| part.len()).sum::<usize>() > SMALL / 2;
-        let reason = match self.round_trip(command) {
-            Ok(Err(reply)) if !is_large && self.may_retry(&reply) => {
-                self.wait_to_retry();
-                return self.call(command);
+        loop {
+            let outcome = match self.round_trip(command) {
+                Err(ImportError::Connection(error)) if is_large => Err(format!(
+                    "the node may have too little memory for the value: {error}"
+                )),
+                result => result?,
+            };
+            if is_large && outcome.is_err() {
+                self.stream = BufReader::new((self.connect)().map_err(ImportError::Connection)?);
+                // The replies to the greeting don't show that the node has memory again.
+                let retries = self.retries;
+                self.greet()?;
+                self.retries = retries;
             }
-            Ok(Err(reply)) if is_large => reply,
-            Err(ImportError::Connection(error)) if is_large => {
-                format!("the node may have too little memory for the value: {error}")
+            match outcome {
+                Err(reply) if is_out_of_memory(&reply) => self.wait_for_memory(reply)?,
+                outcome => return Ok(outcome),
             }
-            result => return result,
+        }
+    }
+
+    /// Waits before repeating a command that failed with the [out-of-memory](is_out_of_memory)
+    /// error `reply`. Fails after too many retries.
+    pub(super) fn wait_for_memory(&mut self, reply: String) -> Result<(), ImportError> {
+        let max_retries = match reply.contains("memory ceiling") {
+            true => MAX_CEILING_RETRIES,
+            false => MAX_FULL_RETRIES,
         };
-        self.stream = BufReader::new((self.connect)().map_err(ImportError::Connection)?);
-        self.greet()?;
-        Ok(Err(reason))
-    }
-
-    /// Returns whether a command that failed with the error `reply` should be repeated.
-    pub(super) fn may_retry(&self, reply: &str) -> bool {
-        reply.starts_with("OOM") && reply.contains("memory ceiling") && self.retries < MAX_RETRIES
-    }
-
-    pub(super) fn wait_to_retry(&mut self) {
+        if self.retries >= max_retries {
+            return Err(ImportError::Full(reply));
+        }
         self.retries += 1;
         std::thread::sleep(RETRY_DELAY);
+        Ok(())
     }
 
     fn round_trip(&mut self, command: &[&[u8]]) -> Result<Outcome, ImportError> {
@@ -133,23 +203,40 @@ impl<'a, S: Read + Write> Connection<'a, S> {
 
     /// Reads the next reply.
     pub(super) fn reply(&mut self) -> Result<Outcome, ImportError> {
-        let failure = |kind, text| Err(ImportError::Connection(io::Error::new(kind, text)));
+        let line = self.line()?;
+        self.outcome(&line)
+    }
+
+    /// Reads a line, and returns it without its terminator.
+    fn line(&mut self) -> Result<Vec<u8>, ImportError> {
         let mut line = Vec::new();
-        let mut limited = self.stream.by_ref().take(MAX_REPLY_LINE);
+        let mut limited = self.stream.by_ref().take(MAX_REPLY);
         let read = limited.read_until(b'\n', &mut line);
-        read.map_err(ImportError::Connection)?;
-        let error = match &line[..] {
-            [b'+' | b':', .., b'\r', b'\n'] => {
+        if read.map_err(ImportError::Connection)? == 0 {
+            let closed = io::Error::new(ErrorKind::UnexpectedEof, "it was closed");
+            return Err(ImportError::Connection(closed));
+        }
+        line.truncate(line.strip_suffix(b"\r\n").ok_or_else(not_redis)?.len());
+        Ok(line)
+    }
+
+    fn outcome(&mut self, line: &[u8]) -> Result<Outcome, ImportError> {
+        let error = match line {
+            [b'+' | b':', ..] => {
                 self.retries = 0;
                 return Ok(Ok(()));
             }
-            [b'-', error @ .., b'\r', b'\n'] => String::from_utf8_lossy(error).into_owned(),
-            [] => return failure(ErrorKind::UnexpectedEof, "it was closed"),
-            _ => return failure(ErrorKind::InvalidData, "the reply is not a Redis reply"),
+            [b'-', error @ ..] => String::from_utf8_lossy(error).into_owned(),
+            _ => return Err(not_redis()),
         };
         if FATAL_CODES.iter().any(|code| error.starts_with(code)) {
             return Err(ImportError::Refused(error));
         }
         Ok(Err(error))
     }
+}
+
+fn not_redis() -> ImportError {
+    let error = io::Error::new(ErrorKind::InvalidData, "the reply is not a Redis reply");
+    ImportError::Connection(error)
 }

@@ -9,9 +9,10 @@ mod connection;
 use std::io::{self, Read, Write};
 
 use dd_redis_rdb::{Builder, Element, FormatError, Key, Object, Sink, Snapshot, Version, encode};
+pub use dd_redis_rdb::{HOW_TO_GET_A_SNAPSHOT, Origin};
 use dd_store::by_bytes::wall;
 
-use self::connection::{Connection, Outcome};
+use self::connection::{Connection, Outcome, is_out_of_memory};
 use crate::MAX_STRING;
 use crate::commands::dump::refusal_prefix;
 use crate::memory::SMALL;
@@ -41,6 +42,12 @@ pub enum ImportError {
     /// The node does not accept writes from this client. Contains its reply.
     #[error("the node refused the import: {0}")]
     Refused(String),
+    /// The server is not a node. Contains its name and version.
+    #[error("the server is {0}, not a node, so nothing was written to it")]
+    NotANode(String),
+    /// The node has no memory for further keys. Contains its reply.
+    #[error("the import stopped because the store is full: {0}")]
+    Full(String),
 }
 
 /// The number of keys imported, expired and skipped so far.
@@ -53,13 +60,22 @@ pub struct Counts {
     pub expired: u64,
     /// Keys that were reported as [`Event::Skipped`].
     pub skipped: u64,
+    /// Keys that were reported as [`Event::MemberTtlsDropped`].
+    pub without_member_ttls: u64,
+    /// Keys that the node evicted during the import, whether imported or not. Only counted at the
+    /// end.
+    pub evicted: u64,
+    /// All keys in the store at the end, if the node could still be asked.
+    pub stored: Option<u64>,
     /// Function libraries, which nodes do not support. Only counted at the end.
     pub function_libraries: u64,
 }
 
-/// A progress update or a skipped key, reported during an import.
+/// Something that happens during an import.
 #[derive(Clone, Copy, Debug)]
 pub enum Event<'a> {
+    /// The start of the snapshot was read. No key has been written yet.
+    Opened(Origin),
     /// Another key, or another piece of a large value, was read.
     Progress(Counts),
     /// A key could not be imported.
@@ -71,6 +87,13 @@ pub enum Event<'a> {
         /// Why it was not imported.
         reason: &'a str,
     },
+    /// A key was sent without the TTLs that KeyDB had for its members.
+    MemberTtlsDropped {
+        /// The number of the key's database.
+        database: u64,
+        /// The key.
+        key: &'a [u8],
+    },
 }
 
 /// What [`check`] found in a snapshot.
@@ -81,6 +104,8 @@ pub struct Summary {
     pub keys: u64,
     /// Whether the snapshot has a checksum. Without one, damaged keys and values go unnoticed.
     pub has_checksum: bool,
+    /// When and why the snapshot was taken.
+    pub origin: Origin,
 }
 
 /// Reads the whole snapshot `source` without importing it.
@@ -102,6 +127,7 @@ pub fn check(source: impl Read) -> Result<Summary, ImportError> {
     Ok(Summary {
         keys,
         has_checksum: snapshot.has_checksum,
+        origin: snapshot.origin,
     })
 }
 
@@ -112,8 +138,9 @@ pub fn check(source: impl Read) -> Result<Summary, ImportError> {
 ///
 /// # Errors
 ///
-/// Fails if the snapshot is unreadable or the node stops accepting writes. The keys that were
-/// imported until then remain. A key that the node rejects is only reported to `report`.
+/// Fails if the server is not a node, the snapshot is unreadable, or the node stops accepting
+/// writes. The keys that were imported until then remain. A key that the node rejects is only
+/// reported to `report`.
 pub fn import<S: Read + Write>(
     source: impl Read,
     connect: &mut dyn FnMut() -> io::Result<S>,
@@ -128,8 +155,15 @@ pub fn import<S: Read + Write>(
         database: (0, Ok(())),
         unconfirmed: Vec::new(),
     };
+    let evicted_before = importer.connection.info("stats")?.evicted_keys();
     let sent = importer.send_all(&mut snapshot);
-    let confirmed = importer.confirm();
+    let mut confirmed = importer.confirm();
+    // After other errors of the node, replies may be outstanding.
+    let is_usable = |error: &ImportError| matches!(error, ImportError::Full(_));
+    let is_broken = matches!(&sent, Err(Stop::Node(error)) if !is_usable(error));
+    if !is_broken && confirmed.as_ref().err().is_none_or(is_usable) {
+        confirmed = confirmed.and(importer.count_what_remains(evicted_before));
+    }
     (importer.report)(Event::Progress(importer.counts));
     sent.map_err(|stop| stop.at(snapshot.offset()))?;
     confirmed?;
@@ -190,22 +224,44 @@ struct Importer<'a, S> {
 
 impl<S: Read + Write> Importer<'_, S> {
     fn send_all(&mut self, snapshot: &mut Snapshot<impl Read>) -> Result<(), Stop> {
-        while let Some(key) = snapshot.next_key()? {
+        let mut next = snapshot.next_key()?;
+        (self.report)(Event::Opened(snapshot.origin));
+        while let Some(key) = next {
             if key.database != self.database.0 {
                 self.confirm()?;
                 self.database = (key.database, self.connection.select(key.database)?);
             }
-            self.send_key(snapshot, &key)?;
+            let is_sent = self.send_key(snapshot, &key)?;
+            next = snapshot.next_key()?;
+            if is_sent && snapshot.previous_has_member_ttls {
+                self.counts.without_member_ttls += 1;
+                (self.report)(Event::MemberTtlsDropped {
+                    database: key.database,
+                    key: &key.name,
+                });
+            }
             (self.report)(Event::Progress(self.counts));
         }
         Ok(())
     }
 
-    fn send_key(&mut self, snapshot: &mut Snapshot<impl Read>, key: &Key) -> Result<(), Stop> {
+    /// Asks the node how many keys it has, and how many it has evicted since its count was
+    /// `evicted_before`.
+    fn count_what_remains(&mut self, evicted_before: Option<u64>) -> Result<(), ImportError> {
+        self.counts.stored = Some(self.connection.info("keyspace")?.keys());
+        let evicted = self.connection.info("stats")?.evicted_keys();
+        if let (Some(before), Some(after)) = (evicted_before, evicted) {
+            self.counts.evicted = after.saturating_sub(before);
+        }
+        Ok(())
+    }
+
+    /// Sends the value of `key`. Returns false if the key has expired or was skipped.
+    fn send_key(&mut self, snapshot: &mut Snapshot<impl Read>, key: &Key) -> Result<bool, Stop> {
         if key.deadline.is_some_and(|at| at <= wall().cast_signed()) {
             snapshot.value(key, &mut Discard)?;
             self.counts.expired += 1;
-            return Ok(());
+            return Ok(false);
         }
         let mut transfer = Transfer {
             outcome: self.database.1.clone(),
@@ -224,39 +280,42 @@ impl<S: Read + Write> Importer<'_, S> {
             Err(stop) => Err(stop),
         };
         let (outcome, is_stored) = (transfer.outcome, transfer.is_stored);
-        let reason = match (&sent, outcome) {
+        match (&sent, outcome) {
             (Ok(()), Ok(())) => {
                 // Count the key only if the node has confirmed it. A pipelined key is counted
                 // later, when its reply arrives.
                 self.counts.imported += u64::from(is_stored);
-                return sent;
+                return Ok(true);
             }
+            // The error applies to all remaining keys, so none of them is named.
+            (Err(Stop::Node(ImportError::Full(_))), _) => {}
             (Err(Stop::Node(_)), _) if is_stored => {
                 self.skip(&key.name, "the import stopped, and left part of the value");
-                return sent;
+                return sent.map(|()| false);
             }
-            (Err(_), _) => "the import stopped at this key".to_owned(),
-            (Ok(()), Err(reason)) => reason,
-        };
-        self.skip(&key.name, &reason);
+            (Err(_), _) => self.skip(&key.name, "the import stopped at this key"),
+            (Ok(()), Err(reason)) => self.skip(&key.name, &reason),
+        }
         if is_stored {
             let deleted = self.connection.call(&[b"DEL", &key.name])?;
             deleted.map_err(ImportError::Refused)?;
         }
-        sent
+        sent.map(|()| false)
     }
 
     /// Sends the pipeline and reads the replies. Each command is counted as imported, retried, or
-    /// reported as skipped.
+    /// reported as skipped, unless the store is full.
     fn confirm(&mut self) -> Result<(), ImportError> {
         loop {
             let mut result = self.connection.flush();
+            let (mut out_of_memory, mut remaining) = (None, Vec::new());
             for command in std::mem::take(&mut self.unconfirmed) {
                 if result.is_ok() {
                     match self.connection.reply() {
                         Ok(Ok(())) => self.counts.imported += 1,
-                        Ok(Err(reply)) if self.connection.may_retry(&reply) => {
-                            self.unconfirmed.push(command);
+                        Ok(Err(reply)) if is_out_of_memory(&reply) => {
+                            out_of_memory = Some(reply);
+                            remaining.push(command);
                             continue;
                         }
                         Ok(Err(reply)) => self.skip(&command[1], &reply),
@@ -264,22 +323,23 @@ impl<S: Read + Write> Importer<'_, S> {
                     }
                 }
                 if result.is_err() {
-                    self.unconfirmed.push(command);
+                    remaining.push(command);
                 }
             }
-            if result.is_err() || self.unconfirmed.is_empty() {
-                for command in std::mem::take(&mut self.unconfirmed) {
+            let (Ok(()), Some(reply)) = (&result, out_of_memory) else {
+                for command in remaining {
                     self.skip(
                         &command[1],
                         "the import stopped before the node confirmed it",
                     );
                 }
                 return result;
-            }
-            self.connection.wait_to_retry();
-            for command in &self.unconfirmed {
+            };
+            self.connection.wait_for_memory(reply)?;
+            for command in &remaining {
                 self.connection.queue(command);
             }
+            self.unconfirmed = remaining;
         }
     }
 
@@ -404,13 +464,13 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_sent_again_after_the_memory_ceiling_but_not_after_the_limit() {
+    fn a_key_is_sent_again_after_the_memory_ceiling_but_not_if_it_is_too_large() {
         // The strings `a` and `b`, without a checksum.
         let snapshot = b"REDIS0009\0\x01a\x011\0\x01b\x012\xff\0\0\0\0\0\0\0\0";
-        let replies = b"+PONG\r\n+OK\r\n\
+        let replies = b"+PONG\r\n$6\r\nnode:a\r\n+OK\r\n$0\r\n\r\n\
             -OOM this node is close to its memory ceiling\r\n\
-            -OOM command not allowed\r\n\
-            +OK\r\n";
+            -OOM command not allowed when it would take used memory past 'maxmemory'\r\n\
+            +OK\r\n$0\r\n\r\n$0\r\n\r\n";
         let mut skipped = Vec::new();
         let mut report = |event: Event<'_>| {
             if let Event::Skipped { key, .. } = event {
