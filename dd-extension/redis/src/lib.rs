@@ -64,6 +64,8 @@ mod config;
 mod control;
 mod deferral;
 mod dispatch;
+#[doc(hidden)]
+pub mod export;
 mod glob;
 #[doc(hidden)]
 pub mod import;

@@ -56,6 +56,8 @@ mod wall_clock;
 #[doc(hidden)]
 pub use disk::backup::BackupFolder;
 #[doc(hidden)]
+pub use disk::sliced::BackupSlices;
+#[doc(hidden)]
 #[expect(deprecated, reason = "the aliases stay at their released paths")]
 pub use former_names::{ACCEPTED, CHUNK, Former, MAX_DUE};
 #[doc(hidden)]

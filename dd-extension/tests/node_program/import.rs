@@ -1,4 +1,4 @@
-//! Moves data between a real Redis and a node, with `dd-node import`, `MIGRATE` and `DUMP`.
+//! Moves data between a real Redis and a node, with `import`, `export`, `MIGRATE` and `DUMP`.
 //!
 //! These tests run `redis-server`, or the program in the environment variable `MIGRATION_SERVER`.
 
@@ -29,7 +29,7 @@ const SERVER_SPECIFIC: [&str; 8] = [
 ];
 
 /// Starts the server to migrate from, or returns `None` if there is none.
-fn start_redis(directory: &Path) -> Option<Redis> {
+pub(crate) fn start_redis(directory: &Path) -> Option<Redis> {
     let program = match std::env::var_os("MIGRATION_SERVER") {
         Some(program) => program,
         None => Redis::start_if_installed()
@@ -42,7 +42,7 @@ fn start_redis(directory: &Path) -> Option<Redis> {
 }
 
 /// Starts a node with the arguments `more`, and returns the address of its Redis server.
-fn start_node(more: &[&str]) -> (Program, String) {
+pub(crate) fn start_node(more: &[&str]) -> (Program, String) {
     let mut node = Program::start(&[&ALONE[..], &["--redis", "127.0.0.1:0"], more].concat());
     let address = node.line().strip_prefix("redis ").unwrap().to_owned();
     assert_eq!(node.ask("ready"), "ok ready");
@@ -50,7 +50,7 @@ fn start_node(more: &[&str]) -> (Program, String) {
 }
 
 /// Runs `command`, whose arguments are separated by spaces and may be long.
-fn run(client: &mut Client, command: &str) {
+pub(crate) fn run(client: &mut Client, command: &str) {
     let words: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
     client.send(&request(&words)).unwrap();
     let reply = client.reply().unwrap();
@@ -183,7 +183,7 @@ fn describe(client: &mut Client, key: &str) -> String {
 /// The value and deadline of each key, by database and quoted name.
 type Contents = BTreeMap<(u32, String), (String, String)>;
 
-fn contents(client: &mut Client) -> Contents {
+pub(crate) fn contents(client: &mut Client) -> Contents {
     let mut contents = Contents::new();
     for database in DATABASES {
         run(client, &format!("SELECT {database}"));
@@ -199,7 +199,7 @@ fn contents(client: &mut Client) -> Contents {
 }
 
 #[track_caller]
-fn assert_same(actual: &Contents, expected: &Contents) {
+pub(crate) fn assert_same(actual: &Contents, expected: &Contents) {
     assert_eq!(
         Vec::from_iter(actual.keys()),
         Vec::from_iter(expected.keys())
@@ -217,7 +217,7 @@ fn assert_same(actual: &Contents, expected: &Contents) {
 }
 
 /// Runs `dd-node import`. Returns its exit code, and all that it printed.
-fn import(arguments: &[&str], input: Stdio) -> (Option<i32>, String) {
+pub(crate) fn import(arguments: &[&str], input: Stdio) -> (Option<i32>, String) {
     let mut command = command(&[&["import"], arguments].concat());
     let output = command.stdin(input).output().unwrap();
     let printed = String::from_utf8([output.stderr, output.stdout].concat()).unwrap();
@@ -237,7 +237,9 @@ fn a_snapshot_is_imported_and_dumped_back_with_every_key_equal() {
     run(&mut there, "SAVE");
     let expected = contents(&mut there);
 
-    let (_node, address) = start_node(&[]);
+    let data = directory.path().join("data");
+    let data = data.to_str().unwrap();
+    let (_node, address) = start_node(&["--data", data]);
     let mut here = Client::connect(&address).unwrap();
     run(&mut here, "SADD huge:list replaced");
     let file = directory.path().join("dump.rdb");
@@ -272,6 +274,11 @@ fn a_snapshot_is_imported_and_dumped_back_with_every_key_equal() {
         assert_eq!(there.reply().unwrap(), "+OK", "{}", key.escape_ascii());
     }
     assert_same(&contents(&mut there), &expected);
+
+    #[cfg(unix)]
+    for (_redis, mut loaded) in crate::export::load_exports(data, directory.path()) {
+        assert_same(&contents(&mut loaded), &expected);
+    }
 }
 
 /// Returns the bytes of the rendered string `reply`.

@@ -18,6 +18,8 @@ mod databases;
 mod deployment;
 mod enrolment;
 #[cfg(unix)]
+mod export;
+#[cfg(unix)]
 mod feed;
 mod import;
 mod leaving;

@@ -14,6 +14,7 @@ use crate::keyspace::dot_set::DotSet;
 use crate::keyspace::fingerprint::Hashes;
 use crate::keyspace::key_range::KeyRange;
 use crate::keyspace::key_space::KeySpace;
+use crate::keyspace::values::{ReadTime, Values};
 use crate::{ClusterId, NodeId};
 
 /// Permissive decoding limits. The stored values may have been written or received under higher
@@ -55,6 +56,15 @@ impl Restored {
     /// Returns a copy of the store.
     pub fn state(&self) -> DotStore {
         self.keys.store().clone()
+    }
+
+    /// Returns the values that are unexpired at `wall`, in milliseconds since the Unix epoch.
+    pub fn values(&self, wall: u64) -> Values<'_> {
+        let read_time = ReadTime {
+            wall: wall.max(1),
+            ..ReadTime::default()
+        };
+        Values::new(Some(self.keys.store().root().as_ref()), read_time)
     }
 
     /// Returns the number of user keys, including expired ones.

@@ -12,7 +12,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
 
-use dd_store::{BackupFolder, Store};
+use dd_store::{BackupFolder, PersistError};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -31,10 +31,10 @@ const MAX_QUEUED_CHUNKS: usize = 16;
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 /// Size of the write buffer for a backup directory, in bytes.
 const WRITE_BUFFER_SIZE: usize = 1024 * 1024;
-const TRUNCATED_MESSAGE: &str = "the node closed the connection before the backup was complete";
+const TRUNCATED_MESSAGE: &str = "the node closed the connection before the file was complete";
 
 /// A writer that forwards each write to a channel as one chunk.
-struct ChunkWriter(mpsc::Sender<Vec<u8>>);
+pub(super) struct ChunkWriter(mpsc::Sender<Vec<u8>>);
 
 impl Write for ChunkWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
@@ -48,9 +48,12 @@ impl Write for ChunkWriter {
     }
 }
 
-/// Streams a full backup of `store` to `out` and returns the final reply. Fails if the client has
+/// Streams what `produce` writes to `out`, and returns the final reply. Fails if the client has
 /// disconnected or stopped reading.
-pub(crate) async fn send(store: &Store, out: &mut (impl AsyncWrite + Unpin)) -> io::Result<Reply> {
+pub(super) async fn send<F: Future<Output = Result<(), PersistError>>>(
+    produce: impl FnOnce(ChunkWriter) -> F,
+    out: &mut (impl AsyncWrite + Unpin),
+) -> io::Result<Reply> {
     let (chunk, chunks) = mpsc::channel::<Vec<u8>>(MAX_QUEUED_CHUNKS);
     let forward = async {
         // If the client disconnects, dropping the receiver here aborts the backup.
@@ -60,7 +63,7 @@ pub(crate) async fn send(store: &Store, out: &mut (impl AsyncWrite + Unpin)) -> 
         }
         io::Result::Ok(())
     };
-    let (written, sent) = tokio::join!(store.backup_to(ChunkWriter(chunk)), forward);
+    let (written, sent) = tokio::join!(produce(ChunkWriter(chunk)), forward);
     sent?;
     send_chunk(out, &[]).await?;
     let result = written.map(|()| serde_json::Value::Null);
@@ -105,7 +108,7 @@ pub(crate) fn write(socket: &Path, to: &Path) -> Result<(), Failure> {
 
 /// Removes all permissions but the owner's if `out` is a regular file. The shell creates the target
 /// of a redirection with its umask, which usually lets everyone read it.
-fn hide_from_others(out: &File) -> io::Result<()> {
+pub(crate) fn hide_from_others(out: &File) -> io::Result<()> {
     const GROUP_AND_OTHERS: u32 = 0o077;
     let metadata = out.metadata()?;
     let mode = metadata.permissions().mode();
@@ -115,7 +118,7 @@ fn hide_from_others(out: &File) -> io::Result<()> {
     Ok(())
 }
 
-fn receive(node: &mut impl BufRead, out: &mut impl Write) -> Result<(), Failure> {
+pub(super) fn receive(node: &mut impl BufRead, out: &mut impl Write) -> Result<(), Failure> {
     loop {
         let mut length = [0; 4];
         node.read_exact(&mut length)

@@ -4,6 +4,7 @@
 pub(crate) mod backup;
 pub(crate) mod client;
 pub(crate) mod databases;
+pub(crate) mod export;
 pub(crate) mod protocol;
 mod restore;
 pub(crate) mod server;

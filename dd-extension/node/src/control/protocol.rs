@@ -19,6 +19,8 @@ pub(crate) enum Request {
     Status,
     /// The node's data is streamed after the reply. See [`super::backup`].
     Backup,
+    /// A Redis snapshot is streamed after the reply. See [`super::export`].
+    Export,
     Remove(String),
     Leave,
     ForceLeave,
@@ -61,7 +63,12 @@ impl Request {
     pub(super) fn needs_catch_up(&self) -> bool {
         matches!(
             self,
-            Self::Backup | Self::Get(_) | Self::Who(_) | Self::Keys { .. } | Self::Names { .. }
+            Self::Backup
+                | Self::Export
+                | Self::Get(_)
+                | Self::Who(_)
+                | Self::Keys { .. }
+                | Self::Names { .. }
         )
     }
 

@@ -19,6 +19,7 @@ use tokio::time::{sleep, timeout};
 
 use super::backup;
 use super::databases::{self, Page};
+use super::export;
 use super::protocol::Request;
 use super::restore::{RestoredKeys, restore_keys};
 use super::socket_path::with_short_path;
@@ -181,6 +182,7 @@ async fn handle_connection(
     let request = serde_json::from_str(&line);
     let is_leave = matches!(request, Ok(Request::Leave | Request::ForceLeave));
     let is_backup = matches!(request, Ok(Request::Backup));
+    let is_export = matches!(request, Ok(Request::Export));
     let reply: Result<Answer, String> = match (request, node.get()) {
         (Ok(_), None) => Err(wait_reason.borrow().clone()),
         (Ok(request), Some(node)) => {
@@ -193,8 +195,15 @@ async fn handle_connection(
         )),
     };
     write_reply(&mut write, &reply).await;
-    if let Some(node) = node.get().filter(|_| is_backup && reply.is_ok()) {
-        match backup::send(&node.store, &mut write).await {
+    if let Some(node) = node
+        .get()
+        .filter(|_| (is_backup || is_export) && reply.is_ok())
+    {
+        let sent = match is_export {
+            true => backup::send(|out| node.store.export_to(out, export::encode), &mut write).await,
+            false => backup::send(|out| node.store.backup_to(out), &mut write).await,
+        };
+        match sent {
             Ok(end) => write_reply(&mut write, &end).await,
             Err(error) => {
                 tracing::debug!(target: LOG_TARGET, %error, "failed to send a backup to the client")
@@ -286,6 +295,7 @@ async fn run(node: &Running, request: Request) -> Result<Answer, Failure> {
         }
         Request::Status => serde_json::to_value(node.store.status()?)?,
         Request::Backup => json!({ "members": node.store.members_file() }),
+        Request::Export => Value::Null,
         Request::Remove(name) => {
             let name: NodeId = name.parse()?;
             let is_up = |member: &Member| member.node == name && member.state == MemberState::Up;

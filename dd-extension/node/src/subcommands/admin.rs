@@ -192,7 +192,7 @@ pub(crate) struct NodeSelector {
     config: PathBuf,
     /// Print JSON
     #[arg(long)]
-    json: bool,
+    pub(super) json: bool,
 }
 
 impl AdminCommand {
@@ -372,7 +372,7 @@ fn report_check_failure(error: &Failure) -> Result<ExitCode, Failure> {
 }
 
 impl NodeSelector {
-    fn socket(&self) -> Result<PathBuf, Failure> {
+    pub(super) fn socket(&self) -> Result<PathBuf, Failure> {
         let (mut control, mut data) = (self.control.clone(), self.data.clone());
         let config = || self.config.try_exists();
         if control.is_none()

@@ -4,6 +4,8 @@
 mod admin;
 mod certs;
 mod data;
+#[cfg(unix)]
+mod export;
 mod import;
 #[cfg(unix)]
 mod key_words;
@@ -28,6 +30,8 @@ pub(crate) enum Subcommand {
     Restore(Restore),
     Import(Import),
     #[cfg(unix)]
+    Export(export::Export),
+    #[cfg(unix)]
     #[command(flatten)]
     Admin(AdminCommand),
 }
@@ -39,6 +43,8 @@ impl Subcommand {
             Self::Verify(verify) => verify.run(),
             Self::Restore(restore) => restore.run(),
             Self::Import(import) => import.run(),
+            #[cfg(unix)]
+            Self::Export(export) => export.run(),
             #[cfg(unix)]
             Self::Admin(command) => return command.run(),
         }?;

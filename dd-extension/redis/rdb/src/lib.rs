@@ -18,17 +18,20 @@ mod output;
 mod packed;
 mod payload;
 mod stream;
+mod writer;
 
 use std::io;
 
 use dd_redis_types::limits::MAX_STRING;
 
 pub use self::decode::Sink;
-pub use self::encode::encode;
+pub use self::encode::{Encoder, encode, payload};
 pub use self::file::{Key, Origin, Snapshot};
 pub use self::object::{Builder, Consumer, Delivery, Element, Group, Object, Stream, StreamEnd};
-pub use self::output::Version;
+pub use self::output::{Output, Version};
+pub use self::packed::is_portable_field;
 pub use self::payload::{PayloadError, read_payload};
+pub use self::writer::SnapshotWriter;
 
 /// Size in bytes of the checksum that ends a payload or a file.
 const CHECKSUM_LEN: usize = 8;

@@ -12,40 +12,52 @@ pub enum Version {
     Redis72 = 11,
 }
 
+/// A destination of encoded bytes. One that can fail remembers its error.
+pub trait Output {
+    /// Appends `bytes`.
+    fn put(&mut self, bytes: &[u8]);
+}
+
+impl Output for Vec<u8> {
+    fn put(&mut self, bytes: &[u8]) {
+        self.extend_from_slice(bytes);
+    }
+}
+
 /// Writes a number in the variable-length encoding.
-pub(crate) fn write_number(number: u64, out: &mut Vec<u8>) {
+pub(crate) fn write_number(number: u64, out: &mut impl Output) {
     match number {
-        0..0x40 => out.push(number as u8),
-        0x40..0x4000 => out.extend_from_slice(&(number as u16 | 0x4000).to_be_bytes()),
+        0..0x40 => out.put(&[number as u8]),
+        0x40..0x4000 => out.put(&(number as u16 | 0x4000).to_be_bytes()),
         _ => match u32::try_from(number) {
             Ok(number) => {
-                out.push(0x80);
-                out.extend_from_slice(&number.to_be_bytes());
+                out.put(&[0x80]);
+                out.put(&number.to_be_bytes());
             }
             Err(_) => {
-                out.push(0x81);
-                out.extend_from_slice(&number.to_be_bytes());
+                out.put(&[0x81]);
+                out.put(&number.to_be_bytes());
             }
         },
     }
 }
 
 /// Writes a string, using the integer encoding if it is a 32-bit integer in canonical form.
-pub(crate) fn write_text(text: &[u8], out: &mut Vec<u8>) {
+pub(crate) fn write_text(text: &[u8], out: &mut impl Output) {
     let number = integer(text).and_then(|number| i32::try_from(number).ok());
     let Some(number) = number else {
         write_number(text.len() as u64, out);
-        out.extend_from_slice(text);
+        out.put(text);
         return;
     };
     if let Ok(number) = i8::try_from(number) {
-        out.push(0xc0);
-        out.extend_from_slice(&number.to_le_bytes());
+        out.put(&[0xc0]);
+        out.put(&number.to_le_bytes());
     } else if let Ok(number) = i16::try_from(number) {
-        out.push(0xc1);
-        out.extend_from_slice(&number.to_le_bytes());
+        out.put(&[0xc1]);
+        out.put(&number.to_le_bytes());
     } else {
-        out.push(0xc2);
-        out.extend_from_slice(&number.to_le_bytes());
+        out.put(&[0xc2]);
+        out.put(&number.to_le_bytes());
     }
 }

@@ -143,6 +143,14 @@ fn ziplist_item<'a>(rest: &mut &'a [u8]) -> Option<Item<'a>> {
     })
 }
 
+/// Returns whether all servers can read `field` in a stream. For two sizes of a listpack element,
+/// Redis 7.0 and newer servers disagree on the size of its trailing length.
+pub fn is_portable_field(field: &[u8]) -> bool {
+    /// Size in bytes of the header of a long element.
+    const HEADER_LEN: usize = 5;
+    !matches!(HEADER_LEN + field.len(), 0x3fff | 0x1f_ffff)
+}
+
 /// A listpack that is being written.
 pub(crate) struct Listpack {
     bytes: Vec<u8>,

@@ -11,6 +11,7 @@
 //!
 //! Each newer stream type adds some of the parts in brackets.
 
+use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::io::Read;
 
@@ -19,9 +20,9 @@ use dd_redis_types::limits::{BLOCK, ELEMENT_OVERHEAD, MAX_ARGUMENTS, MAX_PENDING
 use dd_redis_types::stream::{Id, Seen};
 
 use crate::decode::{Decoder, Sink};
-use crate::output::{Version, write_number, write_text};
+use crate::output::{Output, Version, write_number, write_text};
 use crate::packed::{Encoding, INVALID, Item, Listpack, Unpacker};
-use crate::{Consumer, Delivery, Element, FormatError, Group, Refusal, Stream, StreamEnd, kind};
+use crate::{Consumer, Delivery, Element, Encoder, FormatError, Group, Refusal, StreamEnd, kind};
 
 /// The flag of an entry that was deleted, but is still in its listpack.
 const DELETED: i64 = 1;
@@ -239,44 +240,74 @@ impl<R: Read, S: Sink> Decoder<'_, R, S> {
     }
 }
 
-/// Writes the type byte and the contents of `stream`.
-pub(crate) fn encode_stream(stream: &Stream, version: Version, out: &mut Vec<u8>) {
-    out.push(match version {
-        Version::Redis70 => kind::STREAM_WITH_COUNTS,
-        Version::Redis72 => kind::STREAM_WITH_ACTIVE_TIMES,
-    });
-    let blocks = stream.entries.chunks(BLOCK);
-    write_number(blocks.len() as u64, out);
-    for block in blocks {
-        write_text(&block[0].0.0.to_be_bytes(), out);
-        write_text(&pack_entries(block), out);
-    }
-    write_number(stream.entries.len() as u64, out);
-    let first = stream.entries.first().map_or(Id(0), |(id, _)| *id);
-    for id in [stream.end.last_id, first, stream.end.max_deleted_id] {
-        write_id(id, out);
-    }
-    write_number(stream.end.entries_added, out);
-    write_number(stream.groups.len() as u64, out);
-    for group in &stream.groups {
-        write_group(group, version, out);
+/// A stream entry: its ID, and alternating field names and values.
+type Entry<'a> = (Id, Vec<&'a [u8]>);
+
+impl<O: Output> Encoder<'_, O> {
+    /// Writes a stream. `entries` must be in ascending order.
+    pub fn stream<'e, G: Borrow<Group>, E>(
+        mut self,
+        entries: impl Iterator<Item = Entry<'e>> + Clone,
+        end: StreamEnd,
+        group_count: usize,
+        groups: impl Iterator<Item = Result<G, E>>,
+    ) -> Result<(), E> {
+        self.begin(match self.version {
+            Version::Redis70 => kind::STREAM_WITH_COUNTS,
+            Version::Redis72 => kind::STREAM_WITH_ACTIVE_TIMES,
+        });
+        let (out, mut len, mut first) = (self.out, 0, None);
+        write_number(blocks(entries.clone()).count() as u64, out);
+        for block in blocks(entries) {
+            write_text(&block[0].0.0.to_be_bytes(), out);
+            write_text(&pack_entries(&block), out);
+            first.get_or_insert(block[0].0);
+            len += block.len() as u64;
+        }
+        write_number(len, out);
+        for id in [end.last_id, first.unwrap_or_default(), end.max_deleted_id] {
+            write_id(id, out);
+        }
+        write_number(end.entries_added.max(len), out);
+        write_number(group_count as u64, out);
+        for group in groups {
+            write_group(group?.borrow(), self.version, out);
+        }
+        Ok(())
     }
 }
 
-fn write_id(id: Id, out: &mut Vec<u8>) {
+/// Divides `entries` into the non-empty runs that share a listpack.
+fn blocks<'e>(entries: impl Iterator<Item = Entry<'e>>) -> impl Iterator<Item = Vec<Entry<'e>>> {
+    /// Maximum size in bytes of the fields of several entries in one listpack.
+    const MAX_BLOCK_BYTES: usize = 64 * 1024;
+    let mut entries = entries.peekable();
+    std::iter::from_fn(move || {
+        let (mut block, mut size) = (Vec::new(), 0);
+        while let Some(entry) = entries.next_if(|(_, fields)| {
+            size += fields.iter().map(|field| field.len()).sum::<usize>();
+            block.is_empty() || block.len() < BLOCK && size <= MAX_BLOCK_BYTES
+        }) {
+            block.push(entry);
+        }
+        (!block.is_empty()).then_some(block)
+    })
+}
+
+fn write_id(id: Id, out: &mut impl Output) {
     write_number(id.millis(), out);
     write_number(id.seq(), out);
 }
 
 /// Returns the listpack for `entries`, of which there is at least one.
-fn pack_entries(entries: &[(Id, Vec<Blob>)]) -> Vec<u8> {
+fn pack_entries(entries: &[Entry<'_>]) -> Vec<u8> {
     let (first, first_fields) = &entries[0];
     let names = first_fields.iter().step_by(2);
     let mut packed = Listpack::new();
     for number in [entries.len(), 0, names.len()] {
         packed.integer(number as i64);
     }
-    names.clone().for_each(|Blob(name)| packed.bytes(name));
+    names.clone().for_each(|name| packed.bytes(name));
     packed.integer(0);
     for (id, fields) in entries {
         let has_same_fields = fields.iter().step_by(2).eq(names.clone());
@@ -286,39 +317,39 @@ fn pack_entries(entries: &[(Id, Vec<Blob>)]) -> Vec<u8> {
         packed.integer(id.seq().wrapping_sub(first.seq()).cast_signed());
         if has_same_fields {
             let values = fields.iter().skip(1).step_by(2);
-            values.for_each(|Blob(value)| packed.bytes(value));
+            values.for_each(|value| packed.bytes(value));
             packed.integer(3 + count);
         } else {
             packed.integer(count);
-            fields.iter().for_each(|Blob(field)| packed.bytes(field));
+            fields.iter().for_each(|field| packed.bytes(field));
             packed.integer(4 + 2 * count);
         }
     }
     packed.finish()
 }
 
-fn write_group(group: &Group, version: Version, out: &mut Vec<u8>) {
+fn write_group(group: &Group, version: Version, out: &mut impl Output) {
     write_text(&group.name, out);
     write_id(group.last_delivered_id, out);
     write_number(group.entries_read.unwrap_or(u64::MAX), out);
     let pending = group.consumers.iter().flat_map(|owner| &owner.pending);
     write_number(pending.clone().count() as u64, out);
     for delivery in pending {
-        out.extend_from_slice(&delivery.id.0.to_be_bytes());
-        out.extend_from_slice(&delivery.at.to_le_bytes());
+        out.put(&delivery.id.0.to_be_bytes());
+        out.put(&delivery.at.to_le_bytes());
         write_number(delivery.times, out);
     }
     write_number(group.consumers.len() as u64, out);
     for consumer in &group.consumers {
         write_text(&consumer.name, out);
-        out.extend_from_slice(&consumer.seen.asked.to_le_bytes());
+        out.put(&consumer.seen.asked.to_le_bytes());
         if version == Version::Redis72 {
             let got = consumer.seen.got;
-            out.extend_from_slice(&if got == 0 { u64::MAX } else { got }.to_le_bytes());
+            out.put(&if got == 0 { u64::MAX } else { got }.to_le_bytes());
         }
         write_number(consumer.pending.len() as u64, out);
         for delivery in &consumer.pending {
-            out.extend_from_slice(&delivery.id.0.to_be_bytes());
+            out.put(&delivery.id.0.to_be_bytes());
         }
     }
 }

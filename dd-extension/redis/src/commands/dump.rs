@@ -2,16 +2,15 @@
 //! keys to a node with `MIGRATE`.
 
 use dd_redis_protocol::{ErrorReply, Reply};
-use dd_redis_rdb::{self as rdb, FormatError, Object, PayloadError, Version};
+use dd_redis_rdb::{self as rdb, Encoder, FormatError, Object, PayloadError, Version};
 
+use super::encode::encode;
 use super::lists::{End, push};
-use super::stream_dump;
+use super::stream_dump::{self, Unfit};
 use super::value::Value;
 use crate::arguments::{Arguments, is, to_integer, value_of};
 use crate::keyspace::{Reader, Writer};
 use crate::memory::{Memory, Meter, NoRoom};
-use crate::types::Kind;
-use crate::types::stream::RedisStream;
 
 type CommandResult = Result<(), ErrorReply>;
 
@@ -22,35 +21,20 @@ const BAD_CHECKSUM: ErrorReply =
     ErrorReply::from_static("ERR DUMP payload version or checksum are wrong");
 
 pub(crate) fn dump(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
-    /// Number of copies of the value that are in memory at once: its elements, the encoded payload
+    /// Number of copies of the value that are in memory at once: the payload, its spare capacity
     /// and the reply.
     const COPIES: usize = 3;
     // Don't count this lookup in the hit and miss statistics, since it only measures the value.
     let size = Value::size_at(Reader { lookups: None, ..r }, args[0]);
     r.memory.reserve(size.saturating_mul(COPIES))?;
-    match read(r, args[0])? {
-        Some(object) => reply.bulk(&rdb::encode(&object, Version::Redis70)),
+    match r.find(args[0]) {
+        Some(stored) => {
+            let write = |to: Encoder<'_, _>| encode(stored, to, Unfit::Fail);
+            reply.bulk(&rdb::payload(Version::Redis70, write)?);
+        }
         None => reply.null(),
     }
     Ok(())
-}
-
-/// Copies the value at the key `name`. Returns `None` if the key does not exist.
-fn read(r: Reader<'_>, name: &[u8]) -> Result<Option<Object>, ErrorReply> {
-    if r.kind(name).as_deref() == Some(RedisStream::NAME) {
-        let stream = stream_dump::read(&r.view::<RedisStream>(name)?)?;
-        return Ok(Some(Object::Stream(stream)));
-    }
-    Ok(Value::read(r, name)?.and_then(|value| match value {
-        Value::Text(text) => Some(Object::Text(text)),
-        Value::Registers(registers) => Some(Object::Text(registers.to_redis_string())),
-        Value::List(items) => Some(Object::List(items)),
-        Value::Set(members) => Some(Object::Set(members)),
-        Value::Hash(fields) => Some(Object::Hash(fields)),
-        Value::Scores(scores) => Some(Object::Scores(scores)),
-        // Streams were handled above.
-        Value::Stream(_) => None,
-    }))
 }
 
 pub(crate) fn restore(

@@ -3,6 +3,7 @@
 pub(crate) mod aggregates;
 pub(crate) mod bits;
 pub(crate) mod dump;
+pub(crate) mod encode;
 pub(crate) mod groups;
 pub(crate) mod hashes;
 pub(crate) mod keys;
@@ -15,7 +16,7 @@ pub(crate) mod sets;
 pub(crate) mod sketches;
 pub(crate) mod sort;
 pub(crate) mod sorted_sets;
-mod stream_dump;
+pub(crate) mod stream_dump;
 pub(crate) mod stream_info;
 pub(crate) mod stream_reads;
 pub(crate) mod streams;

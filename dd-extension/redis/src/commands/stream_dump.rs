@@ -6,7 +6,9 @@
 use std::collections::BTreeMap;
 
 use dd_redis_protocol::ErrorReply;
-use dd_redis_rdb::{Consumer, Delivery, Group, Refusal, Stream, StreamEnd};
+use dd_redis_rdb::{
+    Consumer, Delivery, Encoder, Group, Output, Refusal, Stream, StreamEnd, is_portable_field,
+};
 
 use super::groups::{MAX_CONSUMERS, MAX_GROUPS};
 use crate::keyspace::{Reader, Writer};
@@ -16,33 +18,66 @@ use crate::types::stream::{
     Id, Pending, Position, RedisStream, RedisStreamView, Seen, StreamGroupView,
 };
 
-/// Copies `stream` out of the store.
-pub(super) fn read(stream: &RedisStreamView<'_>) -> Result<Stream, ErrorReply> {
-    let mut entries: Vec<(Id, Vec<Blob>)> = Vec::new();
-    for found in stream.entries().between(Id::default(), Id::MAX) {
-        if entries.last().is_some_and(|(last, _)| *last == found.id) {
+/// What to do with entries that a server could not read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Unfit {
+    /// Fail, unless Redis 7.0 can read them.
+    Fail,
+    /// Leave them out, even if only some servers can't read them. A server that can't read one key
+    /// of a snapshot loads none.
+    LeaveOut,
+}
+
+/// Writes `stream` to `to`, and describes the entries that it left out.
+pub(super) fn encode(
+    stream: &RedisStreamView<'_>,
+    to: Encoder<'_, impl Output>,
+    unfit: Unfit,
+) -> Result<Option<String>, ErrorReply> {
+    let all = stream.entries().between(Id::default(), Id::MAX);
+    let checked = all.scan(None, move |previous, found| {
+        let is_repeated = previous.replace(found.id) == Some(found.id);
+        let fields = found.fields().ok();
+        let fields = fields.filter(|all| !all.is_empty() && all.len() % 2 == 0);
+        let is_portable = |all: &[&[u8]]| all.iter().all(|field| is_portable_field(field));
+        Some(match fields {
+            _ if is_repeated => Err((found.id, "two nodes added an entry with the ID")),
+            None => Err((found.id, "the fields are malformed in the entry")),
+            Some(fields) if unfit == Unfit::LeaveOut && !is_portable(&fields) => Err((
+                found.id,
+                "versions of Redis disagree on how to encode the length of a field in the entry",
+            )),
+            Some(fields) => Ok((found.id, fields)),
+        })
+    });
+    let mut faults = checked.clone().filter_map(Result::err);
+    let left_out = match (faults.next(), unfit) {
+        (None, _) => None,
+        (Some((id, why)), Unfit::Fail) => {
             return Err(ErrorReply::new(format!(
-                "ERR two nodes added an entry with the ID {}, which DUMP cannot express: remove \
-                 them with XDEL",
-                found.id
+                "ERR {why} {id}, which DUMP cannot express: remove them with XDEL"
             )));
         }
-        let fields = found.fields()?.into_iter();
-        entries.push((found.id, fields.map(|field| Blob(field.to_vec())).collect()));
-    }
+        (Some((id, why)), Unfit::LeaveOut) => Some(match faults.count() {
+            0 => format!("one entry, because {why} {id}"),
+            more => format!("{} entries, the first because {why} {id}", more + 1),
+        }),
+    };
     let (last_id, entries_added) = stream.end()?;
     let end = StreamEnd {
         last_id,
         max_deleted_id: Id(stream.deleted().get().unwrap_or_default()),
-        entries_added: entries_added.max(entries.len() as u64),
+        entries_added,
     };
-    let groups = stream.groups().iter().filter(|(_, group)| group.exists());
-    let groups = groups.map(|(name, group)| read_group(stream, name, &group));
-    Ok(Stream {
-        entries,
+    let groups = || stream.groups().iter().filter(|(_, group)| group.exists());
+    let copies = groups().map(|(name, group)| read_group(stream, name, &group));
+    to.stream(
+        checked.filter_map(Result::ok),
         end,
-        groups: groups.collect::<Result<_, _>>()?,
-    })
+        groups().count(),
+        copies,
+    )?;
+    Ok(left_out)
 }
 
 fn read_group(

@@ -1,4 +1,4 @@
-//! Owned copies of entire values, for `RENAME`, `COPY`, `DUMP` and `RESTORE`.
+//! Owned copies of entire values, for `RENAME`, `COPY` and `RESTORE`.
 
 use crdt_core::CountedRegisterView;
 use dd_redis_protocol::ErrorReply;

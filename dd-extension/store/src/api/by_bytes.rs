@@ -28,12 +28,14 @@ use std::time::Duration;
 
 use crdt_core::kernel::Node;
 use crdt_core::{Context, Name, Shape};
-use dd_gossip::{Changed, Member, MemberState, Replica, Transaction, UpdateError, View};
+use dd_gossip::{Changed, Member, MemberState, Replica, Transaction, UpdateError};
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, TryLockError};
 
 pub use dd_gossip::{
     Budget, Database, KeyForm, MAX_UNITS, Supply, is_budget_counter, is_budget_key,
 };
+#[doc(hidden)]
+pub use dd_gossip::{Values, View};
 
 use crate::StoreError;
 use crate::api::Store;

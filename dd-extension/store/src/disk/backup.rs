@@ -13,7 +13,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
 
 use crdt_core::Context;
-use dd_gossip::{DiskLog, Storage};
+use dd_gossip::{DiskLog, Replica, Storage};
 use tokio::sync::oneshot;
 
 use crate::data_dir::file_system::explain;
@@ -37,6 +37,23 @@ pub(super) async fn run(
     store: &Arc<Inner>,
     write: impl FnOnce(Chunks) -> Result<(), Box<dyn Error>> + Send + 'static,
 ) -> Result<(), PersistError> {
+    let take = |replica: &Replica| (replica.disk_snapshot(), replica.cluster().clone());
+    let node = store.node.clone();
+    let encode = move |(snapshot, cluster), stream| {
+        let mut log = DiskLog::open(stream, &cluster, &node, getrandom::u64()?)?.log;
+        log.commit(&snapshot)?;
+        Ok(())
+    };
+    stream(store, take, encode, write).await
+}
+
+/// Like [`run`], but in any format: `encode` receives the snapshot that `take` returns.
+pub(super) async fn stream<S>(
+    store: &Arc<Inner>,
+    take: impl FnOnce(&Replica) -> S + Send + 'static,
+    encode: impl FnOnce(S, Stream) -> Result<(), Box<dyn Error>> + Send + 'static,
+    write: impl FnOnce(Chunks) -> Result<(), Box<dyn Error>> + Send + 'static,
+) -> Result<(), PersistError> {
     let (chunk_sender, chunks) = mpsc::channel();
     let (request_sender, requests) = mpsc::channel();
     let chunks = Chunks {
@@ -47,20 +64,18 @@ pub(super) async fn run(
     let is_cancelled = Arc::new(AtomicBool::new(false));
     let (store, flag) = (Arc::clone(store), Arc::clone(&is_cancelled));
     let encoded = spawn("backup-encoder", move || {
-        let (snapshot, cluster) = {
+        let (snapshot, context) = {
             let replica = store.replica.read();
-            (replica.disk_snapshot(), replica.cluster().clone())
+            (take(&replica), replica.context().clone())
         };
         let stream = Stream {
             store: Arc::clone(&store),
-            context: snapshot.context().clone(),
+            context,
             requests,
             chunks: chunk_sender,
             is_cancelled: flag,
         };
-        let mut log = DiskLog::open(stream, &cluster, &store.node, getrandom::u64()?)?.log;
-        log.commit(&snapshot)?;
-        Ok(())
+        encode(snapshot, stream)
     })?;
     let encoded = encoded.await;
     if is_cancelled.load(Ordering::Relaxed) {
@@ -123,7 +138,7 @@ impl Chunks {
 
 /// Forwards the bytes of a full store dump, which is a single file, to [`Chunks`].
 #[derive(Debug)]
-struct Stream {
+pub(super) struct Stream {
     store: Arc<Inner>,
     /// The events in the snapshot.
     context: Context,
@@ -133,12 +148,12 @@ struct Stream {
 }
 
 impl Stream {
-    /// Waits until the destination is ready, and sends it `chunk`.
-    fn send(&self, chunk: Option<&[u8]>) -> io::Result<()> {
+    /// Waits until the destination is ready, and sends it `chunk`, or `None` at the end.
+    pub(super) fn send(&self, chunk: Option<&[u8]>) -> io::Result<()> {
         loop {
             if self.pins_scarce_memory() {
                 let node = &self.store.node;
-                log!(warn, %node, "cancelled a backup: the process is close to its memory ceiling");
+                log!(warn, %node, "cancelled a backup or export: the process is close to its memory ceiling");
                 self.is_cancelled.store(true, Ordering::Relaxed);
                 return Err(ErrorKind::OutOfMemory.into());
             }
@@ -157,6 +172,17 @@ impl Stream {
     }
 }
 
+impl Write for Stream {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let chunk = &bytes[..bytes.len().min(CHUNK_SIZE)];
+        self.send(Some(chunk)).map(|()| chunk.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
 impl Storage for Stream {
     fn list(&mut self) -> io::Result<Vec<(String, u64)>> {
         Ok(Vec::new())
@@ -167,8 +193,7 @@ impl Storage for Stream {
     }
 
     fn append(&mut self, _: &str, bytes: &[u8]) -> io::Result<()> {
-        let mut chunks = bytes.chunks(CHUNK_SIZE);
-        chunks.try_for_each(|chunk| self.send(Some(chunk)))
+        self.write_all(bytes)
     }
 
     fn sync(&mut self, _: &str) -> io::Result<()> {

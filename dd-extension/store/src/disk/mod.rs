@@ -8,17 +8,19 @@ pub(crate) mod merge_aside;
 pub(crate) mod restore;
 pub(crate) mod restore_keys;
 mod shrink;
-mod sliced;
+pub(crate) mod sliced;
 pub(crate) mod verify;
 pub(crate) mod writer;
 
 use std::error::Error;
-use std::io::Write;
+use std::io::{self, Write};
 use std::path::PathBuf;
+
+use dd_gossip::{Replica, View};
 
 use crate::api::Store;
 use crate::data_dir::members_text;
-use crate::disk::backup::{BackupFolder, Chunks};
+use crate::disk::backup::{BackupFolder, Chunks, Stream};
 use crate::error::{PersistError, StoreError};
 
 impl Store {
@@ -106,6 +108,25 @@ impl Store {
     pub async fn backup_to(&self, out: impl Write + Send + 'static) -> Result<(), PersistError> {
         let mut out = out;
         self.copy(move |chunks| Ok(chunks.copy_to(&mut out)?)).await
+    }
+
+    /// Like [`backup_to`](Self::backup_to), but in the format that `encode` writes. It runs on its
+    /// own thread, and must return as soon as a write fails, to release the view.
+    #[doc(hidden)]
+    pub async fn export_to(
+        &self,
+        mut out: impl Write + Send + 'static,
+        encode: impl FnOnce(&View, &mut dyn Write) -> io::Result<()> + Send + 'static,
+    ) -> Result<(), PersistError> {
+        if self.inner.is_stopped() {
+            return Err(StoreError::Stopped.into());
+        }
+        let encode = move |view: View, mut stream: Stream| {
+            encode(&view, &mut stream)?;
+            Ok(stream.send(None)?)
+        };
+        let write = move |chunks: Chunks| Ok(chunks.copy_to(&mut out)?);
+        backup::stream(&self.inner, Replica::freeze, encode, write).await
     }
 
     /// Returns the known members in the format that [`BackupFolder`](crate::BackupFolder) expects.

@@ -1,8 +1,9 @@
-//! Reads backups, history and set-aside files into a running node, one slice at a time.
+//! Reads backups, history and set-aside files one slice at a time.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use dd_gossip::{KeyRange, ReadError, Restored, SlicedFile};
 
@@ -19,6 +20,8 @@ const SLICES_PER_LIMIT: u64 = 10;
 /// Minimum size in bytes of a slice, the portion of a file that is loaded at once. A snapshot is
 /// stored in parts of about this size.
 const MIN_SLICE: u64 = 1024 * 1024;
+/// Size in bytes of a slice in a process that runs no store.
+const OFFLINE_SLICE: u64 = 32 * 1024 * 1024;
 
 /// The reason why a slice could not be read.
 #[derive(Debug)]
@@ -51,7 +54,8 @@ pub(crate) struct Slices<'s> {
 
 /// An open file whose reads fail while the process is close to its memory ceiling.
 struct Source<'s> {
-    store: &'s Inner,
+    /// The store whose ceiling applies, if the process runs one.
+    store: Option<&'s Inner>,
     path: PathBuf,
     file: File,
     is_cancelled: bool,
@@ -59,7 +63,8 @@ struct Source<'s> {
 
 impl Source<'_> {
     fn read(&mut self, at: u64, into: &mut [u8]) -> io::Result<usize> {
-        self.is_cancelled = self.store.memory.check_critical(self.store.now());
+        let is_critical = |store: &Inner| store.memory.check_critical(store.now());
+        self.is_cancelled = self.store.is_some_and(is_critical);
         if self.is_cancelled {
             return Err(ErrorKind::OutOfMemory.into());
         }
@@ -77,10 +82,14 @@ impl Source<'_> {
 impl<'s> Slices<'s> {
     /// Opens a store file, or the newest one in a data directory. Fails if it has any damage.
     pub(crate) fn of_backup(store: &'s Inner, path: &Path) -> Result<Self, SliceError> {
+        Self::undamaged(Some(store), path)
+    }
+
+    fn undamaged(store: Option<&'s Inner>, path: &Path) -> Result<Self, SliceError> {
         let metadata = fs::metadata(path).map_err(|error| io_error(path, error))?;
         let slices = match metadata.is_dir() {
             true => Self::of_newest(store, path)?,
-            false => Self::of_file(store, path, u64::MAX)?,
+            false => Self::open(store, path, u64::MAX)?,
         };
         let Some(byte) = slices.index.damaged_after() else {
             return Ok(slices);
@@ -89,7 +98,7 @@ impl<'s> Slices<'s> {
         Err(VerifyError::Damaged(FileDamage::Behind { file, byte }).into())
     }
 
-    fn of_newest(store: &'s Inner, folder: &Path) -> Result<Self, SliceError> {
+    fn of_newest(store: Option<&'s Inner>, folder: &Path) -> Result<Self, SliceError> {
         let mut attempts = 0;
         loop {
             attempts += 1;
@@ -97,7 +106,7 @@ impl<'s> Slices<'s> {
             let newest = files.first().ok_or_else(|| VerifyError::NoStore {
                 path: folder.display().to_string(),
             })?;
-            match Self::of_file(store, newest, u64::MAX) {
+            match Self::open(store, newest, u64::MAX) {
                 Err(SliceError::File(VerifyError::Io { source, .. }))
                     if source.kind() == ErrorKind::NotFound && attempts < MAX_ATTEMPTS => {}
                 result => return result,
@@ -111,13 +120,19 @@ impl<'s> Slices<'s> {
         path: &Path,
         max_bytes: u64,
     ) -> Result<Self, SliceError> {
+        Self::open(Some(store), path, max_bytes)
+    }
+
+    fn open(store: Option<&'s Inner>, path: &Path, max_bytes: u64) -> Result<Self, SliceError> {
         let failed = |error| io_error(path, error);
         let file = File::open(path).map_err(failed)?;
         // Bypass the page cache, which may still hold data from a failed write.
         drop_cached(&file).map_err(failed)?;
         // Ignore anything that a running node appends after this point.
         let length = file.metadata().map_err(failed)?.len().min(max_bytes);
-        let slice = (store.memory.limit().unwrap_or(length) / SLICES_PER_LIMIT).max(MIN_SLICE);
+        let slice = store.map_or(OFFLINE_SLICE, |store| {
+            (store.memory.limit().unwrap_or(length) / SLICES_PER_LIMIT).max(MIN_SLICE)
+        });
         let slice = usize::try_from(slice).unwrap_or(usize::MAX);
         let mut source = Source {
             store,
@@ -140,5 +155,38 @@ impl<'s> Slices<'s> {
         let source = &mut self.source;
         let slice = self.index.load(|at, into| source.read(at, into), range);
         slice.map_err(|error| source.explain(error))
+    }
+}
+
+/// A verified backup that is read without a running store, one slice at a time.
+pub struct BackupSlices(Slices<'static>);
+
+impl BackupSlices {
+    /// Opens a store file, or the newest one in a data directory.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file can't be read or has any damage.
+    pub fn open(path: &Path) -> Result<Self, RestoreKeysError> {
+        Ok(Self(Slices::undamaged(None, path)?))
+    }
+
+    /// Returns when the file was last written, if the file system reports it.
+    pub fn written(&self) -> Option<SystemTime> {
+        self.0.source.file.metadata().ok()?.modified().ok()
+    }
+
+    /// Returns the key ranges of all slices, in ascending order.
+    pub fn ranges(&self) -> Vec<KeyRange> {
+        self.0.ranges()
+    }
+
+    /// Loads the keys in `range`. Any other keys in the result must be ignored.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file can't be read or has changed.
+    pub fn load(&mut self, range: &KeyRange) -> Result<Restored, RestoreKeysError> {
+        Ok(self.0.load(range)?)
     }
 }

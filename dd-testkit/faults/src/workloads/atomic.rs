@@ -3,6 +3,7 @@
 //! Transfers keep the sum of the accounts at 0, and each `MSET` gives all its keys one value.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -11,15 +12,19 @@ use dd_store::{Key, Store};
 use dd_testkit::Rng;
 use tokio::time::sleep;
 
+use super::export::exported_strings;
 use super::handles::interruption;
 use super::{Workload, write_burst};
 use crate::client::{Client, Step};
 use crate::resp::Value;
+use crate::world::Phase;
 
 /// Accounts are spread over the key space, so that a sync reaches them at different times.
 const ACCOUNTS: [&str; 4] = ["a:account", "k:account", "p:account", "z:account"];
 /// Number of keys in an `MSET`. The command has more than 256 arguments.
 const GROUP_SIZE: usize = 130;
+/// Number of writes between two exports.
+const WRITES_PER_EXPORT: usize = 32;
 /// How long a peer is watched while it receives a burst. The slowest network needs this long.
 const SYNC_TIME: Duration = Duration::from_secs(3);
 
@@ -59,6 +64,22 @@ async fn check_wallets(client: &Client) -> Step {
     Ok(())
 }
 
+/// Checks that an export has whole transactions, and the accounts that a client has just seen.
+async fn check_export(client: &Client, has_accounts: bool) -> Step {
+    let strings = exported_strings(client).await?;
+    let balances = ACCOUNTS.map(|key| strings.get(key.as_bytes())?.parse::<i64>().ok());
+    let values: BTreeSet<_> = group().map(|key| strings.get(key.as_bytes())).collect();
+    let is_whole = balances.iter().flatten().sum::<i64>() == 0
+        && (!has_accounts || balances.iter().any(Option::is_some))
+        && values.len() == 1;
+    client.expect(
+        is_whole,
+        "half a transaction in an export",
+        (balances, values),
+    );
+    Ok(())
+}
+
 impl Workload for Atomic {
     type Session = ();
 
@@ -66,6 +87,7 @@ impl Workload for Atomic {
         "half a transfer",
         "half a transfer during a sync",
         "half an MSET",
+        "half a transaction in an export",
     ];
 
     async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
@@ -124,6 +146,20 @@ impl Workload for Atomic {
         let values = client.call(&format!("MGET {}", keys.join(" "))).await?;
         let are_equal = values.array().windows(2).all(|pair| pair[0] == pair[1]);
         client.expect(are_equal, "half an MSET", &values);
+
+        // An export visits every key, so only do it now and then.
+        let is_last = client.world().phase.get() == Phase::Checking;
+        if is_last
+            || client
+                .history
+                .writes
+                .borrow()
+                .len()
+                .is_multiple_of(WRITES_PER_EXPORT)
+        {
+            let has_accounts = balances.array().iter().any(|it| *it != Value::Null);
+            check_export(client, is_last && has_accounts).await?;
+        }
         Ok(())
     }
 }

@@ -7,6 +7,7 @@ mod collections;
 mod counters;
 mod databases;
 mod deliveries;
+mod export;
 pub(crate) mod full_cache;
 mod handles;
 mod hyper_log_log;
