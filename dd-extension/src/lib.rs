@@ -75,12 +75,12 @@ pub use dd_store::{
     Transaction, TryUpdateError, UpdateAt, UpdateError, by_bytes,
 };
 #[doc(inline)]
-pub use dd_store::{Cached, CounterHandle};
+pub use dd_store::{Cached, CounterHandle, SharedCached};
 #[cfg(feature = "quic")]
 #[doc(inline)]
 pub use dd_store::{ClusterConfig, Identity};
 #[doc(inline)]
-pub use dd_store::{Permit, ReserveError, TryCountError};
+pub use dd_store::{Permit, Refund, ReserveError, TryCountError};
 #[doc(inline)]
 pub use dd_store::{Presence, PresenceChange, PresenceChanges, PresenceGuard};
 pub use error::Error;

@@ -28,8 +28,8 @@ mod transport;
 mod wire;
 
 pub use budgets::{
-    Budget, ClaimOutcome, Count, CountError, Holdings, Lease, Reservation, StockState, Supply,
-    is_budget_counter, is_budget_key, rate_limit_counters,
+    Budget, ClaimOutcome, Count, CountError, Holdings, Lease, Reservation, ReservedIn, StockState,
+    Supply, is_budget_counter, is_budget_key, rate_limit_counters,
 };
 pub use config::{Config, Timing};
 pub use consistency::Consistency;

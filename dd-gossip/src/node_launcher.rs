@@ -5,6 +5,8 @@
 //! crate, and every change to the store would rebuild them.
 
 use std::error::Error;
+use std::path::Path;
+use std::pin::Pin;
 use std::time::Duration;
 
 use crate::{ClusterId, NodeId, Status, Transport};
@@ -18,17 +20,23 @@ pub trait NodeLauncher {
     /// Keeps a store running until it is dropped.
     type Process;
 
-    /// Starts `node` in a cluster with the static member list `peers`.
+    /// Starts `node` in a cluster with the static member list `peers`, and with the data
+    /// directory `data` if there is one.
     fn launch(
         &self,
         cluster: ClusterId,
         node: NodeId,
         peers: Vec<(NodeId, String)>,
         transport: Box<dyn Transport>,
+        data: Option<&Path>,
     ) -> impl Future<Output = Result<(Self::Process, Self::Store), Box<dyn Error>>>;
 
     /// Stops a node gracefully.
     fn stop(process: Self::Process) -> impl Future<Output = Result<(), Box<dyn Error>>>;
+
+    /// Ends a node without a graceful shutdown. The future completes once the node has released its
+    /// data directory.
+    fn abort(process: Self::Process) -> Pin<Box<dyn Future<Output = ()> + Send + Sync>>;
 
     /// Returns the status of a store's replica, or `None` if the store has stopped.
     fn status(store: &Self::Store) -> Option<Status>;

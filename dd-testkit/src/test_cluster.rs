@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::path::{Path, PathBuf};
+use std::pin::Pin;
 use std::time::Duration;
 
 use dd_gossip::{NodeId, NodeLauncher, Status};
@@ -15,8 +17,9 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A cluster of real stores in one process, on a network that the test controls.
 ///
-/// `C` is the `StoreConfig` of `dd-extension`. The nodes have a static member list and no data
-/// directories. Run the test with tokio's clock paused, so that waits take no real time.
+/// `C` is the `StoreConfig` of `dd-extension`. The nodes have a static member list, and no data
+/// directories unless you use [`with_data`](Self::with_data).
+/// Run the test with tokio's clock paused, so that waits take no real time.
 ///
 /// ```text
 /// #[tokio::test(start_paused = true)]
@@ -40,6 +43,10 @@ pub struct TestCluster<C: NodeLauncher> {
     network: MemoryNetwork,
     members: Vec<NodeId>,
     running: BTreeMap<NodeId, (C::Process, C::Store)>,
+    /// The parent of the nodes' data directories.
+    data: Option<PathBuf>,
+    /// For each crashed node, a future that completes when its data directory is free.
+    crashed: BTreeMap<NodeId, Pin<Box<dyn Future<Output = ()> + Send + Sync>>>,
     /// The broken links, each in both directions.
     cuts: BTreeSet<(NodeId, NodeId)>,
 }
@@ -53,6 +60,20 @@ impl<C: NodeLauncher> TestCluster<C> {
 
     /// Like [`start`](Self::start), with a node for each of `names`.
     pub async fn with_nodes(config: C, names: &[&str]) -> Self {
+        Self::launch(config, names, None).await
+    }
+
+    /// Like [`with_nodes`](Self::with_nodes), but each node has a data directory in `folder`, named
+    /// after the node, and keeps its data when it restarts.
+    ///
+    /// The files are real, and a paused clock does not wait for them, so test
+    /// `Durability::Acknowledged` with a running clock. A [`crash`](Self::crash) still writes the
+    /// node's latest changes to its directory.
+    pub async fn with_data(config: C, names: &[&str], folder: impl AsRef<Path>) -> Self {
+        Self::launch(config, names, Some(folder.as_ref().to_owned())).await
+    }
+
+    async fn launch(config: C, names: &[&str], data: Option<PathBuf>) -> Self {
         let parse = |name: &&str| match name.parse() {
             Ok(node) => node,
             Err(error) => panic!("invalid node name: {error}"),
@@ -62,6 +83,8 @@ impl<C: NodeLauncher> TestCluster<C> {
             network: MemoryNetwork::new(),
             members: names.iter().map(parse).collect(),
             running: BTreeMap::new(),
+            data,
+            crashed: BTreeMap::new(),
             cuts: BTreeSet::new(),
         };
         for name in names {
@@ -116,7 +139,9 @@ impl<C: NodeLauncher> TestCluster<C> {
         let node = self.member(name);
         // Replacing the transport disconnects the store, so it cannot flush its writes.
         drop(self.network.transport(node.clone()));
-        self.running.remove(&node);
+        if let Some((process, _)) = self.running.remove(&node) {
+            self.crashed.insert(node, C::abort(process));
+        }
     }
 
     /// Stops the node `name` gracefully, if it is running. It deletes its owned keys and sends its
@@ -131,17 +156,22 @@ impl<C: NodeLauncher> TestCluster<C> {
 
     /// Starts the node `name` again, after [stopping](Self::stop) it if it is running.
     ///
-    /// The node starts empty. Call [`converged`](Self::converged) to wait until it has caught up.
+    /// The node starts empty, or from its data directory.
+    /// Call [`converged`](Self::converged) to wait until it has caught up.
     pub async fn restart(&mut self, name: &str) {
         self.stop(name).await;
         let node = self.member(name);
+        let data = self.data.as_ref().map(|folder| folder.join(name));
+        if let Some(ended) = self.crashed.remove(&node).filter(|_| data.is_some()) {
+            ended.await;
+        }
         let cluster = "test".parse().expect("the cluster name is valid");
         let with_address = |node: &NodeId| (node.clone(), node.to_string());
         let peers = self.members.iter().map(with_address).collect();
         let transport = Box::new(self.network.transport(node.clone()));
         match self
             .config
-            .launch(cluster, node.clone(), peers, transport)
+            .launch(cluster, node.clone(), peers, transport, data.as_deref())
             .await
         {
             Ok(started) => self.running.insert(node, started),

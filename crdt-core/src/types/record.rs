@@ -17,6 +17,11 @@ use crate::types::lattice::is_word;
 /// they do not know. Changing the type of a field makes it a different field. A field cannot be
 /// named `view`, because the edit type has a method with that name.
 ///
+/// A field is stored under its name, so a renamed field reads as empty. To rename it only in Rust,
+/// give its stored name after the type: `nickname: LwwRegister<String> as "name"`.
+///
+/// A field may be marked `pub`, but its accessors always have the visibility of the record.
+///
 /// # Concurrent cases
 ///
 /// | initial state | A | B | after merging | rather than |
@@ -62,7 +67,10 @@ macro_rules! record {
     (
         $(#[$about:meta])*
         $vis:vis struct $type:ident: $shape:literal, $view:ident, $edit:ident {
-            $($(#[$about_field:meta])* $field:ident: $crdt:ty),* $(,)?
+            $(
+                $(#[$about_field:meta])*
+                $field_vis:vis $field:ident: $crdt:ty $(as $stored:literal)?
+            ),* $(,)?
         }
     ) => {
         $(#[$about])*
@@ -100,7 +108,7 @@ macro_rules! record {
                 $(#[$about_field])*
                 $vis fn $field(&self) -> <$crdt as $crate::Crdt>::View<'a> {
                     static __FIELD_NAME: $crate::CachedFieldName =
-                        $crate::CachedFieldName::new::<$crdt>(stringify!($field));
+                        $crate::CachedFieldName::new::<$crdt>([$($stored,)? stringify!($field)][0]);
                     self.0.cached_field::<$crdt>(&__FIELD_NAME)
                 }
             )*
@@ -117,7 +125,7 @@ macro_rules! record {
                 $(#[$about_field])*
                 $vis fn $field(&mut self) -> <$crdt as $crate::Crdt>::Edit<'_> {
                     static __FIELD_NAME: $crate::CachedFieldName =
-                        $crate::CachedFieldName::new::<$crdt>(stringify!($field));
+                        $crate::CachedFieldName::new::<$crdt>([$($stored,)? stringify!($field)][0]);
                     self.0.cached_field::<$crdt>(&__FIELD_NAME)
                 }
             )*

@@ -57,7 +57,7 @@ pub(crate) async fn run_node(args: Args) -> Result<(), Failure> {
     // token is consumed.
     let secret_file = args.identity.secret_file()?;
     let identity = match &secret_file {
-        Some(secret_file) => Some(secret_file.identity()?),
+        Some(_) => None,
         None if args.identity.enrols() => None,
         None => Some(args.identity.identity().await?),
     };
@@ -94,7 +94,7 @@ pub(crate) async fn run_node(args: Args) -> Result<(), Failure> {
         biased;
         // Nothing has been written yet, so there is nothing to hand over.
         () = stop.requested() => return Ok(()),
-        cluster = join(&args, config, identity, waiting), if !has_left => cluster?,
+        cluster = join(&args, config, identity, secret_file.as_ref(), waiting), if !has_left => cluster?,
         () = input.wait_for_quit(), if stops_on_quit => {
             print_line("ok bye".to_owned()).await;
             return Ok(());
@@ -136,7 +136,6 @@ pub(crate) async fn run_node(args: Args) -> Result<(), Failure> {
         } => served,
         () = running.exit_requested() => Ok(()),
         never = running.renew_on_sighup(&hangups) => match never {},
-        never = running.renew_periodically() => match never {},
     };
     drop(interpreter);
     running.stop_redis();
@@ -232,13 +231,15 @@ async fn join(
     args: &Args,
     config: ClusterConfig,
     identity: Option<Identity>,
+    secret_file: Option<&SecretFile>,
     waiting: watch::Sender<String>,
 ) -> Result<Cluster, Failure> {
-    let identity = match identity {
-        Some(identity) => identity,
-        None => args.identity.identity().await?,
+    let config = match (identity, secret_file) {
+        (Some(identity), _) => config.identity(identity),
+        (None, Some(secret_file)) => secret_file.configure(config),
+        (None, None) => config.identity(args.identity.identity().await?),
     };
-    let config = config.identity(identity).tell_waiting(waiting.clone());
+    let config = config.tell_waiting(waiting.clone());
     Ok(if args.reader {
         connect_read_replica(config, &waiting).await?
     } else if args.nodes.is_some() {

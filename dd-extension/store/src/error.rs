@@ -17,8 +17,14 @@ fn bootstrap_advice() -> &'static str {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StoreError {
-    /// The store has been stopped.
-    #[error("the store was stopped: start it again and use the new handle")]
+    /// The store has been stopped, or its [`DistributedData`](crate::DistributedData) was dropped.
+    #[error(
+        "the store was stopped{}: start it again and use the new handle",
+        advice(
+            " by `stop`, or because its `DistributedData` was dropped (keep that in a `static`)",
+            ""
+        )
+    )]
     Stopped,
     /// The call was made from inside the closure of an update or transaction, which holds a lock.
     #[error(
@@ -114,6 +120,10 @@ pub enum RenewError {
     #[cfg(feature = "quic")]
     #[error(transparent)]
     Identity(#[from] dd_transport_quic::RenewError),
+    /// No identity could be derived from the secret.
+    #[cfg(feature = "quic")]
+    #[error(transparent)]
+    Secret(#[from] dd_transport_quic::IdentityError),
 }
 
 /// An error removing a member from the cluster.

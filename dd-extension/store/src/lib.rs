@@ -67,10 +67,10 @@ pub use log::joined;
 pub use status::show;
 
 pub use api::budgets::{Budgets, OpenBudgets};
-pub use api::cached::Cached;
+pub use api::cached::{Cached, SharedCached};
 pub use api::counter_handle::CounterHandle;
 pub use api::counting::{CountBudgetError, TryCountError};
-pub use api::permit::{Permit, ReserveError};
+pub use api::permit::{Permit, Refund, ReserveError};
 pub use api::presence::{Presence, PresenceChange, PresenceChanges, PresenceGuard};
 pub use api::quorum::{BarrierError, MAX_DEADLINE, Token};
 pub use api::snapshot::{Change, Snapshot};

@@ -10,7 +10,6 @@ use dd_gossip::{
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::api::Store;
@@ -61,14 +60,50 @@ pub struct DistributedData {
 enum State {
     Idle,
     Running(Running),
-    Stopping,
+    Stopping(Shutdown),
 }
 
 #[derive(Debug)]
 struct Running {
     cluster: ClusterRef,
     store: Store,
-    task: JoinHandle<Result<(), StopError>>,
+    shutdown: Shutdown,
+}
+
+/// The result of the store's task, once it has ended. Each caller that waits for it is a receiver.
+#[derive(Clone, Debug, Default)]
+struct Shutdown(watch::Sender<Option<Result<(), StopError>>>);
+
+impl Shutdown {
+    /// Registers a waiting caller now, and returns the future of the result.
+    fn wait(&self) -> impl Future<Output = Result<(), StopError>> + Send + Sync + use<> {
+        let mut receiver = self.0.subscribe();
+        async move {
+            let result = receiver.wait_for(Option::is_some).await;
+            let result = result.ok().and_then(|result| *result);
+            result.unwrap_or(Err(StopError::Aborted))
+        }
+    }
+
+    fn is_finished(&self) -> bool {
+        self.0.borrow().is_some()
+    }
+}
+
+/// Publishes the result of the store's task, even if the task panics or is aborted.
+struct ShutdownGuard {
+    shutdown: Shutdown,
+    result: Option<Result<(), StopError>>,
+}
+
+impl Drop for ShutdownGuard {
+    fn drop(&mut self) {
+        let result = self.result.unwrap_or(Err(match thread::panicking() {
+            true => StopError::Panicked,
+            false => StopError::Aborted,
+        }));
+        self.shutdown.0.send_replace(Some(result));
+    }
 }
 
 impl DistributedData {
@@ -84,7 +119,8 @@ impl DistributedData {
     /// returns the same handle and ignores `config`.
     ///
     /// Every start is a new incarnation. It loads the node's data directory, or starts empty
-    /// without one, and then catches up with its peers. See [`Store::ready`].
+    /// without one, and then catches up with its peers. See [`Store::ready`]. If a call of
+    /// [`stop`](Self::stop) was cancelled, this first waits for that shutdown to finish.
     ///
     /// # Errors
     ///
@@ -94,6 +130,11 @@ impl DistributedData {
     pub async fn start(&self, cluster: &Cluster, config: StoreConfig) -> Result<Store, StartError> {
         // Only one caller at a time may read the files.
         let _starting = self.starting.lock().await;
+        if let Some(shutdown) = self.cancelled_shutdown()
+            && let Err(error) = shutdown.wait().await
+        {
+            log!(warn, %error, "the previous store did not stop cleanly");
+        }
         if let Some(store) = self.running(cluster)? {
             return Ok(store);
         }
@@ -120,6 +161,14 @@ impl DistributedData {
         Ok(store)
     }
 
+    /// Returns the shutdown that `stop` began, if no caller is waiting for its result.
+    fn cancelled_shutdown(&self) -> Option<Shutdown> {
+        match &*self.state.lock() {
+            State::Stopping(shutdown) if shutdown.0.receiver_count() == 0 => Some(shutdown.clone()),
+            _ => None,
+        }
+    }
+
     /// Returns the handle if the store is already running with `cluster`.
     fn running(&self, cluster: &Cluster) -> Result<Option<Store>, StartError> {
         match &*self.state.lock() {
@@ -131,8 +180,8 @@ impl DistributedData {
                 let node = running.store.inner.node.clone();
                 Err(StartError::OtherCluster { node })
             }
-            State::Stopping => Err(StartError::Stopping),
-            State::Idle => Ok(None),
+            State::Stopping(shutdown) if !shutdown.is_finished() => Err(StartError::Stopping),
+            State::Stopping(_) | State::Idle => Ok(None),
         }
     }
 
@@ -160,6 +209,9 @@ impl DistributedData {
     /// connections and ends subscriptions. Existing handles then return [`StoreError::Stopped`].
     /// The store can be started again.
     ///
+    /// Concurrent calls all wait for the same shutdown, and return its result. If they are
+    /// cancelled, the shutdown continues, and the next call waits for it.
+    ///
     /// The node remains a member and counts towards the quorum size while it is down. If its name
     /// won't be reused, as with a container that gets a new name on each start, call
     /// [`Cluster::leave`] first.
@@ -171,26 +223,44 @@ impl DistributedData {
     /// Returns a [`StopError`] if not all writes could be handed to peers or persisted. The store
     /// is stopped regardless.
     pub async fn stop(&self) -> Result<(), StopError> {
-        let running = {
+        let (shutdown, finished) = {
             let mut state = self.state.lock();
-            match std::mem::replace(&mut *state, State::Stopping) {
-                State::Running(running) => running,
-                other => {
-                    *state = other;
-                    return Ok(());
+            let shutdown = match &*state {
+                State::Idle => return Ok(()),
+                State::Stopping(shutdown) => shutdown.clone(),
+                State::Running(running) => {
+                    running.store.end(DriverCommand::Stop);
+                    running.shutdown.clone()
                 }
-            }
+            };
+            *state = State::Stopping(shutdown.clone());
+            let finished = shutdown.wait();
+            (shutdown, finished)
         };
-        // Allow a restart even if this future is cancelled.
-        let _idle = Idle(&self.state);
-        running.store.end(DriverCommand::Stop);
-        running.task.await.unwrap_or_else(|ended| {
-            Err(if ended.is_panic() {
-                StopError::Panicked
-            } else {
-                StopError::Aborted
-            })
-        })
+        let result = finished.await;
+        let mut state = self.state.lock();
+        // Another task may already have started the store again.
+        if matches!(&*state, State::Stopping(current) if current.0.same_channel(&shutdown.0)) {
+            *state = State::Idle;
+        }
+        result
+    }
+
+    /// Drops `self`, and returns a future that completes when the store's task has ended.
+    pub(crate) fn abort(self) -> impl Future<Output = ()> + Send + Sync + use<> {
+        let finished = match &*self.state.lock() {
+            State::Running(Running { shutdown, .. }) | State::Stopping(shutdown) => {
+                Some(shutdown.wait())
+            }
+            State::Idle => None,
+        };
+        async move {
+            if let Some(finished) = finished
+                && let Err(error) = finished.await
+            {
+                log!(debug, %error, "an aborted store has ended");
+            }
+        }
     }
 }
 
@@ -199,16 +269,15 @@ impl Drop for DistributedData {
         if let State::Running(running) = self.state.get_mut()
             && running.store.inner.is_used()
         {
+            if !running.has_exited() {
+                log!(
+                    warn, node = %running.store.inner.node,
+                    "the store stopped because its `DistributedData` was dropped: keep that in a \
+                     `static`, and call `stop` to shut down"
+                );
+            }
             running.store.end(DriverCommand::Dropped);
         }
-    }
-}
-
-struct Idle<'a>(&'a Mutex<State>);
-
-impl Drop for Idle<'_> {
-    fn drop(&mut self) {
-        *self.0.lock() = State::Idle;
     }
 }
 
@@ -331,17 +400,26 @@ impl Running {
         });
         let disk = writer.map(DiskThread::start).transpose();
         let disk = disk.map_err(|error| StartError::Thread(error.to_string()))?;
-        let task = runtime.spawn(host::inherit(run(driver, disk)));
+        let shutdown = Shutdown::default();
+        let guard = ShutdownGuard {
+            shutdown: shutdown.clone(),
+            result: None,
+        };
+        runtime.spawn(host::inherit(async move {
+            let mut guard = guard;
+            guard.result = Some(run(driver, disk).await);
+            drop(guard);
+        }));
         Ok(Self {
             cluster: cluster.reference(),
             store,
-            task,
+            shutdown,
         })
     }
 
     /// Returns whether the task ended without a stop, because its runtime shut down.
     fn has_exited(&self) -> bool {
-        self.task.is_finished()
+        self.shutdown.is_finished()
     }
 }
 

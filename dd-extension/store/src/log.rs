@@ -125,6 +125,7 @@ mod tests {
             "dd_extension::cluster::certificate",
             "dd_extension::cluster::network",
             "dd_extension::cluster::quic",
+            "dd_extension::cluster::quic::credentials",
             "dd_extension::disk::backup",
             "dd_extension::disk::budget_keys",
             "dd_extension::driver",

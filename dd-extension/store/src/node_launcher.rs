@@ -1,6 +1,8 @@
 //! Lets the test cluster of `dd-testkit` run stores without depending on this crate.
 
 use std::error::Error;
+use std::path::Path;
+use std::pin::Pin;
 use std::time::Duration;
 
 use dd_gossip::{ClusterId, NodeId, NodeLauncher, Status, Transport};
@@ -21,8 +23,12 @@ impl NodeLauncher for StoreConfig {
         node: NodeId,
         peers: Vec<(NodeId, String)>,
         transport: Box<dyn Transport>,
+        data: Option<&Path>,
     ) -> Result<(DistributedData, Store), Box<dyn Error>> {
-        let cluster = Cluster::with_transport(cluster, node, peers, transport)?;
+        let mut cluster = Cluster::with_transport(cluster, node, peers, transport)?;
+        if let Some(folder) = data {
+            cluster = cluster.data(folder)?;
+        }
         let process = DistributedData::new();
         let store = process.start(&cluster, *self).await?;
         // Mark the store as used. Otherwise dropping the `DistributedData` would not stop it.
@@ -32,6 +38,10 @@ impl NodeLauncher for StoreConfig {
 
     async fn stop(process: DistributedData) -> Result<(), Box<dyn Error>> {
         Ok(process.stop().await?)
+    }
+
+    fn abort(process: DistributedData) -> Pin<Box<dyn Future<Output = ()> + Send + Sync>> {
+        Box::pin(process.abort())
     }
 
     fn status(store: &Store) -> Option<Status> {

@@ -75,7 +75,10 @@ async fn a_member_that_fails_is_a_problem_until_it_is_back() {
         down.to_string().starts_with("b is down. Start it"),
         "{down}"
     );
-    assert_eq!(down.command.as_deref(), Some("dd-node remove b"));
+    assert_eq!(
+        down.command.as_deref(),
+        Some("call `Cluster::remove` for b")
+    );
     a.cluster.remove(&id("b")).unwrap();
     until(|| problems().is_empty()).await;
     drop(c);

@@ -134,7 +134,7 @@ async fn set_aside_writes_are_a_problem_across_restarts_until_they_are_merged() 
     let (network, data) = (MemoryNetwork::new(), tempfile::tempdir().unwrap());
     let [a, b, c] = after_a_reset(&network, data.path()).await;
     let command = problem(&c).unwrap().command;
-    assert_eq!(command.as_deref(), Some("dd-node merge-aside"));
+    assert_eq!(command.as_deref(), Some("Store::merge_aside"));
 
     // Check that the merge still works after c's old incarnations have been compacted. The restart
     // replaces their entry in the causal context, and the increment after the restart makes c take

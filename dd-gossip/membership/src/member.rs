@@ -3,6 +3,7 @@
 use std::fmt;
 
 use dd_gossip_types::{NodeId, Region};
+use serde::ser::{Serialize, SerializeStruct, Serializer};
 
 /// One node's view of a cluster member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,6 +69,20 @@ impl Member {
     pub fn in_region(mut self, region: Option<Region>) -> Self {
         self.region = region;
         self
+    }
+}
+
+/// Serializes as a struct. `generation` is a string, because it exceeds JavaScript's safe integers.
+impl Serialize for Member {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut fields = serializer.serialize_struct("Member", 6)?;
+        fields.serialize_field("node", self.node.as_str())?;
+        fields.serialize_field("address", &self.address)?;
+        fields.serialize_field("generation", &self.generation.to_string())?;
+        fields.serialize_field("state", &self.state.to_string())?;
+        fields.serialize_field("may_return", &self.may_return)?;
+        fields.serialize_field("region", &self.region.as_ref().map(Region::as_str))?;
+        fields.end()
     }
 }
 

@@ -49,6 +49,8 @@ pub struct Count {
     /// The stock's previous period, if its units were on sale until this recount stopped the sales.
     closed: Option<StockPeriod>,
     confirm: Confirm,
+    /// Whether the caller knows that the removed nodes have stopped.
+    ignores_removed: bool,
 }
 
 impl Count {
@@ -101,7 +103,13 @@ impl Count {
             is_first: previous.is_none(),
             closed,
             confirm,
+            ignores_removed: false,
         })
+    }
+
+    /// Stops waiting for removed nodes, because the caller knows that none of them is running.
+    pub fn ignore_removed(&mut self) {
+        self.ignores_removed = true;
     }
 
     /// Returns whether every member knows about the new period and no removed node can still spend
@@ -113,6 +121,7 @@ impl Count {
             1
         };
         let awaits_removed = !self.is_first
+            && !self.ignores_removed
             && replica.may_anybody_return()
             && holds!("removed-node-may-spend-lease");
         replica.confirmed_by(self.confirm).len() >= needed && !awaits_removed
@@ -126,6 +135,7 @@ impl Count {
     pub fn awaited_nodes(&self, replica: &Replica) -> Vec<NodeId> {
         let holders = self.budget.holders(replica).into_iter();
         let running = holders.filter_map(|(holder, _)| match replica.liveness(holder) {
+            Liveness::Unreachable(node) if self.ignores_removed && replica.may_return(node) => None,
             Liveness::Up(node) | Liveness::Unreachable(node) => Some(node.clone()),
             Liveness::Ended => None,
         });
@@ -162,7 +172,7 @@ impl Count {
     ) -> Result<(), CountError> {
         replica.end_confirm(self.confirm);
         self.check(replica)?;
-        Ok(self.open(replica, now, wall, units)?)
+        Ok(self.open(replica, now, wall, signed(units), None)?)
     }
 
     /// Abandons the inventory recount, and puts the unclaimed units of the previous period back on
@@ -182,15 +192,18 @@ impl Count {
             return Ok(false);
         };
         let remaining = self.budget.remaining(replica, Period::Stock(closed));
-        // Units that nodes have leased or reserved can only be returned to the previous period's
-        // counter. They can't be sold in the new period, so record them as lost.
-        let holders = self.budget.holders(replica).into_iter();
-        let held = holders.filter_map(|(_, holding)| holding.filter(|holding| holding.0 == closed));
-        let held: i128 = held
-            .map(|(_, leased, reserved)| i128::from(leased) + i128::from(reserved))
-            .sum();
-        self.open(replica, now, wall, u64::try_from(remaining).unwrap_or(0))?;
-        if let Ok(written_off @ 1..) = u64::try_from(held + remaining.min(0)) {
+        // A running process can still cancel its permits. All other units that processes hold may
+        // never come back, so record them as lost.
+        let lost = |(holder, leased, reserved): (_, u64, u64)| match replica.liveness(holder) {
+            Liveness::Ended => leased.saturating_add(reserved),
+            Liveness::Up(_) | Liveness::Unreachable(_) => leased,
+        };
+        let held = self.budget.held_in(replica, closed).into_iter();
+        let written_off = held.map(lost).fold(0, u64::saturating_add);
+        let origin = self.budget.origin(replica, closed);
+        // Keep an overdraft, because the claim that caused it will return its units.
+        self.open(replica, now, wall, saturate(remaining), Some(origin))?;
+        if written_off > 0 {
             let holding = (self.open_period(), written_off, 0);
             let nobody = ReplicaId::from_bytes(NOBODY);
             self.budget
@@ -207,7 +220,8 @@ impl Count {
     pub fn remove(self, replica: &mut Replica, now: Time, wall: u64) -> Result<(), CountError> {
         replica.end_confirm(self.confirm);
         self.check(replica)?;
-        self.delete_earlier_periods(replica, now, wall)?;
+        self.budget.set_chain(replica, now, None)?;
+        self.delete_earlier_periods(replica, now, wall, None)?;
         replica.delete(now, &self.budget.key)?;
         Ok(self.budget.set_listed(replica, now, false)?)
     }
@@ -222,35 +236,46 @@ impl Count {
         (gaps, number, replica_id, true)
     }
 
+    /// Opens the new period with `units`. After a failed count, these include the balance of the
+    /// [`origin`](super::carry_over), which is moved.
     fn open(
         &self,
         replica: &mut Replica,
         now: Time,
         wall: u64,
-        units: u64,
+        units: i64,
+        origin: Option<StockPeriod>,
     ) -> Result<(), UpdateError> {
-        let open = self.open_period();
-        let counter = self.budget.counter(Period::Stock(open));
+        let (budget, open) = (&self.budget, self.open_period());
+        budget.set_chain(replica, now, origin.map(|origin| (origin, open)))?;
+        let origin = origin.map(Period::Stock);
+        let moved = origin.map(|of| (budget.counter(of), budget.counter_value(replica, of)));
+        let counter = budget.counter(Period::Stock(open));
         replica.transaction(now, wall, |tx| {
-            tx.edit::<PnCounter>(&counter).add(signed(units));
-            tx.edit::<MaxRegister<StockPeriod>>(&self.budget.key)
+            if let Some((origin, balance)) = &moved {
+                tx.edit::<PnCounter>(origin).add(saturate(-balance));
+            }
+            tx.edit::<PnCounter>(&counter).add(units);
+            tx.edit::<MaxRegister<StockPeriod>>(&budget.key)
                 .raise(&open);
             Ok::<(), UpdateError>(())
         })?;
-        self.delete_earlier_periods(replica, now, wall)
+        self.delete_earlier_periods(replica, now, wall, origin)
     }
 
-    /// Deletes the counters of the stock's earlier periods, and the records of the units held by
-    /// processes that have ended.
+    /// Deletes the counters of the stock's earlier periods except `origin`, and the records of the
+    /// units held by processes that have ended.
     fn delete_earlier_periods(
         &self,
         replica: &mut Replica,
         now: Time,
         wall: u64,
+        origin: Option<Period>,
     ) -> Result<(), UpdateError> {
         let current = self.budget.counter(Period::Stock(self.period));
+        let origin = origin.map(|origin| self.budget.counter(origin));
         for key in counters(replica.values(wall), &self.budget.key, CounterKind::Stock) {
-            if *key != *current {
+            if *key != *current && origin.as_deref() != Some(&*key) {
                 replica.delete(now, &key)?;
             }
         }
@@ -261,4 +286,8 @@ impl Count {
         }
         Ok(())
     }
+}
+
+fn saturate(units: i128) -> i64 {
+    units.clamp(i64::MIN.into(), i64::MAX.into()) as i64
 }

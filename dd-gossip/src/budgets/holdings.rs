@@ -64,10 +64,7 @@ impl Budget {
         let Some(Period::Stock(current)) = period else {
             return all;
         };
-        for (holder, holding) in self.holders(replica) {
-            let Some((_, leased, reserved)) = holding.filter(|holding| holding.0 == current) else {
-                continue;
-            };
+        for (holder, leased, reserved) in self.held_in(replica, current) {
             let both = leased.saturating_add(reserved);
             match replica.liveness(holder) {
                 Liveness::Up(node) if node == replica.node() => {}
@@ -81,6 +78,24 @@ impl Budget {
         }
         all.unreachable_nodes.dedup();
         all
+    }
+
+    /// Returns the leased and reserved units of each process that belong to `period`. Reservations
+    /// outlast a failed count, which has already written off the leases.
+    pub(super) fn held_in(
+        &self,
+        replica: &Replica,
+        period: StockPeriod,
+    ) -> Vec<(ReplicaId, u64, u64)> {
+        let origin = self.origin(replica, period);
+        let held = |(holder, holding): (ReplicaId, Option<Holding>)| match holding? {
+            (of, leased, reserved) if of == period => Some((holder, leased, reserved)),
+            (of, _, reserved @ 1..) if self.origin(replica, of) == origin => {
+                Some((holder, 0, reserved))
+            }
+            _ => None,
+        };
+        self.holders(replica).into_iter().filter_map(held).collect()
     }
 
     /// Returns each process that has a record for this stock, and the record if it can be decoded.

@@ -12,7 +12,7 @@ use crate::budgets::holdings::Holding;
 use crate::budgets::reservation::{Reservation, Reserved};
 use crate::budgets::{Budget, MAX_UNITS, Period, Supply, signed};
 use crate::consistency::Consistency;
-use crate::replica::{Replica, UpdateError};
+use crate::replica::{MAX_BARRIERS, Replica, UpdateError};
 
 /// Delay before rechecking the budget after finding too few units to lease. This gives other nodes
 /// time to return theirs.
@@ -27,6 +27,16 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// An attempt to lease units from the budget is withdrawn if a majority has not responded within
 /// this time.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(3);
+/// Claims wait for their turn while this many barriers are pending. That leaves room for the later
+/// stages of running claims, and for the application's own barriers.
+const QUEUE_THRESHOLD: usize = MAX_BARRIERS / 2;
+/// A claim fails if it has not had its turn within this time.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
+/// A rate limit with a window of at least this many milliseconds has small leases, because a
+/// crashed process's lease is lost until the window ends.
+const LONG_WINDOW_MILLIS: u64 = 60_000;
+/// The share of such a limit that a node leases in advance, in percent.
+const LONG_WINDOW_LEASE_PERCENT: u64 = 5;
 /// Delay after the last spend before we update the replicated record of how many inventory units
 /// this process holds.
 const RECORD_DELAY: Duration = Duration::from_millis(100);
@@ -156,7 +166,31 @@ impl Lease {
             .then(|| Reservation::new(units, claimed_under, &self.reserved))
     }
 
-    /// Returns the units of a `reservation` from this lease to the period that they came from.
+    /// Announces that `units` which were sold earlier are about to be [refunded](Self::refund). A
+    /// count waits for the returned reservation. Returns `None` unless this is a stock on sale.
+    ///
+    /// # Errors
+    ///
+    /// Returns an [`UpdateError`] if the replica rejects a write.
+    pub fn begin_refund(
+        &mut self,
+        replica: &mut Replica,
+        now: Time,
+        wall: u64,
+        units: u64,
+    ) -> Result<Option<Reservation>, UpdateError> {
+        self.poll(replica, now, wall)?;
+        let Some(period @ Period::Stock(_)) = self.budget.period(replica, now) else {
+            return Ok(None);
+        };
+        let under = *self.claimed_under.insert((replica.replica_id(), period));
+        let reservation = Reservation::new(units.min(MAX_UNITS), under, &self.reserved);
+        self.record(replica, now)?;
+        Ok(Some(reservation))
+    }
+
+    /// Returns the units of a `reservation` from this lease to the budget, unless their window has
+    /// ended or the stock has been counted since.
     ///
     /// # Errors
     ///
@@ -170,7 +204,15 @@ impl Lease {
     ) -> Result<(), UpdateError> {
         let units = reservation.units;
         reservation.finish();
-        self.return_units(replica, now, wall, reservation.claimed_under, units)?;
+        let is_same_replica = reservation.claimed_under.0 == replica.replica_id();
+        match reservation.reserved_in() {
+            Some(period) if is_same_replica && !self.budget.is_counted_since(replica, period) => {
+                let origin = Period::Stock(self.budget.origin(replica, period.0));
+                self.budget.add(replica, now, wall, origin, signed(units))?;
+            }
+            Some(_) => {}
+            None => self.return_units(replica, now, wall, reservation.claimed_under, units)?,
+        }
         self.poll(replica, now, wall)
     }
 
@@ -236,7 +278,19 @@ impl Lease {
     /// Returns whether the lease should be topped up now, so that callers won't have to wait later.
     /// [`poll`](Self::poll) starts that claim.
     pub fn runs_low(&self, now: Time) -> bool {
-        self.claim.is_none() && self.units < self.rate.units(now) / 2
+        self.claim.is_none() && self.units < self.rate.units(now).min(self.max_units()) / 2
+    }
+
+    /// Returns the size up to which the lease is filled before callers have asked for the units.
+    fn max_units(&self) -> u64 {
+        match self.budget.supply {
+            Supply::Every { millis, limit, .. }
+                if millis >= LONG_WINDOW_MILLIS && holds!("long-windows-have-small-leases") =>
+            {
+                limit / (100 / LONG_WINDOW_LEASE_PERCENT)
+            }
+            _ => u64::MAX,
+        }
     }
 
     /// Returns the number of finished requests to lease units, and the outcome of the last one.
@@ -347,10 +401,13 @@ impl Lease {
         Ok(true)
     }
 
-    /// Returns this node's fair share: half of the remaining units, divided by the number of nodes.
+    /// Returns this node's fair share: half of the remaining units, divided by the number of nodes,
+    /// and no more than the lease has room for.
     fn fair_share(&self, replica: &Replica, period: Period) -> u64 {
         let remaining = self.budget.remaining(replica, period).max(0) as u128;
-        u64::try_from(remaining / (2 * replica.nodes().max(1) as u128)).unwrap_or(MAX_UNITS)
+        let share = remaining / (2 * replica.nodes().max(1) as u128);
+        let room = self.max_units().saturating_sub(self.units);
+        u64::try_from(share).unwrap_or(MAX_UNITS).min(room)
     }
 
     fn begin(&mut self, now: Time, wanted: u64, needed: u64) {
@@ -481,6 +538,15 @@ impl Lease {
         let shortfall = i128::from(claim.needed.saturating_sub(self.units).max(1));
         Ok(match claim.stage {
             Stage::Backoff(due) if now < due => Step::Wait,
+            Stage::Backoff(_)
+                if replica.barrier_count() >= QUEUE_THRESHOLD && holds!("claims-queue") =>
+            {
+                claim.stage = Stage::Backoff(now + RECHECK_DELAY);
+                match now < claim.started_at + QUEUE_TIMEOUT {
+                    true => Step::Wait,
+                    false => Step::Abort(ClaimOutcome::CutOff),
+                }
+            }
             Stage::Backoff(_) => {
                 let step = claim.attempt(&self.budget, replica, now, wall, period, shortfall);
                 step.inspect_err(|_| self.end(ClaimOutcome::Void))?

@@ -18,6 +18,7 @@
 //! If a process crashes, its lease is lost, because no other node knows how much of it was spent. A
 //! [`Count`] recovers those units.
 
+mod carry_over;
 mod claim;
 mod count;
 mod create;
@@ -37,7 +38,7 @@ pub use count::{Count, CountError};
 pub use holdings::Holdings;
 pub use keys::{is_budget_counter, is_budget_key, rate_limit_counters};
 pub use lease::Lease;
-pub use reservation::Reservation;
+pub use reservation::{Reservation, ReservedIn};
 
 use crate::Time;
 use crate::budgets::keys::{COUNTER_SHAPE, PERIOD_SHAPE};
@@ -239,11 +240,19 @@ impl Budget {
 
     /// Returns the number of unclaimed units, which is negative if the budget is oversubscribed.
     fn remaining(&self, replica: &Replica, period: Period) -> i128 {
-        let taken = PnCounter::view(replica.value(&self.counter(period), &COUNTER_SHAPE)).value();
-        match self.supply {
-            Supply::Stock => taken,
-            Supply::Every { limit, .. } => taken + i128::from(limit),
-        }
+        let supplied = match (self.supply, period) {
+            (Supply::Every { limit, .. }, _) => i128::from(limit),
+            (Supply::Stock, Period::Stock(period)) if holds!("failed-count-carries-permits") => {
+                let origin = self.carried_from(replica, period);
+                origin.map_or(0, |origin| self.counter_value(replica, origin))
+            }
+            (Supply::Stock, _) => 0,
+        };
+        supplied + self.counter_value(replica, period)
+    }
+
+    fn counter_value(&self, replica: &Replica, period: Period) -> i128 {
+        PnCounter::view(replica.value(&self.counter(period), &COUNTER_SHAPE)).value()
     }
 
     fn add(

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use crdt_core::ReplicaId;
 
-use crate::budgets::Period;
+use crate::budgets::{Period, StockPeriod};
 
 /// The unfinished reservations of one lease. Atomic, so that finishing one takes no lock.
 #[derive(Debug, Default)]
@@ -27,6 +27,10 @@ impl Reserved {
         self.is_awaited.store(is_awaited, SeqCst);
     }
 }
+
+/// The period of a stock in which a [`Reservation`] was made.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ReservedIn(pub(super) StockPeriod);
 
 /// Units taken with [`Lease::reserve`](crate::Lease::reserve). They count as spent, and a recount
 /// of the stock's inventory waits until the reservation is finished, refunded or dropped.
@@ -54,6 +58,14 @@ impl Reservation {
     /// Returns the number of units that are still reserved.
     pub fn units(&self) -> u64 {
         self.units
+    }
+
+    /// Returns the period of the reservation, or `None` for a rate limit.
+    pub fn reserved_in(&self) -> Option<ReservedIn> {
+        match self.claimed_under {
+            (_, Period::Stock(period)) => Some(ReservedIn(period)),
+            (_, Period::Window { .. }) => None,
+        }
     }
 
     /// Leaves the units spent for good. Returns `true` if the lease should be

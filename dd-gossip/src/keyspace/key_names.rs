@@ -22,6 +22,8 @@ pub(crate) const GAPS: &[u8] = b"\0gaps";
 pub(crate) const STOCKS: &[u8] = b"\0stocks";
 /// The key that records how many units of each inventory budget each process holds.
 pub(crate) const HOLDINGS: &[u8] = b"\0holdings";
+/// The key that lists the stocks whose units were carried over by a failed count.
+pub(crate) const CARRIED: &[u8] = b"\0carried";
 /// The key that lists the rate limits that may grant units again after the latest possible loss of
 /// confirmed writes.
 pub(crate) const REOPENED: &[u8] = b"\0reopened";

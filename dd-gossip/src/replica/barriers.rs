@@ -7,6 +7,11 @@ use crate::replica::quorum::{Confirm, Refresh, TooManyBarriers};
 use crate::{Consistency, NodeId, Time};
 
 impl Replica {
+    /// Returns the number of pending confirmations and refreshes.
+    pub(crate) fn barrier_count(&self) -> usize {
+        self.quorum.barrier_count()
+    }
+
     /// Starts waiting until `needed` nodes, including this one, have all of this replica's writes
     /// so far. The caller must release the barrier with [`end_confirm`](Self::end_confirm).
     ///

@@ -62,6 +62,20 @@ impl Replica {
         self.core.may_anybody_return()
     }
 
+    /// Returns `true` if `node` was removed and may still return.
+    pub(crate) fn may_return(&self, node: &NodeId) -> bool {
+        self.core
+            .peers
+            .get(node)
+            .is_some_and(|peer| peer.may_return)
+    }
+
+    /// Returns the number of other members that are connected.
+    pub fn connected_members(&self) -> usize {
+        let members = self.core.peers.values().filter(|peer| peer.member);
+        members.filter(|peer| !peer.is_absent()).count()
+    }
+
     /// Returns what is known about the process that writes as `replica`.
     pub(crate) fn liveness(&self, replica: ReplicaId) -> Liveness<'_> {
         self.core.liveness(replica)

@@ -159,14 +159,6 @@ impl Running {
         }
     }
 
-    /// Periodically renews the node's certificate, if it is derived from `--secret-file`.
-    pub(crate) async fn renew_periodically(&self) -> Infallible {
-        match &self.secret_file {
-            Some(secret_file) => secret_file.renew_periodically(&self.cluster).await,
-            None => std::future::pending().await,
-        }
-    }
-
     fn reload_files(&self) -> Result<(), Failure> {
         let servers = self.servers.lock();
         let passwords = || {

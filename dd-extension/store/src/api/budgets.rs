@@ -5,7 +5,7 @@ use std::time::Duration;
 use dd_gossip::{Budget, Consistency, Lease, Supply};
 
 use crate::api::Store;
-use crate::api::permit::{Permit, ReserveError};
+use crate::api::permit::{Permit, Refund, ReserveError};
 use crate::error::{SpendError, StoreError};
 use crate::state::departure::OpenPermit;
 use crate::state::leases::{SharedLease, SpendStep, Take};
@@ -81,6 +81,10 @@ impl Budgets {
 pub struct OpenBudgets {
     pub(super) store: Store,
     family: Budgets,
+    /// How long a count waits for permits.
+    pub(super) count_timeout: Duration,
+    /// Whether a count goes ahead although a removed node may return.
+    pub(super) ignores_removed: bool,
 }
 
 impl Store {
@@ -116,6 +120,8 @@ impl Store {
         Ok(OpenBudgets {
             store: self.clone(),
             family: *family,
+            count_timeout: self.inner.barriers.timeout,
+            ignores_removed: false,
         })
     }
 }
@@ -138,15 +144,25 @@ impl OpenBudgets {
     /// Like [`spend`](Self::spend), but returns a [`Permit`] to hold while you record the sale, and
     /// explains a refusal in detail.
     ///
+    /// This sale loses no units if its future is dropped, as a handler is when its client
+    /// disconnects:
+    ///
     /// ```no_run
+    /// # async fn authorize_payment() -> std::io::Result<()> { Ok(()) }
     /// # async fn record_sale() -> std::io::Result<()> { Ok(()) }
     /// # use dd_extension::OpenBudgets;
     /// # async fn example(tickets: OpenBudgets) -> Result<(), Box<dyn std::error::Error>> {
-    /// let permit = tickets.reserve("gala", 2).await?;
-    /// match record_sale().await {
-    ///     Ok(()) => permit.commit(),
-    ///     Err(_) => permit.cancel()?,
-    /// }
+    /// let mut permit = tickets.reserve("gala", 2).await?.cancel_on_drop();
+    /// authorize_payment().await?;
+    /// permit.disarm();
+    /// // A task runs to its end even if the handler is dropped.
+    /// let sale = tokio::spawn(async move {
+    ///     match record_sale().await {
+    ///         Ok(()) => Ok(permit.commit()),
+    ///         Err(error) => Err(permit.cancel().map_or_else(std::io::Error::other, |()| error)),
+    ///     }
+    /// });
+    /// sale.await??;
     /// # Ok(())
     /// # }
     /// ```
@@ -167,9 +183,37 @@ impl OpenBudgets {
                 lease,
                 reservation,
                 _open: open,
+                cancels_on_drop: false,
             }),
             Err(error) => Err(self.store.explain(&budget, units, error).await),
         }
+    }
+
+    /// Starts to return `units` to a stock, for a refund or for new inventory. Update your own
+    /// records next, and then [commit](Refund::commit). A recount waits in between, so it neither
+    /// misses the units nor counts them twice.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ReserveError::Counting`] during a recount, and [`ReserveError::Uncounted`] if
+    /// `name` is not a stock on sale. Leave your records unchanged then, and try again later.
+    pub fn begin_refund(&self, name: &str, units: u64) -> Result<Refund, ReserveError> {
+        self.store.check()?;
+        let (store, budget) = (&self.store.inner, self.budget(name));
+        let open = OpenPermit::new(store)?;
+        let lease = store.lease(&budget);
+        let Some(reservation) = store.begin_refund(&lease, units)? else {
+            let state = budget.stock_state(&store.replica.read());
+            return Err(ReserveError::closed(state));
+        };
+        Ok(Refund(Permit {
+            store: self.store.clone(),
+            budget,
+            lease,
+            reservation,
+            _open: Some(open),
+            cancels_on_drop: false,
+        }))
     }
 
     /// Spends `units` from this node's lease, without waiting. If the lease is too small, returns
@@ -213,7 +257,8 @@ impl OpenBudgets {
     /// Adds new or refunded units to a stock. Returns false if the stock's remaining quantity is
     /// unknown, so that it must first be created or recounted.
     ///
-    /// Add the units first, and update your own records afterwards.
+    /// A concurrent recount can discard these units, or count them twice. If you recount the stock,
+    /// use [`begin_refund`](Self::begin_refund) instead.
     ///
     /// # Errors
     ///

@@ -390,6 +390,11 @@ impl ByteStore {
         self.0.inner.replica.read().nodes().saturating_sub(1)
     }
 
+    /// Returns the number of other members that this node is connected to.
+    pub fn connected_members(&self) -> usize {
+        self.0.inner.replica.read().connected_members()
+    }
+
     /// Returns whether this node is partway through a long sync with a peer, and how many such
     /// syncs have started. During one, reads may see a write without the writes that it depends on.
     pub fn syncing(&self) -> (bool, u64) {

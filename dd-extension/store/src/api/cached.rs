@@ -6,8 +6,9 @@ use std::sync::Arc;
 use crdt_core::kernel::{Node, NodeRef};
 use crdt_core::{Crdt, Name, Shape};
 use dd_gossip::KeyVersion;
+use parking_lot::RwLock;
 
-use crate::api::Store;
+use crate::api::{Store, reentrancy};
 use crate::error::StoreError;
 use crate::key::Key;
 use crate::state::reads::has_passed;
@@ -17,7 +18,8 @@ type Decode<V> = dyn Fn(Option<NodeRef<'_>>) -> V + Send + Sync;
 /// The decoded value of one key, which is never out of date. Created by [`Store::cached`].
 ///
 /// While the key is unchanged, [`get`](Self::get) takes no lock and writes no shared memory, so it
-/// scales across cores. Give each thread or task its own clone, and keep it.
+/// scales across cores. Give each thread or task its own clone, and keep it. State that is cloned
+/// for every request, such as axum's `State`, needs a [`SharedCached`] instead.
 ///
 /// # Guarantees
 ///
@@ -43,6 +45,13 @@ pub struct Cached<V> {
     reading: Reading,
     value: V,
 }
+
+/// A [`Cached`] value that is read through `&self`. Created by [`Store::cached_shared`].
+///
+/// All clones share one decoded value, so a change is decoded once, however often the handle is
+/// cloned. Use it in the state of a web service. It has the guarantees of `Cached`, but
+/// [`get`](Self::get) takes a read lock of its own.
+pub struct SharedCached<V>(Arc<RwLock<Cached<Arc<V>>>>);
 
 /// The store and key from which a cached value is read.
 #[derive(Clone)]
@@ -110,6 +119,52 @@ impl Store {
             reading,
         })
     }
+
+    /// Like [`cached`](Self::cached), but returns a handle that tasks can share. Other calls of its
+    /// [`get`](SharedCached::get) wait while `decode` runs.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`cached`](Self::cached).
+    pub fn cached_shared<T: Crdt, V>(
+        &self,
+        key: &Key<T>,
+        decode: impl Fn(T::View<'_>) -> V + Send + Sync + 'static,
+    ) -> Result<SharedCached<V>, StoreError> {
+        let cached = self.cached(key, move |view| Arc::new(decode(view)))?;
+        Ok(SharedCached(Arc::new(RwLock::new(cached))))
+    }
+}
+
+impl<V> SharedCached<V> {
+    /// Returns the current value.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Cached::get`].
+    pub fn get(&self) -> Result<Arc<V>, StoreError> {
+        // Check before locking: a thread that holds our lock may be waiting for the caller's update.
+        reentrancy::check_outside()?;
+        let cached = self.0.read();
+        cached.source.store.check()?;
+        if cached.is_current() {
+            return Ok(Arc::clone(&cached.value));
+        }
+        drop(cached);
+        self.0.write().get().map(Arc::clone)
+    }
+}
+
+impl<V> Clone for SharedCached<V> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+}
+
+impl<V> fmt::Debug for SharedCached<V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("SharedCached").field(&self.0).finish()
+    }
 }
 
 impl<V> Cached<V> {
@@ -122,12 +177,16 @@ impl<V> Cached<V> {
     #[inline]
     pub fn get(&mut self) -> Result<&V, StoreError> {
         self.source.store.check()?;
-        let is_current = self.reading.version == Some(self.source.version.load())
-            && self.reading.is_expired == has_passed(self.reading.deadline);
-        if !is_current {
+        if !self.is_current() {
             self.refresh();
         }
         Ok(&self.value)
+    }
+
+    #[inline]
+    fn is_current(&self) -> bool {
+        self.reading.version == Some(self.source.version.load())
+            && self.reading.is_expired == has_passed(self.reading.deadline)
     }
 
     #[cold]

@@ -37,18 +37,18 @@ pub enum CountBudgetError {
     Members(#[from] BarrierError),
     /// A removed node may still return, having spent units in the meantime.
     #[error(
-        "a removed node may still be running and spending its leased units: count after it has \
-         left, or one day after its removal"
+        "a removed node may still be running and spending its leased units: make sure that it has \
+         stopped and count with `assume_removed_stopped`, or count one day after its removal"
     )]
     Removed,
     /// Another recount of the stock superseded this one, or the store rejected the write.
     #[error(transparent)]
     Count(#[from] CountError),
     /// [Permits](crate::Permit) for sales in progress were not committed, cancelled or dropped
-    /// within [`StoreConfig::deadline`](crate::StoreConfig::deadline).
+    /// within the [timeout](OpenBudgets::count_timeout).
     #[error(
-        "permits on {} were not committed or cancelled in time: count again, and do not hold a \
-         permit while counting",
+        "permits on {} were not committed or cancelled in time: count again with a longer \
+         `count_timeout`, and do not hold a permit while counting",
         listed(.nodes)
     )]
     Permits {
@@ -69,6 +69,27 @@ pub enum TryCountError<E> {
 }
 
 impl OpenBudgets {
+    /// Returns a handle whose [counts](Self::count) wait up to `timeout` for open permits. Sales
+    /// pause meanwhile. Choose more than your slowest sale takes. The default is
+    /// [`StoreConfig::deadline`](crate::StoreConfig::deadline).
+    #[must_use]
+    pub fn count_timeout(&self, timeout: Duration) -> Self {
+        let mut handle = self.clone();
+        handle.count_timeout = timeout;
+        handle
+    }
+
+    /// Returns a handle whose [counts](Self::count) don't wait a day for removed members.
+    ///
+    /// Use it only if you know that their processes have ended, as with deleted pods. One that is
+    /// merely partitioned keeps selling its lease, and the count would sell those units again.
+    #[must_use]
+    pub fn assume_removed_stopped(&self) -> Self {
+        let mut handle = self.clone();
+        handle.ignores_removed = true;
+        handle
+    }
+
     /// Creates the stock `name` with `units`, unless it exists. Returns whether this call wrote it.
     ///
     /// It is safe to call this on every node at every start. It never changes an existing stock,
@@ -181,7 +202,7 @@ impl OpenBudgets {
             };
             return Ok(handle.write_to_majority(reopen).await?);
         }
-        let counting = CountGuard::close(handle, budget).await?;
+        let counting = CountGuard::close(self, budget).await?;
         let units = match left().await {
             Ok(units) => units,
             Err(error) => {
@@ -207,7 +228,7 @@ impl OpenBudgets {
         if budget.supply != Supply::Stock {
             return Ok(());
         }
-        let counting = CountGuard::close(handle, budget).await?;
+        let counting = CountGuard::close(self, budget).await?;
         let remove =
             |count: Count, replica: &mut Replica| count.remove(replica, handle.inner.now(), wall());
         counting.complete(remove).await
@@ -270,12 +291,19 @@ struct CountGuard {
 impl CountGuard {
     /// Closes the stock to spending, and waits until no node can spend from it or holds a permit
     /// for a sale in progress.
-    async fn close(handle: &Store, budget: Budget) -> Result<Self, CountBudgetError> {
+    async fn close(budgets: &OpenBudgets, budget: Budget) -> Result<Self, CountBudgetError> {
+        let handle = &budgets.store;
         // Check first that all members respond, so that an absent one does not interrupt spending.
         handle.refreshed(Consistency::All).await?;
-        let begin = |replica: &mut Replica| match Count::awaits_removed(replica, &budget) {
-            true => Err(CountBudgetError::Removed),
-            false => Ok(Count::begin(replica, handle.inner.now(), wall(), budget)?),
+        let begin = |replica: &mut Replica| {
+            if !budgets.ignores_removed && Count::awaits_removed(replica, &budget) {
+                return Err(CountBudgetError::Removed);
+            }
+            let mut count = Count::begin(replica, handle.inner.now(), wall(), budget)?;
+            if budgets.ignores_removed {
+                count.ignore_removed();
+            }
+            Ok(count)
         };
         let mut guard = Self {
             store: handle.clone(),
@@ -283,7 +311,7 @@ impl CountGuard {
             has_all_claims: false,
             is_draining: true,
         };
-        let drained = guard.drain().await;
+        let drained = guard.drain(budgets.count_timeout).await;
         guard.is_draining = false;
         match drained {
             Ok(()) => Ok(guard),
@@ -294,7 +322,7 @@ impl CountGuard {
         }
     }
 
-    async fn drain(&mut self) -> Result<(), CountBudgetError> {
+    async fn drain(&mut self, permit_timeout: Duration) -> Result<(), CountBudgetError> {
         let (handle, Some(count)) = (&self.store, &self.count) else {
             return Ok(());
         };
@@ -315,7 +343,7 @@ impl CountGuard {
             (checked, nodes) = (count.check(replica), count.awaited_nodes(replica));
             checked.is_err() || nodes.is_empty()
         };
-        match handle.wait_until(timeout, is_finished).await? {
+        match handle.wait_until(permit_timeout, is_finished).await? {
             true => Ok(checked?),
             false => Err(CountBudgetError::Permits { nodes }),
         }
@@ -372,9 +400,10 @@ impl Drop for CountGuard {
                 has_all_claims: self.has_all_claims,
                 is_draining: false,
             };
+            let timeout = store.barriers.timeout;
             let reopen = async move {
-                if let Err(error) = rest.drain().await {
-                    log!(warn, %error, "a cancelled count writes off units; count the stock again");
+                if let Err(error) = rest.drain(timeout).await {
+                    log!(warn, %error, "a cancelled count may write off units; count the stock again");
                 }
                 rest.abandon().await;
             };

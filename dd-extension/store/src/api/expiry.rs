@@ -2,6 +2,8 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use crdt_core::Crdt;
+
 use crate::api::Store;
 use crate::api::transaction::Transaction;
 use crate::error::StoreError;
@@ -43,6 +45,40 @@ impl Transaction<'_> {
 }
 
 impl Store {
+    /// Like [`update`](Self::update), but also makes the key [expire](Self::expire_at) after `ttl`,
+    /// replacing any earlier deadline. No node ever has the value without its deadline.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use dd_extension::{Keys, Store, StoreError, types::LwwRegister};
+    /// const TOKENS: Keys<LwwRegister<String>> = Keys::with_prefix("token/");
+    ///
+    /// # fn example(store: Store) -> Result<(), StoreError> {
+    /// let hour = Duration::from_secs(3600);
+    /// store.update_with_ttl(&TOKENS.key("ann"), hour, |token| token.set("secret"))?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`update`](Self::update).
+    #[doc(alias("TTL", "expire", "SETEX"))]
+    pub fn update_with_ttl<T: Crdt, R>(
+        &self,
+        key: &Key<T>,
+        ttl: Duration,
+        update: impl FnOnce(&mut T::Edit<'_>) -> R,
+    ) -> Result<R, StoreError> {
+        // A TTL beyond the range of the clock never ends.
+        let deadline = self.now().checked_add(ttl);
+        self.update_together(|tx| {
+            let result = update(&mut tx.edit(key));
+            tx.expire_at(key, deadline);
+            result
+        })
+    }
+
     /// Sets the time at which the value at `key` expires, or clears the deadline if `at` is `None`.
     /// Returns true if the key has a value.
     ///

@@ -16,7 +16,10 @@ use crate::state::leases::SharedLease;
 /// the remaining units, on any node, waits for the permit, and so does
 /// [`Cluster::leave`](crate::Cluster::leave). Dropping the permit leaves the units spent, like
 /// [`commit`](Self::commit), because the sale may have been recorded. Only [`cancel`](Self::cancel)
-/// returns the units.
+/// returns the units. The node reports dropped permits as a [note](crate::ProblemKind::PermitsDropped).
+///
+/// A web server drops a handler when its client disconnects, so call
+/// [`cancel_on_drop`](Self::cancel_on_drop) there. See [`reserve`](crate::OpenBudgets::reserve).
 #[must_use = "dropping the permit spends the units, and lets a count go ahead"]
 pub struct Permit {
     pub(super) store: Store,
@@ -25,6 +28,7 @@ pub struct Permit {
     pub(super) reservation: Reservation,
     /// `None` for a rate limit, which no recount waits for.
     pub(super) _open: Option<OpenPermit>,
+    pub(super) cancels_on_drop: bool,
 }
 
 impl Permit {
@@ -34,7 +38,21 @@ impl Permit {
     }
 
     /// Leaves the units spent. Call this once the sale is recorded.
-    pub fn commit(self) {}
+    pub fn commit(mut self) {
+        self.finish();
+    }
+
+    /// Makes dropping the permit return the units, until you call [`disarm`](Self::disarm).
+    pub fn cancel_on_drop(mut self) -> Self {
+        self.cancels_on_drop = true;
+        self
+    }
+
+    /// Makes dropping the permit leave the units spent again. Call this before you start to record
+    /// the sale, because an interrupted write may still take effect.
+    pub fn disarm(&mut self) {
+        self.cancels_on_drop = false;
+    }
 
     /// Returns the units to the budget. Call this only if the sale is certainly not recorded.
     ///
@@ -43,19 +61,58 @@ impl Permit {
     /// Returns a [`StoreError`] if the store has stopped or rejects the write, or this is called
     /// from inside a store closure. The units then stay spent until the budget is next recounted.
     pub fn cancel(mut self) -> Result<(), StoreError> {
+        self.disarm();
+        self.return_units()
+    }
+
+    fn return_units(&mut self) -> Result<(), StoreError> {
         self.store.check()?;
-        Ok(self
-            .store
-            .inner
-            .refund(&self.lease, &mut self.reservation)?)
+        let store = &self.store.inner;
+        Ok(store.refund(&self.lease, &mut self.reservation)?)
+    }
+
+    fn finish(&mut self) {
+        if self.reservation.finish() {
+            self.store.inner.leases.schedule(&self.budget);
+        }
     }
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        if self.reservation.finish() {
-            self.store.inner.leases.schedule(&self.budget);
+        let units = self.units();
+        if units == 0 || self.cancels_on_drop && self.return_units().is_ok() {
+            return;
         }
+        if let Some(period) = self.reservation.reserved_in() {
+            let leases = &self.store.inner.leases;
+            leases.record_dropped(&self.budget, period, units);
+        }
+        self.finish();
+    }
+}
+
+/// Units that are being [refunded](crate::OpenBudgets::begin_refund) to a stock.
+///
+/// A recount waits for it as for a [`Permit`]. Dropping it adds no units, because the refund may
+/// not have been recorded, and is reported like a dropped permit.
+#[derive(Debug)]
+#[must_use = "only `commit` adds the units"]
+pub struct Refund(pub(super) Permit);
+
+impl Refund {
+    /// Puts the units back on sale. Call this once the refund is recorded.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Permit::cancel`]. The next recount then recovers the units.
+    pub fn commit(self) -> Result<(), StoreError> {
+        self.0.cancel()
+    }
+
+    /// Leaves the units sold. Call this if the refund was not recorded.
+    pub fn cancel(self) {
+        self.0.commit();
     }
 }
 
@@ -117,6 +174,18 @@ pub enum ReserveError {
     Store(#[from] StoreError),
 }
 
+impl ReserveError {
+    /// Returns the error for a stock that was not on sale, and is now in `state`.
+    pub(super) fn closed(state: StockState) -> Self {
+        match state {
+            // `Open` means that the recount that blocked this request has since finished. The
+            // caller should retry, just as during a recount.
+            StockState::Counting | StockState::Open => Self::Counting,
+            _ => Self::Uncounted,
+        }
+    }
+}
+
 impl Store {
     /// Converts `error`, from a failed request for `units` of `budget`, into a more detailed error.
     pub(super) async fn explain(
@@ -132,12 +201,7 @@ impl Store {
             SpendError::CutOff => return ReserveError::CutOff,
             SpendError::Store(error) => return ReserveError::Store(error),
             SpendError::Uncounted => {
-                return match budget.stock_state(&store.replica.read()) {
-                    // `Open` means that the recount that blocked this request has since finished.
-                    // The caller should retry, just as during a recount.
-                    StockState::Counting | StockState::Open => ReserveError::Counting,
-                    _ => ReserveError::Uncounted,
-                };
+                return ReserveError::closed(budget.stock_state(&store.replica.read()));
             }
         };
         if until.is_some() {

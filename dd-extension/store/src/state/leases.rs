@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use crdt_core::Name;
 use dd_gossip::{
-    Budget, Changed, ClaimOutcome, Consistency, Lease, Replica, Reservation, Supply, Time,
-    UpdateError,
+    Budget, Changed, ClaimOutcome, Consistency, Lease, Replica, Reservation, ReservedIn, Supply,
+    Time, UpdateError,
 };
 use parking_lot::Mutex;
 use tokio::time::sleep_until;
@@ -26,6 +26,9 @@ const LEASE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// would take seconds during a partition. A dropped connection recovers in less time than this.
 const PARTITION_THRESHOLD: Duration = Duration::from_secs(1);
 
+/// Maximum number of stocks for which dropped permits are reported.
+const MAX_DROPPED: usize = 4096;
+
 pub(crate) type SharedLease = Arc<Mutex<Lease>>;
 
 /// A way to take units from a lease, such as [`Lease::reserve`].
@@ -40,6 +43,8 @@ pub(crate) struct BudgetLeases {
     due: Arc<DirtyKeys>,
     /// Set when the node stops or leaves, to prevent new leases. Read while holding a lease's lock.
     is_closed: AtomicBool,
+    /// The units of the permits that were neither committed nor cancelled.
+    dropped: Mutex<BTreeMap<(Budget, ReservedIn), u64>>,
 }
 
 /// Returns the key prefix of the counters of `budget`.
@@ -50,6 +55,28 @@ fn counter_prefix(budget: &Budget) -> Name {
 impl BudgetLeases {
     fn is_closed(&self) -> bool {
         self.is_closed.load(Ordering::Acquire)
+    }
+
+    /// Records that a permit for `units` of `budget` was dropped.
+    pub(crate) fn record_dropped(&self, budget: &Budget, period: ReservedIn, units: u64) {
+        let (mut dropped, key) = (self.dropped.lock(), (budget.clone(), period));
+        if dropped.len() == MAX_DROPPED && !dropped.contains_key(&key) {
+            dropped.pop_first();
+        }
+        let total = dropped.entry(key).or_default();
+        *total = total.saturating_add(units);
+    }
+
+    /// Returns the units of the permits that were dropped since each stock's last count, by key.
+    pub(crate) fn dropped(&self, replica: &Replica) -> BTreeMap<Vec<u8>, u64> {
+        let mut dropped = self.dropped.lock();
+        dropped.retain(|(budget, period), _| !budget.is_counted_since(replica, *period));
+        let mut totals = BTreeMap::<_, u64>::new();
+        for ((budget, _), units) in &*dropped {
+            let total = totals.entry(budget.key.clone()).or_default();
+            *total = total.saturating_add(*units);
+        }
+        totals
     }
 
     /// Makes the lease task poll the lease of `budget`.
@@ -184,6 +211,18 @@ impl Inner {
             self.leases.schedule(lease.budget());
         }
         is_requested
+    }
+
+    /// Announces a refund of `units`. See [`Lease::begin_refund`].
+    pub(crate) fn begin_refund(
+        &self,
+        lease: &Mutex<Lease>,
+        units: u64,
+    ) -> Result<Option<Reservation>, StoreError> {
+        let (mut lease, mut replica) = (lease.lock(), self.lock_for_update()?);
+        let begun = lease.begin_refund(&mut replica, self.now(), wall(), units);
+        self.wake_after(&replica);
+        Ok(begun?)
     }
 
     /// Refunds the units of `reservation`, which was taken from `lease`.

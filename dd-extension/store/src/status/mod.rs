@@ -74,7 +74,7 @@ const MAX_PREFIXES: usize = 32;
 /// | `memory_in_use_bytes`, `memory_limit_bytes` | the size of the stored data, and its [limit](crate::MaxMemory) or null |
 /// | `memory_bytes`, `memory_ceiling_bytes` | the resident memory of this process (null if the OS does not report it), and its ceiling or null |
 /// | `out_of_memory` | the members that are out of memory |
-/// | `stocks` | keys of `uncounted` stocks, and pairs of key and units that are `written_off` or `unreachable`: [`StockStatus`] |
+/// | `stocks` | keys of `uncounted` stocks, and pairs of key and units that are `written_off`, `unreachable` or `dropped`: [`StockStatus`] |
 /// | `barriers` | the number of finished barriers that succeeded (`reached`) and failed (`missed`), and their total waiting time (`waited_ms`) |
 /// | `records` | tombstones: `kept`, `awaited` by node, `awaited_of_counters`, `forgotten` |
 /// | `traffic`, `transport`, `sessions`, `frames_refused`, `scrubs`, `sealed` | counters since startup |
@@ -236,7 +236,8 @@ impl Store {
     }
 
     /// Returns the problems of this node and its cluster, most urgent first, each with a suggested
-    /// fix. The list is empty if all is well. See [`StoreStatus::problems`].
+    /// fix. A healthy node has only [notes](crate::Severity::Note), if any.
+    /// See [`StoreStatus::problems`].
     ///
     /// # Errors
     ///
@@ -270,7 +271,7 @@ impl StoreStatus {
             .collect();
         let count_awaited = replica.defer_tombstones_awaited(store.now());
         let expired_values_kept = replica.expired_values_kept();
-        let stocks = StockStatus::of(&replica, store.now());
+        let stocks = StockStatus::of(store, &replica);
         let disk = DiskStatus::of(store, &replica);
         let profiles = NodeProfile::all(store, &replica);
         let out_of_memory = replica.out_of_memory().cloned().collect();

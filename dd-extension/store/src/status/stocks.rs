@@ -1,8 +1,9 @@
 //! The stocks (budgets that are not refilled) that need attention, for the status report.
 
-use dd_gossip::{Budget, Replica, StockState, Time};
+use dd_gossip::{Budget, Replica, StockState};
 
 use crate::key::text::key_text;
+use crate::state::Inner;
 
 /// The [stocks](crate::Budgets::stock) whose units cannot all be sold, by key. Only the first 4096
 /// stocks are examined. Numbers of units are upper bounds.
@@ -15,11 +16,17 @@ pub struct StockStatus {
     pub written_off: Vec<(String, u64)>,
     /// Units held by nodes that are down or partitioned.
     pub unreachable: Vec<(String, u64)>,
+    /// Units of the [permits](crate::Permit) that this process has dropped since the last count.
+    /// They are spent, but their sales may not have been recorded.
+    pub dropped: Vec<(String, u64)>,
 }
 
 impl StockStatus {
-    pub(super) fn of(replica: &Replica, now: Time) -> Self {
-        let mut status = Self::default();
+    pub(super) fn of(store: &Inner, replica: &Replica) -> Self {
+        let (mut status, now) = (Self::default(), store.now());
+        for (key, units) in store.leases.dropped(replica) {
+            status.dropped.push((key_text(&key).into_owned(), units));
+        }
         for stock in Budget::stocks(replica) {
             let key = || key_text(&stock.key).into_owned();
             if matches!(

@@ -166,6 +166,11 @@ impl Quorum {
         self.refresh_count() > 0
     }
 
+    /// Returns the number of pending confirmations and quorum reads.
+    pub(crate) fn barrier_count(&self) -> usize {
+        self.confirmations.len() + self.refresh_count()
+    }
+
     fn refresh_count(&self) -> usize {
         self.refreshes.len() - usize::from(!self.votes)
     }

@@ -11,6 +11,7 @@
 
 use std::fmt;
 use std::num::NonZeroU32;
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use dd_gossip::{ClusterId, NodeId};
@@ -48,9 +49,10 @@ const ITERATIONS: NonZeroU32 = NonZeroU32::new(100_000).expect("the number is no
 /// let identity = secret.identity(&"a".parse().unwrap()).unwrap();
 /// assert_eq!(identity.cluster().as_str(), "shop");
 /// ```
+#[derive(Clone)]
 pub struct SharedSecret {
     cluster: ClusterId,
-    roots: Vec<Root>,
+    roots: Arc<[Root]>,
 }
 
 /// The root authority of one secret.
@@ -88,8 +90,8 @@ impl SharedSecret {
         })
     }
 
-    /// Creates an identity for `node` with a new key, valid for one year. To renew it, call this
-    /// again.
+    /// Creates an identity for `node` with a new key, valid for one year. A node that is given the
+    /// secret itself, with `ClusterConfig::secret`, renews its identity automatically.
     ///
     /// # Errors
     ///
@@ -127,7 +129,7 @@ impl SharedSecret {
         }
         let issuer = Issuer::new(intermediate.clone(), KeyPair::generate()?);
         let mut chain = vec![own.signed_by(key, &issuer)?.der().clone()];
-        for root in &self.roots {
+        for root in self.roots.iter() {
             let signed = intermediate.signed_by(issuer.key(), &root.issuer)?;
             chain.push(signed.der().clone());
         }

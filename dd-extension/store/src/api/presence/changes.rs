@@ -19,8 +19,9 @@ use crate::api::subscription::SubscriptionAll;
 use crate::closer::{CloseSignal, Closer};
 use crate::state::Inner;
 
-/// A user has entered or left a room.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// A user has entered or left a room. In JSON, this is `{"joined":"ann"}` or `{"left":"ann"}`.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[serde(rename_all = "snake_case")]
 pub enum PresenceChange {
     /// The user has a connection to the room, and had none before.
     Joined(String),

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use dd_gossip::{Region, SwimTiming};
-use dd_transport_quic::{Identity, QuicConfig};
+use dd_gossip::{NodeId, Region, SwimTiming};
+use dd_transport_quic::{Identity, QuicConfig, SharedSecret};
 use tokio::sync::watch;
 
 /// Configuration for joining a cluster: the listen address, the identity and how to find other
@@ -29,6 +29,8 @@ use tokio::sync::watch;
 pub struct ClusterConfig {
     pub(crate) quic: QuicConfig,
     pub(crate) identity: Option<Identity>,
+    /// Takes precedence over `identity`.
+    pub(crate) secret: Option<(SharedSecret, NodeId)>,
     pub(crate) seeds: Vec<String>,
     pub(crate) peers: Vec<(String, String)>,
     pub(crate) advertise: Option<String>,
@@ -46,6 +48,7 @@ impl ClusterConfig {
         Self {
             quic: QuicConfig::new(listen),
             identity: None,
+            secret: None,
             seeds: Vec::new(),
             peers: Vec::new(),
             advertise: None,
@@ -65,7 +68,15 @@ impl ClusterConfig {
     /// [`Cluster::valid_until`](crate::Cluster::valid_until) returns the expiry time.
     #[must_use]
     pub fn identity(mut self, identity: Identity) -> Self {
-        self.identity = Some(identity);
+        (self.identity, self.secret) = (Some(identity), None);
+        self
+    }
+
+    /// Derives the identity of `node` from the cluster's shared `secret`, and renews it every day.
+    /// Use this instead of [`identity`](Self::identity).
+    #[must_use]
+    pub fn secret(mut self, secret: SharedSecret, node: NodeId) -> Self {
+        self.secret = Some((secret, node));
         self
     }
 
@@ -82,10 +93,11 @@ impl ClusterConfig {
     /// Sets the cluster size for [`Cluster::join_or_bootstrap`](crate::Cluster::join_or_bootstrap).
     /// Use the same number on every node.
     ///
-    /// This also lets new nodes replace lost ones. While at least `nodes` nodes respond, and at
-    /// least two, a member that is down is removed immediately and no longer counts towards
-    /// majorities. Otherwise it counts until it is [removed](crate::Cluster::remove) manually, so
-    /// pods that come back under new names would eventually make a majority unreachable.
+    /// This also lets new nodes replace lost ones. Once at least `nodes` nodes, and at least two,
+    /// have responded for a minute, a member that is down is removed and no longer counts towards
+    /// majorities. They must include most of the members that it knew. Otherwise it counts until it
+    /// is [removed](crate::Cluster::remove) manually, so pods that come back under new names should
+    /// [leave](crate::Cluster::leave) when they stop.
     ///
     /// Raise the number before growing the cluster. If it is too low, a node that is only
     /// partitioned is removed too, and its unreplicated writes are lost unless it returns within a

@@ -2,26 +2,28 @@
 
 mod advertise;
 pub(crate) mod config;
+mod credentials;
 mod simulated;
 mod validate;
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use crdt_core::holds;
 use dd_gossip::{
     ConfigError, Member, NodeId, ReaderMembership, Region, Swim, SwimTiming, Transport,
 };
-use dd_transport_quic::{Identity, QuicConfig, QuicTransport, Renewal};
+use dd_transport_quic::{Identity, QuicConfig, QuicTransport, SharedSecret};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use crate::cluster::Cluster;
-use crate::cluster::certificate::Validity;
 use crate::cluster::incarnation;
 use crate::cluster::network::NetworkParts;
 use crate::cluster::quic::config::ClusterConfig;
+use crate::cluster::quic::credentials::{Credentials, keep_renewing};
 use crate::data_dir::DataDir;
 use crate::error::{JoinError, RenewError};
 use crate::host;
@@ -40,10 +42,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// The configuration and identity needed to rejoin after a stop.
 pub(crate) struct Rejoin {
     quic: QuicConfig,
-    identity: Mutex<Identity>,
+    credentials: Arc<Mutex<Credentials>>,
     members: Members,
-    /// Handle for renewing the running transport's certificate.
-    renewal: Mutex<Renewal>,
 }
 
 /// What a starting node sets out to do. A node whose data directory lists it as a member resumes
@@ -90,10 +90,10 @@ impl Rejoin {
         before: &[Member],
     ) -> Result<NetworkParts, JoinError> {
         // Hold the lock so that the identity cannot be renewed while we replace the transport.
-        let identity = self.identity.lock();
-        let transport = QuicTransport::bind(identity.clone(), self.quic.clone())?;
-        *self.renewal.lock() = transport.renewal();
-        drop(identity);
+        let mut credentials = self.credentials.lock();
+        let transport = QuicTransport::bind(credentials.identity.clone(), self.quic.clone())?;
+        credentials.renewal = transport.renewal();
+        drop(credentials);
         let initial = InitialMembers::Saved(before);
         self.members.start(Box::new(transport), node, initial)
     }
@@ -311,6 +311,7 @@ impl Cluster {
         let ClusterConfig {
             mut quic,
             identity,
+            secret,
             seeds,
             peers,
             advertise,
@@ -327,7 +328,10 @@ impl Cluster {
             crdt_core::advice("nodes", "--nodes"),
             "must be at least 1",
         )?;
-        let identity = identity.ok_or(JoinError::NoIdentity)?;
+        let identity = match &secret {
+            Some((secret, node)) => secret.identity(node)?,
+            None => identity.ok_or(JoinError::NoIdentity)?,
+        };
         if mode != Mode::Bootstrap && seeds.is_empty() && peers.is_empty() {
             return Err(JoinError::NoSeeds);
         }
@@ -355,7 +359,7 @@ impl Cluster {
             Some(saved_members).filter(|saved_members| saved_members.iter().any(was_member));
         let transport = QuicTransport::bind(identity.clone(), quic.clone())?;
         let local = transport.local_addr();
-        let renewal = Mutex::new(transport.renewal());
+        let renewal = transport.renewal();
         quic.listen = local;
         let members = if peers.is_empty() {
             let advertise = match advertise {
@@ -383,7 +387,6 @@ impl Cluster {
             Members::Listed(peers.collect::<Result<_, JoinError>>()?)
         };
         let id = identity.cluster().clone();
-        let own = identity.clone();
         let initial = match (&saved_members, mode) {
             (Some(saved_members), _) => InitialMembers::Saved(saved_members),
             (None, Mode::Bootstrap) => InitialMembers::OnlyThisNode,
@@ -391,11 +394,15 @@ impl Cluster {
         };
         let parts = members.start(Box::new(transport), &node, initial)?;
         let listed = matches!(members, Members::Listed(_));
+        let credentials = Arc::new(Mutex::new(Credentials {
+            identity,
+            renewal,
+            secret: secret.map(|(secret, _)| (secret, SystemTime::now())),
+        }));
         let rejoin = Rejoin {
             quic,
-            identity: Mutex::new(identity),
+            credentials: Arc::clone(&credentials),
             members,
-            renewal,
         };
         let cluster = Self::new(
             id,
@@ -405,7 +412,9 @@ impl Cluster {
             Some(rejoin),
             parts.membership.as_ref(),
         );
-        cluster.track_certificate(&own);
+        credentials.lock().track(&cluster.certificate());
+        let shared = Arc::downgrade(cluster.shared());
+        tokio::spawn(host::inherit(keep_renewing(credentials, shared)));
         cluster.set_data_dir(folder, saved_members.is_some());
         cluster.drive(parts);
         Ok(match initial {
@@ -424,25 +433,34 @@ impl Cluster {
     /// authorities, then with identities issued by the new one, then with identities that trust
     /// only the new one.
     ///
+    /// A node that used a [secret](ClusterConfig::secret) stops renewing its certificate from it.
+    ///
     /// # Errors
     ///
     /// Returns a [`RenewError`] if the identity is rejected or the cluster uses a custom transport.
     /// The node keeps its current identity.
     pub fn renew(&self, identity: Identity) -> Result<(), RenewError> {
         let rejoin = self.rejoin().ok_or(RenewError::OwnTransport)?;
-        // Hold the lock so that a store that starts concurrently uses the new identity.
-        let mut present = rejoin.identity.lock();
-        rejoin.renewal.lock().renew(&identity)?;
-        self.track_certificate(&identity);
-        *present = identity;
-        Ok(())
+        rejoin
+            .credentials
+            .lock()
+            .renew(identity, &self.certificate())
     }
 
-    /// Starts tracking the expiry of the certificate in `identity`.
-    fn track_certificate(&self, identity: &Identity) {
-        let (renew_from, until) = (identity.renew_from(), identity.valid_until());
-        let validity = Validity::new(self.node().clone(), renew_from, until);
-        *self.shared().certificate.lock() = Some(validity);
+    /// Switches this node to `secret`, from which it then keeps renewing its certificate.
+    ///
+    /// To rotate a [secret](ClusterConfig::secret), first give every node both secrets, and then
+    /// only the new one.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`renew`](Self::renew).
+    pub fn renew_secret(&self, secret: SharedSecret) -> Result<(), RenewError> {
+        let rejoin = self.rejoin().ok_or(RenewError::OwnTransport)?;
+        rejoin
+            .credentials
+            .lock()
+            .derive(secret, &self.certificate())
     }
 
     /// Returns recent refusals and connection failures with their reasons, including entries for

@@ -1,5 +1,7 @@
 //! Problems with who can access the data.
 
+use crdt_core::advice;
+
 use super::{Diagnosis, ProblemKind};
 
 impl Diagnosis<'_> {
@@ -12,8 +14,10 @@ impl Diagnosis<'_> {
             "{local} has no Redis password: anyone who can reach port {port} can read and write \
              all data"
         );
-        let remedy = "Restart the node with --redis-password-file, or with a loopback address for \
-            --redis";
+        let remedy = advice(
+            "Set `RedisConfig::password`, or listen on a loopback address",
+            "Restart the node with --redis-password-file, or with a loopback address for --redis",
+        );
         let problem = self.report(ProblemKind::RedisUnprotected, text, remedy);
         problem.node = Some(local.clone());
     }

@@ -1,7 +1,8 @@
-//! Problems with the stored data: damage, type conflicts and stocks that need a recount.
+//! Problems with the stored data: damage and type conflicts.
+
+use crdt_core::advice;
 
 use super::{Diagnosis, ProblemKind};
-use crate::status::stocks::total_units;
 
 impl Diagnosis<'_> {
     pub(super) fn check_data(&mut self) {
@@ -38,35 +39,13 @@ impl Diagnosis<'_> {
                 discard those writes, or merge them back in";
             let problem = self.report(ProblemKind::SetAside, text, remedy);
             problem.node = Some(status.replica.node.clone());
-            problem.command = Some("dd-node merge-aside".to_owned());
+            problem.command = Some(advice("Store::merge_aside", "dd-node merge-aside").to_owned());
         }
         for key in &status.conflicts {
             let text = format!("the key {key:?} has values of several types");
             let remedy =
                 "Applications disagree about its type: fix one of them, then delete the key";
             self.report(ProblemKind::TypeConflict, text, remedy);
-        }
-    }
-
-    pub(super) fn check_stocks(&mut self) {
-        let stocks = &self.status.stocks;
-        let subject = |first: &str, count: usize| match count - 1 {
-            0 => format!("the stock {first:?}"),
-            more => format!("the stock {first:?} and {more} more"),
-        };
-        if let Some(first) = stocks.uncounted.first() {
-            let subject = subject(first, stocks.uncounted.len());
-            let text = format!("{subject} cannot be sold until a count completes");
-            let remedy = "Unless a count is running, call `count` in the application";
-            self.report(ProblemKind::StockUncounted, text, remedy);
-        }
-        if let Some((first, _)) = stocks.written_off.first() {
-            let subject = subject(first, stocks.written_off.len());
-            let units = total_units(&stocks.written_off);
-            let text = format!("up to {units} units of {subject} were written off");
-            let remedy = "A process ended while it held them. Call `count` in the application to \
-                put the unsold ones back on sale";
-            self.report(ProblemKind::UnitsWrittenOff, text, remedy);
         }
     }
 }

@@ -104,11 +104,13 @@ pub enum ProblemKind {
     CannotCatchUp,
     /// A commit to this node's disk has made no progress for several seconds.
     DiskStalled,
+    /// This process dropped permits of a stock without committing or cancelling them.
+    PermitsDropped,
 }
 
 impl ProblemKind {
     /// All kinds, from most to least urgent.
-    pub(crate) const ALL: [Self; 36] = [
+    pub(crate) const ALL: [Self; 37] = [
         Self::Diverged,
         Self::NoSource,
         Self::CutOff,
@@ -140,6 +142,7 @@ impl ProblemKind {
         Self::StockUncounted,
         Self::UnitsWrittenOff,
         Self::TypeConflict,
+        Self::PermitsDropped,
         Self::CatchingUp,
         Self::StoodStill,
         Self::Suspect,

@@ -10,6 +10,7 @@ mod refusals;
 mod replication;
 mod resources;
 mod secret_files;
+mod stocks;
 
 use std::fmt;
 use std::time::{Duration, SystemTime};
@@ -36,7 +37,7 @@ pub struct Problem {
     pub text: String,
     /// How to fix the problem, in full sentences.
     pub remedy: String,
-    /// A command that applies the remedy, if there is one.
+    /// A command that applies the remedy, if there is one. In an application, it is a Rust call.
     pub command: Option<String>,
 }
 
@@ -60,7 +61,8 @@ impl fmt::Display for Problem {
 
 impl StoreStatus {
     /// Returns all problems, most urgent first, as shown by the status page and `dd-node status`.
-    /// The list is empty if the node is healthy.
+    /// A healthy node has only [notes](Severity::Note), such as `Behind` while writes are in flight,
+    /// so check the [severity](Problem::severity) in a health check.
     ///
     /// ```
     /// # fn example(store: dd_extension::Store) -> Result<(), dd_extension::StoreError> {

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use crdt_core::advice;
 use dd_gossip::{ExpiredValuesKept, MemberState};
 
 use super::{Diagnosis, ProblemKind, format_duration};
@@ -102,8 +103,9 @@ impl Diagnosis<'_> {
         for node in &status.out_of_memory {
             let text = format!("{node} has no memory left");
             let remedy = format!(
-                "Delete data on any node, or restart {node} with a higher --max-memory. Until \
-                 then, all nodes reject writes that grow the store"
+                "Delete data on any node, or restart {node} with a higher {}. Until \
+                 then, all nodes reject writes that grow the store",
+                advice("`StoreConfig::max_memory`", "--max-memory")
             );
             let problem = self.report(ProblemKind::OutOfMemory, text, remedy);
             problem.node = Some(node.clone());
@@ -168,8 +170,9 @@ impl Diagnosis<'_> {
             if node != local && profile.disk_fails && is_up {
                 let text = format!("{node} can't write to its disk");
                 let remedy = format!(
-                    "Run `dd-node status` on {node} to see the cause. Until that is fixed, \
-                     the node keeps its data in memory only"
+                    "{} on {node} to see the cause. Until that is fixed, \
+                     the node keeps its data in memory only",
+                    advice("Call `Store::problems`", "Run `dd-node status`")
                 );
                 self.report(ProblemKind::DiskFails, text, remedy).node = Some(node.clone());
             }
@@ -198,7 +201,7 @@ impl Diagnosis<'_> {
                 text,
                 "Install the new certificate files, then reload them",
             );
-            problem.command = Some("dd-node renew".to_owned());
+            problem.command = Some(advice("Cluster::renew", "dd-node renew").to_owned());
         }
     }
 
@@ -209,7 +212,7 @@ impl Diagnosis<'_> {
         let (cause, fix) = match reason {
             ExpiredValuesKept::Minority => (
                 "it reaches fewer than half of the members",
-                "Bring the other members back, or run `dd-node remove` for those that are gone \
+                "Bring the other members back, or remove those that are gone \
                  permanently",
             ),
             ExpiredValuesKept::ClockDisputed => {
@@ -221,7 +224,7 @@ impl Diagnosis<'_> {
             ),
             _ => (
                 "no majority of the members has agreed with its clock",
-                "Check the clocks. Then bring the other members back, or run `dd-node remove` for \
+                "Check the clocks. Then bring the other members back, or remove \
                  those that are gone permanently",
             ),
         };

@@ -1,0 +1,129 @@
+//! The store inside a web service: shutdown from several tasks, shared handles and conveniences.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use dd_extension::types::{Json, LwwRegister, PnCounter, record};
+use dd_extension::{
+    Cluster, ClusterConfig, Key, Member, MemberState, PresenceChange, SharedSecret, StopError,
+    StoreConfig,
+};
+use dd_testkit::TestCluster;
+use futures::FutureExt;
+use serde_json::json;
+use tokio::time::sleep;
+
+use crate::node::{Node, cluster_id, cluster_over, id, soon};
+use crate::scripted::scripted;
+
+const HITS: Key<PnCounter> = Key::new("hits");
+
+#[tokio::test(start_paused = true)]
+async fn every_caller_of_stop_gets_the_result_of_the_same_shutdown() {
+    let (script, transport) = scripted();
+    script.never_close();
+    let cluster = cluster_over(transport, "a", &["a", "b"]);
+    let node = Node::start(cluster, StoreConfig::default()).await;
+    assert_eq!(node.dd.stop().now_or_never(), None);
+    let timed_out = Err(StopError::TimedOut);
+    let results = tokio::join!(node.dd.stop(), node.dd.stop());
+    assert_eq!(results, (timed_out, timed_out));
+    assert_eq!(node.dd.stop().await, Ok(()));
+}
+
+#[tokio::test]
+async fn start_waits_for_a_cancelled_stop() {
+    let folder = tempfile::tempdir().unwrap();
+    let secret = |text: &str| SharedSecret::new(&cluster_id(), &[text.repeat(32)]).unwrap();
+    let config = ClusterConfig::new(([127, 0, 0, 1], 0).into());
+    let config = config.secret(secret("a"), id("a")).data(folder.path());
+    let cluster = Cluster::bootstrap(config).await.unwrap();
+    cluster.renew_secret(secret("b")).unwrap();
+    let node = Node::start(cluster, StoreConfig::default()).await;
+    node.store.update(&HITS, |hits| hits.add(10)).unwrap();
+    assert_eq!(node.dd.stop().now_or_never(), None);
+    let store = soon(node.dd.start(&node.cluster, StoreConfig::default())).await;
+    assert_eq!(store.unwrap().read(&HITS, |hits| hits.value()), Ok(10));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dropped_owner_is_named_in_the_error() {
+    let Node { dd, store, .. } = Node::alone().await;
+    store.update(&HITS, |hits| hits.add(1)).unwrap();
+    drop(dd);
+    let error = store.read(&HITS, |_| ()).unwrap_err().to_string();
+    assert!(error.contains("`DistributedData` was dropped"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn clones_of_a_shared_handle_decode_each_change_once() {
+    let (node, decoded) = (Node::alone().await, Arc::new(AtomicU64::new(0)));
+    let calls = Arc::clone(&decoded);
+    let state = node.store.cached_shared(&HITS, move |hits| {
+        calls.fetch_add(1, Ordering::Relaxed);
+        hits.value()
+    });
+    let state = state.unwrap();
+    node.store.update(&HITS, |hits| hits.add(7)).unwrap();
+    for request in vec![state; 10] {
+        assert_eq!(*request.get().unwrap(), 7);
+    }
+    assert_eq!(decoded.load(Ordering::Relaxed), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_renamed_field_keeps_its_stored_name() {
+    record! {
+        struct Before: "user", BeforeView, BeforeEdit { pub visits: PnCounter }
+    }
+    record! {
+        struct After: "user", AfterView, AfterEdit {
+            /// Has a comment.
+            pub(crate) logins: PnCounter as "visits",
+            orders: PnCounter,
+        }
+    }
+    let node = Node::alone().await;
+    let (before, after) = (Key::<Before>::new("ann"), Key::<After>::new("ann"));
+    node.store.update(&before, |it| it.visits().add(1)).unwrap();
+    node.store.update(&after, |it| it.logins().add(2)).unwrap();
+    assert_eq!(node.store.read(&after, |it| it.logins().value()), Ok(3));
+    assert_eq!(node.store.read(&before, |it| it.visits().value()), Ok(3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_value_is_written_with_its_ttl() {
+    const NAME: Key<LwwRegister<Json<String>>> = Key::new("name");
+    let (node, ttl) = (Node::alone().await, Duration::from_secs(10));
+    let ann = Json::from("ann".to_owned());
+    let written = node.store.update_with_ttl(&NAME, ttl, |it| it.set(&ann));
+    written.unwrap();
+    sleep(ttl / 2).await;
+    assert_eq!(node.store.value(&NAME).unwrap().unwrap().as_str(), "ann");
+    sleep(ttl).await;
+    assert_eq!(node.store.value(&NAME), Ok(None));
+}
+
+#[test]
+fn members_and_presence_changes_serialize() {
+    let member = Member::new(id("a"), "a:1".to_owned(), 7, MemberState::Up);
+    let expected = json!({
+        "node": "a", "address": "a:1", "generation": "7", "state": "up",
+        "may_return": false, "region": null,
+    });
+    assert_eq!(json!(member), expected);
+    let joined = PresenceChange::Joined("ann".to_owned());
+    assert_eq!(json!(joined), json!({ "joined": "ann" }));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_test_cluster_keeps_its_data_directories() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut cluster = TestCluster::with_data(StoreConfig::default(), &["a"], &folder).await;
+    cluster.store("a").update(&HITS, |it| it.add(3)).unwrap();
+    cluster.restart("a").await;
+    cluster.crash("a");
+    cluster.restart("a").await;
+    assert_eq!(cluster.store("a").read(&HITS, |it| it.value()), Ok(3));
+}
