@@ -1,33 +1,40 @@
 //! An axum web service with shopping carts that every node can read and write. It streams changes
-//! as server-sent events, and shuts down gracefully without losing writes.
+//! as server-sent events, has sessions and a rate limit, and shuts down without losing writes.
 //!
 //! ```text
 //! cargo run -p dd-extension --example web_service
 //! NODE=b HTTP=127.0.0.1:8001 LISTEN=127.0.0.1:7401 SEED=127.0.0.1:7400 cargo run -p dd-extension --example web_service
 //! curl -N 127.0.0.1:8001/carts/ann/changes &
 //! curl -X PUT 127.0.0.1:8000/carts/ann/apple
+//! curl -c jar -X POST 127.0.0.1:8000/login/ann
+//! curl -b jar 127.0.0.1:8001/me
 //! ```
 
 use std::env;
 use std::error::Error;
 use std::future::Future;
+use std::net::SocketAddr;
+use std::time::Duration;
 
-use axum::extract::{Path, State};
+use axum::extract::{ConnectInfo, Path, State};
 use axum::http::StatusCode;
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, put};
+use axum::routing::{get, post, put};
 use axum::{Json, Router};
+use dd_extension::tower::{RateLimitLayer, Sessions, WithoutMajority};
 use dd_extension::types::OrSet;
-use dd_extension::{Change, Cluster, ClusterConfig, DistributedData, Identity, Keys};
+use dd_extension::{Budgets, Change, Cluster, ClusterConfig, DistributedData, Identity, Keys};
 use dd_extension::{Store, StoreConfig, StoreError, StoreStatus};
 use futures::{Stream, StreamExt};
 use serde_json::json;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
+use tower_sessions::{Session, SessionManagerLayer, session};
 
 type Cart = OrSet<String>;
 const CARTS: Keys<Cart> = Keys::with_prefix("cart/");
+const CALLS: Budgets = Budgets::every(Duration::from_secs(60), 6000, "calls/");
 
 static DD: DistributedData = DistributedData::new();
 
@@ -35,6 +42,8 @@ static DD: DistributedData = DistributedData::new();
 #[derive(Clone)]
 struct App {
     store: Store,
+    sessions: Sessions,
+    limit: RateLimitLayer,
     /// Ends the event streams on shutdown. Otherwise the server would wait for them forever.
     stopping: watch::Sender<bool>,
 }
@@ -55,7 +64,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     store.ready().await?;
     let listener = TcpListener::bind(setting("HTTP", "127.0.0.1:8000")).await?;
     println!("http://{}/carts/ann", listener.local_addr()?);
-    serve(listener, App::new(store), terminated()).await?;
+    serve(listener, App::new(store)?, terminated()).await?;
     // After the last request, hand unreplicated writes to the peers. A node that will restart under
     // a different name, as in a Kubernetes `Deployment`, should call `cluster.leave()` first.
     DD.stop().await?;
@@ -69,7 +78,8 @@ async fn serve(
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> std::io::Result<()> {
     let stopping = app.stopping.clone();
-    let server = axum::serve(listener, router(app));
+    let service = router(app).into_make_service_with_connect_info::<SocketAddr>();
+    let server = axum::serve(listener, service);
     let stop = async move {
         stop.await;
         stopping.send_replace(true);
@@ -96,9 +106,18 @@ async fn terminated() {
 }
 
 impl App {
-    fn new(store: Store) -> Self {
-        let stopping = watch::Sender::new(false);
-        Self { store, stopping }
+    fn new(store: Store) -> Result<Self, StoreError> {
+        let limit = RateLimitLayer::new(&store, CALLS, WithoutMajority::Allow, |request| {
+            let client = request.extensions.get::<ConnectInfo<SocketAddr>>();
+            client.map_or_else(String::new, |client| client.ip().to_string())
+        })?;
+        Ok(Self {
+            // A login or logout that no other node has confirmed fails.
+            sessions: Sessions::new(&store).strict(),
+            limit,
+            store,
+            stopping: watch::Sender::new(false),
+        })
     }
 }
 
@@ -107,8 +126,30 @@ fn router(app: App) -> Router {
         .route("/carts/{cart}", get(show))
         .route("/carts/{cart}/changes", get(changes))
         .route("/carts/{cart}/{item}", put(insert).delete(remove))
+        .route("/login/{user}", post(login))
+        .route("/logout", post(logout))
+        .route("/me", get(me))
+        // Remove `with_secure(false)` once you serve HTTPS.
+        .layer(SessionManagerLayer::new(app.sessions.clone()).with_secure(false))
+        .layer(app.limit.clone())
+        // The layers only apply to the routes above.
         .route("/status", get(status))
         .with_state(app)
+}
+
+async fn login(session: Session, Path(user): Path<String>) -> Result<(), Problem> {
+    // A real service checks the user's password here.
+    session.cycle_id().await?;
+    Ok(session.insert("user", user).await?)
+}
+
+async fn logout(session: Session) -> Result<(), Problem> {
+    Ok(session.flush().await?)
+}
+
+async fn me(session: Session) -> Result<String, Problem> {
+    let user = session.get("user").await?;
+    user.ok_or_else(|| Problem(StatusCode::UNAUTHORIZED, "not logged in".to_owned()))
 }
 
 async fn show(
@@ -170,24 +211,30 @@ async fn status(State(app): State<App>) -> Result<Json<StoreStatus>, Problem> {
     Ok(Json(app.store.status()?))
 }
 
-/// Converts a store error into an HTTP response.
-struct Problem(StoreError);
+/// An error response.
+struct Problem(StatusCode, String);
 
 impl From<StoreError> for Problem {
     fn from(error: StoreError) -> Self {
-        Self(error)
-    }
-}
-
-impl IntoResponse for Problem {
-    fn into_response(self) -> Response {
-        let status = match &self.0 {
+        let status = match &error {
             StoreError::Stopped | StoreError::OutOfMemory { .. } => StatusCode::SERVICE_UNAVAILABLE,
             // For example, the key or the value is too long.
             StoreError::Update(_) => StatusCode::BAD_REQUEST,
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
-        (status, self.0.to_string()).into_response()
+        Self(status, error.to_string())
+    }
+}
+
+impl From<session::Error> for Problem {
+    fn from(error: session::Error) -> Self {
+        Self(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
+    }
+}
+
+impl IntoResponse for Problem {
+    fn into_response(self) -> Response {
+        (self.0, self.1).into_response()
     }
 }
 
@@ -214,7 +261,7 @@ mod tests {
         let cluster = Cluster::with_transport("shop".parse()?, name.parse()?, peers, transport)?;
         let dd = DistributedData::new();
         let store = dd.start(&cluster, StoreConfig::local()).await?;
-        Ok((dd, App::new(store)))
+        Ok((dd, App::new(store)?))
     }
 
     /// Sends a request and returns the response's status code and body.
@@ -256,6 +303,26 @@ mod tests {
         assert_eq!((status, &body["node"]), (200, &json!("a")));
         let long = format!("/carts/{}/apple", "x".repeat(2000));
         assert_eq!(ask(&here, "PUT", &long).await?.0, 400);
+        Ok(())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_login_and_a_logout_apply_to_the_other_node() -> TestResult {
+        let network = MemoryNetwork::new();
+        let ((_a, here), (_b, there)) = (node(&network, "a").await?, node(&network, "b").await?);
+        there.store.ready().await?;
+        let login = Request::post("/login/ann").body(Body::empty())?;
+        let response = router(here.clone()).oneshot(login).await?;
+        let cookie = response.headers()["set-cookie"].to_str()?;
+        for (app, method, path, status) in [
+            (&there, "GET", "/me", 200),
+            (&there, "POST", "/logout", 200),
+            (&here, "GET", "/me", 401),
+        ] {
+            let request = Request::builder().method(method).uri(path);
+            let request = request.header("cookie", cookie).body(Body::empty())?;
+            assert_eq!(router(app.clone()).oneshot(request).await?.status(), status);
+        }
         Ok(())
     }
 

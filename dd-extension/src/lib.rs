@@ -12,8 +12,9 @@
 //! | Know what a read can see | [Consistency](guide::consistency) |
 //! | Read a flag or count on every request | [Hot keys](guide::hot_keys) |
 //! | Limit sales, quotas or request rates | [Budgets](guide::budgets) |
+//! | Keep sessions in an axum service | [Sessions and rate limits](guide::sessions) |
 //! | Test with partitions and simulated time | [Testing a service](guide::testing_a_service) |
-//! | Run in production | [Operating a cluster](guide::operations), and the rest of the [`guide`] |
+//! | Run in production | [Embedding](guide::embedding), [Operating a cluster](guide::operations), and the rest of the [`guide`] |
 //!
 //! # Non-goals
 //!
@@ -40,6 +41,7 @@
 //!   `status-page`.
 //! * `redis`: the `redis` module, a Redis-compatible server.
 //! * `node`: the `dd-node` binary. Enables all of the above.
+//! * `tower`: the `tower` module, with [sessions and rate limits](guide::sessions) for axum.
 //!
 //! # Memory
 //!
@@ -83,6 +85,9 @@ pub use dd_store::{ClusterConfig, Identity};
 pub use dd_store::{Permit, Refund, ReserveError, TryCountError};
 #[doc(inline)]
 pub use dd_store::{Presence, PresenceChange, PresenceChanges, PresenceGuard};
+#[cfg(feature = "tower")]
+#[doc(inline)]
+pub use dd_tower as tower;
 pub use error::Error;
 
 /// Node certificates, the certificate authority and enrolment tokens.
@@ -171,9 +176,9 @@ pub mod types {
 /// | Topic | Pages |
 /// | --- | --- |
 /// | Getting started | [Tutorial](guide::tutorial), [Choosing a type](guide::types) |
-/// | Writing an application | [Payloads](guide::payloads), [Consistency](guide::consistency), [Hot keys](guide::hot_keys), [Budgets](guide::budgets), [Presence](guide::presence), [Testing a service](guide::testing_a_service), [Browsers](guide::browsers) |
+/// | Writing an application | [Payloads](guide::payloads), [Consistency](guide::consistency), [Hot keys](guide::hot_keys), [Budgets](guide::budgets), [Sessions and rate limits](guide::sessions), [Presence](guide::presence), [Testing a service](guide::testing_a_service), [Browsers](guide::browsers) |
 /// | Other languages | [Redis clients](guide::redis), [Migrating from Redis](guide::migrating), [Redis commands](guide::redis_commands), [Change feed](guide::changes) |
-/// | Deploying | [Deploying](guide::deploying), [Installing](guide::installing), [Certificates](guide::certificates), [Persistence](guide::disk), [Regions](guide::regions), [Read replicas](guide::readers), [Sharding](guide::sharding) |
+/// | Deploying | [Deploying](guide::deploying), [Embedding](guide::embedding), [Installing](guide::installing), [Certificates](guide::certificates), [Persistence](guide::disk), [Regions](guide::regions), [Read replicas](guide::readers), [Sharding](guide::sharding) |
 /// | Running | [Operating a cluster](guide::operations), [Monitoring](guide::metrics), [Memory](guide::memory), [Backups](guide::backups), [Troubleshooting](guide::wrong) |
 /// | Reference | [Limits](guide::limits), [Upgrading](guide::upgrading) |
 #[cfg(all(doc, not(doctest)))]
@@ -219,6 +224,11 @@ mod pages {
     struct Types;
     #[doc = include_str!("../docs/testing-a-service.md")]
     struct TestingAService;
+    #[doc = include_str!("../docs/embedding.md")]
+    struct Embedding;
+    #[cfg(feature = "tower")]
+    #[doc = include_str!("../docs/sessions.md")]
+    struct Sessions;
     #[cfg(feature = "metrics")]
     #[doc = include_str!("../docs/metrics.md")]
     struct Metrics;

@@ -53,3 +53,4 @@ mod test_cluster;
 mod transactions;
 mod unjoined;
 mod updates;
+mod web;

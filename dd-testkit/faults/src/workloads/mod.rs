@@ -31,6 +31,7 @@ mod stream;
 mod subscriptions;
 mod throttle;
 mod trim;
+mod web_sessions;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -114,6 +115,9 @@ pub(crate) const WORKLOADS: &[(&str, Start)] = &[
     }),
     ("read replica", |setup| {
         start(read_replica::ReadReplica::default(), setup)
+    }),
+    ("web sessions", |setup| {
+        start(web_sessions::WebSessions::default(), setup)
     }),
 ];
 

@@ -1,0 +1,12 @@
+//! Sessions and rate limits for web services that are built on tower, such as those using axum.
+//!
+//! [`Sessions`] is a session store for `tower-sessions` 0.15, and [`RateLimitLayer`] limits the
+//! requests of each client across all nodes. The page "Sessions and rate limits" of the manual has
+//! a complete service.
+
+mod majority;
+mod rate_limit;
+mod sessions;
+
+pub use rate_limit::{RateLimit, RateLimitLayer, WithoutMajority};
+pub use sessions::Sessions;

@@ -1,0 +1,118 @@
+//! Short waits for a majority of the members, which a node skips while it has none.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use crdt_core::holds;
+use dd_store::{BarrierError, Consistency, Store, host};
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+/// Minimum interval between two majority reads. It bounds the traffic that unknown cookies cause.
+const MIN_READ_INTERVAL: Duration = Duration::from_millis(20);
+
+#[derive(Debug)]
+pub(crate) struct Majority {
+    store: Store,
+    /// Set from a wait that failed until a background task has reached a majority again.
+    is_cut_off: AtomicBool,
+    /// When the latest successful majority read began.
+    read_at: Mutex<Option<Instant>>,
+    /// Held during a majority read, so that concurrent callers share the next one.
+    turn: tokio::sync::Mutex<()>,
+}
+
+impl Majority {
+    pub(crate) fn new(store: Store) -> Arc<Self> {
+        Arc::new(Self {
+            store,
+            is_cut_off: AtomicBool::new(false),
+            read_at: Mutex::new(None),
+            turn: tokio::sync::Mutex::new(()),
+        })
+    }
+
+    /// Makes sure that this node has everything that a majority had `max_age` ago. Returns `false`
+    /// if no majority answers within `wait`.
+    pub(crate) async fn read(self: &Arc<Self>, max_age: Duration, wait: Duration) -> bool {
+        let called_at = Instant::now();
+        let outcome = || match *self.read_at.lock() {
+            _ if self.is_cut_off() => Some(false),
+            Some(at)
+                if called_at
+                    .checked_duration_since(at)
+                    .is_none_or(|age| age < max_age) =>
+            {
+                Some(true)
+            }
+            _ => None,
+        };
+        if let Some(is_read) = outcome() {
+            return is_read;
+        }
+        let _turn = self.turn.lock().await;
+        if let Some(is_read) = outcome() {
+            return is_read;
+        }
+        let previous = *self.read_at.lock();
+        if let Some(previous) = previous {
+            sleep_until(previous + MIN_READ_INTERVAL).await;
+        }
+        let began_at = Instant::now();
+        let read = self.store.refreshed(Consistency::majority());
+        let is_read = self.wait(read, wait).await;
+        if is_read {
+            *self.read_at.lock() = Some(began_at);
+        }
+        is_read
+    }
+
+    /// Waits up to `wait` until a majority, and every connected member, has this node's writes.
+    /// Returns whether a majority has them.
+    pub(crate) async fn confirm(self: &Arc<Self>, wait: Duration) -> bool {
+        if !holds!("session-writes-are-confirmed") {
+            return true;
+        }
+        let began_at = Instant::now();
+        let confirmed = self.store.confirmed(Consistency::majority());
+        let is_confirmed = !self.is_cut_off() && self.wait(confirmed, wait).await;
+        let connected = 1 + self.store.by_bytes().connected_members();
+        let left = wait.saturating_sub(began_at.elapsed());
+        match self.store.confirmed_by(connected, left).await {
+            // A member that stays silent this long reads from a majority before it trusts its copy.
+            Ok(()) | Err(BarrierError::TimedOut { .. }) => is_confirmed,
+            Err(_) => false,
+        }
+    }
+
+    fn is_cut_off(&self) -> bool {
+        self.is_cut_off.load(Ordering::Relaxed)
+    }
+
+    async fn wait(
+        self: &Arc<Self>,
+        barrier: impl Future<Output = Result<(), BarrierError>>,
+        wait: Duration,
+    ) -> bool {
+        match timeout(wait, barrier).await {
+            Ok(Ok(())) => return true,
+            Ok(Err(BarrierError::TimedOut { .. })) | Err(_) => {}
+            Ok(Err(_)) => return false,
+        }
+        if !self.is_cut_off.swap(true, Ordering::Relaxed) {
+            tokio::spawn(host::inherit(reconnect(Arc::downgrade(self))));
+        }
+        false
+    }
+}
+
+/// Waits for a majority in the background, so that requests don't have to.
+async fn reconnect(majority: Weak<Majority>) {
+    while let Some(majority) = majority.upgrade() {
+        match majority.store.refreshed(Consistency::majority()).await {
+            Err(BarrierError::TimedOut { .. }) => sleep(MIN_READ_INTERVAL).await,
+            _ => return majority.is_cut_off.store(false, Ordering::Relaxed),
+        }
+    }
+}

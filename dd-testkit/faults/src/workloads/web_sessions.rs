@@ -1,0 +1,165 @@
+//! Through the tower session store: connected nodes see each login, and no save undoes a logout.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use dd_store::Store;
+use dd_store::types::ReplicaId;
+use dd_tower::Sessions;
+use tokio::time::sleep;
+use tower_sessions_core::SessionStore;
+use tower_sessions_core::session::{Id, Record};
+
+use super::Workload;
+use crate::checks::Excuse;
+use crate::client::{Client, Step};
+
+/// Longer than any run, so that no session expires.
+const LIFETIME: Duration = Duration::from_secs(100 * 24 * 60 * 60);
+/// Number of latest logins from which a request picks. Few, so that requests collide.
+const RECENT_LOGINS: usize = 4;
+/// Time for which a node may serve a session without reading from a majority.
+const STALENESS: Duration = Duration::from_secs(1);
+
+const MISSED: &str = "a connected node missed a login";
+const ACCEPTED: &str = "a connected node accepted a session after its logout";
+const UNDONE: &str = "a confirmed logout was undone";
+const LOST: &str = "a confirmed login was lost";
+
+/// A session whose creation a majority has confirmed.
+#[derive(Clone, Debug)]
+struct Login {
+    id: Id,
+    during: RangeInclusive<Duration>,
+    may_have_ended: bool,
+    /// The node and the time of a confirmed logout.
+    logout: Option<(usize, RangeInclusive<Duration>)>,
+}
+
+#[derive(Default)]
+pub(super) struct WebSessions {
+    logins: RefCell<Vec<Login>>,
+    /// The session store of each node's current process.
+    stores: RefCell<BTreeMap<usize, (ReplicaId, Sessions)>>,
+}
+
+/// Returns an excuse if a power loss may have erased a write that a majority only had in memory.
+fn power_loss(client: &Client, during: &RangeInclusive<Duration>) -> Option<Excuse> {
+    let losses = client.world().losses.borrow();
+    let mut risks = losses.iter().filter(|loss| !loss.keeps_replicated);
+    let risk =
+        risks.find(|of| of.during.start() <= during.end() && during.start() <= of.during.end());
+    risk.map(|loss| loss.excuse)
+}
+
+impl WebSessions {
+    fn sessions(&self, client: &Client, store: &Store) -> Sessions {
+        let open = || (store.replica_id(), Sessions::new(store).strict());
+        let mut stores = self.stores.borrow_mut();
+        let known = stores.entry(client.node).or_insert_with(open);
+        if known.0 != store.replica_id() {
+            *known = open();
+        }
+        known.1.clone()
+    }
+
+    async fn log_in(&self, client: &Client, store: &Store) {
+        let start = client.world().now();
+        let mut record = Record {
+            id: Id(0),
+            data: [("user".to_owned(), "ann".repeat(40).into())].into(),
+            expiry_date: (store.now() + LIFETIME).into(),
+        };
+        if self
+            .sessions(client, store)
+            .create(&mut record)
+            .await
+            .is_ok()
+        {
+            self.logins.borrow_mut().push(Login {
+                id: record.id,
+                during: start..=client.world().now(),
+                may_have_ended: false,
+                logout: None,
+            });
+            client.world().count("logins", 1);
+        }
+    }
+
+    async fn log_out(&self, client: &Client, store: &Store, index: usize) {
+        let (start, id) = (client.world().now(), self.logins.borrow()[index].id);
+        self.logins.borrow_mut()[index].may_have_ended = true;
+        if self.sessions(client, store).delete(&id).await.is_ok() {
+            let logout = (client.node, start..=client.world().now());
+            self.logins.borrow_mut()[index].logout.get_or_insert(logout);
+            client.world().count("logouts", 1);
+        }
+    }
+
+    /// Loads a session, checks the outcome, and saves a change after `delay`.
+    async fn visit(&self, client: &Client, store: &Store, index: usize, delay: Duration) {
+        let (world, sessions) = (client.world(), self.sessions(client, store));
+        let (start, login) = (world.now(), self.logins.borrow()[index].clone());
+        let loaded = sessions.load(&login.id).await.ok().flatten();
+        let lacks_voters = world.lack_of_voters(client.node, start.saturating_sub(STALENESS));
+        if let Some((node, during)) = &login.logout {
+            let separation = world.separation(*node, client.node, *during.start());
+            // A node that missed the logout finds it with its next majority read.
+            let is_recent = start < *during.end() + STALENESS;
+            let stale = separation.filter(|_| is_recent || lacks_voters.is_some());
+            let excuse = stale.or(power_loss(client, during));
+            client.expect_unless(excuse, loaded.is_none(), ACCEPTED, &login);
+        } else if !self.logins.borrow()[index].may_have_ended {
+            let excuse = lacks_voters.or(power_loss(client, &login.during));
+            client.expect_unless(excuse, loaded.is_some(), MISSED, &login);
+        }
+        if let Some(mut record) = loaded {
+            sleep(delay).await;
+            let now = world.now().as_secs_f64();
+            record.data.insert("seen".to_owned(), now.into());
+            let is_saved = sessions.save(&record).await.is_ok();
+            world.count("session saves", u64::from(is_saved));
+        }
+    }
+}
+
+impl Workload for WebSessions {
+    type Session = ();
+
+    const CHECKS: &[&str] = &[MISSED, ACCEPTED, UNDONE, LOST];
+
+    async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
+        let count = self.logins.borrow().len();
+        let index = count.checked_sub(1 + client.rng.below(RECENT_LOGINS));
+        let index = index.filter(|_| client.rng.chance(85));
+        let logs_out = client.rng.chance(15);
+        let delay = Duration::from_millis(client.rng.below(300) as u64);
+        let request = async |store: &Store| match index {
+            None => self.log_in(client, store).await,
+            Some(index) if logs_out => self.log_out(client, store, index).await,
+            Some(index) => self.visit(client, store, index, delay).await,
+        };
+        client.with_store(request).await
+    }
+
+    async fn check(&self, client: &mut Client, (): &mut ()) -> Step {
+        let logins = self.logins.borrow().clone();
+        for login in logins {
+            let load = async |store: &Store| self.sessions(client, store).load(&login.id).await;
+            let found = client
+                .with_store(load)
+                .await?
+                .map(|record| record.is_some());
+            if let Some((_, during)) = &login.logout {
+                let excuse = power_loss(client, during);
+                client.expect_unless(excuse, matches!(found, Ok(false)), UNDONE, &login);
+            } else if !login.may_have_ended {
+                let excuse = power_loss(client, &login.during);
+                client.expect_unless(excuse, matches!(found, Ok(true)), LOST, &login);
+            }
+        }
+        Ok(())
+    }
+}
