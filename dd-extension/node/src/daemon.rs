@@ -18,16 +18,18 @@ use tokio::sync::watch;
 
 use crate::config::eviction;
 use crate::config::options::{Acknowledge, Args};
+use crate::config::reloaded::ReloadedFiles;
 use crate::config::secret_file::SecretFile;
 use crate::console::input::{self, Input};
 use crate::console::interpreter::Interpreter;
 #[cfg(unix)]
 use crate::control::{protocol::SOCKET, server::ControlServer};
 use crate::error::Failure;
-use crate::node::leave_marker;
 use crate::node::ports::Ports;
 use crate::node::running::Running;
+use crate::node::{leave_marker, startup};
 use crate::process::output::print_line;
+use crate::process::service_manager::{Starting, report_started};
 use crate::process::signals::Shutdown;
 use crate::process::{allocator, memory, open_files};
 
@@ -55,6 +57,7 @@ pub(crate) async fn run_node(args: Args) -> Result<(), Failure> {
     let file = file.transpose()?;
     // Check everything that can fail before other nodes learn of this one, and before a single-use
     // token is consumed.
+    let files = ReloadedFiles::of(&args);
     let secret_file = args.identity.secret_file()?;
     let identity = match &secret_file {
         Some(_) => None,
@@ -74,7 +77,6 @@ pub(crate) async fn run_node(args: Args) -> Result<(), Failure> {
     let (waiting, wait_reason) = watch::channel(reason.to_owned());
     #[cfg(unix)]
     let control = open_control(&args, &wait_reason)?;
-    drop(wait_reason);
     // Serve enrolment before joining: other nodes may need certificates before the cluster can
     // bootstrap.
     let enrolment = args.enrolment.zip(identity.as_ref());
@@ -89,7 +91,9 @@ pub(crate) async fn run_node(args: Args) -> Result<(), Failure> {
     let stops_on_quit = may_wait && !ignores_eof && file.is_none();
     if has_left {
         tracing::warn!(target: LOG_TARGET, "{}", leave_marker::WAITING_MESSAGE);
+        report_started("Has left its cluster: see `dd-node status`");
     }
+    let starting = Starting::begin()?;
     let cluster = tokio::select! {
         biased;
         // Nothing has been written yet, so there is nothing to hand over.
@@ -99,10 +103,11 @@ pub(crate) async fn run_node(args: Args) -> Result<(), Failure> {
             print_line("ok bye".to_owned()).await;
             return Ok(());
         }
+        never = startup::report_join(wait_reason) => match never {},
         never = ports.reject_connections() => match never {},
     };
     let leave_on_stop = args.leave_on_stop;
-    let running = match start(args, &cluster, ports, enrolment, secret_file).await {
+    let running = match start(args, files, &cluster, ports, enrolment, secret_file).await {
         Ok(running) => Arc::new(running),
         Err(error) => {
             // Startup failed, so leave the cluster, or the other nodes would wait for a member that
@@ -123,6 +128,7 @@ pub(crate) async fn run_node(args: Args) -> Result<(), Failure> {
     if let Some(control) = &control {
         control.attach(&running);
     }
+    tokio::spawn(startup::report_catch_up(running.store.clone(), starting));
     let mut interpreter = Interpreter::new(Arc::clone(&running));
     let (file, hangups) = (file.into_iter().flatten(), stop.hangups());
     let mut failed_lines = FailedLines::default();
@@ -151,6 +157,7 @@ pub(crate) async fn run_node(args: Args) -> Result<(), Failure> {
 /// Starts the store and its servers once the node has joined `cluster`.
 async fn start(
     args: Args,
+    files: ReloadedFiles,
     cluster: &Cluster,
     ports: Ports,
     enrolment: Option<EnrolmentServer>,
@@ -192,6 +199,7 @@ async fn start(
     let cluster = cluster.clone();
     Ok(Running::new(
         args,
+        files,
         cluster,
         store,
         servers,
@@ -281,6 +289,9 @@ fn cluster_config(args: &Args) -> Result<ClusterConfig, Failure> {
     let mut config = ClusterConfig::new(args.listen).membership(timing(args.probe));
     if let Some(nodes) = args.nodes {
         config = config.nodes(nodes);
+    }
+    if args.join_only {
+        config = config.join_only();
     }
     for (name, address) in &args.peers {
         config = config.peer(name, address);

@@ -20,12 +20,27 @@ pub(super) fn healthy(store: &Store) -> Result<Reply, RequestError> {
 }
 
 /// Handles `/readyz`. A read replica that has lost its source stays ready for `max_age` seconds, or
-/// indefinitely if the query has no `max_age`.
+/// indefinitely if the query has no `max_age`. With `peers`, a node is only ready while that many
+/// other members are connected.
 pub(super) fn ready(store: &Store, query: &str) -> Result<Reply, RequestError> {
     check(store)?;
-    let max_age = parameter(query, "max_age")?;
-    let max_age = max_age.map(|max_age| max_age.parse().map_err(|_| RequestError::MaxAge));
-    let max_age: Option<u64> = max_age.transpose()?;
+    let max_age = number(query, "max_age", "a number of seconds")?;
+    let needed = number(query, "peers", "a number of members")?;
+    if let Some(needed @ 1..) = needed.filter(|_| store.is_ready()) {
+        let status = store.status()?;
+        let connected = status.replica.peers.iter().filter(|peer| {
+            let mut members = status.members.iter();
+            peer.up && members.any(|member| member.node == peer.node && member.state.is_member())
+        });
+        let connected = connected.count() as u64;
+        if connected < needed {
+            let why = format!(
+                "this node is connected to {connected} other members, and {needed} are required: \
+                 check that they run, and that UDP is allowed between the nodes"
+            );
+            return Ok(Reply::line(StatusCode::SERVICE_UNAVAILABLE, &why));
+        }
+    }
     if store.is_ready() && store.by_bytes().is_fed() == Some(false) {
         let since = store.status()?.alone_since;
         let age = since.and_then(|since| since.elapsed().ok());
@@ -61,4 +76,14 @@ pub(super) fn ready(store: &Store, query: &str) -> Result<Reply, RequestError> {
         )
     };
     Ok(Reply::line(StatusCode::SERVICE_UNAVAILABLE, &why))
+}
+
+/// Parses the optional parameter `name`. `meaning` describes it in the error.
+fn number(
+    query: &str,
+    name: &'static str,
+    meaning: &'static str,
+) -> Result<Option<u64>, RequestError> {
+    let number = parameter(query, name)?.map(|text| text.parse()).transpose();
+    number.map_err(|_| RequestError::Invalid(name, meaning))
 }

@@ -1,7 +1,7 @@
 //! Routes requests by path, and implements the JSON endpoints.
 
 use crdt_core::kernel::NodeRef;
-use crdt_core::{Shape, printable};
+use crdt_core::{Name, Shape, printable};
 use dd_gossip::{KeyValues, View};
 use hyper::StatusCode;
 use hyper::body::Bytes;
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::metrics::metrics;
 use super::probes::{check, healthy, ready};
 use super::query::{QueryError, parameter};
-use dd_store::by_bytes::{key_of_text, key_text, wall};
+use dd_store::by_bytes::{Database, KeyForm, key_of_text, key_text, split_database, wall};
 use dd_store::show::{Limit, Size, measure, show};
 use dd_store::{Store, StoreError};
 
@@ -70,8 +70,8 @@ pub(super) enum RequestError {
     Query(#[from] QueryError),
     #[error("missing query parameter {0}=…")]
     Missing(&'static str),
-    #[error("max_age must be a number of seconds")]
-    MaxAge,
+    #[error("{0} must be {1}")]
+    Invalid(&'static str, &'static str),
     #[error("invalid event ID: expected an ID sent by /changes")]
     EventId,
     #[error("too many change feed clients: the limit is {0}")]
@@ -108,7 +108,7 @@ impl RequestError {
 
     fn status(&self) -> StatusCode {
         match self {
-            Self::Query(_) | Self::Missing(_) | Self::MaxAge | Self::EventId => {
+            Self::Query(_) | Self::Missing(_) | Self::Invalid(..) | Self::EventId => {
                 StatusCode::BAD_REQUEST
             }
             Self::Path | Self::OnlyMetrics | Self::OnlyChanges => StatusCode::NOT_FOUND,
@@ -167,18 +167,47 @@ fn status(store: &Store) -> Result<Reply, RequestError> {
 fn keys(store: &Store, query: &str) -> Result<Reply, RequestError> {
     let prefix = parameter(query, "prefix")?.unwrap_or_default();
     let after = parameter(query, "after")?;
+    let database = parameter(query, "db")?.map(|index| {
+        let database = index.parse().ok().and_then(Database::new);
+        database.ok_or(RequestError::Invalid("db", "a number from 0 to 15"))
+    });
     check(store)?;
     let view = store.by_bytes().view();
     let (prefix, after) = (key_of_text(&prefix), after.as_deref().map(key_of_text));
-    let mut names = view.keys(&prefix, after.as_deref(), KEYS_PER_PAGE + 1);
+    let mut names = match database.transpose()? {
+        Some(database) => keys_in(&view, database, &prefix, after.as_deref()),
+        None => view.keys(&prefix, after.as_deref(), KEYS_PER_PAGE + 1),
+    };
     let is_last = names.len() <= KEYS_PER_PAGE;
     names.truncate(KEYS_PER_PAGE);
     let next = names.last().filter(|_| !is_last).map(|key| key_text(key));
     let keys: Vec<Value> = names
         .iter()
-        .map(|key| values(&view, key, PREVIEW_LIMIT))
+        .map(|key| {
+            let mut entry = values(&view, key, PREVIEW_LIMIT);
+            if let Some((database, name)) = split_database(key) {
+                entry["database"] = database.index().into();
+                entry["name"] = key_text(&name).into();
+            }
+            entry
+        })
         .collect();
     Ok(Reply::json(&json!({ "keys": keys, "next": next })))
+}
+
+/// Returns more than a page, if there are that many, of the store keys after `after` that hold the
+/// names in `database` that start with `prefix`.
+fn keys_in(view: &View, database: Database, prefix: &[u8], after: Option<&[u8]>) -> Vec<Name> {
+    /// Sorts after all prefixed keys, and before the ordinary keys of database 0.
+    const LAST_PREFIXED: &[u8] = b"\x01\xff";
+    let page = |prefix: &[u8], after| view.keys(prefix, after, KEYS_PER_PAGE + 1);
+    let of_form = |form| page(&[&database.prefix(form)[..], prefix].concat(), after);
+    let mut keys = of_form(KeyForm::Long);
+    keys.extend(match database {
+        Database::ZERO => page(prefix, after.max(Some(LAST_PREFIXED))),
+        _ => of_form(KeyForm::Short),
+    });
+    keys
 }
 
 fn value(store: &Store, query: &str) -> Result<Reply, RequestError> {

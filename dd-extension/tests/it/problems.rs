@@ -150,6 +150,22 @@ async fn down_node_is_not_reported_as_refused() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn failed_lookup_of_a_seed_is_cleared_once_the_nodes_have_met() {
+    let reason = "failed to resolve the host name: it has no address; check DNS";
+    let mut met = beside(&[("b", Up, None), ("c", Up, None)]).await;
+    refuse(&mut met, "seed nodes:7400", reason, MINUTE);
+    assert_eq!(kinds(&met), []);
+    refuse(&mut met, "seed other:7400", "it has another secret", MINUTE);
+    assert_eq!(texts(&met.problems()), ["seed other:7400 was refused"]);
+
+    let mut alone = beside(&[]).await;
+    refuse(&mut alone, "seed nodes:7400", reason, MINUTE);
+    assert_eq!(texts(&alone.problems()), ["seed nodes:7400 is unreachable"]);
+    alone.expected_nodes = Some(1);
+    assert_eq!(kinds(&alone), []);
+}
+
+#[tokio::test(start_paused = true)]
 async fn refusal_is_reported_until_its_member_connects() {
     let reason = "its certificate is of another authority";
     let refused = async |state| {

@@ -1,8 +1,11 @@
 //! Admin commands on the keys of Redis databases, and on long keys.
 
+use std::io::{BufRead, BufReader};
+
 use dd_testkit::redis::Client;
 
-use crate::program::{ALONE, Program, command};
+use crate::program::{ALONE, Program, command, terminal};
+use crate::{get, page_address};
 
 #[test]
 fn admin_commands_address_databases_and_long_keys() {
@@ -62,4 +65,75 @@ fn admin_commands_address_databases_and_long_keys() {
         }
     }
     assert_eq!(ask(&format!("GET {long}")), "\"one\"");
+}
+
+#[test]
+fn keys_are_shown_by_name_with_their_database() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = ["--data", folder.path().to_str().unwrap()];
+    let serve = ["--status", "127.0.0.1:0", "--redis", "127.0.0.1:0"];
+    let mut node = Program::start(&[&ALONE[..], &data, &serve].concat());
+    let page = page_address(&mut node);
+    let mut client = Client::connect(node.line().strip_prefix("redis ").unwrap()).unwrap();
+    assert_eq!(node.ask("ready"), "ok ready");
+    for line in ["SET cart 0", "SELECT 1", "SET cart 1", "SELECT 2"] {
+        assert_eq!(client.ask(line).unwrap(), "+OK");
+    }
+    let long = "c".repeat(2000);
+    for name in (0..60).map(|n| format!("k{n}")).chain([long.clone()]) {
+        assert_eq!(client.ask(&format!("SET {name} 2")).unwrap(), "+OK");
+    }
+    let admin = |words: &[&str]| command(&[words, &data].concat());
+    let text = |bytes| String::from_utf8(bytes).unwrap();
+
+    let (screen, output) = terminal();
+    assert!(admin(&["keys"]).stdout(output).status().unwrap().success());
+    let first = BufReader::new(screen).lines().next().unwrap().unwrap();
+    assert_eq!(first, "cart in database 1");
+    // A program still gets one word for each key, which it can pass back.
+    let piped = admin(&["keys"]).output().unwrap();
+    assert!(text(piped.stdout).starts_with("'\\x01db01:cart'\n"));
+    assert!(text(piped.stderr).contains(" is cart in database 1;"));
+    assert!(text(admin(&["get", r"\x01db01:cart"]).output().unwrap().stdout).contains('1'));
+    let missing = admin(&["get", "cart", "--db", "3"]).output().unwrap();
+    assert_eq!(text(missing.stderr), "key cart in database 3 not found\n");
+    assert_eq!(
+        node.ask("add \u{1}db01:cart 1").split(' ').next(),
+        Some("ok")
+    );
+    let status = text(admin(&["status"]).output().unwrap().stdout);
+    assert!(
+        status.contains("the key \"cart\" in database 1 has"),
+        "{status}"
+    );
+
+    let keys = |query: &str| {
+        let answer = get(&page, &format!("/keys.json?{query}"));
+        let json: serde_json::Value =
+            serde_json::from_str(answer.split_once("\r\n\r\n").unwrap().1).unwrap();
+        let name = |key: &serde_json::Value| {
+            key.get("name")
+                .unwrap_or(&key["key"])
+                .as_str()
+                .unwrap()
+                .to_owned()
+        };
+        let names: Vec<String> = json["keys"].as_array().unwrap().iter().map(name).collect();
+        (
+            names,
+            json["next"]
+                .as_str()
+                .map(|next| next.replace('\u{1}', "%01")),
+        )
+    };
+    for query in ["db=0", "db=1", "db=1&prefix=ca"] {
+        assert_eq!(keys(query), (vec!["cart".to_owned()], None), "{query}");
+    }
+    let (names, next) = keys("db=2");
+    assert_eq!(
+        (names.len(), &names[0]),
+        (50, &format!("{}…", &long[..256]))
+    );
+    assert_eq!(keys(&format!("db=2&after={}", next.unwrap())).0.len(), 11);
+    assert!(get(&page, "/keys.json?db=16").starts_with("HTTP/1.1 400 "));
 }

@@ -39,10 +39,14 @@ mod program;
 mod redis_status;
 #[cfg(unix)]
 mod regions;
+#[cfg(target_os = "linux")]
+mod restore_stream;
 #[cfg(unix)]
 mod secrets;
 #[cfg(unix)]
 mod served;
+#[cfg(target_os = "linux")]
+mod service;
 #[cfg(unix)]
 mod sharding;
 mod starts;

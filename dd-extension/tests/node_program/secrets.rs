@@ -174,6 +174,41 @@ fn a_node_with_the_wrong_secret_is_not_ready_while_its_peers_run() {
 }
 
 #[test]
+fn a_second_secret_is_reported_and_renew_names_the_changed_file() {
+    let mut node = Node::new("a", OLD);
+    node.start(&["--bootstrap"]);
+    assert_eq!(node.program().ask("ready"), "ok ready");
+    let admin = |words: &[&str]| {
+        let output = command(words).arg("--data").arg(node.path("data")).output();
+        String::from_utf8(output.unwrap().stdout).unwrap()
+    };
+    let (two, prose) = ("has two secrets", "CRITICAL: line 2 of ");
+    for (second, report) in [
+        (NEW, two),
+        ("//Qk+Rz/aBcD/efGhIJklMNopQRstUVwxYZabCDefGh=", two),
+        ("This is the secret of the shop cluster", prose),
+        ("//TODO:replace-this-with-the-real-secret", prose),
+        ("", "OK: "),
+    ] {
+        node.write(&format!("{OLD}\n{second}\n"));
+        for changed in [node.path("secret").to_str().unwrap(), "none"] {
+            let renewed = admin(&["renew"]);
+            assert!(
+                renewed.contains(&format!("changed files: {changed}\n")),
+                "{renewed}"
+            );
+        }
+        let check = admin(&["status", "--check"]);
+        assert!(check.contains(report), "{second}: {check}");
+        assert!(second.is_empty() || !(node.status() + &node.log()).contains(second));
+    }
+    // A passphrase is accepted, and not reported while it is the only secret.
+    node.write("This is the secret of the shop cluster");
+    admin(&["renew"]);
+    assert!(admin(&["status", "--check"]).starts_with("OK: "));
+}
+
+#[test]
 fn an_unusable_secret_file_is_named_but_not_quoted() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let path = file.path().to_str().unwrap();

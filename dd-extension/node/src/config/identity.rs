@@ -63,6 +63,21 @@ impl IdentityArgs {
         self.enrol.is_some()
     }
 
+    /// Returns the files from which the identity is loaded.
+    pub(crate) fn files(&self) -> impl Iterator<Item = &PathBuf> {
+        let files = [
+            &self.secret_file,
+            &self.ca,
+            &self.cert,
+            &self.key,
+            &self.token_file,
+        ];
+        files
+            .into_iter()
+            .flatten()
+            .chain(self.authority.iter().flatten())
+    }
+
     /// Loads the shared secret, if `--secret-file` was given.
     pub(crate) fn secret_file(&self) -> Result<Option<SecretFile>, Failure> {
         let (Some(path), Some(node)) = (&self.secret_file, &self.node) else {

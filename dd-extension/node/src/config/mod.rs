@@ -5,6 +5,7 @@ pub(crate) mod eviction;
 pub(crate) mod identity;
 pub(crate) mod options;
 pub(crate) mod redis;
+pub(crate) mod reloaded;
 pub(crate) mod secret_file;
 pub(crate) mod secrets;
 pub(crate) mod sources;

@@ -40,6 +40,10 @@ pub(crate) struct Args {
     /// replaces a lost node
     #[arg(long, value_name = "COUNT", conflicts_with_all = ["bootstrap", "peers"])]
     pub(crate) nodes: Option<usize>,
+    /// Never bootstrap a cluster: without data, wait for an existing member. Set this on all nodes
+    /// once the cluster exists, so that nodes that lose their disks cannot start an empty one
+    #[arg(long, requires = "nodes")]
+    pub(crate) join_only: bool,
     /// Start a new cluster with this node as its first member
     #[arg(long)]
     pub(crate) bootstrap: bool,

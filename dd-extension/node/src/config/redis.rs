@@ -72,6 +72,12 @@ impl RedisArgs {
         }
     }
 
+    /// Returns the password and TLS files.
+    pub(crate) fn files(&self) -> impl Iterator<Item = &PathBuf> {
+        let files = [&self.redis_password_file, &self.redis_cert, &self.redis_key];
+        files.into_iter().flatten()
+    }
+
     /// Reads the password file. Returns `None` if none is configured.
     pub(crate) fn passwords(&self) -> Result<Option<Passwords>, Failure> {
         let file = self.redis_password_file.as_deref();

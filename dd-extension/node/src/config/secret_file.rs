@@ -50,7 +50,7 @@ impl SecretFile {
         config.secret(self.loaded.lock().secret.clone(), self.node.clone())
     }
 
-    /// Reports the file's ignored lines as a problem in the status of `store`.
+    /// Reports the file's ignored lines and second secret as problems in the status of `store`.
     pub(crate) fn report(&self, store: &Store) {
         self.loaded.lock().findings.report(store);
     }

@@ -2,7 +2,8 @@
 //!
 //! Such files often contain lines that nobody meant as a secret and that are easy to guess: a
 //! comment, or the last few characters of base64 output that was wrapped. We ignore these lines and
-//! report them as a problem. Messages give line numbers, and never quote the file.
+//! report them as a problem. A line of prose may be a real passphrase, so we accept it, but report
+//! every file that has two secrets. Messages give line numbers, and never quote the file.
 
 use std::fs::File;
 use std::io::Read;
@@ -11,6 +12,7 @@ use std::path::{Path, PathBuf};
 use dd_lines::read_text;
 use dd_status_page::MIN_TOKEN;
 use dd_store::Store;
+use dd_store::by_bytes::TwoSecrets;
 
 use crate::error::Failure;
 
@@ -35,10 +37,12 @@ const GENERATE: &str = "generate one with `openssl rand -hex 32`";
 /// The passwords in a file, and any warning about lines that may not be meant as passwords.
 pub(crate) type Passwords = (Vec<Vec<u8>>, Findings);
 
-/// The warning, if any, about lines of a secret file that look like comments or wrapped base64.
+/// What the operator should know about a secret file.
 pub(crate) struct Findings {
     path: PathBuf,
+    /// The warning about lines that look like comments or wrapped base64.
     warning: Option<String>,
+    two_secrets: Option<TwoSecrets>,
 }
 
 impl Findings {
@@ -57,15 +61,33 @@ impl Findings {
         if let Some(warning) = &warning {
             tracing::warn!(target: LOG_TARGET, "{warning}");
         }
-        let path = path.to_owned();
-        Self { path, warning }
+        let mut secrets = lines.iter().filter(|line| line.kind == used);
+        let two_secrets = (secrets.clone().count() == MAX_SECRETS).then(|| {
+            let prose = secrets.find(|line| line.is_prose());
+            let prose_line = prose.map(|line| line.number);
+            TwoSecrets { prose_line }
+        });
+        if let Some(line) = two_secrets.and_then(|secrets| secrets.prose_line) {
+            tracing::warn!(
+                target: LOG_TARGET,
+                file = %path.display(),
+                line,
+                "a line that looks like prose or a comment is accepted as a second secret"
+            );
+        }
+        Self {
+            path: path.to_owned(),
+            warning,
+            two_secrets,
+        }
     }
 
-    /// Reports the warning as a problem in the status of `store`, replacing any earlier warning
-    /// about this file.
+    /// Reports the findings as problems in the status of `store`, replacing any earlier ones about
+    /// this file.
     pub(crate) fn report(&self, store: &Store) {
         let store = store.by_bytes();
         store.set_secret_file_warning(&self.path, self.warning.clone());
+        store.set_two_secrets(&self.path, self.two_secrets);
     }
 }
 
@@ -89,6 +111,21 @@ struct Line<'t> {
 }
 
 impl Line<'_> {
+    /// Returns true if a person seems to have written this line, rather than a generator.
+    fn is_prose(&self) -> bool {
+        let text = self.text.trim_ascii();
+        let words = text.split(|byte| b"-_.,:;/!<>*=".contains(byte));
+        let mut words = words.filter(|word| !word.is_empty());
+        // Random base64 also has separators, but hardly ever words in a single case between them.
+        let is_word = |word: &[u8]| {
+            word[0].is_ascii_alphabetic() && word[1..].iter().all(u8::is_ascii_lowercase)
+                || word.iter().all(u8::is_ascii_uppercase)
+        };
+        !text.is_ascii()
+            || text.iter().any(u8::is_ascii_whitespace)
+            || words.clone().count() != 1 && words.all(is_word)
+    }
+
     fn remark(&self, is_used: bool) -> Option<String> {
         let remark = match (self.kind, is_used) {
             (Kind::Secret, _) | (Kind::HashWord, true) => return None,

@@ -98,7 +98,10 @@ impl Interpreter {
             }
             Ok(Some(Command::Leave)) => return self.leave(false).await,
             Ok(Some(Command::Renew)) => match self.running.renew().await {
-                Ok(left) => print_line(format!("ok valid for {} s", left.as_secs())).await,
+                Ok(renewed) => {
+                    let seconds = renewed.valid_for.as_secs();
+                    print_line(format!("ok valid for {seconds} s")).await;
+                }
                 Err(error) => self.print_failure(&error).await,
             },
             Ok(Some(command)) => match self.run(command).await {

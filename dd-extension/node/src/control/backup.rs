@@ -28,7 +28,7 @@ pub(crate) const STDOUT: &str = "-";
 const MAX_QUEUED_CHUNKS: usize = 16;
 /// Timeout for sending one chunk. It is long because a command further down the client's pipeline
 /// may be prompting for a password.
-const CHUNK_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+pub(super) const CHUNK_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 /// Size of the write buffer for a backup directory, in bytes.
 const WRITE_BUFFER_SIZE: usize = 1024 * 1024;
 const TRUNCATED_MESSAGE: &str = "the node closed the connection before the file was complete";

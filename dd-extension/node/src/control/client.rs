@@ -63,8 +63,15 @@ pub(super) fn request_with_stream(
     let mut line = serde_json::to_string(request)?;
     line.push('\n');
     stream.write_all(line.as_bytes()).map_err(unreachable)?;
-    let (mut stream, mut message) = (BufReader::new(stream), String::new());
-    stream.read_line(&mut message).map_err(unreachable)?;
+    let mut stream = BufReader::new(stream);
+    Ok((read_reply(&mut stream, socket)?, stream))
+}
+
+/// Reads one reply from `stream`, a connection to the node at `socket`.
+pub(super) fn read_reply(stream: &mut impl BufRead, socket: &Path) -> Result<Value, Failure> {
+    let mut message = String::new();
+    let read = stream.read_line(&mut message);
+    read.map_err(|error| Unreachable::at(socket, error))?;
     if message.is_empty() {
         return Err(
             "the node closed the connection without replying; it accepts commands only from its \
@@ -72,7 +79,7 @@ pub(super) fn request_with_stream(
                 .into(),
         );
     }
-    Ok((serde_json::from_str::<Reply>(&message)??, stream))
+    Ok(serde_json::from_str::<Reply>(&message)??)
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! Lets the admin commands address the keys of Redis databases, and long keys, by their names.
 
+use std::cell::Cell;
+
 use dd_redis::names::{key_of, key_prefixes, keys_in, name_of_key};
 use dd_store::by_bytes::{Database, KeyForm, key_of_text, key_text, wall};
 use dd_store::{MAX_KEY, RestoreKeysError, RestoreSource, Store};
@@ -38,7 +40,8 @@ pub(crate) fn store_prefix(database: Option<Database>, prefix: &str) -> String {
     key_text(&prefix).into_owned()
 }
 
-/// Restores the keys that start with `prefix`, and passes the changed keys to `on_batch`.
+/// Restores the keys that start with `prefix`, or only that store key if `is_exact`, and passes the
+/// changed keys to `on_batch`. Returns whether `source` has any such key.
 ///
 /// If `prefix` starts with the prefix of a Redis database, the rest of it selects keys in that
 /// database. Long Redis keys, which are stored under a shortened key, are matched by their full
@@ -46,28 +49,34 @@ pub(crate) fn store_prefix(database: Option<Database>, prefix: &str) -> String {
 pub(super) fn restore_keys(
     store: &Store,
     source: impl Into<RestoreSource>,
-    prefix: &str,
+    prefix: &[u8],
+    is_exact: bool,
     dry_run: bool,
     on_batch: impl FnMut(Vec<String>),
-) -> Result<(), RestoreKeysError> {
-    let prefix = &*key_of_text(prefix);
+) -> Result<bool, RestoreKeysError> {
     let (database, start) = match Database::split(prefix) {
         Some((database, KeyForm::Short, start)) => (database, start),
         _ => (Database::ZERO, prefix),
     };
     let mut prefixes = key_prefixes(database, start);
     prefixes.push(prefix.to_vec());
+    let has_matched = Cell::new(false);
     store.restore_selected(
         source,
         &prefixes,
         dry_run,
         |values, key| {
-            key.starts_with(prefix)
-                || name_of_key(values, key)
-                    .is_some_and(|(own, name)| own == database && name.starts_with(start))
+            let has_name = |(own, name): (_, &[u8])| own == database && name.starts_with(start);
+            let matches = match is_exact {
+                true => key == prefix,
+                false => key.starts_with(prefix) || name_of_key(values, key).is_some_and(has_name),
+            };
+            has_matched.set(has_matched.get() || matches);
+            matches
         },
         on_batch,
-    )
+    )?;
+    Ok(has_matched.get())
 }
 
 /// One page of a key listing, with all keys in their text form.

@@ -9,4 +9,5 @@ pub(crate) mod protocol;
 mod restore;
 pub(crate) mod server;
 mod socket_path;
+pub(crate) mod upload;
 pub(crate) mod who;

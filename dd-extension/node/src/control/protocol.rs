@@ -37,6 +37,8 @@ pub(crate) enum Request {
         prefix: String,
         after: Option<String>,
     },
+    /// Returns the device and inode number of the backup that the node can read at a path, or null.
+    IdentifyBackup(PathBuf),
     RestoreKeys {
         #[serde(rename = "former")]
         source: RestoreSource,
@@ -104,15 +106,8 @@ impl Request {
 pub(crate) enum RestoreSource {
     Backup(PathBuf),
     At(SystemTime),
-}
-
-impl From<RestoreSource> for dd_store::RestoreSource {
-    fn from(source: RestoreSource) -> Self {
-        match source {
-            RestoreSource::Backup(path) => path.into(),
-            RestoreSource::At(at) => Self::At(at),
-        }
-    }
+    /// A backup that the client [streams](super::upload) after the request.
+    Upload,
 }
 
 /// A JSON result or an error message.

@@ -1,5 +1,6 @@
 //! Runs `restore-keys`, which may change every key of a full store.
 
+use dd_store::by_bytes::key_of_text;
 use dd_store::{RestoreKeysError, RestoreSource, Store};
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use tokio::runtime::Handle;
@@ -54,36 +55,32 @@ impl Serialize for RestoredKeys {
     }
 }
 
-/// Restores the keys that start with `prefix`, or only that key if `is_exact`. Blocks, so it must
-/// run on one of the runtime's blocking threads.
+/// Restores the keys that start with `prefix`, or only that key if `is_exact`. Returns `None` if
+/// `source` has no such key. Blocks, so it must run on one of the runtime's blocking threads.
 pub(super) fn restore_keys(
     store: &Store,
     source: RestoreSource,
     prefix: String,
     is_exact: bool,
     dry_run: bool,
-) -> Result<RestoredKeys, RestoreKeysError> {
+) -> Result<Option<RestoredKeys>, RestoreKeysError> {
     let skipped_before = store.skipped_budget_keys();
     let mut keys = KeyList::default();
-    if is_exact {
-        let differs = match dry_run {
-            true => store.keys_to_restore(source, &prefix)?.contains(&prefix),
-            false => store.restore_key(source, &prefix)?,
-        };
-        keys.extend(differs.then_some(prefix).into_iter().collect());
-    } else {
-        databases::restore_keys(store, source, &prefix, dry_run, |changed| {
-            keys.extend(changed);
-            if !dry_run {
-                // Wait for replication between batches, because writes take extra memory until the
-                // peers acknowledge them.
-                Handle::current().block_on(store.by_bytes().pace_writes());
-            }
-        })?;
+    let on_batch = |changed| {
+        keys.extend(changed);
+        if !dry_run {
+            // Wait for replication between batches, because writes take extra memory until the
+            // peers acknowledge them.
+            Handle::current().block_on(store.by_bytes().pace_writes());
+        }
+    };
+    let prefix = key_of_text(&prefix);
+    if !databases::restore_keys(store, source, &prefix, is_exact, dry_run, on_batch)? {
+        return Ok(None);
     }
     let skipped_budget_keys = store.skipped_budget_keys() - skipped_before;
-    Ok(RestoredKeys {
+    Ok(Some(RestoredKeys {
         keys,
         skipped_budget_keys,
-    })
+    }))
 }

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::net::unix::{ReadHalf, WriteHalf};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
@@ -20,9 +21,10 @@ use tokio::time::{sleep, timeout};
 use super::backup;
 use super::databases::{self, Page};
 use super::export;
-use super::protocol::Request;
+use super::protocol::{Request, RestoreSource};
 use super::restore::{RestoredKeys, restore_keys};
 use super::socket_path::with_short_path;
+use super::upload::{self, Upload};
 use super::who::Writes;
 use crate::error::Failure;
 use crate::node::running::Running;
@@ -174,7 +176,8 @@ async fn handle_connection(
     }
     let (read, mut write) = stream.split();
     let mut line = String::new();
-    let mut lines = BufReader::new(read.take(MAX_REQUEST));
+    let mut read = BufReader::new(read);
+    let mut lines = (&mut read).take(MAX_REQUEST);
     if !matches!(timeout(REQUEST_TIMEOUT, lines.read_line(&mut line)).await, Ok(Ok(read)) if read > 0)
     {
         return;
@@ -186,7 +189,7 @@ async fn handle_connection(
     let reply: Result<Answer, String> = match (request, node.get()) {
         (Ok(_), None) => Err(wait_reason.borrow().clone()),
         (Ok(request), Some(node)) => {
-            let done = run(node, request).await;
+            let done = run(node, request, &mut read, &mut write).await;
             done.map_err(|error| error.to_string())
         }
         (Err(error), _) => Err(format!(
@@ -256,6 +259,10 @@ const CATCHING_UP_MESSAGE: &str = "\
     this node is catching up and does not have all data yet: try again later, or run the command \
     on another node";
 
+const NO_MATCH_MESSAGE: &str = "\
+    nothing was restored, because no key in that backup or at that time matches. For a key in a \
+    Redis database other than 0, add --db. Keys that have expired since are not restored";
+
 /// The result of a successful request.
 #[derive(Serialize)]
 #[serde(untagged)]
@@ -264,7 +271,13 @@ enum Answer {
     Restored(RestoredKeys),
 }
 
-async fn run(node: &Running, request: Request) -> Result<Answer, Failure> {
+/// Executes `request`. Only an upload uses the connection's `read` and `write` halves.
+async fn run(
+    node: &Running,
+    request: Request,
+    read: &mut BufReader<ReadHalf<'_>>,
+    write: &mut WriteHalf<'_>,
+) -> Result<Answer, Failure> {
     if request.needs_catch_up() && !node.store.is_ready() {
         return Err(CATCHING_UP_MESSAGE.into());
     }
@@ -311,9 +324,16 @@ async fn run(node: &Running, request: Request) -> Result<Answer, Failure> {
             node.mark_as_left();
             json!({ "left": node.cluster.node().as_str() })
         }
-        Request::Renew => json!({ "valid_seconds": node.renew().await?.as_secs() }),
+        Request::Renew => {
+            let renewed = node.renew().await?;
+            json!({ "valid_seconds": renewed.valid_for.as_secs(), "changed_files": renewed.changed })
+        }
         Request::Get(key) => json!({ "key": key, "values": describe(&node.store, &key)? }),
         Request::Who(key) => serde_json::to_value(Writes::collect(node, &key)?)?,
+        Request::IdentifyBackup(path) => {
+            let opened = tokio::task::spawn_blocking(move || upload::open(&path)).await?;
+            json!(opened.ok().map(|(_, id)| id))
+        }
         Request::RestoreKeys {
             source,
             prefix,
@@ -321,10 +341,29 @@ async fn run(node: &Running, request: Request) -> Result<Answer, Failure> {
             dry_run,
         } => {
             catch_up(node).await;
+            let mut upload = None;
+            let source = match source {
+                RestoreSource::Backup(path) => path.into(),
+                RestoreSource::At(at) => dd_store::RestoreSource::At(at),
+                RestoreSource::Upload => {
+                    write_reply(write, &Ok(())).await;
+                    upload
+                        .insert(Upload::receive(node, read).await?)
+                        .path()
+                        .into()
+                }
+            };
             let store = node.store.clone();
-            let restore = move || restore_keys(&store, source.into(), prefix, is_exact, dry_run);
+            let restore = move || restore_keys(&store, source, prefix, is_exact, dry_run);
             let restored = tokio::task::spawn_blocking(restore).await?;
-            return Ok(Answer::Restored(restored.map_err(with_history_bounds)?));
+            let restored = restored.map_err(|error| match &upload {
+                Some(upload) => error
+                    .to_string()
+                    .replace(&upload.path(), "the backup")
+                    .into(),
+                None => with_history_bounds(error),
+            });
+            return Ok(Answer::Restored(restored?.ok_or(NO_MATCH_MESSAGE)?));
         }
         Request::Revert {
             node: name,

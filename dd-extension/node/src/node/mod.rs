@@ -3,4 +3,5 @@
 pub(crate) mod leave_marker;
 pub(crate) mod ports;
 pub(crate) mod running;
+pub(crate) mod startup;
 pub(crate) mod value;

@@ -16,6 +16,7 @@ use super::ports::Servers;
 use crate::config::identity::IdentityArgs;
 use crate::config::options::Args;
 use crate::config::redis::RedisArgs;
+use crate::config::reloaded::ReloadedFiles;
 use crate::config::secret_file::SecretFile;
 use crate::config::secrets;
 use crate::error::Failure;
@@ -28,12 +29,21 @@ const LOG_TARGET: &str = "dd_node::running";
 /// Maximum time to wait for a removal to appear in the member list.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The result of [`Running::renew`].
+pub(crate) struct Renewed {
+    /// The remaining validity of the node's certificate.
+    pub(crate) valid_for: Duration,
+    /// The files that have changed since the start or the last successful renewal.
+    pub(crate) changed: Vec<String>,
+}
+
 pub(crate) struct Running {
+    files: Mutex<ReloadedFiles>,
     identity: IdentityArgs,
     secret_file: Option<SecretFile>,
     redis: RedisArgs,
     changes_token: Option<PathBuf>,
-    data: Option<PathBuf>,
+    pub(crate) data: Option<PathBuf>,
     pub(crate) cluster: Cluster,
     pub(crate) store: Store,
     servers: Mutex<Servers>,
@@ -45,6 +55,7 @@ pub(crate) struct Running {
 impl Running {
     pub(crate) fn new(
         args: Args,
+        files: ReloadedFiles,
         cluster: Cluster,
         store: Store,
         servers: Servers,
@@ -52,6 +63,7 @@ impl Running {
         secret_file: Option<SecretFile>,
     ) -> Self {
         Self {
+            files: Mutex::new(files),
             identity: args.identity,
             secret_file,
             redis: args.redis,
@@ -117,9 +129,8 @@ impl Running {
         self.left.notified().await;
     }
 
-    /// Reloads certificates, passwords and tokens. Returns the remaining validity of the node's
-    /// certificate.
-    pub(crate) async fn renew(&self) -> Result<Duration, Failure> {
+    /// Reloads certificates, passwords and tokens.
+    pub(crate) async fn renew(&self) -> Result<Renewed, Failure> {
         // An unreadable file must not prevent the others from being reloaded.
         let read = self.reload_files();
         let renewed = self.renew_identity().await.map_err(|error| {
@@ -128,7 +139,10 @@ impl Running {
                 false => error,
             }
         });
-        read.and(renewed)
+        Ok(Renewed {
+            valid_for: read.and(renewed)?,
+            changed: self.files.lock().take_changed(),
+        })
     }
 
     /// Reloads on every SIGHUP, like `renew`. An enrolled node does not enrol again, because its
@@ -137,13 +151,16 @@ impl Running {
         loop {
             hangups.notified().await;
             let renewed = match self.identity.enrols() {
-                true => self.reload_files(),
-                false => self.renew().await.map(drop),
+                true => self
+                    .reload_files()
+                    .map(|()| self.files.lock().take_changed()),
+                false => self.renew().await.map(|renewed| renewed.changed),
             };
             match renewed {
-                Ok(()) => {
+                Ok(changed) => {
                     tracing::info!(
                         target: LOG_TARGET,
+                        ?changed,
                         "reloaded certificates, passwords and tokens"
                     )
                 }

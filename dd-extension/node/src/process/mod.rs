@@ -1,4 +1,4 @@
-//! The interface to the operating system: output, logs, signals and resource limits.
+//! The interface to the operating system: output, logs, signals, resource limits and systemd.
 
 pub(crate) mod allocator;
 pub(crate) mod huge_pages;
@@ -6,4 +6,5 @@ pub(crate) mod logs;
 pub(crate) mod memory;
 pub(crate) mod open_files;
 pub(crate) mod output;
+pub(crate) mod service_manager;
 pub(crate) mod signals;

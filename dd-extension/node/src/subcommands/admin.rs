@@ -11,19 +11,23 @@ use crdt_core::printable;
 use dd_store::by_bytes::Database;
 use serde_json::{Value, json};
 
-use super::key_words::{key_as_word, other_readings, parse_key, shell_quote};
+use super::key_words::{
+    KeyLister, describe_key, key_as_word, other_readings, parse_key, shell_quote,
+};
 use super::report::{check, counted, report, text};
 use crate::config::sources::read_file;
-use crate::control::backup;
 use crate::control::client::{EXIT_UNREACHABLE, Unreachable, send_request};
 use crate::control::databases::{self, Page, store_key, store_prefix};
 use crate::control::protocol::{self, Request, SOCKET};
 use crate::control::who::Writes;
+use crate::control::{backup, upload};
 use crate::dates::{in_both_zones, parse_past_time};
 use crate::error::Failure;
 
 /// Path of the configuration file that the packages install.
 const DEFAULT_CONFIG: &str = "/etc/dd-node/dd-node.toml";
+/// The argument of `--from` that selects standard input.
+const STDIN: &str = "-";
 /// Maximum number of skipped keys to list after a revert. `--json` lists all of them.
 const MAX_SKIPPED_KEYS: usize = 10;
 
@@ -68,7 +72,8 @@ pub(crate) enum AdminCommand {
         #[command(flatten)]
         node: NodeSelector,
     },
-    /// Makes the running node reload its certificates, passwords and tokens
+    /// Makes the running node reload its certificates, passwords and tokens, and lists the files
+    /// that have changed
     Renew(NodeSelector),
     /// Prints the values stored at a key
     Get {
@@ -99,7 +104,8 @@ pub(crate) enum AdminCommand {
         node: NodeSelector,
     },
     /// Restores keys on all nodes from a backup or an earlier time, and lists the changed keys.
-    /// Other keys, including keys that did not exist then, are left unchanged
+    /// Other keys, including keys that did not exist then, are left unchanged. Fails if no key
+    /// matches
     RestoreKeys {
         /// The key prefix, or "" for all keys
         prefix: String,
@@ -146,7 +152,7 @@ pub(crate) enum AdminCommand {
 #[derive(Args)]
 #[group(required = true, multiple = false)]
 pub(crate) struct RestoreSource {
-    /// Restore from a backup: any node's data directory or .dd file
+    /// Restore from a backup: any node's data directory or .dd file, or `-` for standard input
     #[arg(long, value_name = "PATH")]
     from: Option<PathBuf>,
     /// Restore the state at this time (needs --history): 14:03 (UTC), 14:03+02:00, "2026-12-22
@@ -217,6 +223,14 @@ impl AdminCommand {
             } => {
                 let request = Request::RestoreKeys {
                     source: match (&source.from, source.at) {
+                        (Some(from), _) if from == Path::new(STDIN) => {
+                            if stdin().is_terminal() {
+                                let why = "refusing to read a backup from a terminal: redirect \
+                                           it with `--from - < monday.dd`";
+                                return Err(why.into());
+                            }
+                            protocol::RestoreSource::Upload
+                        }
                         (Some(from), _) => {
                             protocol::RestoreSource::Backup(std::path::absolute(from)?)
                         }
@@ -263,7 +277,7 @@ impl AdminCommand {
         {
             confirm(&socket, &dry_run)?;
         }
-        let mut reply = match (send_request(&socket, &request), self) {
+        let mut reply = match (send_with_backup(&socket, &request), self) {
             // Monitoring tools read standard output, so report the error there.
             (Err(error), Self::Status { check: true, .. }) => return report_check_failure(&error),
             (reply, Self::Get { key, db, .. }) => {
@@ -295,7 +309,7 @@ impl AdminCommand {
             }
             Request::Get(key) => {
                 if reply["values"].as_array().is_some_and(Vec::is_empty) {
-                    eprintln!("key {} not found", key_as_word(key));
+                    eprintln!("key {} not found", describe_key(key));
                 }
                 values(&reply)
             }
@@ -304,7 +318,7 @@ impl AdminCommand {
                 if lines.is_empty() {
                     eprintln!(
                         "key {} not found; it may have been deleted",
-                        key_as_word(key)
+                        describe_key(key)
                     );
                 }
                 lines
@@ -324,7 +338,7 @@ impl AdminCommand {
                         .iter()
                         .take(MAX_SKIPPED_KEYS)
                         .filter_map(Value::as_str);
-                    let first: Vec<_> = first.map(key_as_word).collect();
+                    let first: Vec<_> = first.map(describe_key).collect();
                     let more = if shared.len() > MAX_SKIPPED_KEYS {
                         " …"
                     } else {
@@ -337,16 +351,43 @@ impl AdminCommand {
             }
             Request::MergeAside { dry_run } => {
                 let incomplete = reply["incomplete"].as_array().into_iter().flatten();
-                for key in incomplete.filter_map(Value::as_str).map(key_as_word) {
+                for key in incomplete.filter_map(Value::as_str).map(describe_key) {
                     eprintln!("skipped increments because the counter was reset: {key}");
                 }
                 format_changed_keys(&reply["keys"], *dry_run)
+            }
+            Request::Renew => {
+                if let Some(files) = reply["changed_files"].as_array() {
+                    let files: Vec<_> = files.iter().map(text).collect();
+                    reply["changed_files"] = match files.is_empty() {
+                        true => "none".into(),
+                        false => files.join(", ").into(),
+                    };
+                }
+                format_fields(&reply)
             }
             _ => format_fields(&reply),
         };
         let written = stdout().write_all(text.as_bytes());
         ignore_broken_pipe(written.map_err(Failure::from)).map(|()| ExitCode::from(status))
     }
+}
+
+/// Sends `request`, and streams the backup that it names unless the node can read that itself.
+fn send_with_backup(socket: &Path, request: &Request) -> Result<Value, Failure> {
+    let mut request = request.clone();
+    if let Request::RestoreKeys { source, .. } = &mut request {
+        if matches!(source, protocol::RestoreSource::Upload) {
+            return upload::send(socket, &request, stdin().lock());
+        }
+        if let protocol::RestoreSource::Backup(path) = source
+            && let Some(file) = upload::open_for_node(socket, path)
+        {
+            *source = protocol::RestoreSource::Upload;
+            return upload::send(socket, &request, file);
+        }
+    }
+    send_request(socket, &request)
 }
 
 /// Treats a broken pipe as success, for consumers such as `head` that exit early.
@@ -464,7 +505,7 @@ fn warn_if_other_cluster(socket: &Path, backup: &Path) -> Result<(), Failure> {
 /// Sends the request `dry_run` to preview a change, and asks the user to confirm it, because it
 /// can't be undone.
 fn confirm(socket: &Path, dry_run: &Request) -> Result<(), Failure> {
-    let reply = send_request(socket, dry_run)?;
+    let reply = send_with_backup(socket, dry_run)?;
     let keys = reply.as_array().or(reply["keys"].as_array());
     let count = keys.map_or(0, Vec::len);
     if count == 0 {
@@ -507,6 +548,7 @@ fn keys(
     json: bool,
 ) -> Result<ExitCode, Failure> {
     let (mut out, mut after, mut is_first) = (stdout().lock(), None, true);
+    let mut lister = KeyLister::new();
     if json {
         write!(out, "[")?;
     }
@@ -517,8 +559,10 @@ fn keys(
                 let comma = if is_first { "" } else { "," };
                 let key = Value::from(key.as_str()).to_string();
                 write!(out, "{comma}{}", printable(&key))?;
-            } else {
+            } else if database.is_some() {
                 writeln!(out, "{}", key_as_word(key))?;
+            } else {
+                writeln!(out, "{}", lister.line(key))?;
             }
             is_first = false;
         }
@@ -600,8 +644,9 @@ fn format_changed_keys(reply: &Value, dry_run: bool) -> String {
         "keys changed"
     };
     eprintln!("{label}: {}", keys.len());
+    let mut lister = KeyLister::new();
     let keys = keys.iter().filter_map(Value::as_str);
-    keys.map(|key| key_as_word(key) + "\n").collect()
+    keys.map(|key| lister.line(key) + "\n").collect()
 }
 
 /// Formats each field of a JSON object as a `name: value` line.

@@ -5,12 +5,56 @@
 //! passes it on unchanged.
 
 use std::borrow::Cow;
+use std::io::{IsTerminal, stdout};
 
-use dd_store::by_bytes::{key_argument, key_of_argument, key_of_text, key_text};
+use dd_store::by_bytes::{
+    Database, key_argument, key_in_words, key_of_argument, key_of_text, key_text,
+};
+
+/// Formats the store keys of a list on standard output.
+///
+/// A terminal gets [`describe_key`]. A program may pass each line to another command, so it gets
+/// one word per key, and the first key of each Redis database is explained on standard error.
+pub(super) struct KeyLister {
+    is_terminal: bool,
+    explained: [bool; Database::COUNT],
+}
+
+impl KeyLister {
+    pub(super) fn new() -> Self {
+        Self {
+            is_terminal: stdout().is_terminal(),
+            explained: [false; Database::COUNT],
+        }
+    }
+
+    pub(super) fn line(&mut self, key: &str) -> String {
+        if self.is_terminal {
+            return describe_key(key);
+        }
+        let word = key_as_word(key);
+        if let Some((database, ..)) = Database::split(&key_of_text(key))
+            && !std::mem::replace(&mut self.explained[usize::from(database.index())], true)
+        {
+            let name = describe_key(key);
+            eprintln!("note: {word} is {name}; `keys --db {database}` lists such keys by name");
+        }
+        word
+    }
+}
+
+/// Names the store key `key` for a person, as in `'my cart' in database 1`.
+pub(super) fn describe_key(key: &str) -> String {
+    key_in_words(&key_of_text(key), as_word)
+}
 
 /// Escapes and quotes `key`, as received from the node, so that it is a single shell argument.
 pub(super) fn key_as_word(key: &str) -> String {
-    shell_quote(&escape_star(&key_argument(&key_of_text(key)))).into_owned()
+    as_word(&key_of_text(key))
+}
+
+fn as_word(key: &[u8]) -> String {
+    shell_quote(&escape_star(&key_argument(key))).into_owned()
 }
 
 /// Converts a key or prefix from the command line to the text form that the node expects.

@@ -40,12 +40,14 @@ pub use dd_gossip::{Values, View};
 use crate::StoreError;
 use crate::api::Store;
 use crate::error::SpendError;
-pub use crate::key::text::{key_argument, key_of_argument, key_of_text, key_text};
+pub use crate::key::text::{
+    key_argument, key_in_words, key_of_argument, key_of_text, key_text, split_database,
+};
 #[cfg(feature = "listen")]
 pub use crate::listen::{Listeners, RESERVED_FILES, is_reserved, listen};
 #[cfg(feature = "listen")]
 pub use crate::secrets::{AcceptedSecret, Secrets};
-pub use crate::state::diagnostics::{Contribution, Number};
+pub use crate::state::diagnostics::{Contribution, Number, TwoSecrets};
 use crate::state::disk::DiskStatus;
 pub use crate::state::memory::resident::Reclaimable;
 use crate::state::memory::resident::resident;
@@ -519,6 +521,16 @@ impl ByteStore {
         match warning {
             Some(warning) => warnings.insert(path.to_owned(), warning),
             None => warnings.remove(path),
+        };
+    }
+
+    /// Reports that the node accepts two secrets from the file at `path`. `None` clears the
+    /// problem.
+    pub fn set_two_secrets(&self, path: &Path, secrets: Option<TwoSecrets>) {
+        let mut files = self.0.inner.diagnostics.two_secrets.lock();
+        match secrets {
+            Some(secrets) => files.insert(path.to_owned(), secrets),
+            None => files.remove(path),
         };
     }
 

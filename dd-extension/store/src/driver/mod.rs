@@ -25,7 +25,7 @@ use crate::config::CHUNK_SIZE;
 use crate::driver::pacing::{MAX_EVENTS_PER_TICK, PULSE_INTERVAL, Pacer};
 use crate::driver::repair::Repairs;
 use crate::error::StopError;
-use crate::key::text::key_text;
+use crate::key::text::{key_in_words, key_text};
 use crate::state::conflicts::has_type_conflict;
 use crate::state::departure::LeaveAttempt;
 use crate::state::{DriverCommand, Inner, MAX_CONFLICTS, MAX_REFUSALS};
@@ -520,8 +520,7 @@ impl Driver {
         for (shapes, key) in conflicts {
             let is_new = known.len() < MAX_CONFLICTS && known.insert(key.clone());
             if is_new {
-                let key = key_text(&key);
-                let key = printable(&key);
+                let key = key_in_words(&key, |name| printable(&key_text(name)).into_owned());
                 log!(warn, %key, ?shapes, "a key is used with more than one type; both are kept");
             }
         }

@@ -4,6 +4,8 @@
 use std::borrow::Cow;
 use std::fmt::Write as _;
 
+use dd_gossip::{Database, KeyForm};
+
 /// Converts `key` to a string that identifies it uniquely.
 ///
 /// A key is escaped if it is not UTF-8 or contains a zero byte, which command lines cannot pass.
@@ -38,6 +40,33 @@ pub fn key_of_argument(text: &str) -> Cow<'_, [u8]> {
         Some(key) if needs_escapes(&key, is_hard_to_copy) => key.into(),
         _ => text.as_bytes().into(),
     }
+}
+
+/// Names `key` for a person, as in `'cart' in database 1`. `quote` formats the name that the key has
+/// in its Redis database. A long name ends with `…`, because the key holds only its start.
+pub fn key_in_words(key: &[u8], quote: impl Fn(&[u8]) -> String) -> String {
+    match split_database(key) {
+        Some((database, name)) => format!("{} in database {database}", quote(&name)),
+        None => quote(key),
+    }
+}
+
+/// Returns the Redis database whose prefix `key` has, and the name to show for it there.
+pub fn split_database(key: &[u8]) -> Option<(Database, Cow<'_, [u8]>)> {
+    /// Length of the hash at the end of a long key: SHA-256 in hex.
+    const DIGEST_LEN: usize = 64;
+    Some(match Database::split(key)? {
+        (database, KeyForm::Short, name) => (database, name.into()),
+        (database, KeyForm::Long, rest) => {
+            let start = &rest[..rest.len().saturating_sub(DIGEST_LEN)];
+            (database, [start, "…".as_bytes()].concat().into())
+        }
+    })
+}
+
+/// Names `key` in a problem or a log message, with the escapes that admin commands accept.
+pub(crate) fn key_in_message(key: &[u8]) -> String {
+    key_in_words(key, |name| format!("\"{}\"", key_argument(name)))
 }
 
 fn has_zero(text: &str) -> bool {

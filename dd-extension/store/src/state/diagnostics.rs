@@ -28,10 +28,19 @@ pub(crate) struct Diagnostics {
     pub(crate) repairs: Mutex<VecDeque<Repair>>,
     /// What is wrong with each of the password, token and secret files of the node.
     pub(crate) secret_file_warnings: Mutex<BTreeMap<PathBuf, String>>,
+    /// The password, token and secret files from which the node accepts two secrets.
+    pub(crate) two_secrets: Mutex<BTreeMap<PathBuf, TwoSecrets>>,
     /// The end time and duration of the most recent process stall.
     pub(crate) last_stall: Mutex<Option<(SystemTime, Duration)>>,
     /// Statistics contributed by servers, available for as long as the server keeps them alive.
     pub(crate) contributed: Mutex<BTreeMap<Contribution, Weak<dyn Number>>>,
+}
+
+/// Describes a password, token or secret file from which the node accepts two secrets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TwoSecrets {
+    /// The number of a line that is accepted although it looks like prose or a comment.
+    pub prose_line: Option<usize>,
 }
 
 /// A record of a repair, in which the store discarded its damaged replica and resynced from its

@@ -8,7 +8,8 @@ use dd_gossip::{Member, MemberState, NodeId, Time};
 
 /// Maximum number of events to keep.
 pub(crate) const MAX_EVENTS: usize = 256;
-/// How long a member must be down before we log a warning. A planned restart takes less time.
+/// How long we wait before logging a member that this process has not seen alive. It may just be
+/// connecting. A member that was alive is logged as soon as it is down.
 const DOWN_WARNING_DELAY: Duration = Duration::from_secs(60);
 
 /// A change in a member's state, as observed by this node.
@@ -27,8 +28,8 @@ pub struct MemberEvent {
 pub(crate) struct MemberLog {
     events: VecDeque<MemberEvent>,
     states: BTreeMap<NodeId, MemberState>,
-    /// For each member that is down: when it went down, and whether we have logged a warning.
-    down: BTreeMap<NodeId, (Time, bool)>,
+    /// For each member that is down: when it went down, and when to log that, unless we have.
+    down: BTreeMap<NodeId, (Time, Option<Time>)>,
     /// When this node became the only one that is up, if it still is.
     alone: Option<SystemTime>,
 }
@@ -52,7 +53,8 @@ impl MemberLog {
         };
         for member in members.iter().filter(|member| member.node != *local) {
             let (node, state) = (&member.node, member.state);
-            if self.states.insert(node.clone(), state) == Some(state) {
+            let before = self.states.insert(node.clone(), state);
+            if before == Some(state) {
                 continue;
             }
             if !is_start {
@@ -63,12 +65,18 @@ impl MemberLog {
                 self.events.push_back(MemberEvent { node, state, at });
             }
             match state {
-                MemberState::Down => _ = self.down.entry(node.clone()).or_insert((now, false)),
+                MemberState::Down => {
+                    let due = match before.is_some_and(|before| before.is_alive()) {
+                        true => now,
+                        false => now + DOWN_WARNING_DELAY,
+                    };
+                    self.down.entry(node.clone()).or_insert((now, Some(due)));
+                }
                 // A suspect member does not count as recovered yet.
                 MemberState::Suspect => {}
                 _ => {
                     let down = self.down.remove(node);
-                    if let Some((since, true)) = down.filter(|_| state == MemberState::Up) {
+                    if let Some((since, None)) = down.filter(|_| state == MemberState::Up) {
                         let seconds = now
                             .since_start()
                             .saturating_sub(since.since_start())
@@ -94,15 +102,13 @@ impl MemberLog {
 
     /// Returns when the next warning is due.
     pub(crate) fn next(&self) -> Option<Time> {
-        let unwarned = self.down.values().filter(|(_, warned)| !warned);
-        unwarned.map(|(since, _)| *since + DOWN_WARNING_DELAY).min()
+        self.down.values().filter_map(|(_, due)| *due).min()
     }
 
-    /// Logs a warning, once, for each member that has been down for longer than a restart takes.
+    /// Logs a warning, once, for each member that is down.
     pub(crate) fn warn(&mut self, now: Time) {
-        for (node, (since, warned)) in &mut self.down {
-            if !*warned && now >= *since + DOWN_WARNING_DELAY {
-                *warned = true;
+        for (node, (_, due)) in &mut self.down {
+            if due.take_if(|due| now >= *due).is_some() {
                 let status = crdt_core::advice("Store::problems", "dd-node status");
                 log!(warn, member = %node, "a member is down: see {status} for what to do");
             }
@@ -115,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn restart_logs_no_warning_and_old_events_are_dropped() {
+    fn a_failure_is_logged_once_and_old_events_are_dropped() {
         let (local, b): (NodeId, NodeId) = ("a".parse().unwrap(), "b".parse().unwrap());
         let at = |seconds| Time::from_start(Duration::from_secs(seconds));
         let in_state = |state| [Member::new(b.clone(), "b:1".to_owned(), 1, state)];
@@ -124,7 +130,7 @@ mod tests {
         assert_eq!(log.events(), []);
         assert_eq!(log.alone_since(), None);
         log.record(at(10), &local, &in_state(MemberState::Down));
-        assert_eq!(log.next(), Some(at(70)));
+        assert_eq!(log.next(), Some(at(10)));
         let alone = log.alone_since();
         log.record(at(11), &local, &in_state(MemberState::Suspect));
         assert!(alone.is_some() && log.alone_since() == alone);
@@ -135,20 +141,16 @@ mod tests {
         log.record(at(40), &local, &in_state(MemberState::Suspect));
         log.record(at(50), &local, &in_state(MemberState::Down));
         log.warn(at(89));
-        assert_eq!(
-            log.next(),
-            Some(at(90)),
-            "the delay counts from when the member first went down"
-        );
+        assert_eq!(log.next(), None);
         let down_for = |seconds| log.down_for(at(89), Duration::from_secs(seconds));
         assert_eq!((down_for(59), down_for(60)), (1, 0));
-        log.warn(at(90));
-        assert_eq!(log.next(), None);
         for state in [MemberState::Up, MemberState::Down].repeat(MAX_EVENTS) {
             log.record(at(100), &local, &in_state(state));
         }
         assert_eq!(log.events().len(), MAX_EVENTS);
         log.record(at(100), &local, &[]);
         assert_eq!((log.next(), log.down.len()), (None, 0));
+        log.record(at(100), &local, &in_state(MemberState::Down));
+        assert_eq!(log.next(), Some(at(160)), "it may just be connecting");
     }
 }

@@ -12,6 +12,7 @@ pub(crate) mod stocks;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
@@ -25,6 +26,7 @@ use crate::cluster::certificate::CertificateState;
 use crate::error::StoreError;
 use crate::key::text::key_text;
 use crate::state::conflicts::has_type_conflict;
+use crate::state::diagnostics::TwoSecrets;
 use crate::state::diagnostics::{BarrierCounts, Contribution, Repair};
 use crate::state::disk::DiskStatus;
 use crate::state::member_log::MemberEvent;
@@ -185,6 +187,8 @@ pub struct StoreStatus {
     pub diverged: BTreeMap<NodeId, SystemTime>,
     /// Descriptions of lines in password, token or secret files that do not look like secrets.
     pub secret_file_warnings: Vec<String>,
+    /// The password, token and secret files from which this node accepts two secrets.
+    pub(crate) two_secrets: BTreeMap<PathBuf, TwoSecrets>,
     /// The most recent repairs of this replica.
     pub repairs: Vec<Repair>,
     /// Expiry time of this node's QUIC certificate. See
@@ -340,6 +344,7 @@ impl StoreStatus {
             secret_file_warnings: (store.diagnostics.secret_file_warnings.lock().values())
                 .cloned()
                 .collect(),
+            two_secrets: store.diagnostics.two_secrets.lock().clone(),
             repairs: store.diagnostics.repairs.lock().iter().copied().collect(),
             valid_until,
             certificate,

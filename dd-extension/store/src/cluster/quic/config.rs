@@ -37,6 +37,7 @@ pub struct ClusterConfig {
     pub(crate) join_timeout: Duration,
     pub(crate) membership: SwimTiming,
     pub(crate) nodes: Option<usize>,
+    pub(crate) join_only: bool,
     pub(crate) region: Option<Region>,
     pub(crate) data: Option<PathBuf>,
     pub(crate) waiting: Option<watch::Sender<String>>,
@@ -55,6 +56,7 @@ impl ClusterConfig {
             join_timeout: Duration::from_secs(10),
             membership: SwimTiming::default(),
             nodes: None,
+            join_only: false,
             region: None,
             data: None,
             waiting: None,
@@ -105,6 +107,17 @@ impl ClusterConfig {
     #[must_use]
     pub fn nodes(mut self, nodes: usize) -> Self {
         self.nodes = Some(nodes);
+        self
+    }
+
+    /// Forbids [`Cluster::join_or_bootstrap`](crate::Cluster::join_or_bootstrap) to bootstrap a
+    /// cluster, so that a node without data waits for an existing member.
+    ///
+    /// Set this on every node once the cluster exists. Otherwise a majority of nodes that have lost
+    /// their data directories, and cannot reach the rest, start again with an empty store.
+    #[must_use]
+    pub fn join_only(mut self) -> Self {
+        self.join_only = true;
         self
     }
 

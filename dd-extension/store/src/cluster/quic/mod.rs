@@ -119,6 +119,7 @@ impl Cluster {
     /// If a member responds, the node joins. Otherwise the waiting nodes bootstrap the cluster:
     /// after 1 s if all are present, or after 10 s if a majority is. The call waits indefinitely
     /// and logs what it is waiting for. To give up, drop the future or wrap it in a timeout.
+    /// [`ClusterConfig::join_only`] turns the bootstrap off.
     ///
     /// ```no_run
     /// use dd_extension::{Cluster, ClusterConfig, Identity};
@@ -142,7 +143,9 @@ impl Cluster {
     pub async fn join_or_bootstrap(config: ClusterConfig) -> Result<Self, JoinError> {
         let nodes = config.nodes.ok_or(JoinError::Nodes)?;
         let (seeds, progress) = (config.seeds.clone(), config.waiting.clone());
+        let may_bootstrap = !config.join_only;
         let mode = match nodes {
+            _ if !may_bootstrap => Mode::Join,
             1 if seeds.is_empty() => return Self::start(config, Mode::Bootstrap).await,
             // A single node only bootstraps if it is its own seed, which we check while it waits.
             1 => Mode::Join,
@@ -153,7 +156,7 @@ impl Cluster {
         // Update the status channel early, but only log if the wait drags on.
         let (mut wait, mut last_logged) = (SINGLE_NODE_PROBE_TIMEOUT, Instant::now());
         while !joins_within(&mut joined, wait).await {
-            if nodes == 1 && cluster.is_own_seed(&seeds).await {
+            if may_bootstrap && nodes == 1 && cluster.is_own_seed(&seeds).await {
                 // Ignore whether this call bootstrapped the cluster: we check the `begun` flag for
                 // that after the loop.
                 let _ = cluster.shared().request_bootstrap().await;
@@ -166,12 +169,18 @@ impl Cluster {
                 cluster.met_nodes().len() + 1,
                 cluster.dial_failures(&seeds).await,
             );
+            let awaited = match may_bootstrap {
+                true => {
+                    "an existing member, or for a majority of the nodes to bootstrap the cluster"
+                }
+                false => "an existing member, because this node may not bootstrap a cluster",
+            };
             if let Some(progress) = &progress {
-                progress.send_replace(describe_wait(met, nodes, &reasons));
+                progress.send_replace(describe_wait(met, nodes, may_bootstrap, &reasons));
             }
             if last_logged.elapsed() >= PROGRESS_INTERVAL {
                 last_logged = Instant::now();
-                log!(warn, node = %cluster.node(), met, nodes, ?reasons, "waiting for an existing member, or for a majority of the nodes to bootstrap the cluster");
+                log!(warn, node = %cluster.node(), met, nodes, ?reasons, "waiting for {awaited}");
             }
         }
         if cluster.shared().begun.load(Ordering::Relaxed) {
@@ -318,6 +327,7 @@ impl Cluster {
             join_timeout: _,
             membership: timing,
             nodes,
+            join_only: _,
             region,
             data,
             waiting: _,
@@ -507,11 +517,23 @@ impl Cluster {
 }
 
 /// Formats a human-readable status for a node that is waiting for a cluster.
-fn describe_wait(met: usize, nodes: usize, reasons: &[(String, String)]) -> String {
-    let mut text = format!(
-        "this node is waiting: {met} of {nodes} nodes have met, including this one, and a \
-         majority is needed to bootstrap the cluster"
-    );
+fn describe_wait(
+    met: usize,
+    nodes: usize,
+    may_bootstrap: bool,
+    reasons: &[(String, String)],
+) -> String {
+    let mut text = match may_bootstrap {
+        true => format!(
+            "this node is waiting: {met} of {nodes} nodes have met, including this one, and a \
+             majority is needed to bootstrap the cluster"
+        ),
+        false => format!(
+            "this node is waiting for a member of its cluster. If no member has any data left, \
+             restart the nodes without {} to bootstrap an empty cluster",
+            crdt_core::advice("`ClusterConfig::join_only`", "--join-only")
+        ),
+    };
     for (whom, reason) in reasons.iter().filter(|(_, reason)| reason != OWN_ADDRESS) {
         text.push_str(&format!(". {whom}: {reason}"));
     }

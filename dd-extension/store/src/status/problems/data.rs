@@ -3,6 +3,7 @@
 use crdt_core::advice;
 
 use super::{Diagnosis, ProblemKind};
+use crate::key::text::{key_in_message, key_of_text};
 
 impl Diagnosis<'_> {
     pub(super) fn check_data(&mut self) {
@@ -42,7 +43,8 @@ impl Diagnosis<'_> {
             problem.command = Some(advice("Store::merge_aside", "dd-node merge-aside").to_owned());
         }
         for key in &status.conflicts {
-            let text = format!("the key {key:?} has values of several types");
+            let key = key_in_message(&key_of_text(key));
+            let text = format!("the key {key} has values of several types");
             let remedy =
                 "Applications disagree about its type: fix one of them, then delete the key";
             self.report(ProblemKind::TypeConflict, text, remedy);

@@ -106,11 +106,15 @@ pub enum ProblemKind {
     DiskStalled,
     /// This process dropped permits of a stock without committing or cancelling them.
     PermitsDropped,
+    /// A password, token or secret file has two secrets, as it should only during a rotation.
+    TwoSecrets,
+    /// A password, token or secret file has two secrets, and one looks like prose or a comment.
+    GuessableSecret,
 }
 
 impl ProblemKind {
     /// All kinds, from most to least urgent.
-    pub(crate) const ALL: [Self; 37] = [
+    pub(crate) const ALL: [Self; 39] = [
         Self::Diverged,
         Self::NoSource,
         Self::CutOff,
@@ -122,6 +126,7 @@ impl ProblemKind {
         Self::CannotCatchUp,
         Self::DiskFails,
         Self::DiskStalled,
+        Self::GuessableSecret,
         Self::CertificateEnded,
         Self::Refused,
         Self::NotConnected,
@@ -136,6 +141,7 @@ impl ProblemKind {
         Self::FilesDeleted,
         Self::CertificateEndsSoon,
         Self::SecretFile,
+        Self::TwoSecrets,
         Self::Reset,
         Self::TooManyNodes,
         Self::SetAside,

@@ -16,14 +16,17 @@ impl<'s> Diagnosis<'s> {
     /// Reports refusals, and returns the members that are disconnected because of one.
     ///
     /// A failed connection attempt is ignored once the member at that address is connected. An
-    /// unanswered attempt is ignored too, because the member is already reported as down.
+    /// unanswered attempt is ignored too, because the member is already reported as down. So is a
+    /// seed that did not answer or resolve, once this node has found its cluster: the name of a
+    /// container often resolves only some seconds after the container has started.
     pub(super) fn check_refusals(&mut self) -> BTreeSet<&'s NodeId> {
         let status = self.status;
         let is_connected = |node: &NodeId| {
             let mut peers = status.replica.peers.iter();
             peers.any(|peer| peer.node == *node && peer.up)
         };
-        let has_met = status.replica.peers.iter().any(|peer| peer.up);
+        let has_met =
+            status.expected_nodes == Some(1) || status.replica.peers.iter().any(|peer| peer.up);
         // For each reason: its latest occurrence and all affected peers.
         let mut reasons: BTreeMap<&str, (SystemTime, BTreeSet<&str>)> = BTreeMap::new();
         let mut refused = BTreeSet::new();
@@ -33,10 +36,11 @@ impl<'s> Diagnosis<'s> {
                 .members
                 .iter()
                 .find(|member| identifies(member, peer_label));
+            let failure = DialFailure::from_reason(reason);
+            let is_spare_seed = has_met && peer_label.starts_with("seed ");
             let is_resolved = match member {
-                _ if DialFailure::from_reason(reason) == DialFailure::NoAnswer => {
-                    member.is_some() || peer_label.starts_with("seed ") && has_met
-                }
+                _ if is_spare_seed && failure != DialFailure::Rejected => true,
+                Some(_) if failure == DialFailure::NoAnswer => true,
                 // If the refusal is labelled with just the node's name, the peer misbehaved while
                 // connected, so reconnecting doesn't clear the problem.
                 Some(member) if member.node.as_str() != peer_label => is_connected(&member.node),
@@ -55,8 +59,8 @@ impl<'s> Diagnosis<'s> {
         for (reason, (last, all)) in reasons {
             let all: Vec<&str> = all.into_iter().collect();
             let how = match DialFailure::from_reason(reason) {
-                DialFailure::NoAnswer => "is unreachable",
-                DialFailure::LookupFailed | DialFailure::Rejected => "was refused",
+                DialFailure::NoAnswer | DialFailure::LookupFailed => "is unreachable",
+                DialFailure::Rejected => "was refused",
             };
             let text = format!("{} {how}", listed(&all));
             let problem = self.report(ProblemKind::Refused, text, reason);
