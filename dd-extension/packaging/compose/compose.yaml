@@ -1,5 +1,4 @@
 # Three nodes on one machine. docs/deploying.md has the steps, including how to create the secrets.
-# This file has been checked with `docker compose config`, but has not been run.
 name: dd-redis
 
 x-node: &node

@@ -10,7 +10,7 @@ spec:
   # A cluster begins when most of its nodes are there.
   podManagementPolicy: Parallel
   # One pod at a time, the next when that is ready: then it has what another one had.
-  updateStrategy: {type: RollingUpdate}
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0}}
   selector:
     matchLabels: {app: dd-node}
   template:
@@ -48,13 +48,14 @@ spec:
           ports:
             - {name: nodes, containerPort: 7400, protocol: UDP}
             - {name: metrics, containerPort: 7480}
-          # It answers once the node belongs to a cluster, for which it may wait as long as it takes.
+          # Passes once the node has caught up and reaches another one, which may take indefinitely.
           startupProbe:
-            httpGet: &healthy {path: /healthz, port: metrics}
+            httpGet: {path: "/readyz?peers=1", port: metrics}
+            timeoutSeconds: 5
             periodSeconds: 2
             failureThreshold: 1000000
           livenessProbe:
-            httpGet: *healthy
+            httpGet: {path: /healthz, port: metrics}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6

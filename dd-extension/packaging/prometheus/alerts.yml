@@ -4,13 +4,21 @@ groups:
   - name: dd-node
     rules:
       - alert: DdNodeSilent
-        expr: up{job="dd-node"} == 0
+        expr: up{job="dd-node"} == 0 or (up == 0 and on (job, instance) last_over_time(dd_node_info[1d]))
         for: 2m
         labels:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} does not answer"
           description: "See that the program runs, and start it."
+      - alert: DdClusterGone
+        expr: count by (job, namespace) (last_over_time(dd_node_info[1d])) unless count by (job, namespace) (dd_node_info)
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "No node of {{ $labels.job }} answers"
+          description: "Start the nodes. If the cluster was removed on purpose, silence this alert for a day."
       - alert: DdCritical
         expr: max by (job, kind) (dd_problems{severity="critical"}) > 0
         for: 2m

@@ -90,6 +90,8 @@ fn the_chart_has_valid_options_and_one_pod_for_queues() {
     let mut services = services.split("\n---\n");
     let main = services.find(|service| service.contains("\n  name: {{ .Values.name }}\n"));
     assert!(main.unwrap().contains(ONE_POD));
+    let alerts = read("dd-extension/packaging/prometheus/alerts.yml");
+    assert_eq!(read(&format!("{CHART}/alerts.yml")), alerts);
     let version = concat!("appVersion: \"", env!("CARGO_PKG_VERSION"), "\"");
     assert!(read(&format!("{CHART}/Chart.yaml")).contains(version));
 }

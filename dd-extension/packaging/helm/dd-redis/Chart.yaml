@@ -1,4 +1,3 @@
-# This chart has been checked with `helm lint` and `helm template`, but has not been installed.
 apiVersion: v2
 name: dd-redis
 description: A cluster of Redis-compatible dd-node servers

@@ -41,3 +41,27 @@ extraArgs: []
 podAnnotations: {}
 nodeSelector: {}
 tolerations: []
+
+# How many other nodes a starting pod must reach before it counts as started, so that a rollout stops
+# if the pods cannot talk to each other. Set it to 0 to start a lone survivor.
+startupPeers: 1
+# Set this once the cluster runs. Pods that lose their volumes then never start an empty cluster.
+joinOnly: false
+# Spreads the pods over zones: ScheduleAnyway where possible, or DoNotSchedule strictly.
+zoneSpread: ""
+
+networkPolicy:
+  enabled: false
+  # Who may connect to Redis, and to the metrics. These are the `from` lists of the policy, and an
+  # empty list admits nobody.
+  clients: [{podSelector: {}}]
+  monitoring: [{namespaceSelector: {}}]
+
+# These two need the Prometheus operator. Its selectors usually require some labels.
+podMonitor:
+  enabled: false
+  labels: {}
+# The rules cover all clusters that Prometheus scrapes, so enable them in only one release.
+prometheusRule:
+  enabled: false
+  labels: {}

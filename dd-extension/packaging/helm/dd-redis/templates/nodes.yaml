@@ -1,4 +1,5 @@
 # The image sets the cluster port, the metrics port and the data directory.
+{{- include "dd-redis.warnings" . }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -9,7 +10,8 @@ spec:
   replicas: {{ include "dd-redis.replicas" . }}
   # A new cluster only starts once a majority of its nodes is running.
   podManagementPolicy: Parallel
-  updateStrategy: {type: RollingUpdate}
+  # With an explicit partition, a pod that is deleted during a stalled rollout gets the new template.
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0}}
   selector:
     matchLabels: {{- include "dd-redis.selector" . | nindent 6 }}
   template:
@@ -30,6 +32,13 @@ spec:
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: {{- include "dd-redis.selector" . | nindent 14 }}
+        {{- with .Values.zoneSpread }}
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: {{ . }}
+          labelSelector:
+            matchLabels: {{- include "dd-redis.selector" $ | nindent 14 }}
+        {{- end }}
       securityContext:
         runAsNonRoot: true
         # The group of the image's user, which then owns the volumes.
@@ -39,16 +48,19 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: dd-node
-          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          image: "{{ .Values.image.repository }}:{{ include "dd-redis.tag" . }}"
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           args:
-            - --cluster={{ .Values.cluster }}
+            - "--cluster={{ .Values.cluster }}"
             - --node=$(POD_NAME)
             - --nodes={{ int .Values.nodes }}
             - --seed={{ .Values.name }}-nodes:7400
             - --secret-file=/secrets/cluster-secret
             - --redis=[::]:6379
             - --redis-password-file=/secrets/redis-password
+            {{- if .Values.joinOnly }}
+            - --join-only
+            {{- end }}
             {{- range .Values.extraArgs }}
             - {{ quote . }}
             {{- end }}
@@ -62,8 +74,10 @@ spec:
             - {name: redis, containerPort: 6379}
           # A node only responds once it has joined the cluster, for which it may wait indefinitely.
           startupProbe:
-            httpGet: {path: /healthz, port: metrics}
+            {{- $others := sub (min .Values.nodes (include "dd-redis.replicas" .)) 1 }}
+            httpGet: {path: "/readyz?peers={{ min (int .Values.startupPeers) $others }}", port: metrics}
             periodSeconds: 2
+            timeoutSeconds: 5
             failureThreshold: 1000000
           livenessProbe:
             httpGet: {path: /healthz, port: metrics}
@@ -87,7 +101,7 @@ spec:
       volumes:
         - name: secrets
           secret:
-            secretName: {{ .Values.secretName }}
+            secretName: {{ quote .Values.secretName }}
             defaultMode: 0440
   volumeClaimTemplates:
     - metadata:

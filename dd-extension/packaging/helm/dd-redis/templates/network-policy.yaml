@@ -1,0 +1,24 @@
+{{- if (.Values.networkPolicy).enabled }}
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ .Values.name }}
+  labels: {{- include "dd-redis.selector" . | nindent 4 }}
+spec:
+  podSelector:
+    matchLabels: {{- include "dd-redis.selector" . | nindent 6 }}
+  policyTypes: [Ingress]
+  ingress:
+    - ports: [{port: 7400, protocol: UDP}]
+      from:
+        - podSelector:
+            matchLabels: {{- include "dd-redis.selector" . | nindent 14 }}
+    {{- with .Values.networkPolicy.clients }}
+    - ports: [{port: 6379}]
+      from: {{- toYaml . | nindent 8 }}
+    {{- end }}
+    {{- with .Values.networkPolicy.monitoring }}
+    - ports: [{port: 7480}]
+      from: {{- toYaml . | nindent 8 }}
+    {{- end }}
+{{- end }}
