@@ -8,6 +8,8 @@ mod check_packages;
 mod ci;
 mod crash;
 mod demo;
+#[cfg(target_os = "linux")]
+mod deployments;
 mod memory_limits;
 mod offline_list;
 mod package;
@@ -46,6 +48,8 @@ enum Command {
     Crash(crash::Crash),
     Upgrade(upgrade::Upgrade),
     Memory(memory_limits::MemoryLimits),
+    #[cfg(target_os = "linux")]
+    Deployments(deployments::Deployments),
     Soak(soak::Soak),
     RedisClients(redis_clients::RedisClients),
     /// Create certificates. Runs `dd-node certs` without requiring `dd-node` to be installed
@@ -78,6 +82,8 @@ fn main() -> ExitCode {
         Command::Crash(crash) => crash.run(),
         Command::Upgrade(upgrade) => upgrade.run(),
         Command::Memory(memory) => memory.run(),
+        #[cfg(target_os = "linux")]
+        Command::Deployments(deployments) => deployments.run(),
         Command::Soak(soak) => soak.run(),
         Command::RedisClients(clients) => clients.run(),
         Command::Certs { mut args } => {

@@ -52,7 +52,7 @@ impl Package {
         );
         create_dir_all(&self.out).with_context(|| format!("making {}", self.out.display()))?;
         let program = build("dd-node", Profile::Static)?;
-        for made in [self.archive(&program)?, self.debian(&program)?] {
+        for made in [self.archive(&program)?, debian(&program, &self.out, &[])?] {
             let bytes = metadata(&made).context("reading the package's size")?.len();
             println!("{} ({:.1} MB)", made.display(), bytes as f64 / 1e6);
         }
@@ -80,35 +80,36 @@ impl Package {
             .arg(name))?;
         Ok(archive)
     }
+}
 
-    fn debian(&self, program: &Path) -> Result<PathBuf> {
-        let place = tempfile::tempdir().context("creating a directory for the package")?;
-        let tree = place.path().join("tree");
-        install(program, &tree.join("usr/bin/dd-node"), EXECUTABLE_MODE)?;
-        for (file, to) in FILES {
-            install(&root().join(file), &tree.join(to), FILE_MODE)?;
-        }
-        let debian = root().join("dd-extension/packaging/debian");
-        for script in SCRIPTS {
-            install(
-                &debian.join(script),
-                &tree.join("DEBIAN").join(script),
-                EXECUTABLE_MODE,
-            )?;
-        }
-        let control = read_to_string(debian.join("control")).context("reading the control file")?;
-        let control = format!("{control}Version: {VERSION}\n");
-        for (name, text) in [("control", control.as_str()), ("conffiles", CONFFILES)] {
-            let made = place.path().join(name);
-            write(&made, text).with_context(|| format!("writing {name}"))?;
-            install(&made, &tree.join("DEBIAN").join(name), FILE_MODE)?;
-        }
-        let package = self.out.join(format!("dd-node_{VERSION}_amd64.deb"));
-        let mut make = Command::new("dpkg-deb");
-        make.args(["--root-owner-group", "--build"]);
-        run(make.arg(tree).arg(&package).stdout(Stdio::null()))?;
-        Ok(package)
+/// Creates the Debian package of `program` in the directory `out`. `options` are for `dpkg-deb`.
+pub(crate) fn debian(program: &Path, out: &Path, options: &[&str]) -> Result<PathBuf> {
+    let place = tempfile::tempdir().context("creating a directory for the package")?;
+    let tree = place.path().join("tree");
+    install(program, &tree.join("usr/bin/dd-node"), EXECUTABLE_MODE)?;
+    for (file, to) in FILES {
+        install(&root().join(file), &tree.join(to), FILE_MODE)?;
     }
+    let debian = root().join("dd-extension/packaging/debian");
+    for script in SCRIPTS {
+        install(
+            &debian.join(script),
+            &tree.join("DEBIAN").join(script),
+            EXECUTABLE_MODE,
+        )?;
+    }
+    let control = read_to_string(debian.join("control")).context("reading the control file")?;
+    let control = format!("{control}Version: {VERSION}\n");
+    for (name, text) in [("control", control.as_str()), ("conffiles", CONFFILES)] {
+        let made = place.path().join(name);
+        write(&made, text).with_context(|| format!("writing {name}"))?;
+        install(&made, &tree.join("DEBIAN").join(name), FILE_MODE)?;
+    }
+    let package = out.join(format!("dd-node_{VERSION}_amd64.deb"));
+    let mut make = Command::new("dpkg-deb");
+    make.args(options).args(["--root-owner-group", "--build"]);
+    run(make.arg(tree).arg(&package).stdout(Stdio::null()))?;
+    Ok(package)
 }
 
 /// Lists the missing build prerequisites, each with the command that installs it.

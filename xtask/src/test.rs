@@ -44,6 +44,10 @@ const SHORT: &[(&str, Tests)] = &[
         Tests::Except(&[
             "a_long_script_is_atomic_and_keeps_its_node_in_the_cluster",
             "a_node_with_the_wrong_secret_is_not_ready_while_its_peers_run",
+            "a_node_that_may_only_join_waits_and_tells_systemd",
+            "a_crashed_member_fails_the_probe_for_peers_and_is_logged",
+            "a_second_secret_is_reported_and_renew_names_the_changed_file",
+            "keys_are_restored_from_standard_input",
             "a_read_replica_reports_its_source_and_the_writers_of_a_key",
             "a_second_signal_exits_immediately",
             "a_snapshot_is_imported_and_dumped_back_with_every_key_equal",

@@ -470,6 +470,8 @@ fn troubleshooting_commands_work_as_documented() {
     a.ask_until("members", |members| members.contains("b up"));
     b.kill();
     a.ask_until("members", |members| members.contains("b down"));
+    assert_eq!(a.ask("add cart/ann 1"), "ok 1");
+    assert_eq!(a.ask("add motd 1"), "ok 1");
     assert_eq!(a.ask("persist"), "ok persisted");
     for words in commands {
         let verifies = words.starts_with("verify");

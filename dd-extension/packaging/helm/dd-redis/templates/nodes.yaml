@@ -72,7 +72,7 @@ spec:
             - {name: nodes, containerPort: 7400, protocol: UDP}
             - {name: metrics, containerPort: 7480}
             - {name: redis, containerPort: 6379}
-          # A node only responds once it has joined the cluster, for which it may wait indefinitely.
+          # Passes once the node has caught up and reaches its peers, which may take indefinitely.
           startupProbe:
             {{- $others := sub (min .Values.nodes (include "dd-redis.replicas" .)) 1 }}
             httpGet: {path: "/readyz?peers={{ min (int .Values.startupPeers) $others }}", port: metrics}
