@@ -7,7 +7,8 @@ use anyhow::Result;
 use super::sandbox::Sandbox;
 use super::{docker, documented};
 
-/// `change VALUES` upgrades the release, and `intact` checks that every pod has every write.
+/// `change VALUES` upgrades the release, and `intact` checks that the first three pods have every
+/// write.
 const HELPERS: &str = r#"cd src
 chart=dd-extension/packaging/helm/dd-redis
 change() { helm upgrade dd-redis $chart --reuse-values --set "$1"; }
@@ -62,6 +63,7 @@ pub(super) fn test(sandbox: &Sandbox) -> Result<()> {
         "install a healthy cluster",
         &format!(
             "docker() {{ :; }}\n{install}\n{PROMETHEUS}
+            export REDISCLI_AUTH=$(cat ~/redis-password)
             for n in 0 1 2; do eventually \"ask $n status --check\"; done
             for n in $(seq 500); do printf 'set key:%s %01000d\\n' $n $n; done | cli 0
             cli 0 incr writes > ~/writes; intact"
@@ -95,14 +97,14 @@ pub(super) fn test(sandbox: &Sandbox) -> Result<()> {
     )?;
     step(
         "alerts fire for a silent node and a total outage",
-        "fails fires DdNodeSilent; fails fires DdClusterGone
+        "eventually 'fails fires DdNodeSilent'; fails fires DdClusterGone
         iptables -I OUTPUT -d $(address 2) -p tcp --dport 7480 -j REJECT
         eventually 'fires DdNodeSilent'; iptables -D OUTPUT 1
         kubectl scale statefulset/dd-redis --replicas 0; eventually 'fires DdClusterGone'
         eventually '[ -z \"$(kubectl get pod -l app.kubernetes.io/name=dd-node -o name)\" ]'",
     )?;
     step(
-        "without UDP, no pod becomes ready and lost volumes start no cluster",
+        "an isolated pod is not ready, and lost volumes start no cluster",
         "kubectl delete pvc data-dd-redis-0 data-dd-redis-1
         cut() { iptables $1 FORWARD -p udp -$2 $survivor -j DROP; }
         udp -I; kubectl scale statefulset/dd-redis --replicas 3
