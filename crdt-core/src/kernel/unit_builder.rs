@@ -54,6 +54,15 @@ impl<'a> UnitBuilder<'a> {
         self
     }
 
+    /// Finishes the delta so far, and starts another for the same peer.
+    pub fn take(&mut self) -> Unit {
+        let next = Self {
+            known_tombstones_too: self.known_tombstones_too,
+            ..Self::new(self.store, self.peer)
+        };
+        core::mem::replace(self, next).finish()
+    }
+
     /// Returns the store that the events are taken from.
     pub fn store(&self) -> &'a DotStore {
         self.store

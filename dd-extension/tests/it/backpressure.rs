@@ -1,5 +1,7 @@
 //! Pacing an application's writes with `Store::wait_for_room`.
 
+use std::time::Duration;
+
 use dd_extension::types::{LwwRegister, OrSet};
 use dd_extension::{Consistency, Key, Store, StoreError};
 use dd_gossip::MAX_PUSH_EVENTS;
@@ -66,8 +68,12 @@ async fn writer_on_another_executor_is_woken() {
 async fn a_writer_of_large_values_stays_close_to_its_peer() {
     let [a, b] = mesh(&MemoryNetwork::new(), ["a", "b"]).await;
     a.store.ready().await.unwrap();
-    a.store.update(&IDS, |ids| ids.insert(&0)).unwrap();
-    a.store.confirmed(Consistency::All).await.unwrap();
+    // The peer limits writers once the driver has seen it acknowledge a push.
+    for id in 0..2 {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        a.store.update(&IDS, |ids| ids.insert(&id)).unwrap();
+        a.store.confirmed(Consistency::All).await.unwrap();
+    }
     let (key, value) = (
         |n| Key::<LwwRegister<String>>::of(format!("page:{n}")),
         "x".repeat(100_000),

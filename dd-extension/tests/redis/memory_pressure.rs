@@ -69,7 +69,7 @@ async fn memory_is_low_when_other_data_crowds_out_the_cache() {
         problems.iter().any(|it| it.kind == ProblemKind::MemoryLow)
     };
     let (mut client, value) = (served.connect(), "x".repeat(4_000));
-    for (database, keys, expected) in [(1, 300, false), (0, 188, true)] {
+    for (database, keys, expected) in [(1, 300, false), (0, 195, true)] {
         client.ask(&format!("SELECT {database}"));
         for n in 0..keys {
             assert_eq!(client.ask(&format!("SET {n} {value}")), "+OK");

@@ -575,10 +575,14 @@ impl<F: Storage> DiskLog<F> {
         };
         let begin = (mark, &header, max);
         let mut written = write_file(files, &partial, begin, &mut snapshot, &mut step);
-        if let (Ok((length, _)), Some(old)) = (&written, current.as_ref())
-            && newest.is_some()
+        let base = written.as_ref().map_or(0, |(length, _)| *length);
+        if let Some(old) = current
+            .as_ref()
+            .filter(|_| written.is_ok() && newest.is_some())
         {
-            written = copy_commits(files, (old, old_length), (&partial, mark, *length));
+            // Further commits have to wait, or copying might never end.
+            let mut step = || source.between_parts(&mut |_| None);
+            written = copy_commits(files, (old, old_length), (&partial, mark, base), &mut step);
         }
         let snapshot = newest.as_ref().unwrap_or(&snapshot);
         self.files.note_replaced(&snapshot.replaced);
@@ -587,7 +591,7 @@ impl<F: Storage> DiskLog<F> {
                 name,
                 mark,
                 length,
-                compact_at: self.compact_at(length),
+                compact_at: self.compact_at(base),
                 kept: snapshot.kept(),
                 vote,
                 needs_rewrite: false,
@@ -739,14 +743,16 @@ fn write_file(
 /// Copies the commits that `old` has from the offset `from` to the end of the new file `name`, which
 /// has the marker `mark` and the length `at`. Fsyncs it, and returns the same as [`write_file`].
 ///
-/// The first commit may repeat events of the new base snapshot, which recovery skips.
+/// Calls `step` after each intermediate fsync. The first commit may repeat events of the new base
+/// snapshot, which recovery skips.
 fn copy_commits(
     files: &mut dyn Storage,
     (old, mut from): (&ActiveFile, u64),
     (name, mark, mut at): (&str, FileMarker, u64),
+    step: &mut dyn FnMut(),
 ) -> Result<(u64, Option<u64>), DiskError> {
     let unreadable = |error: String| DiskError::of("reading a file")(io::Error::other(error));
-    let mut vote = None;
+    let (mut vote, mut synced) = (None, at);
     while from < old.length {
         let mut read = |at, into: &mut [u8]| files.read(&old.name, at, into);
         let mut records = Records::within(&mut read, old.mark, from..old.length);
@@ -759,6 +765,11 @@ fn copy_commits(
         at += bytes.len() as u64;
         let appended = files.append(name, &bytes);
         appended.map_err(DiskError::of("writing a file"))?;
+        if at - synced > SYNC_INTERVAL_BYTES {
+            synced = at;
+            files.sync(name).map_err(DiskError::of("syncing a file"))?;
+            step();
+        }
     }
     files.sync(name).map_err(DiskError::of("syncing a file"))?;
     Ok((at, vote))

@@ -145,19 +145,23 @@ impl DiskSnapshot {
         let mut after: Option<Path> = None;
         loop {
             let mut builder = UnitBuilder::new(store, kept);
+            let mut make_room = |builder: &mut UnitBuilder<'_>| match builder.has_room(UNIT_SIZE) {
+                true => Ok(()),
+                false => write_unit(builder.take()),
+            };
             if after.is_none() {
-                let groups = store.atomic_groups_missing_from(kept);
-                groups.for_each(|group| builder.group(group));
+                // Groups fill deltas too, because recovery refuses one with a million paths.
+                for group in store.atomic_groups_missing_from(kept) {
+                    make_room(&mut builder)?;
+                    builder.group(group);
+                }
             }
             let (mut paths, mut budget) = (Vec::<Path>::new(), NODES_PER_BATCH);
             let from = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
             let mut list = |path: &[Name], _| paths.push(path.into());
             after = store.for_each_missing(kept, .., from, &mut budget, &mut list);
             for path in &paths {
-                if !builder.has_room(UNIT_SIZE) {
-                    let full = std::mem::replace(&mut builder, UnitBuilder::new(store, kept));
-                    write_unit(full.finish())?;
-                }
+                make_room(&mut builder)?;
                 builder.piece(path);
             }
             write_unit(builder.finish())?;

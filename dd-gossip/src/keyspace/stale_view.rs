@@ -104,6 +104,13 @@ impl StaleViews {
         StaleViewGuard(self.clone())
     }
 
+    /// Publishes no snapshot until the returned guard is dropped, not even for the parts of the slow
+    /// operation. Readers wait for the lock instead.
+    pub(crate) fn withhold(&self) -> StaleViewGuard {
+        self.slot().depth += 1;
+        StaleViewGuard(self.clone())
+    }
+
     #[cfg(test)]
     pub(crate) fn shown(&self) -> usize {
         self.slot().shown

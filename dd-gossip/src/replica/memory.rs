@@ -76,8 +76,8 @@ impl Replica {
         out.map(|(node, _)| node)
     }
 
-    /// Sets the memory in bytes that the process must stay below. If a second copy of the data may
-    /// not fit, a reconciliation is committed without a [stale view](Self::stale_views).
+    /// Sets the memory in bytes that the replica must stay below. If a second copy of the data may
+    /// not fit, reconciliations and large syncs are applied without a [stale view](Self::stale_views).
     pub fn set_memory_ceiling(&mut self, ceiling: Option<u64>) {
         self.core.set_memory_ceiling(ceiling);
     }

@@ -179,8 +179,8 @@ fn heap_per_key(write: impl Fn(&mut Transaction<'_>, &[u8])) -> usize {
             write(tx, key.as_bytes());
             tx.expire_at(key.as_bytes(), Some(WALL + 1_000_000));
         });
-        alone.replica.forget_changes();
     }
+    alone.settle();
     (live() - before) as usize / 2_000
 }
 

@@ -571,3 +571,25 @@ fn resumed_process_gets_a_later_incarnation_regardless_of_its_clock() {
     assert_eq!(net["b"].view::<PnCounter>(b"hits").value(), 4);
     let _ = config("a", &[]);
 }
+
+#[test]
+fn a_commit_with_many_transactions_is_written_in_small_deltas() {
+    let (mut net, disk) = (Net::mesh(&["a", "b"]), FaultyDisk::new());
+    let mut log = open(&disk).log;
+    log.commit(&net["a"].disk_snapshot()).unwrap();
+    // Recovery limits the paths in a delta, and this limits its bytes.
+    log.limit_keys(100_000);
+    let now = net.now;
+    for _ in 0..60 {
+        let written = net["a"].transaction(now, 1, |tx| {
+            for n in 0..100_u64 {
+                let key = format!("{:016x}:{n:030}", n.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+                tx.edit::<crdt_core::PnCounter>(key.as_bytes()).add(1);
+            }
+            Ok::<_, dd_gossip::UpdateError>(())
+        });
+        written.unwrap();
+    }
+    log.commit(&net["a"].disk_snapshot()).unwrap();
+    assert_same(&on_disk(&disk).unwrap(), &net["a"].state());
+}

@@ -105,6 +105,23 @@ fn a_cache_covers_one_database_with_or_without_deadlines() {
 }
 
 #[test]
+fn the_evictable_share_is_measured_in_bytes() {
+    for (large_ttl, small_ttl, expected) in [(None, Some(DAY), 0..40), (Some(DAY), None, 70..100)] {
+        let mut net = cluster(&["a"]);
+        enable(&mut net, "a", "");
+        for n in 0..200 {
+            set(&mut net, "a", &format!("{n}"), 1, small_ttl);
+        }
+        set(&mut net, "a", "5:large", 100_000, large_ttl);
+        for n in 0..100 {
+            set(&mut net, "a", &format!("{n}:more"), 10, Some(DAY));
+        }
+        let percent = net["a"].evictable_bytes() * 100 / net["a"].data_bytes();
+        assert!(expected.contains(&percent), "{percent}");
+    }
+}
+
+#[test]
 fn tiny_keys_are_not_all_evicted_while_their_tombstones_wait() {
     let mut net = cluster(&THREE);
     net["a"].set_eviction_with_caches(&[], &[(Database::ZERO, Name::from(""))], LIMIT);

@@ -206,12 +206,15 @@ impl Block {
         BLOCK_OVERHEAD + used + used / BYTES_PER_SPARE_BYTE + self.separate_bytes
     }
 
-    /// Estimates the part of [`heap_bytes`](Self::heap_bytes) that the subtrees before `at` take.
-    pub(in crate::kernel) fn heap_bytes_before(&self, at: usize) -> usize {
-        let (Ok(index) | Err(index)) = self.find_separate(at);
-        let separate = self.separate[..index].iter().map(|(_, it)| it.heap_bytes());
-        let shared = self.heap_bytes() - self.separate_bytes;
-        shared * at / self.len().max(1) + separate.sum::<usize>()
+    /// Divides [`heap_bytes`](Self::heap_bytes) among the subtrees, apart from rounding.
+    pub(in crate::kernel) fn heap_bytes_of_each(&self) -> impl Iterator<Item = usize> {
+        let common = self.heap_bytes() - self.separate_bytes - self.packed.len();
+        let share = common / self.len().max(1);
+        let mut separate = self.separate.iter().peekable();
+        (0..self.len()).map(move |at| {
+            let own = separate.next_if(|(index, _)| usize::from(*index) == at);
+            share + own.map_or(self.range(at).len(), |(_, subtree)| subtree.heap_bytes())
+        })
     }
 
     fn count_separate_bytes(&self) -> usize {

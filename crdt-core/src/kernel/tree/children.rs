@@ -266,7 +266,37 @@ impl<'a> ChildrenRef<'a> {
                 Some(Branch::Block(block)) => {
                     let (Ok(at) | Err(at)) = block.search(name);
                     let count = count + block.count(0..at, Hint::is_live);
-                    return (count, bytes + block.heap_bytes_before(at));
+                    return (
+                        count,
+                        bytes + block.heap_bytes_of_each().take(at).sum::<usize>(),
+                    );
+                }
+            }
+        }
+    }
+
+    /// Returns the child that the byte at `offset` belongs to, by the estimate of
+    /// [`measure_before`](Self::measure_before). It may hold only tombstones. Takes O(log n).
+    pub fn at_byte(self, mut offset: usize) -> Option<(&'a [u8], NodeRef<'a>)> {
+        let mut is_inside = |bytes: usize| {
+            let is_inside = offset < bytes;
+            offset -= if is_inside { 0 } else { bytes };
+            is_inside
+        };
+        let ChildStorage::OutOfLine(subtree) = self.below else {
+            return self
+                .iter()
+                .find(|(name, child)| is_inside(name.len() + child.heap_bytes()));
+        };
+        let mut tree = &subtree.below;
+        loop {
+            match tree.root.as_deref()? {
+                Branch::Inner(inner) => {
+                    tree = inner.trees.iter().find(|it| is_inside(it.heap_bytes))?
+                }
+                Branch::Block(block) => {
+                    let at = block.heap_bytes_of_each().position(is_inside);
+                    return Some(self.child_at(block, at.or(block.len().checked_sub(1))?));
                 }
             }
         }

@@ -45,6 +45,21 @@ pub(crate) fn report(json: &Value) -> Result<String, Failure> {
     if let (Some(in_use), Some(limit)) = (megabytes(in_use), megabytes(limit)) {
         writeln!(out, "memory   {in_use} of {limit} MB in use by stored data")?;
     }
+    let eviction = &json["eviction"];
+    let evict = list(&eviction["evict"])
+        .iter()
+        .map(|it| format!("--evict {it}"));
+    let cache = |it: &Value| format!("--cache {}:{}", it["database"], it["prefix"]);
+    let rules: Vec<String> = evict
+        .chain(list(&eviction["cache"]).iter().map(cache))
+        .collect();
+    if let Some(bytes) = eviction["evictable_bytes"]
+        .as_u64()
+        .filter(|_| !rules.is_empty())
+    {
+        let (evictable, rules) = (bytes / 1_000_000, rules.join(" "));
+        writeln!(out, "cache    {evictable} MB can be evicted by {rules}")?;
+    }
     let (resident, ceiling) = (megabytes("memory_bytes"), megabytes("memory_ceiling_bytes"));
     if let (Some(resident), Some(ceiling)) = (resident, ceiling) {
         writeln!(
@@ -371,6 +386,12 @@ mod tests {
             "node": "a", "keys": 7, "memory_in_use_bytes": 612_000_000, "memory_limit_bytes": 800_000_000_u64,
             "memory_bytes": 700_000_000, "memory_ceiling_bytes": 1_600_000_000_u64,
         });
+        let mut cache = status.clone();
+        cache["eviction"] = json!({
+            "evict": ["page:"], "cache": [{"database": 1, "prefix": ""}], "evictable_bytes": 5_000_000,
+        });
+        let line = r#"cache    5 MB can be evicted by --evict "page:" --cache 1:"""#;
+        assert!(report(&cache).unwrap().contains(line));
         let text = report(&status).unwrap();
         let lines = "\nmemory   612 of 800 MB in use by stored data\n\
                      process  700 of 1600 MB resident, including the data and buffers\n";

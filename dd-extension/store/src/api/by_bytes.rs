@@ -196,7 +196,7 @@ impl ByteStore {
     /// # Errors
     ///
     /// Returns [`StoreError::MemoryCeiling`] if the process would exceed 80% of its
-    /// [ceiling](crate::MaxMemory), or 90% if it has keys to evict.
+    /// [ceiling](crate::MaxMemory), or 95% if it has keys to evict.
     pub fn reserve(&self, bytes: u64) -> Result<(), StoreError> {
         self.0.inner.memory.reserve(self.0.inner.now(), bytes)
     }

@@ -287,7 +287,7 @@ impl Core {
             .take_deferred();
         // Publish a snapshot for readers before applying several units. Otherwise a large unit
         // would publish its own snapshot, exposing a partly applied sync.
-        let _view_guard = (units.len() > 1).then(|| self.keys.publish_stale_view());
+        let _view_guard = (units.len() > 1).then(|| self.publish_stale_view_if_room(0, 0));
         for (unit, events) in &units {
             self.syncing.add(events, self.keys.context());
             self.counts
@@ -342,9 +342,7 @@ impl Core {
             self.counts
                 .count_events(comparison.events(), self.keys.context());
             self.peers.process_mut(node)?.catch_up.brought += comparison.events().count() as u64;
-            let _view_guard = self
-                .has_room_for_stale_view(&comparison, upper.heap_bytes)
-                .then(|| self.keys.publish_stale_view());
+            let _view_guard = self.publish_stale_view_if_room(comparison.bytes(), upper.heap_bytes);
             comparison.commit(&mut self.keys, context, floor);
             self.counts.comparisons_received += 1;
             // What did not fit from other peers was probably the same data.
@@ -447,7 +445,7 @@ impl Core {
             // Readers use a snapshot while a slow unit is being applied, and any of these units may
             // be slow. Publish the snapshot before the first unit, because one taken between units
             // would expose a partly applied push.
-            _ => Some(self.keys.publish_stale_view()),
+            _ => Some(self.publish_stale_view_if_room(0, 0)),
         };
         // A push's context may cover events of the other pushes, so apply all events first.
         for (node, held) in pushes {

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use crate::keyspace::stale_view::StaleViewGuard;
 use crate::replica::core::Core;
 use crate::replica::core::peer::control_queue::ControlFrame;
 use crate::sync::sender::OutgoingSync;
@@ -129,14 +130,24 @@ impl Core {
         process.is_some_and(|process| process.known.has_all(self.keys.context()))
     }
 
-    /// Returns true if there is enough memory to keep a snapshot for readers while `staged` is
-    /// committed. The snapshot keeps the old version of every block that changes, which may be all
-    /// of them. `index_bytes` is the size of the indexes that are derived from the data.
-    pub(super) fn has_room_for_stale_view(&self, staged: &Staged, index_bytes: usize) -> bool {
+    /// Publishes a stale view for a step that applies many deltas, if there is enough memory. The
+    /// view keeps the old version of every block that changes, which may be all of them. `staged` is
+    /// the size of the deltas, and `index_bytes` that of the indexes that are derived from the data.
+    pub(super) fn publish_stale_view_if_room(
+        &self,
+        staged: usize,
+        index_bytes: usize,
+    ) -> StaleViewGuard {
         let data = self.keys.store().heap_bytes() + index_bytes;
-        let needed = 2 * data as u64 + staged.bytes() as u64;
+        let needed = 2 * data as u64 + staged as u64;
         // Leave a quarter of the memory for buffers and allocator overhead.
-        let ceiling = self.intake.ceiling;
-        ceiling.is_none_or(|ceiling| needed <= ceiling / 4 * 3)
+        match self
+            .intake
+            .ceiling
+            .is_none_or(|ceiling| needed <= ceiling / 4 * 3)
+        {
+            true => self.keys.publish_stale_view(),
+            false => self.keys.stale_views().withhold(),
+        }
     }
 }

@@ -15,8 +15,8 @@ use crate::keyspace::expiry_record::KeyContents;
 use crate::keyspace::key_range::KeyRanges;
 use crate::replica::expiry::owned::Owned;
 
-/// Number of keys from which a survey estimates the share of the data that can be evicted.
-const SURVEYED_KEYS: usize = 32;
+/// Number of samples from which a survey estimates the share of the data that can be evicted.
+const SAMPLES: usize = 64;
 
 /// The keys that the application allows to be evicted.
 #[derive(Clone, Debug, Default)]
@@ -49,7 +49,7 @@ pub(super) struct Survey {
     indexes: Vec<Range<usize>>,
     /// Their number.
     pub(super) len: usize,
-    /// The estimated heap size of the candidates among them, in the tree.
+    /// Their estimated size in the tree, apart from the values that may not be evicted.
     pub(super) candidate_bytes: u64,
     /// Whether the survey examined all of them, and found no candidate.
     pub(super) has_none: bool,
@@ -80,7 +80,7 @@ impl<'a> CacheKeys<'a> {
 
     /// Takes a survey, in O(log n) for each range that has keys.
     pub(super) fn survey(self, rng: &mut Rng) -> Survey {
-        let (mut survey, mut bytes) = (Survey::default(), 0);
+        let (mut survey, mut offsets) = (Survey::default(), Vec::new());
         let mut from = Some(&[][..]);
         while let Some((first, range)) =
             from.and_then(|from| self.rules.with_deadline.seek(self.keys, from))
@@ -90,41 +90,30 @@ impl<'a> CacheKeys<'a> {
             let end = from.map_or_else(|| self.keys.measure(), |end| self.keys.measure_before(end));
             survey.indexes.push(start.0..end.0);
             survey.len += end.0 - start.0;
-            bytes += end.1.saturating_sub(start.1) as u64;
+            offsets.push(start.1..end.1);
         }
-        let is_complete = survey.len <= SURVEYED_KEYS;
-        let (mut sampled, mut evictable) = (0, 0);
-        for n in 0..survey.len.min(SURVEYED_KEYS) {
-            let n = if is_complete {
-                n
-            } else {
-                rng.below(survey.len)
-            };
-            if let Some((key, node)) = self.nth(&survey, n) {
-                let size = (key.len() + node.heap_bytes()) as u128;
-                sampled += size;
-                evictable += self.candidate(key, node).map_or(0, |_| size);
-            }
-        }
-        survey.candidate_bytes = (u128::from(bytes) * evictable / sampled.max(1)) as u64;
-        survey.has_none = is_complete && evictable == 0;
+        survey.has_none = survey.len <= SAMPLES && {
+            let mut all = (0..survey.len).filter_map(|n| self.keys.nth(nth(&survey.indexes, n)?));
+            all.all(|(key, node)| self.candidate(key, node).is_none())
+        };
+        // Sample evenly spaced bytes instead of keys, because one key can hold most of the data.
+        let stride = offsets.iter().map(Range::len).sum::<usize>() / SAMPLES;
+        let first = rng.below(stride.max(1));
+        let samples =
+            (0..SAMPLES).filter_map(|n| self.keys.at_byte(nth(&offsets, first + n * stride)?));
+        let can_go = |(key, node): &(&[u8], NodeRef<'_>)| {
+            !KeyContents::of(node.children()).has_value || self.candidate(key, *node).is_some()
+        };
+        survey.candidate_bytes = (samples.filter(can_go).count() * stride) as u64;
         survey
     }
 
     /// Picks a random key from `survey`, and returns it if it is a candidate.
     pub(super) fn draw(self, survey: &Survey, rng: &mut Rng) -> Option<Candidate<'a>> {
-        let (key, node) = self.nth(survey, rng.below(survey.len.max(1)))?;
+        let (key, node) = self
+            .keys
+            .nth(nth(&survey.indexes, rng.below(survey.len.max(1)))?)?;
         self.candidate(key, node)
-    }
-
-    fn nth(self, survey: &Survey, mut n: usize) -> Option<(&'a [u8], NodeRef<'a>)> {
-        for indexes in &survey.indexes {
-            if n < indexes.len() {
-                return self.keys.nth(indexes.start + n);
-            }
-            n -= indexes.len();
-        }
-        None
     }
 
     /// Looks for a candidate among the next `max` keys that the rules cover, starting at `from`.
@@ -146,4 +135,15 @@ impl<'a> CacheKeys<'a> {
         }
         Scan::Ended
     }
+}
+
+/// Returns the `n`th of the numbers in `ranges`.
+fn nth(ranges: &[Range<usize>], mut n: usize) -> Option<usize> {
+    for range in ranges {
+        if n < range.len() {
+            return Some(range.start + n);
+        }
+        n -= range.len();
+    }
+    None
 }

@@ -33,10 +33,12 @@ const EVICTION_BATCH: usize = 1024;
 const SAMPLE_SIZE: usize = 8;
 /// Maximum number of random keys drawn for one victim. If none is a candidate, we scan instead.
 const MAX_DRAWS: usize = 64;
-/// Maximum number of keys scanned per step.
+/// Maximum number of keys scanned for one victim.
 const SCAN_BATCH: usize = 1024;
+/// Maximum number of victims per step that are found by scanning.
+const MAX_SCANS: usize = 8;
 /// Number of changes to cache keys after which a new survey is taken.
-const CHANGES_PER_SURVEY: usize = 512;
+const CHANGES_PER_SURVEY: usize = 1024;
 /// All use counts are halved once in the time that the cache takes to turn over this many times.
 const TURNOVERS_PER_HALVING: usize = 2;
 /// Maximum number of counters halved for each cache key that is removed.
@@ -258,22 +260,26 @@ impl Expiry {
     }
 
     fn evict_batch(&mut self, core: &mut Core, now: Time) {
-        let mut has_scanned = false;
+        let mut scans = 0;
         for _ in 0..EVICTION_BATCH {
-            if !self.must_evict(core) {
+            if scans == MAX_SCANS || !self.must_evict(core) {
                 return;
             }
-            let time = self.latest_read_time().wall;
+            let wall = self.cluster_clock.wall(now);
+            let time = wall.map_or(0, |wall| self.read_time(wall).wall);
             let (eviction, owned) = (&mut self.eviction, &self.owned);
-            let victim = eviction.draw_victim(core, owned, time).or_else(|| {
-                if std::mem::replace(&mut has_scanned, true) {
-                    return None;
-                }
-                // Other keys may have shifted the indexes.
-                eviction.take_survey(core, owned);
-                let drawn = eviction.draw_victim(core, owned, time);
-                drawn.or_else(|| eviction.scan_for_victim(core, owned, SCAN_BATCH))
-            });
+            let mut victim = None;
+            if scans == 0 {
+                victim = eviction.draw_victim(core, owned, time).or_else(|| {
+                    // Other keys may have shifted the indexes.
+                    eviction.take_survey(core, owned);
+                    eviction.draw_victim(core, owned, time)
+                });
+            }
+            if victim.is_none() {
+                scans += 1;
+                victim = eviction.scan_for_victim(core, owned, SCAN_BATCH);
+            }
             let Some(key) = victim else { return };
             self.evict_key(core, now, &key);
         }

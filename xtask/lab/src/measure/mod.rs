@@ -16,6 +16,7 @@ mod memory;
 mod original;
 mod partition;
 mod pekko;
+mod redis_cache;
 mod redis_client;
 mod redis_server;
 mod redis_setup;

@@ -2,7 +2,7 @@
 
 use std::io::{self, ErrorKind};
 use std::net::ToSocketAddrs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, anyhow, ensure};
@@ -14,6 +14,11 @@ use xtask::cluster::{Cluster, Settings};
 /// Starts a Redis server with `options` and without persistence.
 pub(super) fn start(options: &[&str]) -> Result<Redis> {
     Redis::start(options).map_err(not_installed)
+}
+
+/// Like [`start`], for `program`, which may be Valkey.
+pub(super) fn start_program(program: &Path, options: &[&str]) -> Result<Redis> {
+    Redis::start_program(program.as_os_str(), options).map_err(not_installed)
 }
 
 fn not_installed(error: io::Error) -> anyhow::Error {

@@ -4,12 +4,15 @@ use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
 use clap::{Args, ValueEnum};
+use xtask::cluster::Settings;
 
 use super::chart::Chart;
+use super::redis_cache::Comparison;
 use super::redis_client::{Programs, ask, calls_per_second, start, version};
 use super::redis_setup::Setup;
 use super::report::{About, Cell, Column, Output, Report, cells, median, number, text};
 
+const REDIS: &str = "redis-server";
 /// The placeholder that `redis-benchmark` replaces with a random number of 12 digits.
 const RANDOM: &str = "__rand_int__";
 const SET: &str = "SET key:__rand_int__ 0123456789abcdef";
@@ -108,9 +111,13 @@ pub(crate) struct RedisServer {
     /// Number of rounds. The median is reported
     #[arg(long)]
     rounds: Option<usize>,
-    /// Run only these calls, for example `set,set-ex,incr-after-ttl`, or `memory`
+    /// Run only these calls, for example `set,set-ex,incr-after-ttl`, or `ordinary`, `hit-ratio` or
+    /// `memory`
     #[arg(long, value_delimiter = ',', value_name = "CALLS")]
     only: Vec<String>,
+    /// The server that `ordinary` and `hit-ratio` compare with, such as `valkey-server`
+    #[arg(long, default_value = REDIS, value_name = "PATH")]
+    peer: PathBuf,
     /// Skip the three-node cluster and the unpipelined runs
     #[arg(long)]
     short: bool,
@@ -139,11 +146,30 @@ struct Sample {
 impl RedisServer {
     pub(crate) fn run<'a>(&self, output: &'a Output) -> Result<Report<'a>> {
         for name in &self.only {
-            let mut known = CALLS.iter().map(|call| call.name).chain(["memory"]);
+            let mut known =
+                CALLS
+                    .iter()
+                    .map(|call| call.name)
+                    .chain(["ordinary", "hit-ratio", "memory"]);
             let is_known = known.any(|known| known.eq_ignore_ascii_case(name));
             ensure!(is_known, "--only: there is no call named {name:?}");
         }
         let programs = self.programs.paths()?;
+        let comparison = Comparison {
+            node: &programs[0],
+            peer: &self.peer,
+            divisor: if self.size == Size::Tiny { 100 } else { 1 },
+        };
+        if self.is_wanted("ordinary") {
+            comparison
+                .ordinary(output)?
+                .finish("redis-server-ordinary")?;
+        }
+        if self.is_wanted("hit-ratio") {
+            comparison
+                .hit_ratio(output)?
+                .finish("redis-server-hit-ratio")?;
+        }
         if self.is_wanted("memory") {
             self.memory(output, &programs)?
                 .finish("redis-server-memory")?;
@@ -322,8 +348,13 @@ impl RedisServer {
 
 /// Starts Redis and each of `programs`, with `processes` processes each.
 fn start_all(programs: &[PathBuf], processes: usize) -> Result<Vec<Setup>> {
-    let nodes = programs.iter().map(|path| Setup::nodes(path, processes));
-    [Setup::redis(processes)].into_iter().chain(nodes).collect()
+    let nodes = programs
+        .iter()
+        .map(|path| Setup::nodes(path, processes, &Settings::default()));
+    [Setup::redis(REDIS.as_ref(), processes, &[])]
+        .into_iter()
+        .chain(nodes)
+        .collect()
 }
 
 /// Creates a HyperLogLog under the key `full`, with nearly all of its registers set.

@@ -12,7 +12,7 @@ use dd_testkit::redis::{Redis, request};
 use tempfile::TempDir;
 use xtask::cluster::{Addresses, NAMES, Node, Settings, make_certificates};
 
-use super::redis_client::{ask, connect, start};
+use super::redis_client::{ask, connect, start_program};
 
 /// Number of commands that [`Setup::send_all`] sends before it reads their replies.
 const SEND_BATCH: usize = 100;
@@ -36,8 +36,8 @@ pub(super) struct Setup {
 pub(super) struct CpuTimes(BTreeMap<PathBuf, u64>);
 
 impl Setup {
-    /// Starts `count` Redis servers: a primary and its replicas.
-    pub(super) fn redis(count: usize) -> Result<Self> {
+    /// Starts `count` servers of `program` with the options `extra`: a primary and its replicas.
+    pub(super) fn redis(program: &Path, count: usize, extra: &[&str]) -> Result<Self> {
         let directory = tempfile::tempdir().context("creating a directory for Redis")?;
         let path = directory
             .path()
@@ -47,14 +47,16 @@ impl Setup {
         for index in 0..count {
             let file = format!("{index}.rdb");
             let mut options = vec!["--dir", path, "--dbfilename", &file];
-            options.extend(["--repl-diskless-sync-delay", "0"]);
+            let log = format!("{index}.aof");
+            options.extend(["--appendfilename", &log, "--repl-diskless-sync-delay", "0"]);
+            options.extend(extra);
             let primary = redis
                 .first()
                 .map(|first| first.address().port().to_string());
             if let Some(port) = &primary {
                 options.extend(["--replicaof", "127.0.0.1", port]);
             }
-            redis.push(start(&options)?);
+            redis.push(start_program(program, &options)?);
         }
         let addresses = redis.iter().map(|server| server.address().to_string());
         Self {
@@ -68,10 +70,12 @@ impl Setup {
 
     /// Starts `count` nodes of `program`. They connect directly, because a relay would take CPU
     /// time from them.
-    pub(super) fn nodes(program: &Path, count: usize) -> Result<Self> {
+    pub(super) fn nodes(program: &Path, count: usize, settings: &Settings) -> Result<Self> {
         let certs = make_certificates(&NAMES[..count])?;
         let settings = Settings {
             redis: true,
+            disks: settings.disks,
+            options: settings.options.clone(),
             ..Settings::default()
         };
         let (mut nodes, mut addresses, mut seeds) = (Vec::new(), Vec::new(), Vec::new());

@@ -40,7 +40,7 @@ const MIN_EVICTION_PERCENT: u64 = 50;
 
 /// Above this, the process counts as large.
 const LARGE_PROCESS_PERCENT: u64 = 50;
-/// From here, a cache shrinks.
+/// From here, a cache shrinks while the process grows.
 const SHRINK_PERCENT: u64 = 70;
 /// From here, changes wait for snapshots, and only the clients of a cache can reserve memory.
 const RESERVABLE_PERCENT: u64 = 80;
@@ -90,11 +90,11 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns the percentage of the ceiling up to which clients can reserve memory for large requests.
 ///
-/// A cache grows until the process reaches [`SHRINK_PERCENT`], and evicts to get back there. Its
-/// clients would otherwise have half the room that a store of the same size usually leaves them.
+/// A full cache keeps the process near [`SHRINK_PERCENT`], and evicting more would not lower that at
+/// once. It therefore accepts large requests up to the level at which it refuses all writes.
 pub(super) fn reservable_percent(can_evict: bool) -> u64 {
     match can_evict {
-        true => CRITICAL_PERCENT,
+        true => EXHAUSTED_PERCENT,
         false => RESERVABLE_PERCENT,
     }
 }
@@ -135,6 +135,12 @@ pub(crate) struct Snapshots {
     pub(crate) committed_at: Time,
     /// Whether a transfer to a peer is in progress.
     pub(crate) is_sending: bool,
+}
+
+impl Snapshots {
+    fn any(self) -> bool {
+        self.is_compacting || self.is_appending || self.is_sending
+    }
 }
 
 /// A reconciliation that is being received.
@@ -223,6 +229,8 @@ pub(crate) struct Policy {
     /// Start no compaction, whose snapshot would keep all that a reconciliation replaces.
     pub(crate) postpones_compaction: bool,
     pub(crate) reconciliation: Reconciliation,
+    /// The ceiling, less the memory that the process takes besides its data.
+    pub(crate) room_for_data: Option<u64>,
     /// The time after which to read again, even if nothing happens.
     pub(crate) recheck_after: Option<Duration>,
     history: History,
@@ -234,6 +242,7 @@ struct History {
     /// The percentage points by which the eviction target is lowered, and when that last changed.
     shrunk_by: u64,
     resized_at: Time,
+    resident_at_resize: u64,
     written_at: Option<Time>,
     /// Since when transfers to peers have been in progress while memory was short.
     sending_since: Option<Time>,
@@ -257,7 +266,8 @@ impl Policy {
             readings.is_ceiling_explicit && waits_for_disk || history.lacks_room_since.is_some();
         let pauses_removals = waits_locally || pauses_intake;
         // While a snapshot exists, evicting copies blocks and frees nothing.
-        let shrunk_by = if pauses_removals {
+        let has_snapshot = readings.snapshots.any() && readings.reaches(RESERVABLE_PERCENT);
+        let shrunk_by = if pauses_removals || has_snapshot {
             0
         } else {
             history.shrunk_by
@@ -289,6 +299,11 @@ impl Policy {
             abandons_transfers: history.judge_transfers(now, readings),
             postpones_compaction: readings.second_copy().is_some(),
             reconciliation,
+            room_for_data: readings.ceiling.map(|ceiling| {
+                // Rounded, because writers wake the driver whenever the policy changes.
+                let overhead = readings.resident.saturating_sub(readings.in_use);
+                ceiling.saturating_sub(overhead - overhead % (ceiling / 20).max(1))
+            }),
             recheck_after: if pauses_removals
                 || readings.can_evict && readings.reaches(SHRINK_PERCENT)
             {
@@ -344,10 +359,14 @@ impl History {
             });
         // Ignoring one frame restarts a reconciliation, which may take longer than the interval
         // between two appends. Transfers never pause the intake, because two nodes that send to
-        // each other would both wait forever.
+        // each other would both wait forever. A pause ends in a sync from each peer, which costs
+        // more memory than a short append.
+        let append_pauses_intake = for_append
+            && readings.staged.is_none()
+            && (readings.is_disk_sick || readings.reaches(CRITICAL_PERCENT));
         (
             for_compaction || for_append || for_transfer,
-            for_compaction || for_append && readings.staged.is_none() || commit_may_not_fit,
+            for_compaction || append_pauses_intake || commit_may_not_fit,
         )
     }
 
@@ -401,7 +420,10 @@ impl History {
 
     /// Lowers the eviction target quickly while the process is large, and restores it slowly.
     fn resize_cache(&mut self, now: Time, readings: &Readings) {
-        let shrinks = readings.reaches(SHRINK_PERCENT);
+        // Evicting random keys leaves holes in the heap, which only stop it from growing. Once it
+        // has stopped, the cache may as well fill them.
+        let shrinks = readings.reaches(RESERVABLE_PERCENT)
+            || readings.reaches(SHRINK_PERCENT) && readings.resident > self.resident_at_resize;
         let interval = if shrinks {
             SHRINK_INTERVAL
         } else {
@@ -417,6 +439,7 @@ impl History {
         };
         if shrunk_by != self.shrunk_by {
             (self.shrunk_by, self.resized_at) = (shrunk_by, now);
+            self.resident_at_resize = readings.resident;
         }
     }
 }

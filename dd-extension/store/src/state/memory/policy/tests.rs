@@ -30,6 +30,14 @@ fn cache(data: u64, process: u64) -> Readings {
     }
 }
 
+/// A full cache that shares its store with `other` MB of other data.
+fn mixed(other: u64) -> Readings {
+    Readings {
+        evictable: (90 - other) * MB,
+        ..cache(90, 0)
+    }
+}
+
 impl Readings {
     fn compacting(mut self) -> Self {
         self.snapshots.is_compacting = true;
@@ -101,9 +109,9 @@ fn thresholds_match_the_manual() {
     let expected = [
         ("Data exceeds 75 % of the limit", (store(75, 0), ""), (store(76, 0), "pressure")),
         ("Data exceeds 40 % of the limit", (store(40, 50), ""), (store(41, 50), "pressure")),
-        ("Data exceeds 80 % of the limit", (store(80, 0), "pressure"), (store(81, 0), "pressure low")),
+        ("Data that can't be evicted exceeds 80 %", (mixed(80), "pressure"), (mixed(81), "pressure low")),
         ("Data exceeds the eviction target, normally 90 %", (cache(90, 0), "pressure"), (cache(101, 0), "pressure")),
-        ("Data exceeds the limit", (store(100, 0), "pressure low"), (store(101, 0), "pressure full")),
+        ("Data that can't be evicted exceeds the limit", (store(100, 0), "pressure low"), (store(101, 0), "pressure full")),
         ("The process reaches 70 %", (cache(30, 69), ""), (cache(30, 70), "shrinks")),
         ("The process reaches 80 %", (cache(30, 79).compacting(), "shrinks"), (cache(30, 80).compacting(), "waits slows")),
         ("The process reaches 85 %", (store(30, 84).sending(), "slows"), (store(30, 85).sending(), "abandons slows")),
@@ -120,6 +128,7 @@ fn thresholds_match_the_manual() {
     }
     assert_eq!(conditions.next(), None);
     assert_eq!(policy.eviction_percent, 90);
+    assert_eq!([false, true].map(reservable_percent), [80, 95]);
 }
 
 /// A policy that advances by 100 ms with each reading.
@@ -156,12 +165,21 @@ fn pressure_and_a_full_store_end_below_their_thresholds() {
 #[test]
 fn a_cache_shrinks_quickly_and_regrows_slowly() {
     let mut run = Run::default();
-    assert_eq!(run.hold(cache(90, 75), 1000).eviction_percent, 80);
-    assert_eq!(run.hold(cache(90, 75), 60_000).eviction_percent, 50);
+    assert_eq!(run.hold(cache(90, 80), 1000).eviction_percent, 80);
+    assert_eq!(run.hold(cache(90, 80), 60_000).eviction_percent, 50);
+    assert_eq!(run.hold(cache(50, 85).sending(), 3000).eviction_percent, 90);
     assert_eq!(run.step(cache(50, 80).compacting()).eviction_percent, 90);
     assert_eq!(run.step(cache(50, 60)).eviction_percent, 51);
     assert_eq!(run.hold(cache(50, 60), 50_000).eviction_percent, 61);
     assert_eq!(run.hold(cache(50, 60), 300_000).eviction_percent, 90);
+}
+
+#[test]
+fn a_cache_regrows_into_a_heap_that_has_stopped_growing() {
+    let mut run = Run::default();
+    let percents = [70, 71, 72, 72].map(|process| run.step(cache(90, process)).eviction_percent);
+    assert_eq!(percents, [89, 88, 87, 87]);
+    assert_eq!(run.hold(cache(87, 72), 20_000).eviction_percent, 90);
 }
 
 #[test]
