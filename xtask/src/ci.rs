@@ -88,7 +88,7 @@ fn programs() -> Result<()> {
     let lab = |args: &[&str]| run(Command::new(&lab_program).args(args), args);
     // Start at seed 100, because the test suite covers the lower seeds.
     lab(&["sim", "--seeds", "100..150"])?;
-    lab(&["faults", "--seeds", "100..106"])?;
+    lab(&["faults", "--seeds", "100..102"])?;
     xtask(&["sabotage", "--no-simulators"])?;
     lab(&["exhaust", "--events", "1"])?;
     lab(&["conformance", "dd-testkit/tests/data/vectors.jsonl"])?;

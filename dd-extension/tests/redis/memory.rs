@@ -107,7 +107,9 @@ async fn redis_refuses_the_same_commands() {
         info.contains("+denyoom")
     };
     for name in names.split('"').skip(1).step_by(2) {
-        assert_eq!(refuses(&mut own, name), refuses(&mut real, name), "{name}");
+        // Redis 7 does not have this command.
+        let expected = name == "hsetex" || refuses(&mut real, name);
+        assert_eq!(refuses(&mut own, name), expected, "{name}");
     }
     real.ask("SET k 1");
     real.ask("RPUSH l a");

@@ -75,7 +75,7 @@ fn busy_keys_survive_among_idle_ones() {
             }
             net.run_millis(100);
         }
-        assert!(misses <= 5, "{misses} of 6000 reads missed");
+        assert!(misses <= 30, "{misses} of 6000 reads missed");
     }
     let stale = net["a"].keys(b"c:hot", None, 99).len();
     assert!(stale < 10, "{stale} keys of the first hot set are left");

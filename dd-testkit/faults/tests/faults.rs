@@ -1,7 +1,6 @@
 //! A short campaign. `FAULT_SEEDS=17..18` runs other seeds without a release build, and
 //! `FAULT_WORKLOAD=stream` adds that workload to every seed.
 
-use std::ops::Range;
 use std::thread;
 
 use dd_fault_test::{Campaign, Report, run, run_workload, workload_names};
@@ -10,13 +9,18 @@ use parking_lot::Mutex;
 /// The workloads whose default seeds run twice, to check that a seed replays identically.
 const REPLAYED: [&str; 4] = ["sessions", "pub/sub", "throttle", "presence"];
 
-fn seeds() -> Range<u64> {
+/// Seeds that reach the checks which the first seed of each workload happens to miss.
+const EXTRA_SEEDS: [u64; 1] = [52];
+
+fn seeds() -> Vec<u64> {
     let Ok(range) = std::env::var("FAULT_SEEDS") else {
-        return 0..workload_names().count() as u64;
+        return (0..workload_names().count() as u64)
+            .chain(EXTRA_SEEDS)
+            .collect();
     };
     let parse = |number: &str| number.parse().expect("FAULT_SEEDS looks like 17..18");
     let (from, to) = range.split_once("..").unwrap_or_default();
-    parse(from)..parse(to)
+    (parse(from)..parse(to)).collect()
 }
 
 fn run_named(seed: u64, workload: &str) -> Result<Report, Report> {
@@ -26,7 +30,7 @@ fn run_named(seed: u64, workload: &str) -> Result<Report, Report> {
 
 /// Runs all seeds, on all cores.
 fn run_seeds() -> Vec<Result<Report, Report>> {
-    let seeds = Mutex::new(seeds());
+    let seeds = Mutex::new(seeds().into_iter());
     let run_next = || {
         let seed = seeds.lock().next()?;
         Some(match std::env::var("FAULT_WORKLOAD") {

@@ -73,10 +73,12 @@ fn flood(run: &Run, nodes: &mut Nodes<'_>, load: &mut Load, size: usize) -> Resu
     check_writable(run, nodes, load)
 }
 
-/// Sends pipelined writes of `size` bytes to a full cache of `limit` bytes.
-pub(super) fn pipelined(run: &Run, limit: u64, size: usize) -> Result<()> {
+/// Sends pipelined writes of `size` bytes to a full cache of `limit` bytes, in containers of
+/// `container_percent` of that.
+pub(super) fn pipelined(run: &Run, limit: u64, container_percent: u64, size: usize) -> Result<()> {
     let setup = Setup {
         limit,
+        container_percent,
         options: EVICT,
         ..Setup::default()
     };

@@ -39,6 +39,8 @@ const SCAN_BATCH: usize = 1024;
 const MAX_SCANS: usize = 8;
 /// Number of changes to cache keys after which a new survey is taken.
 const CHANGES_PER_SURVEY: usize = 1024;
+/// A small cache is surveyed this many times while all its keys are removed.
+const SURVEYS_PER_TURNOVER: usize = 32;
 /// All use counts are halved once in the time that the cache takes to turn over this many times.
 const TURNOVERS_PER_HALVING: usize = 2;
 /// Maximum number of counters halved for each cache key that is removed.
@@ -105,13 +107,14 @@ impl Eviction {
             return;
         }
         let node = core.keys.store().key(key);
+        let has_value = node.is_some_and(|node| KeyContents::of(node.children()).has_value);
         match node {
             // In a full cache, a key leaves for each one that arrives.
             None => {
                 let share = self.uses.len() / (TURNOVERS_PER_HALVING * self.survey.len).max(1);
                 self.halve_from = self.uses.halve(self.halve_from, share.clamp(1, MAX_HALVED));
             }
-            Some(node) if KeyContents::of(node.children()).has_value => {
+            Some(node) if has_value => {
                 self.uses.record(key);
                 // The scan in progress may have passed this key.
                 let is_in_doubt = !self.may_have_candidates || self.scan.1;
@@ -125,8 +128,10 @@ impl Eviction {
         }
         self.surveyed.1 += 1;
         let has_resized = self.surveyed.0.abs_diff(tree_bytes(core)) > self.percent(1);
-        let may_be_empty = node.is_none() && self.surveyed.1 >= self.survey.len;
-        if has_resized || may_be_empty || self.surveyed.1 >= CHANGES_PER_SURVEY {
+        // Other data can displace the cache without changing the size of the tree.
+        let may_have_shrunk =
+            !has_value && self.surveyed.1 >= self.survey.len / SURVEYS_PER_TURNOVER;
+        if has_resized || may_have_shrunk || self.surveyed.1 >= CHANGES_PER_SURVEY {
             self.take_survey(core, owned);
         }
     }

@@ -295,6 +295,10 @@ fn appends_leave_gaps_for_changes_and_never_interrupt_a_reconciliation() {
     appending.snapshots.is_appending = true;
     appending.snapshots.committed_at = at(1000);
     assert_eq!(waits(1010, appending), (false, false));
+    assert_eq!(waits(1100, appending), (true, false));
+    appending.is_disk_sick = true;
+    assert_eq!(waits(1100, appending), (true, true));
+    (appending.is_disk_sick, appending.resident) = (false, 180 * MB);
     assert_eq!(waits(1100, appending), (true, true));
     assert_eq!(waits(1100, appending.staging(1)), (true, false));
     assert_eq!(waits(1100, appending.staging(1).compacting()), (true, true));
