@@ -167,4 +167,12 @@ impl Replica {
     pub fn set_peer_lag(&mut self, node: &NodeId, lag: Duration) -> bool {
         self.core.set_peer_lag(node, lag)
     }
+
+    /// Skips the push interval for each peer that has acknowledged all earlier pushes. Call this
+    /// while writers wait for acknowledgements, because they add nothing to the batch meanwhile.
+    ///
+    /// Returns `true` if a frame is now due.
+    pub fn expedite_pushes(&mut self) -> bool {
+        self.core.peers.expedite_pushes()
+    }
 }

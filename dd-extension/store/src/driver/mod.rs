@@ -232,6 +232,8 @@ impl Driver {
         }
         gate.record_written(&replica);
         self.has_more_work |= self.pacer.update(now, &mut replica);
+        // Large values fill a peer's window before they fill a batch.
+        self.has_more_work |= gate.has_waiters() && replica.expedite_pushes();
         drop(replica);
         if now >= self.pulse_at {
             self.pulse_at = now + PULSE_INTERVAL;

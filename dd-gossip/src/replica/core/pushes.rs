@@ -26,10 +26,16 @@ pub(crate) struct PushCache {
 impl Peers {
     /// Skips the push interval while a caller is waiting for its writes to replicate. A push then
     /// waits only for the previous one to be acknowledged, and batches the writes made meanwhile.
-    pub(crate) fn expedite_pushes(&mut self) {
+    ///
+    /// Returns `true` if a push has become due.
+    pub(crate) fn expedite_pushes(&mut self) -> bool {
+        let mut has_become_due = false;
         for process in self.processes_mut() {
+            let was_due = process.push.is_due;
             process.expedite_push();
+            has_become_due |= process.push.is_due && !was_due;
         }
+        has_become_due
     }
 }
 
