@@ -22,8 +22,13 @@ mod tests {
         "../../dd-transport-quic/identity/src",
     ];
 
-    /// Rust items that only appear in messages about API misuse, which `dd-node` cannot cause.
-    const UNREACHABLE: [&str; 5] = [
+    /// Rust items that only appear in messages about API misuse, which `dd-node` cannot cause, or
+    /// about stocks, which only a Rust application can sell and count.
+    const UNREACHABLE: [&str; 9] = [
+        "`DistributedData`",
+        "assume_removed_stopped",
+        "`count_timeout`",
+        "`Permit::cancel_on_drop`",
         "MaxMemory::with",
         "`Cluster`",
         "`OwnedKeys::all`",

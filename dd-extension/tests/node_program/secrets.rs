@@ -182,13 +182,14 @@ fn a_second_secret_is_reported_and_renew_names_the_changed_file() {
         let output = command(words).arg("--data").arg(node.path("data")).output();
         String::from_utf8(output.unwrap().stdout).unwrap()
     };
-    let (two, prose) = ("has two secrets", "CRITICAL: line 2 of ");
+    // Two secrets are a note, because they are normal during a rotation.
+    let (healthy, prose) = ("OK: ", "CRITICAL: line 2 of ");
     for (second, report) in [
-        (NEW, two),
-        ("//Qk+Rz/aBcD/efGhIJklMNopQRstUVwxYZabCDefGh=", two),
+        (NEW, healthy),
+        ("//Qk+Rz/aBcD/efGhIJklMNopQRstUVwxYZabCDefGh=", healthy),
         ("This is the secret of the shop cluster", prose),
         ("//TODO:replace-this-with-the-real-secret", prose),
-        ("", "OK: "),
+        ("", healthy),
     ] {
         node.write(&format!("{OLD}\n{second}\n"));
         for changed in [node.path("secret").to_str().unwrap(), "none"] {
@@ -200,6 +201,11 @@ fn a_second_secret_is_reported_and_renew_names_the_changed_file() {
         }
         let check = admin(&["status", "--check"]);
         assert!(check.contains(report), "{second}: {check}");
+        if report == healthy {
+            let status = node.status();
+            let is_noted = status.contains("has two secrets");
+            assert_eq!(is_noted, !second.is_empty(), "{status}");
+        }
         assert!(second.is_empty() || !(node.status() + &node.log()).contains(second));
     }
     // A passphrase is accepted, and not reported while it is the only secret.

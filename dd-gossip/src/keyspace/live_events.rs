@@ -205,9 +205,16 @@ pub(crate) mod tests {
 
     pub(crate) fn live(events: &Events) -> LiveEvents {
         let mut live = LiveEventsBuilder::default();
-        let events = events.iter();
-        events.for_each(|(dot, cut)| live.push(*dot, *cut, || [].as_slice().into()));
-        live.finish()
+        let root = || [].as_slice().into();
+        for (&dot, &cut) in events {
+            let value = ValueRef::Unit;
+            live.push(EntryRef { dot, value }, root);
+            if cut > 0 {
+                live.index.cuts.insert((dot, cut), root());
+            }
+        }
+        while live.sort_bucket().is_some() {}
+        live.index
     }
 
     #[test]
@@ -222,7 +229,11 @@ pub(crate) mod tests {
             5 * PREFIX_SUM_STRIDE + 7,
         ] {
             let all: Vec<u64> = (1..=len as u64).map(|n| 3 * n).collect();
-            let numbers = LiveSeqs::of(all.iter().rev().copied().collect());
+            let mut numbers = LiveSeqs {
+                all: Vec::new(),
+                sums: vec![Sums::default()],
+            };
+            all.iter().for_each(|seq| numbers.push(*seq));
             for seq in 0..3 * len as u64 + 3 {
                 let below = all.partition_point(|other| *other < seq);
                 let sum = numbers.sum_below(seq);

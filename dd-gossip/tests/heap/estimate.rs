@@ -181,7 +181,7 @@ fn heap_per_key(write: impl Fn(&mut Transaction<'_>, &[u8])) -> usize {
         });
     }
     alone.settle();
-    (live() - before) as usize / 2_000
+    (live() - before) / 2_000
 }
 
 #[test]
@@ -193,7 +193,7 @@ fn ordinary_values_have_little_overhead() {
     }
     let map = heap_per_key(|tx, key| {
         let mut map = tx.edit::<LwwMap<String, String>>(key);
-        (0..20).for_each(|n| _ = map.insert(&format!("field{n}"), &"v".repeat(16)));
+        (0..20).for_each(|n| map.insert(&format!("field{n}"), &"v".repeat(16)));
     });
     assert!(map < 1_100, "{map} bytes for 20 fields");
 }

@@ -177,7 +177,7 @@ mod tests {
         assert!(!is_ready(first.as_mut()) && !is_ready(second.as_mut()));
         gate.set_limit(1);
         assert!(!is_ready(second.as_mut()) && is_ready(first));
-        gate.record_written(1);
+        gate.written.store(1, Ordering::Relaxed);
         assert!(!is_ready(second.as_mut()));
         gate.open();
         assert!(is_ready(second) && !gate.has_waiters());
