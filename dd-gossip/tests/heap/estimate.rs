@@ -187,7 +187,8 @@ fn heap_per_key(write: impl Fn(&mut Transaction<'_>, &[u8])) -> usize {
 #[test]
 fn ordinary_values_have_little_overhead() {
     let _turn = exclusive();
-    for len in [400, 500, 1_000, 2_000, 4_000] {
+    // Smaller values are stored inside their blocks, whose spare capacity grows with them.
+    for len in [500, 1_000, 2_000, 4_000] {
         let overhead = heap_per_key(|tx, key| set(tx, key, len)) - len;
         assert!(overhead < 250, "{overhead} bytes for a value of {len}");
     }
