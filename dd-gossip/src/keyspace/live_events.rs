@@ -198,7 +198,12 @@ fn sum_of(numbers: &[u64]) -> Sums {
 pub(crate) mod tests {
     use std::collections::BTreeMap;
 
+    use crdt_core::kernel::{EditError, Transaction, Value};
+    use crdt_core::{Limits, Name, Timestamp};
+
     use super::*;
+    use crate::keyspace::fingerprint::Hashes;
+    use crate::keyspace::key_space::KeySpace;
 
     /// Live events for tests, each with its cut: the last counter increment that was reset.
     pub(crate) type Events = BTreeMap<Dot, u64>;
@@ -248,23 +253,19 @@ pub(crate) mod tests {
 
     #[test]
     fn the_index_is_built_in_bounded_steps() {
-        use crate::{Config, Replica, Time, UpdateError};
-
-        let (cluster, node) = ("test".parse().unwrap(), "a".parse().unwrap());
-        let mut replica = Replica::new(
-            Config::new(cluster, node, ReplicaId::new(1, 1), 1),
-            Time::ZERO,
-        );
+        let hashes = Hashes::new(&"test".parse().unwrap());
+        let mut keys = KeySpace::restore(DotStore::new(), hashes);
         for n in 0..10_000_u64 {
-            let key = (n * 7919 % 10_000).to_string();
-            let write =
-                |set: &mut crdt_core::OrSetEdit<'_, u64>| Ok::<_, UpdateError>(set.insert(&n));
-            replica
-                .update::<crdt_core::OrSet<u64>, _, _>(Time::ZERO, 1, key.as_bytes(), write)
-                .unwrap();
+            let key = Name::new(&(n * 7919 % 10_000).to_be_bytes());
+            let add = |tx: &mut Transaction<'_>| {
+                tx.at(&[key, "element".into()]).add(Value::Unit);
+                Ok::<_, EditError>(())
+            };
+            let (origin, limits) = (ReplicaId::new(1, 1), Limits::default());
+            keys.transact(origin, Timestamp::ZERO, limits, add).unwrap();
         }
-        let (store, mut builder) = (replica.state(), LiveEventsBuilder::default());
-        let mut steps = (1..).map(|step| (step, builder.step(&store)));
+        let (store, mut builder) = (keys.store(), LiveEventsBuilder::default());
+        let mut steps = (1..).map(|step| (step, builder.step(store)));
         let (steps, index) = steps
             .find_map(|(step, index)| Some((step, index?)))
             .unwrap();

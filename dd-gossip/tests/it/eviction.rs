@@ -126,13 +126,12 @@ fn tiny_keys_are_not_all_evicted_while_their_tombstones_wait() {
     let mut net = cluster(&THREE);
     net["a"].set_eviction_with_caches(&[], &[(Database::ZERO, Name::from(""))], LIMIT);
     net.pause_link("c", "a");
-    let mut written = 0;
-    while net["a"].counts().keys_evicted < 100 {
-        set(&mut net, "a", &format!("{written}"), 1, None);
-        written += 1;
+    // About 3800 of these keys fit.
+    for n in 0..5_500 {
+        set(&mut net, "a", &format!("{n}"), 1, None);
     }
     let evicted = net["a"].counts().keys_evicted;
-    assert!(evicted < 200, "{evicted} of {written}");
+    assert!((1_500..2_500).contains(&evicted), "{evicted}");
 }
 
 #[test]
