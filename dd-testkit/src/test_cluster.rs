@@ -51,6 +51,10 @@ pub struct TestCluster<C: NodeLauncher> {
     cuts: BTreeSet<(NodeId, NodeId)>,
 }
 
+// These are part of the API. The futures in `crashed` only wait, so a panic cannot corrupt them.
+impl<C: NodeLauncher> std::panic::UnwindSafe for TestCluster<C> {}
+impl<C: NodeLauncher> std::panic::RefUnwindSafe for TestCluster<C> {}
+
 impl<C: NodeLauncher> TestCluster<C> {
     /// Starts the nodes `a`, `b` and `c` with `config`, and waits until they are connected, ready
     /// and able to form quorums.

@@ -43,6 +43,10 @@ pub struct ClusterConfig {
     pub(crate) waiting: Option<watch::Sender<String>>,
 }
 
+// These are part of the API. A configuration is only read, so a panic cannot corrupt it.
+impl std::panic::UnwindSafe for ClusterConfig {}
+impl std::panic::RefUnwindSafe for ClusterConfig {}
+
 impl ClusterConfig {
     /// Creates a configuration that listens on the UDP address `listen`. Port 0 picks a free port.
     pub fn new(listen: SocketAddr) -> Self {
