@@ -28,7 +28,7 @@ const PUBLIC: [&str; 5] = [
     "dd_testkit",
 ];
 /// The optional features that add to the API.
-const FEATURES: &str = "dd-extension/redis,dd-extension/status-page";
+const FEATURES: &str = "redis,status-page";
 const RUSTDOC_FLAGS: &str = "-Zunstable-options --output-format=json --document-private-items \
                              --document-hidden-items --cap-lints=allow";
 
