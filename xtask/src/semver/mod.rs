@@ -16,7 +16,7 @@ use clap::Args;
 use serde_json::Value;
 use xtask::cargo::{WRAPPER, cargo, root};
 
-/// The last commit that existing programs were written against.
+/// Version 0.1.0, the last that existing programs were written against.
 const BASELINE: &str = "8c66413a";
 
 /// The crates that applications depend on. The others have no stable API of their own.

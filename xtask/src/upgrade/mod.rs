@@ -24,7 +24,7 @@ use ledger::{CACHE_PREFIX, Kind, Ledger, SHARED_COUNTER, SHORT_TTL_MS, Write};
 use load::{Load, Ready, Tally, send};
 use nodes::Nodes;
 
-/// The latest commit that clusters are known to run.
+/// Version 0.1.0, the latest that clusters are known to run.
 const LAST_RELEASE: &str = "8c66413a";
 const MB: u64 = 1_000_000;
 /// How long the clients write before a node stops, and again after it is ready.
