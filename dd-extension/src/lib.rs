@@ -10,10 +10,12 @@
 //! | Read, write and subscribe | [`Store`] |
 //! | Start and stop a node | [`Cluster`], [`DistributedData`] and [`StoreConfig`] |
 //! | Know what a read can see | [Consistency](guide::consistency) |
+//! | Let keys expire, or tie them to a node | [Expiry and owned keys](guide::expiry) |
 //! | Read a flag or count on every request | [Hot keys](guide::hot_keys) |
 //! | Limit sales, quotas or request rates | [Budgets](guide::budgets) |
 //! | Keep sessions in an axum service | [Sessions and rate limits](guide::sessions) |
 //! | Test with partitions and simulated time | [Testing a service](guide::testing_a_service) |
+//! | Replicate over something other than QUIC | [Using your own transport](guide::transport) |
 //! | Run in production | [Embedding](guide::embedding), [Operating a cluster](guide::operations), and the rest of the [`guide`] |
 //!
 //! # Non-goals
@@ -52,7 +54,7 @@
 //!
 //! Use [`StoreConfig::max_memory`] to limit the stored data and the memory of the process, and
 //! [`MaxMemory::released_by`] to let the store ask your allocator for freed memory.
-//! Keys are only evicted if you set [`StoreConfig::evict`].
+//! Keys are only evicted if you set [`StoreConfig::cache`] or [`StoreConfig::evict`].
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
@@ -167,7 +169,7 @@ pub mod types {
         MvRegisterView, OrMap, OrMapEdit, OrMapIter, OrMapView, OrMultiMap, OrSet, OrSetEdit,
         Payload, PayloadError, PnCounter, PnCounterEdit, PnCounterMap, PnCounterView, RecordEdit,
         RecordView, RemoveWinsSet, RemoveWinsSetEdit, RemoveWinsSetIter, RemoveWinsSetView,
-        ReplicaId, SetIter, SetView, Shape, WrittenFrom, record,
+        ReplicaId, SetIter, SetView, Shape, WrittenFrom, check_payload, record,
     };
 }
 
@@ -176,11 +178,11 @@ pub mod types {
 /// | Topic | Pages |
 /// | --- | --- |
 /// | Getting started | [Tutorial](guide::tutorial), [Choosing a type](guide::types) |
-/// | Writing an application | [Payloads](guide::payloads), [Consistency](guide::consistency), [Hot keys](guide::hot_keys), [Budgets](guide::budgets), [Sessions and rate limits](guide::sessions), [Presence](guide::presence), [Testing a service](guide::testing_a_service), [Browsers](guide::browsers) |
+/// | Writing an application | [Payloads](guide::payloads), [Consistency](guide::consistency), [Expiry and owned keys](guide::expiry), [Hot keys](guide::hot_keys), [Budgets](guide::budgets), [Sessions and rate limits](guide::sessions), [Presence](guide::presence), [Testing a service](guide::testing_a_service), [Your own transport](guide::transport), [Browsers](guide::browsers) |
 /// | Other languages | [Redis clients](guide::redis), [Migrating from Redis](guide::migrating), [Redis commands](guide::redis_commands), [Change feed](guide::changes) |
 /// | Deploying | [Deploying](guide::deploying), [Embedding](guide::embedding), [Installing](guide::installing), [Certificates](guide::certificates), [Persistence](guide::disk), [Regions](guide::regions), [Read replicas](guide::readers), [Sharding](guide::sharding) |
-/// | Running | [Operating a cluster](guide::operations), [Monitoring](guide::metrics), [Memory](guide::memory), [Backups](guide::backups), [Troubleshooting](guide::wrong) |
-/// | Reference | [Limits](guide::limits), [Upgrading](guide::upgrading) |
+/// | Running | [Operating a cluster](guide::operations), [Monitoring](guide::metrics), [Memory](guide::memory), [Backups](guide::backups), [Troubleshooting](guide::troubleshooting) |
+/// | Reference | [`dd-node` options](guide::options), [Limits](guide::limits), [Upgrading](guide::upgrading) |
 #[cfg(all(doc, not(doctest)))]
 pub mod guide {
     dd_doc_macros::guides!();
@@ -214,6 +216,10 @@ mod pages {
     struct Tutorial;
     #[doc = include_str!("../docs/payloads.md")]
     struct Payloads;
+    #[doc = include_str!("../docs/expiry.md")]
+    struct Expiry;
+    #[doc = include_str!("../docs/transport.md")]
+    struct Transport;
     #[doc = include_str!("../docs/budgets.md")]
     struct Budgets;
     #[doc = include_str!("../docs/presence.md")]

@@ -37,8 +37,8 @@ const AMOUNT: &[u8] = b"amount";
 ///
 /// [`add`](GCounterEdit::add) and [`value`](GCounterView::value) are O(r), where r is the number of
 /// replicas that have ever incremented the counter. Each of them permanently adds a running total,
-/// which takes 48 bytes in memory and about 40 bytes in the encoded value. A replicated store keeps
-/// one total per node, no matter how often the node restarts.
+/// which takes 13 bytes or more in memory and about 40 bytes in the encoded value. A replicated
+/// store keeps one total per node, no matter how often the node restarts.
 ///
 /// On the wire, an increment is the replica's new total, about 20 bytes when sent with siblings.
 /// Multiple increments in one update are sent as a single total.

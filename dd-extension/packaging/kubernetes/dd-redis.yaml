@@ -1,5 +1,5 @@
 # Sends all Redis clients to exactly one pod, as queues and locks require.
-# To change the pod, follow "Switching the Redis pod" in docs/installing.md.
+# To change the pod, follow "Kubernetes without Helm" in docs/deploying.md.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,4 +1,4 @@
-# `kubectl apply -k` of this folder starts three nodes: docs/installing.md has the steps.
+# `kubectl apply -k` of this folder starts three nodes: docs/deploying.md has the steps.
 resources:
   - service.yaml
   - nodes.yaml

@@ -456,7 +456,7 @@ fn a_stale_socket_is_replaced_but_a_live_one_is_not() {
 /// Runs every command on the troubleshooting page exactly as written.
 #[test]
 fn troubleshooting_commands_work_as_documented() {
-    let page = include_str!("../../../docs/wrong.md");
+    let page = include_str!("../../../docs/troubleshooting.md");
     let commands = page.split('`').skip(1).step_by(2);
     let commands = commands.filter_map(|code| code.strip_prefix("dd-node "));
     let commands: std::collections::BTreeSet<&str> = commands.collect();

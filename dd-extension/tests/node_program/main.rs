@@ -29,6 +29,8 @@ mod memory;
 #[cfg(unix)]
 mod merge_aside;
 #[cfg(unix)]
+mod options_reference;
+#[cfg(unix)]
 mod outages;
 mod own_address;
 mod packages;

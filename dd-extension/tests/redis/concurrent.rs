@@ -1,4 +1,5 @@
-//! Outcomes of commands that two nodes run concurrently, as listed in `docs/redis.md`.
+//! Outcomes of commands that two nodes run concurrently, as described in `docs/redis.md` and
+//! `docs/redis-commands.md`.
 
 use crate::pair::Pair;
 

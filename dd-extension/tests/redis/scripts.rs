@@ -364,8 +364,7 @@ async fn script_writes_replicate_atomically() {
     wait_for_reply(&mut b, "DBSIZE", ":1002");
 }
 
-/// Runs typical application scripts on two nodes concurrently. The cases match the table in
-/// `docs/redis.md`.
+/// Runs typical application scripts on two nodes concurrently.
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_scripts_merge_like_the_commands_they_call() {
     let nodes = Served::three().await;

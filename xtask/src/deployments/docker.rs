@@ -25,9 +25,10 @@ image rust:1.95-alpine -C /opt dd-node
 
 pub(super) fn test_compose(sandbox: &Sandbox) -> Result<()> {
     sandbox.step("start Docker", START)?;
+    let build = documented("installing.md", "docker build")?;
     let install = documented("deploying.md", "docker compose up")?;
     let script = format!(
-        "cd src\n{install}
+        "cd src\n{build}\n{install}
         export REDISCLI_AUTH=$(cat secrets/redis-password)
         docker compose down
         for n in 2 3 1; do docker compose up --detach dd-redis-$n; done

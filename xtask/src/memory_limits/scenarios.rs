@@ -66,7 +66,7 @@ pub(super) const SHARED: &[Scenario] = &[
 pub(super) const EXCLUSIVE: &[Scenario] = &[
     ("cache-pipelined-large", |run| cache::pipelined(run, LIMIT, 200, 1000)),
     ("cache-pipelined-small", |run| cache::pipelined(run, LIMIT, 200, 100)),
-    // One step can copy a third of so low a ceiling, so `docs/limits.md` asks for more room.
+    // One step can copy a third of so low a ceiling, so `docs/memory.md` asks for more room.
     ("cache-pipelined-low-ceiling", |run| cache::pipelined(run, LIMIT / 2, 300, 100)),
     ("cache-survivor", cache::survivor),
     ("merge-small-values", merges::small_values),

@@ -18,8 +18,8 @@ use super::{LIMIT, MB, Run};
 /// from the heap by 15%, and the allocator's size classes and partly used pages add up to 15%.
 const RESIDENT_PER_DATA: std::ops::RangeInclusive<f64> = (1.0 / 1.15)..=(1.15 / 0.85);
 /// The accepted growth for short lists and for keys that are not written in order, as documented in
-/// `docs/memory.md`. Their blocks grow in many small steps, which leaves more of the allocator's
-/// pages partly used.
+/// `docs/benchmarks.md`. Their blocks grow in many small steps, which leaves more of the
+/// allocator's pages partly used.
 const RESIDENT_PER_GROWING_DATA: std::ops::RangeInclusive<f64> = (1.0 / 1.15)..=1.5;
 /// Time for a node to finish its disk writes and return freed memory.
 const SETTLE_TIME: Duration = Duration::from_millis(2500);

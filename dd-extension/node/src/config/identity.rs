@@ -19,13 +19,13 @@ pub(crate) struct IdentityArgs {
     #[arg(long, value_name = "FILE", requires = "node", conflicts_with_all = ["ca", "cert", "key", "enrol", "identity", "authority", "dev"])]
     secret_file: Option<PathBuf>,
     /// Certificate of the cluster's certificate authority (PEM)
-    #[arg(long, requires_all = ["cert", "key"], conflicts_with_all = ["dev", "enrol"])]
+    #[arg(long, value_name = "FILE", requires_all = ["cert", "key"], conflicts_with_all = ["dev", "enrol"])]
     ca: Option<PathBuf>,
     /// This node's certificate (PEM)
-    #[arg(long)]
+    #[arg(long, value_name = "FILE")]
     cert: Option<PathBuf>,
     /// This node's private key (PEM)
-    #[arg(long)]
+    #[arg(long, value_name = "FILE")]
     key: Option<PathBuf>,
     /// Obtain a certificate from the enrolment service at this address, using a token, instead of
     /// reading certificate files
@@ -50,10 +50,10 @@ pub(crate) struct IdentityArgs {
     #[arg(long, value_name = "SECRET", requires = "node")]
     dev: Option<String>,
     /// With --secret-file, --dev, --enrol or --authority: this node's name
-    #[arg(long)]
+    #[arg(long, value_name = "NAME")]
     node: Option<String>,
     /// With --secret-file or --dev: the cluster name, which is the same on all nodes
-    #[arg(long, default_value = "dev")]
+    #[arg(long, value_name = "NAME", default_value = "dev")]
     cluster: String,
 }
 

@@ -13,6 +13,15 @@ use super::identity::IdentityArgs;
 use super::redis::RedisArgs;
 use crate::process::memory::parse_limit;
 
+// The headings of `--help`. `docs/options.md` has a section for each.
+const CLUSTER: &str = "Cluster";
+const IDENTITY: &str = "Identity";
+const STORAGE: &str = "Storage";
+const MEMORY: &str = "Memory";
+const REDIS: &str = "Redis clients";
+const MONITORING: &str = "Monitoring and administration";
+const LIFECYCLE: &str = "Input and shutdown";
+
 /// Where a node must have stored a write before acknowledging it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Acknowledge {
@@ -23,131 +32,133 @@ pub(crate) enum Acknowledge {
 /// The options of a running node.
 #[derive(clap::Args)]
 pub(crate) struct Args {
+    /// TOML file with options, such as `listen = "0.0.0.0:7400"`, `seed = ["a:7400", "b:7400"]` or
+    /// `bootstrap = true`
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
     /// UDP address to listen on for cluster traffic; port 0 picks a free port
-    #[arg(long, default_value = "127.0.0.1:0", value_parser = parse_listen_address)]
+    #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:0", value_parser = parse_listen_address, help_heading = CLUSTER)]
     pub(crate) listen: SocketAddr,
+    /// Address at which other nodes can reach this node, if it differs from --listen
+    #[arg(long, value_name = "HOST:PORT", help_heading = CLUSTER)]
+    pub(crate) advertise: Option<String>,
     /// Address of a node in the cluster. Can be repeated; only one seed has to respond. The list
     /// may include this node's own address
     #[arg(
         long = "seed",
         value_name = "HOST:PORT",
         value_delimiter = ',',
-        conflicts_with = "peers"
+        conflicts_with = "peers",
+        help_heading = CLUSTER
     )]
     pub(crate) seeds: Vec<String>,
     /// Number of nodes in the cluster; use the same value on all nodes. The same command line then
     /// works for every start: the node joins the cluster, bootstraps it with the others, or
     /// replaces a lost node
-    #[arg(long, value_name = "COUNT", conflicts_with_all = ["bootstrap", "peers"])]
+    #[arg(long, value_name = "COUNT", conflicts_with_all = ["bootstrap", "peers"], help_heading = CLUSTER)]
     pub(crate) nodes: Option<usize>,
     /// Never bootstrap a cluster: without data, wait for an existing member. Set this on all nodes
     /// once the cluster exists, so that nodes that lose their disks cannot start an empty one
-    #[arg(long, requires = "nodes")]
+    #[arg(long, requires = "nodes", help_heading = CLUSTER)]
     pub(crate) join_only: bool,
     /// Start a new cluster with this node as its first member
-    #[arg(long)]
+    #[arg(long, help_heading = CLUSTER)]
     pub(crate) bootstrap: bool,
+    /// Another node of a cluster with a static member list, instead of --seed. Repeat for each node
+    #[arg(long = "peer", value_name = "NAME=HOST:PORT", value_parser = parse_peer, help_heading = CLUSTER)]
+    pub(crate) peers: Vec<(String, String)>,
     /// Run as a read replica, which holds the whole store and accepts no writes. Read replicas are
     /// not members, so there can be thousands. Redis clients get a READONLY error when they write
-    #[arg(long, conflicts_with_all = ["nodes", "bootstrap", "peers"])]
+    #[arg(long, conflicts_with_all = ["nodes", "bootstrap", "peers"], help_heading = CLUSTER)]
     pub(crate) reader: bool,
     /// This node's region, such as eu-west, in a multi-region cluster. Each change is sent between
     /// two regions once and then spreads within the region. Set a region on all nodes. Uses the
     /// timeouts of --wan, but pushes changes immediately
-    #[arg(long, value_name = "NAME", conflicts_with = "peers")]
+    #[arg(long, value_name = "NAME", conflicts_with = "peers", help_heading = CLUSTER)]
     pub(crate) region: Option<Region>,
-    /// Address at which other nodes can reach this node, if it differs from --listen
-    #[arg(long, value_name = "HOST:PORT")]
-    pub(crate) advertise: Option<String>,
+    /// Tune for high latency, as between regions: push changes every 20 ms, use longer timeouts,
+    /// and probe every 3000 ms
+    #[arg(long, help_heading = CLUSTER)]
+    pub(crate) wan: bool,
+    /// Failure detection interval in milliseconds (minimum 10). One other member is probed per
+    /// interval, and a failed member is marked down after about six intervals
+    #[arg(long, value_name = "MS", default_value_t = 1000, default_value_if("wan", "true", "3000"), default_value_if("region", ArgPredicate::IsPresent, "3000"), value_parser = clap::value_parser!(u64).range(10..=600_000), help_heading = CLUSTER)]
+    pub(crate) probe: u64,
+    #[command(flatten, next_help_heading = IDENTITY)]
+    pub(crate) identity: IdentityArgs,
+    /// UDP address for the enrolment service, which issues certificates to nodes that present a
+    /// token from the authority; port 0 picks a free port
+    #[arg(long, value_name = "ADDRESS", requires = "authority", value_parser = parse_listen_address, help_heading = IDENTITY)]
+    pub(crate) enrolment: Option<SocketAddr>,
     /// Data directory, one per node. A restarted node then has its data immediately, even if all
     /// nodes were stopped. Without this option, data is kept only in memory
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", help_heading = STORAGE)]
     pub(crate) data: Option<PathBuf>,
+    /// When to acknowledge a write. With `disk`, `confirm` waits until other nodes have the write
+    /// on disk, not just in memory. Use the same value on all nodes
+    #[arg(long, value_name = "STORAGE", value_enum, default_value_t = Acknowledge::Memory, requires = "data", help_heading = STORAGE)]
+    pub(crate) acknowledge: Acknowledge,
     /// How long to retain history, such as 7d or 12h. `dd-node restore-keys --at` and `dd-node
     /// revert` can go back to any time in that period
-    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration, requires = "data")]
+    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration, requires = "data", help_heading = STORAGE)]
     pub(crate) history: Option<Duration>,
     /// Limit on the stored data, such as 4GB or 512MiB. The process needs up to twice as much, so
     /// the default is half of the cgroup limit or of the machine's memory. Every node holds all
     /// data, so when one reaches its limit, all nodes reject writes that grow the store. Deletes
     /// are still accepted
-    #[arg(long, value_name = "SIZE", value_parser = parse_limit)]
+    #[arg(long, value_name = "SIZE", value_parser = parse_limit, help_heading = MEMORY)]
     pub(crate) max_memory: Option<ByteSize>,
-    /// Above 90% of the memory limit, delete keys that start with this prefix and have a TTL,
-    /// least used first. Can be repeated. Use the same prefixes on all nodes
-    #[arg(long, value_name = "PREFIX")]
-    pub(crate) evict: Vec<String>,
-    /// Like --evict, for the keys of one Redis database, with or without a TTL: `--cache 1`, or
-    /// `--cache 0:views/`. Can be repeated
-    #[arg(long, value_name = "DB[:PREFIX]", value_parser = super::eviction::parse_cache)]
+    /// Above 90% of the memory limit, delete the least used keys of this Redis database, with or
+    /// without a TTL: `--cache 1`, or `--cache 0:views/`. Can be repeated. Use the same values on
+    /// all nodes
+    #[arg(long, value_name = "DB[:PREFIX]", value_parser = super::eviction::parse_cache, help_heading = MEMORY)]
     pub(crate) cache: Vec<(u8, String)>,
-    /// Unix socket for admin commands such as `dd-node members` and `dd-node status`. Defaults to
-    /// dd-node.sock in the --data directory
-    #[cfg(unix)]
-    #[arg(long, value_name = "PATH")]
-    pub(crate) control: Option<PathBuf>,
-    /// When to acknowledge a write. With `disk`, `confirm` waits until other nodes have the write
-    /// on disk, not just in memory. Use the same value on all nodes
-    #[arg(long, value_name = "STORAGE", value_enum, default_value_t = Acknowledge::Memory, requires = "data")]
-    pub(crate) acknowledge: Acknowledge,
-    /// Another node of a cluster with a static member list, instead of --seed. Repeat for each node
-    #[arg(long = "peer", value_name = "NAME=HOST:PORT", value_parser = parse_peer)]
-    pub(crate) peers: Vec<(String, String)>,
-    /// Tune for high latency, as between regions: push changes every 20 ms, use longer timeouts,
-    /// and probe every 3000 ms
-    #[arg(long)]
-    pub(crate) wan: bool,
-    /// Failure detection interval in milliseconds (minimum 10). One other member is probed per
-    /// interval, and a failed member is marked down after about six intervals
-    #[arg(long, value_name = "MS", default_value_t = 1000, default_value_if("wan", "true", "3000"), default_value_if("region", ArgPredicate::IsPresent, "3000"), value_parser = clap::value_parser!(u64).range(10..=600_000))]
-    pub(crate) probe: u64,
-    #[command(flatten)]
-    pub(crate) identity: IdentityArgs,
-    /// UDP address for the enrolment service, which issues certificates to nodes that present a
-    /// token from the authority; port 0 picks a free port
-    #[arg(long, value_name = "ADDRESS", requires = "authority", value_parser = parse_listen_address)]
-    pub(crate) enrolment: Option<SocketAddr>,
-    /// File of commands to run before reading standard input. If one fails, the rest still run,
-    /// and the node exits with 1 when it stops
-    #[arg(long)]
-    pub(crate) file: Option<PathBuf>,
+    /// Like --cache, for the keys of any database that start with this prefix and have a TTL. Can
+    /// be repeated
+    #[arg(long, value_name = "PREFIX", help_heading = MEMORY)]
+    pub(crate) evict: Vec<String>,
+    #[command(flatten, next_help_heading = REDIS)]
+    pub(crate) redis: RedisArgs,
     /// TCP address for the status page and the --metrics endpoints. The page shows all keys and
     /// values, so use it for local access only; port 0 picks a free port
-    #[arg(long, value_name = "ADDRESS", value_parser = TcpAddress::parse)]
+    #[arg(long, value_name = "ADDRESS", value_parser = TcpAddress::parse, help_heading = MONITORING)]
     pub(crate) status: Option<TcpAddress>,
     /// TCP address for Prometheus metrics (/metrics) and health probes (/healthz, /readyz). These
     /// show no keys or values, so they can be exposed to other machines; port 0 picks a free port
-    #[arg(long, value_name = "ADDRESS", value_parser = TcpAddress::parse)]
+    #[arg(long, value_name = "ADDRESS", value_parser = TcpAddress::parse, help_heading = MONITORING)]
     pub(crate) metrics: Option<TcpAddress>,
     /// TCP address for the change feed, which streams changes to web pages and other programs at
     /// /changes?prefix=cart/&token=…; port 0 picks a free port
-    #[arg(long, value_name = "ADDRESS", requires = "changes_token", value_parser = TcpAddress::parse)]
+    #[arg(long, value_name = "ADDRESS", requires = "changes_token", value_parser = TcpAddress::parse, help_heading = MONITORING)]
     pub(crate) changes: Option<TcpAddress>,
     /// File containing the access token for --changes (at least 16 bytes). If a second line has
     /// another token, both are valid. Reloaded on SIGHUP and `dd-node renew`
-    #[arg(long, value_name = "FILE", requires = "changes")]
+    #[arg(long, value_name = "FILE", requires = "changes", help_heading = MONITORING)]
     pub(crate) changes_token: Option<PathBuf>,
-    #[command(flatten)]
-    pub(crate) redis: RedisArgs,
+    /// Unix socket for admin commands such as `dd-node members` and `dd-node status`. Defaults to
+    /// dd-node.sock in the --data directory
+    #[cfg(unix)]
+    #[arg(long, value_name = "PATH", help_heading = MONITORING)]
+    pub(crate) control: Option<PathBuf>,
+    /// File of commands to run before reading standard input. If one fails, the rest still run,
+    /// and the node exits with 1 when it stops
+    #[arg(long, help_heading = LIFECYCLE)]
+    pub(crate) file: Option<PathBuf>,
     /// Keep running after standard input ends. A signal or the `quit` command still stops the node
-    #[arg(long, conflicts_with = "until_input_ends")]
+    #[arg(long, conflicts_with = "until_input_ends", help_heading = LIFECYCLE)]
     pub(crate) serve: bool,
     /// Stop when standard input ends, even if it is /dev/null
-    #[arg(long)]
+    #[arg(long, help_heading = LIFECYCLE)]
     pub(crate) until_input_ends: bool,
     /// Leave the cluster permanently on every graceful shutdown. Useful for pods that get a new
     /// name on each start
-    #[arg(long)]
+    #[arg(long, help_heading = LIFECYCLE)]
     pub(crate) leave_on_stop: bool,
     /// Rejoin the cluster after `dd-node leave`. Without this option, a node that has left waits
     /// when restarted with the same data directory, so that Docker or Kubernetes does not bring it
     /// back
-    #[arg(long)]
+    #[arg(long, help_heading = LIFECYCLE)]
     pub(crate) rejoin: bool,
-    /// TOML file with options, such as `listen = "0.0.0.0:7400"`, `seed = ["a:7400", "b:7400"]` or
-    /// `bootstrap = true`
-    #[arg(long, value_name = "FILE")]
-    pub(crate) config: Option<PathBuf>,
 }
 
 fn parse_peer(text: &str) -> Result<(String, String), String> {

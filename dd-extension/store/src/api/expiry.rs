@@ -97,7 +97,7 @@ impl Store {
     /// timeout](Self::expire_idle), which is set once per prefix and covers all writes.
     ///
     /// The most recently set deadline wins, as in an [`LwwRegister`](crate::types::LwwRegister). A
-    /// deadline costs one event and about 60 bytes per key.
+    /// deadline costs one event and about 70 bytes per key.
     ///
     /// ```no_run
     /// use std::time::Duration;
@@ -155,10 +155,10 @@ impl Store {
     /// every live node ahead of it, to let that node delete the key first.
     ///
     /// Each node measures from when it saw the last change, so replication delays and restarts can
-    /// make a key expire late, but never early. Only nodes in contact with a majority expire keys.
-    /// Expiry is an ordinary delete, so concurrent writes survive. A write that changes nothing
-    /// creates no event and does not reset the timer. To keep a key alive, insert an element again
-    /// or set a register again.
+    /// make a key expire late, but never early. While a member is unreachable, the keys that it may
+    /// have don't expire. Expiry is an ordinary delete, so concurrent writes survive. A write that
+    /// changes nothing creates no event and does not reset the timer. To keep a key alive, insert
+    /// an element again or set a register again.
     ///
     /// # Errors
     ///

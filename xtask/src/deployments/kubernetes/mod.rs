@@ -47,13 +47,12 @@ start prometheus --config.file ~/prometheus.yml --storage.tsdb.path ~/tsdb --que
 pub(super) fn test(sandbox: &Sandbox) -> Result<()> {
     let step = |name, script: &str| sandbox.step(name, &format!("{HELPERS}{script}"));
     let deploying = |text| documented("deploying.md", text);
-    let images =
-        format!(
+    let images = format!(
         "{}kubectl=$(grep -o '[^ ]*/kubectl:.*' src/dd-extension/packaging/kubernetes/backup.yaml)
         image $kubectl -C /opt/k8s/bin kubectl
         (cd src; {})",
         docker::START,
-        documented("installing.md", "docker build")?.lines().next().unwrap_or_default(),
+        documented("installing.md", "docker build")?,
     );
     sandbox.step("start Kubernetes", &(images + cluster::START))?;
     step("render the chart's values", VALUES)?;
