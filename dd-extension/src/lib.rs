@@ -118,7 +118,7 @@ pub mod disk {
     };
 }
 
-/// Fixed limits on keys, timeouts and pending calls. [Limits](crate::guide::limits) lists them all.
+/// Fixed limits on keys, timeouts and pending calls. [Limits](crate::guide::limits) has more.
 pub mod limits {
     #[doc(inline)]
     pub use dd_store::{

@@ -93,7 +93,7 @@ impl Store {
     ///
     /// This is a separate write that applies to an existing value. If the process exits between
     /// writing the value and this call, the value has no deadline on any node that it reached. Use
-    /// [`Transaction::expire_at`] to set both atomically. For sessions, consider an [idle
+    /// [`Transaction::expire_at`] to set both atomically. For carts, consider an [idle
     /// timeout](Self::expire_idle), which is set once per prefix and covers all writes.
     ///
     /// The most recently set deadline wins, as in an [`LwwRegister`](crate::types::LwwRegister). A
