@@ -167,10 +167,7 @@ async fn start(
         true => StoreConfig::wan(),
         false => StoreConfig::lan(),
     };
-    // Latency within a region is low, so `--region` alone keeps the LAN push interval.
-    if !args.wan {
-        config.timing.flush = StoreConfig::lan().timing.flush;
-    }
+    config.timing.flush = Duration::from_millis(args.push_interval);
     if args.acknowledge == Acknowledge::Disk {
         config.durability = Durability::Acknowledged;
     }

@@ -29,6 +29,10 @@ const SPARE_NODES: usize = 2;
 /// The memory limit of each node, in bytes. The data never reaches it. It is set so that the nodes
 /// also have a ceiling on resident memory.
 const MEMORY_LIMIT: u64 = 1_000_000_000;
+/// The default push interval of `dd-node`, which is longer than the library's.
+const NODE_PUSH_INTERVAL: Duration = Duration::from_millis(5);
+/// Share of the seeds that use [`NODE_PUSH_INTERVAL`].
+const NODE_TIMING_PERCENT: usize = 50;
 /// Interval at which the network opens and closes connections.
 const CONNECTION_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum number of membership datagrams per second, averaged over a run. A healthy cluster sends
@@ -177,6 +181,9 @@ impl World {
         }
         if rng.chance(15) {
             config.durability = Durability::Acknowledged;
+        }
+        if Rng::new(seed.rotate_left(32)).chance(NODE_TIMING_PERCENT) {
+            config.timing.flush = NODE_PUSH_INTERVAL;
         }
         let world = Rc::new(Self {
             size,

@@ -73,13 +73,18 @@ pub(crate) struct Args {
     pub(crate) reader: bool,
     /// This node's region, such as eu-west, in a multi-region cluster. Each change is sent between
     /// two regions once and then spreads within the region. Set a region on all nodes. Uses the
-    /// timeouts of --wan, but pushes changes immediately
+    /// timeouts of --wan, but not its push interval
     #[arg(long, value_name = "NAME", conflicts_with = "peers", help_heading = CLUSTER)]
     pub(crate) region: Option<Region>,
     /// Tune for high latency, as between regions: push changes every 20 ms, use longer timeouts,
     /// and probe every 3000 ms
     #[arg(long, help_heading = CLUSTER)]
     pub(crate) wan: bool,
+    /// Minimum time in milliseconds between two pushes of this node's writes to a peer. The first
+    /// write after a pause, and one that a client waits for, are pushed at once. A shorter interval
+    /// lowers the replication delay of a busy node, and costs more CPU time on all nodes
+    #[arg(long, value_name = "MS", default_value_t = 5, default_value_if("wan", "true", "20"), value_parser = clap::value_parser!(u64).range(..=100), help_heading = CLUSTER)]
+    pub(crate) push_interval: u64,
     /// Failure detection interval in milliseconds (minimum 10). One other member is probed per
     /// interval, and a failed member is marked down after about six intervals
     #[arg(long, value_name = "MS", default_value_t = 1000, default_value_if("wan", "true", "3000"), default_value_if("region", ArgPredicate::IsPresent, "3000"), value_parser = clap::value_parser!(u64).range(10..=600_000), help_heading = CLUSTER)]

@@ -383,6 +383,14 @@ mod tests {
     }
 
     #[test]
+    fn only_wan_raises_the_default_push_interval() {
+        let interval = |arguments: &[&str]| parse(arguments, &[], "").unwrap().push_interval;
+        assert_eq!((interval(&[]), interval(&["--region", "eu"])), (5, 5));
+        assert_eq!(interval(&["--wan"]), 20);
+        assert_eq!(interval(&["--wan", "--push-interval", "0"]), 0);
+    }
+
+    #[test]
     fn accidental_quotes_are_stripped_from_variables() {
         let environment = [
             ("DD_NODE_DATA", r#""/no/such folder""#),
