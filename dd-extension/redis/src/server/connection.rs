@@ -32,8 +32,8 @@ use dd_store::{BarrierError, MAX_DEADLINE};
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long one client's commands may run before the task yields to other clients.
 const TIME_SLICE: Duration = Duration::from_millis(1);
-/// Number of keys that a flush deletes per transaction.
-const FLUSH_BATCH_SIZE: usize = 1000;
+/// Number of keys that a flush deletes per transaction, which takes about one [`TIME_SLICE`].
+const FLUSH_BATCH_SIZE: usize = 200;
 
 /// Serves one client until it disconnects or is evicted.
 pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
