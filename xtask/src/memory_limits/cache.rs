@@ -87,6 +87,26 @@ pub(super) fn pipelined(run: &Run, limit: u64, container_percent: u64, size: usi
     flood(run, &mut nodes, &mut load, size)
 }
 
+/// Replaces a full cache of ordinary values with values of 2 MB, which can't use the memory that
+/// single evictions free.
+pub(super) fn large_values(run: &Run) -> Result<()> {
+    const SIZE: usize = 2_000_000;
+    const VALUES_PER_SECOND: u64 = 5;
+    let setup = Setup {
+        options: EVICT,
+        ..Setup::default()
+    };
+    let mut nodes = Nodes::start(run, setup)?;
+    let mut small = fill(&mut nodes, 1000)?;
+    nodes.await_on_disk()?;
+    let mut large = Load::set(nodes.client(0)?, "cache:large:", SIZE, "EX 3600");
+    let time = Duration::from_secs(capacity(&nodes, SIZE) / VALUES_PER_SECOND + 1);
+    let written = large.write_paced(VALUES_PER_SECOND, time)?;
+    let is_accepted = written.replies.errors * 100 < written.commands * MAX_REJECTED_PERCENT;
+    run.check(is_accepted, written.to_string());
+    check_writable(run, &mut nodes, &mut small)
+}
+
 /// Stops a pair with a full cache, restarts only one node, and sends pipelined writes to it.
 pub(super) fn survivor(run: &Run) -> Result<()> {
     const SIZE: usize = 1000;

@@ -68,6 +68,7 @@ pub(super) const EXCLUSIVE: &[Scenario] = &[
     ("cache-pipelined-small", |run| cache::pipelined(run, LIMIT, 200, 100)),
     // One step can copy a third of so low a ceiling, so `docs/memory.md` asks for more room.
     ("cache-pipelined-low-ceiling", |run| cache::pipelined(run, LIMIT / 2, 300, 100)),
+    ("cache-large-values", cache::large_values),
     ("cache-survivor", cache::survivor),
     ("merge-small-values", merges::small_values),
     ("full-store-expires", expiry::full_store),
