@@ -96,8 +96,7 @@ impl Experiment {
     }
 }
 
-/// Compare `dd-node` with Redis: CPU time per call, throughput and memory. The same as `experiment
-/// redis-server`
+/// Compare `dd-node` with Redis: CPU time per call, throughput and memory
 #[derive(Debug, Args)]
 pub(crate) struct RedisBench {
     #[command(flatten)]
@@ -108,7 +107,7 @@ pub(crate) struct RedisBench {
 
 impl RedisBench {
     pub(crate) fn run(&self) -> Result<()> {
-        self.comparison.run(&self.output)?.finish("redis-server")
+        self.comparison.run(&self.output)
     }
 }
 

@@ -144,7 +144,7 @@ struct Sample {
 }
 
 impl RedisServer {
-    pub(crate) fn run<'a>(&self, output: &'a Output) -> Result<Report<'a>> {
+    pub(crate) fn run(&self, output: &Output) -> Result<()> {
         for name in &self.only {
             let mut known =
                 CALLS
@@ -174,6 +174,15 @@ impl RedisServer {
             self.memory(output, &programs)?
                 .finish("redis-server-memory")?;
         }
+        if CALLS.iter().any(|call| self.is_wanted(call.name)) {
+            self.cpu_per_call(output, &programs)?
+                .finish("redis-server")?;
+        }
+        Ok(())
+    }
+
+    /// Measures the wanted [`CALLS`] with `redis-benchmark`.
+    fn cpu_per_call<'a>(&self, output: &'a Output, programs: &[PathBuf]) -> Result<Report<'a>> {
         let mut report = output.begin(About {
             title: "redis-benchmark: CPU time per call, and calls per second".to_owned(),
             counted: format!(
@@ -195,7 +204,7 @@ impl RedisServer {
                 .into_iter()
                 .filter(|n| *n > 1 || has_unpipelined)
             {
-                self.compare(&mut report, &programs, processes, depth)?;
+                self.compare(&mut report, programs, processes, depth)?;
             }
         }
         Ok(report)
