@@ -6,7 +6,7 @@ use super::documented;
 use super::sandbox::Sandbox;
 
 /// Starts Docker. There is no registry, so the base images are stand-ins: BusyBox with glibc, and a
-/// `cargo` that copies the binary under test. `/work/src` gets a writable copy of the packaging.
+/// `cargo` that copies the binary under test. `/steps/src` gets a writable copy of the packaging.
 pub(super) const START: &str = r#"
 start dockerd --dns 127.0.0.1 --default-ulimit nofile="$(ulimit -Hn)"
 mkdir -p base/{bin,etc,tmp,usr/local/bin} src/dd-extension

@@ -52,7 +52,7 @@ impl Deployments {
                 Platform::Systemd => systemd::test(&sandbox, &node),
                 Platform::Kubernetes => kubernetes::test(&sandbox),
             }
-            .with_context(|| format!("the logs are in {}", sandbox.work().display()))?;
+            .with_context(|| format!("the logs are in {}", sandbox.steps_dir().display()))?;
         }
         println!("All deployments passed.");
         Ok(())

@@ -30,8 +30,8 @@ touch prepared"#;
 const INIT: &str = r#"
 tools=$PWD/tools
 mount --bind root root; cd root
-rm -rf work var/lib/{kubelet,docker,cni} var/log/{pods,containers}
-mkdir -p source opt/k8s old work
+rm -rf steps var/lib/{kubelet,docker,cni} var/log/{pods,containers}
+mkdir -p source opt/k8s old steps
 install "$NODE" opt/dd-node
 mount --bind -o ro "$SOURCE" source
 mount --bind -o ro "$tools" opt/k8s
@@ -67,12 +67,12 @@ exec tini-static -- cat"#;
 
 /// Precedes every step. `eventually` retries a command for two minutes, `fails` negates one (`!`
 /// would not stop the step), and `start` runs a server.
-const PRELUDE: &str = r#"cd /work
-export HOME=/work KUBECONFIG=/work/admin.conf PATH=/usr/sbin:/usr/bin:/opt/k8s/bin
+const PRELUDE: &str = r#"cd /steps
+export HOME=/steps KUBECONFIG=/steps/admin.conf PATH=/usr/sbin:/usr/bin:/opt/k8s/bin
 if [ -f redis-password ]; then export REDISCLI_AUTH=$(cat redis-password); fi
 eventually() { local end=$((SECONDS + 120)); until eval "$1" > /dev/null 2>&1; do [ $SECONDS -lt $end ] || { eval "$1"; return; }; sleep 1; done; }
 fails() { if "$@"; then return 1; fi; }
-start() { setsid "$@" > "/work/$1.log" 2>&1 < /dev/null & }
+start() { setsid "$@" > "/steps/$1.log" 2>&1 < /dev/null & }
 set -x
 "#;
 
@@ -146,9 +146,9 @@ impl Sandbox {
         Ok(sandbox)
     }
 
-    /// Returns the host's path of `/work`, where the steps run.
-    pub(super) fn work(&self) -> PathBuf {
-        self.dir.join("root/work")
+    /// Returns the host's path of `/steps`, where the steps run.
+    pub(super) fn steps_dir(&self) -> PathBuf {
+        self.dir.join("root/steps")
     }
 
     /// Runs the shell commands `script` in the sandbox, and fails at the first one that fails.
@@ -164,7 +164,7 @@ impl Sandbox {
             "-ec",
             &format!("{PRELUDE}{script}"),
         ]);
-        let path = self.work().join("step.log");
+        let path = self.steps_dir().join("step.log");
         let log = fs::File::create(&path)?;
         let status = shell
             .stdin(Stdio::null())

@@ -7,7 +7,7 @@ use anyhow::Result;
 use super::documented;
 use super::sandbox::Sandbox;
 
-/// Boots `n1` to `n3`, which see `/work` as `/mnt`.
+/// Boots `n1` to `n3`, which see `/steps` as `/mnt`.
 const BOOT: &str = r#"
 ip link add lan0 up type bridge; ip address add 10.88.0.1/24 dev lan0
 for n in 1 2 3; do echo "10.88.0.1$n n$n"; done >> /etc/hosts
@@ -27,7 +27,7 @@ for n in 1 2 3; do
         mount -t overlay -o lowerdir=/usr,upperdir=$0/upper,workdir=$0/work overlay $0/root/usr
         SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1 exec systemd-nspawn --boot --directory $0/root --machine $0 \
             --register no --keep-unit --console passive --network-namespace-path /run/netns/$0 \
-            --bind-ro /work:/mnt --resolv-conf off --link-journal no --rlimit NOFILE=$(ulimit -Hn) \
+            --bind-ro /steps:/mnt --resolv-conf off --link-journal no --rlimit NOFILE=$(ulimit -Hn) \
             --rlimit MEMLOCK=65536' n$n > n$n/log 2>&1 < /dev/null &
 done
 for n in 1 2 3; do eventually "on $n 'systemctl is-system-running' | grep -E 'running|degraded'"; done
@@ -37,7 +37,7 @@ for n in 1 2 3; do eventually "on $n 'systemctl is-system-running' | grep -E 'ru
 const ON: &str = r#"on() { nsenter --target "$(pgrep -P "$(cat n$1/pid)" -x systemd)" --mount --pid --net --uts --ipc bash -ec "cd /root; $2"; }"#;
 
 pub(super) fn test(sandbox: &Sandbox, node: &Path) -> Result<()> {
-    crate::package::debian(node, &sandbox.work(), &["-Znone"])?;
+    crate::package::debian(node, &sandbox.steps_dir(), &["-Znone"])?;
     for (file, page, text) in [
         ("install", "deploying.md", "sudo apt install ./"),
         ("dd-node.toml", "deploying.md", "node = \"n1\""),
@@ -46,7 +46,10 @@ pub(super) fn test(sandbox: &Sandbox, node: &Path) -> Result<()> {
         ("directory", "backups.md", "install -d"),
         ("nightly", "backups.md", "#!/bin/sh"),
     ] {
-        std::fs::write(sandbox.work().join(file), documented(page, text)? + "\n")?;
+        std::fs::write(
+            sandbox.steps_dir().join(file),
+            documented(page, text)? + "\n",
+        )?;
     }
     let step = |name, script| sandbox.step(name, &format!("{ON}\n{script}"));
     step("boot three machines", BOOT)?;

@@ -27,14 +27,14 @@ kubectl config use-context box
 
 cat > containerd.toml <<END
 version = 2
-root = "/work/containerd"
+root = "/steps/containerd"
 state = "/run/k8s-containerd"
 grpc.address = "/run/k8s-containerd/socket"
 [plugins."io.containerd.grpc.v1.cri"]
 sandbox_image = "docker.io/library/alpine:3"
 restrict_oom_score_adj = true
 disable_apparmor = true
-cni = {bin_dir = "/opt/k8s/lib/cni", conf_dir = "/work/cni"}
+cni = {bin_dir = "/opt/k8s/lib/cni", conf_dir = "/steps/cni"}
 END
 cat > cni/10-pods.conflist <<END
 {"cniVersion": "1.0.0", "name": "pods", "plugins": [{"type": "bridge", "bridge": "cni0", "isDefaultGateway": true,
@@ -60,7 +60,7 @@ cat > Corefile <<END
 .:53 {
     bind $address
     kubernetes cluster.local in-addr.arpa ip6.arpa {
-        kubeconfig /work/admin.conf box
+        kubeconfig /steps/admin.conf box
         ttl 30
     }
     cache 30
@@ -93,7 +93,7 @@ for n in $(seq 20); do
     mkdir -p volumes/$n
     echo "---
 {apiVersion: v1, kind: PersistentVolume, metadata: {name: v$n}, spec: {storageClassName: local, capacity: {storage: 10Gi},
- accessModes: [ReadWriteOnce], local: {path: /work/volumes/$n}, nodeAffinity: {required: {nodeSelectorTerms:
+ accessModes: [ReadWriteOnce], local: {path: /steps/volumes/$n}, nodeAffinity: {required: {nodeSelectorTerms:
  [{matchExpressions: [{key: kubernetes.io/hostname, operator: Exists}]}]}}}}"
 done | kubectl apply -f - > /dev/null
 eventually 'kubectl wait --for condition=Ready node/box --timeout 1s'

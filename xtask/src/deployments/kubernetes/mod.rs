@@ -37,7 +37,7 @@ global: {scrape_interval: 2s, evaluation_interval: 2s}
 rule_files: [rules.yml]
 scrape_configs:
   - job_name: default/dd-redis
-    kubernetes_sd_configs: [{role: pod, kubeconfig_file: /work/admin.conf}]
+    kubernetes_sd_configs: [{role: pod, kubeconfig_file: /steps/admin.conf}]
     relabel_configs:
       - {source_labels: [__meta_kubernetes_pod_container_port_name], regex: metrics, action: keep}
       - {source_labels: [__meta_kubernetes_pod_name], target_label: instance}
