@@ -9,7 +9,7 @@ use super::merges::Sides::{Both, One};
 use super::merges::Storage::{Disk, Memory};
 use super::merges::{self, large_values};
 use super::sick_member::Churn::{Deleting, Expiring};
-use super::sick_member::{Fault, others_write, sessions_survive};
+use super::sick_member::{Fault, full_cache_loads, others_write, sessions_survive};
 use super::{LIMIT, MB, Run, cache, clients, expiry, overload, sessions, storage};
 
 pub(super) type Scenario = (&'static str, fn(&Run) -> Result<()>);
@@ -69,6 +69,7 @@ pub(super) const EXCLUSIVE: &[Scenario] = &[
     // One step can copy a third of so low a ceiling, so `docs/memory.md` asks for more room.
     ("cache-pipelined-low-ceiling", |run| cache::pipelined(run, LIMIT / 2, 300, 100)),
     ("cache-large-values", cache::large_values),
+    ("cache-loading-member", full_cache_loads),
     ("cache-survivor", cache::survivor),
     ("merge-small-values", merges::small_values),
     ("full-store-expires", expiry::full_store),

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::Result;
 use dd_testkit::process::signal;
 
+use super::cache::{self, EVICT};
 use super::faulty_disk::DiskFault;
 use super::load::{Load, alongside};
 use super::nodes::{Nodes, Setup, holds_within};
@@ -139,6 +140,28 @@ pub(super) fn others_write(run: &Run, fault: Fault, churn: Churn) -> Result<()> 
     fault.end(&mut nodes)?;
     run.note(format!("equal after {:.1?}", nodes.await_equal()?));
     check_none_lost(run, &mut nodes, "user:", users.next)
+}
+
+/// Checks that the healthy nodes reject no write while a full cache turns over and a member loads
+/// it. The snapshot that the source sends keeps every value that is evicted meanwhile.
+pub(super) fn full_cache_loads(run: &Run) -> Result<()> {
+    /// Twice what the member's link carries.
+    const KEYS_PER_SECOND: u64 = 2000;
+    const TIME: Duration = Duration::from_secs(60);
+    let setup = Setup {
+        options: EVICT,
+        has_relays: true,
+        ..Setup::default()
+    };
+    let mut nodes = Nodes::start(run, setup)?;
+    let mut load = cache::fill(&mut nodes, 1000)?;
+    let written = unaffected(run, &mut nodes, &[0, 1], |nodes| {
+        Fault::Loading.begin(nodes)?;
+        load.write_paced(KEYS_PER_SECOND, TIME)
+    })?;
+    written.check(run);
+    Fault::Loading.end(&mut nodes)?;
+    cache::check_writable(run, &mut nodes, &mut load)
 }
 
 /// Checks that no session is lost which only the sick member extends, while the other nodes are
