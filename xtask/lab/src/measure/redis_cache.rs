@@ -13,7 +13,7 @@ use xtask::cluster::Settings;
 use super::chart::Chart;
 use super::redis_client::{ask, connect, send};
 use super::redis_setup::Setup;
-use super::report::{About, Column, Output, Report, cells, number, text};
+use super::report::{About, Column, Output, Report, cells, median, number, text};
 
 const CONNECTIONS: u32 = 50;
 /// Time between two calls on one connection, which makes 10 000 calls per second in total.
@@ -49,6 +49,8 @@ pub(super) struct Comparison<'a> {
     pub(super) peer: &'a Path,
     /// Divides the number of keys and calls.
     pub(super) divisor: u64,
+    /// The number of runs whose median [`ordinary`](Self::ordinary) reports.
+    pub(super) rounds: usize,
 }
 
 impl Comparison<'_> {
@@ -60,8 +62,10 @@ impl Comparison<'_> {
             counted: format!(
                 "{CONNECTIONS} unpipelined connections make 10 000 calls per second on {keys} keys, \
                  90 % GET and 10 % SET with a TTL. Both systems fsync once a second. The peer is \
-                 {}, with two replicas beside three nodes. CPU time is that of all processes.",
-                self.peer.display()
+                 {}, with two replicas beside three nodes. CPU time is that of all processes, \
+                 as the median of {} rounds.",
+                self.peer.display(),
+                self.rounds
             ),
             columns: &ORDINARY_COLUMNS,
             chart: Chart::bars(&["value", "processes"], &["peer, CPU", "ours, CPU"]),
@@ -78,15 +82,19 @@ impl Comparison<'_> {
                 let value = "x".repeat(size);
                 setup.send_all((0..keys).map(|n| format!("SET {} {value} EX 9000", key(n))))?;
                 setup.settle()?;
-                let before = setup.cpu_times();
-                let mut latencies = load(&setup, keys, calls, &value)?;
-                setup.settle()?;
-                latencies.sort_unstable();
-                let micros = |time: Duration| time.as_secs_f64() * 1e6;
-                let cpu = setup
-                    .cpu_since(&before)
-                    .map(|cpu| micros(cpu) / latencies.len() as f64);
-                anyhow::Ok((cpu, micros(latencies[latencies.len() * 99 / 100])))
+                let rounds = (0..self.rounds).map(|round| {
+                    let before = setup.cpu_times();
+                    let mut latencies = load(&setup, keys, calls, &value, round as u64)?;
+                    setup.settle()?;
+                    latencies.sort_unstable();
+                    let micros = |time: Duration| time.as_secs_f64() * 1e6;
+                    let cpu = setup
+                        .cpu_since(&before)
+                        .map(|cpu| micros(cpu) / latencies.len() as f64);
+                    Ok((cpu, micros(latencies[latencies.len() * 99 / 100])))
+                });
+                let (cpu, p99) = rounds.collect::<Result<(Vec<_>, Vec<_>)>>()?;
+                anyhow::Ok((median(cpu), median(p99)))
             };
             let peer = measure(Setup::redis(
                 self.peer,
@@ -146,11 +154,12 @@ fn key(n: u64) -> String {
     format!("key:{:012}", n * 2_654_435_761 % 1_000_000_000_000)
 }
 
-/// Makes `calls` calls on each connection, and returns their latencies.
-fn load(setup: &Setup, keys: u64, calls: u64, value: &str) -> Result<Vec<Duration>> {
+/// Makes `calls` calls on each connection, and returns their latencies. `seed` selects the keys.
+fn load(setup: &Setup, keys: u64, calls: u64, value: &str, seed: u64) -> Result<Vec<Duration>> {
     let (address, start) = (setup.address(), Instant::now() + CALL_INTERVAL * 10);
     let run = |connection: u32| {
-        let (mut client, mut rng) = (connect(address)?, Rng::new(connection.into()));
+        let mut client = connect(address)?;
+        let mut rng = Rng::new(seed << 32 | u64::from(connection));
         let first = start + CALL_INTERVAL * connection / CONNECTIONS;
         let call = |n: u64| {
             let key = key(rng.next_u64() % keys);

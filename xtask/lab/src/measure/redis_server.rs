@@ -159,6 +159,7 @@ impl RedisServer {
             node: &programs[0],
             peer: &self.peer,
             divisor: if self.size == Size::Tiny { 100 } else { 1 },
+            rounds: self.rounds(),
         };
         if self.is_wanted("ordinary") {
             comparison
