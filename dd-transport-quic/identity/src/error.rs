@@ -18,7 +18,7 @@ pub enum BindError {
     )]
     NoRuntime,
     /// The UDP socket could not be bound.
-    #[error("UDP address {address} can't be bound: {source}; is another process using it?")]
+    #[error("UDP address {address} can't be bound: {source}; use a free address of this machine")]
     Socket {
         /// The requested address.
         address: SocketAddr,
