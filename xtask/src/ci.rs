@@ -27,19 +27,25 @@ pub(crate) struct Ci {
 enum Part {
     /// Compile-time checks: formatting, lints, docs and packaging
     Lints,
+    /// The mutants with named tests, and smoke tests of the simulators
+    Simulators,
     /// Smoke tests of the binaries
     Programs,
 }
 
 impl Ci {
     pub(crate) fn run(&self) -> Result<()> {
-        if self.part != Some(Part::Programs) {
+        let includes = |part| self.part.is_none_or(|only| only == part);
+        if includes(Part::Lints) {
             self.lints()?;
         }
-        match self.part {
-            Some(Part::Lints) => Ok(()),
-            _ => programs(),
+        if includes(Part::Simulators) {
+            simulators()?;
         }
+        if includes(Part::Programs) {
+            programs()?;
+        }
+        Ok(())
     }
 
     fn lints(&self) -> Result<()> {
@@ -83,7 +89,7 @@ impl Ci {
     }
 }
 
-fn programs() -> Result<()> {
+fn simulators() -> Result<()> {
     let lab_program = build("lab", Profile::current())?;
     let lab = |args: &[&str]| run(Command::new(&lab_program).args(args), args);
     // Start at seed 100, because the test suite covers the lower seeds.
@@ -92,6 +98,12 @@ fn programs() -> Result<()> {
     xtask(&["sabotage", "--no-simulators"])?;
     lab(&["exhaust", "--events", "1"])?;
     lab(&["conformance", "dd-testkit/tests/data/vectors.jsonl"])?;
+    lab(&["experiment", "scale", "--nodes", "20", "--hours", "1"])
+}
+
+fn programs() -> Result<()> {
+    let lab_program = build("lab", Profile::current())?;
+    let lab = |args: &[&str]| run(Command::new(&lab_program).args(args), args);
     xtask(&["demo"])?;
     play()?;
     xtask(&["situations", "22", "30"])?;
@@ -120,7 +132,6 @@ fn programs() -> Result<()> {
         "1,100",
     ])?;
     lab(&["experiment", "latency", "--rates", "200", "--seconds", "1"])?;
-    lab(&["experiment", "scale", "--nodes", "20", "--hours", "1"])?;
     lab(&["experiment", "budget", "--tickets", "1000"])?;
     lab(&["experiment", "sale", "--tickets", "1000"])?;
     let large = ["experiment", "large", "--keys", "20", "--value", "100000"];
