@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use crdt_core::Name;
@@ -107,7 +107,11 @@ impl EventKinds {
 /// does not report the same changes again.
 #[derive(Default)]
 pub(crate) struct Events {
-    is_on: AtomicBool,
+    /// The number of notifiers. An aborted one is dropped later, possibly after its successor has
+    /// started.
+    notifiers: AtomicUsize,
+    /// Held while `notifiers` changes.
+    counting: Mutex<()>,
     /// Store keys whose events were published but whose changes the store has not yet reported,
     /// each with the number of those changes and the time of the latest.
     published: Mutex<HashMap<Vec<u8>, (u64, Instant)>>,
@@ -275,7 +279,7 @@ type CommittedEvents = (Vec<(Database, Vec<u8>, Event)>, Names);
 impl Events {
     /// Returns `true` if a notifier is running.
     pub(crate) fn is_on(&self) -> bool {
-        self.is_on.load(Ordering::Relaxed)
+        self.notifiers.load(Ordering::Relaxed) > 0
     }
 
     /// Publishes a transaction's events, and records the keys that it wrote.
@@ -297,6 +301,15 @@ impl Events {
         for (database, name, event) in &events {
             publish_event(channels, enabled, *database, name, *event);
         }
+    }
+
+    /// Adds `change` to the number of notifiers. `store` tracks evictions while there are any.
+    fn count_notifier(&self, store: &ByteStore, change: isize) {
+        let _one_at_a_time = self.counting.lock();
+        let count = self.notifiers.load(Ordering::Relaxed);
+        let count = count.saturating_add_signed(change);
+        self.notifiers.store(count, Ordering::Relaxed);
+        store.track_evictions(count > 0);
     }
 
     /// Returns `true` if `key` still needs a notification for the `changes` that the store
@@ -358,9 +371,8 @@ impl Notifier {
         events: &Arc<Events>,
         enabled: EventKinds,
     ) -> Self {
-        events.is_on.store(true, Ordering::Relaxed);
         let store = store.by_bytes();
-        store.track_evictions(true);
+        events.count_notifier(&store, 1);
         Self {
             channels: Arc::clone(channels),
             events: Arc::clone(events),
@@ -468,8 +480,7 @@ impl Notifier {
 
 impl Drop for Notifier {
     fn drop(&mut self) {
-        self.events.is_on.store(false, Ordering::Relaxed);
-        self.store.track_evictions(false);
+        self.events.count_notifier(&self.store, -1);
     }
 }
 
