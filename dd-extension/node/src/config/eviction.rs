@@ -9,7 +9,12 @@ const POLICIES: [&str; 3] = ["allkeys-", "volatile-", "noeviction"];
 /// Parses `DB[:PREFIX]`.
 pub(crate) fn parse_cache(text: &str) -> Result<(u8, String), String> {
     let (database, prefix) = text.split_once(':').unwrap_or((text, ""));
+    // An unset shell variable must not turn a prefix into the whole database.
+    let lacks_prefix = prefix.is_empty() && database != text;
     match database.parse().ok().and_then(Database::new) {
+        Some(database) if lacks_prefix => Err(format!(
+            "the prefix is empty; use `{database}` to evict any key of that database"
+        )),
         Some(database) => Ok((database.index(), prefix.to_owned())),
         None => Err(
             "expected a database from 0 to 15 and an optional key prefix, such as `1` or \
@@ -25,13 +30,20 @@ pub(crate) fn configure(
     evict: &[String],
     cache: &[(u8, String)],
 ) -> Vec<String> {
+    // The empty prefix matches all keys, so next to others it can only be a mistake.
+    let has_prefix = evict.iter().any(|prefix| !prefix.is_empty());
+    let (ignored, evict): (Vec<_>, Vec<_>) =
+        evict.iter().partition(|it| has_prefix && it.is_empty());
+    let ignored = ignored.first().map(|_| {
+        "ignoring an empty --evict prefix, which would match every key with a TTL".to_owned()
+    });
     // `StoreConfig` is `Copy`, so it needs prefixes that live as long as the process.
     let leak = |prefix: &String| &*prefix.clone().leak();
-    config.evict = evict.iter().map(leak).collect::<Vec<_>>().leak();
+    config.evict = evict.iter().copied().map(leak).collect::<Vec<_>>().leak();
     let caches = cache.iter().map(|(it, prefix)| (*it, leak(prefix)));
     config.cache = caches.collect::<Vec<_>>().leak();
 
-    let evict = evict.iter().map(|prefix| ("--evict", prefix));
+    let evict = evict.into_iter().map(|prefix| ("--evict", prefix));
     let cache = cache.iter().map(|(_, prefix)| ("--cache", prefix));
     let warning = |(option, prefix): (&str, &String)| {
         let advice = advice_for(prefix)?;
@@ -39,7 +51,8 @@ pub(crate) fn configure(
             "{option} only matches keys that start with exactly {prefix:?}: {advice}"
         ))
     };
-    evict.chain(cache).filter_map(warning).collect()
+    let warnings = evict.chain(cache).filter_map(warning);
+    ignored.into_iter().chain(warnings).collect()
 }
 
 fn advice_for(prefix: &str) -> Option<&'static str> {
@@ -62,9 +75,21 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_empty_prefix_only_counts_alone() {
+        let configured = |evict: &[&str]| {
+            let mut config = StoreConfig::default();
+            let evict: Vec<String> = evict.iter().copied().map(String::from).collect();
+            let warnings = configure(&mut config, &evict, &[]);
+            (config.evict, warnings.len())
+        };
+        assert_eq!(configured(&["cache:", ""]), (&["cache:"][..], 1));
+        assert_eq!(configured(&[""]), (&[""][..], 0));
+    }
+
+    #[test]
     fn likely_mistakes_get_a_warning_and_stay_as_they_are() {
         let mut config = StoreConfig::default();
-        let evict = ["cache:*", "cache:,page:", "allkeys-lru", "cache:", ""];
+        let evict = ["cache:*", "cache:,page:", "allkeys-lru", "cache:"];
         let cache = [parse_cache("1:*").unwrap(), parse_cache("2").unwrap()];
         let warnings = configure(&mut config, &evict.map(String::from), &cache);
         assert_eq!(
@@ -85,7 +110,7 @@ mod tests {
                 .all(|(warning, advice)| warning.contains(advice))
         );
         assert!(
-            ["16", "views/", ""]
+            ["16", "views/", "", "0:"]
                 .iter()
                 .all(|text| parse_cache(text).is_err())
         );

@@ -49,7 +49,10 @@ pub(crate) fn report(json: &Value) -> Result<String, Failure> {
     let evict = list(&eviction["evict"])
         .iter()
         .map(|it| format!("--evict {it}"));
-    let cache = |it: &Value| format!("--cache {}:{}", it["database"], it["prefix"]);
+    let cache = |it: &Value| match &it["prefix"] {
+        prefix if prefix == "" => format!("--cache {}", it["database"]),
+        prefix => format!("--cache {}:{prefix}", it["database"]),
+    };
     let rules: Vec<String> = evict
         .chain(list(&eviction["cache"]).iter().map(cache))
         .collect();
@@ -390,8 +393,8 @@ mod tests {
         cache["eviction"] = json!({
             "evict": ["page:"], "cache": [{"database": 1, "prefix": ""}], "evictable_bytes": 5_000_000,
         });
-        let line = r#"cache    5 MB can be evicted by --evict "page:" --cache 1:"""#;
-        assert!(report(&cache).unwrap().contains(line));
+        let line = r#"cache    5 MB can be evicted by --evict "page:" --cache 1"#;
+        assert!(report(&cache).unwrap().lines().any(|it| it == line));
         let text = report(&status).unwrap();
         let lines = "\nmemory   612 of 800 MB in use by stored data\n\
                      process  700 of 1600 MB resident, including the data and buffers\n";
