@@ -172,7 +172,8 @@ async fn start(
         config.durability = Durability::Acknowledged;
     }
     config.history = args.history;
-    config.max_memory = memory::max_memory(args.max_memory);
+    let is_cache = !args.evict.is_empty() || !args.cache.is_empty();
+    config.max_memory = memory::max_memory(args.max_memory, is_cache && args.data.is_some());
     for warning in eviction::configure(&mut config, &args.evict, &args.cache) {
         tracing::warn!(target: LOG_TARGET, "{warning}");
     }

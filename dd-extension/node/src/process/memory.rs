@@ -25,29 +25,46 @@ pub(crate) fn parse_limit(text: &str) -> Result<ByteSize, String> {
     Ok(size)
 }
 
-/// Returns the memory settings for this machine or container. Warns if the `configured` limit
-/// leaves too little headroom.
-pub(crate) fn max_memory(configured: Option<ByteSize>) -> Option<MaxMemory> {
-    let configured = configured.map(|size| size.as_u64());
+/// The memory that a store needs, in percent of its limit.
+const STORE_PERCENT: u64 = 200;
+/// The same for a cache with a data directory. Its writes and evictions are scattered, so under a
+/// burst of small values they copy most of each snapshot before the node can slow them down.
+const PERSISTENT_CACHE_PERCENT: u64 = 250;
+
+/// Returns the memory settings for this machine or container. Warns if the limit leaves too little
+/// headroom.
+pub(crate) fn max_memory(
+    configured: Option<ByteSize>,
+    is_persistent_cache: bool,
+) -> Option<MaxMemory> {
     let available = available_memory(Path::new("/"));
-    if let (Some(limit), Some(available)) = (configured, available)
-        && exceeds_half(limit, available)
+    let max = within(configured.map(|size| size.as_u64()), available)?;
+    let limit = max.bytes();
+    if let Some(available) = available
+        && let Some(warning) = headroom_warning(limit, available, is_persistent_cache)
     {
-        tracing::warn!(
-            target: "dd_node",
-            limit,
-            available,
-            "--max-memory is more than half of the available memory, so the kernel may kill this \
-             node before its data reaches the limit: lower the limit, or add memory"
-        );
+        tracing::warn!(target: "dd_node", limit, available, "{warning}");
     }
-    Some(within(configured, available)?.released_by(allocator::release))
+    Some(max.released_by(allocator::release))
 }
 
-/// Returns true if `limit` is more than half of `available`. Allows 1% more, because the kernel
-/// rounds a cgroup limit down to whole pages.
-fn exceeds_half(limit: u64, available: u64) -> bool {
-    limit > available / 2 + available / 200
+fn headroom_warning(limit: u64, available: u64, is_persistent_cache: bool) -> Option<&'static str> {
+    // Allow 1% more, because the kernel rounds a cgroup limit down to whole pages.
+    let lacks = |percent| (limit / 100).saturating_mul(percent) > available + available / 100;
+    if lacks(STORE_PERCENT) {
+        Some(
+            "--max-memory is more than half of the available memory, so the kernel may kill this \
+             node before its data reaches the limit: lower the limit, or add memory",
+        )
+    } else if is_persistent_cache && lacks(PERSISTENT_CACHE_PERCENT) {
+        Some(
+            "a full cache with a data directory can take 2.5 times its limit under a burst of \
+             small values, and the kernel may then kill this node: set --max-memory to 40% of the \
+             available memory",
+        )
+    } else {
+        None
+    }
 }
 
 /// Returns the memory settings for a process that can use `available` bytes.
@@ -215,7 +232,7 @@ mod tests {
         assert_eq!(within(None, None), None);
         if cfg!(target_os = "linux") {
             let all = total_memory().unwrap();
-            let default = max_memory(None).unwrap().bytes();
+            let default = max_memory(None, false).unwrap().bytes();
             assert!((1..=all / 2).contains(&default), "{default} of {all}");
         }
     }
@@ -237,8 +254,17 @@ mod tests {
 
     #[test]
     fn half_of_a_rounded_cgroup_limit_causes_no_warning() {
-        assert!(!exceeds_half(100 * MB, 200 * MB / 4096 * 4096));
-        assert!(exceeds_half(102 * MB, 200 * MB));
+        let rounded = 200 * MB / 4096 * 4096;
+        assert_eq!(headroom_warning(100 * MB, rounded, false), None);
+        assert!(headroom_warning(102 * MB, 200 * MB, false).is_some());
+    }
+
+    #[test]
+    fn a_persistent_cache_needs_more_headroom() {
+        let warning = |limit| headroom_warning(limit * MB, 200 * MB, true);
+        assert_eq!(warning(80), None);
+        assert!(warning(82).is_some_and(|text| text.contains("2.5 times")));
+        assert!(warning(102).is_some_and(|text| text.contains("more than half")));
     }
 
     #[test]
