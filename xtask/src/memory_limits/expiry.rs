@@ -152,8 +152,7 @@ pub(super) fn eviction(run: &Run, is_one_down: bool) -> Result<()> {
             ..Setup::default()
         },
     )?;
-    // Eviction takes the keys that expire soonest. These `lock` keys expire before all the `c:`
-    // keys, but must survive because `--evict` does not cover their prefix.
+    // These keys are never used, but must survive because `--evict` does not cover their prefix.
     Load::set(nodes.client(0)?, "lock", 100, "EX 1800").send_all(0..OTHER_KEYS)?;
     nodes.await_equal()?;
     if is_one_down {

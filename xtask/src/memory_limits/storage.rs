@@ -158,6 +158,12 @@ pub(super) fn stalled_peer(run: &Run) -> Result<()> {
     }
     run.note(format!("{rejected} of {} writes were rejected", 3 * keys));
     signal(stopped, "CONT")?;
+    // The new values don't fit next to the old ones, so the third node needs a restart.
+    wait_until("cannot_catch_up is reported", || {
+        Ok(nodes.status(2)?.problems().contains(&"cannot_catch_up"))
+    })?;
+    nodes.kill(2);
+    nodes.spawn(&[2])?;
     run.note(format!("equal after {:.1?}", nodes.await_equal()?));
     await_writable(&mut nodes).map(drop)
 }
