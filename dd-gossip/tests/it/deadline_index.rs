@@ -81,7 +81,7 @@ fn the_index_follows_concurrent_and_rolled_back_changes() {
         let empty = net["a"].data_bytes();
         for name in THREE {
             let now = net.now;
-            net[name].set_eviction(now, vec![Name::from("")], u64::MAX);
+            net[name].set_eviction(now, vec![Name::from("")], 10_000_000);
         }
         for step in 0..200 {
             let name = THREE[rng.below(THREE.len())];

@@ -4,9 +4,15 @@
     reason = "a panic in a helper fails the calling test"
 )]
 
+use std::io;
+use std::sync::{Arc, Mutex};
+
 use crdt_core::kernel::DotStore;
 use crdt_core::{LwwRegister, OrSet, PnCounter};
-use dd_gossip::{DiskError, DiskLog, DiskNotice, OpenError, Opened, Replica, Time, UpdateError};
+use dd_gossip::{
+    DiskError, DiskLog, DiskNotice, DiskSnapshot, OpenError, Opened, PersistedState, Replica,
+    SnapshotSource, SnapshotWatch, Storage, Time, UpdateError,
+};
 use dd_testkit::{FaultyDisk, Rng};
 
 use crate::support::net::Net;
@@ -285,6 +291,76 @@ fn a_file_with_events_that_a_seal_does_not_cover_is_kept() {
         let names: Vec<_> = disk.files().into_keys().collect();
         let kept = ["00000002.dd", "aside-00000001.dd"];
         assert_eq!(names, kept[..if is_same { 1 } else { 2 }]);
+    }
+}
+
+/// A disk that records, at each fsync, whether a snapshot still holds its values.
+struct WatchingDisk {
+    disk: FaultyDisk,
+    watched: Arc<Mutex<(SnapshotWatch, Vec<bool>)>>,
+}
+
+impl Storage for WatchingDisk {
+    fn list(&mut self) -> io::Result<Vec<(String, u64)>> {
+        self.disk.list()
+    }
+
+    fn read(&mut self, file: &str, from: u64, into: &mut [u8]) -> io::Result<usize> {
+        self.disk.read(file, from, into)
+    }
+
+    fn append(&mut self, file: &str, bytes: &[u8]) -> io::Result<()> {
+        self.disk.append(file, bytes)
+    }
+
+    fn sync(&mut self, file: &str) -> io::Result<()> {
+        let (watch, held) = &mut *self.watched.lock().unwrap();
+        held.push(watch.is_held());
+        self.disk.sync(file)
+    }
+
+    fn truncate(&mut self, file: &str, length: u64) -> io::Result<()> {
+        self.disk.truncate(file, length)
+    }
+
+    fn rename(&mut self, file: &str, to: &str) -> io::Result<()> {
+        self.disk.rename(file, to)
+    }
+
+    fn remove(&mut self, file: &str) -> io::Result<()> {
+        self.disk.remove(file)
+    }
+}
+
+struct WithoutInterimCommits<'a>(&'a Replica);
+
+impl SnapshotSource for WithoutInterimCommits<'_> {
+    fn snapshot(&mut self) -> DiskSnapshot {
+        self.0.disk_snapshot()
+    }
+
+    fn between_parts(&mut self, _: &mut dyn FnMut(DiskSnapshot) -> Option<PersistedState>) {}
+}
+
+#[test]
+fn a_commit_releases_its_snapshot_before_it_waits_for_the_disk() {
+    let mut net = Net::mesh(&["a"]);
+    let watched = Arc::default();
+    let disk = WatchingDisk {
+        disk: FaultyDisk::new(),
+        watched: Arc::clone(&watched),
+    };
+    let mut log = DiskLog::open(disk, &cluster(), &node("a"), 1).unwrap().log;
+    // The first commit writes a new file, and the second one appends to it.
+    for n in 0..2 {
+        net.write::<OrSet<u64>>("a", "set", |set| {
+            set.insert(&n);
+        });
+        let snapshot = net["a"].disk_snapshot();
+        *watched.lock().unwrap() = (snapshot.watch(), Vec::new());
+        let mut source = WithoutInterimCommits(&net["a"]);
+        log.commit_from(snapshot, &mut source).unwrap();
+        assert_eq!(watched.lock().unwrap().1.last(), Some(&false));
     }
 }
 

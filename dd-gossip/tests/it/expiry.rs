@@ -564,6 +564,34 @@ fn expiry_waits_for_a_removed_node_that_may_have_extended_the_key() {
 }
 
 #[test]
+fn update_of_an_expired_key_wins_over_an_extension_that_it_missed() {
+    let mut net = with_clocks([0, 0, 0]);
+    hits(&mut net, "a", 100);
+    let ends = wall(&net) + 40 * SECOND;
+    expire(&mut net, "a", "hits", Some(ends));
+    net.settle();
+    net.disconnect("a", "c");
+    net.disconnect("b", "c");
+    expire(&mut net, "a", "hits", Some(ends + 120 * MINUTE));
+    hits(&mut net, "a", 10);
+    net.run_millis(MINUTE);
+    let (now, wall) = (net.now, wall(&net));
+    net["c"]
+        .update::<PnCounter, _, UpdateError>(now, wall, b"hits", |hits| {
+            hits.add(1);
+            Ok(())
+        })
+        .unwrap();
+    net.connect_all();
+    net.converge();
+    for name in NAMES {
+        // Only the increments that `c` had seen are gone.
+        assert_eq!(net[name].view::<PnCounter>(b"hits").value(), 11, "{name}");
+        assert_eq!(net[name].deadline(b"hits"), None);
+    }
+}
+
+#[test]
 fn expiry_record_is_deleted_with_its_key() {
     let mut net = with_clocks([0, 0, 0]);
     hits(&mut net, "a", 1);
