@@ -266,6 +266,15 @@ impl Workload for Eviction {
             let written = items(client.history.durable(kind));
             client.expect_none("evicted another key", &written - &present);
         }
+        if client.node != OUTAGE_SURVIVOR {
+            return Ok(());
+        }
+        // After a merge, all nodes evict the excess at once and choose different keys. The cache
+        // only has to regain its size as clients write.
+        let value = "x".repeat(Self::VALUE_SIZE);
+        for key in 0..EVICTION_LIMIT / Self::VALUE_SIZE as u64 {
+            client.call(&format!("SET view:{key} {value}")).await?;
+        }
         let cached = numbers(client, "c:").await?.len() + numbers(client, "view:").await?.len();
         let cached = (cached * Self::VALUE_SIZE) as u64;
         let expected = EVICTION_LIMIT / 2..EVICTION_LIMIT;

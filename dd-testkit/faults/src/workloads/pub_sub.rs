@@ -120,8 +120,8 @@ impl Workload for PubSub {
     }
 
     async fn burst(&self, client: &mut Client, session: &mut Session) -> Step {
-        // Beside a full cache, the limit is so small that a burst exceeds the quota for messages.
-        if !client.world().config.evict.is_empty() {
+        // With a full cache, the limit is so small that a burst exceeds the quota for messages.
+        if !client.world().config.cache.is_empty() {
             return write_burst(client).await;
         }
         self.publish(client, session, BURST_SIZE).await
