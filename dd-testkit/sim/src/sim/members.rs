@@ -151,7 +151,9 @@ impl Members {
     /// incarnation's events final, which it did without consulting them.
     pub(super) fn record_seal(&mut self, at: usize) {
         for other in 0..self.lives.len() {
-            let is_unknown = self.runs(other) && !self.lives[at].states.contains_key(&other);
+            // `Left` refers to an earlier process, unless the running one has left too.
+            let state = self.lives[at].states.get(&other);
+            let is_unknown = self.runs(other) && state.is_none_or(|it| *it == MemberState::Left);
             self.lives[other].was_unknown_at_seal |= is_unknown;
         }
     }
