@@ -186,6 +186,10 @@ pub mod types {
 #[cfg(all(doc, not(doctest)))]
 pub mod guide {
     dd_doc_macros::guides!();
+
+    /// This page is now [Troubleshooting](troubleshooting).
+    #[deprecated(since = "0.1.1", note = "renamed to `troubleshooting`")]
+    pub mod wrong {}
 }
 
 /// Complete example programs. This module contains only documentation.
