@@ -46,6 +46,13 @@ struct Link {
     bytes_per_sec: u64,
 }
 
+impl Link {
+    /// Returns how long it takes to put `frame` on the link.
+    fn time_to_send(self, frame: &Bytes) -> Duration {
+        Duration::from_micros(frame.len() as u64 * 1_000_000 / self.bytes_per_sec)
+    }
+}
+
 struct State {
     nodes: Vec<NodeId>,
     epoch: Instant,
@@ -282,8 +289,24 @@ struct SendQueue {
     /// Each frame with the time at which it arrives.
     frames: VecDeque<(Instant, Bytes)>,
     bytes: usize,
+    /// The bandwidth for which the arrival times were calculated.
+    bytes_per_sec: u64,
     /// Whether the sender is waiting for `Writable`.
     was_full: bool,
+}
+
+impl SendQueue {
+    /// Lets the queued frames arrive sooner if `link` has become faster.
+    fn adapt_to(&mut self, link: Link, now: Instant) {
+        if link.bytes_per_sec > self.bytes_per_sec {
+            let mut arrival = now + link.latency;
+            for (due, frame) in &mut self.frames {
+                arrival = (arrival + link.time_to_send(frame)).min(*due);
+                *due = arrival;
+            }
+        }
+        self.bytes_per_sec = link.bytes_per_sec;
+    }
 }
 
 struct SlowTransport {
@@ -307,6 +330,7 @@ impl SlowTransport {
             state.datagrams += u64::from(self.inner.send(&peer, frame).is_ok());
         }
         for (peer, queue) in &mut self.queues {
+            queue.adapt_to(state.link(self.inner.node(), peer), now);
             while let Some((due, frame)) = queue.frames.front_mut()
                 && *due <= now
             {
@@ -369,14 +393,14 @@ impl Transport for SlowTransport {
             return Err(SendError::Full);
         }
         let link = state.link(self.inner.node(), peer);
-        let micros = frame.len() as u64 * 1_000_000 / link.bytes_per_sec;
+        queue.adapt_to(link, Instant::now());
         let earliest = Instant::now() + link.latency;
         let start = queue
             .frames
             .back()
             .map_or(earliest, |(due, _)| earliest.max(*due));
         queue.bytes += frame.len();
-        let due = start + Duration::from_micros(micros);
+        let due = start + link.time_to_send(&frame);
         queue.frames.push_back((due, frame));
         if due > earliest + BUSY_DELAY {
             state.record_backlog(self.inner.node(), peer, due);
