@@ -100,27 +100,28 @@ impl Replica {
         self.core.is_sending()
     }
 
-    /// Abandons the reconciliations that are being sent, which frees their snapshots. Returns their
+    /// Abandons the transfers that are being sent, which frees their snapshots. Returns their
     /// receivers, which ask again.
-    ///
-    /// An ordinary sync continues. Starting over would often turn it into a reconciliation.
     pub fn abandon_transfers(&mut self) -> Vec<NodeId> {
         self.core.abandon_transfers()
     }
 
-    /// Returns the sender of the largest incomplete reconciliation, and the number of bytes
-    /// buffered for it. These bytes are not included in [`data_bytes`](Self::data_bytes).
+    /// Returns the sender of the largest staged transfer, and the number of bytes buffered for it.
+    /// These bytes are not included in [`data_bytes`](Self::data_bytes).
+    ///
+    /// A reconciliation is staged until its end, and so is the rest of a sync that has left many
+    /// gaps in the context.
     pub fn staged_bytes(&self) -> Option<(&NodeId, u64)> {
         self.core.staged_bytes()
     }
 
-    /// Returns the number of values that incomplete reconciliations have brought.
+    /// Returns the number of values in all [staged transfers](Self::staged_bytes).
     pub fn staged_values(&self) -> u64 {
         self.core.staged_values()
     }
 
-    /// Discards the incomplete reconciliation from `node` because it does not fit in memory, and
-    /// requests no events from that peer until `retry_at`.
+    /// Discards the [staged transfer](Self::staged_bytes) from `node` because it does not fit in
+    /// memory, and requests no events from that peer until `retry_at`.
     ///
     /// A starting replica that has data stops waiting for its peers, so that it can accept deletes.
     pub fn postpone_reconciliation(&mut self, now: Time, node: &NodeId, retry_at: Time) {

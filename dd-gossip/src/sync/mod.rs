@@ -2,6 +2,7 @@
 
 pub(crate) mod atomic_groups;
 pub(crate) mod missing_events;
+pub(crate) mod packed;
 pub(crate) mod receiver;
 pub(crate) mod reconciliation;
 pub(crate) mod sender;

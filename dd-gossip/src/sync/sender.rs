@@ -6,9 +6,6 @@
 //!
 //! A sync can be rebased on a newer snapshot. It then alternates between the new events ("news")
 //! and the old ones, even between the chunks of a large message.
-//!
-//! Each overwritten event that a sync skips leaves a gap in the peer's context until the sync ends.
-//! A sync that has left too many gaps is broken off, and the rest follows as a reconciliation.
 
 use std::collections::VecDeque;
 use std::task::Poll;
@@ -16,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use crdt_core::kernel::{ComparisonPart, DotStore, Unit};
-use crdt_core::{Context, Dot, MAX_RANGES, ReplicaId, VersionVector, holds};
+use crdt_core::{Context, Dot, ReplicaId, VersionVector, holds};
 
 use crate::Time;
 use crate::keyspace::fingerprint::Hashes;
@@ -40,10 +37,6 @@ const REBASE_BUDGET: SearchBudget = SearchBudget {
 /// The minimum interval between two switches to a newer snapshot is the age of the sync divided by
 /// this value. Switches are limited because each may leave a gap in the peer's context.
 const REBASE_AGE_DIVISOR: u32 = 1024;
-
-/// Number of gaps in one origin of the peer's context from which it gets a reconciliation. The rest
-/// of [`MAX_RANGES`] is left for the gaps that it adopts from other nodes.
-const MAX_GAPS: usize = MAX_RANGES / 2;
 
 /// Maximum size in bytes of a push that is cached for other peers.
 const MAX_SHARED: usize = 2 * PUSH_WEIGHT;
@@ -99,9 +92,8 @@ pub(crate) struct OutgoingSync {
 enum Plan {
     /// Sends the events since the previous sync.
     Push(PushEnd),
-    /// Sends all events that the peer is missing. Holds the context that the peer has once the
-    /// messages built so far have arrived.
-    Everything(Context),
+    /// Sends all events that the peer is missing.
+    Everything,
     /// The start of a reconciliation, which sends missing events while it indexes the live ones.
     Indexing(Box<LiveEventsBuilder>),
     /// Sends all missing events, and also the ranges whose live events differ.
@@ -244,18 +236,15 @@ impl SharedPush {
 impl OutgoingSync {
     /// Starts a sync of all events missing from `peer_context`.
     ///
-    /// Falls back to a reconciliation if the peer may have missed a garbage-collected tombstone, if
-    /// its context has too many gaps, or if transactions require too much data to be sent
-    /// atomically.
+    /// Falls back to a reconciliation if the peer may have missed a garbage-collected tombstone, or
+    /// if transactions require too much data to be sent atomically.
     pub(crate) fn ordinary(id: u64, snapshot: Snapshot, peer_context: Context) -> Self {
         let store = &snapshot.store;
         if !store.is_behind_floor(&peer_context)
-            && !has_too_many_gaps(&peer_context, store.context())
             && let Ok(connected) = ConnectedGroups::of(store, &peer_context)
         {
             let walk = MissingEvents::connected(connected);
-            let plan = Plan::Everything(peer_context.clone());
-            return Self::new(id, plan, snapshot, peer_context, walk);
+            return Self::new(id, Plan::Everything, snapshot, peer_context, walk);
         }
         // A reconciliation is committed atomically, so there is no need to work out which
         // transactions overlap.
@@ -361,7 +350,7 @@ impl OutgoingSync {
     pub(crate) fn kind(&self) -> SyncKind {
         match self.plan {
             Plan::Push(_) => SyncKind::Push,
-            Plan::Everything(_) => SyncKind::Ordinary,
+            Plan::Everything => SyncKind::Ordinary,
             Plan::Indexing(_) | Plan::Reconciliation(_) => SyncKind::Reconciliation,
         }
     }
@@ -369,21 +358,6 @@ impl OutgoingSync {
     /// Returns true if at least one frame has been produced.
     pub(crate) fn has_begun(&self) -> bool {
         self.number > 0
-    }
-
-    /// Returns true if the frames produced so far have left so many gaps in the peer's context that
-    /// the rest must follow as a reconciliation.
-    pub(crate) fn has_left_too_many_gaps(&self) -> bool {
-        let is_between_deltas = self.message.is_empty() && self.parts.is_empty();
-        matches!(&self.plan, Plan::Everything(sent) if is_between_deltas && has_too_many_gaps(sent, self.context()))
-    }
-
-    fn record_sent(&mut self, message: &Message) {
-        if let Plan::Everything(sent) = &mut self.plan
-            && let Message::Unit(unit) | Message::Staged(unit) = message
-        {
-            sent.extend_sorted(&unit.events());
-        }
     }
 
     /// Returns true if the last message has been encoded, so that the remaining frames are cheap.
@@ -406,7 +380,7 @@ impl OutgoingSync {
             last + interval.max(now.since(first) / REBASE_AGE_DIVISOR) <= now
         });
         let is_open = self.has_begun() && !self.rebasing.is_stopped;
-        let is_sync = matches!(self.plan, Plan::Everything(_));
+        let is_sync = matches!(self.plan, Plan::Everything);
         if !is_due || !is_open || !is_sync || self.has_new_events() {
             return false;
         }
@@ -482,9 +456,7 @@ impl OutgoingSync {
             if self.ended {
                 return None;
             }
-            let message = self.next_message(now, sizes)?;
-            self.record_sent(&message);
-            self.message = message.encode();
+            self.message = self.next_message(now, sizes)?.encode();
         }
         let chunk = self.message.split_to(self.message.len().min(sizes.chunk));
         // Give newer events the next turn after a chunk of old events, or after any chunk of an
@@ -525,10 +497,10 @@ impl OutgoingSync {
         let next = match self.plan {
             // Send all events before the context. Otherwise an interrupted sync would leave events
             // that count as seen but never arrive.
-            Plan::Everything(_) if !holds!("adopt-context-after-last-piece") && self.number > 0 => {
+            Plan::Everything if !holds!("adopt-context-after-last-piece") && self.number > 0 => {
                 None
             }
-            Plan::Everything(_) => self.next_old_or_new(sizes),
+            Plan::Everything => self.next_old_or_new(sizes),
             Plan::Indexing(_) | Plan::Reconciliation(_) => match self.next_comparison(now, sizes) {
                 Poll::Ready(next) => next,
                 Poll::Pending => return None,
@@ -654,7 +626,6 @@ impl OutgoingSync {
         if bytes.len() <= sizes.chunk {
             self.rebasing.new_goes_next = false;
             self.peer_context.extend_sorted(&events);
-            self.record_sent(&message);
             return Some(bytes);
         }
         if let Message::Unit(unit) = message {
@@ -738,13 +709,4 @@ fn floor_within_context(store: &DotStore) -> VersionVector {
         floor.raise(origin, seq.min(store.context().max(origin)));
     }
     floor
-}
-
-/// Returns true if `peer_context` has too many gaps in an origin of which our context `here` has
-/// more to send. Gaps that we share with the peer, because their source is gone, don't count.
-fn has_too_many_gaps(peer_context: &Context, here: &Context) -> bool {
-    let has_more = |origin, seqs| here.get(origin).is_some_and(|own| !own.is_subset(seqs));
-    let mut origins = peer_context.iter();
-    origins.any(|(origin, seqs)| seqs.gaps() >= MAX_GAPS && has_more(origin, seqs))
-        && holds!("sync-leaves-few-gaps")
 }

@@ -34,7 +34,7 @@ fn interrupted_syncs_of_overwritten_keys_leave_few_gaps() {
         }
     }
     assert!(net["a"].is_caught_up());
-    assert_eq!(net["a"].counts().comparisons_received, 1);
+    assert_eq!(net["a"].counts().comparisons_received, 0);
     assert_eq!(net["a"].status().keys, keys);
     assert_eq!(net["a"].status().fingerprint, net["b"].status().fingerprint);
 }

@@ -384,7 +384,7 @@ fn a_member_that_answers_too_late_for_expiry_is_reported() {
 }
 
 #[test]
-fn an_abandoned_transfer_frees_its_snapshot_and_starts_over() {
+fn an_abandoned_reconciliation_frees_its_snapshot_and_starts_over() {
     let mut net = cluster(&["a", "b"]);
     isolate(&mut net, "a");
     press(&mut net, "b");
@@ -403,4 +403,23 @@ fn an_abandoned_transfer_frees_its_snapshot_and_starts_over() {
     assert!(!net["b"].is_sending());
     net.run_millis(10 * SECOND);
     net.assert_equal();
+}
+
+#[test]
+fn an_abandoned_sync_frees_its_snapshot_and_resumes() {
+    let mut net = cluster(&["a", "b"]);
+    net.disconnect("a", "b");
+    for n in 0..2000 {
+        set(&mut net, "b", &format!("user:{n}"), 4000, None);
+    }
+    net.connect("a", "b");
+    while net["a"].status().keys == 0 {
+        assert!(net.deliver_one().is_some());
+    }
+    assert!(net["b"].is_sending());
+    assert_eq!(net["b"].abandon_transfers(), [node("a")]);
+    assert!(!net["b"].is_sending());
+    net.run_millis(10 * SECOND);
+    net.assert_equal();
+    assert_eq!(net["a"].counts().comparisons_received, 0);
 }

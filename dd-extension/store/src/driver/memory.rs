@@ -42,8 +42,8 @@ impl Driver {
         let (reconciliation, node) = (policy.reconciliation, &self.store.node);
         if policy.abandons_transfers {
             for peer in replica.abandon_transfers() {
-                log!(warn, %node, %peer, "not enough memory to keep a snapshot for this slow peer: \
-                    it starts over, and needs a faster link or fewer overwrites to finish");
+                log!(warn, %node, %peer, "not enough memory to keep a snapshot for this peer: \
+                    it asks again, and may need a faster link or fewer overwrites to finish");
             }
         }
         if reconciliation == Reconciliation::Continue {

@@ -1,5 +1,6 @@
 //! Applies the syncs, pushes and reconciliations received from peers.
 
+use crdt_core::kernel::Unit;
 use crdt_core::{Context, Dot, holds};
 use dd_gossip_types::rng::Rng;
 
@@ -187,7 +188,7 @@ impl Core {
                 self.validator().check_floor(&floor)?;
                 self.keys.merge_context(&Context::new(), &floor);
             }
-            Step::Apply(unit) => {
+            Step::Apply { unit, message } => {
                 // Check whether a tombstone shows that our incarnation was declared ended. Such a
                 // tombstone covers all our events, even ones that we never created, so it would
                 // fail validation.
@@ -201,8 +202,18 @@ impl Core {
                 let process = self.peers.process_mut(node)?;
                 process.catch_up.asked = process.catch_up.asked.map(|_| now);
                 process.catch_up.brought += events.len() as u64;
-                process.known.extend_sorted(&events);
-                process.catch_up.incoming.defer(unit, events);
+                let incoming = &mut process.catch_up.incoming;
+                match (
+                    incoming.rest_to_stage(&events, self.keys.context()),
+                    message,
+                ) {
+                    (Some(rest), Some(message)) => rest.push(&message, limits, &unit),
+                    (Some(rest), None) => rest.push_decoded(unit),
+                    (None, _) => {
+                        process.known.extend_sorted(&events);
+                        incoming.defer(unit, events);
+                    }
+                }
             }
             Step::Stage { unit, message } => {
                 let events = self.validator().check_unit(&unit);
@@ -289,15 +300,20 @@ impl Core {
         // would publish its own snapshot, exposing a partly applied sync.
         let _view_guard = (units.len() > 1).then(|| self.publish_stale_view_if_room(0, 0));
         for (unit, events) in &units {
-            self.syncing.add(events, self.keys.context());
-            self.counts
-                .count_events(events.iter().copied(), self.keys.context());
-            self.keys.apply(unit, events);
+            self.apply_unit(unit, events);
         }
         if units.iter().any(|(_, events)| !events.is_empty()) {
             self.propagate_events(now, node);
         }
         Ok(())
+    }
+
+    /// Applies one delta of an ordinary sync.
+    fn apply_unit(&mut self, unit: &Unit, events: &[Dot]) {
+        self.syncing.add(events, self.keys.context());
+        self.counts
+            .count_events(events.iter().copied(), self.keys.context());
+        self.keys.apply(unit, events);
     }
 
     /// Finishes an incoming sync or reconciliation by adopting the peer's context.
@@ -319,7 +335,17 @@ impl Core {
             let theirs = &process.catch_up.incoming.unsettled;
             self.syncing.inherit(theirs, self.keys.context());
         }
+        let rest = end.rest;
+        self.validator()
+            .check_atomic_groups(rest.atomic_group_count())?;
+        let was_staged = !rest.is_empty() || end.comparison.is_some();
+        let view_guard = (!rest.is_empty())
+            .then(|| self.publish_stale_view_if_room(rest.bytes(), upper.heap_bytes));
         self.apply_deferred(now, node)?;
+        for unit in rest.into_units() {
+            self.apply_unit(&unit, &unit.events());
+        }
+        drop(view_guard);
         if let Some(comparison) = end.comparison {
             self.validator()
                 .check_reconciliation(&comparison, context)?;
@@ -342,13 +368,10 @@ impl Core {
             self.counts
                 .count_events(comparison.events(), self.keys.context());
             self.peers.process_mut(node)?.catch_up.brought += comparison.events().count() as u64;
-            let _view_guard = self.publish_stale_view_if_room(comparison.bytes(), upper.heap_bytes);
+            let _view_guard =
+                self.publish_stale_view_if_room(comparison.units().bytes(), upper.heap_bytes);
             comparison.commit(&mut self.keys, context, floor);
             self.counts.comparisons_received += 1;
-            // What did not fit from other peers was probably the same data.
-            for process in self.peers.untouched_mut() {
-                process.catch_up.does_not_fit = false;
-            }
         } else {
             if !self.keys.can_adopt_seals(context) || context.contradicts(self.keys.context()) {
                 // The events we have seen from a dead incarnation may have changed since the sync
@@ -357,6 +380,12 @@ impl Core {
             }
             self.keys.merge_context(context, floor);
             self.counts.exchanges_received += 1;
+        }
+        if was_staged {
+            // What did not fit from other peers was probably the same data.
+            for process in self.peers.untouched_mut() {
+                process.catch_up.does_not_fit = false;
+            }
         }
         self.syncing.settle_reported(node, context, &self.peers);
         if let Some(peer) = self.peers.get_mut(node) {

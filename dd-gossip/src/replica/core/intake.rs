@@ -7,9 +7,8 @@ use std::time::Duration;
 use crate::keyspace::stale_view::StaleViewGuard;
 use crate::replica::core::Core;
 use crate::replica::core::peer::control_queue::ControlFrame;
+use crate::sync::packed::PackedUnits;
 use crate::sync::sender::OutgoingSync;
-use crate::sync::staged::Staged;
-use crate::wire::frame::SyncKind;
 use crate::{NodeId, Time};
 
 /// Interval at which a postponed removal is retried. It is short, because so are the gaps between
@@ -80,8 +79,8 @@ impl Core {
             let Some(process) = &mut peer.process else {
                 continue;
             };
-            let is_transfer = |sync: &mut OutgoingSync| sync.kind() == SyncKind::Reconciliation;
-            if process.outgoing.sync.take_if(is_transfer).is_some() {
+            let needs_snapshot = |sync: &mut OutgoingSync| !sync.is_encoded();
+            if process.outgoing.sync.take_if(needs_snapshot).is_some() {
                 process.control.add(ControlFrame::Digest);
                 receivers.push(peer.node.clone());
             }
@@ -103,7 +102,7 @@ impl Core {
     pub(crate) fn staged_values(&self) -> u64 {
         let processes = self.peers.processes();
         let staged = processes.filter_map(|process| process.catch_up.incoming.staged());
-        staged.map(Staged::value_count).sum()
+        staged.map(PackedUnits::value_count).sum()
     }
 
     /// Implements [`Replica::postpone_reconciliation`](crate::Replica::postpone_reconciliation).

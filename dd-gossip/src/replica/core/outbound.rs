@@ -283,8 +283,7 @@ impl Core {
         let _view_guard = (!is_encoded).then(|| self.keys.publish_stale_view());
         let process = self.peers.process_mut(node).ok()?;
         let sync = process.outgoing.sync.as_mut()?;
-        let has_too_many_gaps = sync.has_left_too_many_gaps();
-        let mut data = sync.next_frame(now, sizes)?;
+        let data = sync.next_frame(now, sizes)?;
         if data.ends == Ends::Sync {
             let (id, kind, context) = (sync.id(), sync.kind(), sync.context().clone());
             process.outgoing.base = Some(context.clone());
@@ -301,11 +300,6 @@ impl Core {
             // Writes made during the sync go out with the next push.
             self.schedule_push(now, node);
             self.syncing.announce_settled(node, &mut self.peers);
-        } else if has_too_many_gaps && !sync.is_encoded() {
-            // Skip a frame number. The peer then abandons the sync at once and reports what it has
-            // received, for which we send a reconciliation.
-            data.number += 1;
-            process.outgoing.sync = None;
         }
         Some(data)
     }

@@ -77,7 +77,7 @@ impl Validator<'_> {
 
     /// Limits the number of atomic groups. A group is kept until its events arrive, so a malicious
     /// peer could exhaust memory with invented ones. Correct peers stay far below the limit.
-    fn check_atomic_groups(&self, more: usize) -> Result<(), FrameError> {
+    pub(crate) fn check_atomic_groups(&self, more: usize) -> Result<(), FrameError> {
         if more > 0 && self.keys.store().atomic_group_count() + more > 4 * MAX_TRANSACTIONS {
             return Err(FrameError::Limit("transactions"));
         }
@@ -91,7 +91,7 @@ impl Validator<'_> {
         context: &Context,
     ) -> Result<(), FrameError> {
         staged.check()?;
-        self.check_atomic_groups(staged.atomic_group_count())?;
+        self.check_atomic_groups(staged.units().atomic_group_count())?;
         if staged.events().any(|dot| !context.contains(dot)) {
             return Err(FrameError::Untrue("an event outside of the context"));
         }

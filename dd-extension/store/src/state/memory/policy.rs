@@ -49,7 +49,7 @@ const RESERVABLE_PERCENT: u64 = 80;
 const ABANDON_PERCENT: u64 = 85;
 /// The growth during a transfer for which we blame its snapshot.
 const TRANSFER_GROWTH_PERCENT: u64 = 5;
-/// From here, the node sheds load.
+/// From here, the node sheds load, and abandons such a transfer even if it has only just begun.
 pub(super) const CRITICAL_PERCENT: u64 = 90;
 /// From here, even a cache refuses writes. Slowing them down is not enough during a merge.
 const EXHAUSTED_PERCENT: u64 = 95;
@@ -371,17 +371,21 @@ impl History {
     }
 
     /// Returns whether to abandon the transfers to peers. Their snapshots keep all that is
-    /// overwritten meanwhile, so a member on a slow link could otherwise fill its source.
+    /// overwritten meanwhile, so a member on a slow link could otherwise fill its source. Slowing
+    /// our own writers is not enough, because the writes of peers keep coming.
     fn judge_transfers(&mut self, now: Time, readings: &Readings) -> bool {
         let (since, lowest) = self.transfers.unwrap_or((now, u64::MAX));
         let lowest = lowest.min(readings.resident);
         let growth = readings.ceiling.unwrap_or(0) / 100 * TRANSFER_GROWTH_PERCENT;
         let is_sending = readings.snapshots.is_sending;
+        let percent = match now >= since + SLOW_TRANSFER_TIME {
+            true => ABANDON_PERCENT,
+            false => CRITICAL_PERCENT,
+        };
         let abandons = is_sending
             && readings.is_ceiling_explicit
-            && readings.reaches(ABANDON_PERCENT)
-            && readings.resident - lowest >= growth
-            && now >= since + SLOW_TRANSFER_TIME;
+            && readings.reaches(percent)
+            && readings.resident - lowest >= growth;
         self.transfers = (is_sending && !abandons).then_some((since, lowest));
         abandons
     }

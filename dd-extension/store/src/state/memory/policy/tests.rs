@@ -336,3 +336,14 @@ fn only_a_slow_transfer_that_takes_memory_is_abandoned() {
     assert!(!run.hold(sending(86), 9900).abandons_transfers);
     assert!(run.step(sending(86)).abandons_transfers);
 }
+
+#[test]
+fn at_the_critical_level_a_transfer_that_takes_memory_is_abandoned_at_once() {
+    let sending = |process| store(50, process).sending();
+    let mut run = Run::default();
+    run.step(sending(70));
+    assert!(!run.step(sending(89)).abandons_transfers);
+    assert!(run.step(sending(90)).abandons_transfers);
+    // Something else keeps the process large, so the next transfer may finish.
+    assert!(!run.hold(sending(94), 60_000).abandons_transfers);
+}
