@@ -5,6 +5,7 @@ use core::ops::Range;
 
 use crate::encoding::name::Path;
 use crate::kernel::removal::event_after_removal;
+use crate::kernel::seen::seen_by_removal;
 use crate::kernel::tombstone::{Cuts, Tombstone};
 use crate::kernel::transaction::Transaction;
 use crate::kernel::tree::children::ChildStorage;
@@ -60,7 +61,7 @@ impl Transaction<'_> {
                     replaced = match live {
                         None => rewrite.put(previous, event),
                         Some(_) if is_own => rewrite.replace_all(previous, event),
-                        Some(_) => supersede(rewrite, previous, path, event),
+                        Some(leaf) => supersede(rewrite, leaf, path, event),
                     };
                 });
             }
@@ -76,18 +77,19 @@ impl Transaction<'_> {
     }
 }
 
-/// Replaces the events in `previous` with `event`. The new event's tombstone covers everything that
+/// Replaces the events of `leaf` with `event`. The new event's tombstone covers everything that
 /// we have seen from the replicas that created the old events.
 fn supersede(
     rewrite: &mut Rewrite<'_>,
-    previous: &[u8],
+    leaf: NodeRef<'_>,
     path: &Path,
     event: Event<'_>,
 ) -> Range<usize> {
-    let (tables, context) = (rewrite.tables, rewrite.context);
+    let (tables, context, previous) = (rewrite.tables, rewrite.context, leaf.events);
+    let origins = Events(previous).map(|other| tables.origin(other.origin));
     let tombstone = Tombstone {
         dot: event.dot(tables),
-        seen: context.restrict(Events(previous).map(|other| tables.origin(other.origin))),
+        seen: seen_by_removal(context, origins, path, Some(leaf)),
         cuts: Cuts::default(),
     };
     let packed = pack(&tombstone, tables, path.len());

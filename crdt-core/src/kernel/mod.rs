@@ -33,6 +33,7 @@ mod observer;
 mod recent_paths;
 mod reconciliation;
 mod removal;
+mod seen;
 mod split_removal;
 mod store;
 mod store_codec;

@@ -10,6 +10,7 @@ use smallvec::SmallVec;
 use crate::encoding::codec::DecodeError;
 use crate::encoding::name::{Name, Path};
 use crate::kernel::observer::ChangeObserver;
+use crate::kernel::seen::seen_by_removal;
 use crate::kernel::store::DotStore;
 use crate::kernel::tombstone::{Cut, CutKey, Cuts, Tombstone, join_cuts};
 use crate::kernel::tree::event::{Event, EventHeader, EventHeaders, Events, Removal};
@@ -161,8 +162,8 @@ impl DotStore {
     /// removal at `path`.
     ///
     /// The context is the store's own, restricted to the origins that have anything at or below the
-    /// path, or that appear in a tombstone above it. The cuts cover the counter runs at and below
-    /// the path.
+    /// path, or that appear in a tombstone above it ([`seen_by_removal`]). The cuts cover the
+    /// counter runs at and below the path.
     ///
     /// They also include the cuts of the tombstones strictly below the path, which a peer may
     /// receive later than this removal. Tombstones at and above the path are sent along with it, so
@@ -234,7 +235,7 @@ impl DotStore {
                 &mut each,
             );
         }
-        let mut seen = self.context.restrict(origins.into_inner());
+        let mut seen = seen_by_removal(&self.context, origins.into_inner(), path, lookup.node);
         if !holds!("tombstone-covers-only-seen-events") {
             let tombstones = self.tombstones().filter(|(at, _)| at.starts_with(path));
             tombstones.for_each(|(_, tombstone)| seen.union(&tombstone.seen));

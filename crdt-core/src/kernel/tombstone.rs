@@ -18,6 +18,7 @@ pub struct Tombstone {
     /// The event that performed the removal.
     pub dot: Dot,
     /// The removing replica's own context, restricted to the origins that had anything at the path.
+    /// Of an origin with many gaps, it only has the ranges that matter at the path.
     ///
     /// This context is never merged with the `seen` of other tombstones, because it also includes
     /// dots that these origins wrote at other paths.

@@ -39,6 +39,41 @@ fn interrupted_syncs_of_overwritten_keys_leave_few_gaps() {
     assert_eq!(net["a"].status().fingerprint, net["b"].status().fingerprint);
 }
 
+#[test]
+fn removals_during_an_interrupted_sync_stay_small_and_replicate() {
+    let (keys, removed) = (20_000, 100);
+    let mut net = Net::of(&["a", "b", "c"]);
+    for n in 0..2 * keys {
+        let key = format!("user:{:05}", n / 2);
+        net.write::<LwwRegister<u64>>("b", &key, |value| value.set(&1));
+    }
+    net.connect("b", "c");
+    net.settle();
+    net.connect("a", "b");
+    while gaps(&net["a"]) < 1000 {
+        assert!(net.deliver_one().is_some());
+    }
+    net.disconnect("a", "b");
+
+    let before = net["a"].data_bytes();
+    for n in 0..removed {
+        assert!(net.delete("a", &format!("user:{:05}", 2 * n)));
+        let key = format!("user:{:05}", 2 * n + 1);
+        net.write::<LwwRegister<u64>>("a", &key, |value| value.set(&2));
+    }
+    let growth = net["a"].data_bytes().saturating_sub(before);
+    assert!(growth < 2 * removed * 100, "{growth} bytes");
+
+    net.connect("a", "c");
+    net.run_millis(10_000);
+    assert_eq!(net["c"].status().keys as u64, keys - removed);
+    net.connect("a", "b");
+    net.converge();
+    for name in ["a", "b", "c"] {
+        assert_eq!(net[name].status().keys as u64, keys - removed);
+    }
+}
+
 /// Nodes of version 0.1.0 send syncs of any length, and wrote such files when one was interrupted.
 #[test]
 fn data_file_with_too_many_gaps_opens_and_its_node_catches_up() {

@@ -254,6 +254,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("seal-needs-stable-membership", "seal responses are valid only if the membership has not changed since", Test("dd-gossip", "rejects_seal_responses_that_match_no_request")),
     rule("empty-replica-waits-for-live-members", "an empty replica is not ready until it has met all running members", Test("dd-gossip", "two_empty_nodes_do_not_mistake_each_other_for_the_cluster")),
     rule("refused-node-does-not-start-alone", "a node that the members refuse does not start alone", Test("dd-gossip", "refused_node_does_not_start_alone_but_a_ready_one_stays_ready")),
+    rule("tombstone-copies-few-gaps", "a tombstone leaves out the gaps that concern other paths", Test("dd-gossip", "removals_during_an_interrupted_sync_stay_small_and_replicate")),
     rule("sync-leaves-few-gaps", "the rest of a sync that has left many gaps is staged", Test("dd-gossip", "interrupted_syncs_of_overwritten_keys_leave_few_gaps")),
     rule("empty-replica-waits-for-known-events", "an empty replica is not ready while a peer is known to have events", Test("dd-gossip", "empty_replica_is_not_caught_up_while_a_peer_has_events")),
     rule("rollback-is-reported", "a replica whose state was rolled back reports this, so that it is reset", Test("dd-gossip", "process_with_rolled_back_memory_reports_the_loss_and_continues")),
