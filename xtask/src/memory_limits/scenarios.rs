@@ -65,8 +65,7 @@ pub(super) const SHARED: &[Scenario] = &[
 #[rustfmt::skip]
 pub(super) const EXCLUSIVE: &[Scenario] = &[
     ("cache-pipelined-large", |run| cache::pipelined(run, LIMIT, 200, 1000)),
-    // Small values can overshoot the ceiling, so `dd-node` warns about less room than this.
-    ("cache-pipelined-small", |run| cache::pipelined(run, LIMIT, 250, 100)),
+    ("cache-pipelined-small", |run| cache::pipelined(run, LIMIT, 200, 100)),
     // One step can copy a third of so low a ceiling, so `docs/memory.md` asks for more room.
     ("cache-pipelined-low-ceiling", |run| cache::pipelined(run, LIMIT / 2, 300, 100)),
     ("cache-large-values", cache::large_values),
