@@ -56,7 +56,9 @@ pub(super) const SHARED: &[Scenario] = &[
     ("sync-cut-off", |run| catch_up::interrupted_sync(run, Absence::CutOff)),
     ("sync-crashed", |run| catch_up::interrupted_sync(run, Absence::Stopped)),
     ("grow-to-five", catch_up::growth),
-    ("replace-node", storage::replace_node),
+    ("replace-node", |run| storage::replace_node(run, LIMIT, 100)),
+    // The buffers of the transfer alone take its sender to 90 % of so low a ceiling.
+    ("replace-node-low-ceiling", |run| storage::replace_node(run, LIMIT / 2, 280)),
     ("restore-keys", storage::restore_keys),
     ("stalled-peer", storage::stalled_peer),
 ];

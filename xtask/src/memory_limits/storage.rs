@@ -168,12 +168,16 @@ pub(super) fn stalled_peer(run: &Run) -> Result<()> {
     await_writable(&mut nodes).map(drop)
 }
 
-/// Replaces a node of an almost full cluster by an empty one.
-pub(super) fn replace_node(run: &Run) -> Result<()> {
-    let mut nodes = Nodes::start(run, Setup::default())?;
-    let mut load = Load::set(nodes.client(0)?, "k", 100, "");
-    load.fill_to(95 * MB)?;
-    Load::new(nodes.client(0)?, "DEL k#").send_all(0..1)?;
+/// Replaces a node of an almost full cluster of `size` byte values by an empty one.
+pub(super) fn replace_node(run: &Run, limit: u64, size: usize) -> Result<()> {
+    let setup = Setup {
+        limit,
+        ..Setup::default()
+    };
+    let mut nodes = Nodes::start(run, setup)?;
+    let mut load = Load::set(nodes.client(0)?, "k:", size, "");
+    load.fill_to(limit / 100 * 95)?;
+    Load::new(nodes.client(0)?, "DEL k:#").send_all(0..1)?;
     nodes.await_equal()?;
     // Wait until the tombstone is collected, which forces the new node to use a reconciliation
     // instead of a plain sync.
@@ -188,7 +192,7 @@ pub(super) fn replace_node(run: &Run) -> Result<()> {
     nodes.spawn(&[2])?;
     nodes.await_equal()?;
     run.note(format!("caught up in {:.1?}", began.elapsed()));
-    let absent = missing(nodes.client(2)?, "k", load.next)?;
+    let absent = missing(nodes.client(2)?, "k:", load.next)?;
     run.check(
         absent == 1,
         format!("{absent} of {} keys are absent; one was deleted", load.next),

@@ -20,6 +20,8 @@ impl Driver {
             is_appending: holding.is_some_and(|disk| disk.is_committing.load(Relaxed)),
             committed_at: disk.map_or(Time::ZERO, |disk| *disk.committed_at.lock()),
             is_sending: replica.is_sending(),
+            events: replica.context().len(),
+            bytes_changed: replica.bytes_written() + replica.counts().bytes_received,
         };
         let policy = self
             .store

@@ -49,7 +49,7 @@ const RESERVABLE_PERCENT: u64 = 80;
 const ABANDON_PERCENT: u64 = 85;
 /// The growth during a transfer for which we blame its snapshot.
 const TRANSFER_GROWTH_PERCENT: u64 = 5;
-/// From here, the node sheds load, and abandons such a transfer even if it has only just begun.
+/// From here, the node sheds load, and a cache abandons such a transfer however young it is.
 pub(super) const CRITICAL_PERCENT: u64 = 90;
 /// From here, even a cache refuses writes. Slowing them down is not enough during a merge.
 const EXHAUSTED_PERCENT: u64 = 95;
@@ -61,6 +61,8 @@ const SECOND_COPY_DIVISOR: u64 = 8;
 const TOMBSTONE_BYTES: u64 = 100;
 /// Bytes by which a staged value grows when it is committed.
 const VALUE_GROWTH: u64 = 80;
+/// Bytes that one event may copy from a snapshot, apart from a large value: one block of the tree.
+const COPY_PER_EVENT: u64 = 8 * 1024;
 /// Bytes that a commit allocates per staged byte, if a snapshot keeps all the old data.
 const COMMIT_GROWTH: u64 = 2;
 
@@ -135,15 +137,24 @@ pub(crate) struct Snapshots {
     pub(crate) committed_at: Time,
     /// Whether a transfer to a peer is in progress.
     pub(crate) is_sending: bool,
+    /// Running totals of the events seen, and of the bytes written locally or received.
+    pub(crate) events: u64,
+    pub(crate) bytes_changed: u64,
 }
 
 impl Snapshots {
+    /// Returns a running total of the most that changes can have made a snapshot keep, in bytes.
+    fn max_copied(self) -> u64 {
+        let blocks = self.events.saturating_mul(COPY_PER_EVENT);
+        blocks.saturating_add(self.bytes_changed)
+    }
+
     fn any(self) -> bool {
         self.is_compacting || self.is_appending || self.is_sending
     }
 }
 
-/// A reconciliation that is being received.
+/// A reconciliation that is being received. The staged rest of a long sync counts as one.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Staged {
     pub(crate) bytes: u64,
@@ -246,10 +257,18 @@ struct History {
     written_at: Option<Time>,
     /// Since when transfers to peers have been in progress while memory was short.
     sending_since: Option<Time>,
-    /// Since when transfers to peers have been in progress, and the lowest resident memory since.
-    transfers: Option<(Time, u64)>,
+    transfers: Option<Transfers>,
     /// Since when the reconciliation that is being received has been too large.
     lacks_room_since: Option<Time>,
+}
+
+/// A period in which transfers to peers are in progress.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Transfers {
+    since: Time,
+    lowest_resident: u64,
+    /// [`Snapshots::max_copied`] when it began.
+    copied_before: u64,
 }
 
 impl Policy {
@@ -374,19 +393,26 @@ impl History {
     /// overwritten meanwhile, so a member on a slow link could otherwise fill its source. Slowing
     /// our own writers is not enough, because the writes of peers keep coming.
     fn judge_transfers(&mut self, now: Time, readings: &Readings) -> bool {
-        let (since, lowest) = self.transfers.unwrap_or((now, u64::MAX));
-        let lowest = lowest.min(readings.resident);
-        let growth = readings.ceiling.unwrap_or(0) / 100 * TRANSFER_GROWTH_PERCENT;
+        let copied = readings.snapshots.max_copied();
+        let mut transfers = self.transfers.unwrap_or(Transfers {
+            since: now,
+            lowest_resident: u64::MAX,
+            copied_before: copied,
+        });
+        transfers.lowest_resident = transfers.lowest_resident.min(readings.resident);
+        // Only count growth that changes can explain. The rest is the transfer's own buffers, which
+        // every later attempt would need too.
+        let growth = (readings.resident - transfers.lowest_resident)
+            .min(copied.saturating_sub(transfers.copied_before));
+        let is_slow = now >= transfers.since + SLOW_TRANSFER_TIME;
+        // A cache takes writes at this level, and can make room for the next attempt.
+        let is_urgent = readings.can_evict && readings.reaches(CRITICAL_PERCENT);
         let is_sending = readings.snapshots.is_sending;
-        let percent = match now >= since + SLOW_TRANSFER_TIME {
-            true => ABANDON_PERCENT,
-            false => CRITICAL_PERCENT,
-        };
         let abandons = is_sending
             && readings.is_ceiling_explicit
-            && readings.reaches(percent)
-            && readings.resident - lowest >= growth;
-        self.transfers = (is_sending && !abandons).then_some((since, lowest));
+            && (is_urgent || is_slow && readings.reaches(ABANDON_PERCENT))
+            && growth >= readings.ceiling.unwrap_or(0) / 100 * TRANSFER_GROWTH_PERCENT;
+        self.transfers = (is_sending && !abandons).then_some(transfers);
         abandons
     }
 

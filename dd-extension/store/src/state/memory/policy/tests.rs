@@ -53,8 +53,10 @@ impl Readings {
         self
     }
 
+    /// Adds a transfer, during which overwrites explain all growth of the process.
     fn sending(mut self) -> Self {
         self.snapshots.is_sending = true;
+        self.snapshots.bytes_changed = self.resident;
         self
     }
 
@@ -338,12 +340,29 @@ fn only_a_slow_transfer_that_takes_memory_is_abandoned() {
 }
 
 #[test]
-fn at_the_critical_level_a_transfer_that_takes_memory_is_abandoned_at_once() {
-    let sending = |process| store(50, process).sending();
+fn only_a_cache_at_the_critical_level_abandons_a_young_transfer() {
+    let sending = |process| cache(50, process).sending();
     let mut run = Run::default();
     run.step(sending(70));
     assert!(!run.step(sending(89)).abandons_transfers);
+    assert!(!run.step(store(50, 90).sending()).abandons_transfers);
     assert!(run.step(sending(90)).abandons_transfers);
     // Something else keeps the process large, so the next transfer may finish.
     assert!(!run.hold(sending(94), 60_000).abandons_transfers);
+}
+
+#[test]
+fn a_transfer_is_not_abandoned_for_its_own_buffers() {
+    let sending = |process, events: u64| {
+        let mut readings = cache(50, process);
+        readings.snapshots.is_sending = true;
+        readings.snapshots.events = 1_000_000 + events;
+        readings
+    };
+    let mut run = Run::default();
+    run.step(sending(80, 0));
+    for _ in 0..600 {
+        assert!(!run.step(sending(92, 1000)).abandons_transfers);
+    }
+    assert!(run.step(sending(92, 1300)).abandons_transfers);
 }
