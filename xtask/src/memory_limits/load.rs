@@ -87,7 +87,8 @@ pub(super) struct Load {
     /// Number of commands per key, and of keys per pipeline.
     key_commands: usize,
     pipeline_keys: usize,
-    is_scattered: bool,
+    /// If set, key numbers are shuffled and stay below this.
+    scatter_range: Option<u64>,
     /// The first key number that no fill or paced write has used.
     pub(super) next: u64,
 }
@@ -117,7 +118,7 @@ impl Load {
             width: if template.contains(":#") { 1 } else { DIGITS },
             key_commands,
             pipeline_keys: keys.min(MAX_PIPELINE_COMMANDS / key_commands).max(1),
-            is_scattered: false,
+            scatter_range: None,
             next: 0,
         }
     }
@@ -136,8 +137,13 @@ impl Load {
     }
 
     /// Spreads consecutive key numbers over the whole key range, like random names.
-    pub(super) fn scattered(mut self) -> Self {
-        self.is_scattered = true;
+    pub(super) fn scattered(self) -> Self {
+        self.scattered_below(10_u64.pow(DIGITS as u32))
+    }
+
+    /// Spreads consecutive key numbers over the first `keys`, and so overwrites those repeatedly.
+    pub(super) fn scattered_below(mut self, keys: u64) -> Self {
+        self.scatter_range = Some(keys);
         self
     }
 
@@ -154,8 +160,11 @@ impl Load {
         numbers: impl Iterator<Item = u64>,
         replies: &mut Replies,
     ) -> Result<()> {
-        let factor = if self.is_scattered { SCATTER_FACTOR } else { 1 };
-        let mut numbers = numbers.map(|number| number * factor % 10_u64.pow(DIGITS as u32));
+        let (factor, range) = match self.scatter_range {
+            Some(range) => (SCATTER_FACTOR, range),
+            None => (1, 10_u64.pow(DIGITS as u32)),
+        };
+        let mut numbers = numbers.map(|number| number * factor % range);
         loop {
             let (mut pipeline, mut keys) = (Vec::new(), 0);
             for number in numbers.by_ref().take(self.pipeline_keys) {

@@ -9,7 +9,9 @@ use super::merges::Sides::{Both, One};
 use super::merges::Storage::{Disk, Memory};
 use super::merges::{self, large_values};
 use super::sick_member::Churn::{Deleting, Expiring};
-use super::sick_member::{Fault, full_cache_loads, others_write, sessions_survive};
+use super::sick_member::{
+    Fault, full_cache_loads, full_store_loads, others_write, sessions_survive,
+};
 use super::{LIMIT, MB, Run, cache, clients, expiry, overload, sessions, storage};
 
 pub(super) type Scenario = (&'static str, fn(&Run) -> Result<()>);
@@ -56,9 +58,7 @@ pub(super) const SHARED: &[Scenario] = &[
     ("sync-cut-off", |run| catch_up::interrupted_sync(run, Absence::CutOff)),
     ("sync-crashed", |run| catch_up::interrupted_sync(run, Absence::Stopped)),
     ("grow-to-five", catch_up::growth),
-    ("replace-node", |run| storage::replace_node(run, LIMIT, 100)),
-    // The buffers of the transfer alone take its sender to 90 % of so low a ceiling.
-    ("replace-node-low-ceiling", |run| storage::replace_node(run, LIMIT / 2, 280)),
+    ("replace-node", storage::replace_node),
     ("restore-keys", storage::restore_keys),
     ("stalled-peer", storage::stalled_peer),
 ];
@@ -75,6 +75,8 @@ pub(super) const EXCLUSIVE: &[Scenario] = &[
     ("cache-survivor", cache::survivor),
     ("merge-small-values", merges::small_values),
     ("full-store-expires", expiry::full_store),
+    ("full-store-loading-member", full_store_loads),
+    ("full-store-overwrites", storage::overwrite_from_peer),
     ("stalled-backup", storage::stalled_backup),
     ("delete-all-up", |run| storage::delete_half(run, false)),
     ("delete-one-down", |run| storage::delete_half(run, true)),

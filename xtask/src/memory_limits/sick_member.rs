@@ -12,7 +12,7 @@ use super::load::{Load, alongside};
 use super::nodes::{Nodes, Setup, holds_within};
 use super::probes::{check_none_lost, unaffected};
 use super::sessions::extending;
-use super::{Run, SMALL_LIMIT};
+use super::{LIMIT, Run, SMALL_LIMIT};
 
 /// The index of the sick member.
 const SICK: usize = 2;
@@ -162,6 +162,30 @@ pub(super) fn full_cache_loads(run: &Run) -> Result<()> {
     written.check(run);
     Fault::Loading.end(&mut nodes)?;
     cache::check_writable(run, &mut nodes, &mut load)
+}
+
+/// Checks that the healthy nodes reject no write while an almost full store is overwritten and a
+/// member loads it. The source has no room for the snapshot that it sends.
+pub(super) fn full_store_loads(run: &Run) -> Result<()> {
+    const KEYS_PER_SECOND: u64 = 8000;
+    const TIME: Duration = Duration::from_secs(20);
+    let setup = Setup {
+        has_relays: true,
+        ..Setup::default()
+    };
+    let mut nodes = Nodes::start(run, setup)?;
+    let mut users = Load::set(nodes.client(0)?, "user:", 1000, "");
+    users.fill_to(LIMIT / 100 * 90)?;
+    nodes.await_equal()?;
+    let mut load = Load::set(nodes.client(0)?, "user:", 1000, "").scattered_below(users.next);
+    let written = unaffected(run, &mut nodes, &[0, 1], |nodes| {
+        Fault::Loading.begin(nodes)?;
+        load.write_paced(KEYS_PER_SECOND, TIME)
+    })?;
+    written.check(run);
+    Fault::Loading.end(&mut nodes)?;
+    run.note(format!("equal after {:.1?}", nodes.await_equal()?));
+    check_none_lost(run, &mut nodes, "user:", users.next)
 }
 
 /// Checks that no session is lost which only the sick member extends, while the other nodes are

@@ -168,16 +168,32 @@ pub(super) fn stalled_peer(run: &Run) -> Result<()> {
     await_writable(&mut nodes).map(drop)
 }
 
-/// Replaces a node of an almost full cluster of `size` byte values by an empty one.
-pub(super) fn replace_node(run: &Run, limit: u64, size: usize) -> Result<()> {
-    let setup = Setup {
-        limit,
-        ..Setup::default()
-    };
-    let mut nodes = Nodes::start(run, setup)?;
-    let mut load = Load::set(nodes.client(0)?, "k:", size, "");
-    load.fill_to(limit / 100 * 95)?;
-    Load::new(nodes.client(0)?, "DEL k:#").send_all(0..1)?;
+/// Overwrites an almost full store through another node than the one that filled it. Each block of
+/// the tree then grows by a tombstone, and is copied for a disk snapshot.
+pub(super) fn overwrite_from_peer(run: &Run) -> Result<()> {
+    const SIZE: usize = 280;
+    let mut nodes = Nodes::start(run, Setup::default())?;
+    let mut users = Load::set(nodes.client(0)?, "user:", SIZE, "");
+    users.fill_to(LIMIT / 100 * 90)?;
+    nodes.await_equal()?;
+    let mut load = Load::set(nodes.client(1)?, "user:", SIZE, "").scattered_below(users.next);
+    load.write_paced(5000, Duration::from_secs(20))?.check(run);
+    nodes.await_equal()?;
+    sleep(SETTLE_TIME);
+    let resident = nodes.resident(0)?;
+    run.check(
+        resident < LIMIT / 100 * 160,
+        format!("{} MB resident afterwards", resident / MB),
+    );
+    Ok(())
+}
+
+/// Replaces a node of an almost full cluster by an empty one.
+pub(super) fn replace_node(run: &Run) -> Result<()> {
+    let mut nodes = Nodes::start(run, Setup::default())?;
+    let mut load = Load::set(nodes.client(0)?, "k", 100, "");
+    load.fill_to(95 * MB)?;
+    Load::new(nodes.client(0)?, "DEL k#").send_all(0..1)?;
     nodes.await_equal()?;
     // Wait until the tombstone is collected, which forces the new node to use a reconciliation
     // instead of a plain sync.
@@ -192,7 +208,7 @@ pub(super) fn replace_node(run: &Run, limit: u64, size: usize) -> Result<()> {
     nodes.spawn(&[2])?;
     nodes.await_equal()?;
     run.note(format!("caught up in {:.1?}", began.elapsed()));
-    let absent = missing(nodes.client(2)?, "k:", load.next)?;
+    let absent = missing(nodes.client(2)?, "k", load.next)?;
     run.check(
         absent == 1,
         format!("{absent} of {} keys are absent; one was deleted", load.next),

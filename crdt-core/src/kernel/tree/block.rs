@@ -490,8 +490,7 @@ impl Block {
         if growth > 0 {
             let growth = growth as usize;
             if self.packed.capacity() < len + growth {
-                let spare =
-                    (subtree.len() * growth_step(self.len())).min(names::MAX_RESERVED_BYTES);
+                let spare = (growth * growth_step(self.len())).min(names::MAX_RESERVED_BYTES);
                 // Limit the spare capacity to a quarter of the current size. Most maps and sets
                 // have just one small block, so unused capacity adds up across many values.
                 self.packed.reserve_exact(growth.max(spare.min(len / 4)));
@@ -554,7 +553,9 @@ impl Block {
         self.ascending = 0;
         shrink_to_fit(&mut self.separate);
         shrink_to(&mut self.ends, at + spare);
-        shrink_to(&mut self.packed, start + start / at.max(1) * spare);
+        // A copy for a snapshot has no spare capacity. If it were much smaller than the original,
+        // no later copy could reuse the original's memory.
+        shrink_to_fit(&mut self.packed);
         right
     }
 
