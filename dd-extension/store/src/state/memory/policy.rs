@@ -33,7 +33,7 @@ pub(super) const HYSTERESIS_PERCENT: u64 = 5;
 pub(crate) const LOW_PERCENT: u64 = 80;
 /// The normal eviction target.
 const EVICTION_PERCENT: u64 = 90;
-/// The lowest eviction target, unless a reconciliation needs room.
+/// The lowest eviction target, unless a transfer needs room.
 const MIN_EVICTION_PERCENT: u64 = 50;
 
 // Percentages of the ceiling.
@@ -44,12 +44,12 @@ const LARGE_PROCESS_PERCENT: u64 = 50;
 const SHRINK_PERCENT: u64 = 70;
 /// From here, changes wait for snapshots, and only the clients of a cache can reserve memory.
 const RESERVABLE_PERCENT: u64 = 80;
-/// From here, a slow transfer whose snapshot has made the process grow is abandoned. This is before
-/// the node would refuse writes.
+/// From here, a transfer whose snapshot has made the process grow is abandoned. This must be before
+/// the node refuses writes, because freeing a snapshot leaves holes that still count as resident.
 const ABANDON_PERCENT: u64 = 85;
 /// The growth during a transfer for which we blame its snapshot.
 const TRANSFER_GROWTH_PERCENT: u64 = 5;
-/// From here, the node sheds load, and a cache abandons such a transfer however young it is.
+/// From here, the node sheds load.
 pub(super) const CRITICAL_PERCENT: u64 = 90;
 /// From here, even a cache refuses writes. Slowing them down is not enough during a merge.
 const EXHAUSTED_PERCENT: u64 = 95;
@@ -75,8 +75,6 @@ const WRITER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time that local changes wait for transfers to peers, unless memory is critical. A slow
 /// or stopped peer may never let its transfer end.
 const MAX_TRANSFER_WAIT: Duration = Duration::from_secs(1);
-/// Duration after which a transfer counts as slow. A fast network carries the whole store by then.
-const SLOW_TRANSFER_TIME: Duration = Duration::from_secs(10);
 /// Time after a disk commit during which nothing waits for the next append. Appends may follow each
 /// other without a gap, and would then block changes forever.
 const MIN_COMMIT_GAP: Duration = Duration::from_millis(50);
@@ -265,7 +263,6 @@ struct History {
 /// A period in which transfers to peers are in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Transfers {
-    since: Time,
     lowest_resident: u64,
     /// [`Snapshots::max_copied`] when it began.
     copied_before: u64,
@@ -279,6 +276,7 @@ impl Policy {
         let is_critical = readings.reaches(CRITICAL_PERCENT);
         let (waits_locally, waits_for_disk) = history.wait_for_snapshots(now, readings);
         let reconciliation = history.judge_reconciliation(now, readings);
+        let abandons_transfers = history.judge_transfers(now, readings);
         history.resize_cache(now, readings);
 
         let pauses_intake =
@@ -315,7 +313,7 @@ impl Policy {
             slows_writers: waits_locally || is_critical && readings.can_evict,
             pauses_removals,
             pauses_intake,
-            abandons_transfers: history.judge_transfers(now, readings),
+            abandons_transfers,
             postpones_compaction: readings.second_copy().is_some(),
             reconciliation,
             room_for_data: readings.ceiling.map(|ceiling| {
@@ -390,12 +388,11 @@ impl History {
     }
 
     /// Returns whether to abandon the transfers to peers. Their snapshots keep all that is
-    /// overwritten meanwhile, so a member on a slow link could otherwise fill its source. Slowing
+    /// overwritten meanwhile, so a slow or paused member could otherwise fill its source. Slowing
     /// our own writers is not enough, because the writes of peers keep coming.
     fn judge_transfers(&mut self, now: Time, readings: &Readings) -> bool {
         let copied = readings.snapshots.max_copied();
         let mut transfers = self.transfers.unwrap_or(Transfers {
-            since: now,
             lowest_resident: u64::MAX,
             copied_before: copied,
         });
@@ -404,15 +401,15 @@ impl History {
         // every later attempt would need too.
         let growth = (readings.resident - transfers.lowest_resident)
             .min(copied.saturating_sub(transfers.copied_before));
-        let is_slow = now >= transfers.since + SLOW_TRANSFER_TIME;
-        // A cache takes writes at this level, and can make room for the next attempt.
-        let is_urgent = readings.can_evict && readings.reaches(CRITICAL_PERCENT);
         let is_sending = readings.snapshots.is_sending;
         let abandons = is_sending
             && readings.is_ceiling_explicit
-            && (is_urgent || is_slow && readings.reaches(ABANDON_PERCENT))
+            && readings.reaches(ABANDON_PERCENT)
             && growth >= readings.ceiling.unwrap_or(0) / 100 * TRANSFER_GROWTH_PERCENT;
         self.transfers = (is_sending && !abandons).then_some(transfers);
+        if abandons && readings.can_evict {
+            self.halve_cache(now);
+        }
         abandons
     }
 
@@ -442,10 +439,14 @@ impl History {
         if !readings.can_evict {
             return Reconciliation::RetryAfter(RETRY_DELAY);
         }
-        // Halve the cache, so that some attempt fits.
+        self.halve_cache(now);
+        Reconciliation::RetryAfter(CACHE_RETRY_DELAY)
+    }
+
+    /// Halves the eviction target after a transfer did not fit, so that some later attempt does.
+    fn halve_cache(&mut self, now: Time) {
         self.shrunk_by += (EVICTION_PERCENT - self.shrunk_by) / 2;
         self.resized_at = now;
-        Reconciliation::RetryAfter(CACHE_RETRY_DELAY)
     }
 
     /// Lowers the eviction target quickly while the process is large, and restores it slowly.

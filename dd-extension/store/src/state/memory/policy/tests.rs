@@ -328,27 +328,25 @@ fn wait_for_a_transfer_is_bounded_until_memory_is_critical() {
 }
 
 #[test]
-fn only_a_slow_transfer_that_takes_memory_is_abandoned() {
+fn a_transfer_that_takes_memory_is_abandoned_before_writes_are_refused() {
     let sending = |process| store(50, process).sending();
     let mut run = Run::default();
+    run.step(sending(60));
+    assert!(!run.step(sending(84)).abandons_transfers);
+    let policy = run.step(sending(85));
+    assert!(policy.abandons_transfers && !policy.refuses_writes);
+    // The next transfer may finish, unless it makes the process grow too.
     assert!(!run.hold(sending(86), 60_000).abandons_transfers);
     assert!(run.step(sending(91)).abandons_transfers);
-    // The next transfer gets its own time.
-    run.step(sending(60));
-    assert!(!run.hold(sending(86), 9900).abandons_transfers);
-    assert!(run.step(sending(86)).abandons_transfers);
 }
 
 #[test]
-fn only_a_cache_at_the_critical_level_abandons_a_young_transfer() {
-    let sending = |process| cache(50, process).sending();
+fn a_cache_that_abandons_a_transfer_makes_room_for_the_next() {
     let mut run = Run::default();
-    run.step(sending(70));
-    assert!(!run.step(sending(89)).abandons_transfers);
-    assert!(!run.step(store(50, 90).sending()).abandons_transfers);
-    assert!(run.step(sending(90)).abandons_transfers);
-    // Something else keeps the process large, so the next transfer may finish.
-    assert!(!run.hold(sending(94), 60_000).abandons_transfers);
+    assert_eq!(run.hold(cache(50, 80), 5000).eviction_percent, 50);
+    run.step(cache(50, 80).sending());
+    assert!(run.step(cache(50, 85).sending()).abandons_transfers);
+    assert_eq!(run.step(cache(50, 85)).eviction_percent, 25);
 }
 
 #[test]
