@@ -17,10 +17,6 @@ use super::{LIMIT, MB, Run};
 /// The accepted growth of resident memory per byte of reported data. The reported size may differ
 /// from the heap by 15%, and the allocator's size classes and partly used pages add up to 15%.
 const RESIDENT_PER_DATA: std::ops::RangeInclusive<f64> = (1.0 / 1.15)..=(1.15 / 0.85);
-/// The accepted growth for short lists and for keys that are not written in order, as documented in
-/// `docs/benchmarks.md`. Their blocks grow in many small steps, which leaves more of the
-/// allocator's pages partly used.
-const RESIDENT_PER_GROWING_DATA: std::ops::RangeInclusive<f64> = (1.0 / 1.15)..=1.5;
 /// Time for a node to finish its disk writes and return freed memory.
 const SETTLE_TIME: Duration = Duration::from_millis(2500);
 
@@ -78,11 +74,7 @@ pub(super) fn data_size(run: &Run) -> Result<()> {
             let (per_key, ratio) = (data / keys, resident / data);
             let figure =
                 format!("{name}{suffix}: {per_key:.0} B per key, {ratio:.2} times that resident");
-            let accepted = match name {
-                "list" | "unpadded name" => RESIDENT_PER_GROWING_DATA,
-                _ => RESIDENT_PER_DATA,
-            };
-            run.check(accepted.contains(&ratio), figure);
+            run.check(RESIDENT_PER_DATA.contains(&ratio), figure);
         }
     }
     Ok(())
