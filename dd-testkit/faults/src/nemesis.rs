@@ -126,7 +126,7 @@ const PROCESS_FAULTS: [ProcessFault; 14] = [
 enum OutageKind {
     Stopped,
     Isolated,
-    /// It is replaced by an empty node, which takes most of the outage to load the data.
+    /// It is replaced by an empty node, which loads the data over a slow link.
     Loading,
     /// It receives less than the clients write.
     Lagging,
@@ -211,7 +211,15 @@ impl Nemesis {
             OutageKind::HungDisk => self.break_disk(ProcessFault::HungDisk, node),
             OutageKind::FullDisk => self.break_disk(ProcessFault::FullDisk, node),
         }
-        sleep(OUTAGE_TIME).await;
+        let end = world.now() + OUTAGE_TIME;
+        if kind == OutageKind::Loading {
+            while world.now() < end && world.disturbance(node, world.now()).is_some() {
+                sleep(POLL_INTERVAL).await;
+            }
+            // On the slow link, a member that has loaded would turn into one that lags.
+            world.network.heal();
+        }
+        sleep(end.saturating_sub(world.now())).await;
         world.outage.set(None);
         world.log("heal");
         world.network.heal();
@@ -536,10 +544,13 @@ impl Nemesis {
     /// on some of them.
     fn unreplicated_from(&self, node: usize) -> (Duration, Duration) {
         let (world, now) = (&self.world, self.world.now());
-        if world
-            .separation_from_any(node, now - DELIVERY_TIME)
-            .is_none()
-        {
+        // A peer holds back a write until it has the writes of third nodes that came before it.
+        let is_connected = |node| {
+            world
+                .separation_from_any(node, now - DELIVERY_TIME)
+                .is_none()
+        };
+        if is_connected(node) && (0..world.size).all(is_connected) {
             return (now - REPLICATION_LAG, now - REPLICATION_LAG);
         }
         world.update_health(node);
