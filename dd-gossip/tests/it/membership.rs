@@ -764,8 +764,8 @@ fn a_node_that_starts_without_its_region_has_none() {
     assert_eq!(region(&members), None);
 }
 
-#[test]
-fn new_nodes_on_one_side_of_a_partition_do_not_remove_the_other_side() {
+/// Cuts node 2 off from nodes 0 and 1 for two minutes, during which two new nodes join it.
+fn minority_with_new_nodes() -> Members {
     let mut members = Members::new(5, SwimTiming::default(), 1);
     members.of_nodes = Some(3);
     (0..3).for_each(|at| members.start(at, false));
@@ -785,6 +785,27 @@ fn new_nodes_on_one_side_of_a_partition_do_not_remove_the_other_side() {
     members.disconnect(0, 2);
     members.disconnect(1, 2);
     members.pass(120 * SECOND);
+    members
+}
+
+#[test]
+fn a_partition_that_heals_link_by_link_removes_no_member() {
+    let mut members = minority_with_new_nodes();
+    members.silent.clear();
+    members.disconnect(0, 1);
+    members.pass(20 * SECOND);
+    members.connect(0, 2);
+    for _ in 0..300 {
+        members.pass(SECOND / 10);
+        let states = states(&members, 2);
+        assert!(states.iter().all(|state| state.is_member()), "{states:?}");
+    }
+    assert_eq!(members.state(2, 0), Some(MemberState::Up));
+}
+
+#[test]
+fn new_nodes_on_one_side_of_a_partition_do_not_remove_the_other_side() {
+    let members = minority_with_new_nodes();
     for lost in [0, 1] {
         assert_eq!(members.state(2, lost), Some(MemberState::Down));
     }

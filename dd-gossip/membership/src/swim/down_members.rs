@@ -81,49 +81,51 @@ impl Swim {
             return Vec::new();
         }
         // The local node has been up since time zero, because the clock starts with this process.
+        // Check connections too, because an unresponsive node still appears to be up for a while.
         let since = |node: &NodeId| match *node == self.local {
             true => Some(Time::ZERO),
             false => self.connected.get(node).copied(),
         };
-        let running = members().filter(|(.., state)| state.is_alive());
-        let mut since: Vec<Time> = running.filter_map(|(node, ..)| since(node)).collect();
-        since.sort_unstable();
-        let last = since.get(nodes.map_or(0, |nodes| nodes - 1));
-        let Some(last) = last else { return Vec::new() };
-        let earliest = match holds!("replacement-needs-uptime") {
-            true => *last + self.timing.suspect * MIN_UPTIME_FACTOR,
-            false => Time::ZERO,
+        let mut running: Vec<(Time, &NodeId)> = members()
+            .filter(|(.., state)| state.is_alive())
+            .filter_map(|(node, ..)| Some((since(node)?, node)))
+            .collect();
+        running.sort_unstable();
+        let Some((complete_since, _)) = running.get(nodes.map_or(0, |nodes| nodes - 1)) else {
+            return Vec::new();
         };
         let all = members().count();
         let first = members().map(|(node, ..)| node).min();
         let has_first =
             first.is_some_and(|first| !self.replacement.down_members.contains_key(first));
-        // Require a majority of the members that `node` knew. Newer members don't count, because
-        // they may have joined the minority side of a partition, even before its connections timed
-        // out.
-        let majority_remains = |node: &&NodeId| {
-            self.replacement
-                .known_members
-                .get(*node)
-                .is_some_and(|before| {
-                    // Check connections, because an unresponsive node still appears to be up for a
-                    // while.
-                    let is_connected =
-                        |node: &&NodeId| **node == self.local || self.connected.contains_key(*node);
-                    2 * before.iter().filter(is_connected).count() > before.len()
-                })
+        if 2 * up < all || 2 * up == all && !has_first {
+            return Vec::new();
+        }
+        let replaced_at = |node: &NodeId| {
+            // Require a majority of the members that `node` knew. Newer members don't count,
+            // because they may have joined the minority side of a partition. The majority needs the
+            // same uptime, or that side would remove the other as soon as the first link heals.
+            let known = self.replacement.known_members.get(node)?;
+            let (majority_since, _) = running
+                .iter()
+                .filter(|(_, member)| known.contains(*member))
+                .nth(known.len() / 2)?;
+            let since = match holds!("replacement-needs-lasting-majority") {
+                true => complete_since.max(majority_since),
+                false => complete_since,
+            };
+            let earliest = match holds!("replacement-needs-uptime") {
+                true => *since + self.timing.suspect * MIN_UPTIME_FACTOR,
+                false => Time::ZERO,
+            };
+            Some((self.replaced_at(node)?.max(earliest), node.clone()))
         };
-        let down_members = self
-            .replacement
+        self.replacement
             .down_members
             .keys()
-            .filter(majority_remains);
-        let down_members =
-            down_members.filter(|node| !self.replacement.surplus.exempt.contains(*node));
-        let down_members = down_members.filter(|_| 2 * up > all || 2 * up == all && has_first);
-        let replaced_at =
-            |node: &NodeId| Some((self.replaced_at(node)?.max(earliest), node.clone()));
-        down_members.filter_map(replaced_at).collect()
+            .filter(|node| !self.replacement.surplus.exempt.contains(*node))
+            .filter_map(replaced_at)
+            .collect()
     }
 
     /// Periodically logs members that have been down for a long time, so that an operator can
