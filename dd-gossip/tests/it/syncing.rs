@@ -181,6 +181,21 @@ fn the_flag_clears_when_the_missing_events_are_lost_for_good() {
 }
 
 #[test]
+fn the_flag_clears_if_the_lost_sender_returns_as_a_lower_incarnation() {
+    let names = ["a", "b", "c"];
+    let mut net = partitioned(&names);
+    interrupt_sync(&mut net);
+    net.put(Replica::new(restarted("a", 0, &names), net.now));
+    net.connect("a", "b");
+    net.run_millis(60_000);
+    assert!(syncing(&mut net, "b").0, "c may have the rest");
+    net.connect("a", "c");
+    net.connect("b", "c");
+    net.run_millis(60_000);
+    assert_eq!(names.map(|name| syncing(&mut net, name).0), [false; 3]);
+}
+
+#[test]
 fn the_flag_clears_on_a_lone_node_once_the_sender_is_removed() {
     let mut net = partitioned(&["a", "b"]);
     interrupt_sync(&mut net);

@@ -9,8 +9,9 @@ use parking_lot::Mutex;
 /// The workloads whose default seeds run twice, to check that a seed replays identically.
 const REPLAYED: [&str; 4] = ["sessions", "pub/sub", "throttle", "presence"];
 
-/// Seeds that reach the checks which the first seed of each workload happens to miss.
-const EXTRA_SEEDS: [u64; 1] = [52];
+/// Seeds that reach the checks which the first seed of each workload happens to miss, and rare
+/// faults: a sender that is wiped after its clock was ahead, and a long partition with new nodes.
+const EXTRA_SEEDS: [u64; 3] = [52, 943_511, 944_383];
 
 fn seeds() -> Vec<u64> {
     let Ok(range) = std::env::var("FAULT_SEEDS") else {

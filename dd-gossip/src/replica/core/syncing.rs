@@ -3,7 +3,7 @@
 //! The events of a sync do not arrive in causal order. An event is *unsettled* while events that it
 //! depends on may still be missing, and the flag is set while there are any unsettled events.
 
-use crdt_core::{Context, Dot};
+use crdt_core::{Context, Dot, ReplicaId, holds};
 
 use crate::NodeId;
 use crate::config::Config;
@@ -74,6 +74,9 @@ impl Syncing {
     /// them which events may be missing their causal dependencies.
     pub(crate) fn publish(&mut self, config: &Config, here: &Context, peers: &mut Peers) {
         self.unsettled.prune(here, config.replica);
+        self.unsettled
+            .0
+            .retain(|origin, _| !is_final_without_seal(*origin, config, here, peers));
         if self.unsettled == self.published {
             return;
         }
@@ -132,4 +135,27 @@ impl Core {
     pub(crate) fn syncing(&self) -> (bool, u64) {
         (self.syncing.is_on(), self.syncing.started)
     }
+}
+
+/// Returns true if `origin` has ended but can't be sealed, and no member has more to deliver.
+///
+/// A node that lost its data directory after its clock was ahead restarts as a lower incarnation. A
+/// seal for the old one would cover the running one too.
+fn is_final_without_seal(
+    origin: ReplicaId,
+    config: &Config,
+    here: &Context,
+    peers: &Peers,
+) -> bool {
+    let processes = || peers.processes().filter(|process| !process.is_reader());
+    let has_lower_successor = processes()
+        .map(|process| process.replica)
+        .chain([config.replica])
+        .any(|running| running.node() == origin.node() && running < origin);
+    has_lower_successor
+        && !peers.any_member_absent()
+        && processes().all(|process| {
+            process.reported.get(origin) == here.get(origin) && process.reported.is_subset(here)
+        })
+        && holds!("unsealable-origin-settles")
 }

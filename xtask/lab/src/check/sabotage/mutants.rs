@@ -135,6 +135,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("absent-member-keeps-deadlines", "while a member is absent, expired values keep their deadline", Deadlines),
     rule("absent-member-keeps-its-expired-values", "expired values that an absent member has are kept", Machines),
     rule("pressure-skips-absent-members", "a node that is short of memory keeps no garbage for absent members", Test("dd-gossip", "expired_keys_stop_waiting_for_an_absent_member")),
+    rule("unsealable-origin-settles", "`syncing` ends although the lost sender can't be sealed", Test("dd-gossip", "the_flag_clears_if_the_lost_sender_returns_as_a_lower_incarnation")),
     rule("tombstones-have-a-budget", "tombstones beyond a share of the memory limit stop waiting for members", Test("dd-gossip", "tombstones_above_their_budget_stop_waiting_but_the_newer_half_stays")),
     rule("transactions-share-the-budget", "transaction records count towards the budget of tombstones", Test("dd-gossip", "transaction_records_above_the_budget_stop_waiting_for_a_lagging_member")),
     rule("restarts-do-not-prolong-the-barrier", "a lagging member that keeps restarting does not stop expiry", Test("dd-gossip", "a_lagging_member_that_keeps_reconnecting_does_not_stop_expiry")),
