@@ -79,6 +79,7 @@ pub mod limits {
 
     pub use crate::budgets::MAX_UNITS;
     pub use crate::config::{MAX_KEY, MAX_PART, MAX_TRANSACTIONS, MIN_CHUNK};
+    pub use crate::replica::core::intake::COPY_PER_EVENT;
     pub use crate::replica::core::peer::push::MAX_UNACKNOWLEDGED;
     pub use crate::replica::{
         MAX_BARRIERS, MAX_EVENTS, MAX_FAMILIES, MAX_FAMILY, MAX_IDLE, MAX_IDLE_FAMILIES,

@@ -24,6 +24,8 @@ const ASIDE_PREFIX: &str = "aside-";
 const SYNC_INTERVAL_BYTES: u64 = 8 * 1024 * 1024;
 /// Compaction starts once the log exceeds both this many bytes and half the base snapshot's size.
 const MIN_LOG_SIZE: u64 = 16 * 1024 * 1024;
+/// A postponed compaction starts anyway at this multiple of the file length at which it was due.
+const MAX_POSTPONED_GROWTH: u64 = 3;
 
 /// A store's data files. All I/O is blocking.
 #[derive(Debug)]
@@ -47,7 +49,7 @@ pub struct DiskLog<F> {
     to_set_aside: Vec<String>,
     /// Whether the next commit compacts the file regardless of its size.
     is_compaction_requested: bool,
-    /// Whether the size of the log is ignored when deciding to compact.
+    /// Whether the log may grow beyond its usual size before it is compacted.
     is_compaction_postponed: bool,
     /// The number of files that this log has completed.
     files_written: u64,
@@ -441,8 +443,8 @@ impl<F: Storage> DiskLog<F> {
         self.is_compaction_requested = true;
     }
 
-    /// Sets whether commits are appended even if the log has outgrown its snapshot. A
-    /// [requested](Self::request_compaction) compaction still runs.
+    /// Sets whether commits are appended even if the log has outgrown its snapshot, until the file
+    /// has tripled in size. A [requested](Self::request_compaction) compaction still runs.
     pub fn postpone_compaction(&mut self, is_postponed: bool) {
         self.is_compaction_postponed = is_postponed;
     }
@@ -524,7 +526,11 @@ impl<F: Storage> DiskLog<F> {
             return Ok(self.kept());
         }
         let length = current.length;
-        if !is_requested && (length <= current.compact_at || self.is_compaction_postponed) {
+        let max_length = match self.is_compaction_postponed {
+            true => current.compact_at.saturating_mul(MAX_POSTPONED_GROWTH),
+            false => current.compact_at,
+        };
+        if !is_requested && length <= max_length {
             return append(&mut self.files, current, &mut snapshot, self.max_record);
         }
         let error = match self.write_snapshot_file(snapshot, source) {

@@ -143,14 +143,6 @@ impl KeySpace {
         large.then(|| self.publish_stale_view())
     }
 
-    /// Like `publish_stale_view`, but only if applying a message of size `bytes` would [block
-    /// readers for too long](StaleViews::is_wanted).
-    pub(crate) fn publish_stale_view_for(&self, bytes: usize) -> Option<StaleViewGuard> {
-        self.stale_views
-            .is_wanted(bytes)
-            .then(|| self.publish_stale_view())
-    }
-
     pub(crate) fn store(&self) -> &DotStore {
         &self.store
     }

@@ -78,8 +78,16 @@ impl Replica {
 
     /// Sets the memory in bytes that the replica must stay below. If a second copy of the data may
     /// not fit, reconciliations and large syncs are applied without a [stale view](Self::stale_views).
+    /// A scrub is skipped if writes make its snapshot too large.
     pub fn set_memory_ceiling(&mut self, ceiling: Option<u64>) {
         self.core.set_memory_ceiling(ceiling);
+    }
+
+    /// Sets whether the [memory ceiling](Self::set_memory_ceiling) may hold up replication. If so,
+    /// the replica [abandons its transfers](Self::abandon_transfers) before it applies so many
+    /// events in one step that their snapshots may not fit. Off by default.
+    pub fn set_strict_ceiling(&mut self, is_strict: bool) {
+        self.core.set_strict_ceiling(is_strict);
     }
 
     /// Starts or stops ignoring the frames that carry events. Peers treat them as lost, and their
@@ -118,6 +126,13 @@ impl Replica {
     /// Returns the number of values in all [staged transfers](Self::staged_bytes).
     pub fn staged_values(&self) -> u64 {
         self.core.staged_values()
+    }
+
+    /// Estimates the most events that one [staged transfer](Self::staged_bytes) will apply. This
+    /// includes the deletes whose tombstones the sender has collected. Returns `u64::MAX` for a
+    /// long transfer whose sender has not reported its context yet.
+    pub fn staged_events(&self) -> u64 {
+        self.core.staged_events()
     }
 
     /// Discards the [staged transfer](Self::staged_bytes) from `node` because it does not fit in

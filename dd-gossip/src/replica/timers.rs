@@ -33,7 +33,7 @@ impl Replica {
             maintenance.handle_seal_timeout(core, now);
             expiry.delete_expired(core, quorum, now);
         }
-        maintenance.handle_scrub_timeout(core, now);
+        maintenance.handle_scrub_timeout(core, now, expiry.heap_bytes());
         maintenance.handle_gc_timeout(core, now, expiry.is_under_pressure());
         core.publish_syncing();
     }

@@ -509,6 +509,7 @@ impl OutgoingSync {
         };
         Some(next.unwrap_or_else(|| {
             self.ended = true;
+            self.snapshot = self.snapshot.without_values();
             let store = &self.snapshot.store;
             Message::End {
                 floor: floor_within_context(store),

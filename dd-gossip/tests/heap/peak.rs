@@ -76,9 +76,8 @@ fn fill(replica: &mut Replica, step: usize) {
     replica.forget_changes();
 }
 
-/// Deletes a key on `a` and collects the tombstone, then lets `b` catch up. Returns the peak heap
-/// usage during the catch-up.
-fn reconcile(a: &mut Replica, b: &mut Replica) -> u64 {
+/// Deletes a key on `a`, collects the tombstone and connects `b`. Returns the time.
+fn connect_after_delete(a: &mut Replica, b: &mut Replica) -> Time {
     let mut now = Time::ZERO;
     assert_eq!(a.delete(now, b"key:00000000"), Ok(true));
     while a.status().records > 0 {
@@ -87,14 +86,22 @@ fn reconcile(a: &mut Replica, b: &mut Replica) -> u64 {
     }
     a.handle_connected(now, &node("b"));
     b.handle_connected(now, &node("a"));
-    let carry = |from: &mut Replica, to: &mut Replica| {
-        let frame = from.poll_transmit(now, to.node());
-        let handled = frame.map(|frame| to.handle_frame(now, from.node(), &frame));
-        handled
-            .inspect(|handled| assert_eq!(*handled, Ok(())))
-            .is_some()
-    };
-    let ((), peak) = peak_during(|| while carry(a, b) | carry(b, a) {});
+    now
+}
+
+/// Delivers one frame, and returns whether there was any.
+fn carry(now: Time, from: &mut Replica, to: &mut Replica) -> bool {
+    let frame = from.poll_transmit(now, to.node());
+    let handled = frame.map(|frame| to.handle_frame(now, from.node(), &frame));
+    handled
+        .inspect(|handled| assert_eq!(*handled, Ok(())))
+        .is_some()
+}
+
+/// Lets `b` catch up with `a` by reconciliation. Returns the peak heap usage during the catch-up.
+fn reconcile(a: &mut Replica, b: &mut Replica) -> u64 {
+    let now = connect_after_delete(a, b);
+    let ((), peak) = peak_during(|| while carry(now, a, b) | carry(now, b, a) {});
     assert_eq!(b.counts().comparisons_received, 1);
     assert_eq!(a.status().fingerprint, b.status().fingerprint);
     peak
@@ -117,6 +124,23 @@ fn scattered_changes_do_not_copy_a_store_that_fills_half_of_the_ceiling() {
     b.set_memory_ceiling(Some(2 * b.data_bytes()));
     fill(&mut a, 7);
     assert_below(reconcile(&mut a, &mut b), 50, &b);
+}
+
+#[test]
+fn writes_during_an_incoming_reconciliation_do_not_copy_the_store() {
+    let _turn = exclusive();
+    let mut a = alone();
+    fill(&mut a, 1);
+    // Scattered live events make the sender compare ranges instead of listing them.
+    fill(&mut a, 3);
+    let mut b = Replica::restore(config("b"), a.state(), Time::ZERO);
+    let now = connect_after_delete(&mut a, &mut b);
+    while b.counts().ranges_compared == 0 {
+        assert!(carry(now, &mut a, &mut b) | carry(now, &mut b, &mut a));
+    }
+    assert!(b.staged_bytes().is_some() && !b.is_sending());
+    let ((), peak) = peak_during(|| fill(&mut b, 11));
+    assert_below(peak, 50, &b);
 }
 
 /// Returns a replica whose keys all have a tombstone, and its data file. If `is_in_log` is set, the

@@ -379,9 +379,17 @@ fn a_postponed_compaction_runs_later() {
     };
     assert_eq!(commit(&mut log), 1);
     log.postpone_compaction(true);
-    assert!((0..50).all(|_| commit(&mut log) == 1));
+    let due_at = log.size() + 200;
+    while log.size() < 2 * due_at {
+        assert_eq!(commit(&mut log), 1);
+    }
     log.postpone_compaction(false);
     assert_eq!(commit(&mut log), 2);
+    log.postpone_compaction(true);
+    assert!(
+        (0..50).any(|_| commit(&mut log) == 3),
+        "the delay is bounded"
+    );
 }
 
 /// Once a commit returns, its state is durable, even if writing the snapshot fails. The new file

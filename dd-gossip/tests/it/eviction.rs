@@ -284,3 +284,21 @@ fn a_lower_target_evicts_without_a_write() {
     net.run_millis(10 * SECOND);
     assert!((LIMIT * 35 / 100..LIMIT * 46 / 100).contains(&net["a"].data_bytes()));
 }
+
+#[test]
+fn a_cache_shrinks_to_a_lowered_target_in_short_steps() {
+    let mut net = cluster(&["a"]);
+    fill(&mut net, 1500, 100);
+    let step = |net: &mut Net| {
+        let (now, before) = (net.now, net["a"].counts().keys_evicted);
+        net["a"].handle_timeout(now);
+        net["a"].counts().keys_evicted - before
+    };
+    enable(&mut net, "a", "c:");
+    assert!(step(&mut net) > 200, "the normal target is urgent");
+    net.run_millis(10 * SECOND);
+    net["a"].set_eviction_target(30);
+    assert!((1..=64).contains(&step(&mut net)));
+    net.run_millis(10 * SECOND);
+    assert!(net["a"].data_bytes() < LIMIT * 35 / 100);
+}

@@ -49,10 +49,17 @@ fn expired_keys_and_tombstones_stay_during_a_pause() {
 }
 
 #[test]
-fn replica_is_sending_until_the_last_frame_of_a_transfer() {
+fn replica_is_sending_until_the_last_message_of_a_transfer_is_encoded() {
     let mut net = Net::mesh(&["a", "b"]);
     net.pause_link("a", "b");
+    set(&mut net, "a", "single", 100_000, None);
+    net.run_millis(100);
+    while let Some(frame) = net.poll("a", "b") {
+        assert!(!net["a"].is_sending(), "an encoded push keeps no snapshot");
+        net.deliver("a", "b", &frame);
+    }
     set(&mut net, "a", "large", 1_000_000, None);
+    set(&mut net, "a", "larger", 2_000_000, None);
     net.run_millis(100);
     assert!(!net["a"].is_sending());
     while !net["a"].is_sending() {

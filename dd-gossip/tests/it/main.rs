@@ -41,6 +41,7 @@ mod sealing;
 mod sick_members;
 mod situations;
 mod slices;
+mod snapshot_memory;
 mod support;
 mod surplus;
 mod sync;

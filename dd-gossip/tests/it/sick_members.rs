@@ -75,6 +75,23 @@ fn a_burst_of_deletes_is_collected_although_nothing_follows_it() {
 }
 
 #[test]
+fn collection_keeps_up_with_one_step_per_batch_of_deletes() {
+    const BATCH: usize = 500;
+    let mut net = cluster(&["a"]);
+    for batch in 0..40 {
+        for n in 0..BATCH {
+            let key = format!("job:{n}:{batch}");
+            set(&mut net, "a", &key, 100, None);
+            net.delete("a", &key);
+        }
+        net.now = net.now + Duration::from_millis(100);
+        let now = net.now;
+        net["a"].handle_timeout(now);
+        assert!(tombstones(&mut net) < 15 * BATCH, "after batch {batch}");
+    }
+}
+
+#[test]
 fn transaction_records_above_the_budget_stop_waiting_for_a_lagging_member() {
     const BUDGET: u64 = 500_000;
     let mut net = cluster(&THREE);
@@ -226,6 +243,64 @@ fn a_member_that_answers_no_request_does_not_hold_up_a_lost_push() {
     net["a"].pause_intake(now, false);
     net.run_millis(300);
     assert!(stores(&net, "a", "cause") && stores(&net, "a", "effect"));
+}
+
+/// Lets a request the `count` writes of c that only b has too, and loses what a sends c afterwards.
+/// Returns the request.
+fn request_from_c(net: &mut Net, count: usize) -> Sent {
+    net.disconnect("a", "c");
+    net.pause_link("b", "a");
+    set(net, "c", "deleted", 100, None);
+    net.delete("c", "deleted");
+    for n in 0..count {
+        set(net, "c", &format!("cause:{n}"), 4000, None);
+    }
+    net.run_millis(SECOND);
+    net.connect("a", "c");
+    loop {
+        let sent = net.deliver_one().expect("a sends a request");
+        if sent.from == node("a") && sent.to == node("c") && net["c"].is_sending() {
+            net.pause_link("a", "c");
+            net.pause_link("c", "a");
+            net.release("b", "a");
+            return sent;
+        }
+    }
+}
+
+/// Delivers the frames from c to a, up to and including one with data, and lets 100 ms pass.
+fn trickle_from_c(net: &mut Net) {
+    loop {
+        let frame = net.poll("c", "a").expect("c has more data");
+        net.deliver("c", "a", &frame);
+        if craft::kind(&frame) == craft::DATA {
+            return net.run_millis(100);
+        }
+    }
+}
+
+#[test]
+fn a_reconciliation_that_keeps_restarting_does_not_hold_up_other_writers() {
+    let mut net = cluster(&THREE);
+    press(&mut net, "c");
+    let request = request_from_c(&mut net, 100);
+    set(&mut net, "b", "effect", 100, None);
+    for _ in 0..6 {
+        net.deliver("a", "c", &request.frame);
+        trickle_from_c(&mut net);
+    }
+    assert!(stores(&net, "a", "effect"));
+}
+
+#[test]
+fn a_sync_that_stalls_later_does_not_hold_up_other_writers() {
+    let mut net = cluster(&THREE);
+    request_from_c(&mut net, 500);
+    set(&mut net, "b", "effect", 100, None);
+    (0..6).for_each(|_| trickle_from_c(&mut net));
+    assert!(!stores(&net, "a", "effect"), "c was still sending");
+    net.run_millis(410);
+    assert!(stores(&net, "a", "effect"));
 }
 
 #[test]

@@ -28,6 +28,7 @@ impl Driver {
             .update_memory_policy(now, replica, is_disk_sick, snapshots);
         replica.set_disk_sick(now, is_disk_sick);
         replica.set_memory_ceiling(policy.room_for_data);
+        replica.set_strict_ceiling(!self.store.memory.has_default_ceiling());
         replica.set_memory_pressure(now, policy.is_under_pressure);
         replica.set_idle(policy.is_idle);
         replica.set_tombstone_budget(policy.tombstone_budget);

@@ -3,6 +3,7 @@
 mod memory;
 mod pacing;
 mod repair;
+mod send_budget;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::{Future, poll_fn};
@@ -21,9 +22,9 @@ use tokio::time::{Instant, Sleep, sleep_until, timeout, timeout_at};
 
 use crate::cluster::dial_failure::DialFailure;
 use crate::cluster::network::{NetworkEvent, NetworkHandle};
-use crate::config::CHUNK_SIZE;
-use crate::driver::pacing::{MAX_EVENTS_PER_TICK, PULSE_INTERVAL, Pacer};
+use crate::driver::pacing::{PULSE_INTERVAL, Pacer};
 use crate::driver::repair::Repairs;
+use crate::driver::send_budget::SendBudget;
 use crate::error::StopError;
 use crate::key::text::{key_in_words, key_text};
 use crate::state::conflicts::has_type_conflict;
@@ -36,15 +37,6 @@ const MAX_INPUTS_PER_TICK: usize = 64;
 /// Maximum number of frame bytes to process per tick. The frame that crosses the limit is still
 /// processed.
 const MAX_BYTES_PER_TICK: usize = 64 * 1024;
-/// Bytes charged to the tick's send budget for a frame shorter than `CHUNK_SIZE`. The charge is
-/// high because the replica may have visited thousands of tree nodes to build the frame.
-const SHORT_FRAME_COST: usize = 4 * 1024;
-/// Bytes charged to the tick's send budget for a full-size frame. The charge is low because the
-/// frame is sliced from an existing message.
-const FULL_FRAME_COST: usize = 1024;
-/// Extra send budget, in bytes, per event that clients wrote since the previous tick. Without it,
-/// busy clients would write faster than we send, and a peer that is catching up would never finish.
-const BYTES_PER_WRITTEN_EVENT: usize = 256;
 /// Deadlines this close are busy-waited, because runtime timers can fire up to a millisecond late.
 const BUSY_WAIT_THRESHOLD: Duration = Duration::from_micros(100);
 /// How long shutdown waits for silent peers once another peer has all our writes.
@@ -80,8 +72,7 @@ pub(crate) struct Driver {
     paced: ReplicaId,
     /// When to next wake the writers that are waiting because of backpressure.
     pulse_at: Time,
-    /// The weight that this replica had written when frames were last sent.
-    transmitted: u64,
+    send_budget: SendBudget,
 }
 
 /// Why the driver woke up.
@@ -143,7 +134,7 @@ impl Driver {
             repairs: Repairs::default(),
             pacer: Pacer::default(),
             pulse_at: Time::ZERO,
-            transmitted: 0,
+            send_budget: SendBudget::default(),
         }
     }
 
@@ -403,17 +394,20 @@ impl Driver {
         let replica = self.store.replica.read();
         let ready = replica.ready_peers().filter(is_writable);
         let mut ready: VecDeque<NodeId> = ready.cloned().collect();
+        let received = replica.counts().events_received;
         drop(replica);
         // Resume where the previous tick stopped.
         if let Some(next) = self.next.take() {
             let before = ready.partition_point(|peer| *peer < next);
             ready.rotate_left(before);
         }
-        let before = std::mem::replace(&mut self.transmitted, self.store.backpressure.written());
-        let written = self.transmitted.saturating_sub(before);
-        let (mut bytes, written) = (0, written.min(MAX_EVENTS_PER_TICK) as usize);
+        self.send_budget.refill(
+            self.store.backpressure.written(),
+            received,
+            self.store.memory.hurries_transfers(),
+        );
         while let Some(peer) = ready.pop_front() {
-            if bytes >= MAX_BYTES_PER_TICK + written * BYTES_PER_WRITTEN_EVENT {
+            if self.send_budget.is_spent() {
                 self.next = Some(peer);
                 return true;
             }
@@ -425,11 +419,7 @@ impl Driver {
             let frame = replica.poll_transmit(now, &peer);
             drop(replica);
             let Some(frame) = frame else { continue };
-            bytes += if frame.len() < CHUNK_SIZE {
-                SHORT_FRAME_COST
-            } else {
-                FULL_FRAME_COST
-            };
+            self.send_budget.charge(&frame);
             if self.send(&peer, frame) {
                 ready.push_back(peer);
             }

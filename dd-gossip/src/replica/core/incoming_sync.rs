@@ -166,7 +166,7 @@ impl Core {
             .catch_up
             .incoming
             .bytes_completed_by(data);
-        let _view_guard = self.keys.publish_stale_view_for(bytes);
+        let _view_guard = self.publish_stale_view_for(bytes);
         let here = self.keys.context().clone();
         let process = self.peers.process_mut(node)?;
         let (from, incoming) = ((process.replica, &here), &mut process.catch_up.incoming);
@@ -237,11 +237,13 @@ impl Core {
                     return Ok(());
                 }
                 self.validator().check_context(&context)?;
-                let view = self.keys.snapshot();
                 // The comparison may scan many events, so let readers use a stale view.
                 let _view_guard = self.keys.publish_stale_view();
                 let process = self.peers.process_mut(node)?;
-                let answer = process.catch_up.incoming.compare(|| view, context, &ranges);
+                let answer = process
+                    .catch_up
+                    .incoming
+                    .compare(self.keys.store(), context, &ranges);
                 if let Some((number, bits)) = answer {
                     process
                         .control
@@ -285,7 +287,7 @@ impl Core {
         if !self.peers.awaits_end_of_sync(node) {
             self.apply_deferred(now, node)?;
         }
-        self.apply_due_pushes(now)
+        self.apply_due_pushes(now, upper)
     }
 
     /// Applies the buffered data of a sync from `node` in one step.
@@ -339,6 +341,10 @@ impl Core {
         self.validator()
             .check_atomic_groups(rest.atomic_group_count())?;
         let was_staged = !rest.is_empty() || end.comparison.is_some();
+        if was_staged {
+            let events = context.difference(self.keys.context()).len();
+            self.make_room_for_step(events, upper.heap_bytes);
+        }
         let view_guard = (!rest.is_empty())
             .then(|| self.publish_stale_view_if_room(rest.bytes(), upper.heap_bytes));
         self.apply_deferred(now, node)?;
@@ -425,13 +431,22 @@ impl Core {
     }
 
     /// Applies buffered pushes whose dependencies are met, until none is left that can be applied.
-    fn apply_due_pushes(&mut self, now: Time) -> Result<(), FrameError> {
+    fn apply_due_pushes(&mut self, now: Time, upper: UpperLayers) -> Result<(), FrameError> {
         let nodes: Vec<NodeId> = self
             .peers
             .marked(Mark::BufferedPush)
             .iter()
             .cloned()
             .collect();
+        let mut events = 0;
+        let mut apply = |core: &mut Self, pushes: &[(NodeId, BufferedPush)]| {
+            events += pushes
+                .iter()
+                .map(|(_, push)| push.path_count())
+                .sum::<u64>();
+            core.make_room_for_step(events, upper.heap_bytes);
+            core.apply_pushes(now, pushes)
+        };
         let mut progress = true;
         while std::mem::take(&mut progress) {
             for node in &nodes {
@@ -440,7 +455,7 @@ impl Core {
                         self.restart_sync(now, node)?;
                         break;
                     }
-                    self.apply_pushes(now, &[(node.clone(), held)])?;
+                    apply(self, &[(node.clone(), held)])?;
                     progress = true;
                 }
             }
@@ -450,7 +465,7 @@ impl Core {
                     .take_entangled_pushes(&nodes, self.keys.context());
                 progress = !pushes.is_empty();
                 if progress {
-                    self.apply_pushes(now, &pushes)?;
+                    apply(self, &pushes)?;
                 }
             }
         }
@@ -470,7 +485,7 @@ impl Core {
         pushes: &[(NodeId, BufferedPush)],
     ) -> Result<(), FrameError> {
         let _view_guard = match pushes {
-            [(_, only)] if only.units.len() == 1 => self.keys.publish_stale_view_for(only.bytes),
+            [(_, only)] if only.units.len() == 1 => self.publish_stale_view_for(only.bytes),
             // Readers use a snapshot while a slow unit is being applied, and any of these units may
             // be slow. Publish the snapshot before the first unit, because one taken between units
             // would expose a partly applied push.

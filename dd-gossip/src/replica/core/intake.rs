@@ -1,12 +1,16 @@
 //! Lets the driver limit the memory that incoming data and snapshots take.
 //!
-//! The replica can't measure the process, so the driver decides when to act.
+//! The replica can't measure the process, so the driver decides when to act. The exceptions are
+//! long steps and the scrub, for which the replica estimates what a snapshot would cost.
 
 use std::time::Duration;
+
+use crdt_core::holds;
 
 use crate::keyspace::stale_view::StaleViewGuard;
 use crate::replica::core::Core;
 use crate::replica::core::peer::control_queue::ControlFrame;
+use crate::replica::core::pushes::MAX_PUSH_EVENTS;
 use crate::sync::packed::PackedUnits;
 use crate::sync::sender::OutgoingSync;
 use crate::{NodeId, Time};
@@ -15,6 +19,11 @@ use crate::{NodeId, Time};
 /// two pauses.
 pub(crate) const REMOVAL_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
+/// Bytes that one event may copy from a snapshot, apart from a large value: one block of the tree.
+pub const COPY_PER_EVENT: u64 = 8 * 1024;
+/// Bytes that a small event takes in a message.
+const ENCODED_EVENT_BYTES: usize = 16;
+
 /// The driver's restrictions on incoming data and on removals.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Intake {
@@ -22,6 +31,8 @@ pub(crate) struct Intake {
     are_removals_paused: bool,
     /// The memory that the process must stay below, in bytes.
     ceiling: Option<u64>,
+    /// Whether transfers are abandoned to stay below `ceiling`.
+    is_ceiling_strict: bool,
 }
 
 impl Intake {
@@ -38,6 +49,11 @@ impl Core {
     /// Implements [`Replica::set_memory_ceiling`](crate::Replica::set_memory_ceiling).
     pub(crate) fn set_memory_ceiling(&mut self, ceiling: Option<u64>) {
         self.intake.ceiling = ceiling;
+    }
+
+    /// Implements [`Replica::set_strict_ceiling`](crate::Replica::set_strict_ceiling).
+    pub(crate) fn set_strict_ceiling(&mut self, is_strict: bool) {
+        self.intake.is_ceiling_strict = is_strict;
     }
 
     /// Implements [`Replica::pause_intake`](crate::Replica::pause_intake).
@@ -68,8 +84,10 @@ impl Core {
 
     /// Implements [`Replica::is_sending`](crate::Replica::is_sending).
     pub(crate) fn is_sending(&self) -> bool {
-        let mut processes = self.peers.processes();
-        processes.any(|process| process.outgoing.sync.is_some())
+        self.peers
+            .processes()
+            .filter_map(|process| process.outgoing.sync.as_ref())
+            .any(|sync| !sync.is_encoded())
     }
 
     /// Implements [`Replica::abandon_transfers`](crate::Replica::abandon_transfers).
@@ -105,6 +123,15 @@ impl Core {
         staged.map(PackedUnits::value_count).sum()
     }
 
+    /// Implements [`Replica::staged_events`](crate::Replica::staged_events).
+    pub(crate) fn staged_events(&self) -> u64 {
+        self.peers
+            .processes()
+            .map(|process| process.catch_up.incoming.staged_events(self.keys.context()))
+            .max()
+            .unwrap_or(0)
+    }
+
     /// Implements [`Replica::postpone_reconciliation`](crate::Replica::postpone_reconciliation).
     pub(crate) fn postpone_reconciliation(&mut self, now: Time, node: &NodeId, retry_at: Time) {
         self.abandon_incoming(node);
@@ -137,16 +164,48 @@ impl Core {
         staged: usize,
         index_bytes: usize,
     ) -> StaleViewGuard {
-        let data = self.keys.store().heap_bytes() + index_bytes;
-        let needed = 2 * data as u64 + staged as u64;
-        // Leave a quarter of the memory for buffers and allocator overhead.
-        match self
-            .intake
-            .ceiling
-            .is_none_or(|ceiling| needed <= ceiling / 4 * 3)
-        {
+        match self.has_room_for_snapshot(u64::MAX, staged, index_bytes) {
             true => self.keys.publish_stale_view(),
             false => self.keys.stale_views().withhold(),
         }
+    }
+
+    /// Publishes a stale view while a message of `bytes` is applied, if readers need one and there
+    /// is enough memory.
+    pub(super) fn publish_stale_view_for(&self, bytes: usize) -> Option<StaleViewGuard> {
+        let events = (bytes / ENCODED_EVENT_BYTES) as u64;
+        (self.keys.stale_views().is_wanted(bytes) && self.has_room_for_snapshot(events, 0, 0))
+            .then(|| self.keys.publish_stale_view())
+    }
+
+    /// Abandons the transfers to peers if their snapshots may not fit once `events` have been
+    /// applied in one step. The driver's thresholds only leave room for a step the size of a push.
+    pub(super) fn make_room_for_step(&mut self, events: u64, index_bytes: usize) {
+        if self.intake.is_ceiling_strict
+            && events > MAX_PUSH_EVENTS
+            && !self.has_room_for_snapshot(events, 0, index_bytes)
+            && holds!("long-step-abandons-transfers")
+        {
+            for peer in self.abandon_transfers() {
+                tracing::warn!(node = %self.config.node, %peer, events, "not enough memory to keep a \
+                    snapshot for this peer while applying a backlog: it asks again");
+            }
+        }
+    }
+
+    /// Returns whether there is room for the blocks that `events` may copy from a snapshot, next to
+    /// `extra` bytes of deltas or large values and `index_bytes` of indexes.
+    pub(crate) fn has_room_for_snapshot(
+        &self,
+        events: u64,
+        extra: usize,
+        index_bytes: usize,
+    ) -> bool {
+        let data = (self.keys.store().heap_bytes() + index_bytes) as u64;
+        let needed = data + data.min(events.saturating_mul(COPY_PER_EVENT)) + extra as u64;
+        // Leave a quarter of the memory for buffers and allocator overhead.
+        self.intake
+            .ceiling
+            .is_none_or(|ceiling| needed <= ceiling / 4 * 3)
     }
 }

@@ -12,7 +12,7 @@ pub(super) mod events;
 pub(super) mod health;
 pub(super) mod inbound;
 pub(super) mod incoming_sync;
-pub(super) mod intake;
+pub(crate) mod intake;
 pub(super) mod lag;
 pub(super) mod members;
 pub(super) mod outbound;

@@ -7,6 +7,7 @@ use crate::replica::core::peer::Process;
 use crate::replica::core::peer::control_queue::ControlFrame;
 use crate::replica::core::peers::Peers;
 use crate::replica::core::pushes::MAX_PUSH_EVENTS;
+use crate::wire::frame::SyncKind;
 use crate::{NodeId, Time};
 
 impl Process {
@@ -46,10 +47,7 @@ impl Core {
     pub(crate) fn may_request_events(&self, now: Time, node: &NodeId) -> bool {
         // Without room for the events, the peer would keep a snapshot and send much of its store
         // for nothing.
-        let is_postponed = |process: &Process| process.catch_up.retry_at.is_some();
-        let lacks_room =
-            self.intake.is_paused() || self.peers.process(node).is_some_and(is_postponed);
-        if lacks_room && holds!("full-node-requests-nothing") {
+        if self.lacks_room_for(node) && holds!("full-node-requests-nothing") {
             return false;
         }
         let resync_source = self.health.resync_source();
@@ -66,7 +64,23 @@ impl Core {
         let then = now.before(if is_urgent { timing.hold } else { timing.retry });
         let others = self.peers.values().filter(|peer| peer.node != *node);
         let mut others = others.filter_map(|peer| peer.process.as_ref());
-        !others.any(|process| process.catch_up.is_under_way(then))
+        !others.any(|Process { catch_up, .. }| {
+            // A peer that gets our answers late sends only the opening frames of a reconciliation,
+            // again for each of our repeated requests. These are no sign of progress.
+            let is_opening = catch_up.incoming.under_way() == Some(SyncKind::Reconciliation)
+                && catch_up.incoming.may_be_short()
+                && holds!("restarted-reconciliation-is-no-progress");
+            match is_urgent && is_opening {
+                true => catch_up.was_asked_since(then),
+                false => catch_up.is_under_way(then),
+            }
+        })
+    }
+
+    /// Returns true if the driver has told us to take no events from `node` for now.
+    pub(super) fn lacks_room_for(&self, node: &NodeId) -> bool {
+        let is_postponed = |process: &Process| process.catch_up.retry_at.is_some();
+        self.intake.is_paused() || self.peers.process(node).is_some_and(is_postponed)
     }
 
     /// Returns true if we follow the pushes of `node`, or have seen its context and lack no more

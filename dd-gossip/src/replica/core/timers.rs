@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crdt_core::Context;
+use crdt_core::{Context, holds};
 
 use crate::config::Config;
 use crate::replica::core::Core;
@@ -188,6 +188,16 @@ impl Core {
                 process.catch_up.deferred_at = None;
                 let is_deferred = process.catch_up.deferred;
                 process.control.add_if(is_deferred, ControlFrame::Digest);
+                // The other peer may fall silent later, and nothing else would tell us.
+                if is_deferred
+                    && self.is_close_to(node)
+                    && !self.lacks_room_for(node)
+                    && !self.may_request_events(now, node)
+                    && holds!("deferred-push-is-requested-again")
+                    && let Ok(process) = self.peers.process_mut(node)
+                {
+                    process.catch_up.deferred_at = Some(now);
+                }
             }
             Timer::Retry => {
                 process.catch_up.retry_at = None;

@@ -29,6 +29,10 @@ const DEADLINES_PERCENT: u64 = 5;
 const TOMBSTONE_BYTES: u64 = 32;
 /// Maximum number of keys evicted per step. Clients are blocked during a step.
 const EVICTION_BATCH: usize = 1024;
+/// The same while the cache only shrinks to a lowered target. That goes on for many steps, and full
+/// batches would leave too little time to replicate the deletes. Peers would then need syncs, whose
+/// snapshots take more memory than the evictions free.
+const SHRINK_BATCH: usize = 64;
 /// Number of candidates from which a victim is chosen.
 const SAMPLE_SIZE: usize = 8;
 /// Maximum number of random keys drawn for one victim. If none is a candidate, we scan instead.
@@ -241,9 +245,11 @@ impl Expiry {
     /// Returns whether [`evict`](Self::evict) has work to do.
     pub(crate) fn must_evict(&self, core: &Core) -> bool {
         // After a restart, our deadlines may be outdated, so don't evict until we have caught up.
-        if !self.can_evict() || !core.is_caught_up() {
-            return false;
-        }
+        self.can_evict() && core.is_caught_up() && self.exceeds(core, self.eviction.target_percent)
+    }
+
+    /// Returns whether the data exceeds `percent` of the limit, apart from what evictions leave.
+    fn exceeds(&self, core: &Core, percent: u64) -> bool {
         let eviction = &self.eviction;
         let deadlines = self.deadlines.hidden_bytes() as u64;
         let deadlines = deadlines.min(eviction.percent(DEADLINES_PERCENT));
@@ -253,7 +259,7 @@ impl Expiry {
             _ => 0,
         };
         let tombstones = tombstones as u64 * TOMBSTONE_BYTES;
-        self.data_bytes(core) > eviction.percent(eviction.target_percent) + deadlines + tombstones
+        self.data_bytes(core) > eviction.percent(percent) + deadlines + tombstones
     }
 
     /// Evicts a batch of keys if the data exceeds the target.
@@ -266,8 +272,11 @@ impl Expiry {
 
     fn evict_batch(&mut self, core: &mut Core, now: Time) {
         let mut scans = 0;
-        for _ in 0..EVICTION_BATCH {
-            if scans == MAX_SCANS || !self.must_evict(core) {
+        for evicted in 0..EVICTION_BATCH {
+            let yields = evicted >= SHRINK_BATCH
+                && !self.exceeds(core, DEFAULT_TARGET_PERCENT)
+                && holds!("cache-shrinks-in-short-steps");
+            if yields || scans == MAX_SCANS || !self.must_evict(core) {
                 return;
             }
             let wall = self.cluster_clock.wall(now);

@@ -4,7 +4,8 @@
 //! equal contexts must have equal fingerprints. Memory faults and bugs are detected in two ways:
 //!
 //! * *Scrubbing* incrementally recomputes the fingerprint from a snapshot, and checks that the
-//!   context contains every live event.
+//!   context contains every live event. The snapshot keeps what is overwritten meanwhile, so a pass
+//!   is skipped once that may not fit in memory.
 //! * *Comparison* happens on every digest. If a peer has the same context but a different
 //!   fingerprint, one of the two is damaged, and we consult the other peers. A member considers
 //!   itself damaged if no peer agrees with it and two agree with each other. For a read replica, a
@@ -19,12 +20,9 @@ use std::time::Duration;
 
 use crdt_core::codec::Writer;
 use crdt_core::kernel::EntryRef;
-use crdt_core::{Name, Path};
-use dd_gossip_types::rng::Rng;
+use crdt_core::{Name, Path, holds};
 
-use crate::config::Config;
 use crate::keyspace::fingerprint::Hashes;
-use crate::keyspace::key_space::KeySpace;
 use crate::keyspace::snapshot::Snapshot;
 use crate::replica::core::Core;
 use crate::replica::core::events::Event;
@@ -51,6 +49,8 @@ pub(crate) struct Scrub {
 #[derive(Clone, Debug)]
 struct ScrubPass {
     snapshot: Snapshot,
+    /// The value of [`bytes_changed`] when the snapshot was taken.
+    bytes_changed: u64,
     expected: u128,
     sum: u128,
     /// The last path hashed, after which the next step resumes.
@@ -66,20 +66,16 @@ impl Scrub {
     }
 
     /// Runs the next scrub step if it is due. Returns the outcome if that ends a pass.
-    fn handle_timeout(
-        &mut self,
-        now: Time,
-        config: &Config,
-        keys: &KeySpace,
-        rng: &mut Rng,
-    ) -> Option<Result<(), Damage>> {
+    fn handle_timeout(&mut self, now: Time, core: &mut Core) -> Option<Result<(), Damage>> {
         if now < self.due {
             return None;
         }
+        let keys = &core.keys;
         let (snapshot, expected) = (keys.snapshot(), keys.fingerprint());
         let hashes = keys.hashes();
         let new = || ScrubPass {
             snapshot,
+            bytes_changed: bytes_changed(core),
             expected,
             sum: 0,
             done: None,
@@ -87,7 +83,7 @@ impl Scrub {
         let outcome = self.pass.get_or_insert_with(new).step(&hashes);
         if outcome.is_some() {
             self.pass = None;
-            self.due = now + rng.spread(config.timing.scrub);
+            self.due = now + core.rng.spread(core.config.timing.scrub);
         } else {
             self.due = now + SCRUB_STEP_INTERVAL;
         }
@@ -96,6 +92,25 @@ impl Scrub {
 }
 
 impl ScrubPass {
+    /// Returns whether there is room for what the snapshot keeps.
+    fn fits(&self, core: &Core, index_bytes: usize) -> bool {
+        let (then, here) = (&self.snapshot.store, core.keys.store());
+        let collected = then
+            .tombstone_count()
+            .saturating_sub(here.tombstone_count());
+        // A staged transfer is applied in one step, so count it in advance.
+        let events = here
+            .context()
+            .difference(then.context())
+            .len()
+            .saturating_add(core.staged_events())
+            .saturating_add(collected as u64);
+        let bytes = (bytes_changed(core) - self.bytes_changed).min(then.heap_bytes() as u64);
+        events == 0
+            || core.has_room_for_snapshot(events, bytes as usize, index_bytes)
+            || !holds!("scrub-yields-its-snapshot")
+    }
+
     /// Hashes the next batch of events. Returns `Some` when the pass completes or finds damage.
     fn step(&mut self, hashes: &Hashes) -> Option<Result<(), Damage>> {
         let store = &self.snapshot.store;
@@ -119,13 +134,17 @@ impl ScrubPass {
 
 impl Maintenance {
     /// Runs the next scrub step if it is due, and reports the damage that it finds.
-    pub(crate) fn handle_scrub_timeout(&mut self, core: &mut Core, now: Time) {
+    /// `index_bytes` is the size of the indexes that are derived from the data.
+    pub(crate) fn handle_scrub_timeout(&mut self, core: &mut Core, now: Time, index_bytes: usize) {
+        let lacks_room = |pass: &mut ScrubPass| !pass.fits(core, index_bytes);
+        if self.scrub.pass.take_if(lacks_room).is_some() {
+            tracing::info!(node = %core.config.node, "skipping a check for corruption: with the current writes, its snapshot may not fit in memory");
+            self.scrub.due = now + core.rng.spread(core.config.timing.scrub);
+        }
         if core.health.is_damaged() {
             return;
         }
-        let outcome = self
-            .scrub
-            .handle_timeout(now, &core.config, &core.keys, &mut core.rng);
+        let outcome = self.scrub.handle_timeout(now, core);
         core.counts.scrubs += u64::from(outcome.is_some());
         if let Some(Err(damage)) = outcome {
             core.report_damage(damage);
@@ -158,10 +177,16 @@ impl Maintenance {
     }
 }
 
+/// Returns a running total of the bytes written or received. Large values that they overwrite stay
+/// in a snapshot.
+fn bytes_changed(core: &Core) -> u64 {
+    core.keys.bytes_written() + core.counts.bytes_received
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Replica, UpdateError};
+    use crate::{Config, Replica, UpdateError};
     use crdt_core::{OrSet, OrSetEdit, ReplicaId};
 
     fn replica(keys: usize) -> Replica {

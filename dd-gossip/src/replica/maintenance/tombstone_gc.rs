@@ -25,6 +25,11 @@ const GC_DELAY: Duration = Duration::from_millis(250);
 /// Work budget per step. A step blocks readers for a few tenths of a millisecond. See
 /// [`DotStore::collect_some_tombstones`](crdt_core::kernel::DotStore::collect_some_tombstones).
 const GC_STEP_BUDGET: usize = 768;
+/// Extra budget for each tombstone that was created since the last step: twice the cost of
+/// collecting one. A busy driver runs only one step per batch of writes, and would fall behind.
+const BUDGET_PER_NEW_TOMBSTONE: usize = 16;
+/// Maximum number of new tombstones that add to the budget of a step: one batch of evictions.
+const MAX_NEW_TOMBSTONES: usize = 1024;
 /// Number of atomic groups per step, which takes about as long as a tombstone step.
 const GROUPS_PER_STEP: usize = 768;
 /// Number of atomic groups examined per new transaction while there are too many.
@@ -109,6 +114,8 @@ struct GcPass {
     /// first because they are the most common kind.
     overwrites: Option<Path>,
     from: Path,
+    /// The number of tombstones after the last step.
+    remaining: usize,
     /// The older half of the tombstones, if there were too many. They are collected without waiting
     /// for peers.
     overflow: Option<Context>,
@@ -318,10 +325,12 @@ impl Maintenance {
         let GcPass {
             mut overwrites,
             from,
+            remaining,
             overflow,
         } = pass.unwrap_or_else(|| GcPass {
             overwrites: Some(Path::default()),
             from: Path::default(),
+            remaining: count,
             overflow: (self.tombstone_gc.older_half.take_if(|_| too_many)).map(|(_, then)| then),
         });
         if is_new && overflow.is_some() && core.keys.store().atomic_group_count() > 0 {
@@ -360,19 +369,22 @@ impl Maintenance {
             needs_snapshot: false,
             has_unsettled: false,
         };
+        let created = count.saturating_sub(remaining).min(MAX_NEW_TOMBSTONES);
+        let budget = match holds!("collection-keeps-up-with-deletes") {
+            true => GC_STEP_BUDGET + created * BUDGET_PER_NEW_TOMBSTONE,
+            false => GC_STEP_BUDGET,
+        };
         let mut collected = 0;
         if let Some(at) = overwrites {
             let select = |event| step.select_event(event);
-            (collected, overwrites) = core.keys.collect_overwrites(&at, GC_STEP_BUDGET, select);
+            (collected, overwrites) = core.keys.collect_overwrites(&at, budget, select);
         }
         let next = if collected > 0 && overwrites.is_some() {
             Some(from)
         } else {
             let select =
                 |here: &Context, _: &Path, tombstone: &Tombstone| step.select(here, tombstone);
-            let (more, rest) = core
-                .keys
-                .collect_tombstones(&from, GC_STEP_BUDGET, ignored, select);
+            let (more, rest) = core.keys.collect_tombstones(&from, budget, ignored, select);
             collected += more;
             rest
         };
@@ -386,6 +398,7 @@ impl Maintenance {
         self.tombstone_gc.pass = next.map(|from| GcPass {
             overwrites,
             from,
+            remaining: core.keys.store().tombstone_count(),
             overflow,
         });
         if self.tombstone_gc.pass.is_some() {

@@ -270,6 +270,11 @@ impl Memory {
         self.state.lock().policy.slows_writers
     }
 
+    /// Returns true if the transfers to peers must end soon, to free their snapshots.
+    pub(crate) fn hurries_transfers(&self) -> bool {
+        self.state.lock().policy.hurries_transfers
+    }
+
     /// Returns the members that are out of memory, and when each ran out.
     pub(crate) fn out_since(&self) -> BTreeMap<NodeId, SystemTime> {
         self.state.lock().out_since.clone()
@@ -384,6 +389,7 @@ impl Inner {
             state.readings.staged = replica.staged_bytes().map(|(sender, bytes)| Staged {
                 bytes,
                 values: replica.staged_values(),
+                events: replica.staged_events(),
                 sender_has_all: may_start_over && replica.is_contained_in(sender),
             });
         }

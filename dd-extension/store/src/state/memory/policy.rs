@@ -16,7 +16,7 @@ mod tests;
 
 use std::time::Duration;
 
-use dd_gossip::Time;
+use dd_gossip::{COPY_PER_EVENT, Time};
 
 // Percentages of the limit.
 
@@ -40,7 +40,7 @@ const MIN_EVICTION_PERCENT: u64 = 50;
 
 /// Above this, the process counts as large.
 const LARGE_PROCESS_PERCENT: u64 = 50;
-/// From here, a cache shrinks while the process grows.
+/// From here, a cache shrinks while the process grows, and transfers to peers take priority.
 const SHRINK_PERCENT: u64 = 70;
 /// From here, changes wait for snapshots, and only the clients of a cache can reserve memory.
 const RESERVABLE_PERCENT: u64 = 80;
@@ -61,8 +61,6 @@ const SECOND_COPY_DIVISOR: u64 = 8;
 const TOMBSTONE_BYTES: u64 = 100;
 /// Bytes by which a staged value grows when it is committed.
 const VALUE_GROWTH: u64 = 80;
-/// Bytes that one event may copy from a snapshot, apart from a large value: one block of the tree.
-const COPY_PER_EVENT: u64 = 8 * 1024;
 /// Bytes that a commit allocates per staged byte, if a snapshot keeps all the old data.
 const COMMIT_GROWTH: u64 = 2;
 
@@ -157,6 +155,8 @@ impl Snapshots {
 pub(crate) struct Staged {
     pub(crate) bytes: u64,
     pub(crate) values: u64,
+    /// The number of events that its commit applies, including deletes that it only implies.
+    pub(crate) events: u64,
     /// Whether its sender has every event that this node has.
     pub(crate) sender_has_all: bool,
 }
@@ -180,6 +180,18 @@ impl Readings {
 
     fn reaches(&self, percent: u64) -> bool {
         self.would_reach(percent, 0)
+    }
+
+    /// Returns true if a reconciliation is staged whose commit may not fit next to a snapshot. The
+    /// commit is one step, and even a small one can remove a value from every block of the tree.
+    fn commit_needs_all_room(&self) -> bool {
+        self.staged.is_some_and(|staged| {
+            let copied = self
+                .in_use
+                .min(staged.events.saturating_mul(COPY_PER_EVENT));
+            let growth = copied.max(staged.bytes * COMMIT_GROWTH);
+            self.would_reach(RESERVABLE_PERCENT, growth)
+        })
     }
 
     /// Returns the staged reconciliation if it is a second copy of much of the store.
@@ -233,6 +245,9 @@ pub(crate) struct Policy {
     pub(crate) pauses_removals: bool,
     /// Ignore the writes of peers, and request them again later.
     pub(crate) pauses_intake: bool,
+    /// Give the transfers to peers most of the time while the store changes, so that they end before
+    /// their snapshots have grown.
+    pub(crate) hurries_transfers: bool,
     /// Abandon the transfers to peers, which then start over.
     pub(crate) abandons_transfers: bool,
     /// Start no compaction, whose snapshot would keep all that a reconciliation replaces.
@@ -313,8 +328,10 @@ impl Policy {
             slows_writers: waits_locally || is_critical && readings.can_evict,
             pauses_removals,
             pauses_intake,
+            hurries_transfers: readings.snapshots.is_sending && readings.reaches(SHRINK_PERCENT),
             abandons_transfers,
-            postpones_compaction: readings.second_copy().is_some(),
+            postpones_compaction: readings.second_copy().is_some()
+                || readings.commit_needs_all_room(),
             reconciliation,
             room_for_data: readings.ceiling.map(|ceiling| {
                 // Rounded, because writers wake the driver whenever the policy changes.
@@ -369,11 +386,7 @@ impl History {
             is_short && snapshots.is_appending && now >= snapshots.committed_at + MIN_COMMIT_GAP;
         let for_transfer = self.sending_since.is_some()
             && (readings.reaches(CRITICAL_PERCENT) || now < since + MAX_TRANSFER_WAIT);
-        // A reconciliation is applied in one step, which can't reuse memory that a snapshot keeps.
-        let commit_may_not_fit = snapshots.is_compacting
-            && readings.second_copy().is_some_and(|staged| {
-                readings.would_reach(RESERVABLE_PERCENT, staged.bytes * COMMIT_GROWTH)
-            });
+        let commit_may_not_fit = snapshots.is_compacting && readings.commit_needs_all_room();
         // Ignoring one frame restarts a reconciliation, which may take longer than the interval
         // between two appends. Transfers never pause the intake, because two nodes that send to
         // each other would both wait forever. A pause ends in a sync from each peer, which costs
@@ -407,7 +420,7 @@ impl History {
             && readings.reaches(ABANDON_PERCENT)
             && growth >= readings.ceiling.unwrap_or(0) / 100 * TRANSFER_GROWTH_PERCENT;
         self.transfers = (is_sending && !abandons).then_some(transfers);
-        if abandons && readings.can_evict {
+        if abandons && readings.can_evict && self.has_shrunk(readings) {
             self.halve_cache(now);
         }
         abandons
@@ -441,6 +454,15 @@ impl History {
         }
         self.halve_cache(now);
         Reconciliation::RetryAfter(CACHE_RETRY_DELAY)
+    }
+
+    /// Returns false while the cache is still on its way to a halved target. A transfer that fails
+    /// meanwhile does not show that the target is too high.
+    fn has_shrunk(&self, readings: &Readings) -> bool {
+        let target = EVICTION_PERCENT - self.shrunk_by;
+        // Eviction discounts some garbage, so the data stays above the target.
+        target >= MIN_EVICTION_PERCENT
+            || !readings.exceeds(readings.in_use, target + TOMBSTONE_PERCENT)
     }
 
     /// Halves the eviction target after a transfer did not fit, so that some later attempt does.

@@ -35,6 +35,11 @@ impl CatchUp {
     /// Returns whether we have requested missing events from the peer, or have been receiving them,
     /// at any time since `then`.
     pub(crate) fn is_under_way(&self, then: Time) -> bool {
-        self.asked.is_some_and(|asked| asked >= then) || self.incoming.is_catching_up(then)
+        self.was_asked_since(then) || self.incoming.is_catching_up(then)
+    }
+
+    /// Returns whether [`asked`](Self::asked) is `then` or later.
+    pub(crate) fn was_asked_since(&self, then: Time) -> bool {
+        self.asked.is_some_and(|asked| asked >= then)
     }
 }

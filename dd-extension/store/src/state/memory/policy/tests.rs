@@ -48,6 +48,7 @@ impl Readings {
         self.staged = Some(Staged {
             bytes: megabytes * MB,
             values: 1000,
+            events: megabytes * 20_000,
             sender_has_all: true,
         });
         self
@@ -347,6 +348,12 @@ fn a_cache_that_abandons_a_transfer_makes_room_for_the_next() {
     run.step(cache(50, 80).sending());
     assert!(run.step(cache(50, 85).sending()).abandons_transfers);
     assert_eq!(run.step(cache(50, 85)).eviction_percent, 25);
+    // The target is only halved again once the cache has shrunk.
+    for (data, target) in [(45, 25), (30, 13)] {
+        run.step(cache(data, 80).sending());
+        assert!(run.step(cache(data, 85).sending()).abandons_transfers);
+        assert_eq!(run.step(cache(data, 85)).eviction_percent, target);
+    }
 }
 
 #[test]
@@ -363,4 +370,29 @@ fn a_transfer_is_not_abandoned_for_its_own_buffers() {
         assert!(!run.step(sending(92, 1000)).abandons_transfers);
     }
     assert!(run.step(sending(92, 1300)).abandons_transfers);
+}
+
+#[test]
+fn a_small_reconciliation_and_a_compaction_take_turns_in_a_large_store() {
+    let policy = |readings| Policy::default().next(at(0), &readings);
+    for (readings, takes_turns) in [(cache(40, 55), false), (cache(80, 55), true)] {
+        assert!(!policy(readings.staging(0)).postpones_compaction);
+        assert_eq!(
+            policy(readings.staging(1)).postpones_compaction,
+            takes_turns
+        );
+        assert_eq!(
+            policy(readings.staging(1).compacting()).pauses_intake,
+            takes_turns
+        );
+    }
+}
+
+#[test]
+fn transfers_are_hurried_before_changes_wait_for_them() {
+    let policy = |readings| Policy::default().next(at(0), &readings);
+    assert!(!policy(store(50, 69).sending()).hurries_transfers);
+    assert!(!policy(store(50, 70)).hurries_transfers);
+    let sending = policy(store(50, 70).sending());
+    assert!(sending.hurries_transfers && !sending.slows_writers);
 }

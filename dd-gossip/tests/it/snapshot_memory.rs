@@ -1,0 +1,109 @@
+//! Snapshots that the replica gives up by itself when changes would copy too much of the store.
+
+use crdt_core::LwwRegister;
+use dd_gossip::{Time, Timing};
+
+use crate::memory_pressure::{SECOND, THREE, cluster, isolate, press, set};
+use crate::support::net::Net;
+
+const KEYS: usize = 6000;
+/// Memory ceilings as multiples of the data, and whether a snapshot of everything fits below them.
+const CEILINGS: [(u64, bool); 2] = [(2, false), (6, true)];
+
+/// Writes all keys on `name`, in several pushes.
+fn write_all(net: &mut Net, name: &str) {
+    for n in 0..KEYS {
+        set(net, name, &format!("user:{n}"), 100, None);
+        if n % 500 == 0 {
+            net.run_millis(2);
+        }
+    }
+    net.run_millis(2);
+}
+
+fn limit_a(net: &mut Net, factor: u64) {
+    let ceiling = factor * net["a"].data_bytes();
+    net["a"].set_memory_ceiling(Some(ceiling));
+    net["a"].set_strict_ceiling(true);
+}
+
+/// Returns a cluster in which a is sending all keys to c, which has stopped reading.
+fn stalled_transfer(names: &[&str], ceiling_factor: u64) -> Net {
+    let mut net = cluster(names);
+    isolate(&mut net, "c");
+    write_all(&mut net, "a");
+    net.connect("a", "c");
+    while !net["a"].is_sending() {
+        assert!(net.deliver_one().is_some());
+    }
+    net.pause_link("a", "c");
+    limit_a(&mut net, ceiling_factor);
+    net
+}
+
+#[test]
+fn a_reconciliation_abandons_a_transfer_whose_snapshot_would_not_fit() {
+    for (factor, fits) in CEILINGS {
+        let mut net = stalled_transfer(&THREE, factor);
+        isolate(&mut net, "b");
+        press(&mut net, "b");
+        write_all(&mut net, "b");
+        net.run_millis(SECOND);
+        net.connect("a", "b");
+        while net["a"].staged_events() == 0 {
+            assert!(net.deliver_one().is_some());
+        }
+        assert!(net["a"].staged_events() >= KEYS as u64);
+        net.run_millis(SECOND);
+        assert_eq!(net["a"].counts().comparisons_received, 1);
+        assert_eq!(net["a"].is_sending(), fits);
+        net.release("a", "c");
+        net.converge();
+    }
+}
+
+#[test]
+fn a_backlog_of_pushes_abandons_a_transfer_whose_snapshot_would_not_fit() {
+    for (factor, fits) in CEILINGS {
+        let mut net = stalled_transfer(&["a", "b", "c", "d"], factor);
+        net.pause_link("d", "a");
+        set(&mut net, "d", "cause", 100, None);
+        net.run_millis(2);
+        write_all(&mut net, "b");
+        assert!(net["a"].is_sending());
+        net.release("d", "a");
+        net.settle();
+        assert_eq!(net["a"].context(), net["b"].context());
+        assert_eq!(net["a"].is_sending(), fits);
+        net.release("a", "c");
+        net.converge();
+    }
+}
+
+#[test]
+fn one_large_push_of_overwrites_abandons_no_transfer() {
+    let mut net = stalled_transfer(&THREE, 2);
+    let pushes = net["a"].counts().flushes_received;
+    for n in 0..3000 {
+        net.write::<LwwRegister<Vec<u8>>>("b", &format!("user:{n}"), |it| it.set(&vec![1_u8; 100]));
+    }
+    net.run_millis(2);
+    assert_eq!(net["a"].counts().flushes_received, pushes + 1);
+    assert!(net["a"].is_sending());
+}
+
+#[test]
+fn a_scrub_whose_snapshot_would_not_fit_waits_for_a_quiet_time() {
+    let interval = Timing::default().scrub;
+    for (factor, fits) in CEILINGS {
+        let mut net = cluster(&["a"]);
+        write_all(&mut net, "a");
+        limit_a(&mut net, factor);
+        net.run(interval - net.now.since(Time::ZERO));
+        write_all(&mut net, "a");
+        net.run_millis(10 * SECOND);
+        assert_eq!(net["a"].counts().scrubs, u64::from(fits));
+        net.run(2 * interval);
+        assert!(net["a"].counts().scrubs > u64::from(fits));
+    }
+}
