@@ -498,3 +498,31 @@ fn an_abandoned_sync_frees_its_snapshot_and_resumes() {
     net.assert_equal();
     assert_eq!(net["a"].counts().comparisons_received, 0);
 }
+
+#[test]
+fn new_nodes_that_lose_their_only_source_keep_waiting() {
+    let mut net = cluster(&THREE);
+    for n in 0..1000 {
+        set(&mut net, "a", &format!("user:{n}"), 4000, None);
+    }
+    net.run_millis(SECOND);
+    for new in ["d", "e"] {
+        net.put(Replica::new(
+            restarted(new, 1, &["a", "b", "c", "d", "e"]),
+            net.now,
+        ));
+        net.connect("a", new);
+    }
+    while net["d"].status().keys.min(net["e"].status().keys) < 500 {
+        assert!(net.deliver_one().is_some());
+    }
+    isolate(&mut net, "a");
+    net.connect("d", "e");
+    net.run_millis(60 * SECOND);
+    assert!(!net["d"].is_caught_up() && !net["e"].is_caught_up());
+
+    net.connect("b", "d");
+    net.run_millis(10 * SECOND);
+    assert!(net["d"].is_caught_up() && net["e"].is_caught_up());
+    assert!(stores(&net, "e", "user:999"));
+}

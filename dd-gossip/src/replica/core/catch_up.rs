@@ -17,6 +17,7 @@ use crdt_core::{Context, holds};
 use crate::config::Config;
 use crate::replica::core::Core;
 use crate::replica::core::events::Event;
+use crate::replica::core::incoming_sync::SMALL_BACKLOG;
 use crate::replica::core::peer::control_queue::ControlFrame;
 use crate::replica::core::peer::{Peer, Process};
 use crate::{NodeId, Time};
@@ -152,7 +153,7 @@ impl Core {
         is_only_member || are_all_down && startup.has_data
     }
 
-    /// Returns true if the member `peer` is live and may have events that we are missing.
+    /// Returns true if the member `peer` may have events that we must not start without.
     fn waits_for(&self, peer: &Peer) -> bool {
         let is_missing =
             |context| !self.has_seen(context) && holds!("empty-replica-waits-for-known-events");
@@ -170,6 +171,21 @@ impl Core {
         let may_be_up = self.has_fixed_members && self.keys.context().is_empty();
         may_connect && (peer.is_alive() || may_be_up)
             || peer.is_alive() && is_missing(&peer.last_context)
+            || self.may_have_lost_only_source(peer)
+    }
+
+    /// Returns true if we started empty, lack much of what the disconnected `peer` had, and only
+    /// reach a minority. Those nodes may all have been loading from that peer too.
+    fn may_have_lost_only_source(&self, peer: &Peer) -> bool {
+        let connected = || {
+            self.peers
+                .other_members()
+                .filter(|node| self.peers.is_up(node))
+        };
+        !self.startup.has_data
+            && peer.last_context.difference(self.keys.context()).len() > SMALL_BACKLOG
+            && connected().count() < self.peers.member_count() / 2
+            && holds!("loading-minority-waits-for-its-source")
     }
 
     /// Ends the wait for silent members, and asks connected members again if their context has not

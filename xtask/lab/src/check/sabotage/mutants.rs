@@ -140,6 +140,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("scrub-yields-its-snapshot", "a scrub ends early if writes make its snapshot too large", Test("dd-gossip", "a_scrub_whose_snapshot_would_not_fit_waits_for_a_quiet_time")),
     rule("collection-keeps-up-with-deletes", "a step of garbage collection grows with the deletes since the last one", Test("dd-gossip", "collection_keeps_up_with_one_step_per_batch_of_deletes")),
     rule("cache-shrinks-in-short-steps", "a shrinking cache leaves time for replication", Test("dd-gossip", "a_cache_shrinks_to_a_lowered_target_in_short_steps")),
+    rule("loading-minority-waits-for-its-source", "new nodes that lose their source don't catch up from each other", Test("dd-gossip", "new_nodes_that_lose_their_only_source_keep_waiting")),
     rule("tombstones-have-a-budget", "tombstones beyond a share of the memory limit stop waiting for members", Test("dd-gossip", "tombstones_above_their_budget_stop_waiting_but_the_newer_half_stays")),
     rule("transactions-share-the-budget", "transaction records count towards the budget of tombstones", Test("dd-gossip", "transaction_records_above_the_budget_stop_waiting_for_a_lagging_member")),
     rule("restarts-do-not-prolong-the-barrier", "a lagging member that keeps restarting does not stop expiry", Test("dd-gossip", "a_lagging_member_that_keeps_reconnecting_does_not_stop_expiry")),
