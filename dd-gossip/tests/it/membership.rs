@@ -804,6 +804,19 @@ fn a_partition_that_heals_link_by_link_removes_no_member() {
 }
 
 #[test]
+fn a_member_that_reconnects_is_not_removed_before_its_probes_arrive() {
+    let mut members = minority_with_new_nodes();
+    members.silent.clear();
+    members.loss = 100;
+    members.connect_known();
+    let generations = |members: &Members| [0, 1].map(|at| members.members(at)[at].generation);
+    let before = generations(&members);
+    members.pass(3 * SECOND);
+    assert_eq!(members.state(3, 0), Some(MemberState::Down));
+    assert_eq!(generations(&members), before, "a member had to rejoin");
+}
+
+#[test]
 fn new_nodes_on_one_side_of_a_partition_do_not_remove_the_other_side() {
     let members = minority_with_new_nodes();
     for lost in [0, 1] {

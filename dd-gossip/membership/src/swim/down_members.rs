@@ -124,6 +124,10 @@ impl Swim {
             .down_members
             .keys()
             .filter(|node| !self.replacement.surplus.exempt.contains(*node))
+            // A member that has reconnected is still listed as down for a moment.
+            .filter(|node| {
+                !self.connected.contains_key(*node) || !holds!("connected-member-is-not-replaced")
+            })
             .filter_map(replaced_at)
             .collect()
     }
