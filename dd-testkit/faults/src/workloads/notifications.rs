@@ -113,6 +113,10 @@ impl Workload for Notifications {
         };
         self.write(client, subscriber).await?;
         subscriber.follow().await?;
+        // A crashed process does not close its connections, and not every step sends a command.
+        if client.world().machines[client.node].killed_at.get() > subscriber.since {
+            return Err(Interrupted::Disconnected);
+        }
         for set in self.sets.take_due(client) {
             if set.sent_at <= subscriber.since {
                 continue;
