@@ -234,6 +234,25 @@ fn partition_sides_mark_each_other_down_and_recover() {
 }
 
 #[test]
+fn a_suspicion_ends_although_the_node_that_raised_it_has_crashed() {
+    for seed in 0..40 {
+        let mut members = cluster(5, 0, seed);
+        members.silent.extend((0..4).map(|other| (other, 4)));
+        members.pass(4 * SECOND);
+        members.kill(3);
+        members.silent.clear();
+        members.pass(20 * SECOND);
+        for at in 0..3 {
+            assert_eq!(members.state(at, 4), Some(MemberState::Up), "seed {seed}");
+        }
+        // A real failure is still detected.
+        members.kill(4);
+        members.pass(15 * SECOND);
+        assert_eq!(members.state(0, 4), Some(MemberState::Down), "seed {seed}");
+    }
+}
+
+#[test]
 fn two_nodes_find_each_other_again() {
     let mut members = cluster(2, 0, 5);
     members.disconnect(0, 1);

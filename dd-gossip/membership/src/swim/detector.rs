@@ -125,6 +125,23 @@ impl Swim {
         );
     }
 
+    /// Stops suspecting the member `id`, which has answered our probe.
+    ///
+    /// foca waits for the member to refute the suspicion, or for the node that raised it to declare
+    /// the member down. Neither happens if the gossip ran out during a partition, and that node has
+    /// restarted.
+    fn end_suspicion(&mut self, id: &SwimId) {
+        let Detector { foca, runtime, .. } = &mut self.detector;
+        let refutation = foca
+            .iter_membership_state()
+            .find(|member| member.state() == foca::State::Suspect && member.id() == id)
+            .map(|member| member.incarnation().saturating_add(1));
+        if let Some(incarnation) = refutation {
+            let alive = foca::Member::new(id.clone(), incarnation, foca::State::Alive);
+            log_foca_error(foca.apply_many([alive].into_iter(), true, runtime));
+        }
+    }
+
     pub(super) fn handle_packet(&mut self, from: &NodeId, packet: &[u8]) -> Result<(), FrameError> {
         let header = PostcardCodec.decode_header(packet);
         let header: foca::Header<SwimId> =
@@ -148,6 +165,11 @@ impl Swim {
             )),
             other => {
                 log_foca_error(other);
+                if matches!(header.message, foca::Message::Ack(_))
+                    && holds!("answered-probe-ends-suspicion")
+                {
+                    self.end_suspicion(&header.src);
+                }
                 Ok(())
             }
         }

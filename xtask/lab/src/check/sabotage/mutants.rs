@@ -213,6 +213,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("silence-never-removes-member", "no member is removed for being silent", Test("dd-gossip", "silence_alone_never_removes_a_member")),
     rule("replacement-counts-known-peers", "nodes that a member never knew don't count towards removing it", Test("dd-gossip", "new_nodes_on_one_side_of_a_partition_do_not_remove_the_other_side")),
     rule("replacement-needs-lasting-majority", "the first link that heals does not let the minority side remove the others", Test("dd-gossip", "a_partition_that_heals_link_by_link_removes_no_member")),
+    rule("answered-probe-ends-suspicion", "a member that answers probes does not stay suspect", Test("dd-gossip", "a_suspicion_ends_although_the_node_that_raised_it_has_crashed")),
     rule("replacement-needs-uptime", "a node replaces another only after running for a minute", Machines),
     rule("read-replica-needs-distinct-name", "a read replica may not use a member's name", Machines),
     rule("removed-node-blocks-seal", "nothing is sealed while a removed node may return", Machines),
