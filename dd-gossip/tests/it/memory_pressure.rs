@@ -274,41 +274,6 @@ fn a_minority_under_pressure_keeps_values_that_the_majority_extends() {
 }
 
 #[test]
-fn new_nodes_do_not_let_a_minority_delete_values_that_the_majority_extends() {
-    let (all, side) = (["a", "b", "c", "d", "e"], ["c", "d", "e"]);
-    let mut net = cluster(&THREE);
-    set(&mut net, "a", "session", 1, Some(30 * SECOND));
-    net.run_millis(SECOND);
-    isolate(&mut net, "c");
-    run(&mut net, "a", |tx, wall| {
-        assert!(tx.expire_at(b"session", Some(wall + DAY)));
-    });
-    for new in ["d", "e"] {
-        net.put(Replica::new(restarted(new, 1, &all), net.now));
-        set_clock(&mut net, new, 0);
-        net.connect("c", new);
-    }
-    net.connect("d", "e");
-    let members = all.map(|name| match side.contains(&name) {
-        true => Member::new(node(name), String::new(), 1, MemberState::Up),
-        false => Member::new(node(name), String::new(), 1, MemberState::Down),
-    });
-    for name in side {
-        let now = net.now;
-        net[name].set_members(now, &members);
-        press(&mut net, name);
-    }
-    net.run_millis(60 * SECOND);
-    for name in side {
-        assert!(stores(&net, name, "session"), "{name}");
-        assert_eq!(
-            net[name].expired_values_kept(),
-            Some(ExpiredValuesKept::Minority)
-        );
-    }
-}
-
-#[test]
 fn a_node_that_starts_alone_with_a_wrong_clock_deletes_nothing_under_pressure() {
     let names = ["a", "b"];
     let mut net = cluster(&names);

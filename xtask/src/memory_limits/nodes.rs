@@ -315,18 +315,11 @@ impl<'r> Nodes<'r> {
 
     /// Cuts or heals all links of node `at`.
     pub(super) fn set_isolated(&self, at: usize, is_cut: bool) {
-        self.set_partitioned(&[at], is_cut);
-    }
-
-    /// Cuts or heals the links between the nodes of `side` and all others.
-    pub(super) fn set_partitioned(&self, side: &[usize], is_cut: bool) {
         let verb = if is_cut { "cutting" } else { "healing" };
-        for &at in side {
-            self.record(&format!("{verb} the links of {}", NAMES[at]));
-            for other in (0..self.relays.len()).filter(|other| !side.contains(other)) {
-                self.relays[at].set_cut(other, is_cut);
-                self.relays[other].set_cut(at, is_cut);
-            }
+        self.record(&format!("{verb} the links of {}", NAMES[at]));
+        for other in 0..self.relays.len() {
+            self.relays[at].set_cut(other, is_cut);
+            self.relays[other].set_cut(at, is_cut);
         }
     }
 

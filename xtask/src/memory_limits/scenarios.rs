@@ -40,7 +40,6 @@ pub(super) const SHARED: &[Scenario] = &[
     ("sessions-hung-disk", |run| sessions_survive(run, Fault::Disk(Hung))),
     ("standby-with-cache", sessions::standby_with_cache),
     ("standby-idle", sessions::idle_standby),
-    ("minority-with-new-nodes", sessions::minority_with_new_nodes),
     ("isolated-node", expiry::isolated_node),
     ("wrong-clock", expiry::wrong_clock),
     ("ttl-large-of-two", |run| expiry::churn(run, 10_000, 2)),

@@ -13,8 +13,8 @@ use super::{Run, SMALL_LIMIT};
 
 /// How often a session is extended within its TTL.
 const EXTENSIONS_PER_TTL: u32 = 5;
-/// The TTL of the sessions during a partition.
-const SESSION_TTL: Duration = Duration::from_secs(15);
+/// The TTL of the sessions of a pair.
+const PAIR_TTL: Duration = Duration::from_secs(15);
 
 /// Runs `work` while a client of node `at` keeps extending the first `count` keys under `session:`
 /// by `ttl`. Then waits until the nodes are equal, and checks that all of them have every session.
@@ -68,10 +68,10 @@ pub(super) fn standby_with_cache(run: &Run) -> Result<()> {
     Load::set(nodes.client(0)?, "session:", 500, "EX 3600").send_all(0..SESSIONS)?;
     cache::fill(&mut nodes, 1000)?;
     let mut standby = cache::writer(&mut nodes, 1, 1000)?;
-    extending(run, &mut nodes, 0, SESSIONS, SESSION_TTL, |nodes| {
+    extending(run, &mut nodes, 0, SESSIONS, PAIR_TTL, |nodes| {
         nodes.set_isolated(1, true);
         for number in 0..u64::from(WRITES) {
-            sleep(2 * SESSION_TTL / WRITES);
+            sleep(2 * PAIR_TTL / WRITES);
             standby.send_all(number..number + 1)?;
         }
         nodes.set_isolated(1, false);
@@ -84,38 +84,10 @@ pub(super) fn idle_standby(run: &Run) -> Result<()> {
     let mut nodes = start_pair(run, &[])?;
     let mut sessions = Load::set(nodes.client(0)?, "session:", 4000, "EX 3600");
     sessions.fill_to(SMALL_LIMIT / 100 * 80)?;
-    extending(run, &mut nodes, 0, sessions.next, SESSION_TTL, |nodes| {
+    extending(run, &mut nodes, 0, sessions.next, PAIR_TTL, |nodes| {
         nodes.set_isolated(1, true);
-        sleep(2 * SESSION_TTL);
+        sleep(2 * PAIR_TTL);
         nodes.set_isolated(1, false);
         Ok(())
-    })
-}
-
-/// Cuts off one of three nodes under pressure, and lets two new nodes join it. The partition lasts
-/// longer than new nodes need to replace a member.
-pub(super) fn minority_with_new_nodes(run: &Run) -> Result<()> {
-    const SESSIONS: u64 = 200;
-    const SECONDS: u64 = 70;
-    const MINORITY: [usize; 3] = [2, 3, 4];
-    let setup = Setup {
-        spare_nodes: 2,
-        limit: SMALL_LIMIT,
-        has_relays: true,
-        ..Setup::default()
-    };
-    let mut nodes = Nodes::start(run, setup)?;
-    Load::set(nodes.client(0)?, "session:", 500, "EX 3600").send_all(0..SESSIONS)?;
-    Load::set(nodes.client(0)?, "user:", 4000, "").fill_to(SMALL_LIMIT / 100 * 80)?;
-    let mut writer = Load::set(nodes.client(MINORITY[0])?, "visit:", 100, "");
-    extending(run, &mut nodes, 0, SESSIONS, SESSION_TTL, |nodes| {
-        nodes.set_partitioned(&MINORITY, true);
-        nodes.spawn(&MINORITY[1..])?;
-        for number in 0..SECONDS {
-            sleep(Duration::from_secs(1));
-            writer.send_all(number..number + 1)?;
-        }
-        nodes.set_partitioned(&MINORITY, false);
-        nodes.await_connected()
     })
 }

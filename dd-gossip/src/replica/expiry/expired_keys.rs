@@ -165,7 +165,6 @@ impl Expiry {
         let Some(clearance) = clearance else {
             return false;
         };
-        self.count_voters(core, quorum);
         self.expired_keys.set_epoch(core.peers.membership_epoch());
         // Only delete keys that expired well before we polled the other members. Otherwise we could
         // delete a value whose TTL a member extended just after responding.

@@ -19,20 +19,17 @@ use crate::replica::core::Core;
 use crate::replica::core::members::DELETION_STAGGER;
 use crate::replica::core::peer::Peer;
 use crate::replica::expiry::Expiry;
-use crate::replica::quorum::Quorum;
 
 /// Number of expired or deleted keys awaiting removal above which a replica is under [memory
 /// pressure](crate::Replica::set_memory_pressure), even if it has no memory limit. At about 100
 /// bytes for each key, this amounts to 64 MiB.
 pub const MAX_WAITING: usize = 640 * 1024;
 
-/// This node's need for memory, as the driver reports it, and whether it may act on it alone.
+/// What the driver reports about this node's need for memory.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Pressure {
     is_short: bool,
     is_idle: bool,
-    /// Whether the unreachable members outnumbered the voters at the last delete barrier.
-    is_outvoted: bool,
 }
 
 /// The pace at which expired keys are hidden and deleted.
@@ -74,8 +71,8 @@ const UNDER_PRESSURE: Pace = Pace {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ExpiredValuesKept {
-    /// Fewer than half of the members are connected and responding, not counting those that joined
-    /// during the partition. The others may be extending the keys.
+    /// Fewer than half of the members are connected and responding. The others may be extending the
+    /// keys.
     Minority,
     /// The members' clocks disagree, and no majority decides between them.
     ClockDisputed,
@@ -129,22 +126,6 @@ impl Expiry {
         is_short && holds!("pressure-skips-absent-members")
     }
 
-    /// Counts the voters among the members that have just answered the delete barrier. Nodes that
-    /// joined the minority side of a partition have no vote, and must not make it a majority.
-    ///
-    /// After a power failure, no node has a vote until all are back, so votes then tell us nothing.
-    pub(super) fn count_voters(&mut self, core: &Core, quorum: &Quorum) {
-        let present = core
-            .peers
-            .values()
-            .filter(|peer| peer.is_counted() && !is_unreachable(peer))
-            .map(|peer| &peer.node);
-        let present: Vec<_> = present.chain([&core.config.node]).collect();
-        self.pressure.is_outvoted = present.iter().any(|node| quorum.has_voted(core, node))
-            && !quorum.has_enough_voters(core, present.into_iter())
-            && holds!("pressure-counts-only-voters");
-    }
-
     /// Returns why expired values that an absent member may have must not be deleted, even under
     /// pressure.
     pub(crate) fn reason_to_keep_expired_values(&self, core: &Core) -> Option<ExpiredValuesKept> {
@@ -156,9 +137,7 @@ impl Expiry {
         let clock = &self.cluster_clock;
         if members == 1 {
             None
-        } else if (2 * connected < members || self.pressure.is_outvoted)
-            && holds!("pressure-needs-half-of-members")
-        {
+        } else if 2 * connected < members && holds!("pressure-needs-half-of-members") {
             Some(ExpiredValuesKept::Minority)
         } else if clock.is_disputed() && holds!("pressure-needs-undisputed-clock") {
             Some(ExpiredValuesKept::ClockDisputed)

@@ -211,7 +211,7 @@ impl Diagnosis<'_> {
         };
         let (cause, fix) = match reason {
             ExpiredValuesKept::Minority => (
-                "it reaches fewer than half of the members, or too few that have a vote",
+                "it reaches fewer than half of the members",
                 "Bring the other members back, or remove those that are gone \
                  permanently",
             ),

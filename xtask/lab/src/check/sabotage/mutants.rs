@@ -158,7 +158,6 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("deferred-push-is-requested-again", "it is also requested if that peer only falls silent later", Test("dd-gossip", "a_sync_that_stalls_later_does_not_hold_up_other_writers")),
     rule("restarted-reconciliation-is-no-progress", "a reconciliation that keeps restarting does not hold up the pushes of others", Test("dd-gossip", "a_reconciliation_that_keeps_restarting_does_not_hold_up_other_writers")),
     rule("connected-member-is-not-replaced", "a member that has just reconnected is not removed", Test("dd-gossip", "a_member_that_reconnects_is_not_removed_before_its_probes_arrive")),
-    rule("pressure-counts-only-voters", "nodes that join a minority don't let it delete expired values", Test("dd-gossip", "new_nodes_do_not_let_a_minority_delete_values_that_the_majority_extends")),
     rule("pressure-needs-half-of-members", "it deletes expired values only if at least half of the members are connected", Test("dd-gossip", "a_minority_under_pressure_keeps_values_that_the_majority_extends")),
     rule("overflow-spares-transactions-in-flight", "above their limit, transactions that responsive peers have are collected first", Test("dd-gossip", "groups_that_overflow_for_an_absent_member_force_no_reconciliation_on_the_others")),
     rule("down-member-is-not-full", "a full member that is down does not block writes", Test("dd-gossip", "a_full_member_stops_blocking_writes_once_it_is_down")),
