@@ -10,7 +10,7 @@ use super::merges::Storage::{Disk, Memory};
 use super::merges::{self, large_values};
 use super::sick_member::Churn::{Deleting, Expiring};
 use super::sick_member::{
-    Fault, full_cache_loads, full_store_loads, others_write, sessions_survive,
+    Fault, full_cache_loads, full_store_loads, member_list_hangs, others_write, sessions_survive,
 };
 use super::{LIMIT, MB, Run, cache, clients, expiry, overload, sessions, storage};
 
@@ -34,6 +34,7 @@ pub(super) const SHARED: &[Scenario] = &[
     ("sick-loading-deletes", |run| others_write(run, Fault::Loading, Deleting)),
     ("sick-hung-disk-ttl", |run| others_write(run, Fault::Disk(Hung), Expiring)),
     ("sick-hung-disk-deletes", |run| others_write(run, Fault::Disk(Hung), Deleting)),
+    ("sick-hung-member-list", member_list_hangs),
     ("sick-full-disk-ttl", |run| others_write(run, Fault::Disk(Full), Expiring)),
     ("sick-full-disk-deletes", |run| others_write(run, Fault::Disk(Full), Deleting)),
     ("sessions-slow-link", |run| sessions_survive(run, Fault::SlowLink)),

@@ -9,7 +9,7 @@ use dd_testkit::process::signal;
 use super::cache::{self, EVICT};
 use super::faulty_disk::DiskFault;
 use super::load::{Load, alongside};
-use super::nodes::{Nodes, Setup, holds_within};
+use super::nodes::{Nodes, Setup, holds_within, wait_until};
 use super::probes::{check_none_lost, unaffected};
 use super::sessions::extending;
 use super::{LIMIT, Run, SMALL_LIMIT};
@@ -203,4 +203,33 @@ pub(super) fn sessions_survive(run: &Run, fault: Fault) -> Result<()> {
         run.note(load.write_paced(rate, FAULT_TIME)?.to_string());
         fault.end(nodes)
     })
+}
+
+/// Restarts a member while the disk of another hangs, so that the first `fsync` to hang is that of
+/// the member list. Then overwrites all keys, which a snapshot would keep.
+pub(super) fn member_list_hangs(run: &Run) -> Result<()> {
+    let fault = Fault::Disk(DiskFault::Hung);
+    let mut nodes = fault.cluster(run)?;
+    let mut users = Load::set(nodes.client(0)?, "user:", 1000, "EX 3600");
+    users.fill_to(SMALL_LIMIT / 100 * 76)?;
+    nodes.await_equal()?;
+    nodes.await_on_disk()?;
+    fault.begin(&mut nodes)?;
+    nodes.kill(1);
+    nodes.spawn(&[1])?;
+    wait_until("the disk has stalled", || {
+        Ok(nodes.status(SICK)?.problems().contains(&"disk_stalled"))
+    })?;
+    let keys = std::mem::take(&mut users.next);
+    users
+        .write_paced(keys / 10, Duration::from_secs(10))?
+        .check(run);
+    let resident = nodes.resident(SICK)?;
+    let has_room = !nodes.status(SICK)?.problems().contains(&"memory_ceiling");
+    run.check(
+        has_room,
+        format!("the sick member took {} MB", resident / super::MB),
+    );
+    fault.end(&mut nodes)?;
+    nodes.await_equal().map(drop)
 }

@@ -214,19 +214,13 @@ impl DiskWriter {
         interval: Duration,
         shrink: &mut ShrinkPolicy,
     ) -> Option<Result<(), DiskError>> {
-        let (snapshot, usage, caught_up, is_reader) = {
+        let (caught_up, is_reader) = {
             let replica = self.store.replica.read();
-            let snapshot = snapshot(&replica, votes);
-            (
-                snapshot,
-                Usage::of(&replica),
-                replica.is_caught_up(),
-                replica.is_reader(),
-            )
+            if self.is_behind_disk(&replica) {
+                return None;
+            }
+            (replica.is_caught_up(), replica.is_reader())
         };
-        if !caught_up && !self.log.is_contained_in(&snapshot) {
-            return None;
-        }
         if let Err(error) = self.check_files() {
             self.disk.status.lock().error = Some(error.to_string());
             return Some(Err(error));
@@ -242,6 +236,19 @@ impl DiskWriter {
         };
         let saved = saved.map_err(DiskError::of("writing the member list"));
         let has_history = self.disk.history_since().is_some();
+        // Take the snapshot last. The calls above can hang on a sick disk, and the memory policy
+        // only learns of a snapshot in `write`.
+        let (snapshot, usage, caught_up) = {
+            let replica = self.store.replica.read();
+            if self.is_behind_disk(&replica) {
+                return None;
+            }
+            (
+                snapshot(&replica, votes),
+                Usage::of(&replica),
+                replica.is_caught_up(),
+            )
+        };
         let is_staging = self.disk.is_staging_copy.load(Ordering::Relaxed);
         let has_shrunk =
             !is_staging && shrink.poll_due(self.store.now(), usage, self.log.size(), has_history);
@@ -279,6 +286,11 @@ impl DiskWriter {
 }
 
 impl DiskWriter {
+    /// Returns true if `replica` was reset, and still lacks events that are on disk.
+    fn is_behind_disk(&self, replica: &Replica) -> bool {
+        !replica.is_caught_up() && !self.log.is_contained_in(&replica.disk_snapshot())
+    }
+
     /// Writes `snapshot` to disk and reports that to the replica. If this requires a new file,
     /// newer changes are committed to the old file every `interval` until the new one is complete.
     async fn write(
