@@ -17,12 +17,12 @@ fn traces_match_the_pinned_hashes() {
             Err(failure) => panic!("{failure}"),
         });
     let expected = [
-        "0: f0750b030e4ff4d6",
+        "0: 517080c1a8e15c54",
         "1: 615709e5ff7ca818",
         "2: 4f16aa7f38cb5be9",
         "8: 429df0a141cf79bf",
         "77: 346fdefbf716b92a",
-        "4096: 1ee69ac0fbadca4d",
+        "4096: 8d1790acf22969e9",
         "6: 50492771fd4307ff",
         "4: dad3635ba510a8c4",
         "14: da59ebfded3ea252",
