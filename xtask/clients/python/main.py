@@ -106,6 +106,7 @@ def limit(write, read):
     assert [visit(write) for _ in range(3)] == [200] * 3
     assert write.wait(2, 10_000) == 2
     assert [visit(read) for _ in range(3)] == [200, 200, 429]
+    assert read.wait(2, 10_000) == 2
 
 
 def use_django():
