@@ -530,7 +530,11 @@ impl Block {
         let (at, spare) = if ascends {
             (usize::from(self.inserted).min(self.len() - 1), 0)
         } else {
-            (self.len() / 2, growth_step(self.len() / 2))
+            // Equal halves would make all blocks grow and split in step under evenly spread keys.
+            // The allocator could then not reuse the sizes that they have left behind.
+            let third = self.len().div_ceil(3);
+            let at = usize::from(self.inserted).clamp(third, self.len() - third);
+            (at, growth_step(at))
         };
         let start = self.range(at).start;
         let (Ok(separate) | Err(separate)) = self.find_separate(at);
