@@ -86,13 +86,13 @@ impl LiveTreeBuilder {
     pub(in crate::kernel) fn finish(self) -> Node {
         self.tree.finish()
     }
+}
 
-    fn check(&self, dot: Dot) -> Result<(), DecodeError> {
-        if self.context.contains(dot) {
-            Ok(())
-        } else {
-            Err(DecodeError::Invalid("a live dot outside of the context"))
-        }
+fn check(context: &Context, dot: Dot) -> Result<(), DecodeError> {
+    if context.contains(dot) {
+        Ok(())
+    } else {
+        Err(DecodeError::Invalid("a live dot outside of the context"))
     }
 }
 
@@ -106,7 +106,9 @@ impl LeafSink for LiveTreeBuilder {
         {
             return Err(DecodeError::Invalid("two runs of one replica"));
         }
-        entries.iter().try_for_each(|entry| self.check(entry.dot))?;
+        entries
+            .iter()
+            .try_for_each(|entry| check(&self.context, entry.dot))?;
         let (builder, tables) = self.tree.at(&path);
         for entry in &entries {
             write_event(entry.dot, entry.value.as_ref(), tables, builder.events());
@@ -114,24 +116,23 @@ impl LeafSink for LiveTreeBuilder {
         Ok(())
     }
 
-    fn group(&mut self, above: &[Name], group: &Group) -> Result<(), DecodeError> {
-        group.dots().try_for_each(|dot| self.check(dot))?;
+    fn group(&mut self, above: &[Name], group: &Group<'_>) -> Result<(), DecodeError> {
         let (builder, tables) = self.tree.at(above);
-        let last = group.len() - 1;
-        let first = group.member(0).1.replica;
-        let mut origin = (first, tables.intern_origin(first));
-        for at in 0..last {
-            let (name, dot) = group.member(at);
-            if dot.replica != origin.0 {
-                origin = (dot.replica, tables.intern_origin(dot.replica));
-            }
-            builder.push_unit(name, (origin.1, dot.seq), tables);
+        let (mut members, mut origin) = (group.members(), None);
+        for (name, dot) in members.by_ref().take(group.len - 1) {
+            check(&self.context, dot)?;
+            origin.take_if(|(replica, _)| *replica != dot.replica);
+            let (_, index) =
+                origin.get_or_insert_with(|| (dot.replica, tables.intern_origin(dot.replica)));
+            builder.push_unit(name, (*index, dot.seq), tables);
         }
         // Don't finish the last sibling's subtree yet, because its descendants may follow.
-        let (name, dot) = group.member(last);
-        let path: Vec<Name> = above.iter().cloned().chain([Name::new(name)]).collect();
-        let (builder, tables) = self.tree.at(&path);
-        write_event(dot, ValueRef::Unit, tables, builder.events());
+        if let Some((name, dot)) = members.next() {
+            check(&self.context, dot)?;
+            let path: Vec<Name> = above.iter().cloned().chain([Name::new(name)]).collect();
+            let (builder, tables) = self.tree.at(&path);
+            write_event(dot, ValueRef::Unit, tables, builder.events());
+        }
         Ok(())
     }
 }

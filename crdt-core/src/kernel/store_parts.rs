@@ -38,6 +38,8 @@ enum Position {
 
 /// Approximate size of an encoded tombstone in bytes.
 const TOMBSTONE_SIZE: usize = 64;
+/// Minimum size in bytes of a chunk of a streamed part, other than the last.
+const CHUNK_SIZE: usize = 128 * 1024;
 
 impl DotStore {
     /// Encodes the part that starts at `next`. Returns the position of the following part, or
@@ -46,6 +48,23 @@ impl DotStore {
     /// A part takes about `weight` bytes, but covers at least one live or deleted key. The last
     /// part holds the atomic groups.
     pub fn encode_part(&self, next: &NextPart, weight: usize, w: &mut Writer) -> Option<NextPart> {
+        let mut leaves = Vec::new();
+        let next = self.stream_part(next, weight, w, &mut |chunk| {
+            leaves.extend_from_slice(chunk)
+        });
+        w.raw(&leaves);
+        next
+    }
+
+    /// Like [`encode_part`](Self::encode_part), but only writes the head of the part to `w`. The
+    /// bytes that follow it go to `sink` in chunks, so a large key need not be in memory twice.
+    pub fn stream_part(
+        &self,
+        next: &NextPart,
+        weight: usize,
+        w: &mut Writer,
+        sink: &mut dyn FnMut(&[u8]),
+    ) -> Option<NextPart> {
         let from = match &next.0 {
             Position::Start => None,
             Position::After(key) => Some(key),
@@ -118,10 +137,16 @@ impl DotStore {
         if from.is_none() && self.root.as_ref().has_entries() {
             leaves.push(&[], &mut self.root.as_ref().entries());
         }
+        let mut drain = |encoded: &mut Writer| {
+            if encoded.len() >= CHUNK_SIZE {
+                sink(encoded.written());
+                encoded.truncate(0);
+            }
+        };
         for (name, node) in keys {
-            leaves.walk(&mut alloc::vec![name], node);
+            leaves.walk_draining(&mut alloc::vec![name], node, &mut drain);
         }
-        leaves.finish(w);
+        sink(&leaves.finish_head(w));
         Some(NextPart(last.map_or(Position::Groups, Position::After)))
     }
 
@@ -301,11 +326,10 @@ impl LeafSink for InOrder<'_> {
         self.parts.live.leaf(path, entries)
     }
 
-    fn group(&mut self, above: &[Name], group: &Group) -> Result<(), DecodeError> {
-        let last = group.member(group.len() - 1).0;
+    fn group(&mut self, above: &[Name], group: &Group<'_>) -> Result<(), DecodeError> {
         let (first, last): (Name, Name) = match above.first() {
             Some(key) => (key.clone(), key.clone()),
-            None => (Name::new(group.member(0).0), Name::new(last)),
+            None => (Name::new(group.first), Name::new(group.last)),
         };
         self.check(Some(&first))?;
         self.parts.last = Some(last);
@@ -417,5 +441,47 @@ mod tests {
         assert!(read(&store, &twice).is_err());
         parts.swap(0, 1);
         assert!(read(&store, &parts).is_err());
+    }
+
+    /// Decoding only accepts the canonical encoding, so a round trip also checks the format.
+    #[test]
+    fn a_large_set_is_streamed_whatever_ends_its_group() {
+        const LEN: u64 = 1500;
+        type Interrupt = fn(&mut Transaction<'_>, &[Name]);
+        let interruptions: [Interrupt; 6] = [
+            |_, _| {},
+            |tx, path| _ = tx.at(path).remove(),
+            |tx, path| tx.at(path).add(Value::Unit),
+            |tx, path| tx.at(path).count(1),
+            |tx, path| tx.at(&[path, &["below".into()]].concat()).add(Value::Unit),
+            |tx, path| {
+                tx.at(path).remove();
+                tx.at(path).add(Value::Unit);
+            },
+        ];
+        let path = |n: u64| {
+            let name = alloc::format!("{n:04}{}", "x".repeat(1000 + n as usize % 2));
+            ["set".into(), Name::from(name.as_str())]
+        };
+        let mut set = DotStore::new();
+        for n in 0..LEN {
+            write(&mut set, 1 + n % 3, |tx| {
+                tx.at(&path(n)).add(Value::Unit);
+            });
+        }
+        for interrupt in interruptions {
+            for at in [0, 10, LEN - 10, LEN - 1] {
+                let mut store = set.clone();
+                write(&mut store, 4, |tx| interrupt(tx, &path(at)));
+                let (mut head, mut chunks) = (Writer::new(), Vec::new());
+                let mut sink = |chunk: &[u8]| chunks.push(chunk.to_vec());
+                store.stream_part(&NextPart::default(), 0, &mut head, &mut sink);
+                assert!(chunks.iter().all(|chunk| chunk.len() < 2 * CHUNK_SIZE));
+                head.raw(&chunks.concat());
+                let mut parts = StoreParts::new(store.context().clone(), store.floor().clone());
+                parts.take(head.written(), &Limits::default()).unwrap();
+                assert!(parts.finish().unwrap().root() == store.root(), "{at}");
+            }
+        }
     }
 }

@@ -8,6 +8,7 @@ use crdt_core::{Context, holds};
 use dd_gossip_types::rng::Rng;
 
 use crate::disk::error::{DiskError, OpenError};
+use crate::disk::new_file::{SYNC_INTERVAL_BYTES, write_file};
 use crate::disk::reader::{DiskFile, ReadError, Records, Restored, read, scan};
 use crate::disk::record::{FORMAT, FileMarker, MAX_RECORD, Record};
 use crate::disk::snapshot::{DiskSnapshot, PersistedState};
@@ -20,8 +21,6 @@ const COMPLETE_SUFFIX: &str = ".dd";
 const PARTIAL_SUFFIX: &str = ".new";
 /// Name prefix for files that are unusable or may hold the only copy of some events.
 const ASIDE_PREFIX: &str = "aside-";
-/// Bytes written between fsyncs of a base snapshot, to keep the final fsync short.
-const SYNC_INTERVAL_BYTES: u64 = 8 * 1024 * 1024;
 /// Compaction starts once the log exceeds both this many bytes and half the base snapshot's size.
 const MIN_LOG_SIZE: u64 = 16 * 1024 * 1024;
 /// A postponed compaction starts anyway at this multiple of the file length at which it was due.
@@ -709,41 +708,6 @@ fn append(
     (current.length, current.vote) = (at, vote);
     current.kept = snapshot.kept();
     Ok(snapshot.kept())
-}
-
-/// Writes and fsyncs a new file with a base snapshot, calling `step` after each part. Returns the
-/// file's length and the offset of its vote record (the marker that the file has everything the
-/// node acknowledged), if any.
-fn write_file(
-    files: &mut dyn Storage,
-    name: &str,
-    (mark, header, max_record): (FileMarker, &Record<'_>, usize),
-    snapshot: &mut DiskSnapshot,
-    step: &mut dyn FnMut(&mut dyn Storage),
-) -> Result<(u64, Option<u64>), DiskError> {
-    let (mut at, mut synced, mut vote) = (0, 0, None);
-    let created = files.create(name);
-    created.map_err(DiskError::of("creating a file"))?;
-    let mut write = |record: &Record<'_>| {
-        vote = matches!(record, Record::Vote).then_some(at);
-        let bytes = record.to_bytes(mark, at, max_record)?;
-        at += bytes.len() as u64;
-        files
-            .append(name, &bytes)
-            .map_err(DiskError::of("writing a file"))?;
-        if at - synced > SYNC_INTERVAL_BYTES {
-            synced = at;
-            files.sync(name).map_err(DiskError::of("syncing a file"))?;
-        }
-        if matches!(record, Record::Part(_)) {
-            step(&mut *files);
-        }
-        Ok(())
-    };
-    write(header)?;
-    snapshot.base(&mut write)?;
-    files.sync(name).map_err(DiskError::of("syncing a file"))?;
-    Ok((at, vote))
 }
 
 /// Copies the commits that `old` has from the offset `from` to the end of the new file `name`, which

@@ -8,6 +8,7 @@
 
 pub(crate) mod error;
 pub(crate) mod log;
+mod new_file;
 pub(crate) mod reader;
 pub(crate) mod record;
 pub(crate) mod slices;

@@ -37,7 +37,7 @@ pub(crate) const HEAD_LEN: usize = 16;
 
 const HEADER: u8 = 1;
 const BEGIN: u8 = 2;
-const PART: u8 = 3;
+pub(super) const PART: u8 = 3;
 const UNIT: u8 = 4;
 const COMMIT: u8 = 5;
 const VOTE: u8 = 6;
@@ -132,16 +132,12 @@ impl Record<'_> {
         }
         let mut out = w.finish();
         let (head, body) = out.split_at_mut(HEAD_LEN);
-        let length = u32::try_from(body.len()).ok().filter(|_| body.len() <= max);
-        let Some(length) = length else {
-            let bytes = body.len();
-            return Err(DiskError::TooLarge { bytes, max });
-        };
-        let (field, rest) = head.split_at_mut(mark.len());
-        field.copy_from_slice(&mark);
-        let (field, rest) = rest.split_at_mut(size_of_val(&length));
-        field.copy_from_slice(&length.to_le_bytes());
-        rest.copy_from_slice(&checksum_of(mark, at, body).to_le_bytes());
+        head.copy_from_slice(&encode_head(
+            mark,
+            body.len(),
+            checksum_of(mark, at, body),
+            max,
+        )?);
         Ok(out)
     }
 
@@ -206,5 +202,27 @@ pub(crate) fn head(
 
 /// Computes the checksum of the kind and body of the record at offset `at`.
 pub(crate) fn checksum_of(mark: FileMarker, at: u64, body: &[u8]) -> u64 {
-    xxh3_64_with_seed(body, (u64::from(u32::from_le_bytes(mark)) << 32) ^ at)
+    xxh3_64_with_seed(body, checksum_seed(mark, at))
+}
+
+pub(super) fn checksum_seed(mark: FileMarker, at: u64) -> u64 {
+    (u64::from(u32::from_le_bytes(mark)) << 32) ^ at
+}
+
+/// Encodes the head of a record whose kind and body take `bytes`. Fails if that exceeds `max`.
+pub(super) fn encode_head(
+    mark: FileMarker,
+    bytes: usize,
+    checksum: u64,
+    max: usize,
+) -> Result<[u8; HEAD_LEN], DiskError> {
+    let length = u32::try_from(bytes).ok().filter(|_| bytes <= max);
+    let length = length.ok_or(DiskError::TooLarge { bytes, max })?;
+    let mut head = [0; HEAD_LEN];
+    let (field, rest) = head.split_at_mut(mark.len());
+    field.copy_from_slice(&mark);
+    let (field, rest) = rest.split_at_mut(size_of_val(&length));
+    field.copy_from_slice(&length.to_le_bytes());
+    rest.copy_from_slice(&checksum.to_le_bytes());
+    Ok(head)
 }

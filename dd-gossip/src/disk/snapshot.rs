@@ -7,14 +7,12 @@ use std::ops::Bound;
 use std::sync::{Arc, Weak};
 
 use crdt_core::codec::Writer;
-use crdt_core::kernel::{NextPart, Unit, UnitBuilder};
+use crdt_core::kernel::{Unit, UnitBuilder};
 use crdt_core::{Context, Name, Path, ReplicaId, VersionVector};
 
 use crate::disk::record::Record;
 use crate::keyspace::snapshot::Snapshot;
 
-/// Approximate size in bytes of one part of a snapshot file.
-const PART_SIZE: usize = 1024 * 1024;
 /// Approximate size in bytes of one delta (`Unit`) of a commit.
 const UNIT_SIZE: usize = 48 * 1024;
 /// Number of tree nodes that a commit searches for new events before it encodes and releases them.
@@ -106,26 +104,6 @@ impl DiskSnapshot {
         kept.rewrite_epoch == Some(self.rewrite_epoch)
     }
 
-    /// Passes each record of a full snapshot to `write`. The snapshot loses its values.
-    pub(crate) fn base<E>(
-        &mut self,
-        write: &mut dyn FnMut(&Record<'_>) -> Result<(), E>,
-    ) -> Result<(), E> {
-        let store = &mut self.snapshot.store;
-        write(&Record::Begin {
-            context: store.context().clone(),
-            floor: store.floor().clone(),
-        })?;
-        let mut next = Some(NextPart::default());
-        while let Some(part) = next {
-            store.release_parts_before(&part);
-            let mut w = Writer::new();
-            next = store.encode_part(&part, PART_SIZE, &mut w);
-            write(&Record::Part(&w.finish()))?;
-        }
-        self.end(write)
-    }
-
     /// Passes to `write` each record of a commit that holds the events missing from `kept`. The
     /// snapshot loses its values.
     pub(crate) fn since<E>(
@@ -172,7 +150,11 @@ impl DiskSnapshot {
         }
     }
 
-    fn end<E>(&mut self, write: &mut dyn FnMut(&Record<'_>) -> Result<(), E>) -> Result<(), E> {
+    /// Drops the values, and passes to `write` the records that complete a snapshot or commit.
+    pub(super) fn end<E>(
+        &mut self,
+        write: &mut dyn FnMut(&Record<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
         self.snapshot = self.snapshot.without_values();
         self.holds_values = Arc::default();
         let store = &self.snapshot.store;

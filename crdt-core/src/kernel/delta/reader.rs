@@ -41,7 +41,6 @@ pub(in crate::kernel) struct UnitReader<'r, 'a> {
     previous: SmallVec<[Name; 4]>,
     items: usize,
     max_items: usize,
-    members: Group,
     tombstones: Vec<(Path, Tombstone)>,
     /// The dots of the standalone tombstones, which are not encoded inside an entry.
     standalone: BTreeSet<Dot>,
@@ -91,7 +90,7 @@ pub(in crate::kernel) trait LeafSink {
     fn leaf(&mut self, path: Path, entries: Vec<Entry>) -> Result<(), DecodeError>;
     /// Receives a group of children of `above` that each hold a single value without a payload, as
     /// set elements do.
-    fn group(&mut self, above: &[Name], group: &Group) -> Result<(), DecodeError>;
+    fn group(&mut self, above: &[Name], group: &Group<'_>) -> Result<(), DecodeError>;
 }
 
 impl LeafSink for Vec<(Path, Vec<Entry>)> {
@@ -100,9 +99,8 @@ impl LeafSink for Vec<(Path, Vec<Entry>)> {
         Ok(())
     }
 
-    fn group(&mut self, above: &[Name], group: &Group) -> Result<(), DecodeError> {
-        self.extend((0..group.len()).map(|at| {
-            let (name, dot) = group.member(at);
+    fn group(&mut self, above: &[Name], group: &Group<'_>) -> Result<(), DecodeError> {
+        self.extend(group.members().map(|(name, dot)| {
             let path = above.iter().cloned().chain([Name::new(name)]).collect();
             let value = Value::Unit;
             (path, alloc::vec![Entry { dot, value }])
@@ -135,7 +133,6 @@ impl<'r, 'a> UnitReader<'r, 'a> {
             previous: SmallVec::new(),
             items: 0,
             max_items,
-            members: Group::default(),
             tombstones: Vec::new(),
             standalone: BTreeSet::new(),
         })
@@ -294,21 +291,18 @@ impl<'r, 'a> UnitReader<'r, 'a> {
     /// Reads a sibling group whose first member is at `path`.
     fn group(&mut self, path: &Path, out: &mut impl LeafSink) -> Result<(), DecodeError> {
         let (first, above) = path.split_last().ok_or(DecodeError::NotCanonical)?;
-        let mut group = core::mem::take(&mut self.members);
         let max_items = (self.max_items - self.items + 1, self.limits.element);
         let (origins, used) = (&self.origins, &mut self.used);
-        group.decode(self.r, first, max_items, |index| {
+        let group = Group::decode(self.r, first, max_items, |index| {
             let index = usize::try_from(index).unwrap_or(usize::MAX);
             let origin = origins.get(index).ok_or(DecodeError::Invalid("origin"))?;
             used[index] = true;
             Ok(*origin)
         })?;
-        self.items += group.len() - 1;
+        self.items += group.len - 1;
         out.group(above, &group)?;
-        let (last, _) = group.member(group.len() - 1);
         self.previous.truncate(above.len());
-        self.previous.push(Name::new(last));
-        self.members = group;
+        self.previous.push(Name::new(group.last));
         Ok(())
     }
 

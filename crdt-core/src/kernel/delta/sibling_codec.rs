@@ -10,27 +10,34 @@
 //! ```
 //!
 //! The first name is omitted, because it is the last name of the path that precedes the group.
+//!
+//! A group can be a set as large as the store, so neither direction needs a copy of its members.
 
 use alloc::vec::Vec;
 
-use crate::Dot;
 use crate::causality::seqs::MAX_SEQ;
 use crate::encoding::codec::{DecodeError, Reader, Writer};
+use crate::{Dot, ReplicaId};
 
 /// Minimum number of siblings in a group. Fewer are encoded as individual leaves.
 pub(in crate::kernel) const MIN_GROUP: usize = 4;
 
-/// The names and dots of a sibling group, sorted by name.
+/// The names and dots of siblings that wait to be encoded, sorted by name.
 #[derive(Debug, Default)]
-pub(in crate::kernel) struct Group {
+pub(in crate::kernel) struct SiblingBuffer {
     names: Vec<u8>,
     ends: Vec<usize>,
     dots: Vec<Dot>,
 }
 
-impl Group {
+impl SiblingBuffer {
     pub(in crate::kernel) fn len(&self) -> usize {
         self.dots.len()
+    }
+
+    /// Returns the memory in use, in bytes.
+    pub(in crate::kernel) fn bytes(&self) -> usize {
+        self.names.len() + self.len() * size_of::<(usize, Dot)>()
     }
 
     pub(in crate::kernel) fn push(&mut self, name: &[u8], dot: Dot) {
@@ -45,179 +52,226 @@ impl Group {
         self.dots.clear();
     }
 
-    pub(in crate::kernel) fn dots(&self) -> impl Iterator<Item = Dot> {
-        self.dots.iter().copied()
-    }
-
     pub(in crate::kernel) fn member(&self, at: usize) -> (&[u8], Dot) {
         let from = if at == 0 { 0 } else { self.ends[at - 1] };
         (&self.names[from..self.ends[at]], self.dots[at])
     }
+}
 
-    /// Encodes the group, except for its first name. `origin` returns the index of a dot's origin
-    /// in the origin list of the enclosing delta.
-    pub(in crate::kernel) fn encode(&self, w: &mut Writer, origin: impl Fn(Dot) -> usize) {
-        w.count(self.len());
-        let first = self.ends[0];
-        let equal = self
-            .ends
-            .iter()
-            .enumerate()
-            .all(|(at, end)| *end == first * (at + 1));
-        w.count(if equal { first + 1 } else { 0 });
-        if equal {
-            w.raw(&self.names[first..]);
-        } else {
-            (1..self.len()).for_each(|at| w.bytes(self.member(at).0));
-        }
-        self.encode_origins(w, origin);
-        let (min_seq, max) = self.bounds();
-        w.varint(min_seq);
-        let width = bits(max - min_seq);
-        w.byte(width as u8);
-        pack(w, width, self.dots.iter().map(|dot| dot.seq - min_seq));
-    }
-
-    fn encode_origins(&self, w: &mut Writer, origin: impl Fn(Dot) -> usize) {
-        let mut last = (self.dots[0].replica, origin(self.dots[0]));
-        let indices = self.dots.iter().map(|dot| {
-            if dot.replica != last.0 {
-                last = (dot.replica, origin(*dot));
-            }
-            last.1
-        });
-        let indices: Vec<usize> = indices.collect();
-        let mut used = indices.clone();
-        used.sort_unstable();
-        used.dedup();
-        w.count(used.len());
-        used.iter().for_each(|index| w.count(*index));
-        if used.len() > 1 {
-            let local = indices
-                .iter()
-                .map(|index| used.partition_point(|p| p < index) as u64);
-            pack(w, bits(used.len() as u64 - 1), local);
+/// Encodes a group, except for its first name, in several passes over its `members`.
+///
+/// `origin` returns an index in the origin list of the enclosing delta. `drain` may take the bytes
+/// of `w` after each name.
+pub(in crate::kernel) fn encode_group<'n, I: Iterator<Item = (&'n [u8], Dot)>>(
+    members: impl Fn() -> I,
+    origin: impl Fn(ReplicaId) -> usize,
+    w: &mut Writer,
+    drain: &mut impl FnMut(&mut Writer),
+) {
+    let (mut count, mut used) = (0, Vec::new());
+    let (mut shortest, mut longest, mut min_seq, mut max_seq) = (usize::MAX, 0, u64::MAX, 0);
+    for (name, dot) in members() {
+        count += 1;
+        (shortest, longest) = (shortest.min(name.len()), longest.max(name.len()));
+        (min_seq, max_seq) = (min_seq.min(dot.seq), max_seq.max(dot.seq));
+        if used.last() != Some(&dot.replica)
+            && let Err(at) = used.binary_search(&dot.replica)
+        {
+            used.insert(at, dot.replica);
         }
     }
-
-    fn bounds(&self) -> (u64, u64) {
-        let seqs = || self.dots.iter().map(|dot| dot.seq);
-        (seqs().min().unwrap_or(0), seqs().max().unwrap_or(0))
+    w.count(count);
+    w.count(if shortest == longest { longest + 1 } else { 0 });
+    for (name, _) in members().skip(1) {
+        match shortest == longest {
+            true => w.raw(name),
+            false => w.bytes(name),
+        }
+        drain(w);
     }
+    w.count(used.len());
+    used.iter().for_each(|replica| w.count(origin(*replica)));
+    if used.len() > 1 {
+        let indices = members().map(|(_, dot)| used.partition_point(|it| *it < dot.replica) as u64);
+        pack(w, bits(used.len() as u64 - 1), indices);
+    }
+    w.varint(min_seq);
+    let width = bits(max_seq - min_seq);
+    w.byte(width as u8);
+    pack(w, width, members().map(|(_, dot)| dot.seq - min_seq));
+}
 
+/// A validated group, whose members are read from its encoding on demand.
+pub(in crate::kernel) struct Group<'a> {
+    pub(in crate::kernel) len: usize,
+    /// The first and last name.
+    pub(in crate::kernel) first: &'a [u8],
+    pub(in crate::kernel) last: &'a [u8],
+    names: Names<'a>,
+    replicas: Vec<ReplicaId>,
+    /// Indices into `replicas`.
+    origins: Packed<'a>,
+    min_seq: u64,
+    offsets: Packed<'a>,
+}
+
+impl<'a> Group<'a> {
     /// Decodes a group whose first name is `first`, allowing up to `max` members and names of up to
     /// `max_name_len` bytes. `origin` resolves an index in the origin list of the enclosing delta.
-    pub(in crate::kernel) fn decode(
-        &mut self,
-        r: &mut Reader<'_>,
-        first: &[u8],
+    pub(in crate::kernel) fn decode<'r: 'a>(
+        r: &mut Reader<'r>,
+        first: &'a [u8],
         (max, max_name_len): (usize, usize),
-        mut origin: impl FnMut(u64) -> Result<crate::ReplicaId, DecodeError>,
-    ) -> Result<(), DecodeError> {
-        self.clear();
+        origin: impl FnMut(u64) -> Result<ReplicaId, DecodeError>,
+    ) -> Result<Self, DecodeError> {
         // Every member except the first takes at least one byte for its name, so the input length
-        // bounds `count`.
-        let count = usize::try_from(r.varint()?).unwrap_or(usize::MAX);
-        if count < MIN_GROUP {
+        // bounds `len`.
+        let len = usize::try_from(r.varint()?).unwrap_or(usize::MAX);
+        if len < MIN_GROUP {
             return Err(DecodeError::NotCanonical);
         }
-        if count > max {
+        if len > max {
             return Err(DecodeError::Limit("paths in a unit"));
         }
-        if count > r.remaining() {
+        if len > r.remaining() {
             return Err(DecodeError::Truncated);
         }
-        let zero = Dot::new(crate::ReplicaId::from_bytes([0; 16]), 0);
-        self.push(first, zero);
-        self.decode_names(r, count, max_name_len)?;
-        let distinct = r.count()?;
-        if distinct > count {
+        let (names, last) = decode_names(r, first, len, max_name_len)?;
+        let (replicas, origins) = decode_origins(r, len, origin)?;
+        let (min_seq, offsets) = decode_numbers(r, len)?;
+        Ok(Self {
+            len,
+            first,
+            last,
+            names,
+            replicas,
+            origins,
+            min_seq,
+            offsets,
+        })
+    }
+
+    pub(in crate::kernel) fn members(&self) -> impl Iterator<Item = (&'a [u8], Dot)> {
+        let mut names = self.names.clone();
+        let (mut origins, mut offsets) = (self.origins.clone(), self.offsets.clone());
+        (0..self.len).map(move |at| {
+            let name = match at {
+                0 => self.first,
+                _ => names.next().expect("`decode` has read the same names"),
+            };
+            let replica = self.replicas[origins.next() as usize];
+            (name, Dot::new(replica, self.min_seq + offsets.next()))
+        })
+    }
+}
+
+/// The encoded names of a group, after the first.
+#[derive(Clone)]
+struct Names<'a> {
+    r: Reader<'a>,
+    /// The length of all names, if it is the same.
+    length: Option<usize>,
+}
+
+impl<'a> Names<'a> {
+    #[inline]
+    fn next(&mut self) -> Result<&'a [u8], DecodeError> {
+        match self.length {
+            Some(length) => self.r.raw(length),
+            None => self.r.bytes(),
+        }
+    }
+}
+
+/// Validates the names of `count` members. Returns them, and the last one.
+fn decode_names<'a, 'r: 'a>(
+    r: &mut Reader<'r>,
+    first: &'a [u8],
+    count: usize,
+    max_name_len: usize,
+) -> Result<(Names<'r>, &'a [u8]), DecodeError> {
+    let length = match r.varint()? {
+        0 => None,
+        length if length == first.len() as u64 + 1 => Some(first.len()),
+        _ => return Err(DecodeError::NotCanonical),
+    };
+    let names = Names {
+        r: r.clone(),
+        length,
+    };
+    let (mut rest, mut last, mut equal) = (names.clone(), first, true);
+    for _ in 1..count {
+        let name = rest.next()?;
+        if name.len() > max_name_len {
+            return Err(DecodeError::Limit("length of a path component"));
+        }
+        if last >= name {
             return Err(DecodeError::NotCanonical);
         }
-        let used = (0..distinct)
-            .map(|_| r.varint())
-            .collect::<Result<Vec<u64>, _>>()?;
-        if used.is_empty() || !used.is_sorted_by(|a, b| a < b) {
-            return Err(DecodeError::NotCanonical);
+        equal &= name.len() == first.len();
+        last = name;
+    }
+    if equal != length.is_some() {
+        return Err(DecodeError::NotCanonical);
+    }
+    *r = rest.r;
+    Ok((names, last))
+}
+
+/// Validates the origins of `count` members. Returns the distinct ones, and each member's index.
+fn decode_origins<'a>(
+    r: &mut Reader<'a>,
+    count: usize,
+    origin: impl FnMut(u64) -> Result<ReplicaId, DecodeError>,
+) -> Result<(Vec<ReplicaId>, Packed<'a>), DecodeError> {
+    let distinct = r.count()?;
+    if distinct > count {
+        return Err(DecodeError::NotCanonical);
+    }
+    let used = (0..distinct)
+        .map(|_| r.varint())
+        .collect::<Result<Vec<u64>, _>>()?;
+    if used.is_empty() || !used.is_sorted_by(|a, b| a < b) {
+        return Err(DecodeError::NotCanonical);
+    }
+    let replicas = used.into_iter().map(origin).collect::<Result<_, _>>()?;
+    let indices = Packed::new(r, bits(distinct as u64 - 1), count)?;
+    if distinct > 1 {
+        let (mut rest, mut seen) = (indices.clone(), alloc::vec![false; distinct]);
+        for _ in 0..count {
+            *seen
+                .get_mut(rest.next() as usize)
+                .ok_or(DecodeError::Invalid("origin"))? = true;
         }
-        let replicas = used
-            .iter()
-            .map(|index| origin(*index))
-            .collect::<Result<Vec<_>, _>>()?;
-        let mut seen = alloc::vec![used.len() == 1; used.len()];
-        for (dot, replica) in self.dots.iter_mut().zip(core::iter::repeat(replicas[0])) {
-            dot.replica = replica;
-        }
-        if used.len() > 1 {
-            let mut packed = Packed::new(r, bits(used.len() as u64 - 1), count)?;
-            for dot in &mut self.dots {
-                let local = packed.next() as usize;
-                dot.replica = *replicas.get(local).ok_or(DecodeError::Invalid("origin"))?;
-                seen[local] = true;
-            }
-            packed.finish()?;
-        }
+        rest.finish()?;
         if seen.contains(&false) {
             return Err(DecodeError::NotCanonical);
         }
-        self.decode_numbers(r)
     }
+    Ok((replicas, indices))
+}
 
-    fn decode_names(
-        &mut self,
-        r: &mut Reader<'_>,
-        count: usize,
-        max_name_len: usize,
-    ) -> Result<(), DecodeError> {
-        let zero = self.dots[0];
-        let first = self.ends[0];
-        let length = r.varint()?;
-        if length != 0 && length != first as u64 + 1 {
-            return Err(DecodeError::NotCanonical);
-        }
-        let mut equal = true;
-        for at in 1..count {
-            let name = if length == 0 {
-                r.bytes()?
-            } else {
-                r.raw(first)?
-            };
-            if name.len() > max_name_len {
-                return Err(DecodeError::Limit("length of a path component"));
-            }
-            equal &= name.len() == first;
-            if self.member(at - 1).0 >= name {
-                return Err(DecodeError::NotCanonical);
-            }
-            self.push(name, zero);
-        }
-        if equal == (length == 0) {
-            return Err(DecodeError::NotCanonical);
-        }
-        Ok(())
+/// Validates the sequence numbers of `count` members. Returns the lowest, and the offsets from it.
+fn decode_numbers<'a>(r: &mut Reader<'a>, count: usize) -> Result<(u64, Packed<'a>), DecodeError> {
+    let min_seq = r.varint()?;
+    let width = u32::from(r.byte()?);
+    if min_seq == 0 || min_seq > MAX_SEQ || width > bits(MAX_SEQ) {
+        return Err(DecodeError::Limit("sequence number"));
     }
-
-    fn decode_numbers(&mut self, r: &mut Reader<'_>) -> Result<(), DecodeError> {
-        let min_seq = r.varint()?;
-        let width = u32::from(r.byte()?);
-        if min_seq == 0 || min_seq > MAX_SEQ || width > bits(MAX_SEQ) {
-            return Err(DecodeError::Limit("sequence number"));
-        }
-        let mut packed = Packed::new(r, width, self.dots.len())?;
-        for dot in &mut self.dots {
-            dot.seq = min_seq + packed.next();
-            if dot.seq > MAX_SEQ {
-                return Err(DecodeError::Limit("sequence number"));
-            }
-        }
-        packed.finish()?;
-        let (min, max) = self.bounds();
-        if min == min_seq && bits(max - min) == width {
-            Ok(())
-        } else {
-            Err(DecodeError::NotCanonical)
-        }
+    let offsets = Packed::new(r, width, count)?;
+    let (mut rest, mut min, mut max) = (offsets.clone(), u64::MAX, 0);
+    for _ in 0..count {
+        let offset = rest.next();
+        (min, max) = (min.min(offset), max.max(offset));
     }
+    if min_seq + max > MAX_SEQ {
+        return Err(DecodeError::Limit("sequence number"));
+    }
+    rest.finish()?;
+    if min != 0 || bits(max) != width {
+        return Err(DecodeError::NotCanonical);
+    }
+    Ok((min_seq, offsets))
 }
 
 /// Returns the number of bits needed to represent `n`.
@@ -241,6 +295,7 @@ fn pack(w: &mut Writer, width: u32, numbers: impl Iterator<Item = u64>) {
     }
 }
 
+#[derive(Clone)]
 struct Packed<'a> {
     bytes: core::slice::Iter<'a, u8>,
     buffer: u128,

@@ -2,6 +2,7 @@
 //! [`codec`](crate::kernel::delta::codec) for the format.
 
 use alloc::vec::Vec;
+use core::ops::Bound;
 
 use smallvec::SmallVec;
 
@@ -9,7 +10,7 @@ use crate::encoding::codec::Writer;
 use crate::encoding::name::{Name, Path};
 use crate::kernel::delta::atomic_group::AtomicGroup;
 use crate::kernel::delta::codec::{KIND_BYTES, KIND_RUN, KIND_UNIT, WITH_OWN, WITH_REMOVAL};
-use crate::kernel::delta::sibling_codec::{Group, MIN_GROUP};
+use crate::kernel::delta::sibling_codec::{MIN_GROUP, SiblingBuffer, encode_group};
 use crate::kernel::tombstone::Tombstone;
 use crate::kernel::tree::node::NodeRef;
 use crate::kernel::value::{EntryRef, ValueRef};
@@ -17,6 +18,8 @@ use crate::{Dot, ReplicaId};
 
 /// Initial capacity of the buffer for leaves, in bytes. Most deltas have only a few leaves.
 const INITIAL_CAPACITY: usize = 128;
+/// Size in bytes above which a group of siblings is read from the tree again instead of buffered.
+const MAX_BUFFERED_SIBLINGS: usize = 1024 * 1024;
 
 /// The sorted origins that the delta being encoded refers to, each with the sequence number last
 /// encoded for it.
@@ -127,7 +130,7 @@ pub(in crate::kernel) struct LeafEncoder<'a> {
     count: usize,
     /// The parent path of the siblings buffered in `siblings`.
     above: Vec<Name>,
-    siblings: Group,
+    siblings: SiblingBuffer,
 }
 
 impl<'a> LeafEncoder<'a> {
@@ -164,16 +167,37 @@ impl<'a> LeafEncoder<'a> {
             out: Writer::with_room(INITIAL_CAPACITY),
             count: 0,
             above: Vec::new(),
-            siblings: Group::default(),
+            siblings: SiblingBuffer::default(),
         }
     }
 
     /// Encodes all live entries in the subtree `node`, which is at `path`.
     pub(in crate::kernel) fn walk(&mut self, path: &mut Vec<Name>, node: NodeRef<'_>) {
+        self.walk_draining(path, node, &mut |_| {});
+    }
+
+    /// Like [`walk`](Self::walk), but lets `drain` take the encoded bytes after each leaf.
+    pub(in crate::kernel) fn walk_draining(
+        &mut self,
+        path: &mut Vec<Name>,
+        node: NodeRef<'_>,
+        drain: &mut impl FnMut(&mut Writer),
+    ) {
         if node.has_entries() {
             self.push(path, &mut node.entries());
+            drain(&mut self.out);
         }
-        for (name, child) in node.children() {
+        self.walk_children(path, node, drain);
+    }
+
+    fn walk_children(
+        &mut self,
+        path: &mut Vec<Name>,
+        node: NodeRef<'_>,
+        drain: &mut impl FnMut(&mut Writer),
+    ) {
+        let mut children = node.children().iter();
+        while let Some((name, child)) = children.next() {
             if let Some(EntryRef {
                 dot,
                 value: ValueRef::Unit,
@@ -181,12 +205,53 @@ impl<'a> LeafEncoder<'a> {
                 && self.encoder.removal_of(dot).is_none()
             {
                 self.buffer_sibling(path, name, dot);
+                if self.siblings.bytes() > MAX_BUFFERED_SIBLINGS && self.siblings.len() >= MIN_GROUP
+                {
+                    let last = self.finish_large_group(path, node, (name, child), drain);
+                    children = node.children().iter_from(Bound::Excluded(last));
+                }
                 continue;
             }
             path.push(Name::new(name));
-            self.walk(path, child);
+            self.walk_draining(path, child, drain);
             path.pop();
         }
+    }
+
+    /// Encodes the whole group whose first members are buffered, up to `last`. They are children of
+    /// `parent`, which is at `path`. Returns the name of the last child that it has encoded.
+    fn finish_large_group<'n>(
+        &mut self,
+        path: &mut Vec<Name>,
+        parent: NodeRef<'n>,
+        mut last: (&'n [u8], NodeRef<'n>),
+        drain: &mut impl FnMut(&mut Writer),
+    ) -> &'n [u8] {
+        let (first, mut len) = (Name::new(self.siblings.member(0).0), self.siblings.len());
+        self.siblings.clear();
+        for (name, child) in parent.children().iter_from(Bound::Excluded(last.0)) {
+            let mut entries = child.entries();
+            let is_member = entries.next().is_some_and(|entry| {
+                entry.value == ValueRef::Unit && self.encoder.removal_of(entry.dot).is_none()
+            });
+            // The descendants of a member end the group.
+            if !is_member || entries.next().is_some() || !last.1.children().is_empty() {
+                break;
+            }
+            (last, len) = ((name, child), len + 1);
+        }
+        let members = || {
+            let children = parent
+                .children()
+                .iter_from(Bound::Included(&first))
+                .take(len);
+            children.filter_map(|(name, child)| Some((name, child.entries().next()?.dot)))
+        };
+        self.write_group((&first, last.0), members, drain);
+        path.push(Name::new(last.0));
+        self.walk_children(path, last.1, drain);
+        path.pop();
+        last.0
     }
 
     /// Encodes one leaf. Leaves must be pushed in path order.
@@ -232,39 +297,55 @@ impl<'a> LeafEncoder<'a> {
             return;
         }
         let siblings = core::mem::take(&mut self.siblings);
-        let grouped = siblings.len() >= MIN_GROUP;
-        let at = self.above.len();
-        let path = &mut self.above;
-        for member in 0..if grouped { 1 } else { siblings.len() } {
-            let (name, dot) = siblings.member(member);
-            path.truncate(at);
-            path.push(Name::new(name));
-            self.encoder.path(&mut self.out, path);
-            self.count += 1;
-            if !grouped {
+        let members = || (0..siblings.len()).map(|at| siblings.member(at));
+        if siblings.len() >= MIN_GROUP {
+            let ends = (siblings.member(0).0, siblings.member(siblings.len() - 1).0);
+            self.write_group(ends, members, &mut |_| {});
+        } else {
+            for (name, dot) in members() {
+                self.write_sibling_path(name);
                 self.out.count(1);
                 self.encoder.entry(&mut self.out, EntryRef::unit(dot));
             }
-        }
-        if grouped {
-            self.out.count(0);
-            let encoder = &self.encoder;
-            siblings.encode(&mut self.out, |dot| encoder.origin_index(dot.replica));
-            // The next path is encoded relative to the group's last member.
-            let (last, _) = siblings.member(siblings.len() - 1);
-            path.truncate(at);
-            path.push(Name::new(last));
-            self.encoder.previous = path[..].into();
         }
         self.above.clear();
         self.siblings = siblings;
         self.siblings.clear();
     }
 
-    pub(in crate::kernel) fn finish(mut self, w: &mut Writer) {
+    /// Starts the leaf for the child `name` of `above`.
+    fn write_sibling_path(&mut self, name: &[u8]) {
+        self.above.push(Name::new(name));
+        self.encoder.path(&mut self.out, &self.above);
+        self.above.pop();
+        self.count += 1;
+    }
+
+    fn write_group<'n, I: Iterator<Item = (&'n [u8], Dot)>>(
+        &mut self,
+        (first, last): (&[u8], &[u8]),
+        members: impl Fn() -> I,
+        drain: &mut impl FnMut(&mut Writer),
+    ) {
+        self.write_sibling_path(first);
+        self.out.count(0);
+        let origin = |replica| self.encoder.origin_index(replica);
+        encode_group(members, origin, &mut self.out, drain);
+        // The next path is encoded relative to the group's last member.
+        self.encoder.previous.truncate(self.above.len());
+        self.encoder.previous.push(Name::new(last));
+    }
+
+    pub(in crate::kernel) fn finish(self, w: &mut Writer) {
+        let leaves = self.finish_head(w);
+        w.raw(&leaves);
+    }
+
+    /// Writes the last field that precedes the leaves. Returns the leaves that were not drained.
+    pub(in crate::kernel) fn finish_head(mut self, w: &mut Writer) -> Vec<u8> {
         self.flush_siblings();
         w.count(self.count);
-        w.raw(&self.out.finish());
+        self.out.finish()
     }
 }
 
