@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use crdt_core::kernel::{DotStore, EntryRef, ValueRef};
-use crdt_core::{Context, CowMap, Dot, Group, Path, ReplicaId};
+use crdt_core::kernel::{DotStore, Entry, EntryRef, ValueRef};
+use crdt_core::{Context, CowMap, Dot, Group, Name, Path, ReplicaId};
 
 use crate::keyspace::event_sums::{EventSums, Sums};
 
@@ -23,8 +23,8 @@ const BUCKET_BITS: u32 = 12;
 pub(crate) struct LiveEvents {
     origins: BTreeMap<ReplicaId, LiveSeqs>,
     /// The counter entries whose earliest increments were reset. Each entry holds one replica's
-    /// increments. Maps the entry's dot and its last reset increment to the counter's path.
-    cuts: CowMap<(Dot, u64), Path, EventSums>,
+    /// increments. Maps the entry's dot and its last reset increment to its path and the entry.
+    cuts: CowMap<(Dot, u64), (Path, Entry), EventSums>,
 }
 
 /// The sorted sequence numbers of one origin's live events.
@@ -66,8 +66,8 @@ impl LiveEvents {
     }
 
     /// Returns the per-replica counter entries that were partly reset, as a map from the entry's
-    /// dot and its last reset increment to the counter's path.
-    pub(crate) fn cuts(&self) -> &CowMap<(Dot, u64), Path, EventSums> {
+    /// dot and its last reset increment to its path and the entry.
+    pub(crate) fn cuts(&self) -> &CowMap<(Dot, u64), (Path, Entry), EventSums> {
         &self.cuts
     }
 }
@@ -106,6 +106,12 @@ impl LiveEventsBuilder {
         None
     }
 
+    /// Returns the first key that a later step may read, or `None` if none reads the store.
+    pub(crate) fn next_key(&self) -> Option<&[u8]> {
+        let key = self.after.as_ref().and_then(|path| path.first());
+        (!self.has_read_all).then(|| key.map_or(&[][..], Name::as_bytes))
+    }
+
     fn push(&mut self, entry: EntryRef<'_>, path: impl FnOnce() -> Path) {
         let Dot { replica, seq } = entry.dot;
         let bucket = self.buckets.entry((replica, seq >> BUCKET_BITS));
@@ -113,7 +119,9 @@ impl LiveEventsBuilder {
         if let ValueRef::Run(run) = entry.value
             && run.cut_seq > 0
         {
-            self.index.cuts.insert((entry.dot, run.cut_seq), path());
+            self.index
+                .cuts
+                .insert((entry.dot, run.cut_seq), (path(), entry.to_entry()));
         }
     }
 
@@ -199,7 +207,7 @@ pub(crate) mod tests {
     use std::collections::BTreeMap;
 
     use crdt_core::kernel::{EditError, Transaction, Value};
-    use crdt_core::{Limits, Name, Timestamp};
+    use crdt_core::{Limits, Timestamp};
 
     use super::*;
     use crate::keyspace::fingerprint::Hashes;
@@ -213,9 +221,12 @@ pub(crate) mod tests {
         let root = || [].as_slice().into();
         for (&dot, &cut) in events {
             let value = ValueRef::Unit;
-            live.push(EntryRef { dot, value }, root);
+            let entry = EntryRef { dot, value };
+            live.push(entry, root);
             if cut > 0 {
-                live.index.cuts.insert((dot, cut), root());
+                live.index
+                    .cuts
+                    .insert((dot, cut), (root(), entry.to_entry()));
             }
         }
         while live.sort_bucket().is_some() {}

@@ -6,7 +6,10 @@ use crdt_core::kernel::DotStore;
 
 use crate::keyspace::live_events::{LiveEvents, LiveEventsBuilder};
 
-/// An immutable view of the key space. Taking one is O(1).
+/// The key space at one point in time. Taking one is O(1).
+///
+/// Its holder may [release](DotStore::release_before) the keys that it has passed. If it uses the
+/// index of live events, that must have read them first.
 #[derive(Clone, Debug)]
 pub(crate) struct Snapshot {
     pub(crate) store: DotStore,
@@ -19,10 +22,14 @@ impl Snapshot {
         Self { store, live }
     }
 
-    /// Returns a snapshot that contains only the context and the garbage collection floor.
+    /// Returns a snapshot that contains only the context, the garbage collection floor, and the
+    /// index of live events if that is complete.
     pub(crate) fn without_values(&self) -> Self {
         let (context, floor) = (self.store.context().clone(), self.store.floor().clone());
-        Self::of(DotStore::with(context, floor))
+        Self {
+            store: DotStore::with(context, floor),
+            live: Arc::clone(&self.live),
+        }
     }
 
     /// Runs one step of building the index of live events, and returns it once it is complete.

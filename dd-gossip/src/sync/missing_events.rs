@@ -1,25 +1,25 @@
-//! Produces the content of a sync by walking a snapshot for the events that a peer is missing. For
-//! a reconciliation, it also lists which of the peer's events are still live.
+//! Produces the content of a sync by walking a snapshot for the events that a peer is missing.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashSet, VecDeque};
 use std::ops::Bound;
 
-use crdt_core::kernel::{AtomicGroup, ComparisonPart, DotStore, Unit, UnitBuilder, ValueRef};
+use crdt_core::kernel::{AtomicGroup, DotStore, Unit, UnitBuilder};
 use crdt_core::{Context, Dot, Name, Path, holds};
 use rustc_hash::FxBuildHasher;
 
 use crate::keyspace::event_range::Range;
 use crate::keyspace::snapshot::Snapshot;
 use crate::sync::atomic_groups::ConnectedGroups;
+use crate::sync::reconciliation_parts::{add_live, add_tombstones};
 
 /// Maximum number of tree nodes visited per message. If a peer's context has many gaps but few
 /// missing events, a walk could otherwise block the replica for millions of nodes and find nothing.
-const MAX_VISITED: usize = 1024;
+pub(super) const MAX_VISITED: usize = 1024;
 
 /// Lower and upper bounds on the target number of paths to collect in one pass over the tree. If
 /// more paths have missing events, another pass follows.
-const MIN_LISTED: usize = 32 * 1024;
+const MIN_LISTED: usize = 8 * 1024;
 const MAX_LISTED: usize = 256 * 1024;
 /// A pass over the tree aims to collect one path per this many bytes of stored data. A path takes
 /// about 130 bytes and the list can reach twice its target, so it adds at most a quarter to the
@@ -256,8 +256,6 @@ pub(crate) struct MissingEvents {
     old: Option<Context>,
     /// The unsent changes since the previous snapshot.
     news: Option<NewEvents>,
-    /// Whether the last call exhausted its budget, so that the search must be resumed.
-    is_searching: bool,
 }
 
 /// The events that a newer snapshot added to the previous one.
@@ -277,7 +275,6 @@ impl MissingEvents {
             connected,
             old: None,
             news: None,
-            is_searching: false,
         }
     }
 
@@ -351,12 +348,6 @@ impl MissingEvents {
         !self.first.is_empty() || self.paths.find_next(&snapshot.store, peer)
     }
 
-    /// Returns true if the last call ran out of budget, so that little or no output does not mean
-    /// that the walk is finished.
-    pub(crate) fn is_searching(&self) -> bool {
-        self.is_searching
-    }
-
     /// Returns a delta with about `weight` bytes of the events that `peer` is missing, or `None` at
     /// the end. The delta consists of complete pieces: all missing events at a path, plus the
     /// tombstones above it.
@@ -374,9 +365,8 @@ impl MissingEvents {
         let mut budget = MAX_VISITED;
         while builder.has_room(weight) {
             let next = self.paths.next(&snapshot.store, peer, &mut budget);
-            self.is_searching = budget == 0;
             let Some((dot, path)) = next else {
-                if self.is_searching {
+                if budget == 0 {
                     break;
                 }
                 // Send the events from the newer snapshot first, because the remaining transaction
@@ -405,38 +395,7 @@ impl MissingEvents {
             }
         }
         let unit = builder.finish();
-        (self.is_searching || !unit.is_empty()).then_some(unit)
-    }
-
-    /// Adds about `weight` bytes of missing events to the reconciliation message `part`. Returns
-    /// the approximate number of bytes added.
-    pub(crate) fn add_missing(
-        &mut self,
-        snapshot: &Snapshot,
-        peer: &Context,
-        weight: usize,
-        part: &mut ComparisonPart,
-    ) -> usize {
-        let mut done = 0;
-        while done < weight
-            && let Some(group) = self.first.pop_front()
-        {
-            let names = group.paths.iter().flat_map(|path| path.iter());
-            done += 8 + names.map(|name| name.len() + 2).sum::<usize>();
-            part.unit.atomic_groups.push(group);
-        }
-        let mut budget = MAX_VISITED;
-        while done < weight.saturating_add(part.unit.long_name_allowance()) {
-            let next = self.paths.next(&snapshot.store, peer, &mut budget);
-            self.is_searching = budget == 0;
-            let Some((_, path)) = next else {
-                break;
-            };
-            let is_missing = |dot: Dot| !peer.contains(dot);
-            done += add_live(&snapshot.store, &path, is_missing, &mut part.unit);
-            done += add_tombstones(&snapshot.store, &path, is_missing, &mut part.unit);
-        }
-        done
+        (budget == 0 || !unit.is_empty()).then_some(unit)
     }
 }
 
@@ -449,100 +408,15 @@ fn add(connected: &mut ConnectedGroups, path: &Path, builder: &mut UnitBuilder<'
     }
 }
 
-/// Lists which of the peer's dots are still live, within a queue of ranges.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct LiveListing {
-    ranges: VecDeque<Range>,
-    /// Where to resume in the first range: just after the last dot listed.
-    next: Option<Dot>,
-}
-
-impl LiveListing {
-    pub(crate) fn push(&mut self, range: Range) {
-        self.ranges.push_back(range);
-    }
-
-    /// Adds the next live dots to `part`, up to about `weight` bytes.
-    pub(crate) fn add_live_dots(
-        &mut self,
-        snapshot: &Snapshot,
-        peer: &Context,
-        weight: usize,
-        part: &mut ComparisonPart,
-    ) {
-        let mut done = 0;
-        while done < weight
-            && let Some(range) = self.ranges.front()
-        {
-            let from = self.next.unwrap_or(range.first());
-            let Some(dot) = range.next_live(snapshot.live(), peer, from) else {
-                self.ranges.pop_front();
-                self.next = None;
-                continue;
-            };
-            self.next = Some(Dot::new(dot.replica, dot.seq + 1));
-            done += 8;
-            part.kept.insert(dot);
-            // Resend a counter entry that was partly reset, because the peer may not know about the
-            // reset.
-            let mut cuts = snapshot.live().cuts().iter_from(Bound::Included(&(dot, 0)));
-            let cut = cuts.next().filter(|((cut, _), _)| *cut == dot);
-            if let Some((_, path)) = cut
-                && holds!("reconciliation-sends-cuts")
-            {
-                let is_this_dot = |other: Dot| other == dot;
-                done += add_live(&snapshot.store, path, is_this_dot, &mut part.unit);
-            }
-        }
-    }
-}
-
-/// Adds the live dots at `path` that satisfy `matches` to `unit`. Returns their approximate size in
-/// bytes.
-fn add_live(
-    store: &DotStore,
-    path: &Path,
-    matches: impl Fn(Dot) -> bool,
-    unit: &mut Unit,
-) -> usize {
-    let names: usize = path.iter().map(|name| name.len()).sum();
-    let entries = store.root().get(path).into_iter();
-    let entries = entries.flat_map(|place| place.entries());
-    let mut bytes = 0;
-    for entry in entries.filter(|entry| matches(entry.dot)) {
-        bytes += 32 + names - unit.shared_name_bytes(path);
-        unit.adds.push((path.clone(), vec![entry.to_entry()]));
-        if let ValueRef::Bytes(value) = entry.value {
-            bytes += value.len();
-        }
-    }
-    bytes
-}
-
-/// Adds the tombstones at `path` that satisfy `matches` to `unit`. Returns their approximate size
-/// in bytes.
-fn add_tombstones(
-    store: &DotStore,
-    path: &Path,
-    matches: impl Fn(Dot) -> bool,
-    unit: &mut Unit,
-) -> usize {
-    let mut bytes = 0;
-    for tombstone in store.matching_tombstones_at(path, matches) {
-        bytes += 64 + 24 * tombstone.seen.origins() + 64 * tombstone.cuts.len();
-        unit.tombstones.push((path.clone(), tombstone));
-    }
-    bytes
-}
-
 #[cfg(test)]
 mod tests {
-    use crdt_core::kernel::{EditError, Transaction, Value};
+    use crdt_core::kernel::{ComparisonPart, EditError, Transaction, Value};
     use crdt_core::{Limits, ReplicaId, Timestamp};
 
     use super::*;
     use crate::keyspace::fingerprint::Hashes;
     use crate::keyspace::key_space::KeySpace;
+    use crate::sync::reconciliation_parts::KeyWalk;
 
     #[test]
     fn elements_below_a_long_name_share_a_message() {
@@ -567,11 +441,12 @@ mod tests {
         )
         .unwrap();
         let (snapshot, peer) = (keys.snapshot(), Context::new());
-        let walk = || MissingEvents::atomic(VecDeque::new());
-        let unit = walk().pieces(&snapshot, &peer, WEIGHT).unwrap();
+        let unit = MissingEvents::atomic(VecDeque::new())
+            .pieces(&snapshot, &peer, WEIGHT)
+            .unwrap();
         assert_eq!(unit.adds.len(), ELEMENTS);
         let mut part = ComparisonPart::default();
-        walk().add_missing(&snapshot, &peer, WEIGHT, &mut part);
+        KeyWalk::default().add_missing(&snapshot, &peer, WEIGHT, &mut part);
         assert_eq!(part.unit.adds.len(), ELEMENTS);
     }
 
@@ -613,9 +488,9 @@ mod tests {
         // costs two tree nodes, the key and the value.
         assert_eq!(calls.concat(), [last]);
         assert!((6..=8).contains(&calls.len()), "{calls:?}");
-        let mut walk = MissingEvents::atomic(VecDeque::new());
+        let mut walk = KeyWalk::default();
         let (mut part, mut calls) = (ComparisonPart::default(), 0);
-        while walk.add_missing(&snapshot, &peer, 4096, &mut part) > 0 || walk.is_searching() {
+        while walk.add_missing(&snapshot, &peer, 4096, &mut part) > 0 || !walk.is_done() {
             calls += 1;
         }
         assert_eq!(part.unit.events(), [last]);
@@ -649,7 +524,7 @@ mod tests {
         assert_eq!(snapshot.store.tombstone_count(), 100);
         // Use a size limit so low that the tombstones alone would fill the message if they counted
         // towards it.
-        let mut walk = MissingEvents::atomic(VecDeque::new());
+        let mut walk = KeyWalk::default();
         let mut part = ComparisonPart::default();
         while walk.add_missing(&snapshot, &peer, 48, &mut part) > 0 {}
         assert_eq!(part.unit.adds.len(), 1);

@@ -5,5 +5,6 @@ pub(crate) mod missing_events;
 pub(crate) mod packed;
 pub(crate) mod receiver;
 pub(crate) mod reconciliation;
+mod reconciliation_parts;
 pub(crate) mod sender;
 pub(crate) mod staged;

@@ -13,7 +13,7 @@ use crdt_core::Context;
 use crate::Time;
 use crate::keyspace::event_range::{MAX_COMPARED, Range, RangeFingerprint};
 use crate::keyspace::live_events::LiveEvents;
-use crate::sync::missing_events::LiveListing;
+use crate::sync::reconciliation_parts::LiveListing;
 
 /// Number of subranges into which a differing range is split. If most ranges in a request differ,
 /// each has many differences, and we use `PARTS`. Otherwise each usually has two or three, and we

@@ -22,6 +22,7 @@ use crate::keyspace::snapshot::Snapshot;
 use crate::sync::atomic_groups::{ConnectedGroups, SearchBudget};
 use crate::sync::missing_events::MissingEvents;
 use crate::sync::reconciliation::Reconciliation;
+use crate::sync::reconciliation_parts::KeyWalk;
 use crate::wire::context_delta::ContextDelta;
 use crate::wire::frame::{Data, Ends, SyncKind};
 use crate::wire::message::{CarriedOrigins, Message, PushEnd, SeenEvents};
@@ -75,6 +76,7 @@ pub(crate) struct OutgoingSync {
     /// Whether we have sent the garbage collection floor (in a sync) or the context (in a
     /// reconciliation).
     begun: bool,
+    /// Finds the events of a sync or push.
     walk: MissingEvents,
     /// The remaining parts of a delta that was too large for one message.
     parts: VecDeque<Unit>,
@@ -95,9 +97,9 @@ enum Plan {
     /// Sends all events that the peer is missing.
     Everything,
     /// The start of a reconciliation, which sends missing events while it indexes the live ones.
-    Indexing(Box<LiveEventsBuilder>),
+    Indexing(Box<LiveEventsBuilder>, KeyWalk),
     /// Sends all missing events, and also the ranges whose live events differ.
-    Reconciliation(Box<Reconciliation>),
+    Reconciliation(Box<Reconciliation>, KeyWalk),
 }
 
 /// State of a sync that was rebased (continued from a newer snapshot), and so alternates between
@@ -251,8 +253,8 @@ impl OutgoingSync {
         let atomic_groups = store.atomic_groups_missing_from(&peer_context).cloned();
         // Send the groups too. Otherwise the peer would forward a transaction's events one by one.
         let atomic_groups = atomic_groups.filter(|_| holds!("reconciliation-sends-transactions"));
-        let walk = MissingEvents::atomic(atomic_groups.collect());
-        let plan = Plan::Indexing(Box::default());
+        let plan = Plan::Indexing(Box::default(), KeyWalk::new(atomic_groups.collect()));
+        let walk = MissingEvents::atomic(VecDeque::new());
         Self::new(id, plan, snapshot, peer_context, walk)
     }
 
@@ -351,7 +353,7 @@ impl OutgoingSync {
         match self.plan {
             Plan::Push(_) => SyncKind::Push,
             Plan::Everything => SyncKind::Ordinary,
-            Plan::Indexing(_) | Plan::Reconciliation(_) => SyncKind::Reconciliation,
+            Plan::Indexing(..) | Plan::Reconciliation(..) => SyncKind::Reconciliation,
         }
     }
 
@@ -426,7 +428,7 @@ impl OutgoingSync {
     /// Returns when we started waiting for a response that the sync needs in order to continue.
     pub(crate) fn waits_since(&self) -> Option<Time> {
         match &self.plan {
-            Plan::Reconciliation(ranges) => ranges.waits_since(),
+            Plan::Reconciliation(ranges, _) => ranges.waits_since(),
             _ => None,
         }
     }
@@ -435,7 +437,7 @@ impl OutgoingSync {
     /// invalid.
     pub(crate) fn handle_response(&mut self, number: u64, which: &[bool]) -> bool {
         match &mut self.plan {
-            Plan::Reconciliation(ranges) => {
+            Plan::Reconciliation(ranges, _) => {
                 ranges.handle_response(number, which, self.snapshot.live(), &self.peer_context)
             }
             _ => false,
@@ -462,7 +464,7 @@ impl OutgoingSync {
         // Give newer events the next turn after a chunk of old events, or after any chunk of an
         // unfinished message, so that they can be interleaved with large messages.
         self.rebasing.new_goes_next = !self.rebasing.is_news || !self.message.is_empty();
-        if let Plan::Reconciliation(ranges) = &mut self.plan {
+        if let Plan::Reconciliation(ranges, _) = &mut self.plan {
             ranges.record_sent(now, chunk.len());
         }
         let ends = match (self.message.is_empty(), self.ended) {
@@ -501,7 +503,8 @@ impl OutgoingSync {
                 None
             }
             Plan::Everything => self.next_old_or_new(sizes),
-            Plan::Indexing(_) | Plan::Reconciliation(_) => match self.next_comparison(now, sizes) {
+            Plan::Indexing(..) | Plan::Reconciliation(..) => match self.next_comparison(now, sizes)
+            {
                 Poll::Ready(next) => next,
                 Poll::Pending => return None,
             },
@@ -533,20 +536,20 @@ impl OutgoingSync {
     /// Returns the next reconciliation message, `None` after the last one, or `Pending` while
     /// waiting for the peer.
     fn next_comparison(&mut self, now: Time, sizes: Sizes) -> Poll<Option<Message>> {
+        self.release_sent_keys();
         let (snapshot, peer_context, weight) = (&self.snapshot, &self.peer_context, sizes.weight());
-        if let Plan::Indexing(builder) = &mut self.plan {
+        if let Plan::Indexing(builder, walk) = &mut self.plan {
             let Some(index) = snapshot.poll_live(builder) else {
                 let mut part = ComparisonPart::default();
-                self.walk
-                    .add_missing(snapshot, peer_context, weight, &mut part);
+                walk.add_missing(snapshot, peer_context, weight, &mut part);
                 part.unit.normalize();
                 return Poll::Ready(Some(Message::Part(part)));
             };
             let missing = snapshot.store.context().difference(peer_context).len();
             let ranges = Reconciliation::new(index, peer_context, missing, sizes.chunk);
-            self.plan = Plan::Reconciliation(Box::new(ranges));
+            self.plan = Plan::Reconciliation(Box::new(ranges), std::mem::take(walk));
         }
-        let Plan::Reconciliation(reconciliation) = &mut self.plan else {
+        let Plan::Reconciliation(reconciliation, walk) = &mut self.plan else {
             return Poll::Ready(None);
         };
         if let Some(ranges) = reconciliation.next_request(now, snapshot.live(), peer_context) {
@@ -560,22 +563,35 @@ impl OutgoingSync {
             return Poll::Pending;
         }
         let mut part = ComparisonPart::default();
-        let missing = self
-            .walk
-            .add_missing(snapshot, peer_context, weight, &mut part);
+        let missing = walk.add_missing(snapshot, peer_context, weight, &mut part);
         let waits = reconciliation.waits_since().is_some();
         if !waits {
             let rest = weight.saturating_sub(missing);
             let listing = reconciliation.listing();
-            listing.add_live_dots(snapshot, peer_context, rest, &mut part);
+            listing.add_live_dots(snapshot.live(), peer_context, rest, &mut part);
         }
         part.unit.normalize();
-        let is_searching = self.walk.is_searching();
-        let is_some = is_searching || !part.kept.is_empty() || !part.unit.is_empty();
+        let is_some = !walk.is_done() || !part.kept.is_empty() || !part.unit.is_empty();
         if waits && !is_some {
             return Poll::Pending;
         }
         Poll::Ready(is_some.then_some(Message::Part(part)))
+    }
+
+    /// Releases the keys that a reconciliation has both indexed and sent, so that writes to them no
+    /// longer make copies.
+    fn release_sent_keys(&mut self) {
+        let (to_index, to_send) = match &self.plan {
+            Plan::Indexing(builder, walk) => (builder.next_key(), walk.next_key()),
+            Plan::Reconciliation(_, walk) => (None, walk.next_key()),
+            Plan::Push(_) | Plan::Everything => return,
+        };
+        // Wait for the index. Otherwise the peer would delete the values that it has missed.
+        let to_index = to_index.filter(|_| holds!("keys-are-indexed-before-release"));
+        match to_index.into_iter().chain(to_send).min() {
+            Some(key) => self.snapshot.store.release_before(key),
+            None => self.snapshot = self.snapshot.without_values(),
+        }
     }
 
     /// Alternates between old and new events. When one kind runs out, sends the rest of the other.

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use crdt_core::LwwRegister;
-use dd_gossip::{Config, DiskFile, DiskLog, Replica, SlicedFile, Time, UpdateError};
+use crdt_core::{List, LwwRegister};
+use dd_gossip::{Config, DiskError, DiskFile, DiskLog, Replica, SlicedFile, Time, UpdateError};
 use dd_testkit::FaultyDisk;
 
 use crate::{WALL, config, exclusive, live, node};
@@ -143,6 +143,25 @@ fn writes_during_an_incoming_reconciliation_do_not_copy_the_store() {
     assert_below(peak, 50, &b);
 }
 
+#[test]
+fn a_sender_keeps_neither_a_list_of_paths_nor_the_keys_that_it_has_sent() {
+    let _turn = exclusive();
+    let (mut a, mut b) = (alone(), Replica::new(config("b"), Time::ZERO));
+    fill(&mut a, 1);
+    let now = connect_after_delete(&mut a, &mut b);
+    let mut send_until = |a: &mut Replica, values: usize| {
+        while b.staged_values() < values as u64 {
+            assert!(carry(now, a, &mut b) | carry(now, &mut b, a));
+        }
+    };
+    let ((), peak) = peak_during(|| send_until(&mut a, 1));
+    assert_below(peak, 15, &a);
+    send_until(&mut a, KEYS / 10 * 9);
+    assert!(a.is_sending());
+    let ((), peak) = peak_during(|| fill(&mut a, 11));
+    assert_below(peak, 50, &a);
+}
+
 /// Returns a replica whose keys all have a tombstone, and its data file. If `is_in_log` is set, the
 /// keys are in a single commit instead of the snapshot.
 fn data_file(is_in_log: bool) -> (Replica, Vec<u8>) {
@@ -188,4 +207,33 @@ fn slices_of_a_data_file_take_a_fraction_of_its_memory() {
         });
         assert_below(peak, 70, &replica);
     }
+}
+
+#[test]
+fn one_large_key_is_written_without_a_second_copy() {
+    let _turn = exclusive();
+    let (mut replica, disk, job) = (alone(), FaultyDisk::new(), "j".repeat(1000));
+    for _ in 0..KEYS / 2 {
+        let pushed =
+            replica.update::<List<String>, _, UpdateError>(Time::ZERO, WALL, b"jobs", |jobs| {
+                jobs.push_back(&job);
+                Ok(())
+            });
+        assert_eq!(pushed, Ok(()));
+    }
+    let mut log = DiskLog::open(disk.clone(), replica.cluster(), replica.node(), 1)
+        .unwrap()
+        .log;
+    // The simulated disk is on the heap too, so measure an attempt that fills it early.
+    disk.set_room(Some(100_000));
+    let (result, peak) = peak_during(|| log.commit(&replica.disk_snapshot()));
+    assert!(matches!(result, Err(DiskError::Full)));
+    assert_below(peak, 40, &replica);
+
+    disk.set_room(None);
+    log.commit(&replica.disk_snapshot()).unwrap();
+    let (_, file) = disk.files().pop_first().unwrap();
+    // Reading verifies the checksums and the fingerprint.
+    let loaded = DiskFile::read(reader(&file), file.len() as u64).unwrap();
+    assert_eq!(loaded.restored.key_count(), 1);
 }

@@ -366,6 +366,10 @@ fn reconciliation_sends_cuts_of_runs_that_the_peer_has() {
     net.run_millis(10_000);
     assert_eq!(net["c"].view::<PnCounter>(b"hits").value(), 5);
     net.disconnect("a", "c");
+    // While it sends these keys, the sender releases the counter from its snapshot.
+    for n in 0..500 {
+        insert(&mut net, "a", &format!("later:{n}"), &"y".repeat(1000));
+    }
     net.connect("a", "b");
     net.run_millis(600_000);
     assert_eq!(tombstones(&mut net)[..2], [0, 0]);

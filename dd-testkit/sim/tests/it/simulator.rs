@@ -17,16 +17,16 @@ fn traces_match_the_pinned_hashes() {
             Err(failure) => panic!("{failure}"),
         });
     let expected = [
-        "0: 517080c1a8e15c54",
-        "1: 615709e5ff7ca818",
+        "0: ce0fd9a73a50a60c",
+        "1: e21d5249c7445834",
         "2: 4f16aa7f38cb5be9",
-        "8: 429df0a141cf79bf",
+        "8: 386c91e24958dc86",
         "77: 346fdefbf716b92a",
         "4096: 8d1790acf22969e9",
-        "6: 50492771fd4307ff",
+        "6: 3ac144d6415e7253",
         "4: dad3635ba510a8c4",
-        "14: da59ebfded3ea252",
-        "7: f6b046294b5432b2",
+        "14: 3f19478076ea02d3",
+        "7: 0448efdb12028563",
     ];
     assert_eq!(traces, expected);
 }
