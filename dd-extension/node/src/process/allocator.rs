@@ -8,11 +8,11 @@
 //! This is the only `unsafe` code in the project: the `mimalloc` crate has no wrappers for the two
 //! functions that we need.
 
+use std::cell::Cell;
 use std::ffi::{c_int, c_long};
 use std::time::{Duration, Instant};
 
 use mimalloc::MiMalloc;
-use parking_lot::Mutex;
 
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
@@ -55,13 +55,17 @@ pub(crate) fn configure() {
     }
 }
 
-/// Returns freed memory to the operating system, unless that was done very recently.
+/// Returns this thread's freed memory to the operating system, unless that was done very recently.
 pub(crate) fn release() {
-    static PAUSED_UNTIL: Mutex<Option<Instant>> = Mutex::new(None);
-    let mut paused_until = PAUSED_UNTIL.lock();
-    if paused_until.is_none_or(|until| Instant::now() >= until) {
+    thread_local! {
+        static PAUSED_UNTIL: Cell<Option<Instant>> = const { Cell::new(None) };
+    }
+    if PAUSED_UNTIL
+        .get()
+        .is_none_or(|until| Instant::now() >= until)
+    {
         let pause = collect() * ON_DEMAND_PAUSE_FACTOR;
-        *paused_until = Some(Instant::now() + pause.min(MIN_PERIOD));
+        PAUSED_UNTIL.set(Some(Instant::now() + pause.min(MIN_PERIOD)));
     }
 }
 

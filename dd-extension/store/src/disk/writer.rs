@@ -32,6 +32,10 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// Idle commit interval with [`Durability::Acknowledged`], where new data is committed on demand.
 const IDLE_COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Interval at which the thread returns its freed buffers to the operating system. An allocator with
+/// a heap per thread would keep several megabytes.
+const RELEASE_INTERVAL: Duration = Duration::from_secs(1);
+
 /// State of the writer thread: the running store and its files.
 pub(crate) struct DiskWriter {
     pub(crate) store: Arc<Inner>,
@@ -152,6 +156,7 @@ impl DiskWriter {
         let _exit_guard = ExitGuard(Arc::clone(&self.disk));
         let mut schedule = Schedule::new(self.durability);
         let mut shrink = self.shrink_policy();
+        let mut release_at = self.store.now();
         // A node without peers is caught up from the start. Record that now, so that its history
         // also covers the time before the first commit.
         if self.store.replica.read().is_caught_up() {
@@ -165,6 +170,11 @@ impl DiskWriter {
             self.attempt(&attempt, &mut schedule, &mut shrink).await;
             if attempt.is_last {
                 return;
+            }
+            let now = self.store.now();
+            if now >= release_at {
+                self.store.memory.release_freed();
+                release_at = now + RELEASE_INTERVAL;
             }
         }
     }
@@ -240,7 +250,8 @@ impl DiskWriter {
         // only learns of a snapshot in `write`.
         let (snapshot, usage, caught_up) = {
             let replica = self.store.replica.read();
-            if self.is_behind_disk(&replica) {
+            let was_reset = caught_up && !replica.is_caught_up();
+            if was_reset || self.is_behind_disk(&replica) {
                 return None;
             }
             (

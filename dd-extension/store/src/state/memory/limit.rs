@@ -100,7 +100,7 @@ impl MaxMemory {
     ///
     /// The store calls `release` and measures again before it rejects anything because of the
     /// ceiling. That can happen on every request, so `release` must limit its own cost. It must not
-    /// call the store.
+    /// call the store. The disk writer also calls it on its own thread, at most once a second.
     #[must_use]
     pub const fn released_by(self, release: fn()) -> Self {
         let release = Some(release);

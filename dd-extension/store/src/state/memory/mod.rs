@@ -259,6 +259,13 @@ impl Memory {
         }
     }
 
+    /// Makes the allocator return the memory that the calling thread has freed.
+    pub(crate) fn release_freed(&self) {
+        if let Some(release) = self.max.and_then(|max| max.release) {
+            release();
+        }
+    }
+
     /// Clears the registered caches, and returns whether any had contents.
     pub(crate) fn reclaim_caches(&self, now: Time) -> bool {
         let ceiling = &mut self.state.lock().ceiling;
