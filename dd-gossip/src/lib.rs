@@ -52,6 +52,7 @@ pub use keyspace::changed_keys::Changed;
 pub use keyspace::key_names::is_reserved;
 pub use keyspace::key_range::KeyRange;
 pub use keyspace::key_versions::{KeyVersion, KeyVersions};
+pub use keyspace::revocable_view::RevocableView;
 pub use keyspace::stale_view::{StaleViews, View};
 pub use keyspace::use_counts::UseCounts;
 pub use keyspace::values::{KeyValues, Values};

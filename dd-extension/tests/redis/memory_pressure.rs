@@ -138,3 +138,39 @@ async fn a_script_that_only_reads_does_not_count_as_a_writer() {
     }
     panic!("a script that writes did not make the node delete the expired value");
 }
+
+/// Only Linux has a ceiling, at which a node revokes the snapshot that notifications compare with.
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread")]
+async fn remote_changes_are_notified_near_the_ceiling() {
+    let a = Served::alone().await;
+    let mut config = StoreConfig::default();
+    config.max_memory = Some(MaxMemory::new(100_000_000).with_ceiling(1));
+    let cluster = Cluster::join(dev("b").seed(a.cluster_address()))
+        .await
+        .unwrap();
+    let b = Served::of(cluster, RedisConfig::default(), config).await;
+    b.store.ready().await.unwrap();
+    let (mut client, mut subscriber) = (a.connect(), b.connect());
+    assert_eq!(
+        subscriber.ask("CONFIG SET notify-keyspace-events KA"),
+        "+OK"
+    );
+    subscriber.ask("SUBSCRIBE __keyspace@0__:k");
+    let commands = [
+        ("SET k 1", "set"),
+        ("DEL k", "del"),
+        ("SET k 1 EX 9000", "set"),
+        ("PEXPIRE k 200", "expired"),
+    ];
+    let mut previous = String::new();
+    for (command, event) in commands {
+        // Let b run its memory policy since the last change.
+        assert_eq!(client.ask("WAIT 1 10000"), ":1");
+        tokio::time::sleep(Duration::from_millis(1100)).await;
+        client.ask(command);
+        let mut replies = std::iter::repeat_with(|| subscriber.reply());
+        previous = replies.find(|reply| *reply != previous).unwrap();
+        assert!(previous.ends_with(&format!("\"{event}\"]")), "{previous}");
+    }
+}

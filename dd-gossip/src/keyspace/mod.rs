@@ -15,6 +15,7 @@ pub(crate) mod live_events;
 pub(crate) mod namespaces;
 pub(crate) mod observer;
 pub(crate) mod paths;
+pub(crate) mod revocable_view;
 pub(crate) mod snapshot;
 pub(crate) mod stale_view;
 pub(crate) mod use_counts;

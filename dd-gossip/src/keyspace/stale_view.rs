@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use crdt_core::kernel::{DotStore, Node, NodeRef};
 use crdt_core::{Context, Name, Shape};
 
+use crate::keyspace::revocable_view::{RevocableView, RevocableViews};
 use crate::keyspace::values::{ReadTime, Values};
 
 /// An operation that affects at least this many events is slow enough that readers are given a
@@ -32,7 +33,8 @@ const VIEWS_PER_REQUEST: u32 = 4096;
 /// A shared slot in which a replica publishes a snapshot before a slow operation, so that readers
 /// don't have to wait for the replica lock.
 ///
-/// The slot stays valid when the replica is reset. Clones share the same slot.
+/// The slot stays valid when the replica is reset. Clones share the same slot. It also tracks the
+/// [revocable](Self::revocable) views.
 #[derive(Clone, Debug, Default)]
 pub struct StaleViews(Arc<Mutex<Slot>>);
 
@@ -46,6 +48,7 @@ struct Slot {
     /// Number of further medium-sized messages for which to publish a view, because a reader asked
     /// for one.
     wanted: u32,
+    revocable: RevocableViews,
     #[cfg(test)]
     shown: usize,
 }
@@ -70,6 +73,19 @@ impl StaleViews {
         let mut slot = self.slot();
         slot.wanted = VIEWS_PER_REQUEST;
         slot.view.clone()
+    }
+
+    /// Wraps `view`, so that [`revoke`](Self::revoke) can drop it.
+    pub fn revocable(&self, view: View) -> RevocableView {
+        self.slot().revocable.add(view)
+    }
+
+    /// Drops all [`revocable`](Self::revocable) views. The replica does this before a step that
+    /// would otherwise pass a [strict ceiling](crate::Replica::set_strict_ceiling).
+    pub fn revoke(&self) {
+        // Free the values outside the lock, which readers need.
+        let views = std::mem::take(&mut self.slot().revocable);
+        views.revoke();
     }
 
     /// Returns whether to publish a view while a message of size `bytes` is applied.

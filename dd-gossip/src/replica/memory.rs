@@ -84,8 +84,9 @@ impl Replica {
     }
 
     /// Sets whether the [memory ceiling](Self::set_memory_ceiling) may hold up replication. If so,
-    /// the replica [abandons its transfers](Self::abandon_transfers) before it applies so many
-    /// events in one step that their snapshots may not fit. Off by default.
+    /// the replica [abandons its transfers](Self::abandon_transfers) and
+    /// [revokes views](crate::StaleViews::revoke) before it applies so many events in one step that
+    /// their snapshots may not fit. Off by default.
     pub fn set_strict_ceiling(&mut self, is_strict: bool) {
         self.core.set_strict_ceiling(is_strict);
     }

@@ -54,7 +54,9 @@ fn a_reconciliation_abandons_a_transfer_whose_snapshot_would_not_fit() {
             assert!(net.deliver_one().is_some());
         }
         assert!(net["a"].staged_events() >= KEYS as u64);
+        let view = net["a"].stale_views().revocable(net["a"].freeze());
         net.run_millis(SECOND);
+        assert_eq!(view.get().is_some(), fits);
         assert_eq!(net["a"].counts().comparisons_received, 1);
         assert_eq!(net["a"].is_sending(), fits);
         net.release("a", "c");
@@ -106,4 +108,23 @@ fn a_scrub_whose_snapshot_would_not_fit_waits_for_a_quiet_time() {
         net.run(2 * interval);
         assert!(net["a"].counts().scrubs > u64::from(fits));
     }
+}
+
+/// The search for missing events skips the keys that the peer has, and so overtakes the index.
+#[test]
+fn a_reconciliation_of_the_last_keys_keeps_the_others() {
+    let mut net = cluster(&THREE);
+    write_all(&mut net, "a");
+    net.converge();
+    isolate(&mut net, "c");
+    press(&mut net, "a");
+    net.delete("a", "user:0");
+    for n in 0..200 {
+        set(&mut net, "a", &format!("view:{n}"), 4000, None);
+    }
+    net.run_millis(10 * SECOND);
+    net.connect("a", "c");
+    net.run_millis(SECOND);
+    assert_eq!(net["c"].counts().comparisons_received, 1);
+    assert_eq!(net["c"].status().fingerprint, net["a"].status().fingerprint);
 }

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use crdt_core::Name;
-use dd_gossip::{Changed, Database, View};
+use dd_gossip::{Changed, Database, RevocableView, View};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
@@ -359,7 +359,7 @@ pub(crate) struct Notifier {
     changes: KeyChanges,
     enabled: EventKinds,
     /// The snapshot taken when changes were last processed.
-    previous: View,
+    previous: RevocableView,
     /// Keys already reported as expired, with their deadlines. The store deletes them later.
     expired: BTreeMap<Name, u64>,
 }
@@ -378,7 +378,7 @@ impl Notifier {
             events: Arc::clone(events),
             enabled,
             changes: store.changes(b""),
-            previous: store.view(),
+            previous: store.revocable(store.view()),
             expired: BTreeMap::new(),
             store,
         }
@@ -389,7 +389,7 @@ impl Notifier {
         // The snapshot from before the last batch of changes, and the keys in that batch. A
         // snapshot can already contain a change that the store only reports in the next batch, and
         // such a key has to be compared with this older snapshot.
-        let mut earlier: Option<(View, BTreeSet<Name>)> = None;
+        let mut earlier: Option<(RevocableView, BTreeSet<Name>)> = None;
         loop {
             let is_running = match earlier {
                 None => Ok(self.changes.wait().await),
@@ -409,28 +409,35 @@ impl Notifier {
     /// snapshot and the changed keys, which the next call takes as `earlier`.
     fn publish_batch(
         &mut self,
-        earlier: Option<(View, BTreeSet<Name>)>,
-    ) -> Option<(View, BTreeSet<Name>)> {
+        earlier: Option<(RevocableView, BTreeSet<Name>)>,
+    ) -> Option<(RevocableView, BTreeSet<Name>)> {
         let changed = self.changes.take();
         let now = self.store.view();
-        let previous = std::mem::replace(&mut self.previous, now.clone());
+        let previous = std::mem::replace(&mut self.previous, self.store.revocable(now.clone()));
         // If too many keys changed, skip them all. Notifications are best effort.
         let Changed::Keys(keys) = changed else {
             return None;
         };
         let mut batch = BTreeSet::new();
+        let earlier = earlier.map(|(view, reported)| (view.get(), reported));
+        let last = previous.get();
         for (key, changes) in keys {
             let before = match &earlier {
                 Some((view, reported)) if !reported.contains(&key) => view,
-                _ => &previous,
+                _ => &last,
             };
+            let before = before.as_ref();
+            if self.expired.contains_key(&key) && kind_at(&now, &key, wall()).is_some() {
+                self.expired.remove(&key);
+            }
             // A long key is stored under a hash, so once it is deleted, only the older snapshot has
             // its full name.
             if is_client_key(&key)
                 && self.events.take_unpublished(&key, changes)
                 && let Some(event) = self.event(&key, before, &now)
-                && let Some((database, name)) = [&now, before]
+                && let Some((database, name)) = [Some(&now), before]
                     .into_iter()
+                    .flatten()
                     .find_map(|view| name_of_key(view.values(0), &key))
             {
                 publish_event(&self.channels, self.enabled, database, name, event);
@@ -440,19 +447,15 @@ impl Notifier {
         Some((previous, batch))
     }
 
-    /// Infers the event for `key`, as far as possible, by comparing two snapshots.
-    fn event(&mut self, key: &Name, before: &View, now: &View) -> Option<Event> {
+    /// Infers the event for `key`, as far as possible, by comparing two snapshots. The older one may
+    /// have been revoked.
+    fn event(&mut self, key: &Name, before: Option<&View>, now: &View) -> Option<Event> {
         let (wall, key_bytes) = (wall(), key.as_bytes());
-        let stored = Stored::at(now.values(wall), key_bytes);
-        if let Some(kind) = stored
-            .and_then(|stored| stored.shapes().next())
-            .map(name_of)
-        {
-            self.expired.remove(key);
+        if let Some(kind) = kind_at(now, key, wall) {
             // Emit nothing if the key is the same in both snapshots. The store may report a change
             // that happened before the notifier started.
             let state = |view: &View| state(view.values(wall), key_bytes);
-            if state(now) == state(before) {
+            if before.is_some_and(|before| state(now) == state(before)) {
                 return None;
             }
             let entry = TYPES.iter().find(|(name, ..)| *name == kind);
@@ -462,8 +465,12 @@ impl Notifier {
             return Some((b'e', "evicted"));
         }
         // Read at time 0 to include keys that have expired but are not yet deleted.
-        let previous = Stored::at(before.values(0), key_bytes)?;
-        previous.shapes().next()?;
+        let previous = Stored::at(before.unwrap_or(now).values(0), key_bytes);
+        let Some(previous) = previous.filter(|it| it.shapes().next().is_some()) else {
+            // A spurious `del` does less harm than a missing one.
+            let may_have_existed = before.is_none() && !self.expired.contains_key(key);
+            return may_have_existed.then_some((b'g', "del"));
+        };
         match previous.deadline().filter(|at| *at <= wall) {
             None => Some((b'g', "del")),
             Some(at) if self.expired.get(key) == Some(&at) => None,
@@ -476,6 +483,12 @@ impl Notifier {
             }
         }
     }
+}
+
+/// Returns the type of `key`, if it is visible in `view` at the time `wall`.
+fn kind_at(view: &View, key: &Name, wall: u64) -> Option<String> {
+    let stored = Stored::at(view.values(wall), key.as_bytes())?;
+    stored.shapes().next().map(name_of)
 }
 
 impl Drop for Notifier {

@@ -28,7 +28,7 @@ use std::time::Duration;
 
 use crdt_core::kernel::Node;
 use crdt_core::{Context, Name, Shape};
-use dd_gossip::{Changed, Member, MemberState, Replica, Transaction, UpdateError};
+use dd_gossip::{Changed, Member, MemberState, Replica, RevocableView, Transaction, UpdateError};
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, TryLockError};
 
 pub use dd_gossip::{
@@ -121,6 +121,12 @@ impl ByteStore {
     /// Takes an O(1) snapshot of the store, which can be read without blocking other callers.
     pub fn view(&self) -> View {
         self.0.inner.read_or_stale(Replica::freeze, View::clone)
+    }
+
+    /// Lets the store drop `view` when it is near its [memory ceiling](crate::MaxMemory). Use this
+    /// for a view that is kept for long, because it holds all that is overwritten meanwhile.
+    pub fn revocable(&self, view: View) -> RevocableView {
+        self.0.inner.stale_views.revocable(view)
     }
 
     /// Returns the shape and tree of each value at `key`, like [`Store::shapes`] and

@@ -20,6 +20,7 @@ impl Driver {
             is_appending: holding.is_some_and(|disk| disk.is_committing.load(Relaxed)),
             committed_at: disk.map_or(Time::ZERO, |disk| *disk.committed_at.lock()),
             is_sending: replica.is_sending(),
+            is_window_full: self.pacer.is_window_full(),
             events: replica.context().len(),
             bytes_changed: replica.bytes_written() + replica.counts().bytes_received,
         };
@@ -43,6 +44,9 @@ impl Driver {
                 .store(policy.postpones_compaction, Relaxed);
         }
         let (reconciliation, node) = (policy.reconciliation, &self.store.node);
+        if policy.revokes_views {
+            self.store.stale_views.revoke();
+        }
         if policy.abandons_transfers {
             for peer in replica.abandon_transfers() {
                 log!(warn, %node, %peer, "not enough memory to keep a snapshot for this peer: \

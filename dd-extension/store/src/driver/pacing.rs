@@ -78,6 +78,11 @@ impl Pacer {
         !self.times.runs.is_empty()
     }
 
+    /// Returns `true` if a peer that can catch up has all the events in flight that it may have.
+    pub(super) fn is_window_full(&self) -> bool {
+        self.peer_limit.is_some_and(|limit| self.written >= limit)
+    }
+
     /// Records that the transport has delivered queued frames to `node`. This is the only sign of
     /// progress during a long transfer.
     pub(super) fn record_drained(&mut self, now: Time, node: &NodeId) {

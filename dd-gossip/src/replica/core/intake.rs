@@ -178,17 +178,19 @@ impl Core {
             .then(|| self.keys.publish_stale_view())
     }
 
-    /// Abandons the transfers to peers if their snapshots may not fit once `events` have been
-    /// applied in one step. The driver's thresholds only leave room for a step the size of a push.
+    /// Abandons the transfers to peers and revokes views, if their snapshots may not fit once
+    /// `events` have been applied in one step. The driver's thresholds only leave room for a step
+    /// the size of a push.
     pub(super) fn make_room_for_step(&mut self, events: u64, index_bytes: usize) {
         if self.intake.is_ceiling_strict
             && events > MAX_PUSH_EVENTS
             && !self.has_room_for_snapshot(events, 0, index_bytes)
             && holds!("long-step-abandons-transfers")
         {
+            self.keys.stale_views().revoke();
             for peer in self.abandon_transfers() {
-                tracing::warn!(node = %self.config.node, %peer, events, "not enough memory to keep a \
-                    snapshot for this peer while applying a backlog: it asks again");
+                tracing::warn!(node = %self.config.node, %peer, events, "not enough memory to \
+                    keep a snapshot for this peer while applying a backlog: it asks again");
             }
         }
     }

@@ -138,7 +138,8 @@ impl Maintenance {
     pub(crate) fn handle_scrub_timeout(&mut self, core: &mut Core, now: Time, index_bytes: usize) {
         let lacks_room = |pass: &mut ScrubPass| !pass.fits(core, index_bytes);
         if self.scrub.pass.take_if(lacks_room).is_some() {
-            tracing::info!(node = %core.config.node, "skipping a check for corruption: with the current writes, its snapshot may not fit in memory");
+            tracing::info!(node = %core.config.node, "skipping a check for corruption: with \
+                the current writes, its snapshot may not fit in memory");
             self.scrub.due = now + core.rng.spread(core.config.timing.scrub);
         }
         if core.health.is_damaged() {

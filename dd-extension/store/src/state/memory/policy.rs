@@ -40,7 +40,8 @@ const MIN_EVICTION_PERCENT: u64 = 50;
 
 /// Above this, the process counts as large.
 const LARGE_PROCESS_PERCENT: u64 = 50;
-/// From here, a cache shrinks while the process grows, and transfers to peers take priority.
+/// From here, a cache shrinks while the process grows, transfers to peers take priority, and views
+/// are revoked.
 const SHRINK_PERCENT: u64 = 70;
 /// From here, changes wait for snapshots, and only the clients of a cache can reserve memory.
 const RESERVABLE_PERCENT: u64 = 80;
@@ -133,6 +134,8 @@ pub(crate) struct Snapshots {
     pub(crate) committed_at: Time,
     /// Whether a transfer to a peer is in progress.
     pub(crate) is_sending: bool,
+    /// Whether a peer is so far behind that more events would soon need a transfer.
+    pub(crate) is_window_full: bool,
     /// Running totals of the events seen, and of the bytes written locally or received.
     pub(crate) events: u64,
     pub(crate) bytes_changed: u64,
@@ -250,6 +253,8 @@ pub(crate) struct Policy {
     pub(crate) hurries_transfers: bool,
     /// Abandon the transfers to peers, which then start over.
     pub(crate) abandons_transfers: bool,
+    /// Drop the snapshots that their holders can do without.
+    pub(crate) revokes_views: bool,
     /// Start no compaction, whose snapshot would keep all that a reconciliation replaces.
     pub(crate) postpones_compaction: bool,
     pub(crate) reconciliation: Reconciliation,
@@ -299,7 +304,10 @@ impl Policy {
         let pauses_removals = waits_locally || pauses_intake;
         // While a snapshot exists, evicting copies blocks and frees nothing.
         let has_snapshot = readings.snapshots.any() && readings.reaches(RESERVABLE_PERCENT);
-        let shrunk_by = if pauses_removals || has_snapshot {
+        // Evictions are writes, and yield to replication like those of clients. Otherwise they keep
+        // peers behind, and each transfer makes the cache shrink further.
+        let has_backlog = readings.snapshots.is_sending || readings.snapshots.is_window_full;
+        let shrunk_by = if pauses_removals || has_snapshot || has_backlog {
             0
         } else {
             history.shrunk_by
@@ -330,6 +338,7 @@ impl Policy {
             pauses_intake,
             hurries_transfers: readings.snapshots.is_sending && readings.reaches(SHRINK_PERCENT),
             abandons_transfers,
+            revokes_views: readings.reaches(SHRINK_PERCENT),
             postpones_compaction: readings.second_copy().is_some()
                 || readings.commit_needs_all_room(),
             reconciliation,

@@ -103,6 +103,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("split-removal-is-atomic", "the parts of a split removal form an atomic group", Test("dd-gossip", "split_removal_becomes_visible_in_one_step")),
     rule("crowded-path-skips-absent-members", "tombstones at a path that has many do not wait for an absent member", Test("dd-gossip", "resets_do_not_pile_up_while_a_member_is_down")),
     rule("counter-tombstone-waits-for-all", "a counter's tombstone is kept until all members have seen it and their events up to then have arrived", Test("dd-gossip", "acknowledgement_alone_does_not_release_a_cut")),
+    rule("keys-are-indexed-before-release", "a reconciliation releases no key that its index of live events has yet to read", Test("dd-gossip", "a_reconciliation_of_the_last_keys_keeps_the_others")),
     rule("reconciliation-sends-cuts", "a reconciliation sends the cuts of known runs", Test("dd-gossip", "reconciliation_sends_cuts_of_runs_that_the_peer_has")),
     rule("transaction-is-one-unit", "the events of a transaction are sent as one unit", Simulator),
     rule("overlapping-transactions-are-linked", "transactions that share a path are linked", Simulator),

@@ -131,6 +131,8 @@ fn thresholds_match_the_manual() {
     }
     assert_eq!(conditions.next(), None);
     assert_eq!(policy.eviction_percent, 90);
+    let revokes = [69, 70].map(|process| policy.next(at(0), &store(30, process)).revokes_views);
+    assert_eq!(revokes, [false, true]);
     assert_eq!([false, true].map(reservable_percent), [80, 95]);
 }
 
@@ -175,6 +177,19 @@ fn a_cache_shrinks_quickly_and_regrows_slowly() {
     assert_eq!(run.step(cache(50, 60)).eviction_percent, 51);
     assert_eq!(run.hold(cache(50, 60), 50_000).eviction_percent, 61);
     assert_eq!(run.hold(cache(50, 60), 300_000).eviction_percent, 90);
+}
+
+#[test]
+fn a_cache_only_shrinks_while_its_peers_keep_up() {
+    let mut run = Run::default();
+    run.hold(cache(90, 80), 1000);
+    let mut behind = cache(90, 60);
+    behind.snapshots.is_window_full = true;
+    let readings = [behind, cache(90, 60).sending(), cache(90, 60)];
+    assert_eq!(
+        readings.map(|it| run.step(it).eviction_percent),
+        [90, 90, 80]
+    );
 }
 
 #[test]
