@@ -10,7 +10,8 @@ use super::merges::Storage::{Disk, Memory};
 use super::merges::{self, large_values};
 use super::sick_member::Churn::{Deleting, Expiring};
 use super::sick_member::{
-    Fault, full_cache_loads, full_store_loads, member_list_hangs, others_write, sessions_survive,
+    Fault, full_cache_loads, full_store_loads, member_list_hangs, others_write,
+    returns_to_full_cache, returns_to_overwrites, sessions_survive,
 };
 use super::{LIMIT, MB, Run, cache, clients, expiry, overload, sessions, storage};
 
@@ -30,6 +31,8 @@ pub(super) const SHARED: &[Scenario] = &[
     ("sick-dead-deletes", |run| others_write(run, Fault::Dead, Deleting)),
     ("sick-paused-ttl", |run| others_write(run, Fault::Paused, Expiring)),
     ("sick-paused-deletes", |run| others_write(run, Fault::Paused, Deleting)),
+    ("sick-paused-overwrites", |run| returns_to_overwrites(run, false)),
+    ("sick-paused-notifications", |run| returns_to_overwrites(run, true)),
     ("sick-loading-ttl", |run| others_write(run, Fault::Loading, Expiring)),
     ("sick-loading-deletes", |run| others_write(run, Fault::Loading, Deleting)),
     ("sick-hung-disk-ttl", |run| others_write(run, Fault::Disk(Hung), Expiring)),
@@ -59,6 +62,7 @@ pub(super) const SHARED: &[Scenario] = &[
     ("sync-cut-off", |run| catch_up::interrupted_sync(run, Absence::CutOff)),
     ("sync-crashed", |run| catch_up::interrupted_sync(run, Absence::Stopped)),
     ("grow-to-five", catch_up::growth),
+    ("evenly-spread-keys", storage::evenly_spread_keys),
     ("replace-node", storage::replace_node),
     ("restore-keys", storage::restore_keys),
     ("stalled-peer", storage::stalled_peer),
@@ -73,11 +77,14 @@ pub(super) const EXCLUSIVE: &[Scenario] = &[
     ("cache-pipelined-low-ceiling", |run| cache::pipelined(run, LIMIT / 2, 300, 100)),
     ("cache-large-values", cache::large_values),
     ("cache-loading-member", full_cache_loads),
+    ("cache-paused-member", returns_to_full_cache),
     ("cache-survivor", cache::survivor),
     ("merge-small-values", merges::small_values),
     ("full-store-expires", expiry::full_store),
     ("full-store-loading-member", full_store_loads),
     ("full-store-overwrites", storage::overwrite_from_peer),
+    ("large-list", |run| storage::large_key(run, ["RPUSH", "LPOP", "LLEN"])),
+    ("large-set", |run| storage::large_key(run, ["SADD", "SPOP", "SCARD"])),
     ("stalled-backup", storage::stalled_backup),
     ("delete-all-up", |run| storage::delete_half(run, false)),
     ("delete-one-down", |run| storage::delete_half(run, true)),

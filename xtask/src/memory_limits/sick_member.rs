@@ -1,14 +1,15 @@
 //! Scenarios in which one of three members is dead, paused or slow, or has a faulty disk.
 
 use std::fs;
-use std::time::Duration;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use dd_testkit::process::signal;
 
 use super::cache::{self, EVICT};
 use super::faulty_disk::DiskFault;
-use super::load::{Load, alongside};
+use super::load::{Load, alongside, missing};
 use super::nodes::{Nodes, Setup, holds_within, wait_until};
 use super::probes::{check_none_lost, unaffected};
 use super::sessions::extending;
@@ -232,4 +233,84 @@ pub(super) fn member_list_hangs(run: &Run) -> Result<()> {
     );
     fault.end(&mut nodes)?;
     nodes.await_equal().map(drop)
+}
+
+/// Checks that a member catches up after a pause while small values are overwritten at random, and
+/// that the others reject no write. Such writes soon copy most of a snapshot.
+pub(super) fn returns_to_overwrites(run: &Run, has_notifications: bool) -> Result<()> {
+    const KEYS_PER_SECOND: u64 = 2000;
+    const PAUSE: Duration = Duration::from_secs(15);
+    const MAX_CATCH_UP_TIME: Duration = Duration::from_secs(20);
+    let mut nodes = Fault::Paused.cluster(run)?;
+    let mut subscribers = Vec::new();
+    for at in nodes.alive().into_iter().filter(|_| has_notifications) {
+        let mut client = nodes.client(at)?;
+        let reply = client.ask("CONFIG SET notify-keyspace-events Ex")?;
+        ensure!(reply == "+OK", "enabling notifications: {reply}");
+        let reply = client.ask("SUBSCRIBE __keyevent@0__:expired")?;
+        ensure!(reply.starts_with('*'), "subscribing: {reply}");
+        subscribers.push(client);
+    }
+    let mut load = Load::set(nodes.client(0)?, "user:", 100, "EX 3600").scattered();
+    load.fill_to(SMALL_LIMIT / 100 * 80)?;
+    nodes.await_equal()?;
+    let keys = std::mem::take(&mut load.next);
+    let (written, took) = unaffected(run, &mut nodes, &[0, 1], |nodes| {
+        Fault::Paused.begin(nodes)?;
+        alongside(
+            |is_done| load.write_paced_until(KEYS_PER_SECOND, |count| count >= keys || is_done()),
+            || {
+                sleep(PAUSE);
+                Load::set(nodes.client(0)?, "missed:", 100, "").send_all(0..1)?;
+                Fault::Paused.end(nodes)?;
+                holds_within(MAX_CATCH_UP_TIME, || {
+                    Ok(missing(nodes.client(SICK)?, "missed:", 1)? == 0)
+                })
+            },
+        )
+    })?;
+    written.check(run);
+    match took {
+        Some(took) => run.note(format!("caught up after {took:.1?}")),
+        None => run.check(false, format!("behind after {MAX_CATCH_UP_TIME:?}")),
+    }
+    nodes.await_equal().map(drop)
+}
+
+/// Checks that two nodes keep confirming each other's writes while a member returns to their busy
+/// cache of small values, which makes all three shrink it.
+pub(super) fn returns_to_full_cache(run: &Run) -> Result<()> {
+    const KEYS_PER_SECOND: u64 = 5000;
+    const PAUSE: Duration = Duration::from_secs(15);
+    const TIME: Duration = Duration::from_secs(25);
+    let setup = Setup {
+        options: EVICT,
+        container_percent: 250,
+        ..Setup::default()
+    };
+    let mut nodes = Nodes::start(run, setup)?;
+    let mut load = cache::fill(&mut nodes, 100)?;
+    let mut sessions = Load::new(nodes.client(1)?, "SET session:# 1;WAIT 1 5000");
+    Fault::Paused.begin(&mut nodes)?;
+    let (written, (count, unconfirmed)) = alongside(
+        |is_done| load.write_paced_until(KEYS_PER_SECOND, |_| is_done()),
+        || {
+            sleep(PAUSE);
+            Fault::Paused.end(&mut nodes)?;
+            let (began, mut count, mut unconfirmed) = (Instant::now(), 0, 0);
+            while began.elapsed() < TIME {
+                unconfirmed += sessions.send_all(count..=count)?;
+                count += 1;
+                sleep(Duration::from_millis(100));
+            }
+            Ok((count, unconfirmed))
+        },
+    )?;
+    run.check(written.replies.errors == 0, written.to_string());
+    run.check(
+        unconfirmed == 0,
+        format!("{unconfirmed} of {count} sessions unconfirmed"),
+    );
+    cache::check_writable(run, &mut nodes, &mut load)?;
+    check_none_lost(run, &mut nodes, "session:", count)
 }

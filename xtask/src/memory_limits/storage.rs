@@ -80,6 +80,48 @@ pub(super) fn data_size(run: &Run) -> Result<()> {
     Ok(())
 }
 
+/// Checks the resident size all along a fill whose keys make all blocks grow at the same rate.
+pub(super) fn evenly_spread_keys(run: &Run) -> Result<()> {
+    let setup = Setup {
+        nodes: 1,
+        has_disks: false,
+        ..Setup::default()
+    };
+    let mut nodes = Nodes::start(run, setup)?;
+    let mut load = Load::set(nodes.client(0)?, "k", 100, "EX 3600").scattered();
+    let (empty, mut highest) = (nodes.resident(0)?, 0.0_f64);
+    for percent in 40..=90 {
+        load.fill_to(LIMIT / 100 * percent)?;
+        highest =
+            highest.max(nodes.resident(0)?.saturating_sub(empty) as f64 / load.data()? as f64);
+    }
+    let figure = format!("up to {highest:.2} times the data resident");
+    run.check(RESIDENT_PER_DATA.contains(&highest), figure);
+    Ok(())
+}
+
+/// Turns over one collection that takes most of the limit, through a compaction, and restarts.
+pub(super) fn large_key(run: &Run, [add, remove, count]: [&str; 3]) -> Result<()> {
+    let mut nodes = Nodes::start(run, Setup::default())?;
+    let add = format!("{add} jobs #{}", "x".repeat(1000));
+    let mut fill = Load::new(nodes.client(0)?, &add);
+    fill.fill_to(LIMIT / 100 * 70)?;
+    nodes.await_equal()?;
+    let mut load = Load::new(nodes.client(0)?, &format!("{add};{remove} jobs"));
+    load.next = fill.next;
+    let written = unaffected(run, &mut nodes, &[0, 1, 2], |_| {
+        load.write_paced(2000, Duration::from_secs(30))
+    })?;
+    written.check(run);
+    nodes.stop_all()?;
+    nodes.spawn(&[0, 1, 2])?;
+    nodes.await_equal()?;
+    let length = nodes.client(2)?.ask(&format!("{count} jobs"))?;
+    let is_whole = length == format!(":{}", fill.next);
+    run.check(is_whole, format!("{count} {length} of {}", fill.next));
+    Ok(())
+}
+
 /// Fills the store with small values, deletes every second key, and refills it with large values.
 pub(super) fn delete_half(run: &Run, is_one_down: bool) -> Result<()> {
     let mut nodes = Nodes::start(run, Setup::default())?;
