@@ -481,6 +481,31 @@ fn an_abandoned_reconciliation_frees_its_snapshot_and_starts_over() {
 }
 
 #[test]
+fn a_write_does_not_restart_an_abandoned_reconciliation() {
+    let mut net = cluster(&["a", "b"]);
+    net.pause_link("b", "a");
+    net["b"].set_tombstone_budget(10);
+    for n in 0..500 {
+        set(&mut net, "b", &format!("user:{n}"), 4000, None);
+        set(&mut net, "b", &format!("job:{n}"), 100, None);
+        net.delete("b", &format!("job:{n}"));
+        net.run_millis(10);
+    }
+    net.release("b", "a");
+    while net["a"].staged_values() == 0 {
+        assert!(net.deliver_one().is_some());
+    }
+    assert_eq!(net["b"].abandon_transfers(), [node("a")]);
+    set(&mut net, "b", "new", 100, None);
+    net.run_millis(SECOND);
+    assert_eq!(net["a"].counts().comparisons_received, 0);
+    net.run_millis(10 * SECOND);
+    set(&mut net, "b", "pushed", 100, None);
+    net.run_millis(10);
+    net.assert_equal();
+}
+
+#[test]
 fn an_abandoned_sync_frees_its_snapshot_and_resumes() {
     let mut net = cluster(&["a", "b"]);
     net.disconnect("a", "b");

@@ -10,8 +10,8 @@ use super::merges::Storage::{Disk, Memory};
 use super::merges::{self, large_values};
 use super::sick_member::Churn::{Deleting, Expiring};
 use super::sick_member::{
-    Fault, full_cache_loads, full_store_loads, member_list_hangs, others_write,
-    returns_to_full_cache, returns_to_overwrites, sessions_survive,
+    Fault, full_cache_loads, full_cache_outruns_link, full_store_loads, member_list_hangs,
+    others_write, returns_to_full_cache, returns_to_overwrites, sessions_survive,
 };
 use super::{LIMIT, MB, Run, cache, clients, expiry, overload, sessions, storage};
 
@@ -78,6 +78,7 @@ pub(super) const EXCLUSIVE: &[Scenario] = &[
     ("cache-large-values", cache::large_values),
     ("cache-loading-member", full_cache_loads),
     ("cache-paused-member", returns_to_full_cache),
+    ("cache-slow-member", full_cache_outruns_link),
     ("cache-survivor", cache::survivor),
     ("merge-small-values", merges::small_values),
     ("full-store-expires", expiry::full_store),

@@ -314,3 +314,29 @@ pub(super) fn returns_to_full_cache(run: &Run) -> Result<()> {
     cache::check_writable(run, &mut nodes, &mut load)?;
     check_none_lost(run, &mut nodes, "session:", count)
 }
+
+/// Checks that two nodes with a full cache reject no write while they take several times what the
+/// third member's link carries. Each transfer to that member is abandoned until the cache shrinks.
+pub(super) fn full_cache_outruns_link(run: &Run) -> Result<()> {
+    const KEYS_PER_SECOND: u64 = 3000;
+    const TIME: Duration = Duration::from_secs(60);
+    let setup = Setup {
+        options: EVICT,
+        container_percent: 250,
+        has_relays: true,
+        ..Setup::default()
+    };
+    let mut nodes = Nodes::start(run, setup)?;
+    let mut first = cache::fill(&mut nodes, 1000)?;
+    let mut second = cache::writer(&mut nodes, 1, 1000)?;
+    Fault::SlowLink.begin(&mut nodes)?;
+    let (one, other) = alongside(
+        |_| first.write_paced(KEYS_PER_SECOND, TIME),
+        || second.write_paced(KEYS_PER_SECOND, TIME),
+    )?;
+    for written in [one, other] {
+        run.check(written.replies.errors == 0, written.to_string());
+    }
+    Fault::SlowLink.end(&mut nodes)?;
+    cache::check_writable(run, &mut nodes, &mut first)
+}

@@ -13,6 +13,7 @@ use crate::replica::core::peer::control_queue::ControlFrame;
 use crate::replica::core::pushes::MAX_PUSH_EVENTS;
 use crate::sync::packed::PackedUnits;
 use crate::sync::sender::OutgoingSync;
+use crate::wire::frame::SyncKind;
 use crate::{NodeId, Time};
 
 /// Interval at which a postponed removal is retried. It is short, because so are the gaps between
@@ -98,7 +99,14 @@ impl Core {
                 continue;
             };
             let needs_snapshot = |sync: &mut OutgoingSync| !sync.is_encoded();
-            if process.outgoing.sync.take_if(needs_snapshot).is_some() {
+            if let Some(sync) = process.outgoing.sync.take_if(needs_snapshot) {
+                // Stop pushing until the peer asks. Otherwise the next write would start the
+                // reconciliation over, and we would never be without a snapshot.
+                if sync.kind() == SyncKind::Reconciliation
+                    && holds!("abandoned-reconciliation-awaits-request")
+                {
+                    process.outgoing.base = None;
+                }
                 process.control.add(ControlFrame::Digest);
                 receivers.push(peer.node.clone());
             }

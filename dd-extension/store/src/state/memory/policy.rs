@@ -304,9 +304,9 @@ impl Policy {
         let pauses_removals = waits_locally || pauses_intake;
         // While a snapshot exists, evicting copies blocks and frees nothing.
         let has_snapshot = readings.snapshots.any() && readings.reaches(RESERVABLE_PERCENT);
-        // Evictions are writes, and yield to replication like those of clients. Otherwise they keep
+        // Evictions are writes, and obey backpressure like those of clients. Otherwise they keep
         // peers behind, and each transfer makes the cache shrink further.
-        let has_backlog = readings.snapshots.is_sending || readings.snapshots.is_window_full;
+        let has_backlog = readings.snapshots.is_window_full;
         let shrunk_by = if pauses_removals || has_snapshot || has_backlog {
             0
         } else {

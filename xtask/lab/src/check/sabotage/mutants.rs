@@ -104,6 +104,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("crowded-path-skips-absent-members", "tombstones at a path that has many do not wait for an absent member", Test("dd-gossip", "resets_do_not_pile_up_while_a_member_is_down")),
     rule("counter-tombstone-waits-for-all", "a counter's tombstone is kept until all members have seen it and their events up to then have arrived", Test("dd-gossip", "acknowledgement_alone_does_not_release_a_cut")),
     rule("keys-are-indexed-before-release", "a reconciliation releases no key that its index of live events has yet to read", Test("dd-gossip", "a_reconciliation_of_the_last_keys_keeps_the_others")),
+    rule("abandoned-reconciliation-awaits-request", "an abandoned reconciliation only starts over when the peer asks", Test("dd-gossip", "a_write_does_not_restart_an_abandoned_reconciliation")),
     rule("reconciliation-sends-cuts", "a reconciliation sends the cuts of known runs", Test("dd-gossip", "reconciliation_sends_cuts_of_runs_that_the_peer_has")),
     rule("transaction-is-one-unit", "the events of a transaction are sent as one unit", Simulator),
     rule("overlapping-transactions-are-linked", "transactions that share a path are linked", Simulator),

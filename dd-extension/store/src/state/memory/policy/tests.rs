@@ -185,10 +185,11 @@ fn a_cache_only_shrinks_while_its_peers_keep_up() {
     run.hold(cache(90, 80), 1000);
     let mut behind = cache(90, 60);
     behind.snapshots.is_window_full = true;
+    // Transfers to a slow member may never end, so they must not hold it up.
     let readings = [behind, cache(90, 60).sending(), cache(90, 60)];
     assert_eq!(
         readings.map(|it| run.step(it).eviction_percent),
-        [90, 90, 80]
+        [90, 80, 80]
     );
 }
 
