@@ -200,7 +200,7 @@ impl QuicConfig {
             // The only stream may use the whole connection window.
             .stream_receive_window(window)
             .receive_window(window)
-            .send_window(SendWindow::new(self.send_window).size())
+            .send_window(SendWindow::new(self.send_window, self.initial_rtt).size())
             .datagram_receive_buffer_size(Some(DATAGRAM_BUFFER))
             .datagram_send_buffer_size(DATAGRAM_BUFFER)
             .enable_segmentation_offload(self.segmentation_offload);

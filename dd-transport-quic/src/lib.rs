@@ -59,6 +59,7 @@
 mod config;
 mod connection;
 mod endpoint;
+mod send_buffer;
 mod send_window;
 
 pub use config::QuicConfig;

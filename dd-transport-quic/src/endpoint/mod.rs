@@ -38,6 +38,7 @@ use crate::endpoint::credentials::Credentials;
 use crate::endpoint::dial::Dialler;
 use crate::endpoint::registry::Registry;
 use crate::endpoint::shared::Shared;
+use crate::send_buffer::SendBuffer;
 use crate::{BindError, Identity, IdentityError, QuicConfig, Renewal};
 use dd_identity::network::CloseCode;
 use dd_identity::network::{Address, MAX_SEED_ADDRESSES};
@@ -102,6 +103,7 @@ impl QuicTransport {
 
         let credentials = Credentials::new(&identity, &config)?;
         let socket = network::bind(address).map_err(socket_error)?;
+        let send_buffer = SendBuffer::of(&socket).map_err(socket_error)?;
         let endpoint = Endpoint::new(
             EndpointConfig::default(),
             Some(credentials.server.clone()),
@@ -122,6 +124,7 @@ impl QuicTransport {
             name,
             config,
             endpoint,
+            send_buffer,
             local,
             credentials,
             process,
@@ -361,6 +364,7 @@ async fn release(shared: Arc<Shared>) {
     {
         tracing::debug!("connections were still draining");
     }
+    shared.send_buffer.close();
     if let Err(error) = free_address(&shared.endpoint) {
         tracing::debug!(%error, "failed to release the address; it stays bound until all tasks have ended");
     }

@@ -12,6 +12,7 @@ use crate::connection::state::LinkId;
 use crate::endpoint::credentials::Credentials;
 use crate::endpoint::handshake;
 use crate::endpoint::registry::Registry;
+use crate::send_buffer::SendBuffer;
 use dd_identity::PeerName;
 use dd_identity::network::CloseCode;
 
@@ -24,6 +25,7 @@ pub(crate) struct Shared {
     pub(crate) name: PeerName,
     pub(crate) config: QuicConfig,
     pub(crate) endpoint: Endpoint,
+    pub(crate) send_buffer: SendBuffer,
     /// The address that the endpoint is bound to.
     pub(crate) local: SocketAddr,
     credentials: Mutex<Credentials>,
@@ -34,10 +36,12 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    #[expect(clippy::too_many_arguments, reason = "one per field")]
     pub(crate) fn new(
         name: PeerName,
         config: QuicConfig,
         endpoint: Endpoint,
+        send_buffer: SendBuffer,
         local: SocketAddr,
         credentials: Credentials,
         process: u64,
@@ -49,6 +53,7 @@ impl Shared {
             name,
             config,
             endpoint,
+            send_buffer,
             local,
             credentials: Mutex::new(credentials),
             process,

@@ -83,7 +83,7 @@ impl Link {
         if let Some(number) = confirm {
             send.write_all(&number.to_be_bytes()).await?;
         }
-        let mut window = SendWindow::new(self.shared.config.send_window);
+        let mut window = SendWindow::new(self.shared.config.send_window, self.connection.rtt());
         let mut batch = Vec::new();
         loop {
             match self
@@ -107,9 +107,11 @@ impl Link {
         }
     }
 
-    /// Resizes the send window and send queue to match the current congestion window.
+    /// Resizes the send window and send queue to match the current state of the path.
     fn resize_window(&self, window: &mut SendWindow) {
-        if window.resize(self.connection.stats().path.cwnd) {
+        let path = self.connection.stats().path;
+        window.record_queueing(path.rtt, || self.shared.send_buffer.is_crowded());
+        if window.resize(path.cwnd) {
             self.connection.set_send_window(window.size());
             self.shared
                 .with(|registry| registry.set_queue_size(self.link, window.queue_size()));
