@@ -103,8 +103,7 @@ impl Replica {
         self.core.pause_removals(is_paused);
     }
 
-    /// Returns true if a transfer to some peer is in progress, and so keeps a snapshot of the
-    /// store.
+    /// Returns true if a transfer to some peer is in progress that keeps a snapshot of the store.
     pub fn is_sending(&self) -> bool {
         self.core.is_sending()
     }

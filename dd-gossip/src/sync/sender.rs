@@ -367,6 +367,13 @@ impl OutgoingSync {
         self.ended
     }
 
+    /// Returns true if values remain to be read from the snapshot. A reconciliation releases them
+    /// before it has finished comparing the live events.
+    pub(crate) fn needs_values(&self) -> bool {
+        let has_sent_all = matches!(&self.plan, Plan::Reconciliation(_, walk) if walk.is_done());
+        !self.ended && !has_sent_all
+    }
+
     /// Returns true if the sync should be rebased (continued from a newer snapshot), at most once
     /// per `interval`. `context` is our current context, and `has` checks whether the peer is known
     /// to have a set of events.
@@ -503,11 +510,15 @@ impl OutgoingSync {
                 None
             }
             Plan::Everything => self.next_old_or_new(sizes),
-            Plan::Indexing(..) | Plan::Reconciliation(..) => match self.next_comparison(now, sizes)
-            {
-                Poll::Ready(next) => next,
-                Poll::Pending => return None,
-            },
+            Plan::Indexing(..) | Plan::Reconciliation(..) => {
+                let next = self.next_comparison(now, sizes);
+                // Release now, because a paused peer may never let us build another message.
+                self.release_sent_keys();
+                match next {
+                    Poll::Ready(next) => next,
+                    Poll::Pending => return None,
+                }
+            }
             Plan::Push(_) => return self.next_of_push(sizes),
         };
         Some(next.unwrap_or_else(|| {
@@ -536,7 +547,6 @@ impl OutgoingSync {
     /// Returns the next reconciliation message, `None` after the last one, or `Pending` while
     /// waiting for the peer.
     fn next_comparison(&mut self, now: Time, sizes: Sizes) -> Poll<Option<Message>> {
-        self.release_sent_keys();
         let (snapshot, peer_context, weight) = (&self.snapshot, &self.peer_context, sizes.weight());
         if let Plan::Indexing(builder, walk) = &mut self.plan {
             let Some(index) = snapshot.poll_live(builder) else {
@@ -586,7 +596,7 @@ impl OutgoingSync {
             Plan::Reconciliation(_, walk) => (None, walk.next_key()),
             Plan::Push(_) | Plan::Everything => return,
         };
-        // Wait for the index. Otherwise the peer would delete the values that it has missed.
+        // Wait for the index. Otherwise it would omit released keys, and the peer would delete them.
         let to_index = to_index.filter(|_| holds!("keys-are-indexed-before-release"));
         match to_index.into_iter().chain(to_send).min() {
             Some(key) => self.snapshot.store.release_before(key),

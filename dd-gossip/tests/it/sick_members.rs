@@ -506,6 +506,58 @@ fn a_write_does_not_restart_an_abandoned_reconciliation() {
 }
 
 #[test]
+fn pushes_resume_once_the_receiver_of_an_abandoned_reconciliation_has_caught_up_elsewhere() {
+    let mut net = cluster(&THREE);
+    net.disconnect("a", "c");
+    net.pause_link("b", "a");
+    net["b"].set_tombstone_budget(10);
+    for n in 0..500 {
+        set(&mut net, "b", &format!("user:{n}"), 4000, None);
+        set(&mut net, "b", &format!("job:{n}"), 100, None);
+        net.delete("b", &format!("job:{n}"));
+        net.run_millis(10);
+    }
+    net.release("b", "a");
+    while net["a"].staged_values() == 0 {
+        assert!(net.deliver_one().is_some());
+    }
+    assert_eq!(net["b"].abandon_transfers(), [node("a")]);
+    net.connect("a", "c");
+    while !stores(&net, "a", "user:499") {
+        assert!(net.deliver_one().is_some());
+    }
+    // Equal contexts would enable pushes too.
+    set(&mut net, "a", "unequal", 100, None);
+    net.run_millis(10);
+    set(&mut net, "b", "pushed", 100, None);
+    net.run_millis(10);
+    assert!(stores(&net, "a", "pushed"));
+}
+
+#[test]
+fn a_reconciliation_that_has_sent_its_values_is_not_abandoned() {
+    let mut net = cluster(&["a", "b"]);
+    for n in 0..500 {
+        set(&mut net, "b", &format!("user:{n}"), 100, None);
+    }
+    net.run_millis(SECOND);
+    isolate(&mut net, "a");
+    press(&mut net, "b");
+    net.delete("b", "user:7");
+    set(&mut net, "b", "new", 100, None);
+    net.run_millis(SECOND);
+    net.connect("a", "b");
+    while net["a"].staged_values() == 0 {
+        assert!(net.deliver_one().is_some());
+    }
+    assert!(!net["b"].is_sending());
+    assert_eq!(net["b"].abandon_transfers(), []);
+    net.run_millis(10);
+    assert_eq!(net["a"].counts().comparisons_received, 1);
+    net.assert_equal();
+}
+
+#[test]
 fn an_abandoned_sync_frees_its_snapshot_and_resumes() {
     let mut net = cluster(&["a", "b"]);
     net.disconnect("a", "b");

@@ -11,7 +11,8 @@
 //!
 //! The first name is omitted, because it is the last name of the path that precedes the group.
 //!
-//! A group can be a set as large as the store, so neither direction needs a copy of its members.
+//! A group can be a set as large as the store, so neither direction copies the members' names. The
+//! encoder only buffers the two packed columns, at a few bytes per member.
 
 use alloc::vec::Vec;
 

@@ -8,8 +8,8 @@
 //! An event with a large payload counts as several: all event numbers here are
 //! [weights](weight_written), and those that peers acknowledge are converted.
 //!
-//! Only a peer that can catch up limits writers: a member of this region that is past its first
-//! sync, is making progress, and was healthy recently.
+//! Only a peer that can catch up limits writers: a member of this region that gets our
+//! pushes, is making progress, and was healthy recently.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

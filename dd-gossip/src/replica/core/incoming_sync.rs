@@ -414,17 +414,17 @@ impl Core {
         Ok(())
     }
 
-    /// Enables pushes to a peer that has never requested a sync, if its `context` lacks only a few
-    /// of our events. Waiting for equal contexts would not work, because they rarely match when
-    /// many nodes write.
+    /// Enables pushes to a peer that has not requested a sync, or whose reconciliation we abandoned,
+    /// if its `context` lacks only a few of our events. Waiting for equal contexts would not work,
+    /// because they rarely match when many nodes write.
     fn enable_pushes(&mut self, now: Time, node: &NodeId, context: &Context) {
         let here = self.keys.context().clone();
         let Ok(process) = self.peers.process_mut(node) else {
             return;
         };
         let outgoing = &mut process.outgoing;
-        let is_first = outgoing.base.is_none() && outgoing.syncs == 0;
-        if is_first && here.difference(context).len() <= SMALL_BACKLOG {
+        let is_idle = outgoing.base.is_none() && outgoing.sync.is_none();
+        if is_idle && here.difference(context).len() <= SMALL_BACKLOG {
             outgoing.base = Some(context.clone());
             self.schedule_pushes(now);
         }

@@ -88,7 +88,7 @@ impl Core {
         self.peers
             .processes()
             .filter_map(|process| process.outgoing.sync.as_ref())
-            .any(|sync| !sync.is_encoded())
+            .any(OutgoingSync::needs_values)
     }
 
     /// Implements [`Replica::abandon_transfers`](crate::Replica::abandon_transfers).
@@ -98,8 +98,7 @@ impl Core {
             let Some(process) = &mut peer.process else {
                 continue;
             };
-            let needs_snapshot = |sync: &mut OutgoingSync| !sync.is_encoded();
-            if let Some(sync) = process.outgoing.sync.take_if(needs_snapshot) {
+            if let Some(sync) = process.outgoing.sync.take_if(|sync| sync.needs_values()) {
                 // Stop pushing until the peer asks. Otherwise the next write would start the
                 // reconciliation over, and we would never be without a snapshot.
                 if sync.kind() == SyncKind::Reconciliation

@@ -26,7 +26,8 @@ pub struct PushProgress {
     pub sent: u64,
     /// The sequence number up to which the peer is known to have all our events.
     pub acknowledged: u64,
-    /// Whether the peer is a member that is past its first sync on this connection.
+    /// Whether the peer is a member that is past its first sync on this connection, and is not
+    /// waiting for an abandoned reconciliation.
     pub is_synced_member: bool,
     /// How long an event may wait for the next push.
     pub push_interval: Duration,

@@ -141,7 +141,8 @@ pub(crate) struct Process {
 pub(crate) struct Outgoing {
     pub(crate) syncs: u64,
     pub(crate) sync: Option<OutgoingSync>,
-    /// Our context at the end of the last sync, or when both contexts were last equal.
+    /// Our context at the end of the last sync, or when both contexts were last equal. Nothing is
+    /// pushed without it: at first, and after we have abandoned a reconciliation.
     pub(crate) base: Option<Context>,
     /// Our context at the end of the last sync, which the peer can use as a delta base.
     pub(crate) last_end: Option<Context>,
