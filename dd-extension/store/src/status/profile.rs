@@ -18,6 +18,9 @@ use crate::wall_clock::wall;
 const FIRST_PUBLISH_DELAY: Duration = Duration::from_secs(5);
 /// Interval between checks for profile changes. Each change causes a write on every node.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(60);
+/// Time that a disk gets to recover before it is published as failing. A commit also looks stalled
+/// right after the whole process was paused.
+const DISK_GRACE: Duration = Duration::from_secs(2);
 /// Maximum number of version characters to show, since another program may have written the string.
 const MAX_VERSION_CHARS: usize = 64;
 
@@ -153,6 +156,9 @@ impl Store {
         }
         self.inner.in_runtime(|| sleep(FIRST_PUBLISH_DELAY)).await;
         while !self.inner.is_stopped() {
+            if self.inner.disk.as_ref().is_some_and(|disk| disk.is_sick()) {
+                self.inner.in_runtime(|| sleep(DISK_GRACE)).await;
+            }
             let permit = self.by_bytes().write_permit().await;
             if let Err(error) = self.publish_profile_now() {
                 log!(debug, %error, "failed to publish this node's profile");
