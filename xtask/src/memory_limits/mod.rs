@@ -18,6 +18,7 @@ mod overload;
 mod probes;
 mod scenarios;
 mod sessions;
+mod shaping;
 mod sick_member;
 mod storage;
 
@@ -194,7 +195,10 @@ fn failures(
     let next = AtomicUsize::new(0);
     let work = || -> Vec<&'static str> {
         let taken = std::iter::from_fn(|| scenarios.get(next.fetch_add(1, Ordering::Relaxed)));
-        let failed = taken.filter(|scenario| !passes(scenario));
+        // Each gets a new thread, because a scenario may move its thread into a network namespace.
+        let failed = taken.filter(|scenario| {
+            !scope(|scope| scope.spawn(|| passes(scenario)).join().unwrap_or(false))
+        });
         failed.map(|(name, _)| *name).collect()
     };
     scope(|scope| {

@@ -334,6 +334,11 @@ impl<'r> Nodes<'r> {
         self.relays[other].set_rate(one, rate);
     }
 
+    /// Returns the UDP port that node `at` listens on.
+    pub(super) fn port(&self, at: usize) -> u16 {
+        self.listen[at].port()
+    }
+
     pub(super) fn faulty_disk(&self) -> Result<&FaultyDisk> {
         let disk = self.faulty_disk.as_ref();
         disk.context("no node has a faulty disk")

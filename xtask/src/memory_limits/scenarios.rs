@@ -11,7 +11,8 @@ use super::merges::{self, large_values};
 use super::sick_member::Churn::{Deleting, Expiring};
 use super::sick_member::{
     Fault, full_cache_loads, full_cache_outruns_link, full_store_loads, member_list_hangs,
-    others_write, returns_to_full_cache, returns_to_overwrites, sessions_survive,
+    others_write, paused_during_commit, returns_to_full_cache, returns_to_overwrites,
+    sessions_survive, shaped_link,
 };
 use super::{LIMIT, MB, Run, cache, clients, expiry, overload, sessions, storage};
 
@@ -38,6 +39,7 @@ pub(super) const SHARED: &[Scenario] = &[
     ("sick-hung-disk-ttl", |run| others_write(run, Fault::Disk(Hung), Expiring)),
     ("sick-hung-disk-deletes", |run| others_write(run, Fault::Disk(Hung), Deleting)),
     ("sick-hung-member-list", member_list_hangs),
+    ("sick-paused-commit", paused_during_commit),
     ("sick-full-disk-ttl", |run| others_write(run, Fault::Disk(Full), Expiring)),
     ("sick-full-disk-deletes", |run| others_write(run, Fault::Disk(Full), Deleting)),
     ("sessions-slow-link", |run| sessions_survive(run, Fault::SlowLink)),
@@ -79,6 +81,7 @@ pub(super) const EXCLUSIVE: &[Scenario] = &[
     ("cache-loading-member", full_cache_loads),
     ("cache-paused-member", returns_to_full_cache),
     ("cache-slow-member", full_cache_outruns_link),
+    ("sick-shaped-link", shaped_link),
     ("cache-survivor", cache::survivor),
     ("merge-small-values", merges::small_values),
     ("full-store-expires", expiry::full_store),

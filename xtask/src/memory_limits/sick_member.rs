@@ -13,6 +13,7 @@ use super::load::{Load, alongside, missing};
 use super::nodes::{Nodes, Setup, holds_within, wait_until};
 use super::probes::{check_none_lost, unaffected};
 use super::sessions::extending;
+use super::shaping::Shaper;
 use super::{LIMIT, Run, SMALL_LIMIT};
 
 /// The index of the sick member.
@@ -277,6 +278,68 @@ pub(super) fn returns_to_overwrites(run: &Run, has_notifications: bool) -> Resul
     nodes.await_equal().map(drop)
 }
 
+/// Sends `sessions`, each with a `WAIT`, for `time`. Checks that all are confirmed, and returns their
+/// number.
+fn confirm_sessions(run: &Run, sessions: &mut Load, time: Duration) -> Result<u64> {
+    let (began, mut count, mut unconfirmed) = (Instant::now(), 0, 0);
+    while began.elapsed() < time {
+        unconfirmed += sessions.send_all(count..=count)?;
+        count += 1;
+        sleep(Duration::from_millis(100));
+    }
+    run.check(
+        unconfirmed == 0,
+        format!("{unconfirmed} of {count} sessions unconfirmed"),
+    );
+    Ok(count)
+}
+
+/// Checks that two nodes keep confirming each other's writes while their own hosts queue the packets
+/// for the third.
+pub(super) fn shaped_link(run: &Run) -> Result<()> {
+    /// In bytes per second. The link needs about a second to drain a full send buffer.
+    const LINK_RATE: u32 = 125_000;
+    const KEYS_PER_SECOND: u64 = 2000;
+    const KEYS: u64 = 20_000;
+    const TIME: Duration = Duration::from_secs(35);
+    let shaper = Shaper::new()?;
+    let mut nodes = Nodes::start(run, Setup::default())?;
+    Load::set(nodes.client(0)?, "user:", 1000, "").send_all(0..KEYS)?;
+    nodes.await_equal()?;
+    let mut load = Load::set(nodes.client(0)?, "user:", 1000, "").scattered_below(KEYS);
+    let mut sessions = Load::new(nodes.client(0)?, "SET session:# 1;WAIT 1 2000");
+    shaper.limit(nodes.port(SICK), LINK_RATE)?;
+    let (written, count) = alongside(
+        |is_done| load.write_paced_until(KEYS_PER_SECOND, |_| is_done()),
+        || confirm_sessions(run, &mut sessions, TIME),
+    )?;
+    run.check(written.replies.errors == 0, written.to_string());
+    shaper.remove_limit()?;
+    run.note(format!("equal after {:.1?}", nodes.await_equal()?));
+    check_none_lost(run, &mut nodes, "session:", count)
+}
+
+/// Checks that a member that was paused in the middle of a commit does not tell the others that its
+/// disk fails. The pause spans the time at which it first publishes its profile.
+pub(super) fn paused_during_commit(run: &Run) -> Result<()> {
+    const COMMIT_TIME: Duration = Duration::from_millis(1500);
+    const PAUSE: Duration = Duration::from_secs(7);
+    const REPORT_TIME: Duration = Duration::from_secs(5);
+    let hung = Fault::Disk(DiskFault::Hung);
+    let mut nodes = hung.cluster(run)?;
+    hung.begin(&mut nodes)?;
+    Load::set(nodes.client(0)?, "user:", 100, "").send_all(0..1)?;
+    sleep(COMMIT_TIME);
+    Fault::Paused.begin(&mut nodes)?;
+    hung.end(&mut nodes)?;
+    sleep(PAUSE);
+    Fault::Paused.end(&mut nodes)?;
+    let is_reported = || Ok(nodes.status(0)?.problems().contains(&"disk_fails"));
+    let reports = u8::from(holds_within(REPORT_TIME, is_reported)?.is_some());
+    run.check(reports == 0, format!("{reports} false reports"));
+    nodes.await_equal().map(drop)
+}
+
 /// Checks that two nodes keep confirming each other's writes while a member returns to their busy
 /// cache of small values, which makes all three shrink it.
 pub(super) fn returns_to_full_cache(run: &Run) -> Result<()> {
@@ -292,25 +355,15 @@ pub(super) fn returns_to_full_cache(run: &Run) -> Result<()> {
     let mut load = cache::fill(&mut nodes, 100)?;
     let mut sessions = Load::new(nodes.client(1)?, "SET session:# 1;WAIT 1 5000");
     Fault::Paused.begin(&mut nodes)?;
-    let (written, (count, unconfirmed)) = alongside(
+    let (written, count) = alongside(
         |is_done| load.write_paced_until(KEYS_PER_SECOND, |_| is_done()),
         || {
             sleep(PAUSE);
             Fault::Paused.end(&mut nodes)?;
-            let (began, mut count, mut unconfirmed) = (Instant::now(), 0, 0);
-            while began.elapsed() < TIME {
-                unconfirmed += sessions.send_all(count..=count)?;
-                count += 1;
-                sleep(Duration::from_millis(100));
-            }
-            Ok((count, unconfirmed))
+            confirm_sessions(run, &mut sessions, TIME)
         },
     )?;
     run.check(written.replies.errors == 0, written.to_string());
-    run.check(
-        unconfirmed == 0,
-        format!("{unconfirmed} of {count} sessions unconfirmed"),
-    );
     cache::check_writable(run, &mut nodes, &mut load)?;
     check_none_lost(run, &mut nodes, "session:", count)
 }
