@@ -365,6 +365,13 @@ fn postpone_reconciliation(net: &mut Net, restarts: bool) {
         true => resume(net, &["a", "b"]),
         false => isolate(net, "a"),
     }
+    assert_eq!(net["a"].is_caught_up(), !restarts);
+    replace_and_postpone(net);
+}
+
+/// Replaces the key `old` on b, connects a to it, and discards the reconciliation that a gets.
+fn replace_and_postpone(net: &mut Net) {
+    let was_caught_up = net["a"].is_caught_up();
     press(net, "b");
     net.delete("b", "old");
     for n in 0..500 {
@@ -375,7 +382,7 @@ fn postpone_reconciliation(net: &mut Net, restarts: bool) {
     while net["a"].staged_values() == 0 {
         assert!(net.deliver_one().is_some());
     }
-    assert_eq!(net["a"].is_caught_up(), !restarts);
+    assert_eq!(net["a"].is_caught_up(), was_caught_up);
     let now = net.now;
     net["a"].postpone_reconciliation(now, &node("b"), now + Duration::from_secs(60));
     net.settle();
@@ -410,6 +417,54 @@ fn a_postponed_reconciliation_does_not_hold_up_other_peers() {
     net.connect("a", "c");
     net.run_millis(SECOND);
     assert!(stores(&net, "a", "of c 299") && net["a"].lacks_room_to_catch_up());
+}
+
+#[test]
+fn a_commit_ends_the_postponement_of_other_reconciliations() {
+    let mut net = cluster(&THREE);
+    press(&mut net, "c");
+    postpone_reconciliation(&mut net, false);
+    net.connect("a", "c");
+    net.run_millis(10);
+    assert_eq!(net["a"].counts().comparisons_received, 1);
+    net.disconnect("a", "c");
+    set(&mut net, "b", "later", 100, None);
+    net.run_millis(SECOND);
+    assert!(stores(&net, "a", "later"));
+}
+
+/// Returns a cluster in which b has been cut off, and extended a session that has since expired on
+/// a. Now a is under pressure, and has had no room for the events of b for a while.
+fn session_extended_by_member_that_does_not_fit(names: &[&str]) -> Net {
+    let mut net = cluster(names);
+    set(&mut net, "a", "session", 100, Some(5 * SECOND));
+    set(&mut net, "a", "old", 100, None);
+    net.run_millis(SECOND);
+    isolate(&mut net, "b");
+    run(&mut net, "b", |tx, wall| {
+        assert!(tx.expire_at(b"session", Some(wall + DAY)));
+    });
+    replace_and_postpone(&mut net);
+    press(&mut net, "a");
+    net.run_millis(20 * SECOND);
+    assert!(net["a"].lacks_room_to_catch_up());
+    net
+}
+
+#[test]
+fn a_majority_frees_expired_values_although_a_member_does_not_fit() {
+    let mut net = session_extended_by_member_that_does_not_fit(&THREE);
+    assert!(!stores(&net, "a", "session"));
+    assert_eq!(net["a"].expired_values_kept(), None);
+    net.connect("b", "c");
+    net.converge();
+}
+
+#[test]
+fn a_node_that_follows_no_majority_keeps_expired_values() {
+    let mut net = session_extended_by_member_that_does_not_fit(&["a", "b"]);
+    net.converge();
+    assert!(stores(&net, "a", "session"));
 }
 
 #[test]

@@ -14,6 +14,7 @@ use super::{LIMIT, MB, Run};
 
 /// The index of the node that falls behind.
 const BEHIND: usize = 2;
+const MAJORITY: &[usize] = &[0, 1];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Absence {
@@ -30,10 +31,16 @@ fn start(run: &Run, limit: u64) -> Result<Nodes<'_>> {
     Nodes::start(run, setup)
 }
 
-/// Stores `bytes` of data, and replaces all of it while a node is away. Returns the cluster, with
-/// that node still away, and the number of keys under `order:` that it now holds.
-fn replace_all(run: &Run, bytes: u64, absence: Absence) -> Result<(Nodes<'_>, u64)> {
+/// Stores `bytes` of data, and replaces all of it on the nodes of one `side` while the third node is
+/// away. Returns the cluster, with that node still away, and the number of keys under `order:`.
+fn replace_all<'r>(
+    run: &'r Run,
+    bytes: u64,
+    absence: Absence,
+    side: &[usize],
+) -> Result<(Nodes<'r>, u64)> {
     const SIZE: usize = 4000;
+    let writer = side[0];
     let mut nodes = start(run, LIMIT)?;
     let mut old = Load::set(nodes.client(0)?, "cart:", SIZE, "");
     old.fill_to(bytes)?;
@@ -43,19 +50,19 @@ fn replace_all(run: &Run, bytes: u64, absence: Absence) -> Result<(Nodes<'_>, u6
         Absence::CutOff => nodes.cut_off(BEHIND)?,
         Absence::Stopped => nodes.take_down(BEHIND)?,
     }
-    Load::new(nodes.client(0)?, "DEL cart:#").send_all(0..old.next)?;
-    let mut new = Load::set(nodes.client(0)?, "order:", SIZE, "");
+    Load::new(nodes.client(writer)?, "DEL cart:#").send_all(0..old.next)?;
+    let mut new = Load::set(nodes.client(writer)?, "order:", SIZE, "");
     new.write_new(old.next)?;
     // Under memory pressure the tombstones are collected, which forces a reconciliation.
-    let mut filler = Load::set(nodes.client(0)?, "filler:", SIZE, "");
+    let mut filler = Load::set(nodes.client(writer)?, "filler:", SIZE, "");
     filler.fill_to(LIMIT / 100 * 80)?;
-    for at in [0, 1] {
+    for at in side {
         wait_until("the tombstones are collected", || {
-            Ok(nodes.node(at)?.number("records")? == 0)
+            Ok(nodes.node(*at)?.number("records")? == 0)
         })?;
     }
-    Load::new(nodes.client(0)?, "DEL filler:#").send_all(0..filler.next)?;
-    nodes.await_equal_among(&[0, 1])?;
+    Load::new(nodes.client(writer)?, "DEL filler:#").send_all(0..filler.next)?;
+    nodes.await_equal_among(side)?;
     nodes.await_on_disk()?;
     Ok((nodes, new.next))
 }
@@ -70,7 +77,7 @@ fn check_replaced(run: &Run, nodes: &mut Nodes<'_>, count: u64) -> Result<()> {
 
 /// Checks that a node catches up by itself after all `bytes` of the data were replaced.
 pub(super) fn replaced(run: &Run, bytes: u64, absence: Absence) -> Result<()> {
-    let (mut nodes, count) = replace_all(run, bytes, absence)?;
+    let (mut nodes, count) = replace_all(run, bytes, absence, MAJORITY)?;
     match absence {
         Absence::CutOff => nodes.set_isolated(BEHIND, false),
         Absence::Stopped => nodes.spawn(&[BEHIND])?,
@@ -78,26 +85,50 @@ pub(super) fn replaced(run: &Run, bytes: u64, absence: Absence) -> Result<()> {
     check_replaced(run, &mut nodes, count)
 }
 
+fn is_stuck(nodes: &Nodes<'_>, at: usize) -> Result<bool> {
+    Ok(nodes.status(at)?.problems().contains(&"cannot_catch_up"))
+}
+
 /// Checks that a running node without room for the new data next to the old reports that, does not
 /// affect the others, and catches up after a restart.
 pub(super) fn needs_restart(run: &Run) -> Result<()> {
     /// How long the others must keep accepting writes after the report.
     const STUCK_TIME: Duration = Duration::from_secs(10);
-    let (mut nodes, count) = replace_all(run, 95 * MB, Absence::CutOff)?;
-    unaffected(run, &mut nodes, &[0, 1], |nodes| {
+    let (mut nodes, count) = replace_all(run, 95 * MB, Absence::CutOff, MAJORITY)?;
+    unaffected(run, &mut nodes, MAJORITY, |nodes| {
         nodes.set_isolated(BEHIND, false);
-        let is_stuck = |nodes: &Nodes<'_>| {
-            let status = nodes.status(BEHIND)?;
-            Ok(status.problems().contains(&"cannot_catch_up"))
-        };
-        let took = wait_until("cannot_catch_up is reported", || is_stuck(nodes))?;
+        let took = wait_until("cannot_catch_up is reported", || is_stuck(nodes, BEHIND))?;
         run.note(format!("cannot_catch_up after {took:.1?}"));
         sleep(STUCK_TIME);
-        ensure!(is_stuck(nodes)?, "cannot_catch_up is no longer reported");
+        ensure!(
+            is_stuck(nodes, BEHIND)?,
+            "cannot_catch_up is no longer reported"
+        );
         nodes.kill(BEHIND);
         nodes.spawn(&[BEHIND])?;
         nodes.client(BEHIND).map(drop)
     })?;
+    check_replaced(run, &mut nodes, count)
+}
+
+/// Checks that a majority without room for the data of a returning member keeps freeing its expired
+/// keys, and merges once there is room.
+pub(super) fn majority_lacks_room(run: &Run) -> Result<()> {
+    const KEYS_PER_SECOND: u64 = 500;
+    /// Long enough to write twice the free space.
+    const TIME: Duration = Duration::from_secs(30);
+    let (mut nodes, count) = replace_all(run, 93 * MB, Absence::CutOff, &[BEHIND])?;
+    // A connection that survives would continue its sync, which has the tombstones.
+    wait_until("the connections time out", || {
+        Ok(nodes.status(BEHIND)?.connected_peers() == 0)
+    })?;
+    nodes.set_isolated(BEHIND, false);
+    for at in MAJORITY {
+        wait_until("cannot_catch_up is reported", || is_stuck(&nodes, *at))?;
+    }
+    let mut tokens = Load::set(nodes.client(0)?, "token:", 1000, "EX 2");
+    tokens.write_paced(KEYS_PER_SECOND, TIME)?.check(run);
+    Load::new(nodes.client(0)?, "DEL cart:#").send_all(0..count)?;
     check_replaced(run, &mut nodes, count)
 }
 

@@ -47,6 +47,12 @@ impl Status {
         self.number("/sessions/comparisons_received")
     }
 
+    pub(super) fn connected_peers(&self) -> usize {
+        let members = self.0["members"].as_array().into_iter().flatten();
+        let peers = members.filter(|member| member["self"] == false);
+        peers.filter(|peer| peer["connected"] == true).count()
+    }
+
     /// Returns the kinds of the problems that the node reports.
     pub(super) fn problems(&self) -> Vec<&str> {
         let problems = self.0["problems"].as_array().into_iter().flatten();

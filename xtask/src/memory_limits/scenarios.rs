@@ -61,6 +61,7 @@ pub(super) const SHARED: &[Scenario] = &[
     ("replaced-70-cut-off", |run| catch_up::replaced(run, 70 * MB, Absence::CutOff)),
     ("replaced-95-stopped", |run| catch_up::replaced(run, 95 * MB, Absence::Stopped)),
     ("replaced-95-cut-off", catch_up::needs_restart),
+    ("replaced-93-by-minority", catch_up::majority_lacks_room),
     ("sync-cut-off", |run| catch_up::interrupted_sync(run, Absence::CutOff)),
     ("sync-crashed", |run| catch_up::interrupted_sync(run, Absence::Stopped)),
     ("grow-to-five", catch_up::growth),

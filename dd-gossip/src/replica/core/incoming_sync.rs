@@ -8,8 +8,8 @@ use crate::config::Config;
 use crate::replica::core::Core;
 use crate::replica::core::events::Counts;
 use crate::replica::core::health::Damage;
-use crate::replica::core::peer::Peer;
 use crate::replica::core::peer::control_queue::ControlFrame;
+use crate::replica::core::peer::{Peer, Process};
 use crate::replica::core::peers::{Mark, Peers};
 use crate::sync::receiver::{BufferedPush, End, IncomingSync, Step};
 use crate::wire::frame::{Data, SyncKind};
@@ -388,9 +388,13 @@ impl Core {
             self.counts.exchanges_received += 1;
         }
         if was_staged {
-            // What did not fit from other peers was probably the same data.
-            for process in self.peers.untouched_mut() {
-                process.catch_up.does_not_fit = false;
+            // What did not fit from other peers was probably the same data. Find out now, or we
+            // would ignore them until the retry while reporting that we have caught up.
+            for Process { catch_up, .. } in self.peers.processes_mut() {
+                catch_up.does_not_fit = false;
+                if holds!("commit-ends-postponements") {
+                    catch_up.retry_at = catch_up.retry_at.map(|_| now);
+                }
             }
         }
         self.syncing.settle_reported(node, context, &self.peers);

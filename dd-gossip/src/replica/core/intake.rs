@@ -9,6 +9,7 @@ use crdt_core::holds;
 
 use crate::keyspace::stale_view::StaleViewGuard;
 use crate::replica::core::Core;
+use crate::replica::core::peer::Peer;
 use crate::replica::core::peer::control_queue::ControlFrame;
 use crate::replica::core::pushes::MAX_PUSH_EVENTS;
 use crate::sync::packed::PackedUnits;
@@ -153,8 +154,7 @@ impl Core {
 
     /// Implements [`Replica::lacks_room_to_catch_up`](crate::Replica::lacks_room_to_catch_up).
     pub(crate) fn lacks_room_to_catch_up(&self) -> bool {
-        let mut processes = self.peers.processes();
-        processes.any(|process| process.catch_up.does_not_fit)
+        self.peers.values().any(Peer::does_not_fit)
     }
 
     /// Implements [`Replica::is_contained_in`](crate::Replica::is_contained_in).

@@ -20,6 +20,10 @@
 //! second, it also stops waiting for members to receive our events, which a loading member or one
 //! with a hung disk may not do for minutes. We still need all of theirs, so no extension that was
 //! made before a deadline is lost.
+//!
+//! A member whose events [don't fit](Peer::does_not_fit) is skipped like an unresponsive one, if
+//! the remaining members are a majority. Otherwise expiry would wait for events that wait for the
+//! room that expiry makes. Without a majority, this replica is the one that has fallen behind.
 
 use std::time::Duration;
 
@@ -28,6 +32,7 @@ use crdt_core::{Context, holds};
 use crate::Time;
 use crate::replica::core::Core;
 use crate::replica::core::peer::Peer;
+use crate::replica::expiry::pressure::follows_majority;
 use crate::replica::quorum::{Quorum, Refresh};
 
 /// How long the responses to a request remain valid.
@@ -134,7 +139,12 @@ impl DeleteBarrier {
             self.is_overdue = is_overdue;
             return None;
         };
-        let is_skipped = |peer: &Peer| is_under_pressure && peer.is_unresponsive(now);
+        let skips_too_large = is_under_pressure
+            && holds!("pressure-skips-members-that-do-not-fit")
+            && (follows_majority(&core.peers) || !holds!("only-majority-skips-what-does-not-fit"));
+        let is_skipped = |peer: &Peer| {
+            is_under_pressure && peer.is_unresponsive(now) || skips_too_large && peer.does_not_fit()
+        };
         let present = core.peers.values();
         // Wait for every response, because any member may have extended a key's lifetime.
         let responses = present

@@ -199,6 +199,12 @@ impl Peer {
         self.is_suspected() && now.since(self.seen) >= MAX_SILENCE
     }
 
+    /// Returns `true` if we lack the peer's events because we had no room to receive them.
+    pub(crate) fn does_not_fit(&self) -> bool {
+        let process = self.process.as_ref();
+        process.is_some_and(|process| process.catch_up.does_not_fit)
+    }
+
     /// Returns `true` if irreversible decisions must wait for this peer, because it may hold writes
     /// that no other node has. Majorities count only [members](Self::member).
     pub(crate) fn must_answer(&self) -> bool {
