@@ -75,6 +75,21 @@ async fn new_nodes_do_not_make_a_minority_a_majority() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn new_nodes_do_not_make_a_majority_after_a_removal() {
+    let network = MemoryNetwork::new();
+    let [a, b, _c] = three_voters(&network).await;
+    links(&["a", "d"], &["b", "c"], |a, b| network.cut(&id(a), &id(b)));
+    let _d = join(&network, "d", 1).await;
+    until(|| state(&a, "c") == Some(MemberState::Down)).await;
+    a.cluster.remove(&id("c")).unwrap();
+    a.store.update(&HITS, |hits| hits.add(1)).unwrap();
+    let outcome = a.store.confirmed(MAJORITY).await;
+    assert!(matches!(outcome, Err(BarrierError::TimedOut { .. })));
+    // This read would have missed the write.
+    soon(b.store.refreshed(MAJORITY)).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_waiting_write_needs_a_larger_majority_after_a_join() {
     let network = MemoryNetwork::new();
     let [a, _b, _c] = three_voters(&network).await;

@@ -57,18 +57,20 @@ impl Quorum {
 
     /// Returns true if every read quorum must include one of `holders`, the nodes that have a
     /// write. Some members may not know about holders that have never voted in quorum reads, so the
-    /// holders that have voted must be at least as many as the members that lack the write.
+    /// holders that have voted must be at least as many as the nodes that lack the write, or be a
+    /// majority by themselves.
     pub(crate) fn has_enough_voters<'a>(
         &self,
         core: &Core,
         holders: impl Iterator<Item = &'a NodeId> + Clone,
     ) -> bool {
-        let missing = core
-            .peers
-            .member_count()
-            .saturating_sub(holders.clone().count());
+        let members = core.peers.member_count();
+        // The other side of a partition may not know that we have removed one of its nodes.
+        let removed = core.peers.values().filter(|peer| peer.may_return).count();
+        let removed = removed * usize::from(holds!("removal-does-not-empower-new-nodes"));
+        let missing = members.saturating_sub(holders.clone().count()) + removed;
         let voters = holders.filter(|node| self.has_voted(core, node)).count();
-        voters >= missing || !holds!("new-nodes-do-not-form-majority")
+        voters >= missing || 2 * voters > members || !holds!("new-nodes-do-not-form-majority")
     }
 
     /// Records that `node` has reported having a vote, meaning that it counts in quorum reads.

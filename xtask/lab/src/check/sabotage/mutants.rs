@@ -236,6 +236,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("confirmation-matches-its-request", "a write confirmation counts for the request that it names, not for later ones", Test("dd-gossip", "stale_response_confirms_nothing")),
     rule("response-covers-only-earlier-requests", "a response counts only for requests that were made before it", Test("dd-gossip", "response_does_not_count_for_reads_started_after_the_query")),
     rule("vote-needs-majority-state", "a process votes once it has what a majority of the others had", Test("dd-gossip", "majority_read_sees_a_majority_write_after_a_restart")),
+    rule("removal-does-not-empower-new-nodes", "nodes that never had a vote do not stand in for a removed member", Test("dd-extension", "new_nodes_do_not_make_a_majority_after_a_removal")),
     rule("new-nodes-do-not-form-majority", "nodes that never had a vote do not turn a minority into a majority", Test("dd-extension", "new_nodes_do_not_make_a_minority_a_majority")),
     rule("leaving-node-holds-nothing", "a node that is leaving does not count in another node's hand-over", Test("dd-extension", "nodes_that_leave_at_once_never_take_confirmed_writes_with_them")),
     rule("hand-over-counts-disks", "a copy that a member's disk lacks does not count in a hand-over", Test("dd-gossip", "a_hand_over_counts_what_is_on_the_disks")),
