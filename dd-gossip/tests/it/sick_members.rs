@@ -468,6 +468,24 @@ fn a_node_that_follows_no_majority_keeps_expired_values() {
 }
 
 #[test]
+fn an_empty_member_does_not_help_a_stale_node_to_expire_values() {
+    let mut net = cluster(&THREE);
+    set(&mut net, "a", "session", 100, Some(5 * SECOND));
+    set(&mut net, "a", "old", 100, None);
+    net.run_millis(SECOND);
+    isolate(&mut net, "a");
+    run(&mut net, "b", |tx, wall| {
+        assert!(tx.expire_at(b"session", Some(wall + DAY)));
+    });
+    replace_and_postpone(&mut net);
+    net.put(Replica::new(restarted("c", 2, &THREE), net.now));
+    net.connect("a", "c");
+    press(&mut net, "a");
+    net.run_millis(20 * SECOND);
+    assert!(net["a"].lacks_room_to_catch_up() && stores(&net, "a", "session"));
+}
+
+#[test]
 fn a_starting_node_without_room_to_catch_up_serves_its_old_data() {
     let mut net = cluster(&["a", "b"]);
     postpone_reconciliation(&mut net, true);

@@ -21,9 +21,10 @@
 //! with a hung disk may not do for minutes. We still need all of theirs, so no extension that was
 //! made before a deadline is lost.
 //!
-//! A member whose events [don't fit](Peer::does_not_fit) is skipped like an unresponsive one, if
-//! the remaining members are a majority. Otherwise expiry would wait for events that wait for the
-//! room that expiry makes. Without a majority, this replica is the one that has fallen behind.
+//! A member whose events [don't fit](Peer::does_not_fit) is skipped like an unresponsive one.
+//! Otherwise expiry would wait for events that wait for the room that expiry makes. The other
+//! responses must then amount to a majority read, which has every extension that a majority
+//! confirmed. If they don't, this replica is the one that has fallen behind.
 
 use std::time::Duration;
 
@@ -32,7 +33,6 @@ use crdt_core::{Context, holds};
 use crate::Time;
 use crate::replica::core::Core;
 use crate::replica::core::peer::Peer;
-use crate::replica::expiry::pressure::follows_majority;
 use crate::replica::quorum::{Quorum, Refresh};
 
 /// How long the responses to a request remain valid.
@@ -139,9 +139,12 @@ impl DeleteBarrier {
             self.is_overdue = is_overdue;
             return None;
         };
+        let has_read_majority =
+            || 2 * quorum.refreshed_by(core, request.refresh).len() > core.peers.member_count();
         let skips_too_large = is_under_pressure
+            && core.lacks_room_to_catch_up()
             && holds!("pressure-skips-members-that-do-not-fit")
-            && (follows_majority(&core.peers) || !holds!("only-majority-skips-what-does-not-fit"));
+            && (has_read_majority() || !holds!("only-majority-skips-what-does-not-fit"));
         let is_skipped = |peer: &Peer| {
             is_under_pressure && peer.is_unresponsive(now) || skips_too_large && peer.does_not_fit()
         };

@@ -18,7 +18,6 @@ use crate::Time;
 use crate::replica::core::Core;
 use crate::replica::core::members::DELETION_STAGGER;
 use crate::replica::core::peer::Peer;
-use crate::replica::core::peers::Peers;
 use crate::replica::expiry::Expiry;
 
 /// Number of expired or deleted keys awaiting removal above which a replica is under [memory
@@ -163,12 +162,6 @@ impl Expiry {
         let turns = core.peers.deletion_turn(&core.config);
         pace.grace_period + pace.stagger * turns.min(pace.max_turns)
     }
-}
-
-/// Returns `true` if this replica and the members whose events it receives are a majority.
-pub(super) fn follows_majority(peers: &Peers) -> bool {
-    let is_followed = |p: &&Peer| p.is_counted() && !is_unreachable(p) && !p.does_not_fit();
-    2 * (1 + peers.values().filter(is_followed).count()) > peers.member_count()
 }
 
 /// Returns `true` if `peer` is absent, or may be unresponsive.
