@@ -93,13 +93,17 @@ fn is_stuck(nodes: &Nodes<'_>, at: usize) -> Result<bool> {
 /// affect the others, and catches up after a restart.
 pub(super) fn needs_restart(run: &Run) -> Result<()> {
     /// How long the others must keep accepting writes after the report.
-    const STUCK_TIME: Duration = Duration::from_secs(10);
+    const STUCK_TIME: Duration = Duration::from_secs(40);
+    /// Enough to fill the free space with the tombstones of 100 B keys.
+    const DELETES_PER_SECOND: u64 = 1500;
     let (mut nodes, count) = replace_all(run, 95 * MB, Absence::CutOff, MAJORITY)?;
     unaffected(run, &mut nodes, MAJORITY, |nodes| {
         nodes.set_isolated(BEHIND, false);
         let took = wait_until("cannot_catch_up is reported", || is_stuck(nodes, BEHIND))?;
         run.note(format!("cannot_catch_up after {took:.1?}"));
-        sleep(STUCK_TIME);
+        let key = format!("{:k>100}:#", "job");
+        let mut load = Load::new(nodes.client(0)?, &format!("SET {key} 1;DEL {key}"));
+        load.write_paced(DELETES_PER_SECOND, STUCK_TIME)?.check(run);
         ensure!(
             is_stuck(nodes, BEHIND)?,
             "cannot_catch_up is no longer reported"

@@ -174,6 +174,13 @@ impl Readings {
         u128::from(bytes) * 100 > u128::from(self.limit) * u128::from(percent)
     }
 
+    /// Returns the percentage of the limit that tombstones may take. It is at most the free space,
+    /// or a nearly full store would fill up with them, and then never exceed its budget.
+    fn tombstone_percent(&self) -> u64 {
+        let is_free = |percent: &u64| !self.exceeds(self.unevictable(), 100 - percent);
+        (1..=TOMBSTONE_PERCENT).rev().find(is_free).unwrap_or(0)
+    }
+
     /// Returns true if the process would reach `percent` of its ceiling with `more` bytes.
     fn would_reach(&self, percent: u64, more: u64) -> bool {
         let resident = self.resident.saturating_add(more);
@@ -330,7 +337,7 @@ impl Policy {
             stops_members,
             is_under_pressure: self.stays_under_pressure(readings),
             is_idle: !has_writers && !blocks_peers,
-            tombstone_budget: readings.limit / 100 * TOMBSTONE_PERCENT / TOMBSTONE_BYTES,
+            tombstone_budget: readings.limit / 100 * readings.tombstone_percent() / TOMBSTONE_BYTES,
             eviction_percent: EVICTION_PERCENT - shrunk_by,
             refuses_writes: is_critical && !may_evict && !readings.is_reader,
             slows_writers: waits_locally || is_critical && readings.can_evict,

@@ -103,10 +103,12 @@ fn thresholds_match_the_manual() {
     let rows = table.lines().skip(2).take_while(|row| row.starts_with('|'));
     let mut conditions = rows.map(|row| row.split('|').nth(1).unwrap().trim());
 
-    let tombstones = "Tombstones take more than 10 % of the limit";
+    let tombstones = "Tombstones take more than 10 % of the limit, or more than the free space";
     assert_eq!(conditions.next(), Some(tombstones));
-    let policy = Policy::default().next(at(0), &store(0, 0));
-    assert_eq!(policy.tombstone_budget * TOMBSTONE_BYTES, 10 * MB);
+    let stores = [store(0, 0), cache(96, 0), store(96, 0), store(101, 0)];
+    let budget = |readings| Policy::default().next(at(0), &readings).tombstone_budget;
+    let megabytes = stores.map(|readings| budget(readings) * TOMBSTONE_BYTES / MB);
+    assert_eq!(megabytes, [10, 10, 4, 0]);
 
     #[rustfmt::skip]
     let expected = [
