@@ -7,7 +7,7 @@
 //! has voted. A read that misses the write can only hear from members that lack it. If those
 //! members do not outnumber the holders that have voted, they are not a majority in any view of the
 //! cluster. Unlike a "voters only" rule, this still lets a restarted member confirm a write
-//! together with a voter while a third member is down.
+//! together with a voter while a third member is down, unless a member was removed in the last day.
 
 use std::collections::BTreeSet;
 

@@ -132,6 +132,7 @@ fn thresholds_match_the_manual() {
         assert_eq!(effects(above), effects_above, "{condition}");
     }
     assert_eq!(conditions.next(), None);
+    let policy = Policy::default().next(at(0), &store(0, 0));
     assert_eq!(policy.eviction_percent, 90);
     let revokes = [69, 70].map(|process| policy.next(at(0), &store(30, process)).revokes_views);
     assert_eq!(revokes, [false, true]);
