@@ -144,3 +144,27 @@ fn owned_keys_that_arrive_after_the_owner_is_forgotten_are_deleted() {
     net.assert_equal();
     assert!(net["b"].keys(KEY.as_bytes(), None, 1).is_empty());
 }
+
+#[test]
+fn owned_keys_are_deleted_by_a_process_that_never_knew_the_owner() {
+    let config = |name, incarnation, members: &[&str]| Config {
+        replica: node(name).incarnation(incarnation, 0),
+        ..config(name, members)
+    };
+    let mut net = Net::with(NAMES.map(|name| config(name, 1, &NAMES)).to_vec());
+    net.connect_all();
+    let now = net.now;
+    net["a"].own(now, b"session/").expect("valid key prefix");
+    write::<PnCounter>(&mut net["a"], now, KEY, |hits| hits.add(1));
+    // These name no node that was ever a member, and sort before and after the orphan.
+    let others = ["session/a", "session/a-1/bob", "session/z/eve"];
+    for key in others {
+        write::<PnCounter>(&mut net["a"], now, key, |hits| hits.add(1));
+    }
+    net.settle();
+    drop(net.take("a"));
+    let (state, now) = (net.take("b").state(), net.now);
+    net.put(Replica::restore(config("b", 2, &["b"]), state, now));
+    net.run_millis(300_000);
+    assert_eq!(net["b"].keys(b"session/", None, 9), others.map(Name::from));
+}

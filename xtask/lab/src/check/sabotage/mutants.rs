@@ -262,6 +262,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("newcomer-roster-does-not-join", "nor does a node join through such a node that runs the first release", Test("dd-gossip", "a_newcomer_of_the_first_release_is_not_the_cluster")),
     rule("reset-syncs-from-reporting-peer", "a reset replica syncs from the peer that caused the reset", Test("dd-gossip", "reset_replica_resyncs_from_the_node_that_revealed_the_conflict")),
     rule("hello-survives-reset", "a hello from before a reset remains valid", Test("dd-gossip", "late_hello_from_before_a_reset_is_tolerated")),
+    rule("sealed-owner-loses-its-keys", "keys are deleted even if no process remembers their owner", Test("dd-gossip", "owned_keys_are_deleted_by_a_process_that_never_knew_the_owner")),
     rule("orphaned-keys-are-deleted", "keys owned by dead nodes are deleted", Test("dd-gossip", "owned_keys_are_deleted_even_after_the_owner_is_forgotten")),
     rule("majority-follows-membership", "majorities are computed over the current members", Simulator),
     rule("joiner-learns-down-members", "a joining node also learns of members that are down", Test("dd-gossip", "newcomer_joins_only_with_the_full_roster")),

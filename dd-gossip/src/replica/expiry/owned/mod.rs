@@ -16,6 +16,8 @@
 //!
 //! Both rules use ordinary events, so the state remains a function of the context.
 
+mod orphans;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use crdt_core::kernel::{Entry, Node, NodeRef, Transaction, Value};
@@ -25,11 +27,10 @@ use crate::config::Config;
 use crate::keyspace::expiry_record::{DELETED_BY_PEER, expiry_of};
 use crate::keyspace::key_names::{DEADLINE, OWNED_PREFIXES};
 use crate::replica::core::Core;
-use crate::replica::core::members::DELETION_STAGGER;
-use crate::replica::core::peers::Peers;
 use crate::replica::core::update_error::{MAX_FAMILY, UpdateError, check_prefix};
 use crate::replica::expiry::Expiry;
-use crate::{MAX_NAME, Member, NodeId, Time};
+use crate::replica::expiry::owned::orphans::DeadNode;
+use crate::{MAX_NAME, NodeId, Time};
 
 /// The log target. It differs from the module path so that existing log filters keep working.
 const LOG_TARGET: &str = "dd_gossip::replica::owned";
@@ -51,60 +52,13 @@ pub(crate) struct Owned {
     /// Members that this node considers down, but that other members can still reach.
     reachable_indirectly: BTreeSet<NodeId>,
     next_check: Option<Time>,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct DeadNode {
-    since: Time,
-    /// Whether the node was removed from the cluster. We track it until its keys are gone.
-    is_removed: bool,
+    /// The digest of the seals at the last search for the keys of sealed owners.
+    searched_seals: u64,
 }
 
 impl Owned {
     pub(crate) fn poll_timeout(&self) -> Option<Time> {
         self.next_check
-    }
-
-    /// Schedules the next search for the keys of dead nodes.
-    fn schedule_orphan_check(&mut self, now: Time, config: &Config, peers: &Peers) {
-        let turn = peers.deletion_delay(config);
-        let grace = config.timing.orphaned;
-        let first = self.dead.values().map(|dead| dead.since + grace).min();
-        let first = first.filter(|_| !self.prefixes.is_empty());
-        let own_turn = first.map(|first| first.max(now) + turn);
-        self.next_check = own_turn.map(|at| self.next_check.unwrap_or(at).max(now).min(at));
-    }
-
-    /// Updates the set of dead nodes after a membership change.
-    pub(crate) fn handle_members(
-        &mut self,
-        now: Time,
-        members: &[Member],
-        config: &Config,
-        peers: &Peers,
-    ) {
-        let own = &config.node;
-        // Never delete the keys of a live node.
-        let is_dead = |member: &&Member| {
-            let is_alive =
-                member.state.is_alive() || self.reachable_indirectly.contains(&member.node);
-            !is_alive || !holds!("only-orphaned-keys-are-deleted")
-        };
-        let dead = members.iter().filter(is_dead);
-        let dead: BTreeSet<&NodeId> = dead.map(|member| &member.node).collect();
-        let has_prefixes = !self.prefixes.is_empty();
-        self.dead.retain(|node, known| {
-            known.is_removed = !members.iter().any(|member| member.node == *node);
-            dead.contains(node) || (known.is_removed && has_prefixes)
-        });
-        for node in dead.into_iter().filter(|node| *node != own) {
-            let new = DeadNode {
-                since: now,
-                is_removed: false,
-            };
-            self.dead.entry(node.clone()).or_insert(new);
-        }
-        self.schedule_orphan_check(now, config, peers);
     }
 
     /// Returns whether `key` is under a prefix of owned keys.
@@ -134,6 +88,13 @@ impl Owned {
 /// Returns `<prefix><node>/`, the prefix of the keys that `node` owns.
 fn keys_of(prefix: &[u8], node: &NodeId) -> Vec<u8> {
     [prefix, node.as_str().as_bytes(), b"/"].concat()
+}
+
+/// Returns the owner that `key` names after `prefix`.
+fn owner_of(key: &[u8], prefix: &[u8]) -> Option<NodeId> {
+    let rest = key.strip_prefix(prefix)?;
+    let name = rest.split(|byte| *byte == b'/').next()?;
+    std::str::from_utf8(name).ok()?.parse().ok()
 }
 
 impl Expiry {
@@ -181,58 +142,6 @@ impl Expiry {
             }
         });
         !self.owned.local_values.is_empty()
-    }
-
-    /// Deletes a batch of the keys owned by dead nodes, if that is due.
-    pub(crate) fn delete_orphans(&mut self, core: &mut Core, now: Time) {
-        if self.owned.next_check.is_none_or(|at| now < at) {
-            return;
-        }
-        let grace = core.config.timing.orphaned;
-        let is_due = |dead: &DeadNode| now.since(dead.since) >= grace;
-        // Select the nodes that have been dead for the whole grace period. Nothing else would ever
-        // delete their keys.
-        let goes =
-            |(_, dead): &(&NodeId, &DeadNode)| holds!("orphaned-keys-are-deleted") && is_due(dead);
-        let mut keys = Vec::new();
-        for (node, _) in self.owned.dead.iter().filter(goes) {
-            for prefix in &self.owned.prefixes {
-                let begin = keys_of(prefix, node);
-                keys.extend(core.keys.keys(&begin, None, DELETE_BATCH - keys.len()));
-            }
-        }
-        let more = keys.len() >= DELETE_BATCH;
-        for key in &keys {
-            // This can only fail if the key has more per-replica counter totals than one tombstone
-            // can list, which does not happen in practice. If it does, we retry later.
-            if let Err(error) = self.remove_key(core, now, key) {
-                tracing::warn!(target: LOG_TARGET, %error, "failed to delete a key owned by a dead node");
-            }
-        }
-        let turn = core.peers.deletion_delay(&core.config);
-        let dead = &mut self.owned.dead;
-        // Stop tracking a removed node once it has no keys left and none of its writes can still
-        // arrive. Writes can arrive for as long as the causal context has an entry for one of the
-        // node's incarnations, that is, until they are sealed.
-        let context = core.keys.context();
-        let is_unsealed = |node: &NodeId| context.iter().any(|(id, _)| id.node() == node.hashed());
-        dead.retain(|node, dead| {
-            !keys.is_empty() || !dead.is_removed || !is_due(dead) || is_unsealed(node)
-        });
-        // Check again later, because a dead node's writes may still arrive through other peers.
-        let late = if more {
-            now
-        } else {
-            now + (turn + DELETION_STAGGER) * 5
-        };
-        let next = |dead: &DeadNode| {
-            if is_due(dead) {
-                late
-            } else {
-                dead.since + grace + turn
-            }
-        };
-        self.owned.next_check = dead.values().map(next).min();
     }
 
     /// After a local write, records the contents of our changed owned keys as their intended state.
@@ -373,12 +282,8 @@ impl Expiry {
 
     /// Implements [`Replica::is_owned_by_another`](crate::Replica::is_owned_by_another).
     pub(crate) fn is_owned_by_another(&self, core: &Core, key: &[u8]) -> bool {
-        let owner = |prefix: &Name| {
-            let rest = key.strip_prefix(prefix.as_bytes())?;
-            let name = rest.split(|byte| *byte == b'/').next()?;
-            std::str::from_utf8(name).ok()?.parse::<NodeId>().ok()
-        };
-        let mut owners = self.owned.prefixes.iter().filter_map(owner);
+        let prefixes = self.owned.prefixes.iter();
+        let mut owners = prefixes.filter_map(|prefix| owner_of(key, prefix));
         owners.any(|owner| core.peers.get(&owner).is_some_and(|peer| peer.member))
     }
 
@@ -389,6 +294,7 @@ impl Expiry {
         let usable = all.iter().filter(usable).take(MAX_FAMILIES);
         let prefixes = usable.map(|prefix| Name::new(prefix.as_slice()));
         self.owned.prefixes = prefixes.collect();
+        self.owned.searched_seals = 0;
         self.update_watched_prefixes(core);
     }
 
