@@ -553,14 +553,13 @@ fn an_abandoned_reconciliation_frees_its_snapshot_and_starts_over() {
     net.assert_equal();
 }
 
-#[test]
-fn a_write_does_not_restart_an_abandoned_reconciliation() {
-    let mut net = cluster(&["a", "b"]);
+/// Makes a miss deletes of b, which then abandons the reconciliation that it is sending to a.
+fn abandon_reconciliation(net: &mut Net) {
     net.pause_link("b", "a");
     net["b"].set_tombstone_budget(10);
     for n in 0..500 {
-        set(&mut net, "b", &format!("user:{n}"), 4000, None);
-        set(&mut net, "b", &format!("job:{n}"), 100, None);
+        set(net, "b", &format!("user:{n}"), 4000, None);
+        set(net, "b", &format!("job:{n}"), 100, None);
         net.delete("b", &format!("job:{n}"));
         net.run_millis(10);
     }
@@ -569,6 +568,12 @@ fn a_write_does_not_restart_an_abandoned_reconciliation() {
         assert!(net.deliver_one().is_some());
     }
     assert_eq!(net["b"].abandon_transfers(), [node("a")]);
+}
+
+#[test]
+fn a_write_does_not_restart_an_abandoned_reconciliation() {
+    let mut net = cluster(&["a", "b"]);
+    abandon_reconciliation(&mut net);
     set(&mut net, "b", "new", 100, None);
     net.run_millis(SECOND);
     assert_eq!(net["a"].counts().comparisons_received, 0);
@@ -582,19 +587,7 @@ fn a_write_does_not_restart_an_abandoned_reconciliation() {
 fn pushes_resume_once_the_receiver_of_an_abandoned_reconciliation_has_caught_up_elsewhere() {
     let mut net = cluster(&THREE);
     net.disconnect("a", "c");
-    net.pause_link("b", "a");
-    net["b"].set_tombstone_budget(10);
-    for n in 0..500 {
-        set(&mut net, "b", &format!("user:{n}"), 4000, None);
-        set(&mut net, "b", &format!("job:{n}"), 100, None);
-        net.delete("b", &format!("job:{n}"));
-        net.run_millis(10);
-    }
-    net.release("b", "a");
-    while net["a"].staged_values() == 0 {
-        assert!(net.deliver_one().is_some());
-    }
-    assert_eq!(net["b"].abandon_transfers(), [node("a")]);
+    abandon_reconciliation(&mut net);
     net.connect("a", "c");
     while !stores(&net, "a", "user:499") {
         assert!(net.deliver_one().is_some());
