@@ -28,6 +28,7 @@ mod lifecycle;
 mod maintenance;
 mod members;
 mod memory;
+mod node;
 mod outbound;
 mod persistence;
 mod profiles;

@@ -266,20 +266,14 @@ impl NetworkHandle {
         self.membership.members()
     }
 
-    /// Returns whether this node has joined a cluster, so that it knows all members.
-    pub(crate) fn has_joined(&self) -> bool {
-        self.membership.has_joined()
+    pub(crate) fn membership(&self) -> &dyn Membership {
+        &*self.membership
     }
 
     /// Passes the current membership to `replica`, and returns the members.
     pub(crate) fn update_members(&self, now: Time, replica: &mut Replica) -> Vec<Member> {
-        let members = self.members();
-        replica.set_reachable_indirectly(self.membership.reachable_indirectly());
-        replica.set_members(now, &members);
+        let members = replica.handle_membership(now, self.membership());
         replica.set_refused(now, self.is_refused(&members));
-        if self.has_joined() {
-            replica.handle_joined(now);
-        }
         members
     }
 

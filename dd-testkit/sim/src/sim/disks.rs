@@ -175,8 +175,7 @@ impl Disks {
         }
         if let Some(log) = &mut disk.log {
             log.compact_from(COMPACTION_THRESHOLD);
-            log.adopt(&replica.disk_snapshot());
-            replica.handle_kept(now, &log.kept());
+            replica.attach_log(now, log);
         }
     }
 }

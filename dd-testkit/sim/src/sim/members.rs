@@ -1,9 +1,10 @@
 //! Dynamic membership, enabled in some runs. Each process runs its own [`Swim`] over the simulated
 //! network and passes the member list to its replica, like the real driver.
 //!
-//! A node joins through any running node, and starts its replica once it has learned the members.
-//! It may leave, crash, be removed (explicitly or after a long downtime), and return as a new
-//! incarnation. Nodes that left permanently or were lost do not return.
+//! A node joins through any running node. It starts its replica once it has learned the members, or
+//! in a third of the runs at once. It may leave, crash, be removed (explicitly or after a long
+//! downtime), and return as a new incarnation. Nodes that left permanently or were lost do not
+//! return.
 //!
 //! A removed node never removes others. If both sides of a partition removed each other, they would
 //! also declare each other's events final, and one side would lose its writes.
@@ -20,8 +21,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use crdt_core::kernel::DotStore;
 use dd_gossip::{
-    Member, MemberState, Membership, NodeId, Swim, SwimTiming, Time, membership_frame,
-    membership_message,
+    MemberState, Membership, NodeId, Swim, SwimTiming, Time, membership_frame, membership_message,
 };
 use dd_testkit::Rng;
 
@@ -59,16 +59,19 @@ pub(super) struct Members {
     apart: Option<(BTreeSet<usize>, Time)>,
     /// Whether down nodes are removed explicitly, possibly by mistake.
     removes: bool,
+    /// Whether a replica starts before its node has joined, as after `Cluster::with_membership`.
+    starts_early: bool,
 }
 
 /// The membership state of one node.
 #[derive(Default)]
 struct NodeMembership {
     swim: Option<Swim>,
-    /// Whether the replica still has to be started once the node has joined.
+    /// Whether the replica still has to be started.
     starts: bool,
-    /// The last membership version that was handled. `states` holds the members at that version.
-    version: Option<u64>,
+    /// The last membership version that was handled, and whether the node had joined. `states`
+    /// holds the members at that version.
+    version: Option<(u64, bool)>,
     states: BTreeMap<usize, MemberState>,
     generation: u64,
     /// The members known to the replica, including itself. `changes` counts the updates to this
@@ -118,6 +121,7 @@ impl Members {
             healing: false,
             apart: None,
             removes,
+            starts_early: seed / 32 % 3 == 2,
         }
     }
 
@@ -156,6 +160,11 @@ impl Members {
             let is_unknown = self.runs(other) && state.is_none_or(|it| *it == MemberState::Left);
             self.lives[other].was_unknown_at_seal |= is_unknown;
         }
+    }
+
+    /// Returns the membership service of node `at`, if it is running.
+    pub(super) fn service(&self, at: usize) -> Option<&dyn Membership> {
+        Some(self.lives[at].swim.as_ref()?)
     }
 
     fn has_joined(&self, at: usize) -> bool {
@@ -260,8 +269,7 @@ impl World {
 
     // -- process lifecycle ------------------------------------------------------------------------
 
-    /// Starts a process that tries to join the cluster. Once it has joined, it starts an empty
-    /// replica.
+    /// Starts a process that tries to join the cluster. Its replica starts empty.
     pub(super) fn join(&mut self, at: usize) -> Result<(), String> {
         let region = self.region(at);
         let Some(members) = &mut self.members else {
@@ -397,7 +405,8 @@ impl World {
                 self.network.send_reliable(now, at, *to, frame);
             }
         }
-        let changed = life.version.replace(swim.version()) != Some(swim.version());
+        let version = (swim.version(), swim.has_joined());
+        let changed = life.version.replace(version) != Some(version);
         let due = swim.poll_timeout().filter(|due| {
             let timer = life.timer;
             timer.is_none_or(|timer| timer > (*due).max(now))
@@ -440,7 +449,9 @@ impl World {
         let present = states.iter().filter(|(_, state)| state.is_member());
         let present: BTreeSet<usize> = present.map(|(node, _)| *node).chain([at]).collect();
         let new: Vec<usize> = present.iter().copied().filter(|n| !is_member(n)).collect();
-        let starts = swim.has_joined() && std::mem::take(&mut life.starts);
+        let starts =
+            (members.starts_early || swim.has_joined()) && std::mem::take(&mut life.starts);
+        self.tally.early_starts += u64::from(starts && !swim.has_joined());
         if life.members != present {
             life.members = present;
             life.changes += 1;
@@ -448,11 +459,11 @@ impl World {
         }
         if starts {
             self.start_replica(at, DotStore::new())?;
-            self.update_members(at, &all)?;
+            self.update_members(at)?;
             self.replay_connections(at);
             self.pump(at, "start")?;
         } else {
-            self.update_members(at, &all)?;
+            self.update_members(at)?;
         }
         for other in new {
             if other != at && self.rng.chance(80) {
@@ -464,13 +475,17 @@ impl World {
 
     /// Passes the member list to the replica, and checks that it computes majorities over that
     /// list.
-    fn update_members(&mut self, at: usize, all: &[Member]) -> Result<(), String> {
+    fn update_members(&mut self, at: usize) -> Result<(), String> {
         let now = self.now;
-        let Some(replica) = &mut self.nodes[at].replica else {
+        let membership = self
+            .members
+            .as_ref()
+            .and_then(|members| members.service(at));
+        let (Some(replica), Some(membership)) = (&mut self.nodes[at].replica, membership) else {
             return Ok(());
         };
         let before = replica.state();
-        replica.set_members(now, all);
+        replica.handle_membership(now, membership);
         let counted = replica.nodes();
         let members = self.members.as_ref().map_or(0, |all| all.of(at).len());
         if counted != members {
@@ -515,10 +530,8 @@ impl World {
     /// Restores a replica's members and connections after a reset.
     pub(super) fn restore_after_reset(&mut self, at: usize) -> Result<(), String> {
         if let Some(members) = &mut self.members {
-            let life = &mut members.lives[at];
-            life.removed = false;
-            let all = life.swim.as_ref().map(Swim::members);
-            self.update_members(at, &all.unwrap_or_default())?;
+            members.lives[at].removed = false;
+            self.update_members(at)?;
         }
         self.replay_connections(at);
         Ok(())

@@ -174,6 +174,7 @@ tally! {
     ended,
     memory_pressures,
     joins,
+    early_starts,
     leaves,
     members_down,
     removals,

@@ -6,8 +6,8 @@ use std::time::Duration;
 use crdt_core::kernel::DotStore;
 use crdt_core::{Context, Dot, Limits, ReplicaId, Shape};
 use dd_gossip::{
-    ClusterId, Config, Member, MemberState, NodeId, Region, Replica, Restored, Time, Timing,
-    UpdateError,
+    ClusterId, Config, Member, MemberState, NodeId, Region, Replica, Restored, StaticMembers, Time,
+    Timing, UpdateError,
 };
 use dd_testkit::Rng;
 
@@ -582,12 +582,10 @@ impl World {
         let shared = [1, 5, dd_gossip::MIN_SHARED][(nonce % 3) as usize];
         let part = [1, 200, dd_gossip::MAX_PART][(nonce / 3 % 3) as usize];
         let replica = self.id(at, incarnation);
-        let mut bootstrap = false;
-        let mut peers: Vec<NodeId> = self.nodes.iter().map(|node| node.id.clone()).collect();
-        if let Some(members) = &self.members {
-            peers = members.of(at).iter().map(|other| name(*other)).collect();
-            bootstrap = members.is_founding();
-        }
+        let bootstrap = self.members.as_ref().is_some_and(Members::is_founding);
+        let peers: Vec<NodeId> = self.nodes.iter().map(|node| node.id.clone()).collect();
+        let addresses = peers.iter().map(|peer| (peer.clone(), String::new()));
+        let listed = StaticMembers::new(name(at), addresses);
         let config = Config {
             cluster: "sim"
                 .parse::<ClusterId>()
@@ -611,9 +609,16 @@ impl World {
         node.full = full;
         node.timer = None;
         node.forgotten = 0;
+        let membership = self
+            .members
+            .as_ref()
+            .and_then(|members| members.service(at));
         let mut replica = match node.restored.take() {
-            Some(restored) => Replica::resume(config, restored, self.now),
-            None => Replica::restore(config, state.clone(), self.now),
+            // A state that was saved in memory, which only a custom driver starts from.
+            None if !state.context().is_empty() => {
+                Replica::restore(config, state.clone(), self.now)
+            }
+            restored => Replica::start(config, membership.unwrap_or(&listed), restored, self.now),
         };
         if let Some(disks) = &mut self.disks {
             disks.adopt(self.now, at, &mut replica);

@@ -23,6 +23,14 @@ fn machine_runs_are_deterministic() {
 }
 
 #[test]
+fn stores_that_start_before_joining_sell_all_tickets() {
+    for seed in 0..4 {
+        let tally = run_sale(seed).unwrap();
+        assert_eq!(tally.early_starts > 0, seed % 2 == 1, "seed {seed}");
+    }
+}
+
+#[test]
 fn tickets_are_never_oversold() {
     // The extra seeds cover, in order: all data directories are lost; one node loses its data
     // directory and has a wrong clock; a node is killed before it persists a start with a wrong

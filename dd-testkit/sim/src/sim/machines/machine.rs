@@ -69,10 +69,9 @@ pub(super) struct Process {
     store_due: Option<Time>,
     /// The connection number for each connected node.
     pub(super) wires: BTreeMap<usize, u64>,
-    /// The last membership version that was handled.
-    version: Option<u64>,
+    /// The last membership version that was handled, and whether the node had joined.
+    version: Option<(u64, bool)>,
     has_store: bool,
-    pub(super) founds: bool,
 }
 
 /// The role in which a process starts.
@@ -199,7 +198,6 @@ impl World {
             wires: BTreeMap::new(),
             version: None,
             has_store: begin != StartRole::Joiner,
-            founds: begin == StartRole::Founder,
         });
         self.tick(at)?;
         self.update_connections()
@@ -295,7 +293,10 @@ impl World {
         {
             process.membership.handle_timeout(time);
         }
-        let version = process.membership.version();
+        let version = (
+            process.membership.version(),
+            process.membership.has_joined(),
+        );
         let has_changed = process.version.replace(version) != Some(version);
         let messages = std::iter::from_fn(|| process.membership.poll_message());
         let messages: Vec<_> = messages.collect();
@@ -324,14 +325,13 @@ impl World {
         };
         let time = process.time(now);
         let members = process.membership.members();
+        let may_start = self.setting.starts_early || process.membership.has_joined();
         match &mut process.store {
             Some(store) => {
-                store.replica.set_members(time, &members);
+                store.replica.handle_membership(time, &*process.membership);
                 store.write_at.get_or_insert(time + WRITE_DELAY);
             }
-            None if process.has_store && process.membership.has_joined() => {
-                self.start_store(at, &members)?;
-            }
+            None if process.has_store && may_start => self.start_store(at)?,
             None => {}
         }
         self.check_removals(at, &members)

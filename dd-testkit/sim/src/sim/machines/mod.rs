@@ -67,6 +67,7 @@ fn run_with(seed: u64, clients: Workload) -> Result<Tally, Failure> {
         nodes: rng.chance(50).then_some(3),
         are_in_regions: rng.chance(20),
         reads_first: rng.chance(50),
+        starts_early: seed % 2 == 1,
         is_random: true,
     };
     let mut steps = random::steps(&mut rng, clients);

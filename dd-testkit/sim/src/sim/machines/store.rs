@@ -34,8 +34,8 @@ impl Store {
 }
 
 impl World {
-    /// Starts the store of a process that has joined, in the same way as `DistributedData::start`.
-    pub(super) fn start_store(&mut self, at: usize, members: &[Member]) -> Result<(), String> {
+    /// Starts the store of node `at` through [`Replica::start`], as `DistributedData::start` does.
+    pub(super) fn start_store(&mut self, at: usize) -> Result<(), String> {
         let (now, wall) = (self.now, self.wall(at));
         let setting = self.setting;
         let (nonce, seed) = (self.rng.next_u64(), self.rng.next_u64());
@@ -55,15 +55,8 @@ impl World {
         let mut opened = opened.map_err(|error| format!("the disk of {name}: {error}"))?;
         let written = opened.log.forget_vote();
         written.map_err(|error| format!("the disk of {name}: {error}"))?;
-        let others = members.iter().filter(|member| member.state.is_member());
-        let others = others.map(|member| member.node.clone());
         let config = Config {
-            peers: if is_reader {
-                Vec::new()
-            } else {
-                others.collect()
-            },
-            bootstrap: process.founds && opened.restored.is_none(),
+            bootstrap: process.membership.has_begun(),
             timing: setting.timing(),
             ..Config::new(
                 cluster,
@@ -72,15 +65,11 @@ impl World {
                 nonce,
             )
         };
-        let mut replica = match opened.restored {
-            restored if is_reader => Replica::reader(config, restored, time),
-            Some(restored) => Replica::resume(config, restored, time),
-            None => Replica::new(config, time),
-        };
+        let mut replica = Replica::start(config, &*process.membership, opened.restored, time);
         let mut log = opened.log;
-        log.adopt(&replica.disk_snapshot());
-        replica.handle_kept(time, &log.kept());
-        replica.set_members(time, members);
+        replica.attach_log(time, &mut log);
+        replica.handle_membership(time, &*process.membership);
+        self.tally.early_starts += u64::from(!process.membership.has_joined());
         for other in process.wires.keys() {
             replica.handle_connected(time, &names[*other]);
         }
@@ -221,7 +210,7 @@ impl World {
         let Some(process) = &mut self.machines[at].process else {
             return Ok(());
         };
-        let (time, members) = (process.time(now), process.membership.members());
+        let time = process.time(now);
         let Some(store) = &mut process.store else {
             return Ok(());
         };
@@ -229,7 +218,7 @@ impl World {
         let incarnation = name.incarnation(wall, nonce as u16);
         store.replica = store.replica.reset(incarnation, nonce, time);
         store.replica.set_wall(time, wall);
-        store.replica.set_members(time, &members);
+        store.replica.handle_membership(time, &*process.membership);
         for other in process.wires.keys() {
             store.replica.handle_connected(time, &names[*other]);
         }

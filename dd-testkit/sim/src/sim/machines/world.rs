@@ -38,6 +38,9 @@ pub(super) struct RunConfig {
     /// Whether a resumed process reads some frames before its timers fire. Usually the timers come
     /// first.
     pub(super) reads_first: bool,
+    /// Whether a store starts before its node has joined, as after `Cluster::with_membership`.
+    /// Otherwise it waits, as after `Cluster::join`.
+    pub(super) starts_early: bool,
     /// The ticket supply, if this run is a ticket sale.
     pub(super) tickets: Option<Supply>,
     /// Whether the history is randomly generated. Such a history may run into a documented
