@@ -13,6 +13,9 @@ mod faulty_disk;
 // Only for this workspace's tests and experiments, which run membership in virtual time.
 #[doc(hidden)]
 pub mod members;
+// Only for this workspace's tests and experiments, which run bare replicas in virtual time.
+#[doc(hidden)]
+pub mod net;
 // Only for this workspace's tests, which spawn `dd-node` processes.
 #[doc(hidden)]
 pub mod process;

@@ -4,9 +4,10 @@ use std::marker::PhantomData;
 use std::time::Duration;
 
 use crdt_core::ReplicaId;
-use dd_gossip::{Config, MIN_CHUNK, NodeId, Replica, Time, UpdateError, carries_data};
+use dd_gossip::{Config, MIN_CHUNK, NodeId, UpdateError, carries_data};
 use serde_json::Value;
 
+use crate::net::Net;
 use crate::rng::Rng;
 use crate::vectors::{CaseError, Level, Method, Op, VectorType};
 
@@ -30,43 +31,38 @@ impl Method for ThroughTheStore {
         let names: Vec<NodeId> = (0..replicas)
             .filter_map(|at| format!("n{at}").parse().ok())
             .collect();
-        let replica = |(at, node): (usize, &NodeId)| {
-            let config = Config {
-                seed,
-                peers: names.clone(),
-                chunk: MIN_CHUNK,
-                ..Config::new(
-                    "vectors".parse().expect("a name"),
-                    node.clone(),
-                    ReplicaId::new(at as u64 + 1, 1),
-                    at as u64 + 1,
-                )
-            };
-            Replica::new(config, Time::ZERO)
+        let config = |(at, node): (usize, &NodeId)| Config {
+            seed,
+            peers: names.clone(),
+            chunk: MIN_CHUNK,
+            ..Config::new(
+                "vectors".parse().expect("a name"),
+                node.clone(),
+                ReplicaId::new(at as u64 + 1, 1),
+                at as u64 + 1,
+            )
         };
-        let replicas = names.iter().enumerate().map(replica).collect();
-        let (now, rng) = (Time::ZERO, Rng::new(seed));
         Box::new(Replicas::<T> {
-            replicas,
+            net: Net::with(names.iter().enumerate().map(config).collect()).without_log(),
             names,
-            now,
-            rng,
+            rng: Rng::new(seed),
             value: PhantomData,
         })
     }
 }
 
 struct Replicas<T> {
-    replicas: Vec<Replica>,
+    net: Net,
     names: Vec<NodeId>,
-    now: Time,
     rng: Rng,
     value: PhantomData<T>,
 }
 
 impl<T: VectorType> Level for Replicas<T> {
     fn apply(&mut self, replica: usize, op: &Op<'_>) -> Result<(), CaseError> {
-        self.replicas[replica].update_at::<T, _, Refused>(self.now, op.clock, KEY, |edit| {
+        let now = self.net.now;
+        let replica = &mut self.net[self.names[replica].as_str()];
+        replica.update_at::<T, _, Refused>(now, op.clock, KEY, |edit| {
             T::apply(edit, op).map_err(Refused::Case)
         })?;
         Ok(())
@@ -76,70 +72,52 @@ impl<T: VectorType> Level for Replicas<T> {
         if from == into {
             return Ok(());
         }
+        let (from, into) = (self.names[from].as_str(), self.names[into].as_str());
         for _ in 0..self.rng.below(MAX_INTERRUPTIONS + 1) {
             let frames = 1 + self.rng.below(MAX_FRAMES_BEFORE_INTERRUPTION);
-            self.exchange(from, into, Some(frames))?;
+            exchange(&mut self.net, from, into, frames)?;
         }
-        self.exchange(from, into, None)
+        exchange(&mut self.net, from, into, usize::MAX)
     }
 
     fn read(&self, replica: usize) -> Result<Value, CaseError> {
-        T::read(&self.replicas[replica].view::<T>(KEY))
+        T::read(&self.net[self.names[replica].as_str()].view::<T>(KEY))
     }
 }
 
-impl<T: VectorType> Replicas<T> {
-    /// Connects two replicas until `into` has everything from `from`, or until `frames` frames have
-    /// been sent.
-    fn exchange(
-        &mut self,
-        from: usize,
-        into: usize,
-        frames: Option<usize>,
-    ) -> Result<(), CaseError> {
-        for (one, other) in [(from, into), (into, from)] {
-            self.replicas[one].handle_connected(self.now, &self.names[other]);
+/// Connects two replicas until `into` has everything from `from`, or until `frames` frames have
+/// been sent.
+fn exchange(net: &mut Net, from: &str, into: &str, mut frames: usize) -> Result<(), CaseError> {
+    net.connect(from, into);
+    let deadline = net.now + SYNC_TIMEOUT;
+    while frames > 0 && !net[from].context().is_subset(net[into].context()) {
+        let sent = send(net, from, into, true)? + send(net, into, from, false)?;
+        frames = frames.saturating_sub(sent);
+        if sent == 0 {
+            let now = net.now + Duration::from_millis(50);
+            net.now = now;
+            net[from].handle_timeout(now);
+            net[into].handle_timeout(now);
         }
-        let deadline = self.now + SYNC_TIMEOUT;
-        let mut left = frames.unwrap_or(usize::MAX);
-        while left > 0 && !self.has_all(from, into) {
-            let sent = self.send(from, into, true)? + self.send(into, from, false)?;
-            left = left.saturating_sub(sent);
-            if sent == 0 {
-                self.now = self.now + Duration::from_millis(50);
-                for at in [from, into] {
-                    self.replicas[at].handle_timeout(self.now);
-                }
-            }
-            if self.now > deadline {
-                return Err(CaseError::Other("the sync did not finish".to_owned()));
-            }
+        if net.now > deadline {
+            return Err(CaseError::Other("the sync did not finish".to_owned()));
         }
-        for (one, other) in [(from, into), (into, from)] {
-            self.replicas[one].handle_disconnected(self.now, &self.names[other]);
-        }
-        Ok(())
     }
+    net.disconnect(from, into);
+    Ok(())
+}
 
-    fn has_all(&self, from: usize, into: usize) -> bool {
-        let context = |at: usize| self.replicas[at].state().context().clone();
-        context(from).is_subset(&context(into))
+/// Transfers one frame. Data frames are dropped unless `data` is set, so that data only flows in
+/// the direction of the merge.
+fn send(net: &mut Net, from: &str, to: &str, data: bool) -> Result<usize, CaseError> {
+    let Some(frame) = net.poll(from, to) else {
+        return Ok(0);
+    };
+    if data || !carries_data(&frame) {
+        net.try_deliver(from, to, &frame)
+            .map_err(|error| CaseError::Other(format!("a frame was rejected: {error}")))?;
     }
-
-    /// Transfers one frame. Data frames are dropped unless `data` is set, so that data only flows
-    /// in the direction of the merge.
-    fn send(&mut self, from: usize, to: usize, data: bool) -> Result<usize, CaseError> {
-        let Some(frame) = self.replicas[from].poll_transmit(self.now, &self.names[to]) else {
-            return Ok(0);
-        };
-        if data || !carries_data(&frame) {
-            let refused = |error| CaseError::Other(format!("a frame was rejected: {error}"));
-            self.replicas[to]
-                .handle_frame(self.now, &self.names[from], &frame)
-                .map_err(refused)?;
-        }
-        Ok(1)
-    }
+    Ok(1)
 }
 
 enum Refused {

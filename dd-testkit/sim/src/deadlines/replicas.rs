@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crdt_core::{Name, OrSet, ReplicaId, Shape};
 use dd_gossip::{Config, Member, MemberState, NodeId, Replica, Time, Transaction, UpdateError};
+use dd_testkit::net::{Net, node};
 
 use crate::deadlines::world::{Command, State};
 
@@ -14,15 +15,16 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(9);
 const SLICE: Duration = Duration::from_millis(500);
 /// Initial wall clock time, in milliseconds.
 const START_WALL_MILLIS: u64 = 1_700_000_000_000;
+const NAMES: [&str; 3] = ["a", "b", "c"];
 const KEY: &[u8] = b"k";
 
 type Value = OrSet<u64>;
 
 /// The replicas of one cluster.
 pub(super) struct Replicas {
-    nodes: Vec<Replica>,
+    net: Net,
+    nodes: usize,
     skew: i64,
-    now: Time,
     /// The virtual time that the history has reached, at `STEP_DURATION` per step.
     due: Time,
     partitioned: Option<usize>,
@@ -31,8 +33,7 @@ pub(super) struct Replicas {
 }
 
 fn name(at: usize) -> NodeId {
-    let name = ["a", "b", "c"][at];
-    name.parse().expect("the node name is valid")
+    node(NAMES[at])
 }
 
 fn millis(steps: u64) -> u64 {
@@ -42,9 +43,9 @@ fn millis(steps: u64) -> u64 {
 impl Replicas {
     /// Creates `nodes` replicas. The first one's clock is off by `skew` steps.
     pub(super) fn new(nodes: usize, skew: i64) -> Self {
-        let replica = |at| {
+        let config = |at| {
             let number = at as u64 + 1;
-            let config = Config {
+            Config {
                 peers: (0..nodes).map(name).collect(),
                 bootstrap: true,
                 ..Config::new(
@@ -53,13 +54,12 @@ impl Replicas {
                     ReplicaId::new(number, 1),
                     number,
                 )
-            };
-            Replica::new(config, Time::ZERO)
+            }
         };
         let mut all = Self {
-            nodes: (0..nodes).map(replica).collect(),
+            net: Net::with((0..nodes).map(config).collect()).without_log(),
+            nodes,
             skew: skew * STEP_DURATION.as_millis() as i64,
-            now: Time::ZERO,
             due: Time::ZERO,
             partitioned: None,
             elements: 0,
@@ -67,21 +67,21 @@ impl Replicas {
         all.cut(None);
         // Set a TTL on an unrelated key, because a store only starts to track key lifetimes once
         // some key has had one.
-        let (now, wall) = (all.now, all.wall(0));
+        let (now, wall) = (all.net.now, all.wall(0));
         let ends = |tx: &mut Transaction<'_>| {
             tx.edit::<Value>(b"other").insert(&0);
             Ok::<_, UpdateError>(tx.expire_at(b"other", Some(wall + 1)))
         };
-        let first = all.nodes[0].update_keys(now, wall, ends);
+        let first = all.net[NAMES[0]].update_keys(now, wall, ends);
         first.expect("a small value is within the limits");
         // Let the nodes learn each other's clocks.
-        all.run(all.now + 6 * STEP_DURATION, &|_, _| true);
-        all.due = all.now;
+        all.run(all.net.now + 6 * STEP_DURATION, &|_, _| true);
+        all.due = all.net.now;
         all
     }
 
     fn wall(&self, at: usize) -> u64 {
-        let wall = START_WALL_MILLIS + self.now.since_start().as_millis() as u64;
+        let wall = START_WALL_MILLIS + self.net.now.since_start().as_millis() as u64;
         wall.saturating_add_signed(if at == 0 { self.skew } else { 0 })
     }
 
@@ -92,56 +92,55 @@ impl Replicas {
 
     /// Advances time to `until`, delivering frames between the pairs that `hear` allows.
     fn run(&mut self, until: Time, hear: &impl Fn(usize, usize) -> bool) {
+        for (a, b) in self.pairs() {
+            let set = if hear(a, b) {
+                Net::release
+            } else {
+                Net::pause_link
+            };
+            set(&mut self.net, NAMES[a], NAMES[b]);
+            set(&mut self.net, NAMES[b], NAMES[a]);
+        }
         loop {
-            self.deliver_frames(hear);
-            let next = self.nodes.iter().map(Replica::poll_timeout).min();
-            let next = next.unwrap_or(until).max(self.now);
+            self.net.settle();
+            let next = self.net.replicas().map(Replica::poll_timeout).min();
+            let next = next.unwrap_or(until).max(self.net.now);
             if next > until {
                 break;
             }
-            self.now = next + Duration::from_micros(1);
-            for at in 0..self.nodes.len() {
-                let wall = self.wall(at);
-                self.nodes[at].set_wall(self.now, wall);
-                self.nodes[at].handle_timeout(self.now);
+            let now = next + Duration::from_micros(1);
+            self.set_clocks(now);
+            for name in &NAMES[..self.nodes] {
+                self.net[*name].handle_timeout(now);
             }
         }
-        self.now = self.now.max(until);
-        for at in 0..self.nodes.len() {
+        self.set_clocks(self.net.now.max(until));
+    }
+
+    /// Advances virtual time to `now`, and each node's wall clock with it.
+    fn set_clocks(&mut self, now: Time) {
+        self.net.now = now;
+        for (at, name) in NAMES[..self.nodes].iter().enumerate() {
             let wall = self.wall(at);
-            self.nodes[at].set_wall(self.now, wall);
+            self.net[*name].set_wall(now, wall);
         }
     }
 
-    fn deliver_frames(&mut self, hear: &impl Fn(usize, usize) -> bool) {
-        let mut is_quiet = false;
-        while !is_quiet {
-            is_quiet = true;
-            for from in 0..self.nodes.len() {
-                for to in 0..self.nodes.len() {
-                    if from == to || !self.is_connected(from, to) || !hear(from, to) {
-                        continue;
-                    }
-                    while let Some(frame) = self.nodes[from].poll_transmit(self.now, &name(to)) {
-                        is_quiet = false;
-                        let taken = self.nodes[to].handle_frame(self.now, &name(from), &frame);
-                        taken.expect("replicas accept each other's frames");
-                    }
-                }
-            }
-        }
+    fn pairs(&self) -> impl Iterator<Item = (usize, usize)> + use<> {
+        (1..self.nodes).flat_map(|a| (0..a).map(move |b| (a, b)))
     }
 
     fn are_equal(&self, hear: &impl Fn(usize, usize) -> bool) -> bool {
-        let pairs = (1..self.nodes.len()).flat_map(|a| (0..a).map(move |b| (a, b)));
-        let mut in_touch = pairs.filter(|(a, b)| self.is_connected(*a, *b) && hear(*a, *b));
-        in_touch.all(|(a, b)| self.nodes[a].context() == self.nodes[b].context())
+        let mut in_touch = self
+            .pairs()
+            .filter(|(a, b)| self.is_connected(*a, *b) && hear(*a, *b));
+        in_touch.all(|(a, b)| self.net[NAMES[a]].context() == self.net[NAMES[b]].context())
     }
 
     fn exchange(&mut self, hear: &impl Fn(usize, usize) -> bool) {
-        let end = self.now + SYNC_TIMEOUT;
-        while self.now < end {
-            self.run(self.now + SLICE, hear);
+        let end = self.net.now + SYNC_TIMEOUT;
+        while self.net.now < end {
+            self.run(self.net.now + SLICE, hear);
             if self.are_equal(hear) {
                 break;
             }
@@ -150,7 +149,7 @@ impl Replicas {
 
     /// Returns the state of the key on node `at`.
     pub(super) fn state(&self, at: usize) -> State {
-        let replica = &self.nodes[at];
+        let replica = &self.net[NAMES[at]];
         let mut state = State {
             seen: replica.context().clone(),
             is_visible: replica.values(self.wall(at)).key(KEY).is_some(),
@@ -177,7 +176,7 @@ impl Replicas {
     /// the other commands return 1 if it had a value.
     pub(super) fn command(&mut self, at: usize, command: Command) -> usize {
         self.elements += 1;
-        let (now, wall, element) = (self.now, self.wall(at), self.elements);
+        let (now, wall, element) = (self.net.now, self.wall(at), self.elements);
         let ends = |steps| Some(wall + millis(steps));
         let run = |tx: &mut Transaction<'_>| {
             let had_end = tx.values().deadline(KEY).is_some();
@@ -209,7 +208,7 @@ impl Replicas {
             }
             Ok(usize::from(is_visible))
         };
-        let done = self.nodes[at].update_keys::<_, UpdateError>(now, wall, run);
+        let done = self.net[NAMES[at]].update_keys::<_, UpdateError>(now, wall, run);
         done.expect("a small value is within the limits")
     }
 
@@ -223,13 +222,20 @@ impl Replicas {
         for _ in 0..steps.min(1 << 20) {
             self.due = self.due + STEP_DURATION;
         }
-        self.run(self.due.max(self.now), &|_, _| false);
+        self.run(self.due.max(self.net.now), &|_, _| false);
     }
 
     /// Partitions the node `partitioned` from the others, or heals the partition if `None`.
     pub(super) fn cut(&mut self, partitioned: Option<usize>) {
         self.partitioned = partitioned;
-        for at in 0..self.nodes.len() {
+        for (a, b) in self.pairs() {
+            match self.is_connected(a, b) {
+                true => self.net.connect(NAMES[a], NAMES[b]),
+                false => self.net.disconnect(NAMES[a], NAMES[b]),
+            }
+        }
+        let now = self.net.now;
+        for (at, own) in NAMES[..self.nodes].iter().enumerate() {
             let member = |other| {
                 let state = match self.is_connected(at, other) {
                     true => MemberState::Up,
@@ -237,17 +243,8 @@ impl Replicas {
                 };
                 Member::new(name(other), String::new(), 1, state)
             };
-            let members: Vec<Member> = (0..self.nodes.len()).map(member).collect();
-            for other in (0..self.nodes.len()).filter(|other| *other != at) {
-                let is_up = |peer: &dd_gossip::PeerStatus| peer.node == name(other) && peer.up;
-                let was_up = self.nodes[at].status().peers.iter().any(is_up);
-                if !self.is_connected(at, other) {
-                    self.nodes[at].handle_disconnected(self.now, &name(other));
-                } else if !was_up {
-                    self.nodes[at].handle_connected(self.now, &name(other));
-                }
-            }
-            self.nodes[at].set_members(self.now, &members);
+            let members: Vec<Member> = (0..self.nodes).map(member).collect();
+            self.net[*own].set_members(now, &members);
         }
     }
 

@@ -5,11 +5,16 @@ use std::time::{Duration, Instant};
 use crdt_core::LwwRegister;
 use dd_gossip::{Counts, Replica, Time, UpdateError};
 use dd_testkit::Rng;
+use dd_testkit::net::Net;
 
-use crate::measure::mesh::{Mesh, config};
+use crate::measure::config;
 
 /// Size of each value, in bytes.
 pub const VALUE: usize = 100;
+/// Virtual time within which the replicas must converge.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(60);
+const WRITER: &str = "n000";
+const PEER: &str = "n001";
 
 /// The cost of converging.
 #[derive(Clone, Copy, Debug)]
@@ -27,7 +32,7 @@ pub struct Outcome {
 /// Two identical, disconnected replicas whose keys each hold a string of [`VALUE`] bytes.
 #[derive(Debug)]
 pub struct PartitionedPair {
-    mesh: Mesh,
+    net: Net,
     keys: usize,
     rng: Rng,
     /// The cost of the initial sync into the empty second replica.
@@ -42,16 +47,16 @@ impl PartitionedPair {
     ///
     /// Returns a message if a replica fails or the replicas do not converge. Neither is expected.
     pub fn new(keys: usize, history: usize) -> Result<Self, String> {
-        let (mut mesh, mut rng) = (Mesh::default(), Rng::new(1));
+        let (mut net, mut rng) = (Net::default().without_log(), Rng::new(1));
         for at in 0..2 {
             let mut config = config(at, 2)?;
             // Do not keep tombstones for absent peers.
             config.timing.away = Duration::ZERO;
-            mesh.add(Replica::new(config, mesh.now));
+            net.put(Replica::new(config, net.now));
         }
-        (0..keys).try_for_each(|key| put(&mut mesh, key, 0))?;
+        (0..keys).try_for_each(|key| put(&mut net, key, 0))?;
         for round in 1..=history {
-            (0..keys).try_for_each(|_| put(&mut mesh, rng.below(keys), round))?;
+            (0..keys).try_for_each(|_| put(&mut net, rng.below(keys), round))?;
         }
         let whole = Outcome {
             bytes: 0,
@@ -60,7 +65,7 @@ impl PartitionedPair {
             comparisons: 0,
         };
         let mut parted = Self {
-            mesh,
+            net,
             keys,
             rng,
             whole,
@@ -83,17 +88,17 @@ impl PartitionedPair {
             changed.insert(self.rng.below(self.keys));
         }
         for key in changed {
-            put(&mut self.mesh, key, usize::MAX)?;
+            put(&mut self.net, key, usize::MAX)?;
         }
         if collect_tombstone {
-            let now = self.mesh.now;
-            let first = &mut self.mesh.replicas[0];
+            let now = self.net.now;
+            let first = &mut self.net[WRITER];
             put_in(first, now, b"gone", "x")?;
             first
                 .delete(now, b"gone")
                 .map_err(|error| error.to_string())?;
-            self.mesh.run(Duration::from_secs(1))?;
-            if self.mesh.replicas[0].status().records > 0 {
+            self.net.run(Duration::from_secs(1));
+            if self.net[WRITER].status().records > 0 {
                 return Err("the tombstone was not collected".to_owned());
             }
         }
@@ -101,19 +106,20 @@ impl PartitionedPair {
     }
 
     fn sync_replicas(&mut self, changed: usize) -> Result<Outcome, String> {
-        let counts = |mesh: &Mesh| {
-            mesh.replicas
-                .iter()
-                .map(Replica::counts)
-                .collect::<Vec<_>>()
-        };
-        let before = counts(&self.mesh);
+        let counts = |net: &Net| net.replicas().map(Replica::counts).collect::<Vec<_>>();
+        let before = counts(&self.net);
         let began = Instant::now();
-        self.mesh.connect(0, 1);
-        self.mesh.converge(Duration::from_secs(60))?;
+        self.net.connect(WRITER, PEER);
+        let deadline = self.net.now + SYNC_TIMEOUT;
+        while self.net[WRITER].context() != self.net[PEER].context() {
+            if self.net.now >= deadline {
+                return Err("the replicas did not converge".to_owned());
+            }
+            self.net.run_millis(50);
+        }
         let time = began.elapsed();
-        let after = counts(&self.mesh);
-        self.mesh.disconnect(0, 1);
+        let after = counts(&self.net);
+        self.net.disconnect(WRITER, PEER);
         let risen = |of: fn(&Counts) -> u64| {
             let pairs = before.iter().zip(&after);
             pairs.map(|(before, after)| of(after) - of(before)).sum()
@@ -131,10 +137,10 @@ fn name(key: usize) -> String {
     format!("key/{key:08}")
 }
 
-fn put(mesh: &mut Mesh, key: usize, round: usize) -> Result<(), String> {
+fn put(net: &mut Net, key: usize, round: usize) -> Result<(), String> {
     let value = format!("{:0width$}", key ^ round, width = VALUE);
-    let now = mesh.now;
-    put_in(&mut mesh.replicas[0], now, name(key).as_bytes(), &value)
+    let now = net.now;
+    put_in(&mut net[WRITER], now, name(key).as_bytes(), &value)
 }
 
 fn put_in(replica: &mut Replica, now: Time, key: &[u8], value: &str) -> Result<(), String> {

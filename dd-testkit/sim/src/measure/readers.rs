@@ -7,8 +7,8 @@ use crdt_core::{LwwRegister, ReplicaId};
 use dd_gossip::{ReaderMembership, Replica, Swim, SwimTiming, Time, UpdateError};
 use dd_testkit::Rng;
 
+use crate::measure::config;
 use crate::measure::distant::{Delivery, WanNetwork};
-use crate::measure::mesh::config;
 
 /// Size of each written value, in bytes.
 const VALUE: usize = 1000;

@@ -12,8 +12,8 @@ use dd_gossip::{
 };
 use dd_testkit::Rng;
 
+use crate::measure::config;
 use crate::measure::distant::{Delivery, WanNetwork};
-use crate::measure::mesh::config;
 
 pub use cutoff::{HealOutcome, cut_off};
 pub use round_trips::REGIONS;

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use crdt_core::PnCounter;
 use dd_gossip::{NodeId, Replica, Time, UpdateError};
 
-use crate::measure::mesh::config;
+use crate::measure::config;
 
 pub use start::{Started, start};
 

@@ -10,7 +10,7 @@ use dd_gossip::{
 };
 
 use super::{Sent, TICK};
-use crate::measure::mesh::config;
+use crate::measure::config;
 
 /// Number of seed nodes.
 const SEEDS: usize = 3;
@@ -206,13 +206,11 @@ impl Cluster {
             }
             if node.swim.has_joined() {
                 if node.replica.is_none() {
-                    let known = members.iter().map(|member| member.node.clone());
                     let config = Config {
-                        peers: known.collect(),
                         bootstrap: node.swim.has_begun(),
                         ..config(at, 0)?
                     };
-                    let mut replica = Replica::new(config, now);
+                    let mut replica = Replica::start(config, &node.swim, None, now);
                     let connected = indexes
                         .iter()
                         .filter(|(_, to)| node.is_connected.get(**to) == Some(&true));
@@ -220,7 +218,7 @@ impl Cluster {
                     node.replica = Some(replica);
                 }
                 if let Some(replica) = &mut node.replica {
-                    replica.set_members(now, &members);
+                    replica.handle_membership(now, &node.swim);
                 }
             }
         }
