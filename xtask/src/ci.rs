@@ -133,7 +133,6 @@ fn programs() -> Result<()> {
     ])?;
     lab(&["experiment", "latency", "--rates", "200", "--seconds", "1"])?;
     lab(&["experiment", "budget", "--tickets", "1000"])?;
-    lab(&["experiment", "sale", "--tickets", "1000"])?;
     let large = ["experiment", "large", "--keys", "20", "--value", "100000"];
     lab(&[&large[..], &["--wire", "1250000"]].concat())?;
     lab(&[
@@ -167,7 +166,7 @@ fn xtask(args: &[&str]) -> Result<()> {
 }
 
 /// Checks the machine-readable output of a short experiment: stdout must contain only JSON, and the
-/// CSV and SVG files must be written.
+/// CSV file must be written.
 fn report(lab: &Path) -> Result<()> {
     let folder = tempfile::tempdir().context("creating a directory for the report")?;
     let args = ["idle", "--keys", "10", "--nodes", "2", "--seconds", "10"];
@@ -188,16 +187,11 @@ fn report(lab: &Path) -> Result<()> {
     let json: Value = serde_json::from_slice(&output.stdout).context("parsing the JSON report")?;
     let rows = json["rows"].as_array().context("the report has no rows")?;
     ensure!(!rows.is_empty(), "the report has no rows");
-    let read = |name| std::fs::read_to_string(folder.path().join(name));
-    let csv = read("idle.csv").context("reading the CSV report")?;
+    let csv = std::fs::read_to_string(folder.path().join("idle.csv"))
+        .context("reading the CSV report")?;
     ensure!(
         csv.lines().count() == rows.len() + 1,
         "the CSV report has the wrong number of rows: {csv}"
-    );
-    let svg = read("idle.svg").context("reading the chart")?;
-    ensure!(
-        svg.starts_with("<svg") && svg.matches("<rect").count() > 1,
-        "the chart has no bars"
     );
     Ok(())
 }

@@ -16,12 +16,6 @@ pub(crate) enum Bench {
     Types,
     Instructions(instructions::Instructions),
     Redis(RedisBench),
-    /// Measure the initial sync of an empty node: time per key and longest step
-    FirstSync {
-        /// Numbers of counters to sync
-        #[arg(default_values_t = [100_000, 1_000_000])]
-        counters: Vec<u64>,
-    },
 }
 
 impl Bench {
@@ -33,18 +27,6 @@ impl Bench {
             }
             Bench::Instructions(instructions) => instructions.run(),
             Bench::Redis(redis) => redis.run(),
-            Bench::FirstSync { counters } => {
-                let counters: Vec<String> = counters.iter().map(u64::to_string).collect();
-                let counters = counters.iter().map(String::as_str);
-                let args = [
-                    "--release",
-                    "--no-default-features",
-                    "--bin",
-                    "first-sync",
-                    "--",
-                ];
-                run("run", &args.into_iter().chain(counters).collect::<Vec<_>>())
-            }
         }
     }
 }

@@ -1,17 +1,14 @@
 //! A node that sells tickets. `cargo xtask experiment budget` starts it and buys tickets through
-//! line commands on stdin. `cargo xtask experiment sale` has it run buyers of its own.
+//! line commands on stdin.
 
-use std::fs::File;
-use std::hash::{BuildHasher, RandomState};
-use std::io::{Lines, StdinLock, Write, stdin};
-use std::sync::Arc;
+use std::io::{Lines, StdinLock, stdin};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 use dd_extension::types::PnCounter;
 use dd_extension::{
-    Budgets, Cluster, ClusterConfig, DistributedData, Identity, Key, OpenBudgets, ReserveError,
-    SpendError, Store, StoreConfig, TryCountError,
+    Budgets, Cluster, ClusterConfig, DistributedData, Identity, Key, OpenBudgets, SpendError,
+    Store, StoreConfig,
 };
 use tokio::time::sleep;
 
@@ -26,78 +23,6 @@ const RATED: Key<PnCounter> = Key::new("rated");
 const RATE: Duration = Duration::from_secs(2);
 /// Number of calls between two clock reads.
 const CALLS: u64 = 1000;
-/// Number of concurrent buyers on each node of a [`Sale`].
-const BUYERS: u64 = 4;
-
-/// A ticket sale. All nodes record their sales in one shared file, by appending a byte per ticket.
-struct Sale {
-    tickets: OpenBudgets,
-    total: u64,
-    books: File,
-}
-
-impl Sale {
-    /// Creates the stock unless it exists, and starts the buyers. `args` is `TICKETS PATH`.
-    async fn open(tickets: &OpenBudgets, args: &str) -> Result<Arc<Self>> {
-        let (total, path) = args.split_once(' ').context("expected TICKETS PATH")?;
-        let sale = Arc::new(Self {
-            tickets: tickets.clone(),
-            total: total.parse()?,
-            books: File::options().append(true).open(path)?,
-        });
-        tickets.create("gala", sale.total).await?;
-        for _ in 0..BUYERS {
-            let sale = Arc::clone(&sale);
-            tokio::spawn(async move {
-                if let Err(error) = sale.buy().await {
-                    eprintln!("a buyer gave up: {error}");
-                }
-            });
-        }
-        Ok(sale)
-    }
-
-    /// Places orders until the store stops.
-    async fn buy(&self) -> Result<()> {
-        loop {
-            sleep(Duration::from_millis(random_below(100))).await;
-            let units = match random_below(20) == 0 {
-                true => self.total + 1,
-                false => 1 + random_below(4),
-            };
-            let permit = match self.tickets.reserve("gala", units).await {
-                Ok(permit) => permit,
-                Err(ReserveError::Store(_)) => return Ok(()),
-                Err(_) => continue,
-            };
-            // Simulate a payment, which takes a while and sometimes fails.
-            sleep(Duration::from_millis(random_below(50))).await;
-            if random_below(10) == 0 {
-                permit.cancel()?;
-            } else {
-                (&self.books).write_all(&vec![b'.'; usize::try_from(units)?])?;
-                permit.commit();
-            }
-        }
-    }
-
-    async fn recount(&self, has_records: bool) -> String {
-        let left = async || {
-            ensure!(has_records, "the records are unavailable");
-            Ok(self.total.saturating_sub(self.books.metadata()?.len()))
-        };
-        match self.tickets.try_count("gala", left).await {
-            Ok(()) => "counted".to_owned(),
-            Err(TryCountError::Closure(error)) => error.to_string(),
-            Err(TryCountError::Count(error)) => error.to_string(),
-        }
-    }
-}
-
-/// Returns a random number below `bound`. Each `RandomState` hashes with a different key.
-fn random_below(bound: u64) -> u64 {
-    RandomState::new().hash_one(bound) % bound
-}
 
 fn main() -> Result<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
@@ -129,16 +54,8 @@ fn main() -> Result<()> {
     println!("ready");
     let tickets = store.budgets(&TICKETS)?;
     let mut lines = stdin().lines();
-    let mut sale: Option<Arc<Sale>> = None;
     while let Some(line) = lines.next().transpose()? {
-        let output_text = if let Some(args) = line.strip_prefix("open ") {
-            sale = Some(runtime.block_on(Sale::open(&tickets, args))?);
-            "open".to_owned()
-        } else if let Some(sale) = sale.as_ref().filter(|_| line.starts_with("recount")) {
-            runtime.block_on(sale.recount(line == "recount"))
-        } else {
-            runtime.block_on(answer(&store, &tickets, &line, &mut lines))?
-        };
+        let output_text = runtime.block_on(answer(&store, &tickets, &line, &mut lines))?;
         println!("{output_text}");
     }
     Ok(runtime.block_on(data.stop())?)

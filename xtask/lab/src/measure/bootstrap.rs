@@ -7,7 +7,6 @@ use clap::Args;
 use dd_extension::types::{LwwRegister, OrSet};
 use dd_extension::{Key, Keys};
 
-use super::chart::Chart;
 use super::report::{About, Cell, Output, Report, cells, processors};
 use super::small_writes::{COLUMNS, SmallWrites, row};
 use super::threads::{self, Node, equal, until};
@@ -63,7 +62,6 @@ impl Bootstrap {
                 self.small.rate
             ),
             columns: &COLUMNS,
-            chart: Chart::bars(&[""], &["p50", "p99", "most"]).log(),
         });
         let addresses = threads::addresses(usize::from(self.full) + 1)?;
         let full: Vec<Node> = (0..usize::from(self.full))

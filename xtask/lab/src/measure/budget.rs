@@ -12,11 +12,10 @@ use dd_testkit::Relay;
 use dd_testkit::process::{Process, signal};
 use xtask::cargo::{Profile, build};
 
-use super::chart::Chart;
 use super::report::{About, Column, Output, Report, cells, number, text};
 use super::threads;
 
-pub(super) const NODES: usize = 3;
+const NODES: usize = 3;
 const ALL: [usize; NODES] = [0, 1, 2];
 
 const COLUMNS: [Column; 4] = [
@@ -42,12 +41,12 @@ pub(crate) struct Budget {
 }
 
 /// The seller processes and the relays that connect them.
-pub(super) struct Shop {
+struct Shop {
     program: PathBuf,
     /// An older seller binary to run on the last node instead of `program`, to test mixed versions.
     before: Option<PathBuf>,
     relays: Vec<(SocketAddr, Relay)>,
-    pub(super) sellers: Vec<Process>,
+    sellers: Vec<Process>,
 }
 
 /// The number of tickets sold and the time of the last sale.
@@ -67,7 +66,6 @@ impl Budget {
                 self.rate
             ),
             columns: &COLUMNS,
-            chart: Chart::bars(&[""], &["tickets"]),
         });
         let mut shop = Shop::open(self.before.clone())?;
         let total = self.tickets;
@@ -144,7 +142,7 @@ impl Budget {
 }
 
 impl Shop {
-    pub(super) fn open(before: Option<PathBuf>) -> Result<Self> {
+    fn open(before: Option<PathBuf>) -> Result<Self> {
         let mut shop = Self {
             program: build("sell-tickets", Profile::current())?,
             before,
@@ -159,7 +157,7 @@ impl Shop {
         Ok(shop)
     }
 
-    pub(super) fn start(&self, at: usize) -> Result<Process> {
+    fn start(&self, at: usize) -> Result<Process> {
         let before = self.before.as_ref().filter(|_| at == NODES - 1);
         let program: &Path = before.unwrap_or(&self.program);
         let (listen, relay) = &self.relays[at];
@@ -173,7 +171,7 @@ impl Shop {
         Process::start(&mut command, Some).context("starting a seller")
     }
 
-    pub(super) fn await_ready(&mut self, at: usize) -> Result<()> {
+    fn await_ready(&mut self, at: usize) -> Result<()> {
         let output_text = self.sellers[at].line()?;
         ensure!(
             output_text == "ready",
@@ -182,13 +180,13 @@ impl Shop {
         Ok(())
     }
 
-    pub(super) fn ask(&mut self, at: usize, line: &str) -> Result<String> {
+    fn ask(&mut self, at: usize, line: &str) -> Result<String> {
         self.sellers[at].say(line)?;
         Ok(self.sellers[at].line()?)
     }
 
     /// Sends `line` to node `at`, and fails unless it responds with `expected`.
-    pub(super) fn expect(&mut self, at: usize, line: &str, expected: &str) -> Result<()> {
+    fn expect(&mut self, at: usize, line: &str, expected: &str) -> Result<()> {
         let response = self.ask(at, line)?;
         ensure!(
             response == expected,

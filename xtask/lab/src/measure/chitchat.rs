@@ -8,7 +8,6 @@ use dd_extension::types::LwwRegister;
 use dd_extension::{Keys, Store, StoreConfig};
 use tokio::time::{Instant, sleep};
 
-use super::chart::Chart;
 use super::cluster::Nodes;
 use super::report::{About, Cell, Column, Output, Report, cells, number, text};
 use xtask::cargo::cargo;
@@ -70,7 +69,6 @@ impl Chitchat {
                 self.keys, self.seconds, self.changes, self.settle
             ),
             columns: &COLUMNS,
-            chart: Chart::bars(&["nodes"], &["idle, UDP"]).by("").log(),
         });
         for nodes in &self.nodes {
             let defaults = StoreConfig::default();

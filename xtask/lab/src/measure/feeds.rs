@@ -13,7 +13,6 @@ use tokio::time::timeout;
 use xtask::cluster::{Cluster, Settings};
 
 use super::block_on;
-use super::chart::Chart;
 use super::report::{About, Column, Output, Report, cells, number};
 use super::times::Times;
 
@@ -59,7 +58,6 @@ impl Feeds {
                 self.changes, self.away
             ),
             columns: &COLUMNS,
-            chart: Chart::bars(&["feeds"], &["told, p99"]),
         });
         for feeds in &self.feeds {
             let mut cluster = Cluster::start(Settings {

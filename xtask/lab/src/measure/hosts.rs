@@ -14,7 +14,6 @@ use tempfile::TempDir;
 use xtask::cargo::{Profile, build};
 
 use self::network::Network;
-use super::chart::Chart;
 use super::report::{About, Column, Output, Report, cells, number};
 
 /// Number of nodes that serve as seeds for all others.
@@ -74,7 +73,6 @@ impl Hosts {
                 self.seconds
             ),
             columns: &COLUMNS,
-            chart: Chart::bars(&["nodes"], &["all start"]),
         });
         let span = Duration::from_secs(self.seconds);
         for nodes in &self.nodes {

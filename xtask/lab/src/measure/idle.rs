@@ -8,7 +8,6 @@ use dd_extension::types::PnCounter;
 use dd_extension::{Keys, Store, StoreConfig};
 use tokio::time::sleep;
 
-use super::chart::Chart;
 use super::cluster::Nodes;
 use super::report::{About, Cell, Column, Output, Report, cells, number};
 
@@ -65,7 +64,6 @@ impl Idle {
                 self.seconds
             ),
             columns: &COLUMNS,
-            chart: Chart::bars(&["keys", "nodes"], &["frames", "SWIM", "UDP"]),
         });
         for nodes in &self.nodes {
             for keys in &self.keys {

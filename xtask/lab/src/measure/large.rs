@@ -5,7 +5,6 @@ use clap::Args;
 use dd_extension::types::LwwRegister;
 use dd_extension::{Keys, StoreConfig};
 
-use super::chart::Chart;
 use super::report::{About, Cell, Output, Report, processors};
 use super::small_writes::{COLUMNS, SmallWrites, row};
 use super::threads::{self, Node, equal, until};
@@ -48,7 +47,6 @@ impl Large {
                 self.small.rate
             ),
             columns: &COLUMNS,
-            chart: Chart::bars(&[""], &["p50", "p99", "most"]).log(),
         });
         let mut config = StoreConfig::default();
         config.limits.payload = self.value.saturating_add(1024).max(config.limits.payload);

@@ -7,7 +7,6 @@ use clap::Args;
 use dd_extension::types::MaxRegister;
 use dd_extension::{Keys, Store};
 
-use super::chart::Chart;
 use super::report::{About, Column, Output, Report, cells, number, processors};
 use super::threads::{self, Node};
 use super::times::Times;
@@ -54,7 +53,6 @@ impl Latency {
                 self.keys
             ),
             columns: &COLUMNS,
-            chart: Chart::bars(&["writes a second"], &["p50", "p99", "p99.9"]).log(),
         });
         let nodes = threads::start(3)?;
         let began = Instant::now();

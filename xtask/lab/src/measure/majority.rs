@@ -12,7 +12,6 @@ use dd_extension::{Consistency, Keys, NodeId, QuicConfig, Store, Transport, Tran
 use dd_transport_quic::QuicTransport;
 use tokio::sync::{mpsc, oneshot};
 
-use super::chart::Chart;
 use super::report::{About, Column, Output, Report, cells, number, processors, text};
 use super::threads::{self, Node};
 use super::times::Times;
@@ -60,7 +59,6 @@ impl Majority {
                 processors()
             ),
             columns: &COLUMNS,
-            chart: Chart::bars(&[""], &["p50", "p99"]).log(),
         });
         let both = round_trips(2, self.writes)?;
         let mut row = |what: &str, times: &Times, bytes: Option<f64>| {

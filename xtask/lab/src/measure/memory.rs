@@ -6,7 +6,6 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 use serde_json::Value;
 
-use super::chart::Chart;
 use super::report::{About, Cell, Column, Output, Report, cells, number, text};
 use xtask::cargo::cargo;
 
@@ -39,7 +38,6 @@ impl Memory {
                  stored size of the key or element."
                     .to_owned(),
             columns: &COLUMNS,
-            chart: Chart::bars(&[""], &["over its name"]),
         });
         for (what, each, name) in heap(self.items)? {
             let over = each - f64::from(name);

@@ -1,8 +1,7 @@
-//! `cargo xtask experiment`: measurements, reported as tables, JSON, CSV and charts.
+//! `cargo xtask experiment`: measurements, reported as tables, JSON and CSV.
 
 mod bootstrap;
 mod budget;
-mod chart;
 mod chitchat;
 mod cluster;
 mod disk;
@@ -21,7 +20,6 @@ mod redis_client;
 mod redis_server;
 mod redis_setup;
 mod report;
-mod sale;
 mod scale;
 mod small_writes;
 mod threads;
@@ -65,7 +63,6 @@ enum Which {
     Partition(partition::Partition),
     Disk(disk::Disk),
     Budget(budget::Budget),
-    Sale(sale::Sale),
     Throttle(throttle::Throttle),
     Scale(scale::Scale),
 }
@@ -88,7 +85,6 @@ impl Experiment {
             Which::Partition(partition) => ("partition", partition.run(output)),
             Which::Disk(disk) => ("disk", disk.run(output)),
             Which::Budget(budget) => ("budget", budget.run(output)),
-            Which::Sale(sale) => ("sale", sale.run(output)),
             Which::Throttle(throttle) => ("throttle", throttle.run(output)),
             Which::Scale(scale) => ("scale", scale.run(output)),
         };

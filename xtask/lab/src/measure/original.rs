@@ -8,7 +8,6 @@ use dd_extension::Keys;
 use dd_extension::types::OrSet;
 use tokio::time::Instant;
 
-use super::chart::Chart;
 use super::cluster::{Nodes, Sent};
 use super::report::{About, Column, Output, Report, cells, number};
 use super::times::Times;
@@ -60,7 +59,6 @@ impl Original {
                       timed until subscribers on both other nodes are notified."
                 .to_owned(),
             columns: &COLUMNS,
-            chart: Chart::bars(&["keys"], &["written locally", "all have all"]),
         });
         let measured = super::block_on(self.measure())?;
         let receivers = (self.keys * 2) as f64;

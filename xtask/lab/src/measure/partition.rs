@@ -4,7 +4,6 @@ use anyhow::{Result, anyhow, ensure};
 use clap::Args;
 use dd_sim::partition::{Outcome, PartitionedPair, VALUE};
 
-use super::chart::Chart;
 use super::report::{About, Cell, Column, Output, Report, cells, number, text};
 
 const COLUMNS: [Column; 7] = [
@@ -53,7 +52,6 @@ impl Partition {
                 self.history + 1
             ),
             columns: &COLUMNS,
-            chart: Chart::lines(&["changed"], &["bytes"]).by("how").log(),
         });
         let mut parted =
             PartitionedPair::new(self.keys, self.history).map_err(|what| anyhow!(what))?;

@@ -8,7 +8,6 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use dd_testkit::process::Process;
 
-use super::chart::Chart;
 use super::original::Original;
 use super::report::{About, Cell, Column, Output, Report, cells, median, number, text};
 use super::threads::{self, Node};
@@ -87,7 +86,6 @@ impl Pekko {
                 self.rounds
             ),
             columns: &COLUMNS,
-            chart: Chart::bars(&[""], &["times better"]).log(),
         });
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .enable_all()

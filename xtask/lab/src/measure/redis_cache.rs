@@ -10,7 +10,6 @@ use dd_testkit::Rng;
 use dd_testkit::redis::request;
 use xtask::cluster::Settings;
 
-use super::chart::Chart;
 use super::redis_client::{ask, connect, send};
 use super::redis_setup::Setup;
 use super::report::{About, Column, Output, Report, cells, median, number, text};
@@ -68,7 +67,6 @@ impl Comparison<'_> {
                 self.rounds
             ),
             columns: &ORDINARY_COLUMNS,
-            chart: Chart::bars(&["value", "processes"], &["peer, CPU", "ours, CPU"]),
         });
         let settings = Settings {
             disks: true,
@@ -123,7 +121,6 @@ impl Comparison<'_> {
                 self.peer.display()
             ),
             columns: &HIT_COLUMNS,
-            chart: Chart::bars(&[""], &["hits"]),
         });
         let limit = CACHE_LIMIT.to_string();
         let settings = Settings {

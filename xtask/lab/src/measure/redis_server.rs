@@ -6,7 +6,6 @@ use anyhow::{Result, ensure};
 use clap::{Args, ValueEnum};
 use xtask::cluster::Settings;
 
-use super::chart::Chart;
 use super::redis_cache::Comparison;
 use super::redis_client::{Programs, ask, calls_per_second, start, version};
 use super::redis_setup::Setup;
@@ -197,7 +196,6 @@ impl RedisServer {
                 self.rounds()
             ),
             columns: &COLUMNS,
-            chart: Chart::bars(&["", "processes"], &["Redis", "ours"]),
         });
         let has_unpipelined = self.size == Size::Full && !self.short;
         for processes in [1, 3].into_iter().filter(|n| *n == 1 || !self.short) {
@@ -325,7 +323,6 @@ impl RedisServer {
                       16-byte value and a TTL. A full HyperLogLog has counted 100 000 elements."
                 .to_owned(),
             columns: &MEMORY_COLUMNS,
-            chart: Chart::bars(&[""], &["Redis", "ours"]).log(),
         });
         let mut measure = |name: &str,
                            count: usize,

@@ -1,5 +1,4 @@
-//! Experiment reports: rows of cells in columns with units, rendered as a table, JSON, CSV and a
-//! chart.
+//! Experiment reports: rows of cells in columns with units, rendered as a table, JSON and CSV.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -9,8 +8,6 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use serde_json::{Value, json};
-
-use super::chart::{self, Chart};
 
 /// Width in characters at which terminal output is wrapped.
 const LINE_WIDTH: usize = 110;
@@ -23,7 +20,7 @@ pub(super) struct Output {
     /// Print a JSON object instead of a table
     #[arg(long, global = true)]
     json: bool,
-    /// Output directory for the CSV file and the chart
+    /// Output directory for the CSV file
     #[arg(
         long,
         global = true,
@@ -102,16 +99,8 @@ impl<T: Into<Cell>> From<Option<T>> for Cell {
 }
 
 impl Cell {
-    pub(super) fn number(&self) -> Option<f64> {
-        match self {
-            Cell::Count(count) => Some(*count as f64),
-            Cell::Real(real) => Some(*real),
-            Cell::None | Cell::Text(_) => None,
-        }
-    }
-
     /// Formats the cell with full precision.
-    pub(super) fn plain(&self) -> String {
+    fn plain(&self) -> String {
         match self {
             Cell::None => String::new(),
             Cell::Text(text) => text.clone(),
@@ -148,14 +137,13 @@ pub(super) struct About {
     /// Explains what is measured, and at which layer.
     pub(super) counted: String,
     pub(super) columns: &'static [Column],
-    pub(super) chart: Chart,
 }
 
 /// The results that an experiment has collected so far.
 #[derive(Debug)]
 pub(super) struct Report<'a> {
-    pub(super) about: About,
-    pub(super) rows: Vec<Vec<Cell>>,
+    about: About,
+    rows: Vec<Vec<Cell>>,
     note: String,
     output: &'a Output,
 }
@@ -238,15 +226,9 @@ impl Report<'_> {
         }
     }
 
-    /// Prints the remaining output and writes the CSV and SVG files.
+    /// Prints the remaining output and writes the CSV file.
     pub(super) fn finish(&self, name: &str) -> Result<()> {
         let folder = &self.output.out;
-        let write = |extension: &str, text: String| -> Result<()> {
-            let path = folder.join(name).with_extension(extension);
-            fs::write(&path, text).with_context(|| format!("writing {}", path.display()))?;
-            eprintln!("Written: {}", path.display());
-            Ok(())
-        };
         if self.output.json {
             println!("{}", self.json(name));
         } else if !self.note.is_empty() {
@@ -255,8 +237,10 @@ impl Report<'_> {
             println!();
         }
         fs::create_dir_all(folder).with_context(|| format!("making {}", folder.display()))?;
-        write("csv", self.csv())?;
-        write("svg", chart::draw(self)?)
+        let path = folder.join(name).with_extension("csv");
+        fs::write(&path, self.csv()).with_context(|| format!("writing {}", path.display()))?;
+        eprintln!("Written: {}", path.display());
+        Ok(())
     }
 
     fn json(&self, name: &str) -> Value {
@@ -292,7 +276,7 @@ impl Report<'_> {
 
 impl Column {
     /// Returns the column's name with its unit.
-    pub(super) fn title(&self) -> String {
+    fn title(&self) -> String {
         match self.unit {
             "" => self.name.to_owned(),
             unit => format!("{} ({unit})", self.name),
@@ -321,7 +305,7 @@ fn print_line<'a>(cells: impl Iterator<Item = (&'a Column, String)>) {
 }
 
 /// Wraps `text` into lines of at most `width` bytes. Longer words are not split.
-pub(super) fn wrap(text: &str, width: usize) -> Vec<String> {
+fn wrap(text: &str, width: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for word in text.split_whitespace() {
         match lines.last_mut() {

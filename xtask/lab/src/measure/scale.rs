@@ -6,7 +6,6 @@ use anyhow::{Result, anyhow, ensure};
 use clap::Args;
 use dd_sim::{readers, regions, wide};
 
-use super::chart::Chart;
 use super::report::{About, Column, Output, Report, cells, number, text};
 
 const COLUMNS: [Column; 3] = [text("of", 68), number("measured", "", 2), text("unit", 8)];
@@ -45,7 +44,6 @@ impl Scale {
                       reach another region."
                 .to_owned(),
             columns: &COLUMNS,
-            chart: Chart::bars(&["of"], &["measured"]),
         });
         let (nodes, few) = (self.nodes, self.nodes / 10);
         let failed = |error: String| anyhow!(error);

@@ -6,7 +6,6 @@ use anyhow::{Result, ensure};
 use clap::Args;
 use dd_testkit::redis::{Client, request};
 
-use super::chart::Chart;
 use super::redis_client::{Programs, connect};
 use super::report::{About, Column, Output, Report, cells, number, text};
 
@@ -52,7 +51,6 @@ impl Throttle {
                 self.pipeline
             ),
             columns: &COLUMNS,
-            chart: Chart::bars(&["limit", "version", "keys"], &["calls"]),
         });
         let versions = [
             ("current", Some(self.programs.serve(3)?)),

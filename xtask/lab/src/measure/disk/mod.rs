@@ -7,7 +7,6 @@ mod updates;
 use anyhow::Result;
 use clap::Args;
 
-use super::chart::Chart;
 use super::report::{About, Cell, Column, Output, Report, number, processors, text};
 
 const COLUMNS: [Column; 5] = [
@@ -41,7 +40,6 @@ impl Disk {
                 std::env::temp_dir().display()
             ),
             columns: &COLUMNS,
-            chart: Chart::bars(&[""], &["ratio"]).log(),
         });
         let mut row = |what: &str, unit: &str, here: f64, beside: Option<f64>| {
             let ratio = beside.map(|beside| here / beside);
