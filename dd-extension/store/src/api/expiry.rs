@@ -135,10 +135,9 @@ impl Store {
     /// inside a store closure.
     pub fn deadline<T>(&self, key: &Key<T>) -> Result<Option<SystemTime>, StoreError> {
         self.check_key(key.as_bytes())?;
-        let deadline = self.inner.read_or_stale(
-            |replica| replica.deadline(key.as_bytes()),
-            |view| view.values(wall()).deadline(key.as_bytes()),
-        );
+        let deadline = self
+            .inner
+            .read_values(|values| values.deadline(key.as_bytes()));
         let time = |millis| UNIX_EPOCH.checked_add(Duration::from_millis(millis));
         Ok(deadline.and_then(time))
     }

@@ -315,15 +315,9 @@ impl Store {
     pub fn shapes(&self, key: &str) -> Result<Vec<Shape>, StoreError> {
         self.check_key(key.as_bytes())?;
         let key = key.as_bytes();
-        Ok(self.inner.read_or_stale(
-            |replica| replica.shapes(key),
-            |view| {
-                view.values(wall())
-                    .shapes(key)
-                    .filter_map(Shape::parse)
-                    .collect()
-            },
-        ))
+        Ok(self
+            .inner
+            .read_values(|values| values.shapes(key).filter_map(Shape::parse).collect()))
     }
 
     /// Returns the untyped tree of the value of `shape` at `key`, in O(1). See

@@ -3,7 +3,7 @@
 
 use crdt_core::kernel::{Node, NodeRef};
 use crdt_core::{Name, Shape};
-use dd_gossip::{Replica, View};
+use dd_gossip::{Replica, Values, View};
 use parking_lot::RwLockReadGuard;
 
 use crate::state::{INITIAL_LOCK_TIMEOUT, Inner, MAX_LOCK_TIMEOUT};
@@ -82,11 +82,17 @@ impl Inner {
         }
     }
 
-    pub(crate) fn keys(&self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Vec<Name> {
+    /// Passes the values that have not expired to `read`. This reads the clock, because the replica's
+    /// own time stands still between two ticks of the driver, and during a long operation.
+    pub(crate) fn read_values<R>(&self, read: impl Fn(Values<'_>) -> R) -> R {
         self.read_or_stale(
-            |replica| replica.keys(prefix, after, limit),
-            |view| view.keys(prefix, after, limit),
+            |replica| read(replica.values(wall())),
+            |view| read(view.values(wall())),
         )
+    }
+
+    pub(crate) fn keys(&self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Vec<Name> {
+        self.read_values(|values| values.page(prefix, after, limit))
     }
 
     #[inline]
