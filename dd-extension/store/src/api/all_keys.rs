@@ -4,7 +4,7 @@ use std::vec::IntoIter;
 
 use crdt_core::kernel::NodeRef;
 use crdt_core::{Crdt, Name, Shape};
-use dd_gossip::View;
+use dd_gossip::{UseCounts, View};
 
 use crate::api::snapshot::Snapshot;
 use crate::key::{Key, Keys};
@@ -43,6 +43,7 @@ impl Store {
         Ok(Values {
             view: self.by_bytes().view(),
             wall: wall(),
+            uses: self.inner.memory.uses.clone(),
             keys: keys.clone(),
             shape: Shape::of::<T>(),
             page: Vec::new().into_iter(),
@@ -173,6 +174,7 @@ impl<T> Iterator for Pages<T> {
 struct Values<T> {
     view: View,
     wall: u64,
+    uses: UseCounts,
     keys: Keys<T>,
     shape: Shape,
     page: IntoIter<Name>,
@@ -196,6 +198,7 @@ impl<T: Crdt> Iterator for Values<T> {
             // Skip keys that are not UTF-8, which the typed API cannot have written.
             let value = self.view.value(&name, &self.shape, self.wall);
             if let (Some(value), Ok(key)) = (value, str::from_utf8(&name)) {
+                self.uses.record(&name);
                 let value = Snapshot::new(Some(NodeRef::to_node(value)));
                 return Some((Key::of(key), value));
             }

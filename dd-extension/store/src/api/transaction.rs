@@ -2,7 +2,8 @@
 
 use std::convert::Infallible;
 
-use crdt_core::Crdt;
+use crdt_core::{Crdt, Shape};
+use dd_gossip::UseCounts;
 
 use crate::api::Store;
 use crate::api::reentrancy;
@@ -16,6 +17,7 @@ pub struct Transaction<'a> {
     pub(crate) changes: dd_gossip::Transaction<'a>,
     /// Whether the transaction has edited a value, as opposed to only deleting keys.
     edits: bool,
+    uses: &'a UseCounts,
 }
 
 impl Transaction<'_> {
@@ -31,7 +33,11 @@ impl Transaction<'_> {
     /// A missing key reads as the empty value. So does a rejected key, which also fails the whole
     /// transaction, as in [`edit`](Self::edit).
     pub fn view<T: Crdt>(&self, key: &Key<T>) -> T::View<'_> {
-        self.changes.view::<T>(key.as_bytes())
+        let value = self.changes.value(key.as_bytes(), &Shape::of::<T>());
+        if value.is_some() {
+            self.uses.record(key.as_bytes());
+        }
+        T::view(value)
     }
 
     /// Like [`view`](Self::view), but takes a closure as [`Store::read`] does.
@@ -149,6 +155,7 @@ impl Store {
                 let mut transaction = Transaction {
                     changes: tx.reborrow(),
                     edits: false,
+                    uses: &self.inner.memory.uses,
                 };
                 let value = run(&mut transaction).map_err(TryUpdateError::Closure)?;
                 // The memory limit never rejects deletes.
