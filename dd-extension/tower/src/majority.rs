@@ -60,7 +60,7 @@ impl Majority {
             sleep_until(previous + MIN_READ_INTERVAL).await;
         }
         let began_at = Instant::now();
-        let read = self.store.refreshed(Consistency::majority());
+        let read = || self.store.refreshed(Consistency::majority());
         let is_read = self.wait(read, wait).await;
         if is_read {
             *self.read_at.lock() = Some(began_at);
@@ -75,7 +75,7 @@ impl Majority {
             return true;
         }
         let began_at = Instant::now();
-        let confirmed = self.store.confirmed(Consistency::majority());
+        let confirmed = || self.store.confirmed(Consistency::majority());
         let is_confirmed = !self.is_cut_off() && self.wait(confirmed, wait).await;
         let connected = 1 + self.store.by_bytes().connected_members();
         let left = wait.saturating_sub(began_at.elapsed());
@@ -90,15 +90,22 @@ impl Majority {
         self.is_cut_off.load(Ordering::Relaxed)
     }
 
-    async fn wait(
+    /// Returns whether `barrier` succeeds within `wait`, which may exceed the store's own timeout.
+    async fn wait<F: Future<Output = Result<(), BarrierError>>>(
         self: &Arc<Self>,
-        barrier: impl Future<Output = Result<(), BarrierError>>,
+        barrier: impl Fn() -> F,
         wait: Duration,
     ) -> bool {
-        match timeout(wait, barrier).await {
-            Ok(Ok(())) => return true,
-            Ok(Err(BarrierError::TimedOut { .. })) | Err(_) => {}
-            Ok(Err(_)) => return false,
+        let attempts = async {
+            loop {
+                match barrier().await {
+                    Err(BarrierError::TimedOut { .. }) => sleep(MIN_READ_INTERVAL).await,
+                    outcome => return outcome.is_ok(),
+                }
+            }
+        };
+        if let Ok(has_succeeded) = timeout(wait, attempts).await {
+            return has_succeeded;
         }
         if !self.is_cut_off.swap(true, Ordering::Relaxed) {
             tokio::spawn(host::inherit(reconnect(Arc::downgrade(self))));
