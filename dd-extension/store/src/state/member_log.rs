@@ -28,6 +28,8 @@ pub struct MemberEvent {
 pub(crate) struct MemberLog {
     events: VecDeque<MemberEvent>,
     states: BTreeMap<NodeId, MemberState>,
+    /// Whether the states at startup have been recorded. A node that bootstraps has none.
+    has_started: bool,
     /// For each member that is down: when it went down, and when to log that, unless we have.
     down: BTreeMap<NodeId, (Time, Option<Time>)>,
     /// When this node became the only one that is up, if it still is.
@@ -45,7 +47,7 @@ impl MemberLog {
 
     /// Records the current member states. The states at store startup produce no events.
     pub(crate) fn record(&mut self, now: Time, local: &NodeId, members: &[Member]) {
-        let is_start = self.states.is_empty();
+        let is_start = !std::mem::replace(&mut self.has_started, true);
         let is_up = |member: &Member| member.node != *local && member.state == MemberState::Up;
         self.alone = match members.iter().any(is_up) {
             true => None,
