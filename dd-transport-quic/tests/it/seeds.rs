@@ -151,8 +151,19 @@ async fn a_forgotten_node_is_no_longer_dialled() {
     a.transport.forget(&id("b"));
     a.disconnected("b").await;
     b.disconnected("a").await;
-    tokio::time::sleep(Duration::from_millis(300)).await;
-    // No events occurred in the meantime, and b can still connect to a.
+    // Wait until a has redialled another node several times. If it dialled b too, it would report
+    // that connection among these events, however slow the machine is.
+    let mut c = Node::dev("c");
+    a.dial("c", c.address());
+    for _ in 0..10 {
+        a.connected("c").await;
+        c.connected("a").await;
+        c.transport.forget(&id("a"));
+        c.disconnected("a").await;
+        a.disconnected("c").await;
+    }
+    a.connected("c").await;
+    // The forgotten node can still connect.
     b.dial("a", a.address());
     b.connected("a").await;
     a.connected("b").await;
