@@ -1,0 +1,27 @@
+//! Checks that options, settings, public methods and the steps of the store's driver have an effect.
+//!
+//! Policies and rules have their own tests. The tests here fail if the code that applies one is
+//! removed, so each uses a value other than the default and observes the result from outside.
+#![expect(
+    clippy::unwrap_used,
+    reason = "helpers of tests fail the test that called them"
+)]
+
+mod driver;
+mod machine;
+mod memory;
+mod methods;
+#[path = "../it/node.rs"]
+#[expect(dead_code, reason = "shared with another suite")]
+mod node;
+mod options;
+#[path = "../node_program/program.rs"]
+#[expect(dead_code, reason = "shared with another suite")]
+mod program;
+mod reads;
+mod repair;
+mod servers;
+mod settings;
+mod tap;
+mod values;
+mod web;
