@@ -25,6 +25,33 @@ pub struct Suite {
     folder: PathBuf,
 }
 
+impl Suite {
+    /// Returns the shell command that runs `test`, or the whole suite, from the same build.
+    pub fn command_line(&self, test: Option<&str>) -> String {
+        let suite = match self.kind.as_str() {
+            "test" => format!("cargo suite {}", self.name),
+            _ => format!(
+                "cargo test -p {} -p xtask {} {}",
+                self.package,
+                cargo::FEATURES.join(" "),
+                self.target_option()
+            ),
+        };
+        match test {
+            Some(test) => format!("{suite} -- --exact {test}"),
+            None => suite,
+        }
+    }
+
+    /// Returns the cargo option that selects this target within its package.
+    fn target_option(&self) -> String {
+        match self.kind.as_str() {
+            "lib" => "--lib".to_owned(),
+            kind => format!("--{kind}={}", self.name),
+        }
+    }
+}
+
 /// A compiled [`Suite`].
 #[derive(Debug)]
 pub struct Binary {
@@ -101,10 +128,7 @@ pub fn build(suites: &[Suite], profile: Profile) -> Result<Vec<Binary>> {
         let mut args = BTreeSet::from(["--package=xtask".to_owned()]);
         for suite in group {
             args.insert(format!("--package={}", suite.package));
-            args.insert(match suite.kind.as_str() {
-                "lib" => "--lib".to_owned(),
-                kind => format!("--{kind}={}", suite.name),
-            });
+            args.insert(suite.target_option());
         }
         let mut test = profile.cargo(&["test", "--no-run"]);
         artifacts.extend(cargo::artifacts(test.args(args)).context("building the tests")?);

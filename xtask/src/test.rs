@@ -2,10 +2,16 @@
 //!
 //! Every test is in exactly one of the two parts. A suite that is not named here is in the rest.
 
-use anyhow::{Context, Result, ensure};
+mod report;
+
+use std::io::stdout;
+
+use anyhow::{Result, ensure};
 use clap::Args;
-use xtask::cargo::Profile;
+use xtask::cargo::{FEATURES, Profile};
 use xtask::suites::{self, Binary, Suite};
+
+use self::report::Report;
 
 /// The suites of the short run, as `package/target`, and which of their tests it includes.
 ///
@@ -178,6 +184,9 @@ const SHORT: &[(&str, Tests)] = &[
     ),
 ];
 
+/// The cargo arguments that run the doctests.
+const DOCTESTS: [&str; 3] = ["test", "--workspace", "--doc"];
+
 /// A part of a suite. Tests match if their path contains one of the strings.
 #[derive(Clone, Copy, Debug)]
 enum Tests {
@@ -215,31 +224,25 @@ impl Test {
     pub(crate) fn run(&self) -> Result<()> {
         let mut suites = suites::list()?;
         suites.retain(|suite| self.args(suite).is_some());
-        let mut failed = Vec::new();
+        let mut report = Report::default();
         for binary in suites::build(&suites, Profile::Tests)? {
             let suite = &binary.suite;
-            println!("\nRunning {suite}");
             if self.rest {
                 check_names(&binary)?;
             }
-            let args = self.args(suite).unwrap_or_default();
-            let status = binary.command().args(args).status();
-            if !status
-                .with_context(|| format!("starting {suite}"))?
-                .success()
-            {
-                failed.push(suite.to_string());
-            }
+            report.run(
+                &suite.to_string(),
+                binary.command().args(self.args(suite).unwrap_or_default()),
+                |test| suite.command_line(test),
+                &mut stdout(),
+            )?;
         }
         if self.rest {
-            let mut doctests = Profile::Tests.cargo(&["test", "--workspace", "--doc"]);
-            if !doctests.status().context("starting cargo")?.success() {
-                failed.push("the doctests".to_owned());
-            }
+            let mut cargo = Profile::Tests.cargo(&DOCTESTS);
+            cargo.arg("--no-fail-fast");
+            report.run("doctests", &mut cargo, doctest_command_line, &mut stdout())?;
         }
-        ensure!(failed.is_empty(), "tests failed in {}", failed.join(", "));
-        println!("All {} suites passed.", suites.len());
-        Ok(())
+        report.finish(&mut stdout())
     }
 
     /// Returns the arguments for `suite`, or `None` if this run has none of its tests.
@@ -250,6 +253,15 @@ impl Test {
             false => short.args(),
         }
     }
+}
+
+/// Returns the command that runs the doctests in the same file as `test`, or all of them.
+fn doctest_command_line(test: Option<&str>) -> String {
+    // The name is `FILE - ITEM (line N)`, but rustdoc splits a filter at its spaces.
+    let file = test.and_then(|test| test.split(' ').next());
+    [&["cargo"], &DOCTESTS[..], &FEATURES, file.as_slice()]
+        .concat()
+        .join(" ")
 }
 
 fn short_part(suite: &Suite) -> Tests {
