@@ -486,6 +486,9 @@ impl World {
         };
         let before = replica.state();
         replica.handle_membership(now, membership);
+        if replica.is_caught_up() && !membership.has_joined() {
+            return Err(format!("node {at} is ready before it has joined"));
+        }
         let counted = replica.nodes();
         let members = self.members.as_ref().map_or(0, |all| all.of(at).len());
         if counted != members {

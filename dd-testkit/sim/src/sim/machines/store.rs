@@ -121,6 +121,10 @@ impl World {
         if is_due {
             store.replica.handle_timeout(time);
         }
+        if store.replica.is_caught_up() && !process.membership.has_joined() {
+            let node = store.replica.node();
+            return Err(format!("{node} is ready before it has joined"));
+        }
         process.membership.set_current(store.replica.is_current());
         while let Some(event) = store.replica.poll_event() {
             if let Event::Damaged(damage) = event {
