@@ -106,7 +106,6 @@ fn programs() -> Result<()> {
     let lab = |args: &[&str]| run(Command::new(&lab_program).args(args), args);
     xtask(&["demo"])?;
     play()?;
-    xtask(&["situations", "22", "30"])?;
     xtask(&["crash", "--rounds", "20"])?;
     // Building an earlier commit would take too long, so this only restarts the current one.
     let node = build("dd-node", Profile::Tests)?;

@@ -10,13 +10,13 @@ mod crash;
 mod demo;
 #[cfg(target_os = "linux")]
 mod deployments;
+mod ledger;
 mod memory_limits;
 mod offline_list;
 mod package;
 mod play;
 mod redis_clients;
 mod semver;
-mod situations;
 mod soak;
 mod status_page;
 mod test;
@@ -44,7 +44,6 @@ enum Command {
     Play(play::Play),
     StatusPage(status_page::StatusPage),
     OfflineList(offline_list::OfflineList),
-    Situations(situations::Situations),
     Crash(crash::Crash),
     Upgrade(upgrade::Upgrade),
     Memory(memory_limits::MemoryLimits),
@@ -78,7 +77,6 @@ fn main() -> ExitCode {
         Command::Play(play) => play.run(),
         Command::StatusPage(page) => page.run(),
         Command::OfflineList(list) => list.run(),
-        Command::Situations(situations) => situations.run(),
         Command::Crash(crash) => crash.run(),
         Command::Upgrade(upgrade) => upgrade.run(),
         Command::Memory(memory) => memory.run(),

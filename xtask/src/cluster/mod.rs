@@ -1,21 +1,29 @@
 //! A cluster of local `dd-node` processes, with links that can be cut or rate-limited.
+//!
+//! The commands and tests of this package start their nodes through [`Cluster`].
 
+mod clients;
 mod node;
+mod settings;
 mod timeout;
 mod transcript;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::process::{Command, ExitStatus};
 
 use anyhow::{Context, Result, ensure};
+use dd_testkit::redis::Client;
 use dd_testkit::{Relay, free_address};
 use dd_transport_quic::CertificateFolder;
 use tempfile::TempDir;
 
 use crate::cargo::{Profile, build};
 
-pub use node::{Addresses, Node, OnChange};
+pub use clients::{fetch_json, info};
+pub use node::Node;
+pub use settings::{OnChange, Settings, shifted_clock};
 pub use timeout::{POLL_INTERVAL, PollTimeout, TIMEOUT};
 pub use transcript::{Transcript, clipped};
 
@@ -24,61 +32,25 @@ pub const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 /// The node names of the default three-node cluster.
 pub const NODES: [&str; 3] = ["a", "b", "c"];
 
-/// Node configuration, other than names and addresses.
-pub struct Settings {
-    /// Whether each node serves a status page.
-    pub status_pages: bool,
-    /// Whether each node accepts Redis clients.
-    pub redis: bool,
-    /// Called when a node reports a change to a watched key.
-    pub on_change: OnChange,
-    /// Whether each node has a data directory, from which it recovers after a restart.
-    pub disks: bool,
-    /// Extra command-line arguments for each node.
-    pub options: Vec<String>,
-    /// The number of nodes. Must not exceed the length of [`NAMES`].
-    pub nodes: usize,
-    /// Path to a prebuilt `dd-node` binary. If `None`, the binary is built first.
-    pub program: Option<PathBuf>,
-    /// Records the input and output of the nodes.
-    pub transcript: Transcript,
-}
-
-impl Default for Settings {
-    fn default() -> Self {
-        Self {
-            status_pages: false,
-            redis: false,
-            on_change: Arc::new(|_, _| {}),
-            disks: false,
-            options: Vec::new(),
-            nodes: NODES.len(),
-            program: None,
-            transcript: Transcript::default(),
-        }
-    }
-}
-
 /// A cluster of node processes.
 ///
-/// Each node advertises the address of a relay, so all traffic to it passes through that relay.
 /// Dropping the cluster kills the processes. If this process is killed instead, the nodes exit
 /// because their stdin closes.
 pub struct Cluster {
-    program: PathBuf,
-    certs: TempDir,
     /// Changes only affect nodes that are started later.
     pub settings: Settings,
-    /// The relay in front of each node.
+    /// The address that each node listens on. Behind a relay, it is chosen anew on every start.
+    pub listen: Vec<SocketAddr>,
+    /// The relay in front of each node, or none if the nodes connect directly.
     relays: Vec<Relay>,
     nodes: Vec<Option<Node>>,
     cut: BTreeSet<(usize, usize)>,
+    /// Holds the certificates and data directories, so it is dropped after `nodes`.
+    folder: TempDir,
 }
 
 impl Cluster {
     /// Builds `dd-node`, issues certificates, starts the nodes and waits until all are connected.
-    ///
-    /// The first node bootstraps the cluster, and the others join it.
     pub fn start(settings: Settings) -> Result<Self> {
         let all = settings.nodes;
         let mut cluster = Self::prepare(settings)?;
@@ -92,30 +64,36 @@ impl Cluster {
 
     /// Builds `dd-node` and sets up certificates and relays, without starting any node.
     pub fn prepare(mut settings: Settings) -> Result<Self> {
-        let program = match settings.program.take() {
-            Some(program) => program,
-            None => build("dd-node", Profile::current())?,
-        };
-        let certs = make_certificates(&NAMES[..settings.nodes])?;
-        let relays = (0..settings.nodes).map(|_| Relay::new(settings.nodes));
-        let relays = relays
-            .collect::<Result<_, _>>()
-            .context("creating relays")?;
+        if settings.program.is_none() {
+            settings.program = Some(build("dd-node", Profile::current())?);
+        }
+        let count = settings.nodes;
+        let (mut listen, mut relays) = (Vec::new(), Vec::new());
+        for _ in 0..count {
+            listen.push(free_address().context("finding a free port")?);
+            if settings.relays {
+                relays.push(Relay::new(count).context("creating a relay")?);
+            }
+        }
         Ok(Self {
-            program,
-            certs,
-            nodes: (0..settings.nodes).map(|_| None).collect(),
             settings,
+            listen,
             relays,
+            nodes: (0..count).map(|_| None).collect(),
             cut: BTreeSet::new(),
+            folder: make_certificates(&NAMES[..count])?,
         })
     }
 
     /// Starts every node that is not running and waits until all are connected.
     pub fn spawn_all(&mut self) -> Result<()> {
-        for at in self.all() {
-            if !self.is_alive(at) {
-                self.spawn(at)?;
+        let mut stopped = self.all();
+        stopped.retain(|at| !self.is_alive(*at));
+        // Nodes that know the cluster size wait for each other. Others need a seed that serves.
+        for together in stopped.chunks(self.settings.size.unwrap_or(1)) {
+            together.iter().try_for_each(|&at| self.begin(at))?;
+            for &at in together {
+                self.node(at)?.await_serving()?;
             }
         }
         self.await_connected()
@@ -135,8 +113,7 @@ impl Cluster {
 
     /// Starts the stopped node `at` and waits until it is serving.
     ///
-    /// The node starts empty, or from its data directory if it has one. It uses the running nodes
-    /// as seeds, or bootstraps the cluster if there are none.
+    /// The node starts empty, or from its data directory if it has one.
     pub fn spawn(&mut self, at: usize) -> Result<()> {
         self.begin(at)?;
         self.node(at)?.await_serving()
@@ -144,43 +121,82 @@ impl Cluster {
 
     /// Like [`spawn`](Self::spawn), but does not wait until the node is serving.
     pub fn begin(&mut self, at: usize) -> Result<()> {
-        let alive = self.alive();
-        let reached = alive.iter().filter(|other| !self.is_cut(at, **other));
-        let seeds: Vec<_> = reached.map(|other| self.relays[*other].address).collect();
-        ensure!(
-            alive.is_empty() || !seeds.is_empty(),
-            "{} cannot reach any node to join through; heal its links first",
-            NAMES[at]
-        );
-        // Relays identify nodes by source address, so choose the address before starting the node.
-        let listen = free_address().context("finding a free port")?;
-        for (to, relay) in self.relays.iter().enumerate() {
-            if to == at {
-                relay.lead_to(listen);
-            } else {
-                relay.carry_from(at, listen);
-            }
+        self.begin_with(at, |_| {})
+    }
+
+    /// Like [`begin`](Self::begin), but first lets `adjust` change the node's command.
+    pub fn begin_with(&mut self, at: usize, adjust: impl FnOnce(&mut Command)) -> Result<()> {
+        let seeds = self.seeds(at)?;
+        let mut command = self
+            .settings
+            .command(NAMES[at], self.folder.path(), &seeds)?;
+        if self.settings.disks {
+            command.arg("--data").arg(self.data(at));
         }
-        let addresses = Addresses {
-            listen,
-            advertise: self.relays[at].address,
-            seeds,
-        };
-        let certs = self.certs.path();
-        let node = Node::begin(&self.program, NAMES[at], certs, &addresses, &self.settings)?;
-        self.nodes[at] = Some(node);
+        if let Some(own) = self.relays.get(at) {
+            // Relays identify nodes by source address, so they must know it before the node starts.
+            self.listen[at] = free_address().context("finding a free port")?;
+            own.lead_to(self.listen[at]);
+            for relay in &self.relays {
+                relay.carry_from(at, self.listen[at]);
+            }
+            command.arg("--advertise").arg(own.address.to_string());
+        }
+        command.env("DD_NODE_LISTEN", self.listen[at].to_string());
+        adjust(&mut command);
+        self.nodes[at] = Some(Node::run(NAMES[at], &mut command, &self.settings)?);
         Ok(())
+    }
+
+    /// Returns the addresses through which node `at` joins.
+    fn seeds(&self, at: usize) -> Result<Vec<SocketAddr>> {
+        if let Some(seeds) = &self.settings.seeds {
+            return Ok(seeds.clone());
+        }
+        let others = match self.settings.size {
+            Some(size) => (0..size).filter(|other| *other != at).collect(),
+            None => {
+                let mut reached = self.alive();
+                reached.retain(|other| !self.is_cut(at, *other));
+                ensure!(
+                    self.alive().is_empty() || !reached.is_empty(),
+                    "{} cannot reach any node to join through; heal its links first",
+                    NAMES[at]
+                );
+                reached
+            }
+        };
+        let advertised = |other: usize| match self.relays.get(other) {
+            Some(relay) => relay.address,
+            None => self.listen[other],
+        };
+        Ok(others.into_iter().map(advertised).collect())
     }
 
     /// Returns the data directory that node `at` uses if [`Settings::disks`] is set.
     pub fn data(&self, at: usize) -> PathBuf {
-        node::data(self.certs.path(), NAMES[at])
+        self.folder.path().join(format!("{}.data", NAMES[at]))
     }
 
     /// Returns node `at`, or an error if it is not running.
     pub fn node(&mut self, at: usize) -> Result<&mut Node> {
         let node = self.nodes[at].as_mut();
         node.with_context(|| format!("node {} is dead", NAMES[at]))
+    }
+
+    /// Returns the running nodes.
+    pub fn nodes(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.iter().flatten()
+    }
+
+    /// Connects a Redis client to node `at`, and waits until the node has caught up.
+    pub fn ready_client(&mut self, at: usize) -> Result<Client> {
+        let mut client = self.node(at)?.client()?;
+        let timeout = PollTimeout::after(self.settings.timeout);
+        while client.ask("EXISTS key")?.starts_with("-LOADING") {
+            timeout.wait(format_args!("{} is still loading", NAMES[at]))?;
+        }
+        Ok(client)
     }
 
     /// Returns whether node `at` is running.
@@ -193,6 +209,22 @@ impl Cluster {
         let response = self.node(at)?.process.kill().context("killing a node")?;
         self.nodes[at] = None;
         Ok(response)
+    }
+
+    /// Stops node `at` with SIGTERM, as a service manager does. Fails unless it exits successfully.
+    pub fn terminate(&mut self, at: usize) -> Result<()> {
+        let status = self.stop_by_signal(at, "TERM")?;
+        ensure!(status.success(), "{} stopped with {status}", NAMES[at]);
+        Ok(())
+    }
+
+    /// Sends `signal` to node `at` and waits for its process to exit.
+    pub fn stop_by_signal(&mut self, at: usize, signal: &str) -> Result<ExitStatus> {
+        let node = self.node(at)?;
+        node.signal(signal)?;
+        let status = node.process.end();
+        self.nodes[at] = None;
+        status.with_context(|| format!("{} did not stop", NAMES[at]))
     }
 
     /// Makes node `at` leave the cluster permanently and waits for its process to exit.
@@ -225,11 +257,16 @@ impl Cluster {
     }
 
     /// Limits each link of node `at` to `rate` bytes per second. `None` removes the limit.
-    pub fn set_rate(&mut self, at: usize, rate: Option<u32>) {
+    pub fn set_rate(&self, at: usize, rate: Option<u32>) {
         for other in self.all() {
-            self.relays[other].set_rate(at, rate);
-            self.relays[at].set_rate(other, rate);
+            self.set_link_rate(at, other, rate);
         }
+    }
+
+    /// Limits each direction of the link between `one` and `other`, or removes the limit.
+    pub fn set_link_rate(&self, one: usize, other: usize, rate: Option<u32>) {
+        self.relays[one].set_rate(other, rate);
+        self.relays[other].set_rate(one, rate);
     }
 
     /// Returns whether the link between `one` and `other` is cut.
@@ -266,21 +303,36 @@ impl Cluster {
     }
 
     /// Waits until the nodes in `side` have equal contexts. Fails if their fingerprints then
-    /// differ.
+    /// differ, so no node may be writing.
     pub fn await_equal(&mut self, side: &[usize]) -> Result<()> {
-        let timeout = PollTimeout::begin();
+        let statuses = self.await_same(side, &["context"])?;
+        ensure!(
+            agree_on(&statuses, "fingerprint"),
+            "nodes with equal contexts have different fingerprints"
+        );
+        Ok(())
+    }
+
+    /// Waits until the nodes in `side` have equal contexts and fingerprints. They may still be
+    /// expiring or evicting keys.
+    pub fn await_converged(&mut self, side: &[usize]) -> Result<()> {
+        self.await_same(side, &["context", "fingerprint"]).map(drop)
+    }
+
+    /// Waits until the nodes in `side` agree on the status `fields`, and returns their statuses.
+    fn await_same(
+        &mut self,
+        side: &[usize],
+        fields: &[&str],
+    ) -> Result<Vec<BTreeMap<String, String>>> {
+        let timeout = PollTimeout::after(self.settings.timeout);
         loop {
             let statuses = side
                 .iter()
                 .map(|at| self.status(*at))
                 .collect::<Result<Vec<_>>>()?;
-            let same = |what: &str| statuses.windows(2).all(|two| two[0][what] == two[1][what]);
-            if same("context") {
-                ensure!(
-                    same("fingerprint"),
-                    "nodes with equal contexts have different fingerprints"
-                );
-                return Ok(());
+            if fields.iter().all(|field| agree_on(&statuses, field)) {
+                return Ok(statuses);
             }
             let differences = differences(side, &statuses);
             timeout.wait(format_args!("the nodes did not converge: {differences}"))?;
@@ -293,10 +345,22 @@ impl Cluster {
         self.await_peers(|peers| is_connected(peers, all - 1))
     }
 
+    /// Waits until the other running nodes have marked node `at` as down.
+    pub fn await_down(&mut self, at: usize) -> Result<()> {
+        let down = format!("{}:down", NAMES[at]);
+        let mut others = self.alive();
+        others.retain(|other| *other != at);
+        self.await_peers_of(&others, |peers| peers.contains(&down))
+    }
+
     /// Waits until `accept` accepts the `peers` status field of every running node.
     pub fn await_peers(&mut self, accept: impl Fn(&str) -> bool) -> Result<()> {
-        let timeout = PollTimeout::begin();
-        for at in self.alive() {
+        self.await_peers_of(&self.alive(), accept)
+    }
+
+    fn await_peers_of(&mut self, nodes: &[usize], accept: impl Fn(&str) -> bool) -> Result<()> {
+        let timeout = PollTimeout::after(self.settings.timeout);
+        for &at in nodes {
             loop {
                 let peers = self.status(at)?["peers"].clone();
                 if accept(&peers) {
@@ -334,10 +398,24 @@ pub fn node_named(name: &str) -> Result<usize> {
     at.with_context(|| format!("unknown node {name:?}; the nodes are a, b and c"))
 }
 
+fn agree_on(statuses: &[BTreeMap<String, String>], field: &str) -> bool {
+    statuses
+        .windows(2)
+        .all(|two| two[0][field] == two[1][field])
+}
+
 /// Formats the replication status of each node, for the error message when nodes do not converge.
 fn differences(nodes: &[usize], statuses: &[BTreeMap<String, String>]) -> String {
     let of = |(at, status): (&usize, &BTreeMap<String, String>)| {
-        let response = ["keys", "events", "records", "context", "peers"].map(|what| {
+        let response = [
+            "keys",
+            "events",
+            "records",
+            "context",
+            "fingerprint",
+            "peers",
+        ]
+        .map(|what| {
             let value = status.get(what).map_or("", String::as_str);
             format!("{what}={value}")
         });
@@ -349,7 +427,7 @@ fn differences(nodes: &[usize], statuses: &[BTreeMap<String, String>]) -> String
 
 /// Creates a temporary directory with a certificate authority and a certificate for each of
 /// `names`.
-pub fn make_certificates(names: &[&str]) -> Result<TempDir> {
+fn make_certificates(names: &[&str]) -> Result<TempDir> {
     let certs = tempfile::tempdir().context("creating a directory for certificates")?;
     let nodes = names.iter().map(|name| name.parse());
     let nodes = nodes.collect::<Result<Vec<_>, _>>()?;

@@ -2,33 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
-use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use dd_testkit::process::{Process, node_command, signal};
+use dd_testkit::process::{Process, signal};
+use dd_testkit::redis::Client;
 
 use super::{PollTimeout, Settings, Transcript, clipped};
-
-/// Probe interval in milliseconds. A fifth of the default, so that failures are detected quickly.
-const PROBE_INTERVAL_MS: &str = "200";
-
-/// Callback for changes to watched keys. Receives the node's name and its change notification.
-pub type OnChange = Arc<dyn Fn(&'static str, &str) + Send + Sync>;
-
-/// A node's own addresses and its seeds.
-#[derive(Debug)]
-pub struct Addresses {
-    /// The address to listen on.
-    pub listen: SocketAddr,
-    /// The address to advertise to peers.
-    pub advertise: SocketAddr,
-    /// The addresses to join through. If empty, the node bootstraps the cluster.
-    pub seeds: Vec<SocketAddr>,
-}
 
 /// A node process, which may have exited. Dropping this kills the process.
 #[derive(Debug)]
@@ -45,51 +26,13 @@ pub struct Node {
     redis: Option<String>,
 }
 
-/// Returns the data directory of the node `name`.
-pub(super) fn data(certs: &Path, name: &str) -> PathBuf {
-    certs.join(format!("{name}.data"))
-}
-
 impl Node {
-    /// Starts a node with the certificates in `certs`, without waiting until it is serving.
-    pub fn begin(
-        program: &Path,
+    /// Runs `command`, which must match `settings`. Does not wait until the node is serving.
+    pub(super) fn run(
         name: &'static str,
-        certs: &Path,
-        addresses: &Addresses,
+        command: &mut Command,
         settings: &Settings,
     ) -> Result<Self> {
-        let mut command = node_command(program);
-        command.arg("--ca").arg(certs.join("ca.pem"));
-        command.arg("--cert").arg(certs.join(format!("{name}.pem")));
-        command.arg("--key").arg(certs.join(format!("{name}.key")));
-        command.arg("--listen").arg(addresses.listen.to_string());
-        command
-            .arg("--advertise")
-            .arg(addresses.advertise.to_string());
-        command.args(["--probe", PROBE_INTERVAL_MS]);
-        if addresses.seeds.is_empty() {
-            command.arg("--bootstrap");
-        }
-        for seed in &addresses.seeds {
-            command.arg("--seed").arg(seed.to_string());
-        }
-        if settings.status_pages {
-            command.arg("--status").arg("127.0.0.1:0");
-        }
-        if settings.redis {
-            command.arg("--redis").arg("127.0.0.1:0");
-        }
-        if settings.disks {
-            command.arg("--data").arg(data(certs, name));
-        }
-        command.args(&settings.options);
-        Self::run(name, &mut command, settings)
-    }
-
-    /// Starts a node with a custom `command`, which must match `settings`. Does not wait until the
-    /// node is serving.
-    pub fn run(name: &'static str, command: &mut Command, settings: &Settings) -> Result<Self> {
         let on_change = Arc::clone(&settings.on_change);
         // Capture stderr: we kill peers and cut links on purpose, so warnings are expected.
         let process = Process::start(command.stderr(Stdio::piped()), move |line| {
@@ -155,6 +98,11 @@ impl Node {
     pub fn redis(&self) -> Result<&str> {
         let redis = self.redis.as_deref();
         redis.with_context(|| format!("node {} does not accept Redis clients", self.name))
+    }
+
+    /// Connects a Redis client to the node.
+    pub fn client(&self) -> Result<Client> {
+        Client::connect(self.redis()?).with_context(|| format!("connecting to {}", self.name))
     }
 
     /// Sends the command `line` without waiting for the response.
@@ -252,12 +200,13 @@ impl Node {
         number.with_context(|| format!("invalid status field {name}={value}"))
     }
 
-    /// Suspends the process for `duration`, to simulate an overloaded machine.
-    pub fn stall(&self, duration: Duration) -> Result<()> {
-        let process = self.process.child.id();
-        signal(process, "STOP")?;
-        std::thread::sleep(duration);
-        Ok(signal(process, "CONT")?)
+    /// Sends the signal `name`, such as `STOP`, to the node.
+    pub fn signal(&self, name: &str) -> Result<()> {
+        let own = self.process.child.id();
+        // Under a wrapper that forks, the node is the child of the process that we spawned.
+        let children = std::fs::read_to_string(format!("/proc/{own}/task/{own}/children"));
+        let child = children.ok().and_then(|all| all.trim().parse().ok());
+        Ok(signal(child.unwrap_or(own), name)?)
     }
 
     /// Sends `line`, a command that stops the node, and returns whether the process exited

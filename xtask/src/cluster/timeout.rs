@@ -8,24 +8,37 @@ use anyhow::{Result, ensure};
 
 /// Timeout for nodes to converge or connect.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
-/// Delay between two polls.
+/// Minimum delay between two polls.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// Maximum delay between two polls. The delay grows, so that a long wait leaves the nodes the CPU.
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The state of a polling loop that times out after [`TIMEOUT`].
+/// The state of a polling loop that times out.
 #[derive(Debug)]
-pub struct PollTimeout(Instant);
+pub struct PollTimeout {
+    began: Instant,
+    limit: Duration,
+}
 
 impl PollTimeout {
-    /// Starts the timeout.
+    /// Starts a timeout of [`TIMEOUT`].
     pub fn begin() -> Self {
-        Self(Instant::now())
+        Self::after(TIMEOUT)
+    }
+
+    pub(super) fn after(limit: Duration) -> Self {
+        Self {
+            began: Instant::now(),
+            limit,
+        }
     }
 
     /// Sleeps until the next poll. After the timeout, fails instead with `wrong`, a description of
     /// the unmet condition.
     pub fn wait(&self, wrong: impl Display) -> Result<()> {
-        ensure!(self.0.elapsed() < TIMEOUT, "after {TIMEOUT:?} {wrong}");
-        sleep(POLL_INTERVAL);
+        let elapsed = self.began.elapsed();
+        ensure!(elapsed < self.limit, "after {:?} {wrong}", self.limit);
+        sleep((elapsed / 10).clamp(POLL_INTERVAL, MAX_POLL_INTERVAL));
         Ok(())
     }
 }

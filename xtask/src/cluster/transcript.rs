@@ -34,6 +34,14 @@ impl Transcript {
         lines.push_back(line);
     }
 
+    /// Prints the recorded lines to stderr.
+    pub fn print(&self) {
+        eprintln!("Latest output of the nodes:");
+        for line in self.lines() {
+            eprintln!("  {line}");
+        }
+    }
+
     /// Returns the recorded lines, oldest first.
     pub fn lines(&self) -> Vec<String> {
         let lines = self.0.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,9 +1,9 @@
 //! `cargo xtask crash`: kills persistent nodes under load and checks that no acknowledged write is
 //! lost.
 
-mod ledger;
 mod steps;
 mod tally;
+mod workload;
 
 use std::fs::{read_dir, remove_dir_all};
 use std::path::{Path, PathBuf};
@@ -14,11 +14,11 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 use dd_testkit::Rng;
 use tempfile::TempDir;
-use xtask::cluster::{Cluster, NAMES, Settings, TIMEOUT, Transcript};
+use xtask::cluster::{Cluster, NAMES, Settings, TIMEOUT};
 
-use ledger::Ledger;
 use steps::{BACKED_UP, KEYS, Step};
 use tally::Tally;
+use workload::Workload;
 
 /// Number of commands per node and round.
 const STEPS: usize = 60;
@@ -64,10 +64,8 @@ enum KillPhase {
 
 impl Crash {
     pub(crate) fn run(&self) -> Result<()> {
-        let transcript = Transcript::default();
         let settings = Settings {
             disks: true,
-            transcript: transcript.clone(),
             ..Settings::default()
         };
         let mut cluster = Cluster::prepare(settings)?;
@@ -75,7 +73,7 @@ impl Crash {
         let mut run = Run {
             cluster,
             random: Rng::new(self.seed),
-            ledger: Ledger::new(self.broken.is_some()),
+            workload: Workload::new(self.broken.is_some()),
             tally: Tally::default(),
             backups: TempDir::new().context("creating a directory for backups")?,
         };
@@ -90,10 +88,7 @@ impl Crash {
         });
         println!("{} in {:.0} s", run.tally, began.elapsed().as_secs_f64());
         if ended.is_err() || !run.tally.is_clean() {
-            println!("Latest output of the nodes:");
-            for line in transcript.lines() {
-                println!("  {line}");
-            }
+            run.cluster.settings.transcript.print();
         }
         ended?;
         ensure!(
@@ -108,7 +103,7 @@ impl Crash {
 struct Run {
     cluster: Cluster,
     random: Rng,
-    ledger: Ledger,
+    workload: Workload,
     tally: Tally,
     backups: TempDir,
 }
@@ -157,7 +152,7 @@ impl Run {
     fn load(&mut self, moment: KillPhase, victims: &[usize]) -> Result<Vec<Vec<Step>>> {
         let mut loads = Vec::new();
         for at in self.cluster.all() {
-            let mut steps = self.ledger.steps(at, STEPS, &mut self.random);
+            let mut steps = self.workload.steps(at, STEPS, &mut self.random);
             // Surviving nodes take backups too. These complete, so they can be verified.
             if moment == KillPhase::Backup {
                 let folder = self.backups.path().join(NAMES[at]);
@@ -212,7 +207,7 @@ impl Run {
                 self.tally.backups += 1;
             }
         }
-        self.ledger.record_responses(at, steps, response);
+        self.tally.checked += self.workload.record_responses(at, steps, response);
         let folder = self.backups.path().join(NAMES[at]);
         if folder.exists() {
             remove_dir_all(folder)?;
@@ -238,7 +233,9 @@ impl Run {
             node.say(KEYS)?;
             node.await_serving()?;
             let keys = steps::read_keys(&node.answer()?)?;
-            self.tally.add(self.ledger.check_disk(at, &keys));
+            self.tally
+                .faults
+                .extend(self.workload.check_disk(at, &keys));
         }
         Ok(())
     }
@@ -251,17 +248,17 @@ impl Run {
             self.tally.diverged += 1;
             return Err(error);
         }
+        let mut states = Vec::new();
         for at in all {
             let node = self.cluster.node(at)?;
             let keys = steps::read_keys(&format!("ok {}", node.ask(KEYS)?))?;
             let hits = steps::read_hits(&node.ask("get hits")?)?;
             node.ask("persist")?;
-            if at == 0 {
-                self.tally.add(self.ledger.settle(keys, hits));
-            } else if !self.ledger.is_settled(&keys, hits) {
-                self.tally.diverged += 1;
-            }
+            states.push((keys, hits));
         }
+        let (keys, hits) = &states[0];
+        self.tally.faults.extend(self.workload.settle(keys, *hits));
+        self.tally.diverged += states.iter().filter(|state| **state != states[0]).count();
         Ok(())
     }
 }

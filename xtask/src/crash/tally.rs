@@ -3,14 +3,7 @@
 use std::fmt;
 
 use super::KillPhase;
-
-/// The number of acknowledged writes checked, and the faults found.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Findings {
-    pub(super) checked: usize,
-    pub(super) lost: usize,
-    pub(super) resurrected: usize,
-}
+use crate::ledger::Fault;
 
 #[derive(Debug, Default)]
 pub(super) struct Tally {
@@ -24,7 +17,9 @@ pub(super) struct Tally {
     /// Number of backups that completed without being interrupted by a kill.
     pub(super) backups: usize,
     pub(super) diverged: usize,
-    found: Findings,
+    /// Number of acknowledged writes.
+    pub(super) checked: usize,
+    pub(super) faults: Vec<Fault>,
 }
 
 impl Tally {
@@ -33,25 +28,18 @@ impl Tally {
         self.all += usize::from(nodes == 3);
     }
 
-    pub(super) fn add(&mut self, found: Findings) {
-        self.found.checked += found.checked;
-        self.found.lost += found.lost;
-        self.found.resurrected += found.resurrected;
-    }
-
     pub(super) fn is_clean(&self) -> bool {
-        self.diverged + self.found.lost + self.found.resurrected == 0
+        self.diverged == 0 && self.faults.is_empty()
     }
 }
 
 impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [load, start, backup, base] = self.kills;
-        let Findings {
-            checked,
-            lost,
-            resurrected,
-        } = self.found;
+        let checked = self.checked;
+        let lost = self.faults.iter().filter(|f| **f == Fault::Lost).count();
+        // An increment that was applied twice also counts as resurrected.
+        let resurrected = self.faults.len() - lost;
         writeln!(
             f,
             "{} rounds; {} nodes killed: {load} under load, {start} under load and again during \

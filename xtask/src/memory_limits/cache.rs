@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use xtask::cluster::info;
 
 use super::Run;
-use super::load::{Load, info};
+use super::load::Load;
 use super::nodes::{Nodes, Setup};
 use super::probes::unaffected;
 
@@ -37,7 +38,7 @@ pub(super) fn fill(nodes: &mut Nodes<'_>, size: usize) -> Result<Load> {
     load.write_new(capacity(nodes, size))?;
     nodes.await_equal()?;
     let mut evicted = 0;
-    for at in nodes.alive() {
+    for at in nodes.cluster.alive() {
         evicted += info(&mut nodes.client(at)?, "stats", "evicted_keys")?;
     }
     ensure!(evicted > 0, "the cache is not full");
@@ -48,7 +49,7 @@ pub(super) fn fill(nodes: &mut Nodes<'_>, size: usize) -> Result<Load> {
 pub(super) fn check_writable(run: &Run, nodes: &mut Nodes<'_>, load: &mut Load) -> Result<()> {
     run.note(format!("equal after {:.1?}", nodes.await_equal()?));
     nodes.await_on_disk()?;
-    let alive = nodes.alive();
+    let alive = nodes.cluster.alive();
     let written = unaffected(run, nodes, &alive, |_| {
         load.write_paced(500, Duration::from_secs(5))
     })?;

@@ -58,7 +58,7 @@ fn replace_all<'r>(
     filler.fill_to(LIMIT / 100 * 80)?;
     for at in side {
         wait_until("the tombstones are collected", || {
-            Ok(nodes.node(*at)?.number("records")? == 0)
+            Ok(nodes.cluster.node(*at)?.number("records")? == 0)
         })?;
     }
     Load::new(nodes.client(writer)?, "DEL filler:#").send_all(0..filler.next)?;
@@ -196,24 +196,24 @@ pub(super) fn interrupted_sync(run: &Run, interruption: Absence) -> Result<()> {
     Load::set(nodes.client(0)?, "user:", SIZE, "").send_all(twice)?;
     nodes.await_equal()?;
 
-    nodes.set_rate(BEHIND, Some(RATE));
+    nodes.cluster.set_rate(BEHIND, Some(RATE));
     nodes.spawn(&[BEHIND])?;
     wait_until("most of the keys are transferred", || {
         Ok(nodes.received(BEHIND)? >= KEYS * SIZE as u64 / 4 * 3)
     })?;
     nodes.cut_off(BEHIND)?;
-    let keys = nodes.node(BEHIND)?.number("keys")?;
+    let keys = nodes.cluster.node(BEHIND)?.number("keys")?;
     ensure!(keys < KEYS, "the sync ended before the interruption");
     run.note(format!("interrupted with {keys} keys applied"));
     if interruption == Absence::Stopped {
         nodes.await_on_disk()?;
         nodes.kill(BEHIND);
         nodes.spawn(&[BEHIND])?;
-        let loaded = nodes.node(BEHIND)?.number("keys")?;
+        let loaded = nodes.cluster.node(BEHIND)?.number("keys")?;
         let figure = format!("{loaded} keys loaded from the data file");
         run.check(loaded >= keys, figure);
     }
-    nodes.set_rate(BEHIND, None);
+    nodes.cluster.set_rate(BEHIND, None);
     nodes.set_isolated(BEHIND, false);
     run.note(format!("equal after {:.1?}", nodes.await_equal()?));
     check_none_lost(run, &mut nodes, "user:", KEYS)
@@ -235,19 +235,19 @@ pub(super) fn growth(run: &Run) -> Result<()> {
     // A collected tombstone forces a reconciliation, during which a new node stays empty.
     Load::set_and_delete(nodes.client(0)?).send_all(0..1)?;
     nodes.await_equal()?;
-    for at in nodes.alive() {
+    for at in nodes.cluster.alive() {
         wait_until("the tombstone is collected", || {
-            Ok(nodes.node(at)?.number("records")? == 0)
+            Ok(nodes.cluster.node(at)?.number("records")? == 0)
         })?;
         NEW.into_iter()
-            .for_each(|new| nodes.set_link_rate(at, new, Some(RATE)));
+            .for_each(|new| nodes.cluster.set_link_rate(at, new, Some(RATE)));
     }
     nodes.setup.nodes += NEW.len();
     nodes.spawn(&NEW)?;
     let mut loading = NEW.to_vec();
     let took = wait_until("the new nodes are ready", || {
         for at in std::mem::take(&mut loading) {
-            let mut client = Client::connect(nodes.node(at)?.redis()?)?;
+            let mut client = Client::connect(nodes.cluster.node(at)?.redis()?)?;
             let is_caught_up = nodes.status(at)?.is_caught_up();
             if !is_caught_up && client.ask("EXISTS k")?.starts_with("-LOADING") {
                 loading.push(at);

@@ -1,12 +1,12 @@
 //! Memory cgroups (v1 or v2), so that the kernel kills a node as it would in a container.
 
+use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use anyhow::{Context, Result};
-use dd_testkit::process::node_command;
 
 use super::LIMIT;
 
@@ -28,7 +28,8 @@ impl Hierarchy {
         let hierarchy = Self::v1(&groups).or_else(|| Self::v2(&groups));
         let hierarchy = hierarchy.context("no memory controller is available")?;
         let trial = hierarchy.create(LIMIT)?;
-        let output = trial.command(Path::new("true")).output()?;
+        let [shell, arguments @ ..] = trial.wrapper();
+        let output = Command::new(shell).args(arguments).arg("true").output()?;
         let entered = output.status.success().then_some(hierarchy);
         entered.context("this user may not move processes between cgroups")
     }
@@ -99,13 +100,12 @@ impl Cgroup {
         fs::write(&file, value.to_string()).with_context(|| format!("writing {}", file.display()))
     }
 
-    /// Returns a command that enters the cgroup before it runs `program`, because a node reads its
-    /// memory limit at startup.
-    pub(super) fn command(&self, program: &Path) -> Command {
-        let mut shell = node_command("sh");
-        shell.args(["-c", r#"echo $$ > "$0" && exec "$@""#]);
-        shell.arg(self.0.join("cgroup.procs")).arg(program);
-        shell
+    /// Returns a command that enters the cgroup and then runs its further arguments, because a node
+    /// reads its memory limit at startup.
+    pub(super) fn wrapper(&self) -> [OsString; 4] {
+        let script = r#"echo $$ > "$0" && exec "$@""#;
+        let processes = self.0.join("cgroup.procs");
+        ["sh".into(), "-c".into(), script.into(), processes.into()]
     }
 }
 

@@ -1,13 +1,13 @@
 //! Scenarios with keys that expire or are evicted, while members are down, isolated or have a wrong
 //! clock.
 
-use std::fs;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
+use xtask::cluster::{info, shifted_clock};
 
-use super::load::{Load, info, missing};
+use super::load::{Load, missing};
 use super::nodes::{Nodes, Setup};
 use super::probes::{await_writable, check_none_lost, ensure_full, unaffected};
 use super::{MB, Run};
@@ -30,7 +30,7 @@ pub(super) fn churn(run: &Run, size: usize, count: usize) -> Result<()> {
     let mut load = Load::set(nodes.client(0)?, "k", size, "EX 10");
     load.write_paced(rate, Duration::from_secs(10))?.check(run);
     nodes.kill(last);
-    let survivors = nodes.alive();
+    let survivors = nodes.cluster.alive();
     let written = unaffected(run, &mut nodes, &survivors, |_| {
         load.write_paced(rate, Duration::from_secs(50))
     })?;
@@ -76,11 +76,7 @@ pub(super) fn full_store(run: &Run) -> Result<()> {
 /// with its clock so far ahead that all keys appear expired.
 pub(super) fn wrong_clock(run: &Run) -> Result<()> {
     const SESSIONS: u64 = 150_000;
-    let folders = fs::read_dir("/usr/lib")?.flatten();
-    let mut libraries = folders.map(|folder| folder.path().join("faketime/libfaketime.so.1"));
-    let library = libraries.find(|library| library.exists());
-    let library = library.context("libfaketime is required: `apt-get install faketime`")?;
-
+    let clock = shifted_clock("+2d")?;
     let mut nodes = Nodes::start(
         run,
         Setup {
@@ -94,18 +90,14 @@ pub(super) fn wrong_clock(run: &Run) -> Result<()> {
     run.note(format!("limit: {} MB", nodes.setup.limit / MB));
     nodes.stop_all()?;
 
-    nodes.setup.variables = vec![
-        ("LD_PRELOAD", library.display().to_string()),
-        ("FAKETIME", "+2d".to_owned()),
-        ("FAKETIME_DONT_FAKE_MONOTONIC", "1".to_owned()),
-    ];
+    nodes.cluster.settings.variables = clock;
     nodes.spawn(&[2])?;
     let hidden = missing(nodes.client(2)?, "session", 1)?;
     ensure!(hidden == 1, "the wrong clock had no effect");
     sleep(TIME_TO_ERR);
-    nodes.setup.variables.clear();
+    nodes.cluster.settings.variables.clear();
     nodes.spawn(&[0, 1])?;
-    nodes.await_connected()?;
+    nodes.cluster.await_connected()?;
     sleep(TIME_TO_ERR);
     nodes.kill(2);
     nodes.spawn(&[2])?;
@@ -159,7 +151,7 @@ pub(super) fn eviction(run: &Run, is_one_down: bool) -> Result<()> {
         nodes.kill(2);
     }
     let mut load = Load::set(nodes.client(0)?, "c:", 2000, "EX 3600");
-    let alive = nodes.alive();
+    let alive = nodes.cluster.alive();
     let written = unaffected(run, &mut nodes, &alive, |_| {
         load.write_paced(5000, Duration::from_secs(30))
     })?;

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use dd_testkit::redis::{Client, request};
+use xtask::cluster::info;
 
 use super::{LIMIT, MB, Run};
 
@@ -326,16 +327,4 @@ pub(super) fn alongside<B: Send, T>(
 /// Returns how many of the first `count` keys under `prefix` don't exist.
 pub(super) fn missing(client: Client, prefix: &str, count: u64) -> Result<u64> {
     Load::new(client, &format!("EXISTS {prefix}#")).send_all(0..count)
-}
-
-/// Returns the numeric field `name` in `section` of `INFO`.
-pub(super) fn info(client: &mut Client, section: &str, name: &str) -> Result<u64> {
-    let reply = client
-        .ask(&format!("INFO {section}"))
-        .context("asking for INFO")?;
-    let mut lines = reply.split("\\r\\n");
-    let value = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-    Ok(value
-        .with_context(|| format!("no {name} in {reply}"))?
-        .parse()?)
 }

@@ -99,7 +99,7 @@ pub(super) fn large_values(run: &Run, sides: Sides, storage: Storage, kill: Kill
 fn heal_and_kill(run: &Run, nodes: &mut Nodes<'_>, kill: Kill) -> Result<()> {
     let half = nodes.status(CUT_OFF)?.number("/memory_in_use_bytes")? / 2;
     let before = [nodes.received(0)?, nodes.received(1)?];
-    nodes.set_rate(CUT_OFF, Some(INTERRUPTIBLE_RATE));
+    nodes.cluster.set_rate(CUT_OFF, Some(INTERRUPTIBLE_RATE));
     nodes.set_isolated(CUT_OFF, false);
     let mut receiver = 0;
     wait_until("half of the cache is transferred", || {
@@ -112,7 +112,7 @@ fn heal_and_kill(run: &Run, nodes: &mut Nodes<'_>, kill: Kill) -> Result<()> {
     };
     nodes.kill(victim);
     run.note(format!("killed {} after {} MB", NAMES[victim], half / MB));
-    nodes.set_rate(CUT_OFF, None);
+    nodes.cluster.set_rate(CUT_OFF, None);
     nodes.spawn(&[victim])
 }
 
@@ -188,7 +188,7 @@ pub(super) fn over_the_limit(run: &Run) -> Result<()> {
         "merged to {} MB in {took:.1?}",
         shared.data()? / MB
     ));
-    for at in nodes.alive() {
+    for at in nodes.cluster.alive() {
         let reply = nodes.client(at)?.ask(PROBE)?;
         ensure!(reply.starts_with("-OOM"), "a full store replied {reply}");
     }

@@ -1,8 +1,7 @@
 //! Samples the status of a node, to notice a reset and to leave a record for diagnosing failures.
 
 use std::fs::{self, File};
-use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,11 +10,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
 use serde_json::Value;
+use xtask::cluster::fetch_json;
 
 use super::MB;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Appends `event` to the timeline in the directory `logs`, with the time of day in UTC as in the
 /// nodes' own logs.
@@ -118,7 +117,7 @@ impl Monitor {
         // Hold the lock during the request, so that statuses are compared in order.
         let first = self.caught_up_as.lock();
         let mut first = first.unwrap_or_else(PoisonError::into_inner);
-        let status = self.fetch();
+        let status = fetch_json(&self.page, "/status.json").map(Status);
         let status = status.with_context(|| format!("fetching the status of {}", self.name))?;
         let current = status.is_caught_up().then(|| status.0["replica"].clone());
         if first.is_none() {
@@ -127,19 +126,6 @@ impl Monitor {
             self.was_reset.store(true, Ordering::Relaxed);
         }
         Ok(status)
-    }
-
-    fn fetch(&self) -> Result<Status> {
-        let host = &self.page;
-        let mut stream = TcpStream::connect(host)?;
-        stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
-        let request =
-            format!("GET /status.json HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
-        stream.write_all(request.as_bytes())?;
-        let mut response = String::new();
-        stream.read_to_string(&mut response)?;
-        let (_, body) = response.split_once("\r\n\r\n").context("no HTTP body")?;
-        Ok(Status(serde_json::from_str(body)?))
     }
 
     fn sample(&self) -> Result<()> {

@@ -7,10 +7,10 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use dd_testkit::process::{Process, signal};
+use dd_testkit::process::Process;
 use dd_testkit::redis::Client;
+use xtask::cluster::info;
 
-use super::load::info;
 use super::nodes::{Nodes, Setup};
 use super::{MB, Run};
 
@@ -46,7 +46,7 @@ struct Benchmark {
 impl Benchmark {
     fn start(nodes: &mut Nodes<'_>) -> Result<Self> {
         let client = nodes.client(0)?;
-        let address: SocketAddr = nodes.node(0)?.redis()?.parse()?;
+        let address: SocketAddr = nodes.cluster.node(0)?.redis()?.parse()?;
         let mut command = Command::new("redis-benchmark");
         command.args(["-h", &address.ip().to_string()]);
         command.args(["-p", &address.port().to_string()]);
@@ -78,9 +78,9 @@ fn measure(nodes: &mut Nodes<'_>) -> Result<Measured> {
     let (mut written, mut max_lag) = (Vec::new(), Duration::ZERO);
     while benchmark.began.elapsed() < DURATION {
         sleep(SAMPLE_INTERVAL);
-        written.push((nodes.node(0)?.number("events")?, Instant::now()));
+        written.push((nodes.cluster.node(0)?.number("events")?, Instant::now()));
         for peer in [1, 2] {
-            let received = nodes.node(peer)?.number("events")?;
+            let received = nodes.cluster.node(peer)?.number("events")?;
             if let Some((_, at)) = written.iter().find(|(events, _)| *events > received) {
                 max_lag = max_lag.max(at.elapsed());
             }
@@ -126,7 +126,7 @@ pub(super) fn stopped_peer(run: &Run) -> Result<()> {
     with_killed.client(0)?;
     with_stopped.client(0)?;
     with_killed.kill(2);
-    signal(with_stopped.node(2)?.process.child.id(), "STOP")?;
+    with_stopped.cluster.node(2)?.signal("STOP")?;
     let killed = Benchmark::start(&mut with_killed)?;
     let stopped = Benchmark::start(&mut with_stopped)?;
     sleep(DURATION);

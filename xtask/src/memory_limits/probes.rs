@@ -67,7 +67,7 @@ fn probe(mut client: Client, signal: &Receiver<()>) -> Result<Duration> {
 /// Waits until every running node accepts a write, and returns how long that took.
 pub(super) fn await_writable(nodes: &mut Nodes<'_>) -> Result<Duration> {
     let began = Instant::now();
-    for at in nodes.alive() {
+    for at in nodes.cluster.alive() {
         let mut client = nodes.client(at)?;
         wait_until("writes resume", || Ok(client.ask(PROBE)? == "+OK"))?;
     }
@@ -89,7 +89,7 @@ pub(super) fn check_none_lost(
     count: u64,
 ) -> Result<()> {
     let mut lost = 0;
-    for at in nodes.alive() {
+    for at in nodes.cluster.alive() {
         lost = lost.max(missing(nodes.client(at)?, prefix, count)?);
     }
     run.check(lost == 0, format!("{lost} of {count} {prefix}* lost"));

@@ -5,7 +5,6 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use dd_testkit::process::signal;
 
 use super::cache::{self, EVICT};
 use super::faulty_disk::DiskFault;
@@ -55,14 +54,14 @@ impl Fault {
         nodes.record("the fault begins");
         match self {
             Self::Dead => nodes.kill(SICK),
-            Self::Paused => signal(nodes.node(SICK)?.process.child.id(), "STOP")?,
+            Self::Paused => nodes.cluster.node(SICK)?.signal("STOP")?,
             Self::Loading => {
                 nodes.kill(SICK);
-                fs::remove_dir_all(nodes.data(SICK))?;
-                nodes.set_rate(SICK, Some(LOADING_RATE));
+                fs::remove_dir_all(nodes.cluster.data(SICK))?;
+                nodes.cluster.set_rate(SICK, Some(LOADING_RATE));
                 nodes.spawn(&[SICK])?;
             }
-            Self::SlowLink => nodes.set_rate(SICK, Some(SLOW_LINK_RATE)),
+            Self::SlowLink => nodes.cluster.set_rate(SICK, Some(SLOW_LINK_RATE)),
             Self::Disk(fault) => nodes.faulty_disk()?.set(fault, true)?,
         }
         Ok(())
@@ -96,8 +95,8 @@ impl Fault {
         nodes.record("the fault ends");
         match self {
             Self::Dead => nodes.spawn(&[SICK])?,
-            Self::Paused => signal(nodes.node(SICK)?.process.child.id(), "CONT")?,
-            Self::Loading | Self::SlowLink => nodes.set_rate(SICK, None),
+            Self::Paused => nodes.cluster.node(SICK)?.signal("CONT")?,
+            Self::Loading | Self::SlowLink => nodes.cluster.set_rate(SICK, None),
             Self::Disk(fault) => nodes.faulty_disk()?.set(fault, false)?,
         }
         Ok(())
@@ -244,7 +243,12 @@ pub(super) fn returns_to_overwrites(run: &Run, has_notifications: bool) -> Resul
     const MAX_CATCH_UP_TIME: Duration = Duration::from_secs(20);
     let mut nodes = Fault::Paused.cluster(run)?;
     let mut subscribers = Vec::new();
-    for at in nodes.alive().into_iter().filter(|_| has_notifications) {
+    for at in nodes
+        .cluster
+        .alive()
+        .into_iter()
+        .filter(|_| has_notifications)
+    {
         let mut client = nodes.client(at)?;
         let reply = client.ask("CONFIG SET notify-keyspace-events Ex")?;
         ensure!(reply == "+OK", "enabling notifications: {reply}");
@@ -308,7 +312,7 @@ pub(super) fn shaped_link(run: &Run) -> Result<()> {
     nodes.await_equal()?;
     let mut load = Load::set(nodes.client(0)?, "user:", 1000, "").scattered_below(KEYS);
     let mut sessions = Load::new(nodes.client(0)?, "SET session:# 1;WAIT 1 2000");
-    shaper.limit(nodes.port(SICK), LINK_RATE)?;
+    shaper.limit(nodes.cluster.listen[SICK].port(), LINK_RATE)?;
     let (written, count) = alongside(
         |is_done| load.write_paced_until(KEYS_PER_SECOND, |_| is_done()),
         || confirm_sessions(run, &mut sessions, TIME),

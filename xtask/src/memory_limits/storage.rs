@@ -7,7 +7,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use dd_testkit::process::{Process, signal};
+use dd_testkit::process::Process;
 
 use super::load::{Load, missing};
 use super::nodes::{Nodes, Setup, wait_until};
@@ -183,15 +183,15 @@ pub(super) fn stalled_peer(run: &Run) -> Result<()> {
     ];
     loads[0].fill_to(90 * MB)?;
     nodes.await_equal()?;
-    let (keys, stopped) = (loads[0].next, nodes.node(2)?.process.child.id());
-    signal(stopped, "STOP")?;
+    let keys = loads[0].next;
+    nodes.cluster.node(2)?.signal("STOP")?;
     // A node may reject its own clients, but it must survive the writes of the other one.
     let mut rejected = 0;
     for turn in [0, 1, 0] {
         rejected += loads[turn].send(0..keys)?.errors;
     }
     run.note(format!("{rejected} of {} writes were rejected", 3 * keys));
-    signal(stopped, "CONT")?;
+    nodes.cluster.node(2)?.signal("CONT")?;
     // The new values don't fit next to the old ones, so the third node needs a restart.
     wait_until("cannot_catch_up is reported", || {
         Ok(nodes.status(2)?.problems().contains(&"cannot_catch_up"))
@@ -231,13 +231,13 @@ pub(super) fn replace_node(run: &Run) -> Result<()> {
     nodes.await_equal()?;
     // Wait until the tombstone is collected, which forces the new node to use a reconciliation
     // instead of a plain sync.
-    for at in nodes.alive() {
+    for at in nodes.cluster.alive() {
         wait_until("the tombstone is collected", || {
-            Ok(nodes.node(at)?.number("records")? == 0)
+            Ok(nodes.cluster.node(at)?.number("records")? == 0)
         })?;
     }
     nodes.kill(2);
-    fs::remove_dir_all(nodes.data(2))?;
+    fs::remove_dir_all(nodes.cluster.data(2))?;
     let began = Instant::now();
     nodes.spawn(&[2])?;
     nodes.await_equal()?;

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use dd_testkit::redis::Client;
 use xtask::cluster::{POLL_INTERVAL, clipped};
 
-use super::ledger::{Kind, Ledger, Write};
+use super::workload::{Kind, Workload, Write};
 
 /// A ready node that takes longer than this for one write counts as not answering.
 const MAX_REPLY_TIME: Duration = Duration::from_secs(10);
@@ -53,7 +53,7 @@ pub(super) struct Tally {
 impl Load {
     /// Writes to `node` until the step is done. Fails if the node gives a wrong answer, or refuses
     /// a command while it is ready.
-    pub(super) fn run(&self, ledger: &mut Ledger, node: &Ready) -> Result<Tally> {
+    pub(super) fn run(&self, workload: &mut Workload, node: &Ready) -> Result<Tally> {
         let (mut tally, mut unconfirmed) = (Tally::default(), None);
         loop {
             // Read this first: once the step is done, the node is ready unless the step failed.
@@ -62,10 +62,10 @@ impl Load {
                 let mut client =
                     Client::connect(&address).context("a ready node is unreachable")?;
                 if let Some(write) = unconfirmed.take() {
-                    ledger.resolve(write, &mut client)?;
+                    workload.resolve(write, &mut client)?;
                 }
                 let is_ready = || node.get().as_ref() == Some(&address);
-                unconfirmed = self.write(ledger, &mut client, is_ready, &mut tally)?;
+                unconfirmed = self.write(workload, &mut client, is_ready, &mut tally)?;
             }
             if is_done {
                 return Ok(tally);
@@ -77,15 +77,15 @@ impl Load {
     /// Writes until the step is done or the node stops. Returns a write whose outcome is unknown.
     fn write(
         &self,
-        ledger: &mut Ledger,
+        workload: &mut Workload,
         client: &mut Client,
         is_ready: impl Fn() -> bool,
         tally: &mut Tally,
     ) -> Result<Option<Write>> {
         while !self.is_done.load(Ordering::SeqCst) {
             let write = match self.fills_cache && tally.writes.is_multiple_of(2) {
-                true => ledger.new_cache_entry(),
-                false => ledger.next_write(),
+                true => workload.new_cache_entry(),
+                false => workload.next_write(),
             };
             // Reading the key first shows whether a node that has just become ready has it.
             let key = write.effect.as_ref().map(|(key, _)| *key);
@@ -104,9 +104,9 @@ impl Load {
                 "a ready node took {took:?} to answer"
             );
             if let Some(key) = key {
-                ledger.check(key, &replies[0])?;
+                workload.check(key, &replies[0])?;
             }
-            ledger.confirm(write);
+            workload.confirm(write);
             tally.writes += 1;
             tally.slowest = tally.slowest.max(took);
             sleep(self.interval.saturating_sub(took));

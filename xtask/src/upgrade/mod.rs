@@ -5,10 +5,9 @@
 //! clients wrote. The clients then move on to the next node, so that each version overwrites and
 //! deletes what the other one wrote.
 
-mod ledger;
 mod load;
-mod nodes;
 mod release;
+mod workload;
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,14 +17,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::{Args, ValueEnum};
 use xtask::cargo::{Profile, build};
-use xtask::cluster::{NODES, Transcript};
+use xtask::cluster::{Cluster, NODES, Settings, info};
 
-use ledger::{CACHE_PREFIX, Kind, Ledger, SHARED_COUNTER, SHORT_TTL_MS, Write};
 use load::{Load, Ready, Tally, send};
-use nodes::Nodes;
+use workload::{CACHE_PREFIX, Kind, SHARED_COUNTER, SHORT_TTL_MS, Workload, Write};
 
-/// Version 0.1.0, the latest that clusters are known to run.
-const LAST_RELEASE: &str = "8c66413a";
+/// Version 0.1.1, the latest that clusters are known to run.
+const LAST_RELEASE: &str = "5f47ab64";
 const MB: u64 = 1_000_000;
 /// How long the clients write before a node stops, and again after it is ready.
 const LOAD_TIME: Duration = Duration::from_secs(1);
@@ -33,8 +31,6 @@ const LOAD_TIME: Duration = Duration::from_secs(1);
 const EXPIRY_TIME: Duration = Duration::from_millis(SHORT_TTL_MS + 500);
 /// Number of keys that are written between two checks of how full the store is.
 const FILL_BATCH: usize = 50;
-/// Number of lines of the nodes' output that are printed after a failure.
-const PRINTED_LINES: usize = 40;
 
 /// Upgrade three nodes from an earlier commit one at a time under load, and roll them back
 ///
@@ -109,31 +105,40 @@ impl Upgrade {
             None => release::dd_node(&self.commit, profile)?,
         };
         let new = build("dd-node", profile)?;
-        let transcript = Transcript::default();
-        self.up_and_down(&old, &new, transcript.clone())
-            .inspect_err(|_| {
-                let lines = transcript.lines();
-                for line in &lines[lines.len().saturating_sub(PRINTED_LINES)..] {
-                    eprintln!("| {line}");
-                }
-            })
+        let mut cluster = Cluster::prepare(Settings {
+            program: Some(old.clone()),
+            options: self.options(),
+            size: Some(NODES.len()),
+            secret: Some("upgrade"),
+            disks: true,
+            redis: true,
+            relays: false,
+            fast_probes: false,
+            ..Settings::default()
+        })?;
+        self.up_and_down(&mut cluster, &old, &new)
+            .inspect_err(|_| cluster.settings.transcript.print())
     }
 
-    fn up_and_down(&self, old: &Path, new: &Path, transcript: Transcript) -> Result<()> {
-        let mut nodes = Nodes::start(old, self.options(), transcript)?;
-        let mut ledgers = Vec::from_iter((0..NODES.len()).map(|n| Ledger::new(n, self.seed)));
-        self.fill(&mut nodes, &mut ledgers)
+    fn up_and_down(&self, cluster: &mut Cluster, old: &Path, new: &Path) -> Result<()> {
+        cluster.spawn_all()?;
+        for at in cluster.all() {
+            cluster.ready_client(at)?;
+        }
+        let mut workloads = Vec::from_iter((0..NODES.len()).map(|n| Workload::new(n, self.seed)));
+        self.fill(cluster, &mut workloads)
             .context("filling the store")?;
         for (verb, program) in [("upgrade", new), ("roll back", old)] {
+            cluster.settings.program = Some(program.to_owned());
             for (at, name) in NODES.iter().enumerate() {
-                let step = self.step(&mut nodes, &mut ledgers, at, program);
+                let step = self.step(cluster, &mut workloads, at);
                 let summary = step.with_context(|| format!("{verb} {name}"))?;
                 println!("{verb} {name}: {summary}");
                 // This direction gives every client a turn on a node that restarts.
-                ledgers.rotate_left(1);
+                workloads.rotate_left(1);
             }
         }
-        (0..NODES.len()).try_for_each(|at| nodes.stop(at))?;
+        (0..NODES.len()).try_for_each(|at| cluster.terminate(at))?;
         println!("The upgrade and the rollback passed.");
         Ok(())
     }
@@ -147,53 +152,49 @@ impl Upgrade {
         }
     }
 
-    fn fill(&self, nodes: &mut Nodes, ledgers: &mut [Ledger]) -> Result<()> {
-        let mut fill_to = |percent: u64, next: fn(&mut Ledger) -> Write| -> Result<()> {
-            let mut client = nodes.client(0)?;
+    fn fill(&self, cluster: &mut Cluster, workloads: &mut [Workload]) -> Result<()> {
+        let mut fill_to = |percent: u64, next: fn(&mut Workload) -> Write| -> Result<()> {
+            let mut client = cluster.node(0)?.client()?;
             // An evicting node may never be seen above the threshold, so also stop once it evicts.
-            while nodes.info(0, "used_memory")? < self.max_memory * MB * percent / 100
-                && nodes.info(0, "evicted_keys")? == 0
+            while info(&mut client, "memory", "used_memory")? < self.max_memory * MB * percent / 100
+                && info(&mut client, "stats", "evicted_keys")? == 0
             {
                 for n in 0..FILL_BATCH {
-                    let ledger = &mut ledgers[n % NODES.len()];
-                    let write = next(ledger);
+                    let workload = &mut workloads[n % NODES.len()];
+                    let write = next(workload);
                     send(&mut client, &write.commands)?;
-                    ledger.confirm(write);
+                    workload.confirm(write);
                 }
             }
             Ok(())
         };
         match self.store {
             Store::Small => {}
-            Store::HalfFull => fill_to(50, Ledger::new_session)?,
+            Store::HalfFull => fill_to(50, Workload::new_session)?,
             Store::FullCache => {
-                fill_to(25, Ledger::new_session)?;
-                fill_to(90, Ledger::new_cache_entry)?;
+                fill_to(25, Workload::new_session)?;
+                fill_to(90, Workload::new_cache_entry)?;
             }
         }
-        nodes.await_converged()
+        cluster.await_converged(&cluster.all())
     }
 
-    /// Restarts node `at` with `program` under load, and checks the result. Returns a summary.
-    fn step(
-        &self,
-        nodes: &mut Nodes,
-        ledgers: &mut [Ledger],
-        at: usize,
-        program: &Path,
-    ) -> Result<String> {
+    /// Restarts node `at` under load, and checks the result. Returns a summary.
+    fn step(&self, cluster: &mut Cluster, workloads: &mut [Workload], at: usize) -> Result<String> {
         let load = Load {
             interval: Duration::from_secs(1) / self.rate,
             fills_cache: self.store == Store::FullCache,
             is_done: AtomicBool::new(false),
         };
-        let ready = (0..NODES.len()).map(|at| nodes.address(at).map(Ready::new));
+        let ready = cluster
+            .nodes()
+            .map(|node| Ok(Ready::new(node.redis()?.to_owned())));
         let ready = ready.collect::<Result<Vec<_>>>()?;
         let (restart, tallies) = scope(|scope| {
-            let clients = ledgers.iter_mut().zip(&ready);
-            let clients = clients.map(|(ledger, node)| scope.spawn(|| load.run(ledger, node)));
+            let clients = workloads.iter_mut().zip(&ready);
+            let clients = clients.map(|(workload, node)| scope.spawn(|| load.run(workload, node)));
             let clients: Vec<_> = clients.collect();
-            let restart = self.restart(nodes, at, program, &ready[at]);
+            let restart = self.restart(cluster, at, &ready[at]);
             load.is_done.store(true, Ordering::SeqCst);
             let tallies = clients.into_iter().zip(NODES).map(|(client, name)| {
                 let tally = client.join().map_err(|_| anyhow!("panicked"));
@@ -209,11 +210,12 @@ impl Upgrade {
             tallies.iter().all(|tally| tally.writes > 0),
             "a client wrote nothing"
         );
-        self.tamper(nodes, &ledgers[0])?;
+        self.tamper(cluster, &workloads[0])?;
         sleep(EXPIRY_TIME);
-        nodes.await_converged()?;
+        cluster.await_connected()?;
+        cluster.await_converged(&cluster.all())?;
         for (at, name) in NODES.iter().enumerate() {
-            self.check(nodes, at, ledgers)
+            self.check(cluster, at, workloads)
                 .with_context(|| format!("on {name}"))?;
         }
         Ok(format!(
@@ -224,50 +226,45 @@ impl Upgrade {
                 .map(|tally| tally.slowest)
                 .max()
                 .unwrap_or_default(),
-            ledgers
+            workloads
                 .iter()
-                .map(|ledger| ledger.keys.len())
+                .map(|workload| workload.ledger.keys().count())
                 .sum::<usize>(),
-            nodes.info(at, "used_memory")? / MB,
+            info(&mut cluster.node(at)?.client()?, "memory", "used_memory")? / MB,
         ))
     }
 
     /// Restarts node `at`, and returns how long it took from its start until it was ready.
-    fn restart(
-        &self,
-        nodes: &mut Nodes,
-        at: usize,
-        program: &Path,
-        ready: &Ready,
-    ) -> Result<Duration> {
+    fn restart(&self, cluster: &mut Cluster, at: usize, ready: &Ready) -> Result<Duration> {
         sleep(LOAD_TIME);
         ready.set(None);
-        nodes.stop(at)?;
+        cluster.terminate(at)?;
         sleep(Duration::from_secs(self.down));
         match self.broken {
             Some(Promise::Availability) => {
-                let mut peer = nodes.client((at + 1) % NODES.len())?;
+                let mut peer = cluster.node((at + 1) % NODES.len())?.client()?;
                 send(&mut peer, &[format!("SETRANGE filler {} x", 2 * MB)])?;
-                nodes.options = vec![format!("--max-memory={MB}")];
+                cluster.settings.options = vec![format!("--max-memory={MB}")];
             }
-            Some(Promise::Convergence) => nodes.secret = "wrong",
+            Some(Promise::Convergence) => cluster.settings.secret = Some("wrong"),
             _ => {}
         }
         let began = Instant::now();
-        nodes.begin(at, program)?;
-        ready.set(Some(nodes.await_ready(at)?));
+        cluster.spawn(at)?;
+        cluster.ready_client(at)?;
+        ready.set(Some(cluster.node(at)?.redis()?.to_owned()));
         let took = began.elapsed();
         sleep(LOAD_TIME);
         Ok(took)
     }
 
     /// Checks that node `at` holds exactly what the clients wrote.
-    fn check(&self, nodes: &mut Nodes, at: usize, ledgers: &[Ledger]) -> Result<()> {
-        let mut client = nodes.client(at)?;
-        ledgers
+    fn check(&self, cluster: &mut Cluster, at: usize, workloads: &[Workload]) -> Result<()> {
+        let mut client = cluster.node(at)?.client()?;
+        workloads
             .iter()
-            .try_for_each(|ledger| ledger.check_all(&mut client))?;
-        let expected: u64 = ledgers.iter().map(Ledger::counted).sum();
+            .try_for_each(|workload| workload.check_all(&mut client))?;
+        let expected: u64 = workloads.iter().map(Workload::counted).sum();
         let found = client.ask(&format!("GET {SHARED_COUNTER}"))?;
         ensure!(
             found == format!("\"{expected}\""),
@@ -275,7 +272,8 @@ impl Upgrade {
         );
         if self.store == Store::FullCache {
             // Eviction starts at 90 %, so a store that is much emptier has dropped too much.
-            let percent = nodes.info(at, "used_memory")? * 100 / (self.max_memory * MB);
+            let percent =
+                info(&mut client, "memory", "used_memory")? * 100 / (self.max_memory * MB);
             ensure!(
                 percent >= 70,
                 "the cache is lost: the store is only {percent} % full"
@@ -285,13 +283,13 @@ impl Upgrade {
     }
 
     /// Changes a key behind the clients' backs, if `--break` asks for it.
-    fn tamper(&self, nodes: &mut Nodes, ledger: &Ledger) -> Result<()> {
+    fn tamper(&self, cluster: &mut Cluster, workload: &Workload) -> Result<()> {
         let session = |is_deleted: bool| {
-            let mut keys = ledger.keys.iter();
-            let found = keys
-                .find(|(key, items)| key.kind == Kind::Session && items.is_empty() == is_deleted);
-            found
-                .map(|(key, _)| key)
+            let ledger = &workload.ledger;
+            ledger
+                .keys()
+                .filter(|key| key.kind == Kind::Session)
+                .find(|key| ledger.confirmed(*key).is_empty() == is_deleted)
                 .context("no suitable key: raise --rate")
         };
         let command = match self.broken {
@@ -301,6 +299,6 @@ impl Upgrade {
             Some(Promise::Ttls) => format!("PERSIST {}", session(false)?),
             Some(Promise::Availability | Promise::Convergence) | None => return Ok(()),
         };
-        send(&mut nodes.client(0)?, &[command]).map(drop)
+        send(&mut cluster.node(0)?.client()?, &[command]).map(drop)
     }
 }

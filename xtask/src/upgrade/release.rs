@@ -27,17 +27,27 @@ pub(super) fn dd_node(revision: &str, profile: Profile) -> Result<PathBuf> {
             .args(["archive", &commit, "--output"])
             .arg(&archive),
     )?;
+    // `-m` dates the files now. Otherwise cargo could take the crates of another commit as fresh.
     output(
         Command::new("tar")
-            .arg("-xf")
+            .arg("-xmf")
             .arg(&archive)
             .arg("-C")
             .arg(source),
     )?;
     let mut build = profile.cargo(&["build", "--quiet", "--locked", "--bin", "dd-node"]);
-    build.current_dir(source).env_remove(cargo::WRAPPER);
-    // In a shared target directory, this build would replace the current `dd-node`.
+    build.current_dir(source).env("CARGO_INCREMENTAL", "0");
+    // Share the compiled dependencies, but not the directory that holds the current `dd-node`.
+    let metadata = cargo::metadata()?;
+    let shared = metadata["build_directory"].as_str();
+    build.env(
+        "CARGO_BUILD_BUILD_DIR",
+        shared.context("cargo reported no build directory")?,
+    );
     build.env("CARGO_TARGET_DIR", source.join("target"));
+    // Cargo keeps a workspace's crates apart by their wrapper, not by the workspace's path. This
+    // wrapper does nothing, except to keep the old crates from replacing the current ones.
+    build.env(cargo::WRAPPER, "env");
     let built = cargo::artifacts(&mut build).with_context(|| format!("building {revision}"))?;
     let path = built.iter().rev().find_map(|of| of["executable"].as_str());
     let path = path.context("cargo did not report the path of dd-node")?;

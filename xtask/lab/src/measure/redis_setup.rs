@@ -7,10 +7,9 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use dd_testkit::free_address;
 use dd_testkit::redis::{Redis, request};
 use tempfile::TempDir;
-use xtask::cluster::{Addresses, NAMES, Node, Settings, make_certificates};
+use xtask::cluster::{Cluster, Settings};
 
 use super::redis_client::{ask, connect, start_program};
 
@@ -28,8 +27,8 @@ const MAX_IDLE_INTERVALS: usize = 100;
 pub(super) struct Setup {
     addresses: Vec<String>,
     redis: Vec<Redis>,
-    nodes: Vec<Node>,
-    _directory: TempDir,
+    cluster: Option<Cluster>,
+    _directory: Option<TempDir>,
 }
 
 /// The CPU time of each server thread in nanoseconds, keyed by the thread's directory in `/proc`.
@@ -62,8 +61,8 @@ impl Setup {
         Self {
             addresses: addresses.collect(),
             redis,
-            nodes: Vec::new(),
-            _directory: directory,
+            cluster: None,
+            _directory: Some(directory),
         }
         .settled()
     }
@@ -71,32 +70,20 @@ impl Setup {
     /// Starts `count` nodes of `program`. They connect directly, because a relay would take CPU
     /// time from them.
     pub(super) fn nodes(program: &Path, count: usize, settings: &Settings) -> Result<Self> {
-        let certs = make_certificates(&NAMES[..count])?;
-        let settings = Settings {
+        let mut cluster = Cluster::prepare(Settings {
+            nodes: count,
+            program: Some(program.to_owned()),
             redis: true,
-            disks: settings.disks,
-            options: settings.options.clone(),
-            ..Settings::default()
-        };
-        let (mut nodes, mut addresses, mut seeds) = (Vec::new(), Vec::new(), Vec::new());
-        for name in &NAMES[..count] {
-            let listen = free_address().context("finding a free port")?;
-            let own = Addresses {
-                listen,
-                advertise: listen,
-                seeds: seeds.clone(),
-            };
-            let mut node = Node::begin(program, name, certs.path(), &own, &settings)?;
-            node.await_serving()?;
-            addresses.push(node.redis()?.to_owned());
-            seeds.push(listen);
-            nodes.push(node);
-        }
+            relays: false,
+            ..settings.clone()
+        })?;
+        cluster.spawn_all()?;
+        let addresses = cluster.nodes().map(|node| node.redis().map(str::to_owned));
         Self {
-            addresses,
+            addresses: addresses.collect::<Result<_>>()?,
             redis: Vec::new(),
-            nodes,
-            _directory: certs,
+            cluster: Some(cluster),
+            _directory: None,
         }
         .settled()
     }
@@ -177,7 +164,11 @@ impl Setup {
 
     fn process_ids(&self) -> impl Iterator<Item = u32> {
         let redis = self.redis.iter().map(|server| &server.process);
-        let nodes = self.nodes.iter().map(|node| &node.process);
+        let nodes = self
+            .cluster
+            .iter()
+            .flat_map(Cluster::nodes)
+            .map(|node| &node.process);
         redis.chain(nodes).map(|process| process.child.id())
     }
 }

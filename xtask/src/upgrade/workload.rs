@@ -3,13 +3,14 @@
 //! No other client writes these keys, so the ledger knows their exact contents. Every value is a
 //! list of *items*, which start with `v` and sort in the order in which they were written.
 
-use std::collections::BTreeMap;
 use std::fmt;
 
 use anyhow::{Result, bail, ensure};
 use dd_testkit::Rng;
 use dd_testkit::redis::Client;
 use xtask::cluster::clipped;
+
+use crate::ledger::{Ledger, count};
 
 /// The counter that all clients add to.
 pub(super) const SHARED_COUNTER: &str = "total";
@@ -96,22 +97,21 @@ pub(super) struct Write {
     pub(super) effect: Option<(Key, Vec<String>)>,
 }
 
-pub(super) struct Ledger {
+pub(super) struct Workload {
     client: usize,
     rng: Rng,
-    /// The expected items of each key that was ever written. A deleted key has none.
-    pub(super) keys: BTreeMap<Key, Vec<String>>,
+    pub(super) ledger: Ledger<Key>,
     sessions: usize,
     /// Number of items written so far.
     written: u64,
 }
 
-impl Ledger {
+impl Workload {
     pub(super) fn new(client: usize, seed: u64) -> Self {
         Self {
             client,
             rng: Rng::new(seed ^ ((client as u64) << 32)),
-            keys: BTreeMap::new(),
+            ledger: Ledger::new(),
             sessions: KEYS_PER_KIND,
             written: 0,
         }
@@ -186,7 +186,7 @@ impl Ledger {
             // Tokens are only read once they have expired.
             Kind::Token => Vec::new(),
             Kind::Session | Kind::Text => vec![item],
-            _ => [self.items(key), &[item]].concat(),
+            _ => [self.ledger.confirmed(key), &[item]].concat(),
         };
         Write {
             commands: vec![command],
@@ -197,7 +197,7 @@ impl Ledger {
     /// Adds to `key` and the shared counter together, so that `key` shows whether both happened.
     fn increment(&mut self, key: Key) -> Write {
         let amount = self.rng.range(1, 9) as u64;
-        let total = count(self.items(key)) + amount;
+        let total = count(self.ledger.confirmed(key)) + amount;
         Write {
             commands: vec![
                 "MULTI".to_owned(),
@@ -210,7 +210,7 @@ impl Ledger {
     }
 
     fn remove_oldest(&self, key: Key) -> Option<Write> {
-        let (oldest, rest) = self.items(key).split_first()?;
+        let (oldest, rest) = self.ledger.confirmed(key).split_first()?;
         let command = match key.kind {
             Kind::Hash => format!("HDEL {key} {}", field(oldest)),
             Kind::Set => format!("SREM {key} {oldest}"),
@@ -225,56 +225,53 @@ impl Ledger {
         })
     }
 
-    fn items(&self, key: Key) -> &[String] {
-        self.keys.get(&key).map_or(&[], Vec::as_slice)
-    }
-
     /// Records that `write` has happened.
     pub(super) fn confirm(&mut self, write: Write) {
-        self.keys.extend(write.effect);
+        if let Some((key, items)) = write.effect {
+            self.ledger.settle(key, items);
+        }
     }
 
     /// Finds out whether `write`, which a stopping node did not confirm, has happened.
     pub(super) fn resolve(&mut self, write: Write, client: &mut Client) -> Result<()> {
-        if let Some((key, items)) = &write.effect
-            && key.items(&client.ask(&key.read())?)? == *items
+        if let Some((key, items)) = write.effect
+            && key.kind != Kind::Token
         {
-            self.confirm(write);
+            self.ledger.attempt(key, items);
+            let reply = client.ask(&key.read())?;
+            self.check(key, &reply)?;
+            self.ledger.settle(key, key.items(&reply)?);
         }
         Ok(())
     }
 
     /// Returns this client's share of the shared counter.
     pub(super) fn counted(&self) -> u64 {
-        let counters = self
-            .keys
-            .iter()
-            .filter(|(key, _)| key.kind == Kind::Counter);
-        counters.map(|(_, items)| count(items)).sum()
+        self.ledger
+            .keys()
+            .filter(|key| key.kind == Kind::Counter)
+            .map(|key| count(self.ledger.confirmed(key)))
+            .sum()
     }
 
     /// Checks the `reply` to a read of `key`.
     pub(super) fn check(&self, key: Key, reply: &str) -> Result<()> {
-        let (found, expected) = (key.items(reply)?, self.items(key));
-        let wrong = match key.kind {
-            _ if found == expected => return Ok(()),
-            Kind::Counter => "a counter is wrong",
-            _ if expected.iter().any(|item| !found.contains(item)) => "a confirmed write is lost",
-            _ if found.iter().any(|item| !expected.contains(item)) => "deleted data is back",
-            _ => "items are repeated or out of order",
+        let found = key.items(reply)?;
+        let Err(wrong) = self.ledger.check(key, &found) else {
+            return Ok(());
         };
         let show =
             |items: &[String]| clipped(&Vec::from_iter(items.iter().map(|i| field(i))).join(" "));
         bail!(
             "{wrong}: {key} holds [{}], not [{}]",
             show(&found),
-            show(expected)
+            show(self.ledger.confirmed(key))
         )
     }
 
     /// Checks the contents and the TTL of every key. All tokens must have expired.
     pub(super) fn check_all(&self, client: &mut Client) -> Result<()> {
-        for keys in Vec::from_iter(self.keys.keys().copied()).chunks(READ_BATCH) {
+        for keys in Vec::from_iter(self.ledger.keys()).chunks(READ_BATCH) {
             let reads = keys
                 .iter()
                 .map(|key| format!("{}\r\nTTL {key}\r\n", key.read()));
@@ -283,7 +280,7 @@ impl Ledger {
                 self.check(key, &client.reply()?)?;
                 let reply = client.reply()?;
                 let ttl = reply.strip_prefix(':').and_then(|ttl| ttl.parse().ok());
-                let expected = match (key.kind, self.items(key).is_empty()) {
+                let expected = match (key.kind, self.ledger.confirmed(key).is_empty()) {
                     // A stream still exists when it has been trimmed to nothing.
                     (Kind::Stream, true) => -2..=-1,
                     (_, true) => -2..=-2,
@@ -304,11 +301,4 @@ impl Ledger {
 /// Returns the part of `item` that identifies it.
 fn field(item: &str) -> &str {
     item.trim_end_matches('x')
-}
-
-fn count(items: &[String]) -> u64 {
-    items
-        .iter()
-        .filter_map(|item| item.parse::<u64>().ok())
-        .sum()
 }

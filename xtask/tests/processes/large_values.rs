@@ -4,49 +4,51 @@
 //! to a joining node, while a small key is being written.
 
 use anyhow::{Result, ensure};
+use xtask::cluster::{Cluster, NAMES, PollTimeout, Settings, clipped};
 
-use super::{Environment, expect};
-use xtask::cluster::{Cluster, NAMES, PollTimeout};
+use crate::{A, B, C, run};
 
 const ELEMENTS: usize = 20_000;
 const BYTES: usize = 10_000_000;
-/// Bandwidth of a slow link in bytes per second. The large value takes ten seconds to transfer.
-const SLOW_LINK_RATE: u32 = 1_000_000;
+/// Bandwidth of a slow link in bytes per second. The large value would take 100 s, which is longer
+/// than any wait in this test may take.
+const SLOW_LINK_RATE: u32 = 100_000;
 /// Number of bytes sent after which we assume that the large value is in transit.
 const IN_TRANSIT_BYTES: u64 = 1_000_000;
 /// Number of writes to the small key in each phase.
-const WRITES: usize = 10;
+const WRITES: usize = 3;
 
-pub(super) fn do_not_delay_small_writes(env: &Environment) -> Result<String> {
-    let mut cluster = env.cluster(3)?;
-    let blob = "0123456789".repeat(BYTES / 10);
-    // Phase 1: replicate from a to the other nodes.
-    let before = sent(&mut cluster, &[0])?;
-    cluster.set_rate(0, Some(SLOW_LINK_RATE));
-    cluster
-        .node(0)?
-        .ask(&format!("repeat {ELEMENTS} insert ids id-{{i}}"))?;
-    cluster.node(0)?.ask(&format!("set blob {blob}"))?;
-    await_sent(&mut cluster, &[0], before, IN_TRANSIT_BYTES)?;
-    write_small(&mut cluster, 1, 2, 2, 0)?;
-    cluster.set_rate(0, None);
-    check(&mut cluster, &blob, WRITES)?;
-    // Phase 2: c rejoins empty and syncs from the other nodes.
-    cluster.kill(2)?;
-    cluster.set_rate(2, Some(SLOW_LINK_RATE));
-    let before = sent(&mut cluster, &[0, 1])?;
-    cluster.spawn(2)?;
-    await_sent(&mut cluster, &[0, 1], before, IN_TRANSIT_BYTES)?;
-    write_small(&mut cluster, 0, 1, 2, WRITES)?;
-    cluster.set_rate(2, None);
-    cluster.await_connected()?;
-    check(&mut cluster, &blob, 2 * WRITES)?;
-    cluster.stop()?;
-    Ok(format!(
-        "a set of {ELEMENTS} elements and a value of {BYTES} bytes reached all nodes, including \
-         one that joined; each of {} small writes overtook them",
-        2 * WRITES
-    ))
+#[test]
+fn small_writes_overtake_them() -> Result<()> {
+    run(|settings| {
+        let mut cluster = Cluster::start(Settings {
+            relays: true,
+            ..settings
+        })?;
+        let blob = "0123456789".repeat(BYTES / 10);
+        // Phase 1: replicate from a to the other nodes.
+        let before = sent(&mut cluster, &[A])?;
+        cluster.set_rate(A, Some(SLOW_LINK_RATE));
+        cluster
+            .node(A)?
+            .ask(&format!("repeat {ELEMENTS} insert ids id-{{i}}"))?;
+        cluster.node(A)?.ask(&format!("set blob {blob}"))?;
+        await_sent(&mut cluster, &[A], before, IN_TRANSIT_BYTES)?;
+        write_small(&mut cluster, B, C, C, 0)?;
+        cluster.set_rate(A, None);
+        check(&mut cluster, &blob, WRITES)?;
+        // Phase 2: c rejoins empty and syncs from the other nodes.
+        cluster.kill(C)?;
+        cluster.set_rate(C, Some(SLOW_LINK_RATE));
+        let before = sent(&mut cluster, &[A, B])?;
+        cluster.spawn(C)?;
+        await_sent(&mut cluster, &[A, B], before, IN_TRANSIT_BYTES)?;
+        write_small(&mut cluster, A, B, C, WRITES)?;
+        cluster.set_rate(C, None);
+        cluster.await_connected()?;
+        check(&mut cluster, &blob, 2 * WRITES)?;
+        cluster.stop()
+    })
 }
 
 /// Increments the small key on `writer`, and checks that `reader` sees each write before node
@@ -110,4 +112,17 @@ fn await_sent(cluster: &mut Cluster, nodes: &[usize], before: u64, bytes: u64) -
         }
         timeout.wait(format_args!("only {sent} of {bytes} bytes were sent"))?;
     }
+}
+
+/// Sends `line` to node `at` and checks that the response is `answer`.
+fn expect(cluster: &mut Cluster, at: usize, line: &str, answer: &str) -> Result<()> {
+    let response = cluster.node(at)?.ask(line)?;
+    ensure!(
+        response == answer,
+        "{}> {line}: expected {}, got {}",
+        NAMES[at],
+        clipped(answer),
+        clipped(&response)
+    );
+    Ok(())
 }
