@@ -17,7 +17,7 @@
 //! | `health` | which nodes are undisturbed, and which are connected |
 //! | `checks` | how often each check ran or was excused |
 //! | `nemesis` | picks and injects the faults |
-//! | `world`, `process`, `host`, `network` | the simulated cluster |
+//! | `world`, `process`, `host`, `network`, `syncs` | the simulated cluster |
 
 mod checks;
 mod client;
@@ -29,6 +29,7 @@ mod nemesis;
 mod network;
 mod process;
 mod resp;
+mod syncs;
 mod workloads;
 mod world;
 

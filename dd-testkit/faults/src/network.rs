@@ -20,6 +20,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::checks::Excuse;
 use crate::health::Trouble;
+use crate::syncs::Syncs;
 
 const LATENCY: Duration = Duration::from_millis(1);
 /// Delay before a lost or blocked frame is sent again.
@@ -71,6 +72,7 @@ struct State {
     faults: BTreeMap<(NodeId, NodeId), Trouble>,
     /// The latest backlog of each direction.
     backlogs: BTreeMap<(NodeId, NodeId), Trouble>,
+    syncs: BTreeMap<(NodeId, NodeId), Syncs>,
     /// Number of datagrams delivered so far.
     datagrams: u64,
     trace: DefaultHasher,
@@ -136,6 +138,7 @@ impl Network {
             silent: BTreeMap::new(),
             faults: BTreeMap::new(),
             backlogs: BTreeMap::new(),
+            syncs: BTreeMap::new(),
             datagrams: 0,
             trace: DefaultHasher::new(),
         };
@@ -214,11 +217,15 @@ impl Network {
         faults.chain(backlogs).find_map(|of| of.since(since))
     }
 
-    /// Returns `true` if frames from `from` to `to` were queuing up at `since` or later.
+    /// Returns `true` if, at `since` or later, frames from `from` to `to` were queuing up or were
+    /// part of a long or interrupted sync.
     pub(crate) fn was_busy(&self, from: &NodeId, to: &NodeId, since: Duration) -> bool {
         let state = self.state.lock();
-        let mut backlogs = state.backlogs.iter();
-        backlogs.any(|((a, b), of)| of.since(since).is_some() && a == from && b == to)
+        let direction = (from.clone(), to.clone());
+        let backlog = state.backlogs.get(&direction);
+        let syncs = state.syncs.get(&direction);
+        backlog.is_some_and(|it| it.since(since).is_some())
+            || syncs.and_then(|it| it.long_until(state.epoch.elapsed())) >= Some(since)
     }
 
     pub(crate) fn set_awake(&self, node: &NodeId, is_awake: bool) {
@@ -340,7 +347,14 @@ impl SlowTransport {
                     *due = now + RETRANSMIT_DELAY;
                     break;
                 }
-                (now - state.epoch, &*frame).hash(&mut state.trace);
+                let elapsed = now - state.epoch;
+                (elapsed, &*frame).hash(&mut state.trace);
+                let direction = (self.inner.node().clone(), peer.clone());
+                state
+                    .syncs
+                    .entry(direction)
+                    .or_default()
+                    .observe(elapsed, frame);
                 queue.bytes -= frame.len();
                 queue.frames.pop_front();
             }
