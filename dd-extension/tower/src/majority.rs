@@ -75,7 +75,11 @@ impl Majority {
             return true;
         }
         let began_at = Instant::now();
-        let confirmed = || self.store.confirmed(Consistency::majority());
+        let consistency = match holds!("session-writes-need-only-a-majority") {
+            true => Consistency::majority(),
+            false => Consistency::All,
+        };
+        let confirmed = || self.store.confirmed(consistency);
         let is_confirmed = !self.is_cut_off() && self.wait(confirmed, wait).await;
         let connected = 1 + self.store.by_bytes().connected_members();
         let left = wait.saturating_sub(began_at.elapsed());

@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::Report;
+use crate::ceilings::ceiling;
+use crate::nemesis::fault_names;
 
 /// The reason why the manual promises nothing in some situation, such as "the node is paused".
 pub(crate) type Excuse = &'static str;
@@ -94,6 +96,34 @@ impl Campaign {
         let unused = self.checks.iter().filter(|(_, tally)| tally.ran == 0);
         unused.map(|(check, _)| check.to_string()).collect()
     }
+
+    /// Returns the kinds of faults that no run injected.
+    pub fn missing_faults(&self) -> Vec<String> {
+        fault_names().filter(|name| self.count(name) == 0).collect()
+    }
+
+    /// Returns the excuses whose share is above their ceiling.
+    pub fn overused_excuses(&self) -> Vec<String> {
+        self.shares()
+            .filter(|(excuse, share)| *share > ceiling(excuse))
+            .map(|(excuse, share)| format!("{excuse}: {share:.1} % > {} %", ceiling(excuse)))
+            .collect()
+    }
+
+    /// Returns the percentage that each excuse takes of the checks in which it occurs.
+    fn shares(&self) -> impl Iterator<Item = (Excuse, f64)> {
+        let mut totals = BTreeMap::<Excuse, (u64, u64)>::new();
+        for tally in self.checks.values() {
+            for (excuse, excused) in &tally.excused {
+                let (times, opportunities) = totals.entry(excuse).or_default();
+                *times += excused.times;
+                *opportunities += tally.opportunities();
+            }
+        }
+        totals
+            .into_iter()
+            .map(|(excuse, (times, of))| (excuse, 100.0 * times as f64 / of as f64))
+    }
 }
 
 impl fmt::Display for Campaign {
@@ -109,6 +139,14 @@ impl fmt::Display for Campaign {
                 write!(f, "    excused: {excuse:<59} {times:>10} {share:6.2} %")?;
                 writeln!(f, ", needed {needed} times")?;
             }
+        }
+        writeln!(f, "\n{:<72} {:>10}", "excuse", "share")?;
+        for (excuse, share) in self.shares() {
+            writeln!(
+                f,
+                "{excuse:<72} {share:8.2} %, at most {} %",
+                ceiling(excuse)
+            )?;
         }
         Ok(())
     }

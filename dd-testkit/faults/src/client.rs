@@ -14,12 +14,11 @@ use crate::health::DELIVERY_TIME;
 use crate::history::{History, Write};
 use crate::process::Process;
 use crate::resp::{Connection, Value};
+use crate::waits::{NOT_PROMPT, OVERDUE, Request, TIME_PER_COMMAND};
 use crate::world::World;
 
 /// Time after which a client gives up on a command and closes its connection.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Extra time for each command of a pipeline, which backpressure may slow down.
-const TIME_PER_COMMAND: Duration = Duration::from_millis(5);
 /// Number of latest writes from which [`Client::recent`] picks.
 const RECENT_WRITES: usize = 100;
 /// The commands that wait until all writes are on the node's disk.
@@ -33,7 +32,15 @@ const WAIT_LIED: &str = "WAIT counted a node that lacks the write";
 const SAVE_FAILED: &str = "a healthy disk did not save a write";
 const WRITE_LOST: &str = "an acknowledged write was lost";
 /// The checks that clients make in every workload.
-pub(crate) const CHECKS: &[&str] = &[NOT_SERVED, WAIT_FAILED, WAIT_LIED, SAVE_FAILED, WRITE_LOST];
+pub(crate) const CHECKS: &[&str] = &[
+    NOT_SERVED,
+    NOT_PROMPT,
+    OVERDUE,
+    WAIT_FAILED,
+    WAIT_LIED,
+    SAVE_FAILED,
+    WRITE_LOST,
+];
 
 /// The reason why a step ended early.
 #[derive(Debug)]
@@ -137,6 +144,7 @@ impl Client {
         let waits = 1 + u32::from(commands.starts_with("CL.THROTTLE"));
         let limit = TIMEOUT * waits + TIME_PER_COMMAND * commands.lines().count() as u32;
         let start = self.world().now();
+        let request = Request::new(self.world(), self.node, commands);
         let outcome = timeout(limit, connection.pipeline(commands)).await;
         let is_loading = |reply: &Value| matches!(reply, Value::Error(e) if e.starts_with(LOADING));
         let is_served = matches!(&outcome, Ok(Ok(replies)) if !replies.iter().any(is_loading));
@@ -149,6 +157,9 @@ impl Client {
         let Ok(Ok(replies)) = outcome else {
             return Err(Interrupted::Disconnected);
         };
+        if is_served {
+            request.check_time(self.world(), excuse);
+        }
         self.world().count("commands", replies.len() as u64);
         let error = replies.iter().find_map(|reply| match reply {
             Value::Error(error) => Some(error.clone()),

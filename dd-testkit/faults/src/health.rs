@@ -8,7 +8,7 @@ use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
 
 use dd_gossip::Timing;
-use dd_store::Durability;
+use dd_store::{Durability, NodeId};
 
 use crate::checks::Excuse;
 use crate::world::World;
@@ -16,6 +16,11 @@ use crate::world::World;
 /// Time in which a write reaches a connected node. It usually takes a millisecond. If it depends on
 /// writes that a third node could not deliver, the receiver first waits for those, and then syncs.
 pub(crate) const DELIVERY_TIME: Duration = Duration::from_secs(1);
+/// Time after which a majority read or write fails by default.
+pub(crate) const QUORUM_TIME: Duration = Duration::from_secs(3);
+/// Number of frames in a row that a promise may depend on: a push, a sync for its dependencies, and
+/// two rounds of confirmation. A link is only an excuse if it is too slow for these.
+const FRAMES_IN_A_ROW: u32 = 7;
 /// Time in which two nodes reconnect and exchange what they missed, once their link works again.
 const RECOVERY_TIME: Duration = Duration::from_secs(1);
 /// Time in which a node that is connected to a peer must notice that its clock is wrong.
@@ -61,12 +66,37 @@ impl World {
     /// and their link carried packets promptly in both directions. Such nodes must exchange writes
     /// and messages, whatever happens to the others. An undisturbed node is connected to itself.
     pub(crate) fn separation(&self, a: usize, b: usize, since: Duration) -> Option<Excuse> {
+        self.separation_within(DELIVERY_TIME, a, b, since)
+    }
+
+    /// Like [`separation`](Self::separation), for a promise that has to be kept within `time`.
+    pub(crate) fn separation_within(
+        &self,
+        time: Duration,
+        a: usize,
+        b: usize,
+        since: Duration,
+    ) -> Option<Excuse> {
         if a == b {
             return self.disturbance(a, since);
         }
-        let since = since.saturating_sub(RECOVERY_TIME);
-        let backlog = || self.backlog(a, since).or_else(|| self.backlog(b, since));
-        self.link_trouble(a, b, since).or_else(backlog)
+        let earlier = since.saturating_sub(RECOVERY_TIME);
+        self.interruption(a, b, earlier)
+            .or_else(|| self.slowness(time, self.name(a), self.name(b), since))
+            .or_else(|| self.backlog(a, since))
+            .or_else(|| self.backlog(b, since))
+    }
+
+    /// Returns an excuse if the link between `a` and `b` was too slow, at `since` or later, for a
+    /// promise that has to be kept within `time`.
+    pub(crate) fn slowness(
+        &self,
+        time: Duration,
+        a: &NodeId,
+        b: &NodeId,
+        since: Duration,
+    ) -> Option<Excuse> {
+        self.network.slowness(a, b, since, time / FRAMES_IN_A_ROW)
     }
 
     /// Returns an excuse if a long sync may have occupied `node` at `since` or later.
@@ -75,11 +105,11 @@ impl World {
         self.is_fetching(node, since).then_some(excuse)
     }
 
-    fn link_trouble(&self, a: usize, b: usize, since: Duration) -> Option<Excuse> {
+    /// Returns an excuse if `a` and `b` could exchange nothing at all, at `since` or later.
+    pub(crate) fn interruption(&self, a: usize, b: usize, since: Duration) -> Option<Excuse> {
         let of_node = |node| (self.disturbance(node, since)).or(self.paused_intake(node, since));
         let disturbance = of_node(a).or_else(|| of_node(b));
-        let (a, b) = (&self.machines[a].name, &self.machines[b].name);
-        disturbance.or_else(|| self.network.trouble(a, b, since))
+        disturbance.or_else(|| self.network.cut(self.name(a), self.name(b), since))
     }
 
     /// Returns an excuse if `node` had no room for its peers' writes while a commit kept a snapshot.
@@ -96,7 +126,8 @@ impl World {
         let earlier = since.saturating_sub(Timing::default().retry);
         self.machines.iter().enumerate().any(|(peer, machine)| {
             self.network.was_busy(&machine.name, name, earlier)
-                && self.link_trouble(peer, node, since).is_some()
+                && (self.network.was_busy(&machine.name, name, since)
+                    || self.interruption(peer, node, earlier).is_some())
         })
     }
 
@@ -145,36 +176,88 @@ impl World {
         }
     }
 
-    /// Like [`lack_of_majority`](Self::lack_of_majority), for calls that need votes. A restarted
-    /// node may have to hear from all members before it votes again.
+    /// Like [`lack_of_majority`](Self::lack_of_majority), for calls that need votes.
     pub(crate) fn lack_of_voters(&self, node: usize, since: Duration) -> Option<Excuse> {
-        let converged_at = self.convergence_before(since);
-        let has_restarted = |other: &usize| self.disturbance(*other, converged_at).is_some();
-        let is_connected = |other: &usize| self.separation(node, *other, since).is_none();
-        let is_separated = |other: &usize| self.separation_from_any(*other, since).is_some();
-        let mut restarted = (0..self.size).filter(is_connected).filter(has_restarted);
-        let lacks_votes = restarted.any(|of| is_separated(&of));
-        let lack_of_votes = lacks_votes.then_some("a restarted node may have no vote yet");
-        self.lack_of_majority(node, since).or(lack_of_votes)
+        self.lack_of_voters_within(DELIVERY_TIME, node, since)
+    }
+
+    /// Like [`lack_of_voters`](Self::lack_of_voters), for a call that may take `time`.
+    pub(crate) fn lack_of_voters_within(
+        &self,
+        time: Duration,
+        node: usize,
+        since: Duration,
+    ) -> Option<Excuse> {
+        self.lack_of_majority_within(time, node, since).or_else(|| {
+            let is_voter = |other| {
+                self.confirms(time, node, other, since) && self.has_vote(time, other, since)
+            };
+            (!self.is_majority(node, is_voter)).then_some("a restarted node may have no vote yet")
+        })
+    }
+
+    /// Returns `true` if `node` must vote in a call that began at `since` and may take `time`. A
+    /// restarted node may first have to hear from all members.
+    fn has_vote(&self, time: Duration, node: usize, since: Duration) -> bool {
+        let ready_at = self
+            .process(node)
+            .and_then(|process| process.ready_at.get());
+        ready_at.is_some_and(|at| at <= self.convergence_before(since))
+            || (0..self.size).all(|to| self.separation_within(time, node, to, since).is_none())
     }
 
     /// Returns `None` if a majority must confirm the writes that `node` has made since `since`.
     pub(crate) fn lack_of_majority(&self, node: usize, since: Duration) -> Option<Excuse> {
-        let connected = || (0..self.size).filter(|to| self.separation(node, *to, since).is_none());
-        // Spare nodes are members while they run, and so raise the majority.
-        let members = self.size
-            + self
-                .running_nodes()
-                .iter()
-                .filter(|n| **n >= self.size)
-                .count();
-        if connected().count() <= members / 2 {
-            return Some("the node is not connected to a majority");
+        self.lack_of_majority_within(DELIVERY_TIME, node, since)
+    }
+
+    /// Like [`lack_of_majority`](Self::lack_of_majority), for a call that may take `time`.
+    pub(crate) fn lack_of_majority_within(
+        &self,
+        time: Duration,
+        node: usize,
+        since: Duration,
+    ) -> Option<Excuse> {
+        let earlier = since.saturating_sub(RECOVERY_TIME);
+        let is_reachable = |to| self.interruption(node, to, earlier).is_none();
+        let is_connected = |to| self.separation_within(time, node, to, since).is_none();
+        if self.is_majority(node, |to| self.confirms(time, node, to, since)) {
+            None
+        } else if self.is_majority(node, is_connected) {
+            Some("a disk that has to confirm is sick")
+        } else if self.is_majority(node, is_reachable) {
+            Some("the links to a majority are too slow or busy")
+        } else {
+            self.disturbance(node, earlier)
+                .or(Some("the node is cut off from the majority"))
         }
+    }
+
+    /// Returns `true` if `other` must confirm within `time` what `node` has written since `since`.
+    fn confirms(&self, time: Duration, node: usize, other: usize, since: Duration) -> bool {
         let needs_disks = self.config.durability == Durability::Acknowledged;
-        let trouble = |node: usize| self.machines[node].disk_trouble.get().since(since);
-        let healthy = connected().filter(|node| trouble(*node).is_none());
-        let lacks_disks = trouble(node).is_some() || healthy.count() <= members / 2;
-        (needs_disks && lacks_disks).then_some("a disk that has to confirm is sick")
+        let is_sick = |of: usize| self.machines[of].disk_trouble.get().since(since).is_some();
+        let lacks_disks = needs_disks && (is_sick(node) || is_sick(other));
+        !lacks_disks && self.separation_within(time, node, other, since).is_none()
+    }
+
+    /// Returns `true` if the regular members that `counts` accepts are a majority for `node`. The
+    /// spare nodes that it may have heard of raise the majority.
+    pub(crate) fn is_majority(&self, node: usize, counts: impl Fn(usize) -> bool) -> bool {
+        let spares = (self.size..self.machines.len()).filter(|spare| {
+            let process = self.process(*spare);
+            process.is_some_and(|it| !self.stayed_apart(node, *spare, it.started_at))
+        });
+        (0..self.size).filter(|other| counts(*other)).count() > (self.size + spares.count()) / 2
+    }
+
+    /// Returns `true` if `other` has been down or cut off from `node` ever since `since`.
+    pub(crate) fn stayed_apart(&self, node: usize, other: usize, since: Duration) -> bool {
+        let is_down =
+            self.process(other).is_none() && self.machines[other].killed_at.get() <= since;
+        is_down
+            || self
+                .network
+                .stayed_cut(self.name(node), self.name(other), since)
     }
 }

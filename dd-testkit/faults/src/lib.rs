@@ -10,15 +10,19 @@
 //!
 //! | module | job |
 //! | --- | --- |
+//! | `scenario` | runs with scripted faults, for named tests |
+//! | `run` | the stages of a run |
 //! | `workloads` | what clients do and check; **add one for every new feature** |
 //! | `client`, `resp` | a Redis client that records its writes |
+//! | `waits` | the reasons for which a command may wait |
 //! | `history` | which acknowledged writes must have survived |
-//! | `monitor` | the checks that apply to every workload |
+//! | `monitor`, `startup` | the checks that apply to every workload |
 //! | `health` | which nodes are undisturbed, and which are connected |
-//! | `checks` | how often each check ran or was excused |
+//! | `checks`, `ceilings` | how often each check ran or was excused |
 //! | `nemesis` | picks and injects the faults |
 //! | `world`, `process`, `host`, `network`, `syncs` | the simulated cluster |
 
+mod ceilings;
 mod checks;
 mod client;
 mod health;
@@ -29,33 +33,29 @@ mod nemesis;
 mod network;
 mod process;
 mod resp;
+mod run;
+mod scenario;
+mod startup;
 mod syncs;
+mod waits;
 mod workloads;
 mod world;
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::rc::Rc;
-use std::time::Duration;
 
 use dd_testkit::Rng;
-use tokio::runtime::Builder;
-use tokio::task::{LocalSet, spawn_local};
-use tokio::time::sleep;
 
-use crate::nemesis::Nemesis;
-use crate::workloads::{Setup, WORKLOADS, full_cache};
-use crate::world::{CLUSTER, Phase, World};
+use crate::run::{Run, in_virtual_time};
+use crate::workloads::{WORKLOADS, full_cache};
+use crate::world::Settings;
 
 pub use crate::checks::{Campaign, Check, Tally};
+pub use crate::resp::Value;
+pub use crate::scenario::{Scenario, Script};
 
-/// Number of workloads that run together in one seed. A few per seed keep a seed cheap, so a
-/// campaign covers more combinations of faults.
-const WORKLOADS_PER_SEED: usize = 2;
 /// Share of the seeds in which the workloads run beside a full cache.
 const FULL_CACHE_PERCENT: usize = 25;
-/// Time for the last short TTLs to run out before the final checks.
-const SETTLE_TIME: Duration = Duration::from_secs(workloads::SESSION_TTL_SECS + 3);
 
 /// What happened in one run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -115,72 +115,49 @@ pub fn run(seed: u64) -> Result<Report, Report> {
 ///
 /// Panics as `run` does, and if there is no such workload.
 pub fn run_workload(seed: u64, index: usize) -> Result<Report, Report> {
-    let runtime = Builder::new_current_thread()
-        .enable_time()
-        .start_paused(true)
-        .build()
-        .expect("failed to create a runtime");
-    let report = LocalSet::new().block_on(&runtime, play(seed, index));
+    let report = in_virtual_time(play(seed, index));
     match report.violations.is_empty() {
         true => Ok(report),
         false => Err(report),
     }
 }
 
-async fn play(seed: u64, first_workload: usize) -> Report {
+async fn play(seed: u64, index: usize) -> Report {
     let mut rng = Rng::new(seed);
-    let small_memory = workloads::small_memory(WORKLOADS[first_workload].0);
+    let (first, _) = WORKLOADS[index];
+    let small_memory = workloads::small_memory(first);
     let has_full_cache = small_memory.is_none() && Rng::new(!seed).chance(FULL_CACHE_PERCENT);
     let memory = small_memory.or(has_full_cache.then_some(full_cache::MEMORY));
-    let world = World::new(seed, memory, &mut rng);
-    world.declare(CLUSTER, monitor::CHECKS);
-    spawn_local(monitor::run(Rc::clone(&world)));
-    let mut nemesis = Nemesis::new(Rc::clone(&world), Rng::new(rng.next_u64()));
-    nemesis.start_cluster().await;
-
-    let mut chosen = WORKLOADS.to_vec();
-    chosen.rotate_left(first_workload);
-    // A workload with a small limit runs alone, because the data of another would not fit.
-    match small_memory {
-        Some(_) => chosen.truncate(1),
-        None => chosen.retain(|(name, _)| workloads::small_memory(name).is_none()),
-    }
-    rng.shuffle(&mut chosen[1..]);
-    // The other workloads don't expect a node to refuse their writes.
-    if chosen[0].0 == workloads::MEMORY_CEILING {
-        chosen.truncate(1);
-    } else {
-        chosen.retain(|(name, _)| *name != workloads::MEMORY_CEILING);
-    }
-    let overloads = chosen[0].0 == "overload";
-    let mut tasks = Vec::new();
+    let settings = Settings::random(seed, memory, &mut rng);
+    let mut run = Run::start(seed, settings, rng).await;
     if has_full_cache {
-        let setup = Setup::announce(full_cache::NAME, &world, &mut rng, false);
-        tasks.push((full_cache::NAME, spawn_local(full_cache::fill(setup).await)));
-        nemesis.converge().await;
+        run.fill_cache().await;
     }
-    for (index, (name, start)) in chosen.into_iter().take(WORKLOADS_PER_SEED).enumerate() {
-        let setup = Setup::announce(name, &world, &mut rng, index == 0);
-        tasks.push((name, spawn_local(start(setup))));
+    run.start_workload(first, true);
+    if let Some(second) = second_workload(first, run.rng.next_u64()) {
+        run.start_workload(second, false);
     }
-
     if small_memory.is_some() {
-        nemesis.outage().await;
+        run.nemesis.outage().await;
     }
-    nemesis.run().await;
-    world.phase.set(Phase::Settling);
-    sleep(SETTLE_TIME).await;
-    world.await_seal().await;
-    nemesis.converge().await;
-    world.compare_replicas();
-    world.phase.set(Phase::Checking);
-    for (name, task) in tasks {
-        if let Err(error) = task.await {
-            world.violation(&format!("{name}: the workload panicked"), error);
-        }
+    run.nemesis.run().await;
+    run.finish().await;
+    if first == "overload" {
+        workloads::overload_a_slow_link(&run.world, run.rng).await;
     }
-    if overloads {
-        workloads::overload_a_slow_link(&world, rng).await;
-    }
-    world.report()
+    run.world.report()
+}
+
+/// Picks the workload that runs beside `first`. Two per seed keep a seed cheap.
+///
+/// Each workload draws a number, and the highest wins. One that is added at the end of the list
+/// therefore only changes the few seeds that it wins.
+fn second_workload(first: &str, seed: u64) -> Option<&'static str> {
+    // The data of another workload would not fit a small limit, and it expects no refused writes.
+    let runs_alone =
+        |name| workloads::small_memory(name).is_some() || name == workloads::MEMORY_CEILING;
+    let mut rng = Rng::new(seed);
+    workload_names()
+        .filter(|name| *name != first && !runs_alone(first) && !runs_alone(name))
+        .max_by_key(|_| rng.next_u64())
 }

@@ -1,5 +1,5 @@
-//! Checks the promises that hold for every workload: connected nodes exchange their writes, a ready
-//! node has the cluster's data, and no replica is reset without a reason.
+//! Checks the promises that hold for every workload: connected nodes exchange their writes, and no
+//! replica is reset without a reason.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -11,7 +11,6 @@ use dd_store::types::Dot;
 use tokio::time::sleep;
 
 use crate::health::DELIVERY_TIME;
-use crate::process::Process;
 use crate::world::{Phase, World};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
@@ -19,20 +18,12 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 const SEAL_INTERVALS: u32 = 2;
 
 const NOT_EXCHANGED: &str = "a write did not reach a connected node";
-const READY_TOO_EARLY: &str = "a ready node lacks data from before the last convergence";
 const RESET: &str = "a process reset its replica";
 const DIVERGED: &str = "a node reports a diverged peer";
 const STILL_SYNCING: &str = "a converged node reports that it is syncing";
 const DIFFERENT: &str = "the replicas differ";
 
-pub(crate) const CHECKS: &[&str] = &[
-    NOT_EXCHANGED,
-    READY_TOO_EARLY,
-    RESET,
-    DIVERGED,
-    STILL_SYNCING,
-    DIFFERENT,
-];
+pub(crate) const CHECKS: &[&str] = &[NOT_EXCHANGED, RESET, DIVERGED, STILL_SYNCING, DIFFERENT];
 
 /// Samples the nodes until the final checks begin.
 pub(crate) async fn run(world: Rc<World>) {
@@ -51,6 +42,7 @@ pub(crate) async fn run(world: Rc<World>) {
         }
         for node in world.running_nodes() {
             world.update_health(node);
+            world.check_start_time(node, SAMPLE_INTERVAL);
             let event = world.latest_event(node);
             let is_known = |event: &Dot| in_flight.iter().any(|(.., known)| known == event);
             if let Some(event) = event.filter(|event| !is_known(event)) {
@@ -77,16 +69,6 @@ impl World {
         store.is_some_and(|store| store.by_bytes().context().contains(event))
     }
 
-    /// Checks a `process` of `node` that has just become ready.
-    pub(crate) fn check_ready(&self, node: usize, process: &Process) {
-        if let Some(store) = process.store() {
-            let context = store.by_bytes().context();
-            let missing = self.converged.borrow().difference(&context);
-            let example = (node, missing.len());
-            self.expect(missing.is_empty(), READY_TOO_EARLY, example);
-        }
-    }
-
     /// Checks that the process of `node`, which is about to end, never had to reset its replica.
     pub(crate) fn check_resets(&self, node: usize) {
         let Some(process) = self.process(node) else {
@@ -98,7 +80,8 @@ impl World {
         };
         let is_harmless = |repair: &Repair| repair.damage == Damage::Sealed && repair.unshared == 0;
         let excuse = self.machines[node].may_be_sealed.get();
-        let excuse = excuse.filter(|_| status.repairs.iter().all(is_harmless));
+        let was_sealed = !status.repairs.is_empty() && status.repairs.iter().all(is_harmless);
+        let excuse = excuse.filter(|_| was_sealed);
         let is_intact = process.first_replica() == Some(store.replica_id());
         self.expect_unless(excuse, is_intact, RESET, (node, &status.repairs));
         self.expect(

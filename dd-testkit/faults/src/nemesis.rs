@@ -65,7 +65,7 @@ enum NetworkFault {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ProcessFault {
+pub(crate) enum ProcessFault {
     Crash,
     /// A crash that also loses the data directory.
     Wipe,
@@ -142,6 +142,14 @@ const OUTAGE_KINDS: [OutageKind; 6] = [
     OutageKind::HungDisk,
     OutageKind::FullDisk,
 ];
+
+/// Returns the names under which a report counts the kinds of faults.
+pub(crate) fn fault_names() -> impl Iterator<Item = String> {
+    let network = NETWORK_FAULTS.map(|fault| format!("fault {fault:?}"));
+    let process = PROCESS_FAULTS.map(|fault| format!("fault {fault:?}"));
+    let outages = OUTAGE_KINDS.map(|kind| format!("fault Outage {kind:?}"));
+    network.into_iter().chain(process).chain(outages)
+}
 
 pub(crate) struct Nemesis {
     world: Rc<World>,
@@ -446,7 +454,7 @@ impl Nemesis {
         self.repair_disk(node).await;
     }
 
-    fn break_disk(&self, fault: ProcessFault, node: usize) {
+    pub(crate) fn break_disk(&self, fault: ProcessFault, node: usize) {
         let machine = &self.world.machines[node];
         let Some(process) = self.world.process(node) else {
             return;
@@ -459,7 +467,7 @@ impl Nemesis {
         }
     }
 
-    async fn repair_disk(&self, node: usize) {
+    pub(crate) async fn repair_disk(&self, node: usize) {
         let world = &self.world;
         world.log(format!("the disk of n{node} recovers"));
         world.repair_disk(node);
@@ -528,7 +536,7 @@ impl Nemesis {
     }
 
     /// Replaces any network fault with a partition between `side` and all other nodes.
-    fn isolate(&self, side: &[usize]) {
+    pub(crate) fn isolate(&self, side: &[usize]) {
         let world = &self.world;
         world.network.heal();
         for other in (0..world.machines.len()).filter(|node| !side.contains(node)) {
@@ -545,10 +553,13 @@ impl Nemesis {
     fn unreplicated_from(&self, node: usize) -> (Duration, Duration) {
         let (world, now) = (&self.world, self.world.now());
         // A peer holds back a write until it has the writes of third nodes that came before it.
-        let is_connected = |node| {
-            world
-                .separation_from_any(node, now - DELIVERY_TIME)
-                .is_none()
+        let since = now.saturating_sub(DELIVERY_TIME);
+        let is_connected = |from| {
+            (0..world.size).all(|to| {
+                world
+                    .separation_within(REPLICATION_LAG, from, to, since)
+                    .is_none()
+            })
         };
         if is_connected(node) && (0..world.size).all(is_connected) {
             return (now - REPLICATION_LAG, now - REPLICATION_LAG);
@@ -559,7 +570,7 @@ impl Nemesis {
     }
 
     /// Kills `node` and deletes its data directory.
-    fn wipe(&mut self, node: usize) {
+    pub(crate) fn wipe(&mut self, node: usize) {
         self.wiped = Some(node);
         let world = &self.world;
         let (unreplicated, hides_from) = self.unreplicated_from(node);
@@ -603,7 +614,7 @@ impl Nemesis {
     }
 
     /// Kills `nodes`, whose disks worked until `healthy_until`.
-    fn kill(&self, nodes: &[usize], healthy_until: Duration) {
+    pub(crate) fn kill(&self, nodes: &[usize], healthy_until: Duration) {
         let world = &self.world;
         let is_acknowledged = world.config.durability == Durability::Acknowledged;
         let unsaved = healthy_until.saturating_sub(DISK_LAG);
@@ -631,7 +642,7 @@ impl Nemesis {
     }
 
     /// Keeps the current faults in place for `duration`, with a [`Lull`] if that is long.
-    async fn hold(&self, duration: Duration) {
+    pub(crate) async fn hold(&self, duration: Duration) {
         let middle = duration.saturating_sub(BUSY_EDGE * 2);
         sleep((duration - middle) / 2).await;
         self.world.lull.set(Lull {
@@ -642,7 +653,7 @@ impl Nemesis {
     }
 
     /// Shuts `node` down gracefully, which must lose nothing.
-    async fn stop(&self, node: usize) {
+    pub(crate) async fn stop(&self, node: usize) {
         if let Some(process) = self.world.process(node) {
             self.world.check_resets(node);
             if !process.stop().await {
@@ -691,6 +702,9 @@ impl Nemesis {
         if let Ok(events) = converged {
             self.world.converged_at.borrow_mut().push(self.world.now());
             self.world.converged.replace(events);
+            for node in self.world.running_nodes() {
+                self.world.machines[node].has_data.set(true);
+            }
         }
     }
 

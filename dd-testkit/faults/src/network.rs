@@ -30,8 +30,10 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of bytes queued for one peer.
 const SEND_WINDOW: usize = 64 * 1024;
 
-/// A link counts as busy while a frame waits this long behind others.
+/// A link counts as busy while its window is half full, and takes this long to drain.
 const BUSY_DELAY: Duration = Duration::from_millis(50);
+/// The resolution with which delays are recorded. Shorter ones excuse nothing.
+const DELAY_STEP: Duration = Duration::from_millis(20);
 
 /// The network between all nodes. Clones share it.
 #[derive(Clone)]
@@ -54,25 +56,44 @@ impl Link {
     }
 }
 
+/// What has happened in one direction between two nodes.
+#[derive(Default)]
+struct Record {
+    cut: Trouble,
+    busy_until: Option<Duration>,
+    /// For each delay, the latest time at which a frame with that delay was in flight.
+    delays: BTreeMap<Duration, Duration>,
+    syncs: Syncs,
+}
+
+impl Record {
+    fn trouble(&self, since: Duration, max_delay: Duration) -> Option<Excuse> {
+        if self.busy_until >= Some(since) {
+            return Some("the link is busy");
+        }
+        let is_late = self.delays.range(max_delay..).any(|(_, at)| *at >= since);
+        is_late.then_some("the link delays frames for too long")
+    }
+}
+
 struct State {
     nodes: Vec<NodeId>,
     epoch: Instant,
     rng: Rng,
     bytes_per_sec: u64,
     loss_percent: usize,
-    /// Directions that drop every packet, as (sender, receiver).
-    blocked: BTreeSet<(NodeId, NodeId)>,
+    /// The latest period of packet loss.
+    loss: Trouble,
+    /// Directions that drop every packet, as (sender, receiver), and since when.
+    blocked: BTreeMap<(NodeId, NodeId), Duration>,
     /// Directions that differ from the rest of the network.
     degraded: BTreeMap<(NodeId, NodeId), Link>,
     /// Nodes whose process is running and not paused.
     awake: BTreeSet<NodeId>,
     /// The time at which each silent pair loses its connection; `None` once it has.
     silent: BTreeMap<(NodeId, NodeId), Option<Instant>>,
-    /// The latest fault of each direction, as (sender, receiver).
-    faults: BTreeMap<(NodeId, NodeId), Trouble>,
-    /// The latest backlog of each direction.
-    backlogs: BTreeMap<(NodeId, NodeId), Trouble>,
-    syncs: BTreeMap<(NodeId, NodeId), Syncs>,
+    /// What has happened in each direction.
+    records: BTreeMap<(NodeId, NodeId), Record>,
     /// Number of datagrams delivered so far.
     datagrams: u64,
     trace: DefaultHasher,
@@ -93,24 +114,21 @@ impl State {
         found.map_or(self.normal_link(), |(_, link)| *link)
     }
 
-    fn degrade(&mut self, from: &NodeId, to: &NodeId, link: Link, excuse: Excuse) {
-        let direction = (from.clone(), to.clone());
-        self.degraded.insert(direction.clone(), link);
-        self.faults.insert(direction, Trouble::ongoing(excuse));
+    fn record(&mut self, from: &NodeId, to: &NodeId) -> &mut Record {
+        self.records.entry((from.clone(), to.clone())).or_default()
     }
 
-    /// Records that frames from `from` to `to` queue up until `end`.
-    fn record_backlog(&mut self, from: &NodeId, to: &NodeId, end: Instant) {
-        let link = (from.clone(), to.clone());
+    /// Records that `frame` is in flight from `from` to `to` until at least `end`.
+    fn record_delay(&mut self, from: &NodeId, to: &NodeId, frame: &InFlight, end: Instant) {
+        let steps = (end - frame.sent).div_duration_f64(DELAY_STEP) as u32;
         let end = end - self.epoch;
-        let backlog = self.backlogs.entry(link).or_default();
-        if backlog.since(end).is_none() {
-            *backlog = Trouble::until("the link is busy", end);
+        if steps > 0 {
+            self.record(from, to).delays.insert(DELAY_STEP * steps, end);
         }
     }
 
     fn is_blocked(&self, from: &NodeId, to: &NodeId) -> bool {
-        !self.blocked.is_empty() && self.blocked.contains(&(from.clone(), to.clone()))
+        !self.blocked.is_empty() && self.blocked.contains_key(&(from.clone(), to.clone()))
     }
 
     /// Decides whether a packet that is sent now arrives.
@@ -132,13 +150,12 @@ impl Network {
             rng,
             bytes_per_sec,
             loss_percent: 0,
-            blocked: BTreeSet::new(),
+            loss: Trouble::default(),
+            blocked: BTreeMap::new(),
             degraded: BTreeMap::new(),
             awake: BTreeSet::new(),
             silent: BTreeMap::new(),
-            faults: BTreeMap::new(),
-            backlogs: BTreeMap::new(),
-            syncs: BTreeMap::new(),
+            records: BTreeMap::new(),
             datagrams: 0,
             trace: DefaultHasher::new(),
         };
@@ -156,10 +173,12 @@ impl Network {
     /// Drops every packet from `from` to `to`.
     pub(crate) fn block(&self, from: &NodeId, to: &NodeId) {
         let mut state = self.state.lock();
-        let link = (from.clone(), to.clone());
-        state.blocked.insert(link.clone());
-        let trouble = Trouble::ongoing("the link is cut");
-        state.faults.insert(link, trouble);
+        let now = state.epoch.elapsed();
+        state
+            .blocked
+            .entry((from.clone(), to.clone()))
+            .or_insert(now);
+        state.record(from, to).cut = Trouble::ongoing("the link is cut");
     }
 
     /// Delays every packet from `from` to `to` by `latency`.
@@ -169,7 +188,7 @@ impl Network {
             latency,
             ..state.normal_link()
         };
-        state.degrade(from, to, link, "the link has a high latency");
+        state.degraded.insert((from.clone(), to.clone()), link);
     }
 
     /// Limits the frames from `from` to `to` to `bytes_per_sec`.
@@ -179,7 +198,7 @@ impl Network {
             bytes_per_sec,
             ..state.normal_link()
         };
-        state.degrade(from, to, link, "the link is slow");
+        state.degraded.insert((from.clone(), to.clone()), link);
     }
 
     pub(crate) fn set_bandwidth(&self, bytes_per_sec: u64) {
@@ -189,12 +208,7 @@ impl Network {
     pub(crate) fn set_loss(&self, percent: usize) {
         let state = &mut *self.state.lock();
         state.loss_percent = percent;
-        for from in &state.nodes {
-            for to in &state.nodes {
-                let trouble = Trouble::ongoing("the link loses packets");
-                state.faults.insert((from.clone(), to.clone()), trouble);
-            }
-        }
+        state.loss = Trouble::ongoing("the network loses probes");
     }
 
     pub(crate) fn heal(&self) {
@@ -203,29 +217,63 @@ impl Network {
         state.degraded.clear();
         state.loss_percent = 0;
         let now = state.epoch.elapsed();
-        for trouble in state.faults.values_mut() {
-            *trouble = trouble.ended(now);
+        state.loss = state.loss.ended(now);
+        for record in state.records.values_mut() {
+            record.cut = record.cut.ended(now);
         }
     }
 
-    /// Returns why the link between `a` and `b` has not been prompt ever since `since`, if so.
-    pub(crate) fn trouble(&self, a: &NodeId, b: &NodeId, since: Duration) -> Option<Excuse> {
+    /// Returns an excuse if the link between `a` and `b` was cut at `since` or later.
+    pub(crate) fn cut(&self, a: &NodeId, b: &NodeId, since: Duration) -> Option<Excuse> {
+        let mut state = self.state.lock();
+        [(a, b), (b, a)]
+            .into_iter()
+            .find_map(|(from, to)| state.record(from, to).cut.since(since))
+    }
+
+    /// Returns `true` if the link between `a` and `b` has been cut ever since `since`.
+    pub(crate) fn stayed_cut(&self, a: &NodeId, b: &NodeId, since: Duration) -> bool {
         let state = self.state.lock();
         let directions = [(a.clone(), b.clone()), (b.clone(), a.clone())];
-        let faults = directions.iter().filter_map(|of| state.faults.get(of));
-        let backlogs = directions.iter().filter_map(|of| state.backlogs.get(of));
-        faults.chain(backlogs).find_map(|of| of.since(since))
+        directions
+            .iter()
+            .filter_map(|of| state.blocked.get(of))
+            .any(|at| *at <= since)
+    }
+
+    /// Returns an excuse if, at `since` or later, the link between `a` and `b` was busy or took
+    /// `max_delay` for a frame. Latency, loss and low bandwidth only count through this effect.
+    pub(crate) fn slowness(
+        &self,
+        a: &NodeId,
+        b: &NodeId,
+        since: Duration,
+        max_delay: Duration,
+    ) -> Option<Excuse> {
+        let mut state = self.state.lock();
+        [(a, b), (b, a)]
+            .into_iter()
+            .find_map(|(from, to)| state.record(from, to).trouble(since, max_delay))
+    }
+
+    /// Returns an excuse if packets were lost at `since` or later. Probes are not retransmitted, so
+    /// a node may then take a running peer for down.
+    pub(crate) fn loss(&self, since: Duration) -> Option<Excuse> {
+        self.state.lock().loss.since(since)
     }
 
     /// Returns `true` if, at `since` or later, frames from `from` to `to` were queuing up or were
     /// part of a long or interrupted sync.
     pub(crate) fn was_busy(&self, from: &NodeId, to: &NodeId, since: Duration) -> bool {
-        let state = self.state.lock();
-        let direction = (from.clone(), to.clone());
-        let backlog = state.backlogs.get(&direction);
-        let syncs = state.syncs.get(&direction);
-        backlog.is_some_and(|it| it.since(since).is_some())
-            || syncs.and_then(|it| it.long_until(state.epoch.elapsed())) >= Some(since)
+        let mut state = self.state.lock();
+        let now = state.epoch.elapsed();
+        let record = state.record(from, to);
+        record.busy_until.max(record.syncs.long_until(now)) >= Some(since)
+    }
+
+    /// Returns `true` if `to` has received only a part of a sync from `from`.
+    pub(crate) fn has_open_sync(&self, from: &NodeId, to: &NodeId) -> bool {
+        self.state.lock().record(from, to).syncs.is_open()
     }
 
     pub(crate) fn set_awake(&self, node: &NodeId, is_awake: bool) {
@@ -290,11 +338,17 @@ impl Network {
     }
 }
 
+struct InFlight {
+    bytes: Bytes,
+    sent: Instant,
+    /// When the frame arrives, unless it is lost.
+    due: Instant,
+}
+
 /// Frames that were accepted for one peer and have not arrived yet.
 #[derive(Default)]
 struct SendQueue {
-    /// Each frame with the time at which it arrives.
-    frames: VecDeque<(Instant, Bytes)>,
+    frames: VecDeque<InFlight>,
     bytes: usize,
     /// The bandwidth for which the arrival times were calculated.
     bytes_per_sec: u64,
@@ -307,9 +361,9 @@ impl SendQueue {
     fn adapt_to(&mut self, link: Link, now: Instant) {
         if link.bytes_per_sec > self.bytes_per_sec {
             let mut arrival = now + link.latency;
-            for (due, frame) in &mut self.frames {
-                arrival = (arrival + link.time_to_send(frame)).min(*due);
-                *due = arrival;
+            for frame in &mut self.frames {
+                arrival = (arrival + link.time_to_send(&frame.bytes)).min(frame.due);
+                frame.due = arrival;
             }
         }
         self.bytes_per_sec = link.bytes_per_sec;
@@ -338,25 +392,27 @@ impl SlowTransport {
         }
         for (peer, queue) in &mut self.queues {
             queue.adapt_to(state.link(self.inner.node(), peer), now);
-            while let Some((due, frame)) = queue.frames.front_mut()
-                && *due <= now
+            while let Some(frame) = queue.frames.front_mut()
+                && frame.due <= now
             {
                 let is_delivered = state.delivers(self.inner.node(), peer)
-                    && self.inner.send(peer, frame.clone()).is_ok();
+                    && self.inner.send(peer, frame.bytes.clone()).is_ok();
                 if !is_delivered {
-                    *due = now + RETRANSMIT_DELAY;
+                    frame.due = now + RETRANSMIT_DELAY;
                     break;
                 }
-                let elapsed = now - state.epoch;
-                (elapsed, &*frame).hash(&mut state.trace);
-                let direction = (self.inner.node().clone(), peer.clone());
+                let (node, elapsed) = (self.inner.node(), now - state.epoch);
+                (elapsed, &frame.bytes).hash(&mut state.trace);
+                state.record_delay(node, peer, frame, now);
                 state
+                    .record(node, peer)
                     .syncs
-                    .entry(direction)
-                    .or_default()
-                    .observe(elapsed, frame);
-                queue.bytes -= frame.len();
+                    .observe(elapsed, &frame.bytes);
+                queue.bytes -= frame.bytes.len();
                 queue.frames.pop_front();
+            }
+            if let Some(frame) = queue.frames.front() {
+                state.record_delay(self.inner.node(), peer, frame, frame.due);
             }
         }
         let fronts = self
@@ -364,7 +420,7 @@ impl SlowTransport {
             .values()
             .filter_map(|queue| queue.frames.front());
         let next_datagram = self.datagrams.front().map(|(due, ..)| *due);
-        if let Some(due) = fronts.map(|(due, _)| *due).chain(next_datagram).min() {
+        if let Some(due) = fronts.map(|frame| frame.due).chain(next_datagram).min() {
             if self.timer.deadline() != due {
                 self.timer.as_mut().reset(due);
             }
@@ -399,11 +455,6 @@ impl Transport for SlowTransport {
         let mut state = self.state.lock();
         if queue.bytes >= SEND_WINDOW {
             queue.was_full = true;
-            // On a link with a high latency, frames wait for the window rather than in the queue.
-            let opens_at = queue.frames.front().map(|(due, _)| *due);
-            if let Some(due) = opens_at.filter(|due| *due > Instant::now() + BUSY_DELAY) {
-                state.record_backlog(self.inner.node(), peer, due);
-            }
             return Err(SendError::Full);
         }
         let link = state.link(self.inner.node(), peer);
@@ -412,12 +463,17 @@ impl Transport for SlowTransport {
         let start = queue
             .frames
             .back()
-            .map_or(earliest, |(due, _)| earliest.max(*due));
+            .map_or(earliest, |last| earliest.max(last.due));
         queue.bytes += frame.len();
         let due = start + link.time_to_send(&frame);
-        queue.frames.push_back((due, frame));
-        if due > earliest + BUSY_DELAY {
-            state.record_backlog(self.inner.node(), peer, due);
+        let sent = Instant::now();
+        queue.frames.push_back(InFlight {
+            bytes: frame,
+            sent,
+            due,
+        });
+        if queue.bytes > SEND_WINDOW / 2 && due > sent + BUSY_DELAY {
+            state.record(self.inner.node(), peer).busy_until = Some(due - state.epoch);
         }
         Ok(())
     }

@@ -30,11 +30,13 @@ pub(crate) const STOPPING: Excuse = "the node is stopping";
 
 pub(crate) struct Process {
     pub(crate) host: Arc<SimHost>,
+    pub(crate) started_at: Duration,
     /// When the store first reported that it was ready.
     pub(crate) ready_at: Cell<Option<Duration>>,
     /// The latest time that the process was paused, or told to stop or leave.
     pub(crate) trouble: Cell<Trouble>,
-    /// The latest time that the process was at its memory ceiling.
+    /// The latest time that the process was so close to its memory ceiling that it waits for
+    /// snapshots.
     pub(crate) at_ceiling: Cell<Trouble>,
     /// Set once the process takes no more commands, because it is about to leave the cluster.
     pub(crate) is_draining: Cell<bool>,
@@ -55,9 +57,10 @@ struct Started {
 }
 
 impl Process {
-    pub(crate) fn new(host: Arc<SimHost>) -> Self {
+    pub(crate) fn new(host: Arc<SimHost>, started_at: Duration) -> Self {
         Self {
             host,
+            started_at,
             ready_at: Cell::new(None),
             trouble: Cell::default(),
             at_ceiling: Cell::default(),

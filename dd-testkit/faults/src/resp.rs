@@ -8,17 +8,22 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, DuplexS
 
 /// A reply. The accessors panic on a reply of another type, which fails the run.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Value {
+pub enum Value {
+    /// A missing value.
     Null,
+    /// A number.
     Integer(i64),
+    /// A simple or bulk string.
     Text(String),
+    /// A list of replies.
     Array(Vec<Value>),
+    /// An error message.
     Error(String),
 }
 
 impl Value {
     /// Returns the reply as a number. A missing key counts as 0.
-    pub(crate) fn integer(&self) -> i64 {
+    pub fn integer(&self) -> i64 {
         match self {
             Self::Null => 0,
             Self::Integer(number) => *number,
@@ -27,12 +32,12 @@ impl Value {
     }
 
     /// Returns the reply as an item number.
-    pub(crate) fn item(&self) -> u64 {
+    pub fn item(&self) -> u64 {
         self.integer().unsigned_abs()
     }
 
     /// Returns the reply as a string. A missing key counts as empty.
-    pub(crate) fn text(&self) -> &str {
+    pub fn text(&self) -> &str {
         match self {
             Self::Null => "",
             Self::Text(text) => text,
@@ -41,7 +46,7 @@ impl Value {
     }
 
     /// Returns the elements of an array. A null reply has none.
-    pub(crate) fn array(&self) -> &[Value] {
+    pub fn array(&self) -> &[Value] {
         match self {
             Self::Null => &[],
             Self::Array(elements) => elements,

@@ -44,6 +44,10 @@ impl Syncs {
         long.map(|(_, latest)| latest).or(self.long_until)
     }
 
+    pub(crate) fn is_open(&self) -> bool {
+        self.open.is_some()
+    }
+
     fn close(&mut self, now: Duration) {
         self.long_until = self.long_until(now);
         self.open = None;

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
+use dd_store::host::Host;
 use dd_store::types::Context;
 use dd_store::{Durability, MaxMemory, NodeId, StoreConfig};
 use dd_testkit::{FaultyDisk, Rng};
@@ -29,6 +30,10 @@ const SPARE_NODES: usize = 2;
 /// The memory limit of each node, in bytes. The data never reaches it. It is set so that the nodes
 /// also have a ceiling on resident memory.
 const MEMORY_LIMIT: u64 = 1_000_000_000;
+/// The ceiling on each node's resident memory, in bytes.
+const MEMORY_CEILING: u64 = 2 * MEMORY_LIMIT;
+/// Percentage of the ceiling from which changes wait for snapshots.
+const SHORT_OF_MEMORY_PERCENT: u64 = 80;
 /// The default push interval of `dd-node`, which is longer than the library's.
 const NODE_PUSH_INTERVAL: Duration = Duration::from_millis(5);
 /// Share of the seeds that use [`NODE_PUSH_INTERVAL`].
@@ -70,6 +75,49 @@ pub(crate) struct SmallMemory {
     pub(crate) cache: &'static [(u8, &'static str)],
 }
 
+/// The cluster of one run.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Settings {
+    pub(crate) size: usize,
+    pub(crate) bytes_per_sec: u64,
+    pub(crate) config: StoreConfig,
+}
+
+impl Settings {
+    pub(crate) fn new(size: usize, bytes_per_sec: u64) -> Self {
+        let mut settings = Self {
+            size,
+            bytes_per_sec,
+            config: StoreConfig::default(),
+        };
+        settings.set_memory_limit(MEMORY_LIMIT);
+        settings
+    }
+
+    pub(crate) fn random(seed: u64, small_memory: Option<SmallMemory>, rng: &mut Rng) -> Self {
+        let size = if rng.chance(75) { 3 } else { 5 };
+        let mut settings = Self::new(size, [200_000, 1_000_000, 20_000_000][rng.below(3)]);
+        if let Some(memory) = small_memory {
+            // An empty node has to load a full store within seconds.
+            settings.bytes_per_sec = settings.bytes_per_sec.max(memory.limit / 6);
+            settings.set_memory_limit(memory.limit);
+            settings.config.evict = memory.evict;
+            settings.config.cache = memory.cache;
+        }
+        if rng.chance(15) {
+            settings.config.durability = Durability::Acknowledged;
+        }
+        if Rng::new(seed.rotate_left(32)).chance(NODE_TIMING_PERCENT) {
+            settings.config.timing.flush = NODE_PUSH_INTERVAL;
+        }
+        settings
+    }
+
+    pub(crate) fn set_memory_limit(&mut self, bytes: u64) {
+        self.config.max_memory = Some(MaxMemory::new(bytes).with_ceiling(MEMORY_CEILING));
+    }
+}
+
 /// A node that is never the subject of an [`Outage`].
 pub(crate) const OUTAGE_SURVIVOR: usize = 1;
 
@@ -100,6 +148,8 @@ pub(crate) struct Machine {
     pub(crate) disk_trouble: Cell<Trouble>,
     /// When a process of the node last ended.
     pub(crate) killed_at: Cell<Duration>,
+    /// Whether the node has converged with the others since its data directory was created.
+    pub(crate) has_data: Cell<bool>,
     directory: PathBuf,
     /// Whether a process has started with its clock ahead, and so got an incarnation number from
     /// the future.
@@ -144,17 +194,22 @@ pub(crate) struct World {
 }
 
 impl World {
-    pub(crate) fn new(seed: u64, small_memory: Option<SmallMemory>, rng: &mut Rng) -> Rc<Self> {
+    pub(crate) fn new(seed: u64, settings: Settings, rng: &mut Rng) -> Rc<Self> {
         // The member list is a real file. On tmpfs its fsync is free.
         let directory = tempfile::tempdir_in("/dev/shm")
             .or_else(|_| tempfile::tempdir())
             .expect("failed to create a temporary directory");
-        let size = if rng.chance(75) { 3 } else { 5 };
+        let Settings {
+            size,
+            bytes_per_sec,
+            config,
+        } = settings;
         let machine = |index| Machine {
             name: format!("n{index}").parse().expect("the name is valid"),
             disk: FaultyDisk::new(),
             disk_trouble: Cell::default(),
             killed_at: Cell::default(),
+            has_data: Cell::new(false),
             directory: directory.path().join(format!("n{index}")),
             has_future_incarnation: Cell::new(false),
             may_be_sealed: Cell::new(None),
@@ -165,26 +220,6 @@ impl World {
         };
         let machines: Vec<_> = (0..size + SPARE_NODES).map(machine).collect();
         let names = machines.iter().map(|machine| machine.name.clone());
-        let bytes_per_sec = [200_000, 1_000_000, 20_000_000][rng.below(3)];
-        // An empty node has to load a full store within seconds.
-        let bytes_per_sec = bytes_per_sec.max(small_memory.map_or(0, |it| it.limit / 6));
-        let mut config = StoreConfig::default();
-        config.max_memory = Some(MaxMemory::new(MEMORY_LIMIT).with_ceiling(2 * MEMORY_LIMIT));
-        if let Some(SmallMemory {
-            limit,
-            evict,
-            cache,
-        }) = small_memory
-        {
-            config.max_memory = Some(MaxMemory::new(limit).with_ceiling(2 * MEMORY_LIMIT));
-            (config.evict, config.cache) = (evict, cache);
-        }
-        if rng.chance(15) {
-            config.durability = Durability::Acknowledged;
-        }
-        if Rng::new(seed.rotate_left(32)).chance(NODE_TIMING_PERCENT) {
-            config.timing.flush = NODE_PUSH_INTERVAL;
-        }
         let world = Rc::new(Self {
             size,
             network: Network::new(names.collect(), bytes_per_sec, Rng::new(rng.next_u64())),
@@ -232,6 +267,10 @@ impl World {
         last.copied().unwrap_or_default()
     }
 
+    pub(crate) fn name(&self, node: usize) -> &NodeId {
+        &self.machines[node].name
+    }
+
     pub(crate) fn process(&self, node: usize) -> Option<Rc<Process>> {
         self.machines[node].process.borrow().clone()
     }
@@ -250,7 +289,7 @@ impl World {
         if clock_offset > 0 {
             machine.has_future_incarnation.set(true);
         }
-        let process = Rc::new(Process::new(host));
+        let process = Rc::new(Process::new(host, self.now()));
         machine.process.replace(Some(Rc::clone(&process)));
         let transport = self.network.transport(&machine.name);
         let world = Rc::clone(self);
@@ -283,7 +322,10 @@ impl World {
         process.trouble.set(Trouble::ongoing("the node is down"));
         machine.killed_at.set(self.now());
         let since = self.convergence_before(self.now());
-        let was_sending = |to: &Machine| self.network.was_busy(&machine.name, &to.name, since);
+        let was_sending = |to: &Machine| {
+            self.network.was_busy(&machine.name, &to.name, since)
+                || self.network.has_open_sync(&machine.name, &to.name)
+        };
         if self.machines.iter().any(was_sending) {
             self.has_lost_backlog.set(true);
         }
@@ -304,6 +346,29 @@ impl World {
         if let Some(process) = self.process(node) {
             process.host.set_commit_time(Duration::ZERO);
         }
+    }
+
+    /// Sets the resident memory of the process of `node` to `percent` of its ceiling.
+    pub(crate) fn set_resident_percent(&self, node: usize, percent: u64) {
+        let Some(process) = self.process(node) else {
+            return;
+        };
+        process
+            .host
+            .set_resident_memory(MEMORY_CEILING / 100 * percent);
+        process
+            .at_ceiling
+            .update(|before| match percent >= SHORT_OF_MEMORY_PERCENT {
+                true => Trouble::ongoing("a node at its ceiling waits for its sick disk"),
+                false => before.ended(self.now()),
+            });
+    }
+
+    /// Returns the resident memory of `node` as a percentage of its ceiling.
+    pub(crate) fn resident_percent(&self, node: usize) -> u64 {
+        self.process(node).map_or(0, |process| {
+            process.host.resident_memory() * 100 / MEMORY_CEILING
+        })
     }
 
     /// Suspends the process of `node`, as `SIGSTOP` does.
@@ -327,6 +392,7 @@ impl World {
     pub(crate) fn wipe(&self, node: usize) {
         let machine = &self.machines[node];
         machine.disk.put_back([].into());
+        machine.has_data.set(false);
         // The next process gets a lower incarnation number, which its peers treat as ended.
         if machine.has_future_incarnation.get() {
             let excuse = "the node was wiped after its clock had been ahead";

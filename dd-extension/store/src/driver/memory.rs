@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use crdt_core::holds;
 use dd_gossip::{NodeId, Replica, Time};
 
 use crate::driver::Driver;
@@ -32,7 +33,9 @@ impl Driver {
         replica.set_strict_ceiling(!self.store.memory.has_default_ceiling());
         replica.set_memory_pressure(now, policy.is_under_pressure);
         replica.set_idle(policy.is_idle);
-        replica.set_tombstone_budget(policy.tombstone_budget);
+        if holds!("tombstone-budget-is-applied") {
+            replica.set_tombstone_budget(policy.tombstone_budget);
+        }
         if let Some(limit) = self.store.memory.limit() {
             replica.cap_never_records(limit);
         }

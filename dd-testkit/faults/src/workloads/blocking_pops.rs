@@ -29,7 +29,7 @@ const SERVE_TIME: Duration = Duration::from_millis(2);
 /// Interval at which a node admits the writers that backpressure holds.
 const PULSE_INTERVAL: Duration = Duration::from_millis(100);
 /// A node may conclude this long after a fault has ended that it has lost the majority.
-const DETECTION_TIME: Duration = Duration::from_secs(2);
+const DETECTION_TIME: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
 pub(super) struct BlockingPops {
@@ -66,8 +66,12 @@ fn worker_node(client: &Client, item: u64) -> usize {
 /// Returns why the client's node may have disconnected the clients that blocked at `since`.
 fn may_disconnect(client: &Client, since: Duration) -> Option<Excuse> {
     let (world, since) = (client.world(), since.saturating_sub(DETECTION_TIME));
-    let cut_off = world.lack_of_majority(client.node, since);
-    world.disturbance(client.node, since).or(cut_off)
+    let is_reachable = |other| world.interruption(client.node, other, since).is_none();
+    let is_cut_off = !world.is_majority(client.node, is_reachable);
+    world
+        .disturbance(client.node, since)
+        .or(is_cut_off.then_some("the node is cut off from the majority"))
+        .or(world.network.loss(since))
 }
 
 impl Workers {

@@ -9,7 +9,7 @@ use crate::client::Client;
 
 /// Time in which a write reaches a connected node. The node may first have to fetch the events that
 /// the write depends on.
-const DELIVERY_TIME: Duration = Duration::from_secs(2);
+pub(super) const DELIVERY_TIME: Duration = Duration::from_secs(2);
 
 /// An acknowledged write.
 #[derive(Clone, Copy, Debug)]
@@ -24,7 +24,9 @@ pub(super) struct Delivery {
 impl Delivery {
     /// Returns why the write need not have reached `node`, if there is a reason.
     pub(super) fn excuse(&self, client: &Client, node: usize) -> Option<Excuse> {
-        client.world().separation(self.node, node, self.sent_at)
+        client
+            .world()
+            .separation_within(DELIVERY_TIME, self.node, node, self.sent_at)
     }
 }
 

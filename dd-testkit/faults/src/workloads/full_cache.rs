@@ -4,10 +4,11 @@
 use dd_testkit::Rng;
 
 use super::memory::LONG_TTL_SECS;
-use super::memory_ceiling::{MEASURE_TIME, is_refused};
+use super::memory_ceiling::is_refused;
 use super::payload::payload;
 use super::{Setup, Workload, start};
 use crate::client::{Client, Step};
+use crate::waits::MEASURE_TIME;
 use crate::world::SmallMemory;
 
 pub(crate) const NAME: &str = "full cache";

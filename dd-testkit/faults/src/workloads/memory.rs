@@ -1,6 +1,7 @@
 //! Workloads that run under a small memory limit: a cache of short-lived keys, a store that fills
 //! up, and eviction.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -23,6 +24,8 @@ const BALLAST_KEYS: u64 = 55;
 const CACHE_KEYS_PER_ROUND: usize = 45;
 /// Time within which a full node must accept writes again after data has been deleted.
 const RESUME_TIME: Duration = Duration::from_secs(2);
+/// Time in which the slowest network carries a whole cache to all nodes.
+const SPREAD_TIME: Duration = Duration::from_secs(3);
 /// A TTL in seconds that outlasts every wrong clock.
 pub(super) const LONG_TTL_SECS: u64 = 864_000;
 
@@ -204,12 +207,38 @@ impl Workload for FullStore {
 
 /// Clients write several times the limit under evictable prefixes, with and without a TTL. No write
 /// is refused, other keys stay, and so does most of the cache.
-pub(super) struct Eviction;
+#[derive(Default)]
+pub(super) struct Eviction {
+    /// When the cache was first filled.
+    filled_at: Cell<Option<Duration>>,
+}
 
 impl Eviction {
     const VALUE_SIZE: usize = 2_000;
     /// Number of keys that each client reads through cached handles until they are evicted.
     const WATCHED_KEYS: usize = 4;
+
+    async fn fill(client: &mut Client) -> Step {
+        let value = "x".repeat(Self::VALUE_SIZE);
+        for key in 0..EVICTION_LIMIT / Self::VALUE_SIZE as u64 {
+            client.call(&format!("SET view:{key} {value}")).await?;
+        }
+        Ok(())
+    }
+
+    async fn cached_bytes(client: &mut Client) -> Step<u64> {
+        let keys = numbers(client, "c:").await?.len() + numbers(client, "view:").await?.len();
+        Ok((keys * Self::VALUE_SIZE) as u64)
+    }
+
+    /// Checks the cache as the faults have left it. Two sides of a partition hold at most two caches
+    /// together, and in the merge each node evicts half of the keys, by its own choice.
+    async fn check_remainder(client: &mut Client) -> Step {
+        let cached = Self::cached_bytes(client).await?;
+        let least = EVICTION_LIMIT >> client.world().size;
+        client.expect(cached >= least, "evicted nearly everything", cached);
+        Ok(())
+    }
 
     async fn write(client: &mut Client, watched: &mut <Self as Workload>::Session) -> Step {
         let (key, value) = (client.rng.next_u64(), "x".repeat(Self::VALUE_SIZE));
@@ -251,10 +280,21 @@ impl Workload for Eviction {
         "a cached value is outdated",
         "refused a write",
         "evicted another key",
+        "evicted nearly everything",
         "wrong cache size",
     ];
 
     async fn step(&self, client: &mut Client, watched: &mut Self::Session) -> Step {
+        match self.filled_at.get() {
+            None if client.node == OUTAGE_SURVIVOR => {
+                Self::fill(client).await?;
+                self.filled_at.set(Some(client.world().now()));
+            }
+            Some(at) if client.world().now() > at + SPREAD_TIME && client.rng.chance(25) => {
+                Self::check_remainder(client).await?;
+            }
+            _ => {}
+        }
         let written = unless_full(Self::write(client, watched).await)?;
         client.expect(written.is_some(), "refused a write", ());
         Ok(())
@@ -269,14 +309,10 @@ impl Workload for Eviction {
         if client.node != OUTAGE_SURVIVOR {
             return Ok(());
         }
-        // After a merge, all nodes evict the excess at once and choose different keys. The cache
-        // only has to regain its size as clients write.
-        let value = "x".repeat(Self::VALUE_SIZE);
-        for key in 0..EVICTION_LIMIT / Self::VALUE_SIZE as u64 {
-            client.call(&format!("SET view:{key} {value}")).await?;
-        }
-        let cached = numbers(client, "c:").await?.len() + numbers(client, "view:").await?.len();
-        let cached = (cached * Self::VALUE_SIZE) as u64;
+        Self::check_remainder(client).await?;
+        // The cache has to regain its size as clients write.
+        Self::fill(client).await?;
+        let cached = Self::cached_bytes(client).await?;
         let expected = EVICTION_LIMIT / 2..EVICTION_LIMIT;
         client.expect(expected.contains(&cached), "wrong cache size", cached);
         Ok(())

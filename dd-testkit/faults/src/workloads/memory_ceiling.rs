@@ -1,41 +1,25 @@
-//! The resident memory of a node rises to its ceiling and falls again. Only that node refuses
-//! writes, and only meanwhile. It still serves reads and deletes, and no write is lost.
+//! The resident memory of a node moves between the thresholds of the memory policy. Only a node at
+//! its ceiling refuses writes. It still serves reads and deletes, and no write is lost.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
-use std::time::Duration;
 
-use dd_store::MaxMemory;
-use dd_store::host::Host;
 use tokio::time::sleep;
 
 use super::collections::SET;
 use super::{BURST_SIZE, Workload};
 use crate::client::{Client, Interrupted, Step};
-use crate::health::Trouble;
+use crate::waits::MEASURE_TIME;
 
-/// Time after which a node has noticed a change of its resident memory.
-pub(super) const MEASURE_TIME: Duration = Duration::from_millis(20);
+/// Percentages of the ceiling: one in each range between the thresholds in `docs/memory.md`.
+const STEPS: [u64; 7] = [0, 60, 75, 82, 89, 92, 100];
 const CEILING_ERROR: &str = "OOM this node is close to its memory ceiling";
 
 pub(super) struct MemoryCeiling;
 
-async fn set_pressure(client: &Client, is_at_ceiling: bool) -> Step {
-    let world = client.world();
-    let process = world
-        .process(client.node)
-        .ok_or(Interrupted::Disconnected)?;
-    let ceiling = world.config.max_memory.and_then(MaxMemory::ceiling);
-    let ceiling = ceiling.expect("every node has a ceiling");
-    process
-        .host
-        .set_resident_memory(if is_at_ceiling { ceiling } else { 0 });
-    process.at_ceiling.update(|before| match is_at_ceiling {
-        true => Trouble::ongoing("a node at its ceiling waits for its sick disk"),
-        false => before.ended(world.now()),
-    });
+async fn set_resident_percent(client: &Client, percent: u64) {
+    client.world().set_resident_percent(client.node, percent);
     sleep(MEASURE_TIME).await;
-    Ok(())
 }
 
 /// Returns `true` if a node at its ceiling refused the step, and passes on any other error.
@@ -60,12 +44,14 @@ impl Workload for MemoryCeiling {
 
     async fn step(&self, client: &mut Client, removed: &mut BTreeSet<u64>) -> Step {
         if client.rng.chance(15) {
-            let is_at_ceiling = client.rng.chance(40);
-            set_pressure(client, is_at_ceiling).await?;
+            let percent = STEPS[client.rng.below(STEPS.len())];
+            set_resident_percent(client, percent).await;
         }
         let process = client.world().process(client.node);
         let process = process.ok_or(Interrupted::Disconnected)?;
-        let is_at_ceiling = process.host.resident_memory() > 0;
+        let percent = client.world().resident_percent(client.node);
+        let can_evict = !client.world().config.cache.is_empty();
+        let is_at_ceiling = percent >= if can_evict { 95 } else { 90 };
 
         let was_refused = is_refused(client.call("INCR probe").await)?;
         let current = client.world().process(client.node);
@@ -74,7 +60,7 @@ impl Workload for MemoryCeiling {
             client.expect(
                 was_refused == is_at_ceiling,
                 failure,
-                (was_refused, is_at_ceiling),
+                (was_refused, percent),
             );
         }
         client
@@ -86,12 +72,12 @@ impl Workload for MemoryCeiling {
 
     async fn check(&self, client: &mut Client, removed: &mut BTreeSet<u64>) -> Step {
         SET.check(client, removed).await?;
-        set_pressure(client, false).await?;
+        set_resident_percent(client, 0).await;
         client.call("INCR probe").await.map(drop)
     }
 
     async fn burst(&self, client: &mut Client, _: &mut BTreeSet<u64>) -> Step {
-        set_pressure(client, false).await?;
+        set_resident_percent(client, 0).await;
         let commands = (0..BURST_SIZE).map(|item| format!("INCR burst:{item}\n"));
         client.call(&commands.collect::<String>()).await.map(drop)
     }

@@ -1,4 +1,4 @@
-//! The workloads. To add one, implement [`Workload`] and list it in [`WORKLOADS`].
+//! The workloads. To add one, implement [`Workload`] and append it to [`WORKLOADS`].
 
 mod atomic;
 mod blocking_pops;
@@ -45,7 +45,7 @@ use dd_testkit::Rng;
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 
-use crate::client::{self, Client, Interrupted, LOADING, Step};
+use crate::client::{Client, Interrupted, LOADING, Step};
 use crate::history::History;
 use crate::world::{CLUSTER, Phase, World};
 
@@ -95,7 +95,9 @@ pub(crate) const WORKLOADS: &[(&str, Start)] = &[
     }),
     ("cache", |setup| start(memory::Cache, setup)),
     ("full store", |setup| start(memory::FullStore, setup)),
-    ("eviction", |setup| start(memory::Eviction, setup)),
+    ("eviction", |setup| {
+        start(memory::Eviction::default(), setup)
+    }),
     ("presence", |setup| {
         start(presence::Presence::default(), setup)
     }),
@@ -198,7 +200,6 @@ impl Setup {
 }
 
 fn start<W: Workload>(workload: W, mut setup: Setup) -> Pin<Box<dyn Future<Output = ()>>> {
-    setup.world.declare(CLUSTER, client::CHECKS);
     setup.world.declare(CLUSTER, DRIVER_CHECKS);
     setup.world.declare(setup.name, W::CHECKS);
     let workload = Rc::new(workload);

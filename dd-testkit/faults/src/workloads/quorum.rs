@@ -9,6 +9,7 @@ use dd_store::{Consistency, Key, Store};
 
 use super::Workload;
 use crate::client::{Client, Step};
+use crate::health::QUORUM_TIME;
 
 const ITEMS: Key<OrSet<u64>> = Key::new("quorum");
 /// Number of latest confirmed writes that a read during the faults looks for.
@@ -41,7 +42,9 @@ impl Quorum {
         };
         let start = client.world().now();
         let found = client.with_store(read).await?;
-        let excuse = client.world().lack_of_voters(client.node, start);
+        let excuse = client
+            .world()
+            .lack_of_voters_within(QUORUM_TIME, client.node, start);
         client.expect_unless(excuse, found.is_some(), "a majority read failed", start);
         let Some(found) = found else {
             return Ok(false);
@@ -87,7 +90,9 @@ impl Workload for Quorum {
                 && store.confirmed(Consistency::majority()).await.is_ok()
         };
         let is_confirmed = client.with_store(write).await?;
-        let excuse = client.world().lack_of_voters(client.node, start);
+        let excuse = client
+            .world()
+            .lack_of_voters_within(QUORUM_TIME, client.node, start);
         client.expect_unless(excuse, is_confirmed, "a majority write failed", start);
         if is_confirmed {
             self.confirmed

@@ -18,7 +18,7 @@ use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Workload;
-use super::deliveries::Deliveries;
+use super::deliveries::{DELIVERY_TIME, Deliveries};
 use super::payload::payload;
 use crate::checks::Excuse;
 use crate::client::{Client, Step};
@@ -131,11 +131,6 @@ impl Reader {
             let mut alive = members.iter().filter(|member| member.state.is_alive());
             alive.any(|member| member.node == world.machines[*node].name)
         };
-        let is_up = |node: usize, since| {
-            let name = &world.machines[node].name;
-            let trouble = world.network.trouble(&self.name, name, since);
-            world.disturbance(node, since).or(trouble).is_none()
-        };
         let source = (0..world.machines.len()).find(is_source);
         // A member that is leaving or stopping feeds its read replicas until it is gone.
         let is_fed = source.is_some_and(|node| world.disturbance(node, now) == Some(STOPPING));
@@ -144,7 +139,7 @@ impl Reader {
             self.served_at = now;
         }
         let since = now.saturating_sub(FAILOVER_TIME);
-        let has_choice = (0..world.size).any(|node| is_up(node, since));
+        let has_choice = (0..world.size).any(|node| world.disturbance(node, since).is_none());
         let excuse = (!has_choice).then_some("no member could have been the source");
         let failure = "the read replica has no working source";
         client.expect_unless(excuse, self.served_at >= since, failure, self.served_at);
@@ -187,7 +182,7 @@ impl Reader {
             let excuse = match self.source {
                 Ok((node, since)) if since + SWITCH_TIME <= write.sent_at => {
                     let name = &world.machines[node].name;
-                    let trouble = world.network.trouble(&self.name, name, write.sent_at);
+                    let trouble = world.slowness(DELIVERY_TIME, &self.name, name, write.sent_at);
                     // A source feeds no read replica in the middle of a sync.
                     let backlog = world.backlog(node, write.sent_at);
                     write.excuse(client, node).or(trouble).or(backlog)

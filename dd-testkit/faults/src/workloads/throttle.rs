@@ -2,11 +2,15 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::Duration;
+
+use dd_testkit::Rng;
 
 use super::Workload;
 use crate::checks::Excuse;
 use crate::client::{Client, Interrupted, Step};
+use crate::health::QUORUM_TIME;
 use crate::history::Write;
 use crate::resp::Value;
 
@@ -19,6 +23,10 @@ const USER_INTERVAL_SECS: u64 = 8;
 pub(super) struct Throttle {
     /// The users who were denied a call, each with an excuse if units may have been out of reach.
     denied: RefCell<BTreeMap<u64, Option<Excuse>>>,
+}
+
+fn command(user: u64) -> String {
+    format!("CL.THROTTLE limit:{user} {} {LIMIT} 3600", LIMIT - 1)
 }
 
 fn is_granted(reply: &Value) -> bool {
@@ -38,14 +46,14 @@ impl Workload for Throttle {
     async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
         let start = client.world().now();
         let user = start.as_secs() / USER_INTERVAL_SECS;
-        let command = format!("CL.THROTTLE limit:{user} {} {LIMIT} 3600", LIMIT - 1);
-        let reply = match client.write("call", user, &command).await {
+
+        let reply = match client.write("call", user, &command(user)).await {
             // A node needs a majority to lease more units.
             Err(Interrupted::Refused(error)) if error.contains("no majority") => None,
             outcome => Some(outcome?),
         };
         let world = client.world();
-        let excuse = world.lack_of_voters(client.node, start);
+        let excuse = world.lack_of_voters_within(QUORUM_TIME, client.node, start);
         client.expect_unless(excuse, reply.is_some(), "found no majority", start);
 
         if reply.is_some_and(|reply| !is_granted(&reply)) {
@@ -65,6 +73,13 @@ impl Workload for Throttle {
     async fn check(&self, client: &mut Client, (): &mut ()) -> Step {
         if client.node != 0 {
             return Ok(());
+        }
+        // Few users reach their limit without a fault nearby, so let a new one do that now.
+        for call in 0..LIMIT {
+            let node = call % client.world().size;
+            let mut caller = Client::new(Rc::clone(&client.history), node, Rng::new(0));
+            let reply = caller.call(&command(u64::MAX)).await?;
+            caller.expect(is_granted(&reply), "granted less than the limit", call);
         }
         let world = client.world();
         let losses = world.losses.borrow();

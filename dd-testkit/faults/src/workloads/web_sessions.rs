@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -23,6 +24,7 @@ const RECENT_LOGINS: usize = 4;
 /// Time for which a node may serve a session without reading from a majority.
 const STALENESS: Duration = Duration::from_secs(1);
 
+const FAILED: &str = "a request failed next to a majority";
 const MISSED: &str = "a connected node missed a login";
 const ACCEPTED: &str = "a connected node accepted a session after its logout";
 const UNDONE: &str = "a confirmed logout was undone";
@@ -54,6 +56,19 @@ fn power_loss(client: &Client, during: &RangeInclusive<Duration>) -> Option<Excu
     risk.map(|loss| loss.excuse)
 }
 
+/// Awaits `request`, which may only fail without a majority. Returns its result if it succeeds.
+async fn served<T, E: Debug>(
+    client: &Client,
+    request: impl Future<Output = Result<T, E>>,
+) -> Option<T> {
+    // After a wait has failed, a node fails requests at once until it has reached a majority again.
+    let since = client.world().now().saturating_sub(STALENESS);
+    let outcome = request.await;
+    let excuse = client.world().lack_of_voters(client.node, since);
+    client.expect_unless(excuse, outcome.is_ok(), FAILED, outcome.as_ref().err());
+    outcome.ok()
+}
+
 impl WebSessions {
     fn sessions(&self, client: &Client, store: &Store) -> Sessions {
         let open = || (store.replica_id(), Sessions::new(store).strict());
@@ -72,12 +87,8 @@ impl WebSessions {
             data: [("user".to_owned(), "ann".repeat(40).into())].into(),
             expiry_date: (store.now() + LIFETIME).into(),
         };
-        if self
-            .sessions(client, store)
-            .create(&mut record)
-            .await
-            .is_ok()
-        {
+        let sessions = self.sessions(client, store);
+        if served(client, sessions.create(&mut record)).await.is_some() {
             self.logins.borrow_mut().push(Login {
                 id: record.id,
                 during: start..=client.world().now(),
@@ -91,7 +102,8 @@ impl WebSessions {
     async fn log_out(&self, client: &Client, store: &Store, index: usize) {
         let (start, id) = (client.world().now(), self.logins.borrow()[index].id);
         self.logins.borrow_mut()[index].may_have_ended = true;
-        if self.sessions(client, store).delete(&id).await.is_ok() {
+        let sessions = self.sessions(client, store);
+        if served(client, sessions.delete(&id)).await.is_some() {
             let logout = (client.node, start..=client.world().now());
             self.logins.borrow_mut()[index].logout.get_or_insert(logout);
             client.world().count("logouts", 1);
@@ -102,7 +114,7 @@ impl WebSessions {
     async fn visit(&self, client: &Client, store: &Store, index: usize, delay: Duration) {
         let (world, sessions) = (client.world(), self.sessions(client, store));
         let (start, login) = (world.now(), self.logins.borrow()[index].clone());
-        let loaded = sessions.load(&login.id).await.ok().flatten();
+        let loaded = served(client, sessions.load(&login.id)).await.flatten();
         let lacks_voters = world.lack_of_voters(client.node, start.saturating_sub(STALENESS));
         if let Some((node, during)) = &login.logout {
             let separation = world.separation(*node, client.node, *during.start());
@@ -119,7 +131,7 @@ impl WebSessions {
             sleep(delay).await;
             let now = world.now().as_secs_f64();
             record.data.insert("seen".to_owned(), now.into());
-            let is_saved = sessions.save(&record).await.is_ok();
+            let is_saved = served(client, sessions.save(&record)).await.is_some();
             world.count("session saves", u64::from(is_saved));
         }
     }
@@ -128,7 +140,7 @@ impl WebSessions {
 impl Workload for WebSessions {
     type Session = ();
 
-    const CHECKS: &[&str] = &[MISSED, ACCEPTED, UNDONE, LOST];
+    const CHECKS: &[&str] = &[FAILED, MISSED, ACCEPTED, UNDONE, LOST];
 
     async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
         let count = self.logins.borrow().len();

@@ -1,5 +1,8 @@
 //! A short campaign. `FAULT_SEEDS=17..18` runs other seeds without a release build, and
-//! `FAULT_WORKLOAD=stream` adds that workload to every seed.
+//! `FAULT_WORKLOAD=stream` adds that workload to every seed. The modules hold scripted scenarios.
+
+mod availability;
+mod memory;
 
 use std::thread;
 
@@ -9,19 +12,35 @@ use parking_lot::Mutex;
 /// The workloads whose default seeds run twice, to check that a seed replays identically.
 const REPLAYED: [&str; 4] = ["sessions", "pub/sub", "throttle", "presence"];
 
-/// Seeds that reach the checks which the first seed of each workload happens to miss, and rare
-/// faults: a sender that is wiped after its clock was ahead, and a long partition with new nodes.
-const EXTRA_SEEDS: [u64; 3] = [52, 943_511, 944_383];
+/// The seeds that run by default besides the first of each workload.
+const EXTRA_SEEDS: [(u64, &str); 6] = [
+    // The kinds of outages that the first seeds miss, and the merge of two full caches.
+    (101, "full store"),
+    (102, "eviction"),
+    (107, "full store"),
+    (125, "cache"),
+    // A sender is wiped after its clock was ahead.
+    (943_511, "restore"),
+    // A long partition with new nodes.
+    (944_383, "pub/sub"),
+];
 
-fn seeds() -> Vec<u64> {
+/// Returns the seeds to run, each with its first workload unless the seed picks that.
+fn seeds() -> Vec<(u64, Option<&'static str>)> {
     let Ok(range) = std::env::var("FAULT_SEEDS") else {
-        return (0..workload_names().count() as u64)
-            .chain(EXTRA_SEEDS)
-            .collect();
+        let seeds = (0..).zip(workload_names()).chain(EXTRA_SEEDS);
+        return seeds.map(|(seed, name)| (seed, Some(name))).collect();
     };
     let parse = |number: &str| number.parse().expect("FAULT_SEEDS looks like 17..18");
     let (from, to) = range.split_once("..").unwrap_or_default();
-    (parse(from)..parse(to)).collect()
+    (parse(from)..parse(to)).map(|seed| (seed, None)).collect()
+}
+
+/// Returns a pipeline of `count` commands, with its number in place of `{}` in each.
+fn numbered(count: u64, command: &str) -> String {
+    (0..count)
+        .map(|number| command.replace("{}", &number.to_string()) + "\n")
+        .collect()
 }
 
 fn run_named(seed: u64, workload: &str) -> Result<Report, Report> {
@@ -32,11 +51,12 @@ fn run_named(seed: u64, workload: &str) -> Result<Report, Report> {
 /// Runs all seeds, on all cores.
 fn run_seeds() -> Vec<Result<Report, Report>> {
     let seeds = Mutex::new(seeds().into_iter());
+    let chosen = std::env::var("FAULT_WORKLOAD").ok();
     let run_next = || {
-        let seed = seeds.lock().next()?;
-        Some(match std::env::var("FAULT_WORKLOAD") {
-            Ok(workload) => run_named(seed, &workload),
-            Err(_) => run(seed),
+        let (seed, workload) = seeds.lock().next()?;
+        Some(match chosen.as_deref().or(workload) {
+            Some(workload) => run_named(seed, workload),
+            None => run(seed),
         })
     };
     thread::scope(|scope| {
@@ -79,6 +99,10 @@ fn promises_hold_under_faults() {
     if is_default {
         let never_ran = campaign.never_ran();
         assert!(never_ran.is_empty(), "checks never ran: {never_ran:#?}");
+        let missing = campaign.missing_faults();
+        assert!(missing.is_empty(), "add seeds with these: {missing:#?}");
+        let overused = campaign.overused_excuses();
+        assert!(overused.is_empty(), "excuses are too wide: {overused:#?}");
         // These checks would pass trivially if the operations never succeeded.
         for name in [
             "writes",

@@ -1,0 +1,37 @@
+//! Limits how much each excuse may cover in the default seeds.
+//!
+//! An excuse that grows, through a change to the harness or the product, turns checks off without
+//! failing any. Each ceiling is about one and a half times the usual share, and more for an excuse
+//! with few samples, so that a new workload or a change in traffic does not reach it.
+
+use crate::checks::Excuse;
+
+/// Returns the percentage that `excuse` may take of the checks in which it occurs.
+pub(crate) fn ceiling(excuse: Excuse) -> f64 {
+    match excuse {
+        "the link is cut" => 42.0,
+        "the node is cut off from the majority" => 25.0,
+        "the links to a majority are too slow or busy" => 15.0,
+        "the link delays frames for too long" => 8.0,
+        "a node is receiving a third node's backlog" => 6.0,
+        "the link is busy" => 4.0,
+        "the node is starting" => 9.0,
+        "a peer is behind, which slows writers" => 18.0,
+        "the command is WAIT" => 12.0,
+        "the rate limiter may have to lease units" => 5.0,
+        // These come from a few seeds only.
+        "a link is slower than the writes" => 60.0,
+        "a node with a lease may be out of reach" => 50.0,
+        "a GETDEL got no reply" => 40.0,
+        "the reply to a trim was lost" => 50.0,
+        "the network loses probes" => 25.0,
+        "no member could have been the source" => 35.0,
+        "the read replica has just found its source" => 15.0,
+        "the read replica is ahead of its source" => 15.0,
+        "the read replica's source is down" => 15.0,
+        "a restarted node may have no vote yet" => 8.0,
+        "the node reports that it is syncing" => 8.0,
+        "the node could not correct its clock yet" => 6.0,
+        _ => 3.0,
+    }
+}

@@ -1,0 +1,84 @@
+//! The stages that seeded runs and scripted scenarios share.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use dd_testkit::Rng;
+use tokio::runtime::Builder;
+use tokio::task::{JoinHandle, LocalSet, spawn_local};
+use tokio::time::sleep;
+
+use crate::nemesis::Nemesis;
+use crate::workloads::{self, Setup, WORKLOADS, full_cache};
+use crate::world::{CLUSTER, Phase, Settings, World};
+use crate::{client, monitor, startup};
+
+/// Time for the last short TTLs to run out before the final checks.
+const SETTLE_TIME: Duration = Duration::from_secs(workloads::SESSION_TTL_SECS + 3);
+
+/// Runs `future` on this thread, with a clock that jumps ahead whenever all tasks wait.
+pub(crate) fn in_virtual_time<F: Future>(future: F) -> F::Output {
+    let runtime = Builder::new_current_thread()
+        .enable_time()
+        .start_paused(true)
+        .build()
+        .expect("failed to create a runtime");
+    LocalSet::new().block_on(&runtime, future)
+}
+
+pub(crate) struct Run {
+    pub(crate) world: Rc<World>,
+    pub(crate) nemesis: Nemesis,
+    pub(crate) rng: Rng,
+    workloads: Vec<(&'static str, JoinHandle<()>)>,
+}
+
+impl Run {
+    /// Starts the cluster, and waits until it is ready.
+    pub(crate) async fn start(seed: u64, settings: Settings, mut rng: Rng) -> Self {
+        let world = World::new(seed, settings, &mut rng);
+        for checks in [client::CHECKS, monitor::CHECKS, startup::CHECKS] {
+            world.declare(CLUSTER, checks);
+        }
+        spawn_local(monitor::run(Rc::clone(&world)));
+        let mut nemesis = Nemesis::new(Rc::clone(&world), Rng::new(rng.next_u64()));
+        nemesis.start_cluster().await;
+        Self {
+            world,
+            nemesis,
+            rng,
+            workloads: Vec::new(),
+        }
+    }
+
+    /// Fills the cache, and keeps it full until the run ends.
+    pub(crate) async fn fill_cache(&mut self) {
+        let setup = Setup::announce(full_cache::NAME, &self.world, &mut self.rng, false);
+        let task = spawn_local(full_cache::fill(setup).await);
+        self.workloads.push((full_cache::NAME, task));
+        self.nemesis.converge().await;
+    }
+
+    pub(crate) fn start_workload(&mut self, name: &'static str, writes_bursts: bool) {
+        let found = WORKLOADS.iter().find(|(listed, _)| *listed == name);
+        let (_, start) = found.expect("there is a workload of that name");
+        let setup = Setup::announce(name, &self.world, &mut self.rng, writes_bursts);
+        self.workloads.push((name, spawn_local(start(setup))));
+    }
+
+    /// Stops the clients, waits for the cluster to converge, and makes the final checks.
+    pub(crate) async fn finish(&mut self) {
+        let world = &self.world;
+        world.phase.set(Phase::Settling);
+        sleep(SETTLE_TIME).await;
+        world.await_seal().await;
+        self.nemesis.converge().await;
+        world.compare_replicas();
+        world.phase.set(Phase::Checking);
+        for (name, task) in self.workloads.drain(..) {
+            if let Err(error) = task.await {
+                world.violation(&format!("{name}: the workload panicked"), error);
+            }
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! Runs with scripted faults. Unlike a seed, a script keeps its meaning when the harness changes.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use dd_store::{Store, StoreConfig};
+use dd_testkit::Rng;
+
+use crate::client::{Client, Interrupted};
+use crate::history::History;
+use crate::nemesis::ProcessFault;
+use crate::resp::Value;
+use crate::run::{Run, in_virtual_time};
+use crate::world::Settings;
+
+const BYTES_PER_SEC: u64 = 20_000_000;
+/// Time in which all disks and peers have what was written before it.
+const REST_TIME: Duration = Duration::from_secs(2);
+
+/// The cluster on which a [`Script`] runs.
+#[derive(Debug)]
+#[must_use]
+pub struct Scenario(Settings);
+
+impl Scenario {
+    /// Describes a cluster of the nodes `0..size`. The next two numbers are spare nodes, which join
+    /// when the script starts them.
+    pub fn new(size: usize) -> Self {
+        Self(Settings::new(size, BYTES_PER_SEC))
+    }
+
+    /// Limits the stored data of each node to `bytes`.
+    pub fn memory_limit(mut self, bytes: u64) -> Self {
+        self.0.set_memory_limit(bytes);
+        self
+    }
+
+    /// Changes the configuration of all stores.
+    pub fn configure(mut self, change: impl FnOnce(&mut StoreConfig)) -> Self {
+        change(&mut self.0.config);
+        self
+    }
+
+    /// Starts the cluster and runs `script`, with all the checks of a seeded run. Then heals the
+    /// network, starts the regular members that are down, and makes the final checks.
+    ///
+    /// # Panics
+    ///
+    /// Panics if a promise was violated.
+    pub fn run(self, script: impl AsyncFnOnce(&mut Script)) {
+        let report = in_virtual_time(async {
+            let mut cluster = Script(Run::start(0, self.0, Rng::new(0)).await);
+            cluster.settle().await;
+            script(&mut cluster).await;
+            cluster.heal();
+            for node in 0..self.0.size {
+                if cluster.0.world.process(node).is_none() {
+                    cluster.start(node);
+                }
+            }
+            cluster.settle().await;
+            cluster.0.finish().await;
+            cluster.0.world.report()
+        });
+        assert!(report.violations.is_empty(), "{report}");
+    }
+}
+
+/// Injects faults into a running cluster, and sends commands to its nodes. Methods that need an
+/// answer panic if the node gives none.
+pub struct Script(Run);
+
+impl Script {
+    /// Runs the workload `name` on all nodes until the script ends.
+    pub fn start_workload(&mut self, name: &'static str) {
+        self.0.start_workload(name, false);
+    }
+
+    /// Sends each line of `commands` to `node`, on a new connection. Returns the last reply, and
+    /// panics on an error.
+    pub async fn call(&self, node: usize, commands: &str) -> Value {
+        let reply = self.try_call(node, commands).await;
+        assert!(!matches!(reply, Value::Error(_)), "n{node}: {reply:?}");
+        reply
+    }
+
+    /// Like [`call`](Self::call), but returns the first error if there is one.
+    pub async fn try_call(&self, node: usize, commands: &str) -> Value {
+        match self.client(node).call(commands).await {
+            Ok(reply) => reply,
+            Err(Interrupted::Refused(error)) => Value::Error(error),
+            Err(Interrupted::Disconnected) => panic!("n{node} did not answer"),
+        }
+    }
+
+    /// Calls the Rust API of `node`, from inside its process.
+    pub async fn with_store<T>(&self, node: usize, call: impl AsyncFnOnce(&Store) -> T) -> T {
+        let outcome = self.client(node).with_store(call).await;
+        outcome.unwrap_or_else(|_| panic!("n{node} did not answer"))
+    }
+
+    /// Returns `true` if `node` runs and has caught up.
+    pub fn is_ready(&self, node: usize) -> bool {
+        let process = self.0.world.process(node);
+        process.is_some_and(|process| process.store().is_some_and(Store::is_ready))
+    }
+
+    /// Lets `seconds` of virtual time pass.
+    pub async fn wait(&self, seconds: u64) {
+        self.0.nemesis.hold(Duration::from_secs(seconds)).await;
+    }
+
+    /// Waits until all running nodes are ready, and have all earlier writes on their disks.
+    pub async fn settle(&mut self) {
+        self.0.nemesis.converge().await;
+        self.0.nemesis.hold(REST_TIME).await;
+    }
+
+    /// Starts a process on `node`, without waiting for it.
+    pub fn start(&self, node: usize) {
+        self.log(node, "starts");
+        self.0.world.start(node, 0);
+    }
+
+    /// Shuts `node` down gracefully.
+    pub async fn stop(&self, node: usize) {
+        self.log(node, "stops");
+        self.0.nemesis.stop(node).await;
+    }
+
+    /// Kills `node`.
+    pub fn crash(&self, node: usize) {
+        self.log(node, "crashes");
+        self.0.nemesis.kill(&[node], self.0.world.now());
+    }
+
+    /// Kills `node` and deletes its data directory.
+    pub fn wipe(&mut self, node: usize) {
+        self.log(node, "is wiped");
+        self.0.nemesis.wipe(node);
+    }
+
+    /// Suspends `node`, as `SIGSTOP` does.
+    pub fn pause(&self, node: usize) {
+        self.log(node, "is paused");
+        self.0.world.pause(node);
+    }
+
+    /// Lets a paused `node` continue.
+    pub fn resume(&self, node: usize) {
+        self.log(node, "resumes");
+        self.0.world.resume(node);
+    }
+
+    /// Blocks all commits of `node`.
+    pub fn hang_disk(&self, node: usize) {
+        self.log(node, "has a hung disk");
+        self.0.nemesis.break_disk(ProcessFault::HungDisk, node);
+    }
+
+    /// Ends the faults of the disk of `node`, and waits for a commit.
+    pub async fn repair_disk(&self, node: usize) {
+        self.0.nemesis.repair_disk(node).await;
+    }
+
+    /// Sets the resident memory of `node` to `percent` of its ceiling.
+    pub fn set_resident_percent(&self, node: usize, percent: u64) {
+        self.log(node, &format!("is at {percent} % of its ceiling"));
+        self.0.world.set_resident_percent(node, percent);
+    }
+
+    /// Replaces any network fault with a partition between `side` and all other nodes.
+    pub fn isolate(&self, side: &[usize]) {
+        self.0.world.log(format!("{side:?} are cut off"));
+        self.0.nemesis.isolate(side);
+    }
+
+    /// Limits the frames from `from` to `to` to `bytes_per_sec`.
+    pub fn throttle(&self, from: usize, to: usize, bytes_per_sec: u64) {
+        self.log(from, &format!("sends {bytes_per_sec} B/s to n{to}"));
+        let world = &self.0.world;
+        world
+            .network
+            .throttle(world.name(from), world.name(to), bytes_per_sec);
+    }
+
+    /// Ends all network faults.
+    pub fn heal(&self) {
+        self.0.world.log("heal");
+        self.0.world.network.heal();
+    }
+
+    fn log(&self, node: usize, event: &str) {
+        self.0.world.log(format!("n{node} {event}"));
+    }
+
+    fn client(&self, node: usize) -> Client {
+        let history = History {
+            name: "script",
+            world: Rc::clone(&self.0.world),
+            writes: RefCell::default(),
+        };
+        Client::new(Rc::new(history), node, Rng::new(0))
+    }
+}

@@ -1,0 +1,96 @@
+//! Checks that a starting node becomes ready neither too late nor too early.
+
+use std::time::Duration;
+
+use crate::checks::Excuse;
+use crate::process::Process;
+use crate::world::World;
+
+/// Time in which a node that has its data becomes ready next to a majority.
+const RESTART_TIME: Duration = Duration::from_secs(2);
+/// The same for a node that first waits 10 s for a silent member. It does that if it is empty, or
+/// has lost contact with the member after the start.
+const START_TIME: Duration = Duration::from_secs(12);
+
+const TOO_LATE: &str = "a node next to a majority is still starting";
+const TOO_EARLY: &str = "a ready node lacks data from before the last convergence";
+
+pub(crate) const CHECKS: &[&str] = &[TOO_LATE, TOO_EARLY];
+
+impl World {
+    /// Checks that `node` is ready once its time is up. Call this every `interval`. Other checks
+    /// excuse a starting node, so they rely on this one.
+    pub(crate) fn check_start_time(&self, node: usize, interval: Duration) {
+        let Some(process) = self.process(node) else {
+            return;
+        };
+        let is_ready = process.ready_at.get().is_some();
+        let age = self.now() - process.started_at;
+        // A node that was ready in time counts once.
+        if age < RESTART_TIME || is_ready && age >= RESTART_TIME + interval {
+            return;
+        }
+        let is_steady = |other| {
+            self.stayed_apart(node, other, process.started_at)
+                || self.serves(other, node, process.started_at)
+        };
+        let is_restart =
+            self.machines[node].has_data.get() && (0..self.machines.len()).all(is_steady);
+        let limit = if is_restart { RESTART_TIME } else { START_TIME };
+        if is_ready || age >= limit {
+            let since = self.now() - limit.min(age);
+            let trouble = process.trouble.get().since(since);
+            let excuse = trouble.or_else(|| self.reason_to_load(node, limit, since));
+            self.expect_unless(excuse, is_ready, TOO_LATE, (node, age));
+        }
+    }
+
+    /// Returns why `node` need not have caught up within `time` from `since`.
+    fn reason_to_load(&self, node: usize, time: Duration, since: Duration) -> Option<Excuse> {
+        if !self.is_majority(node, |other| self.serves(other, node, since)) {
+            return Some("the node is cut off from the majority");
+        }
+        // It catches up with every member that it reaches.
+        (0..self.machines.len())
+            .filter(|other| self.serves(*other, node, since))
+            .find_map(|other| self.slowness(time, self.name(node), self.name(other), since))
+            .or_else(|| self.backlog(node, since))
+            .or_else(|| self.network.loss(since))
+    }
+
+    /// Returns `true` if `other` has been running and reachable from `node` ever since `since`. It
+    /// may be starting too.
+    fn serves(&self, other: usize, node: usize, since: Duration) -> bool {
+        let is_running = self.process(other).is_some_and(|process| {
+            process.started_at <= since && process.trouble.get().since(since).is_none()
+        });
+        is_running
+            && self
+                .network
+                .cut(self.name(node), self.name(other), since)
+                .is_none()
+    }
+
+    /// Checks a `process` of `node` that has just become ready.
+    pub(crate) fn check_ready(&self, node: usize, process: &Process) {
+        if let Some(store) = process.store() {
+            let context = store.by_bytes().context();
+            let missing = self.converged.borrow().difference(&context);
+            let excuse = self.empty_majority(node);
+            self.expect_unless(excuse, missing.is_empty(), TOO_EARLY, (node, missing.len()));
+        }
+    }
+
+    /// Returns an excuse if `node` only reaches nodes that started empty, and they are a majority
+    /// by number. `docs/limits.md` describes this case.
+    fn empty_majority(&self, node: usize) -> Option<Excuse> {
+        let running = self.running_nodes();
+        let members = self.size + running.iter().filter(|it| **it >= self.size).count();
+        let (near, far): (Vec<_>, Vec<_>) = (0..self.machines.len())
+            .partition(|other| !self.stayed_apart(node, *other, self.now()));
+        let has_data = |other: &usize| self.machines[*other].has_data.get();
+        let applies =
+            near.len() > members / 2 && !near.iter().any(has_data) && far.iter().any(has_data);
+        applies.then_some("empty nodes are cut off together, and are a majority")
+    }
+}

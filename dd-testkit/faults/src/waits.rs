@@ -1,0 +1,135 @@
+//! Decides how long a Redis command may take.
+//!
+//! Time is virtual, so work is free, and any delay is a wait. A command must be answered within
+//! [`PROMPT`], plus the time that each of the [`REASONS`] allows it.
+
+use std::time::Duration;
+
+use dd_store::MAX_WRITE_WAIT;
+
+use crate::checks::Excuse;
+use crate::health::{DELIVERY_TIME, QUORUM_TIME};
+use crate::world::World;
+
+/// Time in which a node answers a command that has no reason to wait.
+const PROMPT: Duration = Duration::from_millis(5);
+/// Extra time for each command of a pipeline that backpressure slows down.
+pub(crate) const TIME_PER_COMMAND: Duration = Duration::from_millis(5);
+/// Number of events, or KiB, that a peer may always lack without slowing a writer.
+const MIN_WINDOW: u64 = 64;
+/// Time after which a silent peer no longer slows a writer.
+const STALL_TIME: Duration = Duration::from_secs(1);
+/// Time after which a node has noticed a change of its resident memory.
+pub(crate) const MEASURE_TIME: Duration = Duration::from_millis(20);
+
+pub(crate) const NOT_PROMPT: &str = "a command waited without a reason";
+pub(crate) const OVERDUE: &str = "a command waited longer than its reasons allow";
+
+/// Returns how long the request may wait, or `None` if the reason does not apply to it.
+type Reason = fn(&World, &Request<'_>) -> Option<Duration>;
+
+/// Every reason that the manual gives for a command to wait.
+const REASONS: &[(Excuse, Reason)] = &[
+    ("the command is WAIT", timeout_of_wait),
+    ("the rate limiter may have to lease units", lease),
+    ("a peer is behind, which slows writers", backpressure),
+    ("memory is short, which slows writers", short_memory),
+];
+
+/// A pipeline that a client has sent.
+pub(crate) struct Request<'a> {
+    node: usize,
+    /// One command per line.
+    commands: &'a str,
+    sent_at: Duration,
+    /// The number of events that the node had created by then.
+    events_before: u64,
+    /// The peers that lacked a window of the node's events at that time.
+    behind: Vec<usize>,
+}
+
+impl<'a> Request<'a> {
+    /// Describes `commands`, which are about to be sent to `node`.
+    pub(crate) fn new(world: &World, node: usize, commands: &'a str) -> Self {
+        let mut behind = Vec::new();
+        let latest = world.latest_event(node);
+        if let Some(mut event) = latest.filter(|it| it.seq > MIN_WINDOW / 2) {
+            // The other half of the window may be acknowledgements in flight.
+            event.seq -= MIN_WINDOW / 2;
+            behind.extend((0..world.machines.len()).filter(|peer| !world.has_event(*peer, event)));
+        }
+        Self {
+            node,
+            commands,
+            sent_at: world.now(),
+            events_before: latest.map_or(0, |event| event.seq),
+            behind,
+        }
+    }
+
+    /// Checks the time until the reply, which has just arrived. `excuse` allows any delay.
+    pub(crate) fn check_time(&self, world: &World, excuse: Option<Excuse>) {
+        let waited = world.now() - self.sent_at;
+        let reasons: Vec<_> = REASONS
+            .iter()
+            .filter_map(|(name, reason)| Some((*name, reason(world, self)?)))
+            .collect();
+        let command = self.commands.lines().next().unwrap_or_default();
+        let example = format_args!("n{}: {command:.60} took {waited:?}", self.node);
+        let first = reasons.first().map(|(name, _)| *name);
+        world.expect_unless(excuse.or(first), waited <= PROMPT, NOT_PROMPT, example);
+        if excuse.is_none() && first.is_some() {
+            let allowed = PROMPT + reasons.iter().map(|(_, time)| *time).sum::<Duration>();
+            world.expect(waited <= allowed, OVERDUE, (example, &reasons));
+        }
+    }
+
+    /// Estimates how much the request has written: its events plus its size in KiB. One command,
+    /// such as `FLUSHALL`, can create many events.
+    fn weight(&self, world: &World) -> u64 {
+        let events = world.latest_event(self.node).map_or(0, |event| event.seq);
+        events.saturating_sub(self.events_before) + self.commands.len() as u64 / 1024
+    }
+
+    fn time_when_slowed(&self, world: &World) -> Duration {
+        MAX_WRITE_WAIT + TIME_PER_COMMAND * self.weight(world) as u32
+    }
+}
+
+fn timeout_of_wait(_: &World, request: &Request<'_>) -> Option<Duration> {
+    let (_, millis) = request.commands.strip_prefix("WAIT ")?.split_once(' ')?;
+    millis.parse().ok().map(Duration::from_millis)
+}
+
+fn lease(world: &World, request: &Request<'_>) -> Option<Duration> {
+    request.commands.starts_with("CL.THROTTLE").then(|| {
+        // It may wait for the node's current request for units, and then for a request of its own.
+        let since = request.sent_at.saturating_sub(QUORUM_TIME);
+        let has_spares = world.running_nodes().len() > world.size;
+        match has_spares || world.separation_from_any(request.node, since).is_some() {
+            true => 2 * QUORUM_TIME,
+            false => 2 * DELIVERY_TIME,
+        }
+    })
+}
+
+fn backpressure(world: &World, request: &Request<'_>) -> Option<Duration> {
+    let (node, since) = (request.node, request.sent_at.saturating_sub(STALL_TIME));
+    let fills_window = request.weight(world) > MIN_WINDOW / 2;
+    let is_slowed = (0..world.machines.len())
+        .filter(|peer| *peer != node && !world.stayed_apart(node, *peer, since))
+        .any(|peer| {
+            fills_window
+                || request.behind.contains(&peer)
+                || world
+                    .network
+                    .was_busy(world.name(node), world.name(peer), since)
+        });
+    is_slowed.then(|| request.time_when_slowed(world))
+}
+
+fn short_memory(world: &World, request: &Request<'_>) -> Option<Duration> {
+    let since = request.sent_at.saturating_sub(MEASURE_TIME);
+    let shortage = world.process(request.node)?.at_ceiling.get().since(since);
+    shortage.map(|_| request.time_when_slowed(world))
+}

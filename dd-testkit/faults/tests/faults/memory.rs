@@ -1,0 +1,158 @@
+//! The steps that `docs/memory.md` promises when memory is short.
+
+use dd_fault_test::{Scenario, Script, Value};
+
+use crate::numbered;
+
+const LIMIT: u64 = 1_000_000;
+
+fn small_store() -> Scenario {
+    Scenario::new(3).memory_limit(LIMIT)
+}
+
+fn cache() -> Scenario {
+    small_store().configure(|config| config.cache = &[(0, "")])
+}
+
+/// Writes values under `prefix` that take `percent` of the limit.
+async fn fill(cluster: &Script, node: usize, prefix: &str, percent: u64) {
+    let value = "x".repeat(LIMIT as usize / 200);
+    for set in numbered(2 * percent, &format!("SET {prefix}:{{}} {value}")).lines() {
+        cluster.call(node, set).await;
+    }
+}
+
+async fn used_percent(cluster: &Script, node: usize) -> u64 {
+    let used = cluster.with_store(node, async |store| store.by_bytes().memory_in_use());
+    used.await.expect("the store has a limit") * 100 / LIMIT
+}
+
+async fn tombstones(cluster: &Script, node: usize) -> usize {
+    let status = cluster.with_store(node, async |store| store.status());
+    status.await.expect("the store is running").replica.records
+}
+
+/// Creates and deletes 400 keys under `prefix` on node 0, and leaves time to collect them.
+async fn churn(cluster: &Script, prefix: u64) {
+    cluster
+        .call(0, &numbered(400, &format!("SET {prefix}:{{}} 1")))
+        .await;
+    cluster
+        .call(0, &numbered(400, &format!("DEL {prefix}:{{}}")))
+        .await;
+    cluster.wait(5).await;
+}
+
+fn is_out_of_memory(reply: &Value) -> bool {
+    matches!(reply, Value::Error(error) if error.starts_with("OOM"))
+}
+
+#[test]
+fn tombstones_for_a_crashed_member_stay_within_their_budget() {
+    small_store().run(async |cluster| {
+        cluster.crash(2);
+        churn(cluster, 0).await;
+        assert!(tombstones(cluster, 0).await >= 400);
+        for round in 1..5 {
+            churn(cluster, round).await;
+        }
+        // The budget is a tenth of the limit, at 100 bytes each.
+        for node in [0, 1] {
+            let kept = tombstones(cluster, node).await;
+            assert!(kept <= 1000, "n{node} keeps {kept} tombstones");
+        }
+    });
+}
+
+#[test]
+fn pressure_begins_earlier_from_half_of_the_ceiling() {
+    small_store().run(async |cluster| {
+        fill(cluster, 0, "data", 45).await;
+        cluster.settle().await;
+        cluster.crash(2);
+        cluster.set_resident_percent(0, 49);
+        cluster.set_resident_percent(1, 50);
+        churn(cluster, 0).await;
+        cluster.wait(10).await;
+        assert!(tombstones(cluster, 0).await >= 400);
+        assert_eq!(tombstones(cluster, 1).await, 0);
+    });
+}
+
+#[test]
+fn a_cache_shrinks_near_the_ceiling_and_grows_again() {
+    cache().run(async |cluster| {
+        for (resident, seconds, expected) in
+            [(69, 10, 80..=90), (82, 10, 40..=50), (0, 210, 80..=90)]
+        {
+            cluster.set_resident_percent(0, resident);
+            cluster.wait(1).await;
+            fill(cluster, 0, "old", 100).await;
+            cluster.wait(seconds).await;
+            fill(cluster, 0, "new", 100).await;
+            cluster.wait(3).await;
+            let used = used_percent(cluster, 0).await;
+            assert!(expected.contains(&used), "{used} % used at {resident} %");
+        }
+    });
+}
+
+#[test]
+fn large_writes_are_refused_before_small_ones() {
+    Scenario::new(3).run(async |cluster| {
+        let large = "SETRANGE large 300000 x";
+        for (resident, expected) in [
+            (79, [false, false]),
+            (80, [true, false]),
+            (89, [true, false]),
+            (90, [true, true]),
+        ] {
+            cluster.set_resident_percent(0, resident);
+            cluster.wait(2).await;
+            let replies = [
+                cluster.try_call(0, large).await,
+                cluster.try_call(0, "INCR small").await,
+            ];
+            assert_eq!(
+                replies.each_ref().map(is_out_of_memory),
+                expected,
+                "at {resident} %"
+            );
+        }
+    });
+}
+
+#[test]
+fn a_node_with_a_hung_disk_postpones_its_peers_writes_near_the_ceiling() {
+    Scenario::new(3).run(async |cluster| {
+        cluster.hang_disk(0);
+        cluster.call(0, "SET key 0").await;
+        for resident in [79, 80] {
+            cluster.set_resident_percent(0, resident);
+            cluster.wait(8).await;
+            cluster.call(1, &format!("SET key {resident}")).await;
+            cluster.wait(1).await;
+            assert_eq!(cluster.call(0, "GET key").await.item(), 79);
+        }
+        cluster.repair_disk(0).await;
+        cluster.settle().await;
+        assert_eq!(cluster.call(0, "GET key").await.item(), 80);
+    });
+}
+
+#[test]
+fn a_merge_of_two_full_caches_keeps_part_of_them() {
+    cache().run(async |cluster| {
+        cluster.isolate(&[0]);
+        cluster.wait(12).await;
+        fill(cluster, 0, "minority", 100).await;
+        fill(cluster, 1, "majority", 100).await;
+        cluster.heal();
+        cluster.settle().await;
+        // At worst, each of the three nodes evicts its own choice of half the keys.
+        for node in 0..3 {
+            let used = used_percent(cluster, node).await;
+            assert!((20..=90).contains(&used), "n{node} uses {used} %");
+        }
+    });
+}
