@@ -60,7 +60,9 @@ fn measure(cluster: &mut Cluster) -> Result<(u64, Duration)> {
     let before = traffic(cluster)?;
     for _ in 0..WRITES {
         cluster.node(A)?.ask("add hits 1")?;
-        cluster.node(A)?.ask("confirm")?;
+        cluster
+            .node(A)?
+            .request_until("confirm", |response| response.is_ok())?;
         sleep(WRITE_INTERVAL);
     }
     Ok((traffic(cluster)? - before, began.elapsed()))

@@ -7,7 +7,7 @@ use std::io::{Write, stderr};
 use std::thread::sleep;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use xtask::cluster::{Cluster, PollTimeout, Settings, shifted_clock};
 
 use crate::{A, B, C, D, run};
@@ -140,17 +140,20 @@ impl Shop {
 
     /// Waits until each node has every session and the whole cart.
     fn check(&mut self) -> Result<()> {
-        let expected = (self.sessions + 1, format!("pn_counter {}", self.added));
+        let expected = format!("{} keys, pn_counter {}", self.sessions + 1, self.added);
         let timeout = PollTimeout::begin();
         for at in self.cluster.alive() {
             let node = self.cluster.node(at)?;
             loop {
-                let found = (node.number("keys")?, node.ask("get cart-1")?);
+                // Unlike the number in the status, this list leaves out expired keys.
+                let keys = node.ask("keys")?;
+                let (count, _) = keys.split_once(':').context("no list of keys")?;
+                let found = format!("{count}, {}", node.ask("get cart-1")?);
                 if found == expected {
                     break;
                 }
                 timeout.wait(format_args!(
-                    "the keys and cart of {} are {found:?}, not {expected:?}",
+                    "{} has {found:?}, not {expected:?}",
                     node.name
                 ))?;
             }

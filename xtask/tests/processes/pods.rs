@@ -21,14 +21,14 @@ const AS_PID_1: [&str; 4] = ["unshare", "--pid", "--fork", "--kill-child"];
 
 #[test]
 fn without_disks_all_but_one_can_restart() -> Result<()> {
-    run(|settings| restart(settings, &["ready", "add hits 1", "confirm"]))
+    run(|settings| restart(settings, &["ready", "add hits 1"]))
 }
 
 #[test]
 fn with_disks_all_can_restart_before_they_converge() -> Result<()> {
     run(|mut settings| {
         settings.disks = true;
-        restart(settings, &["ready", "add hits 1", "confirm", "persist"])
+        restart(settings, &["ready", "add hits 1", "persist"])
     })
 }
 
@@ -44,6 +44,7 @@ fn restart(mut settings: Settings, lines: &[&str]) -> Result<()> {
         size: Some(NODES.len()),
         secret: Some("a secret"),
         status_pages: true,
+        redis: true,
         options: vec![format!("--file={}", file.path().display())],
         ..settings
     })?;
@@ -80,7 +81,8 @@ fn restart(mut settings: Settings, lines: &[&str]) -> Result<()> {
     settle(&cluster, confirmed)
 }
 
-/// Starts `nodes` concurrently, and waits until each has run the commands `lines`.
+/// Starts `nodes` concurrently, and waits until each has run the commands `lines` and had a write
+/// confirmed by a majority.
 fn start(cluster: &mut Cluster, nodes: &[usize], lines: &[&str]) -> Result<()> {
     for &at in nodes {
         cluster.begin_with(at, |command| {
@@ -98,6 +100,15 @@ fn start(cluster: &mut Cluster, nodes: &[usize], lines: &[&str]) -> Result<()> {
                 pod.name
             );
         }
+        // Unlike `confirm`, `WAIT` has no deadline that a busy machine could miss.
+        let mut client = pod.client()?;
+        let written = client.ask("SET started yes")?;
+        let peers = client.ask("WAIT 1 0")?;
+        ensure!(
+            written == "+OK" && matches!(peers.as_str(), ":1" | ":2"),
+            "{} replied {written} and {peers}",
+            pod.name
+        );
     }
     Ok(())
 }
