@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use dd_extension::StoreConfig;
 use dd_extension::redis::{NoNotifications, RedisConfig};
+use dd_testkit::MemoryNetwork;
 
 use crate::client::{Client, request};
-use crate::cluster::wait_for_reply;
+use crate::interrupted_sync::{Connection, start};
 use crate::served::Served;
 
 /// Returns the text of `reply`, with escaped line breaks restored.
@@ -55,6 +57,25 @@ async fn clients_can_be_listed_and_killed() {
     // A client that kills itself is disconnected after the reply.
     assert_eq!(a.ask("CLIENT KILL TYPE normal SKIPME no"), ":1");
     assert_eq!(a.rest(), "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn other_clients_see_the_state_behind_every_reply() {
+    // Each of these commands waits, so the reply before it is sent from the middle of a pipeline.
+    for (before, waiting) in [
+        ("PING", "BLPOP q 0"),
+        ("CLIENT PAUSE 600000 WRITE", "SET k 1"),
+    ] {
+        let served = Served::alone().await;
+        let [mut a, mut b] = [(); 2].map(|()| served.connect());
+        a.send(format!("{before}\r\nSELECT 3\r\n{waiting}\r\n").as_bytes());
+        a.reply();
+        assert_eq!(a.reply(), "+OK");
+        let commands: u64 = info(&mut b)["total_commands_processed"].parse().unwrap();
+        assert!(commands >= 2, "{waiting}: {commands}");
+        let list = b.ask("CLIENT LIST");
+        assert!(list.contains(" db=3 "), "{waiting}: {list}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -124,7 +145,8 @@ async fn slow_command_appears_in_the_slow_log() {
     assert!(log.contains(r#"*["MSET", "key0", "1", "#), "{log}");
     assert!(log.contains("more arguments"), "{log}");
     assert_eq!(client.ask("SLOWLOG RESET"), "+OK");
-    assert_eq!(client.ask("SLOWLOG LEN"), ":0");
+    // On a busy machine, the reset itself can be slow enough to be logged.
+    assert!(!client.ask("SLOWLOG GET").contains("MSET"));
 }
 
 /// Reads the next `count` key events, each formatted as `event key`.
@@ -200,43 +222,51 @@ async fn disabled_event_classes_are_not_published() {
     assert_eq!(events(&mut b, 1), ["expired a"]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn long_pipeline_yields_to_other_clients() {
+    const APPENDS: usize = 10;
     let served = Served::alone().await;
-    let [mut a, mut b] = [(); 2].map(|()| served.connect());
-    let large = vec![b'x'; 10_000_000];
-    assert_eq!(a.ask_bytes(&[b"SET", b"k", &large]), "+OK");
-    a.send(&request(&[b"APPEND", b"k", b"y"]).repeat(20));
-    // The other client gets a reply before the pipeline has finished.
-    let len = loop {
-        let len = b.ask("STRLEN k").replace(':', "").parse::<usize>().unwrap();
-        if len > large.len() {
-            break len;
-        }
-        std::thread::sleep(Duration::from_millis(1));
-    };
-    assert!(len < large.len() + 20);
-    for n in 1..=20 {
-        assert_eq!(a.reply(), format!(":{}", large.len() + n));
+    let mut clients = [(); 2].map(|()| Connection::to(&served));
+    for client in &mut clients {
+        let set = |client: &mut Client| client.ask_bytes(&[b"SET", b"k", &vec![b'x'; 10_000_000]]);
+        assert_eq!(client.run(set).await, "+OK");
     }
+    // The server shares this thread, so both pipelines arrive before it starts on either.
+    for client in &mut clients {
+        client.send(&["APPEND k y"; APPENDS].join("\r\n"));
+    }
+    let mut lengths = Vec::new();
+    for client in &mut clients {
+        let replies = client
+            .run(|client| [(); APPENDS].map(|()| client.reply()))
+            .await;
+        lengths.push(replies.map(|reply| reply[1..].parse::<usize>().unwrap()));
+    }
+    assert!(lengths.iter().all(|lengths| lengths.is_sorted()));
+    let was_interrupted = |lengths: &[usize; APPENDS]| lengths[APPENDS - 1] - lengths[0] >= APPENDS;
+    assert!(lengths.iter().any(was_interrupted), "{lengths:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn each_node_counts_the_keys_that_expired() {
-    let nodes = Served::three().await;
-    let mut clients = nodes.each_ref().map(Served::connect);
+    let network = MemoryNetwork::new();
+    let a = start(&network, "a", StoreConfig::default()).await;
+    let b = start(&network, "b", StoreConfig::default()).await;
+    a.store.ready().await.unwrap();
+    b.store.ready().await.unwrap();
+    let mut clients = [&a, &b].map(Connection::to);
     for command in [
         "SET ends 1 PX 1500",
         "SET ends-too 1 PX 1500",
         "SET stays 1 EX 1000",
         "SET deleted 1 PX 1400",
     ] {
-        assert_eq!(clients[0].ask(command), "+OK");
+        assert_eq!(clients[0].ask(command).await, "+OK");
     }
-    assert_eq!(clients[0].ask("DEL deleted"), ":1");
+    assert_eq!(clients[0].ask("DEL deleted").await, ":1");
+    tokio::time::sleep(Duration::from_secs(30)).await;
     for client in &mut clients {
-        wait_for_reply(client, "EXISTS stays", ":1");
-        wait_for_reply(client, "DBSIZE", ":1");
-        assert_eq!(info(client)["expired_keys"], "2");
+        assert_eq!(client.ask("DBSIZE").await, ":1");
+        assert_eq!(client.run(info).await["expired_keys"], "2");
     }
 }

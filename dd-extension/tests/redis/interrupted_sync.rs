@@ -59,7 +59,7 @@ impl Connection {
         ids(&self.ask(line).await).iter().map(|id| id.0).collect()
     }
 
-    fn send(&mut self, line: &str) {
+    pub(crate) fn send(&mut self, line: &str) {
         let client = self.0.as_mut().unwrap();
         client.send(format!("{line}\r\n").as_bytes());
     }

@@ -2,6 +2,7 @@
 //! order.
 
 use std::io;
+use std::mem::take;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,7 +20,6 @@ use crate::commands::keys::FlushScope;
 use crate::commands::throttle::Throttle;
 use crate::dispatch::FLUSH_SIZE;
 use crate::memory::Meter;
-use crate::memory::buffers::Buffers;
 use crate::pubsub::channels::{Message, Subscriber, shard_name};
 use crate::server::backpressure::{must_wait, wait_for_room};
 use crate::server::counted::Counted;
@@ -66,14 +66,14 @@ async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
     let mut partial_since = None;
     loop {
         shared.check_abandoned(&mut stream, &mut requests).await?;
-        let (mut commands, mut slice_start) = (0, Instant::now());
+        let mut slice_start = Instant::now();
         let mut last = slice_start;
         // Wait for write backpressure at most once per time slice. Otherwise every command of a
         // pipeline could wait for the full timeout.
         let mut has_waited = false;
         while !client.is_killed() {
             if !has_waited && must_wait(&session, &mut requests) {
-                write(&mut stream, &mut reply, buffers).await?;
+                write(&mut stream, &mut reply, &mut session).await?;
                 wait_for_room(&session).await;
                 shared.check_abandoned(&mut stream, &mut requests).await?;
                 (has_waited, slice_start, last) = (true, Instant::now(), Instant::now());
@@ -83,7 +83,9 @@ async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
                 let done =
                     session.run_pipeline(&mut requests, &mut reply, slice_start + TIME_SLICE);
                 if done > 0 {
-                    (commands, last) = (commands + done, Instant::now());
+                    session.uncounted += done;
+                    partial_since = None;
+                    last = Instant::now();
                     continue;
                 }
             }
@@ -94,12 +96,12 @@ async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
                 Ok(None) => break,
                 Err(malformed) => {
                     reply.error(&ErrorReply::new(malformed.to_string()));
-                    return write(&mut stream, &mut reply, buffers).await;
+                    return write(&mut stream, &mut reply, &mut session).await;
                 }
             };
             check_no_http(argv[0], &shared, address)?;
             if shared.clients.is_paused() {
-                write(&mut stream, &mut reply, buffers).await?;
+                write(&mut stream, &mut reply, &mut session).await?;
                 shared
                     .clients
                     .wait_until_resumed(|| session.writes(&argv))
@@ -114,15 +116,17 @@ async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
             let took = now - last;
             shared.slow_log.record(took, &argv, &client);
             drop(argv);
-            (commands, last) = (commands + 1, now);
+            session.uncounted += 1;
+            partial_since = None;
+            last = now;
             match next {
                 Next::Continue => {}
                 Next::Quit => {
                     session.count_call(took, &[]);
-                    return write(&mut stream, &mut reply, buffers).await;
+                    return write(&mut stream, &mut reply, &mut session).await;
                 }
                 next => {
-                    write(&mut stream, &mut reply, buffers).await?;
+                    write(&mut stream, &mut reply, &mut session).await?;
                     finish(next, &mut stream, &mut session, &mut requests, &mut reply).await?;
                     (start, last) = (0, Instant::now());
                 }
@@ -137,35 +141,30 @@ async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
                 return Err(large_reply_error());
             }
             if reply.bytes().len() >= FLUSH_SIZE {
-                write(&mut stream, &mut reply, buffers).await?;
+                write(&mut stream, &mut reply, &mut session).await?;
             }
             if last - slice_start >= TIME_SLICE {
                 // Send the replies before yielding. Once other tasks run, the application can
                 // observe these writes over another connection, and it expects to have received
                 // their replies by then.
-                write(&mut stream, &mut reply, buffers).await?;
+                write(&mut stream, &mut reply, &mut session).await?;
                 tokio::task::yield_now().await;
                 shared.check_abandoned(&mut stream, &mut requests).await?;
                 (has_waited, slice_start, last) = (false, Instant::now(), Instant::now());
             }
         }
-        // Update the statistics before replying, so that the client never sees stale data about
-        // itself.
-        shared.clients.count(commands);
-        session.update_client_info(&reply);
-        write(&mut stream, &mut reply, buffers).await?;
+        write(&mut stream, &mut reply, &mut session).await?;
         if let Err(error) = input.set(&shared.memory, requests.pending_bytes()) {
             reply.error(&error.into());
-            return write(&mut stream, &mut reply, buffers).await;
+            return write(&mut stream, &mut reply, &mut session).await;
         }
         let queued = session.queue.as_ref().map_or(0, Queue::memory_size);
         buffers
             .input
             .store(input.size() + queued, Ordering::Relaxed);
-        let previous = partial_since.filter(|_| commands == 0);
         partial_since = requests
             .is_incomplete()
-            .then(|| previous.unwrap_or_else(Instant::now));
+            .then(|| partial_since.unwrap_or_else(Instant::now));
         let idle = || shared.idle.map(|idle| Instant::now() + idle);
         let until = partial_since
             .map(|partial_since| partial_since + CLIENT_TIMEOUT)
@@ -176,7 +175,7 @@ async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
         if !buffered.set(requests.buffered_bytes()) {
             let text = "ERR the server's client buffers are full: try again later";
             reply.error(&ErrorReply::new(text));
-            return write(&mut stream, &mut reply, buffers).await;
+            return write(&mut stream, &mut reply, &mut session).await;
         }
     }
 }
@@ -293,7 +292,7 @@ async fn finish(
                 // A blocked RESP3 client still receives pub/sub messages on the same connection.
                 message = next_message(&mut session.subscriber) => {
                     write_message(&message.ok_or_else(slow_subscriber_error)?, reply);
-                    write(stream, reply, &session.client.buffers).await?;
+                    write(stream, reply, session).await?;
                 }
             }
         },
@@ -301,12 +300,16 @@ async fn finish(
     Ok(())
 }
 
-/// Sends all buffered replies.
+/// Sends all buffered replies. Publishes the session's state first, so that `CLIENT LIST` and `INFO`
+/// on any connection reflect every command that has been answered.
 async fn write(
     stream: &mut (impl AsyncWrite + Unpin),
     reply: &mut Reply,
-    buffers: &Buffers,
+    session: &mut Session,
 ) -> io::Result<()> {
+    session.shared.clients.count(take(&mut session.uncounted));
+    session.update_client_info(reply);
+    let buffers = &session.client.buffers;
     if reply.is_too_large() {
         return Err(large_reply_error());
     }

@@ -38,6 +38,8 @@ pub(crate) struct Session {
     pub(crate) has_written: bool,
     /// Whether the last command's reply is sent regardless of `reply_mode`.
     pub(crate) must_reply: bool,
+    /// Number of commands that have run but are not in the server's statistics yet.
+    pub(crate) uncounted: u64,
 }
 
 /// The mode set by `CLIENT REPLY`.
@@ -77,6 +79,7 @@ impl Session {
             command: "",
             has_written: false,
             must_reply: false,
+            uncounted: 0,
         }
     }
 
