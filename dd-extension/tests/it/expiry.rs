@@ -136,10 +136,12 @@ async fn key_expires_at_its_deadline() {
     node.store.update(&HITS, |hits| hits.add(3)).unwrap();
     let soon = SystemTime::now() + Duration::from_millis(200);
     node.store.expire_at(&HITS, Some(soon)).unwrap();
-    assert_eq!(node.store.read(&HITS, |hits| hits.value()), Ok(3));
-    until_real(|| node.store.read(&HITS, |hits| hits.value()) == Ok(0)).await;
+    let hits = node.store.read(&HITS, |hits| hits.value());
     // Deadlines have millisecond resolution.
-    assert!(SystemTime::now() + Duration::from_millis(1) >= soon);
+    let is_due = || SystemTime::now() + Duration::from_millis(1) >= soon;
+    assert!(hits == Ok(3) || is_due(), "{hits:?}");
+    until_real(|| node.store.read(&HITS, |hits| hits.value()) == Ok(0)).await;
+    assert!(is_due());
     // An update starts from an empty value, even if the expired key has not been deleted yet.
     node.store.update(&HITS, |hits| hits.add(4)).unwrap();
     assert_eq!(node.store.read(&HITS, |hits| hits.value()), Ok(4));

@@ -11,7 +11,7 @@ use dd_extension::{
 };
 use dd_testkit::MemoryNetwork;
 
-use crate::node::{Node, agree, cluster_id, id, soon, until, until_real};
+use crate::node::{Node, agree, cluster_id, id, soon, until};
 
 const HITS: Key<PnCounter> = Key::new("hits");
 const MAJORITY: Consistency = Consistency::majority();
@@ -325,11 +325,22 @@ async fn leave_returns_when_the_store_stops() {
 async fn peers_have_all_data_before_leave_returns() {
     const TEXT: Key<LwwRegister<String>> = Key::new("text");
     let long = "x".repeat(16 * 1024 * 1024);
-    let a = Cluster::bootstrap(quic("a")).await.unwrap();
-    let a = Node::start(a, StoreConfig::default()).await;
+    // However long the transfer takes, neither node may give up on the other.
+    let timing = SwimTiming {
+        suspect: Duration::from_secs(3600),
+        ..SwimTiming::default()
+    };
+    let mut config = StoreConfig::default();
+    config.stop_timeout = Duration::from_secs(3600);
+    let a = Cluster::bootstrap(quic("a").membership(timing))
+        .await
+        .unwrap();
+    let a = Node::start(a, config).await;
     let seed = a.cluster.local_addr().unwrap().to_string();
-    let b = Cluster::join(quic("b").seed(seed)).await.unwrap();
-    let b = Node::start(b, StoreConfig::default()).await;
+    let b = Cluster::join(quic("b").membership(timing).seed(seed))
+        .await
+        .unwrap();
+    let b = Node::start(b, config).await;
     soon(b.store.ready()).await.unwrap();
     b.store.update(&TEXT, |text| text.set(&long)).unwrap();
     soon(b.cluster.leave()).await;
@@ -346,9 +357,9 @@ fn quic(name: &str) -> ClusterConfig {
 fn at_address(name: &str, listen: SocketAddr) -> ClusterConfig {
     let identity = Identity::dev(&cluster_id(), &id(name), "a secret").unwrap();
     let timing = SwimTiming {
-        probe: Duration::from_millis(200),
-        answer: Duration::from_millis(60),
-        suspect: Duration::from_millis(600),
+        probe: Duration::from_millis(500),
+        answer: Duration::from_millis(150),
+        suspect: Duration::from_secs(3),
         ..SwimTiming::default()
     };
     ClusterConfig::new(listen)
@@ -377,7 +388,7 @@ async fn quic_nodes_discover_each_other_from_one_seed() {
     let a = Node::start(a, config).await;
     let b = Node::start(b, config).await;
     let c = Node::start(c, config).await;
-    until_real(|| [&a, &b, &c].iter().all(|node| up(node) == 3)).await;
+    until(|| [&a, &b, &c].iter().all(|node| up(node) == 3)).await;
     b.store.update(&HITS, |hits| hits.add(3)).unwrap();
     b.store.confirmed(MAJORITY).await.unwrap();
     c.store.refreshed(MAJORITY).await.unwrap();
@@ -386,7 +397,7 @@ async fn quic_nodes_discover_each_other_from_one_seed() {
     // The bootstrap node goes down and rejoins through another node.
     let before = a.cluster.local_addr().unwrap();
     drop(a);
-    until_real(|| state(&b, "a") == Some(MemberState::Down)).await;
+    until(|| state(&b, "a") == Some(MemberState::Down)).await;
     let seed = c.cluster.local_addr().unwrap().to_string();
     let again = Cluster::join(quic("a").seed(seed)).await.unwrap();
     assert_ne!(
@@ -396,8 +407,8 @@ async fn quic_nodes_discover_each_other_from_one_seed() {
     );
     let a = Node::start(again, config).await;
     soon(a.store.ready()).await.unwrap();
-    until_real(|| [&a, &b, &c].iter().all(|node| up(node) == 3)).await;
-    until_real(|| a.store.read(&HITS, |hits| hits.value()) == Ok(3)).await;
+    until(|| [&a, &b, &c].iter().all(|node| up(node) == 3)).await;
+    until(|| a.store.read(&HITS, |hits| hits.value()) == Ok(3)).await;
     a.store.refreshed(Consistency::All).await.unwrap();
 }
 
@@ -484,7 +495,7 @@ async fn restarted_store_counts_the_previous_members() {
     config.deadline = Duration::from_millis(300);
     let first = Node::start(a.clone(), config).await;
     let b = Node::start(b, config).await;
-    until_real(|| up(&first) == 2 && up(&b) == 2).await;
+    until(|| up(&first) == 2 && up(&b) == 2).await;
     first.dd.stop().await.unwrap();
     b.dd.stop().await.unwrap();
     // The other node is stopped, but still counts towards the majority.
@@ -568,7 +579,7 @@ async fn a_certificate_is_renewed_without_a_stop() {
     let first = Node::start(a.clone(), StoreConfig::local()).await;
     a.renew(issued(&new, "a")).unwrap();
     let b = Cluster::join(of(&new, "b").seed(&seed)).await.unwrap();
-    until_real(|| up(&first) == 2).await;
+    until(|| up(&first) == 2).await;
     // The renewed certificate stays in use after the store restarts.
     first.dd.stop().await.unwrap();
     let _again = Node::start(a, StoreConfig::local()).await;

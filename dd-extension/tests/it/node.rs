@@ -72,7 +72,7 @@ pub(crate) async fn soon<T>(future: impl Future<Output = T>) -> T {
         .expect("nothing happened within the limit")
 }
 
-/// Polls until `condition` returns true. Meant for the paused clock, which each poll advances.
+/// Polls until `condition` returns true. Each poll advances a paused clock.
 pub(crate) async fn until(mut condition: impl FnMut() -> bool) {
     soon(async {
         while !condition() {

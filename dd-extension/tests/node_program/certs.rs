@@ -99,7 +99,7 @@ fn invalid_arguments_consume_no_token_and_the_identity_is_stored() {
     let token = file(place.path(), "token");
     std::fs::write(&token, format!("\u{feff}{}\r\n\r\n", made.first)).unwrap();
     let [ca, key] = ["ca.pem", "ca.key"].map(|name| file(&certs_folder, name));
-    let own = ["--authority", &ca, &key, "--node", "a", "--probe", "50"];
+    let own = ["--authority", &ca, &key, "--node", "a"];
     let mut a =
         Program::start(&[&own[..], &["--bootstrap", "--enrolment", "127.0.0.1:0"]].concat());
     let seed = a.address().to_owned();

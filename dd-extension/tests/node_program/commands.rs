@@ -11,7 +11,7 @@ use dd_testkit::process::{Process, signal};
 use serde_json::{Value, json};
 
 use crate::fast;
-use crate::program::{Program, command, dev, run, terminal};
+use crate::program::{Program, command, dev, run, terminal, wait_until};
 
 /// Runs an admin command against the node whose data directory is `folder`.
 pub(crate) fn ask(folder: &Path, words: &[&str]) -> Output {
@@ -192,6 +192,15 @@ fn a_node_that_left_waits_when_it_is_started_again() {
     }
 }
 
+/// Returns the current time as a value for `--at`, with a `pause` before and after it. A relative
+/// time would count back from whenever the command gets to run.
+fn moment(pause: Duration) -> String {
+    std::thread::sleep(pause);
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap();
+    std::thread::sleep(pause);
+    now.as_millis().to_string()
+}
+
 #[test]
 fn keys_are_restored_and_reverted_from_history() {
     let folder = tempfile::tempdir().unwrap();
@@ -200,16 +209,13 @@ fn keys_are_restored_and_reverted_from_history() {
     let mut a = fast("a", &[&history[..], &[data.to_str().unwrap()]].concat());
     a.ask("set motd hello");
     assert_eq!(a.ask("persist"), "ok persisted");
-    std::thread::sleep(Duration::from_secs(1));
-    let then = Instant::now();
-    std::thread::sleep(Duration::from_secs(1));
-    let ago = || format!("{}ms", then.elapsed().as_millis());
+    let then = moment(Duration::from_millis(10));
     a.ask("set motd oops");
     a.ask("set other new");
 
-    let back = as_json(&data, &["restore-keys", "", "--at", &ago(), "--dry-run"]);
+    let back = as_json(&data, &["restore-keys", "", "--at", &then, "--dry-run"]);
     assert_eq!(back, json!(["motd"]));
-    let reverted = as_json(&data, &["revert", "a", "--since", &ago()]);
+    let reverted = as_json(&data, &["revert", "a", "--since", &then]);
     assert_eq!(reverted, json!({ "keys": ["motd", "other"], "shared": [] }));
     assert_eq!(text(&data, &["get", "motd"]), "lww_register hello\n");
     assert_eq!(text(&data, &["keys"]), "motd\n");
@@ -217,7 +223,7 @@ fn keys_are_restored_and_reverted_from_history() {
     // `--exact` restores a single key, not all keys with that prefix.
     a.ask("set motd-2 new");
     a.ask("delete motd");
-    let exact = ["restore-keys", "motd", "--exact", "--at", &ago()];
+    let exact = ["restore-keys", "motd", "--exact", "--at", &then];
     assert_eq!(as_json(&data, &exact), json!(["motd"]));
     assert_eq!(text(&data, &["keys", "mot*"]), "motd\nmotd-2\n");
 
@@ -245,30 +251,19 @@ fn a_time_between_a_crash_and_the_restart_is_refused() {
     let data = folder.path().join("a");
     let history = ["--bootstrap", "--history", "7d", "--data"];
     let start = || fast("a", &[&history[..], &[data.to_str().unwrap()]].concat());
-    // Returns the current time, with a pause before and after it. The margin is needed because a
-    // relative `--at` counts back from whenever the command starts.
-    let moment = || {
-        std::thread::sleep(Duration::from_secs(2));
-        let moment = Instant::now();
-        std::thread::sleep(Duration::from_secs(2));
-        moment
-    };
     let mut a = start();
     a.ask("set motd hello");
     assert_eq!(a.ask("persist"), "ok persisted");
-    let idle = moment();
+    let idle = moment(Duration::from_secs(2));
     assert_eq!(a.ask("persist"), "ok persisted");
     a.kill();
-    let down = moment();
+    let down = moment(Duration::from_secs(2));
     let mut a = start();
     a.ask("set motd oops");
     assert_eq!(a.ask("persist"), "ok persisted");
 
-    let restore = |at: Instant| {
-        let ago = format!("{}ms", at.elapsed().as_millis());
-        ask(&data, &["restore-keys", "", "--at", &ago])
-    };
-    let refused = restore(down);
+    let restore = |at: &str| ask(&data, &["restore-keys", "", "--at", at]);
+    let refused = restore(&down);
     let printed = String::from_utf8_lossy(&refused.stderr).into_owned();
     assert!(!refused.status.success(), "{printed}");
     assert!(
@@ -276,7 +271,7 @@ fn a_time_between_a_crash_and_the_restart_is_refused() {
         "{printed}"
     );
     assert_eq!(text(&data, &["get", "motd"]), "lww_register oops\n");
-    assert!(restore(idle).status.success());
+    assert!(restore(&idle).status.success());
     assert_eq!(text(&data, &["get", "motd"]), "lww_register hello\n");
 }
 
@@ -420,12 +415,9 @@ fn a_read_replica_reports_its_source_and_the_writers_of_a_key() {
     let why = String::from_utf8_lossy(&refused.stderr);
     assert!(why.contains("run the command on a member"), "{why}");
     a.kill();
-    r.ask_until("members", |members| !members.contains(" a up "));
-    let status = asked(&["status"]);
-    assert!(
-        stdout(&status).starts_with("CRITICAL this read replica has no source"),
-        "{status:?}"
-    );
+    wait_until("the read replica reports that it has no source", || {
+        stdout(&asked(&["status"])).starts_with("CRITICAL this read replica has no source")
+    });
 }
 
 #[test]

@@ -14,8 +14,8 @@ fn a_killed_node_starts_again_with_what_it_persisted() {
         let mut node = Program::start(&arguments);
         assert_eq!(node.ask("add hits 1"), format!("ok {starts}"));
         assert_eq!(node.ask("persist"), "ok persisted");
-        let status = node.ask("status");
-        assert!(status.contains(" disk-behind=0 "), "{status}");
+        // The node may have written its own profile since then.
+        node.ask_until("status", |status| status.contains(" disk-behind=0 "));
         let (success, errors) = run(&arguments);
         assert!(
             !success && errors.contains("in use by another process"),

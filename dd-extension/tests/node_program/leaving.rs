@@ -2,7 +2,8 @@
 
 use crate::fast;
 #[cfg(unix)]
-use crate::program::{ALONE, Program, command};
+use crate::program::{ALONE, Program};
+use crate::program::{command, wait_until};
 
 #[test]
 fn leave_is_refused_until_forced_while_no_member_has_the_writes() {
@@ -31,12 +32,10 @@ fn more_members_up_than_configured_is_a_problem() {
     let seed = a.address().to_owned();
     let _b = fast("b", &["--seed", &seed]);
     a.ask_until("members", |members| members.contains("; b up "));
-    let status = std::process::Command::new(env!("CARGO_BIN_EXE_dd-node"))
-        .args(["status", "--json", "--data", data])
-        .output()
-        .unwrap();
-    let status = String::from_utf8_lossy(&status.stdout);
-    assert!(status.contains("too_many_nodes"), "{status}");
+    wait_until("the status reports the extra member", || {
+        let status = command(&["status", "--json", "--data", data]).output();
+        String::from_utf8_lossy(&status.unwrap().stdout).contains("too_many_nodes")
+    });
 }
 
 #[test]

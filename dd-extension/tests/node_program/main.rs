@@ -325,11 +325,9 @@ fn members_leave_and_are_removed() {
     let mut c = fast("c", &["--seed", &seed]);
     let both_up = |status: &str| status.contains(" peers=b:up:equal,c:up:equal ");
     a.ask_until("status", both_up);
-    let members = a.ask("members");
-    assert!(
-        members.starts_with(&format!("ok 3 members: a up {seed}; b up 127.0.0.1:")),
-        "{members}"
-    );
+    a.ask_until("members", |members| {
+        members.starts_with(&format!("ok 3 members: a up {seed}; b up 127.0.0.1:"))
+    });
     assert_eq!(c.ask("leave"), "ok left");
     assert!(c.end().success());
     a.ask_until("status", |status| {

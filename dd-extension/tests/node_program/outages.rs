@@ -74,7 +74,7 @@ fn a_paused_node_pops_nothing_for_clients_that_blocked_before() {
 
 #[test]
 fn a_node_that_loses_the_majority_disconnects_blocked_clients() {
-    let (a, address) = start("a", &["--bootstrap", "--probe", "200"]);
+    let (a, address) = start("a", &["--bootstrap", "--probe", "500"]);
     let mut b = Program::start(&dev("b", &["--seed", a.address()]));
     assert_eq!(b.ask("ready"), "ok ready");
     let mut worker = blocked_worker(&address);

@@ -97,11 +97,8 @@ fn a_second_signal_exits_immediately() {
         "ok written"
     );
     b.signal("TERM");
-    let printed = errors.next().unwrap().unwrap();
-    assert!(
-        printed.starts_with("stopping; send a second signal"),
-        "{printed}"
-    );
+    // A busy machine can make the node log a warning first.
+    assert!(errors.any(|line| line.unwrap().starts_with("stopping; send a second signal")));
     b.signal("TERM");
     assert_eq!(b.end().code(), Some(128 + 15));
     a.signal("CONT");

@@ -9,13 +9,16 @@ use dd_testkit::process::{Process, node_command};
 
 /// Timeout for responses. Much longer than any should take.
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// Delay between two polls, which leaves the processor to the nodes.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Arguments for a single-node cluster.
 pub(crate) const ALONE: [&str; 5] = ["--dev", "secret", "--node", "a", "--bootstrap"];
 
-/// Returns the arguments for a node with fast failure detection.
+/// Returns the arguments for a node that detects a failure in about three seconds. With a shorter
+/// probe interval, a busy machine makes running nodes suspect each other.
 pub(crate) fn dev<'a>(name: &'a str, more: &[&'a str]) -> Vec<&'a str> {
-    let dev = ["--dev", "secret", "--node", name, "--probe", "50"];
+    let dev = ["--dev", "secret", "--node", name, "--probe", "500"];
     [&dev[..], more].concat()
 }
 
@@ -53,6 +56,16 @@ pub(crate) fn run(arguments: &[&str]) -> (bool, String) {
     let output = command(arguments).stdin(Stdio::null()).output().unwrap();
     let errors = String::from_utf8_lossy(&output.stderr).into_owned();
     (output.status.success(), errors)
+}
+
+/// Polls until `is_done` returns true.
+#[track_caller]
+pub(crate) fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
+    let begin = Instant::now();
+    while !is_done() {
+        assert!(begin.elapsed() < TIMEOUT, "timed out: {what}");
+        std::thread::sleep(POLL_INTERVAL);
+    }
 }
 
 impl Program {
@@ -129,6 +142,7 @@ impl Program {
                 begin.elapsed() < TIMEOUT,
                 "timed out; last response: {answer}"
             );
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 

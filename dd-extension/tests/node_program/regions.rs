@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::fast;
-use crate::program::{Program, command, run};
+use crate::program::{Program, command, run, wait_until};
 
 /// Starts a node in `region`, with its control socket at `socket`.
 fn within(name: &str, region: &str, socket: &str, more: &[&str]) -> Program {
@@ -45,24 +45,21 @@ fn writes_replicate_between_regions_and_the_status_shows_both() {
     }
     a.ask_until("get cart", |cart| cart == "ok or_set<str> {apple}");
 
-    let members = a.ask("members");
     let first = format!("ok 4 members: a up {seed} eu-west; b up ");
-    assert!(
-        members.starts_with(&first) && members.ends_with(" us-east"),
-        "{members}"
-    );
+    a.ask_until("members", |members| {
+        members.starts_with(&first) && members.ends_with(" us-east")
+    });
     let members = asked(at_a, &["members"]);
     let regions = members.lines().map(|line| line.rsplit(' ').next().unwrap());
     assert_eq!(
         regions.collect::<Vec<_>>(),
         ["eu-west", "eu-west", "us-east", "us-east"]
     );
-    let status = asked(at_a, &["status"]);
     let facts = "members  4 of 4 up\nregion   eu-west\nremote   us-east, 2 of 2 up, lag ";
-    assert!(
-        status.contains(facts) && status.starts_with("OK "),
-        "{status}"
-    );
+    wait_until("the status shows both regions and no problem", || {
+        let status = asked(at_a, &["status"]);
+        status.contains(facts) && status.starts_with("OK ")
+    });
     let sources = [at_a, at_b].map(|socket| {
         let status: Value = serde_json::from_str(&asked(socket, &["status", "--json"])).unwrap();
         assert_eq!(status["members"][3]["region"], "us-east");

@@ -2,23 +2,15 @@
 
 use std::fs::{self, File};
 use std::os::unix::net::UnixDatagram;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dd_testkit::free_address;
 use dd_testkit::process::Process;
 
 use crate::get;
-use crate::program::{Program, command, dev, run};
+use crate::program::{Program, command, dev, run, wait_until};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-
-fn wait_until(what: &str, is_done: impl Fn() -> bool) {
-    let begin = Instant::now();
-    while !is_done() {
-        assert!(begin.elapsed() < TIMEOUT, "timed out: {what}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
-}
 
 #[test]
 fn a_node_that_may_only_join_waits_and_tells_systemd() {

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::io::{self, Write};
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -56,9 +55,7 @@ fn start_cluster(name: &str, password: &Path) -> [(Program, String); 2] {
 
 /// Starts the proxy in front of the nodes at `a` and `b`. Returns it with its address.
 fn start_proxy(folder: &Path, a: &str, b: &str) -> (Process, String) {
-    let [listen, statistics] = [(); 2]
-        .map(|()| TcpListener::bind("127.0.0.1:0").unwrap())
-        .map(|listener| listener.local_addr().unwrap());
+    let [listen, statistics] = [(); 2].map(|()| dd_testkit::free_address().unwrap());
     let mut config = code_block("docs/sharding.md", "yaml");
     let address = listen.to_string();
     for (documented, actual) in [

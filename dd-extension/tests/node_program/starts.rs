@@ -116,12 +116,11 @@ fn clients_do_not_hang_on_a_node_that_is_waiting_to_join() {
         0,
         "the client should be disconnected"
     );
-    let asked = command(&["members", "--control", socket]).output().unwrap();
-    let why = String::from_utf8_lossy(&asked.stderr).into_owned();
-    assert!(
-        asked.status.code() == Some(1) && why.contains("is starting"),
-        "{why}"
-    );
+    crate::program::wait_until("the control socket says that the node is starting", || {
+        let asked = command(&["members", "--control", socket]).output().unwrap();
+        asked.status.code() == Some(1)
+            && String::from_utf8_lossy(&asked.stderr).contains("is starting")
+    });
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::time::Duration;
 use dd_extension::redis::{MAX_ARGUMENTS, MAX_CLIENTS, MAX_QUEUED, MAX_STRING, RedisConfig};
 
 use crate::client::request;
+use crate::indexes::wait_until;
 use crate::served::Served;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -166,16 +167,29 @@ async fn every_rejected_client_gets_an_error() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn client_limit_and_idle_timeout_are_enforced() {
+async fn client_limit_is_enforced() {
     let config = RedisConfig::default();
-    let served = Served::alone_with(config.clients(2).idle(Duration::from_millis(200))).await;
+    let served = Served::alone_with(config.clients(2)).await;
     let (mut one, mut two) = (served.connect(), served.connect());
     assert_eq!(one.ask("PING"), "+PONG");
     assert_eq!(two.ask("PING"), "+PONG");
     let refused = served.connect().rest();
     assert_eq!(refused, "-ERR max number of clients reached\r\n");
-    assert_eq!(one.rest(), "", "the idle client should be disconnected");
-    assert_eq!(two.rest(), "");
-    assert_eq!(served.connect().ask("PING"), "+PONG");
+    drop(one);
+    wait_until("a client is accepted again", || {
+        let mut client = dd_testkit::redis::Client::connect(served.address()).unwrap();
+        client.ask("PING").is_ok_and(|reply| reply == "+PONG")
+    });
     const { assert!(MAX_CLIENTS >= 10_000) };
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idle_client_is_disconnected() {
+    let idle = Duration::from_millis(200);
+    let served = Served::alone_with(RedisConfig::default().idle(idle)).await;
+    let begun = std::time::Instant::now();
+    let mut client = dd_testkit::redis::Client::connect(served.address()).unwrap();
+    let error = client.reply().unwrap_err();
+    assert_eq!(error.kind(), std::io::ErrorKind::UnexpectedEof);
+    assert!(begun.elapsed() >= idle);
 }

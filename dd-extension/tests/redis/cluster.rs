@@ -139,6 +139,9 @@ async fn messages_reach_subscribers_on_all_nodes() {
             format!(r#"*["pmessage", "n*", "news", "{text}"]"#)
         );
     }
+    // `PUBLISH` only counts the subscribers that their nodes have announced.
+    wait_for_reply(&mut a, "PUBSUB NUMSUB news", r#"*["news", :1]"#);
+    wait_for_reply(&mut a, "PUBSUB NUMPAT", ":1");
     // Each message published in a transaction counts as one key towards the limit on how many keys
     // replicate atomically.
     a.send(b"MULTI\r\n");

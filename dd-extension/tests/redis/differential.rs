@@ -1,11 +1,13 @@
 //! Differential test: random commands must get the same replies from this server and a real Redis.
 
 use std::net::SocketAddr;
+use std::time::{Duration, Instant};
 
 use dd_testkit::Rng;
 use dd_testkit::redis::Redis;
 
 use crate::client::Client;
+use crate::replies::is_same_time;
 use crate::served::Served;
 
 /// Command templates. A word in braces is a placeholder from `PLACEHOLDERS`. Everything after a `?`
@@ -18,15 +20,15 @@ GETRANGE {key} {place} {place}
 SUBSTR {key} {place} {place}
 SET {key} {value} ?{set}
 SET {key} {value} {set} {set}
-SET {text} {value} EX {number} ?{set}
+SET {text} {value} EX {seconds} ?{set}
 SETNX {key} {value}
-SETEX {text} {number} {value}
+SETEX {text} {seconds} {value}
 MSET {key} {value} {key} {value}
 MSETNX {key} {value} {key} {value}
 GETSET {key} {value}
 GETDEL {key}
 GETEX {text} ?PERSIST
-GETEX {text} EX {number}
+GETEX {text} EX {seconds}
 GET {text}
 INCR {text}
 DEL {text}
@@ -48,14 +50,15 @@ DEL {key} ?{key}
 EXISTS {key} {key}
 TOUCH {key} {key}
 TYPE {key}
-EXPIRE {text} {number} ?{expire}
-EXPIRE {text} 1000 ?{expire}
+EXPIRE {text} {seconds} ?{exists}
+EXPIRE {text} 1000 ?{exists}
 EXPIREAT {text} 4102444800 ?{expire}
 PERSIST {text}
 TTL {text}
 EXPIRETIME {text}
+EXPIREAT {key} 4102448400 ?{expire}
 EXPIRE {key} -1 ?{expire}
-EXPIRE {key} 1000 ?{expire}
+EXPIRE {key} 1000 ?{exists}
 TTL {key}
 PERSIST {key}
 SET {key} {value} KEEPTTL
@@ -183,12 +186,17 @@ COPY {stream} {stream} ?REPLACE
 ";
 
 /// The possible values of each placeholder.
-const PLACEHOLDERS: [(&str, &str); 24] = [
+const PLACEHOLDERS: [(&str, &str); 26] = [
     ("{key}", "a a b b c"),
     ("{db}", "0 0 1 1 15 16"),
     ("{member}", "x y z 1 2"),
     ("{value}", "1 7 -3 10 1.5 text 3.0 1e3"),
     ("{number}", "1 2 1 2 0 -1 3 x 1.0 9223372036854775807"),
+    // No key may expire during a round, because the two servers would see that at different times.
+    (
+        "{seconds}",
+        "700 800 700 800 0 -1 900 x 1.0 9223372036854775807",
+    ),
     ("{place}", "0 0 1 -1 -2 2 -9 100 x"),
     (
         "{float}",
@@ -198,6 +206,8 @@ const PLACEHOLDERS: [(&str, &str); 24] = [
     ("{name}", "- + [x (x [y (z x"),
     ("{set}", "NX XX GET KEEPTTL BAD"),
     ("{expire}", "NX XX GT LT BAD"),
+    // With two equal relative times, `GT` depends on whether a millisecond has passed.
+    ("{exists}", "NX XX BAD"),
     ("{zadd}", "NX XX GT LT CH INCR BAD"),
     ("{aggregate}", "AGGREGATE WEIGHTS BAD"),
     ("{how}", "SUM MIN MAX BAD"),
@@ -267,20 +277,12 @@ fn is_same(here: &str, there: &str) -> bool {
 }
 
 /// Returns true if our reply to `command` differs from the real Redis's.
-fn differ(command: &str, ours: &str, real: &str) -> bool {
+fn differ(command: &str, ours: &str, real: &str, elapsed: Duration) -> bool {
     let are_in_order = !command.starts_with('~');
     let (a, b) = (parts(ours, are_in_order), parts(real, are_in_order));
-    // Times may differ if the clock ticks over to the next second between the two replies.
-    let seconds = |reply: &str| {
-        reply
-            .strip_prefix(':')
-            .and_then(|text| text.parse::<i64>().ok())
-    };
     let is_time = command.starts_with("TTL") || command.starts_with("EXPIRETIME");
-    let is_near = is_time
-        && seconds(ours)
-            .zip(seconds(real))
-            .is_some_and(|(a, b)| a > 0 && (a - b).abs() <= 1);
+    // The clock can tick over to the next second between the two replies, however close they are.
+    let is_near = is_time && is_same_time(ours, real, elapsed + Duration::from_secs(1));
     let is_same = a.len() == b.len() && a.iter().zip(&b).all(|(a, b)| is_same(a, b));
     !is_same && !is_near
 }
@@ -292,6 +294,7 @@ fn compare(here: SocketAddr, there: SocketAddr, rounds: u64) -> Vec<String> {
     let templates: Vec<&str> = COMMANDS.trim().lines().collect();
     let mut differences = Vec::new();
     for seed in 0..rounds {
+        let round_start = Instant::now();
         let mut random = Rng::new(seed);
         for client in &mut clients {
             client.ask("FLUSHALL");
@@ -315,7 +318,7 @@ fn compare(here: SocketAddr, there: SocketAddr, rounds: u64) -> Vec<String> {
                 .for_each(|client| client.send(sent.as_bytes()));
             for (at, command) in commands.iter().enumerate().take(sent_count).skip(begun) {
                 let [ours, real] = clients.each_mut().map(Client::reply);
-                if !differs && differ(command, &ours, &real) {
+                if !differs && differ(command, &ours, &real, round_start.elapsed()) {
                     let before = commands[at.saturating_sub(5)..=at].join("; ");
                     differences.push(format!("{before}\n    {ours}\n    {real}\n"));
                     differs = true;

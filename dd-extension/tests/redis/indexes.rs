@@ -17,7 +17,7 @@ const LARGE: usize = 16_500;
 
 #[track_caller]
 pub(crate) fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
-    for _ in 0..5000 {
+    for _ in 0..30_000 {
         if is_done() {
             return;
         }

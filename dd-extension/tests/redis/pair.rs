@@ -1,11 +1,10 @@
 //! Two nodes with a Redis client each, on an in-memory network that tests can partition.
 
-use dd_extension::redis::RedisConfig;
 use dd_extension::{Cluster, NodeId, StoreConfig};
 use dd_testkit::MemoryNetwork;
 
 use crate::client::Client;
-use crate::served::Served;
+use crate::served::{Served, patient};
 
 pub(crate) struct Pair {
     network: MemoryNetwork,
@@ -28,7 +27,7 @@ impl Pair {
             let transport = Box::new(network.transport(id.clone()));
             let name = "shop".parse().unwrap();
             let cluster = Cluster::with_transport(name, id.clone(), peers, transport).unwrap();
-            Served::of(cluster, RedisConfig::default(), config)
+            Served::of(cluster, patient(), config)
         };
         let nodes = [serve(&ids[0]).await, serve(&ids[1]).await];
         for node in &nodes {

@@ -18,6 +18,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use dd_testkit::redis::Redis;
 
@@ -45,7 +46,9 @@ fn transcript(address: SocketAddr, text: &str) -> String {
     let mut client = Client::connect(address);
     client.ask("FLUSHALL");
     let mut actual = String::new();
-    for line in text.lines() {
+    let begun = Instant::now();
+    let mut lines = text.lines().peekable();
+    while let Some(line) = lines.next() {
         if line.starts_with("    ") && !line.starts_with(OVERRIDE) {
             continue;
         }
@@ -59,6 +62,12 @@ fn transcript(address: SocketAddr, text: &str) -> String {
             .next()
             .is_some_and(|word| SUBSCRIBE_COMMANDS.contains(&&*word.to_ascii_lowercase()));
         let mut reply = client.ask(command);
+        if command.starts_with("TTL ")
+            && let Some(recorded) = lines.peek().map(|line| line.trim())
+            && is_same_time(recorded, &reply, begun.elapsed())
+        {
+            recorded.clone_into(&mut reply);
+        }
         if line.starts_with('~') {
             reply = sorted_reply(&reply);
         }
@@ -71,6 +80,17 @@ fn transcript(address: SocketAddr, text: &str) -> String {
         }
     }
     actual
+}
+
+/// Returns true if the replies `a` and `b` are times in seconds that differ by no more than the
+/// `elapsed` time explains.
+pub(crate) fn is_same_time(a: &str, b: &str, elapsed: Duration) -> bool {
+    let seconds = |reply: &str| reply.strip_prefix(':')?.parse::<u64>().ok();
+    // `TTL` rounds to the nearest second, on a clock that counts whole milliseconds.
+    let tolerance = (elapsed + Duration::from_millis(501)).as_secs();
+    seconds(a)
+        .zip(seconds(b))
+        .is_some_and(|(a, b)| a.abs_diff(b) <= tolerance)
 }
 
 /// Sorts the elements of an aggregate reply.

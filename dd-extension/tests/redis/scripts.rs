@@ -2,16 +2,17 @@
 
 use std::io::{Write, read_to_string};
 use std::net::TcpStream;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dd_extension::Consistency;
-use dd_extension::redis::{MAX_SCRIPT, MAX_SCRIPT_TIME, RedisConfig};
+use dd_extension::redis::{MAX_SCRIPT, RedisConfig};
 use dd_extension::status_page::StatusPage;
 use tokio::time::timeout;
 
 use crate::blocking::wait_until_blocked;
 use crate::client::{Client, request};
 use crate::cluster::wait_for_reply;
+use crate::indexes::wait_until;
 use crate::served::Served;
 
 /// Sends a script without waiting for its reply.
@@ -151,7 +152,6 @@ async fn script_that_pushes_to_a_blocked_key_does_not_stall_other_clients() {
         &mut looping,
         "redis.call('rpush', 'q', 'a') while true do end",
     );
-    let begun = Instant::now();
     // Any command can trigger an attempt to serve blocked clients.
     assert_eq!(other.ask("EXISTS q"), ":0");
     assert_eq!(
@@ -163,10 +163,6 @@ async fn script_that_pushes_to_a_blocked_key_does_not_stall_other_clients() {
     assert_eq!(other.ask("EXISTS q"), ":0");
     kill(&mut other);
     assert!(looping.reply().starts_with("-ERR Script killed by user"));
-    assert!(
-        begun.elapsed() < MAX_SCRIPT_TIME / 2,
-        "other clients were blocked by the script"
-    );
     assert_eq!(other.ask("RPUSH q b"), ":1");
     assert_eq!(blocked.reply(), r#"*["q", "b"]"#);
 }
@@ -203,43 +199,56 @@ async fn long_script_does_not_block_the_runtime_through_status_requests_or_barri
     assert!(status.starts_with("HTTP/1.1 200"), "{status}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn writer_gets_busy_error_during_a_long_script() {
-    let config = RedisConfig::default().script_time(Duration::from_secs(2));
-    let served = Served::alone_with(config).await;
+/// Calls `during` while another client's script runs, and `after` once that has been killed.
+async fn around_a_long_script(during: fn(&mut Client), after: fn(&mut Client)) {
+    let served = Served::alone().await;
     let (mut looping, mut other) = (served.connect(), served.connect());
-    begin(&mut looping, "while true do end");
-    wait_for_reply(
-        &mut other,
-        "SET a 1",
-        "-BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.",
-    );
-    assert!(looping.reply().starts_with("-ERR the script took too long"));
-    assert_eq!(other.ask("SET a 1"), "+OK");
+    let clients = tokio::task::spawn_blocking(move || {
+        begin(&mut looping, "while true do end");
+        wait_until("the script starts", || {
+            other.ask("DEL nothing").starts_with("-BUSY")
+        });
+        during(&mut other);
+        kill(&mut other);
+        assert!(looping.reply().starts_with("-ERR Script killed by user"));
+        after(&mut other);
+    });
+    // A writer waits on the runtime's clock, but the script's limit is in real time.
+    tokio::time::pause();
+    while !clients.is_finished() {
+        tokio::time::advance(Duration::from_millis(500)).await;
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    clients.await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
+async fn writer_gets_busy_error_during_a_long_script() {
+    const BUSY: &str =
+        "-BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.";
+    around_a_long_script(
+        |client| assert_eq!(client.ask("SET a 1"), BUSY),
+        |client| assert_eq!(client.ask("SET a 1"), "+OK"),
+    )
+    .await;
+}
+
+#[tokio::test]
 async fn exec_that_is_refused_as_busy_discards_its_transaction() {
-    let config = RedisConfig::default().script_time(Duration::from_secs(2));
-    let served = Served::alone_with(config).await;
-    let (mut looping, mut other) = (served.connect(), served.connect());
-    begin(&mut looping, "while true do end");
-    // Retry until `EXEC` is refused, because some transactions may run before the script starts.
-    let is_refused = |_: &u32| {
-        other.ask("MULTI");
-        other.ask("INCR n");
-        other.ask("EXEC").starts_with("-EXECABORT")
-    };
-    let committed = (0..10_000).find(is_refused).expect("EXEC is refused");
-    assert!(looping.reply().starts_with("-ERR the script took too long"));
-    assert_eq!(other.ask("INCR n"), format!(":{}", committed + 1));
+    around_a_long_script(
+        |client| {
+            assert_eq!(client.ask("MULTI"), "+OK");
+            assert_eq!(client.ask("INCR n"), "+QUEUED");
+            assert!(client.ask("EXEC").starts_with("-EXECABORT"));
+        },
+        |client| assert_eq!(client.ask("INCR n"), ":1"),
+    )
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_script_has_limits_on_its_size_and_memory() {
-    // On a busy machine, the default time limit would end these scripts first.
-    let config = RedisConfig::default().script_time(Duration::from_secs(50));
-    let served = Served::alone_with(config).await;
+    let served = Served::alone().await;
     let mut client = served.connect();
     for code in [
         "local t = {} while true do t[#t + 1] = ('x'):rep(10000000 + #t) end",

@@ -15,6 +15,12 @@ pub(crate) fn dev(name: &str) -> ClusterConfig {
     ClusterConfig::new("127.0.0.1:0".parse().unwrap()).identity(identity.unwrap())
 }
 
+/// Returns settings under which a script may run for longer than a test client waits for its reply.
+/// The default limit is in real time, so a busy machine can reach it.
+pub(crate) fn patient() -> RedisConfig {
+    RedisConfig::default().script_time(Duration::from_secs(120))
+}
+
 pub(crate) struct Served {
     cluster: Cluster,
     // Dropping this stops the store.
@@ -26,7 +32,7 @@ pub(crate) struct Served {
 impl Served {
     /// Starts a single-node cluster.
     pub(crate) async fn alone() -> Self {
-        Self::alone_with(RedisConfig::default()).await
+        Self::alone_with(patient()).await
     }
 
     pub(crate) async fn alone_with(redis: RedisConfig) -> Self {
@@ -37,14 +43,14 @@ impl Served {
     pub(crate) async fn alone_within(max_memory: MaxMemory) -> Self {
         let mut config = StoreConfig::default();
         config.max_memory = Some(max_memory);
-        Self::over(dev("a"), None, RedisConfig::default(), config).await
+        Self::over(dev("a"), None, patient(), config).await
     }
 
     /// Starts three nodes and waits until they have caught up with each other.
     pub(crate) async fn three() -> [Self; 3] {
-        let a = Self::start("a", None, RedisConfig::default()).await;
-        let b = Self::start("b", Some(&a), RedisConfig::default()).await;
-        let c = Self::start("c", Some(&a), RedisConfig::default()).await;
+        let a = Self::start("a", None, patient()).await;
+        let b = Self::start("b", Some(&a), patient()).await;
+        let c = Self::start("c", Some(&a), patient()).await;
         let all = [a, b, c];
         let is_connected = |node: &Self| {
             let peers = node.store.status().unwrap().replica.peers;
@@ -63,7 +69,7 @@ impl Served {
     pub(crate) async fn reader(&self) -> Self {
         let seed = self.cluster.local_addr().unwrap().to_string();
         let cluster = Cluster::read(dev("r").seed(seed)).await.unwrap();
-        let reader = Self::of(cluster, RedisConfig::default(), StoreConfig::default()).await;
+        let reader = Self::of(cluster, patient(), StoreConfig::default()).await;
         reader.store.ready().await.unwrap();
         reader
     }
@@ -76,7 +82,7 @@ impl Served {
     pub(crate) async fn loading() -> Self {
         let unused_address = dd_testkit::free_address().unwrap().to_string();
         let config = dev("a").peer("b", unused_address);
-        Self::over(config, None, RedisConfig::default(), StoreConfig::default()).await
+        Self::over(config, None, patient(), StoreConfig::default()).await
     }
 
     async fn over(

@@ -213,7 +213,8 @@ async fn a_resuming_client_sees_keys_that_expired_while_a_member_is_down() {
     timeout(TIMEOUT, confirmed).await.unwrap().unwrap();
     drop(b);
     let bob = Key::<OrSet<String>>::of("cart/bob");
-    let end = SystemTime::now() + Duration::from_secs(1);
+    // The client has to read the key before this deadline, also on a busy machine.
+    let end = SystemTime::now() + Duration::from_secs(5);
     a.store.expire_at(&bob, Some(end)).unwrap();
     let mut client = Client::connect(&a, None).await;
     let both = [

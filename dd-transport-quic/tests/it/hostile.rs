@@ -102,7 +102,8 @@ async fn an_aborted_stream_is_a_violation() {
 async fn a_silent_peer_times_out() {
     let authority = Authority::new(&cluster()).unwrap();
     let mut config = config();
-    config.handshake_timeout = Duration::from_millis(300);
+    // This also limits the TLS handshake, which has to succeed.
+    config.handshake_timeout = Duration::from_secs(3);
     let mut a = Node::with(issued(&authority, "a"), config);
     let rogue = Rogue::issued(&authority, "b");
     let connection = rogue.connect(a.address(), "a.shop.dd").await;
