@@ -68,6 +68,12 @@ impl Browser {
             .arg(program)
             .args(["--headless=new", "--no-sandbox", "--disable-gpu"])
             .args(["--no-first-run", "--hide-scrollbars"])
+            // The pages are local, and the browser has no reason to contact anything else.
+            .args([
+                "--disable-background-networking",
+                "--disable-component-update",
+            ])
+            .arg("--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE localhost, EXCLUDE 127.0.0.1")
             .arg("--remote-debugging-pipe")
             .arg(format!("--user-data-dir={}", profile.path().display()))
             .stdin(Stdio::piped())

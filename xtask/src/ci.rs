@@ -9,6 +9,7 @@ use clap::{Args, ValueEnum};
 use serde_json::Value;
 
 use xtask::cargo::{self, Profile, build, root};
+use xtask::skip::skip;
 
 use crate::{browser, play};
 
@@ -116,9 +117,14 @@ fn programs() -> Result<()> {
         xtask(&["status-page"])?;
         if cargo::has_target("wasm32-unknown-unknown") {
             xtask(&["offline-list"])?;
+        } else {
+            skip(
+                "offline-list",
+                "the wasm32-unknown-unknown target is missing",
+            )?;
         }
     } else {
-        println!("Chromium was not found; skipping the browser tests.");
+        skip("the browser tests", "Chromium was not found")?;
     }
     report(&lab_program)?;
     lab(&["experiment", "original", "--keys", "200", "--changes", "5"])?;

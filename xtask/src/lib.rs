@@ -4,6 +4,7 @@
 pub mod cargo;
 pub mod cluster;
 mod memory;
+pub mod skip;
 pub mod suites;
 
 pub use memory::resident;

@@ -10,12 +10,13 @@ use clap::{Args, ValueEnum};
 
 use xtask::cargo::root;
 use xtask::cluster::{Cluster, NODES, Settings};
+use xtask::skip::skip;
 
 /// Test three nodes with the Redis client libraries of several languages
 ///
 /// The test programs are in xtask/clients, and their dependencies are installed into
 /// target/redis-clients. A language is skipped with a message if it is not installed or its
-/// libraries cannot be installed.
+/// libraries cannot be installed. If the CI variable is set, that is a failure instead.
 #[derive(Debug, Args)]
 pub(crate) struct RedisClients {
     /// Languages to test [default: all]
@@ -72,10 +73,7 @@ impl Language {
         for step in install {
             let status = command(&folder, step).status();
             if !status.is_ok_and(|status| status.success()) {
-                println!(
-                    "{name}: skipped, because this command failed: {}",
-                    step.join(" ")
-                );
+                skip(&name, &format!("`{}` failed", step.join(" ")))?;
                 return Ok(false);
             }
         }

@@ -16,6 +16,7 @@ use tempfile::TempDir;
 
 use xtask::cargo::{Profile, build};
 use xtask::cluster::{Cluster, NODES, PollTimeout, Settings, is_connected};
+use xtask::skip::skip;
 
 use crate::browser::{self, Browser, BrowserContext};
 
@@ -126,7 +127,7 @@ impl PageChecker<'_> {
             self.cluster.node(2)?.ask(&large)?;
             self.at("disk", 2, "c can't write to its disk")?;
         } else {
-            println!("  - skipping the full disk: this user may not mount a tmpfs");
+            skip("the full disk", "this user may not mount a tmpfs")?;
         }
 
         self.cluster.kill(2)?;

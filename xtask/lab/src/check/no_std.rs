@@ -6,6 +6,7 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 
 use xtask::cargo::{has_target, root};
+use xtask::skip::skip;
 
 const TARGET: &str = "thumbv7em-none-eabi";
 
@@ -68,7 +69,7 @@ impl NoStd {
             )?;
             println!("crdt-core builds for {TARGET}.");
         } else {
-            println!("The target {TARGET} is unavailable; continuing without it.");
+            skip("the bare-metal build", &format!("{TARGET} is missing"))?;
         }
         let dir = root.join("target/no-std");
         std::fs::create_dir_all(dir.join("src")).context("creating a directory for the check")?;
