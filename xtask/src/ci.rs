@@ -108,10 +108,20 @@ fn programs() -> Result<()> {
     xtask(&["demo"])?;
     play()?;
     xtask(&["crash", "--rounds", "20"])?;
-    // Building an earlier commit would take too long, so this only restarts the current one.
-    let node = build("dd-node", Profile::Tests)?;
-    let old = format!("--old={}", node.display());
-    xtask(&["upgrade", "--debug", &old, "--down=1", "--rate=200"])?;
+    xtask(&["upgrade", "--debug", "--down=1", "--rate=200"])?;
+    if cfg!(target_os = "linux") {
+        // These scenarios are short, and do not depend on the speed of the machine.
+        let node = format!("--node={}", build("dd-node", Profile::Tests)?.display());
+        xtask(&[
+            "memory",
+            &node,
+            "client-script",
+            "client-set",
+            "grow-to-five",
+        ])?;
+    } else {
+        skip("the memory scenarios", "they need Linux")?;
+    }
     xtask(&["redis-clients"])?;
     if browser::find(None).is_ok() {
         xtask(&["status-page"])?;
