@@ -231,7 +231,7 @@ impl Eviction {
         Ok((keys * Self::VALUE_SIZE) as u64)
     }
 
-    /// Checks the cache as the faults have left it. Two sides of a partition hold at most two caches
+    /// Checks what the faults left of the cache. Two sides of a partition hold at most two caches
     /// together, and in the merge each node evicts half of the keys, by its own choice.
     async fn check_remainder(client: &mut Client) -> Step {
         let cached = Self::cached_bytes(client).await?;
