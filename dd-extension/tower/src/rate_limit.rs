@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use crdt_core::holds;
 use dd_store::{Budgets, OpenBudgets, SpendError, Store, StoreError};
 use http::header::RETRY_AFTER;
 use http::request::Parts;
@@ -52,9 +53,13 @@ impl RateLimitLayer {
         without_majority: WithoutMajority,
         key: impl Fn(&Parts) -> String + Send + Sync + 'static,
     ) -> Result<Self, StoreError> {
+        let limit = match holds!("rate-limit-layer-is-forgiving") {
+            true => limit.forgiving(),
+            false => limit,
+        };
         Ok(Self {
             store: store.clone(),
-            budgets: store.budgets(&limit.forgiving())?,
+            budgets: store.budgets(&limit)?,
             without_majority,
             key: Arc::new(key),
         })

@@ -136,6 +136,9 @@ impl SessionStore for Sessions {
         };
         // A save that only extends the session need not wait.
         let is_changed = stored != data;
+        if !is_changed && !holds!("unchanged-session-is-extended") {
+            return Ok(());
+        }
         let saved = self.store.update_together(|tx| {
             if is_changed {
                 tx.edit(&key).data().set(&data);

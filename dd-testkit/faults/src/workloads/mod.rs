@@ -21,12 +21,14 @@ mod presence;
 mod pub_sub;
 mod queue;
 mod quorum;
+mod rate_limit_layer;
 mod read_replica;
 mod rename;
 mod restore;
 mod sale;
 mod scripts;
 mod sessions;
+mod sliding_sessions;
 mod stream;
 mod subscriptions;
 mod throttle;
@@ -120,6 +122,12 @@ pub(crate) const WORKLOADS: &[(&str, Start)] = &[
     }),
     ("web sessions", |setup| {
         start(web_sessions::WebSessions::default(), setup)
+    }),
+    ("rate limit layer", |setup| {
+        start(rate_limit_layer::RateLimit::default(), setup)
+    }),
+    ("sliding sessions", |setup| {
+        start(sliding_sessions::SlidingSessions::default(), setup)
     }),
 ];
 

@@ -43,12 +43,27 @@ struct Login {
 #[derive(Default)]
 pub(super) struct WebSessions {
     logins: RefCell<Vec<Login>>,
-    /// The session store of each node's current process.
-    stores: RefCell<BTreeMap<usize, (ReplicaId, Sessions)>>,
+    stores: SessionStores,
+}
+
+/// The session store of each node's current process.
+#[derive(Default)]
+pub(super) struct SessionStores(RefCell<BTreeMap<usize, (ReplicaId, Sessions)>>);
+
+impl SessionStores {
+    pub(super) fn of(&self, client: &Client, store: &Store) -> Sessions {
+        let open = || (store.replica_id(), Sessions::new(store));
+        let mut stores = self.0.borrow_mut();
+        let known = stores.entry(client.node).or_insert_with(open);
+        if known.0 != store.replica_id() {
+            *known = open();
+        }
+        known.1.clone()
+    }
 }
 
 /// Returns an excuse if a power loss may have erased a write that a majority only had in memory.
-fn power_loss(client: &Client, during: &RangeInclusive<Duration>) -> Option<Excuse> {
+pub(super) fn power_loss(client: &Client, during: &RangeInclusive<Duration>) -> Option<Excuse> {
     let losses = client.world().losses.borrow();
     let mut risks = losses.iter().filter(|loss| !loss.keeps_replicated);
     let risk =
@@ -71,13 +86,7 @@ async fn served<T, E: Debug>(
 
 impl WebSessions {
     fn sessions(&self, client: &Client, store: &Store) -> Sessions {
-        let open = || (store.replica_id(), Sessions::new(store).strict());
-        let mut stores = self.stores.borrow_mut();
-        let known = stores.entry(client.node).or_insert_with(open);
-        if known.0 != store.replica_id() {
-            *known = open();
-        }
-        known.1.clone()
+        self.stores.of(client, store).strict()
     }
 
     async fn log_in(&self, client: &Client, store: &Store) {

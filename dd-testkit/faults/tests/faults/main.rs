@@ -3,6 +3,7 @@
 
 mod availability;
 mod memory;
+mod web;
 
 use std::thread;
 

@@ -119,6 +119,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("ready-node-serves-without-peers", "a ready node serves Redis clients however few peers are up", Faults),
     rule("messages-are-relayed", "pub/sub messages are relayed to the other nodes", Faults),
     rule("rate-limit-is-granted-in-full", "`CL.THROTTLE` grants its whole limit", Faults),
+    rule("rate-limit-layer-is-forgiving", "`RateLimitLayer` serves requests after a majority has crashed", Test("dd-testkit/faults", "rate_limits_and_sessions_work_after_a_majority_has_crashed")),
+    rule("unchanged-session-is-extended", "saving an unchanged web session extends it", Test("dd-testkit/faults", "rate_limits_and_sessions_work_after_a_majority_has_crashed")),
     rule("transaction-is-one-unit", "the events of a transaction are sent as one unit", Faults),
     rule("empty-replica-waits-for-known-events", "a starting replica is not ready while a peer is known to have events that it lacks", Test("dd-testkit/faults", "an_empty_node_is_not_ready_until_it_has_loaded")),
     rule("wait-counts-only-confirmations", "`WAIT` counts only the nodes that confirmed the writes", Faults),
