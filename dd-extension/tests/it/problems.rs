@@ -2,7 +2,9 @@
 
 use std::time::{Duration, SystemTime};
 
-use dd_extension::{DiskStatus, Member, MemberState, Problem, ProblemKind, Severity, StoreStatus};
+use dd_extension::{
+    DiskStatus, Member, MemberState, NodeProfile, Problem, ProblemKind, Severity, StoreStatus,
+};
 use dd_testkit::MemoryNetwork;
 
 use crate::members::{state, three};
@@ -317,6 +319,8 @@ async fn process_detects_its_own_stall() {
 #[tokio::test(start_paused = true)]
 async fn disk_is_low_without_space_for_another_copy() {
     let mut status = beside(&[("b", Up, None)]).await;
+    let healthy = status.profiles[&id("a")].clone();
+    status.profiles.insert(id("b"), healthy);
     let mut disk = DiskStatus::default();
     (disk.bytes, disk.free) = (1_000_000_000, Some(1_100_000_000));
     assert!(disk.needed() > disk.bytes);
@@ -342,4 +346,40 @@ async fn disk_is_low_without_space_for_another_copy() {
         problems[0].remedy,
         "The disk is full: make room. Until then, the node keeps its data in memory only"
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn failure_of_all_disks_warns_against_stopping_all_nodes() {
+    let mut status = beside(&[("b", Up, None), ("c", Down, None)]).await;
+    let report = |status: &StoreStatus| {
+        let mut problems = status.problems().into_iter();
+        let found = problems.find(|problem| problem.kind == ProblemKind::NoMemberPersists);
+        found.map(|problem| format!("{}: {problem}", problem.severity()))
+    };
+    assert_eq!(report(&status), None, "the cluster has no disks");
+    let mut disk = DiskStatus::default();
+    disk.error = Some("the disk is full".to_owned());
+    status.disk = Some(disk);
+    let unknown = report(&status).unwrap();
+    assert!(
+        unknown.contains("no member is known to persist"),
+        "{unknown}"
+    );
+
+    let mut profile = NodeProfile::default();
+    status.profiles.insert(id("b"), profile.clone());
+    status.profiles.insert(id("c"), profile.clone());
+    assert_eq!(report(&status), None, "the disk of b works");
+    profile.disk_fails = true;
+    status.profiles.insert(id("b"), profile);
+    let all = report(&status).unwrap();
+    assert!(all.starts_with("critical: no member can persist"), "{all}");
+    assert!(all.contains("only stop nodes one at a time"), "{all}");
+
+    status.disk = Some(DiskStatus::default());
+    assert_eq!(report(&status), None, "the disk of a works");
+    status.disk.as_mut().unwrap().stalled = Some(MINUTE);
+    status.members[1].state = Down;
+    let alone = report(&status).unwrap();
+    assert!(alone.contains("do not stop this node"), "{alone}");
 }

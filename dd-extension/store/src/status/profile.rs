@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use crdt_core::holds;
 use dd_gossip::{NodeId, Replica};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
@@ -18,6 +19,8 @@ use crate::wall_clock::wall;
 const FIRST_PUBLISH_DELAY: Duration = Duration::from_secs(5);
 /// Interval between checks for profile changes. Each change causes a write on every node.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(60);
+/// Interval between checks whether the disk has failed or recovered, which is published at once.
+const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Time that a disk gets to recover before it is published as failing. A commit also looks stalled
 /// right after the whole process was paused.
 const DISK_GRACE: Duration = Duration::from_secs(2);
@@ -141,7 +144,8 @@ impl Store {
     ///
     /// Each publication sends about 140 bytes to every other node. The profile is published once
     /// after startup, and then at most once a minute if it has changed. Memory use and client count
-    /// must change by more than a quarter. A node without peers publishes nothing.
+    /// must change by more than a quarter. A disk that fails or recovers is published within
+    /// seconds. A node without peers publishes nothing.
     ///
     /// `dd-node` does this automatically. In an application, run it as a separate task:
     ///
@@ -155,16 +159,23 @@ impl Store {
             return;
         }
         self.inner.in_runtime(|| sleep(FIRST_PUBLISH_DELAY)).await;
+        let disk_fails = || self.inner.disk.as_ref().is_some_and(|disk| disk.is_sick());
         while !self.inner.is_stopped() {
-            if self.inner.disk.as_ref().is_some_and(|disk| disk.is_sick()) {
+            if disk_fails() {
                 self.inner.in_runtime(|| sleep(DISK_GRACE)).await;
             }
             let permit = self.by_bytes().write_permit().await;
+            let disk_failed = disk_fails();
             if let Err(error) = self.publish_profile_now() {
                 log!(debug, %error, "failed to publish this node's profile");
             }
             drop(permit);
-            self.inner.in_runtime(|| sleep(PUBLISH_INTERVAL)).await;
+            for _ in 0..PUBLISH_INTERVAL.as_secs() / DISK_CHECK_INTERVAL.as_secs() {
+                self.inner.in_runtime(|| sleep(DISK_CHECK_INTERVAL)).await;
+                if disk_fails() != disk_failed && holds!("disk-failure-is-published-at-once") {
+                    break;
+                }
+            }
         }
     }
 

@@ -110,11 +110,13 @@ pub enum ProblemKind {
     TwoSecrets,
     /// A password, token or secret file has two secrets, and one looks like prose or a comment.
     GuessableSecret,
+    /// Disks fail, and no running member is known to have one that works.
+    NoMemberPersists,
 }
 
 impl ProblemKind {
     /// All kinds, from most to least urgent.
-    pub(crate) const ALL: [Self; 39] = [
+    pub(crate) const ALL: [Self; 40] = [
         Self::Diverged,
         Self::NoSource,
         Self::CutOff,
@@ -124,6 +126,7 @@ impl ProblemKind {
         Self::OutOfMemory,
         Self::MemoryCeiling,
         Self::CannotCatchUp,
+        Self::NoMemberPersists,
         Self::DiskFails,
         Self::DiskStalled,
         Self::GuessableSecret,

@@ -84,6 +84,7 @@ impl StoreStatus {
         diagnosis.check_redis_access();
         diagnosis.check_clocks();
         diagnosis.check_resources();
+        diagnosis.check_persistence();
         diagnosis.check_memory_ceiling();
         diagnosis.check_room_to_catch_up();
         diagnosis.check_raised_memory_limit();

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use crdt_core::advice;
+use crdt_core::{advice, holds};
 use dd_gossip::{ExpiredValuesKept, MemberState};
 
 use super::{Diagnosis, ProblemKind, format_duration};
@@ -96,6 +96,50 @@ impl Diagnosis<'_> {
             let problem = self.report(ProblemKind::MemoryLimitRaised, text, remedy);
             problem.node = Some(local.clone());
         }
+    }
+
+    /// Reports that recent writes are on no disk. Disks of the same size fill up together.
+    pub(super) fn check_persistence(&mut self) {
+        let (status, local) = (self.status, self.local());
+        // For each running member, whether its disk fails, if we know.
+        let fails: Vec<Option<bool>> = status
+            .members
+            .iter()
+            .filter(|member| member.state.is_alive())
+            .map(|member| match member.node == *local {
+                true => status
+                    .disk
+                    .as_ref()
+                    .map(|disk| disk.error.is_some() || disk.stalled.is_some()),
+                false => status
+                    .profiles
+                    .get(&member.node)
+                    .map(|profile| profile.disk_fails),
+            })
+            .collect();
+        let none_persists = fails.contains(&Some(true)) && !fails.contains(&Some(false));
+        // A read replica only lists its source.
+        if !none_persists || status.is_reader || !holds!("failure-of-all-disks-is-reported") {
+            return;
+        }
+        let text = match fails.contains(&None) {
+            true => {
+                "no member is known to persist its data, so recent writes may only be in memory"
+            }
+            false => "no member can persist its data, so recent writes are only in memory",
+        };
+        let remedy = match fails.len() {
+            1 => {
+                "Free disk space or repair the disk. Until then, do not stop this node, because it \
+                  reaches no other member that could keep those writes"
+            }
+            _ => {
+                "Free disk space or repair the disks. Until then, only stop nodes one at a time, and \
+                  wait until each is ready again. Stopping all nodes loses those writes, even with \
+                  a graceful shutdown"
+            }
+        };
+        self.report(ProblemKind::NoMemberPersists, text.to_owned(), remedy);
     }
 
     pub(super) fn check_resources(&mut self) {
