@@ -37,6 +37,8 @@ pub use databases::{Database, KeyForm};
 pub use dd_gossip_types::{
     ClusterId, ConfigError, FRAME_VERSION, FrameError, NameError, NodeId, Region, Time,
 };
+#[doc(hidden)]
+pub use dd_membership::MemberNotes;
 pub use dd_membership::{
     FedReader, Member, MemberState, Membership, Message, ReaderMembership, StaticMembers, Swim,
     SwimTiming,

@@ -28,6 +28,7 @@ mod large_transfers;
 mod leaving;
 mod lifecycle;
 mod majorities;
+mod member_notes;
 mod members;
 mod memory;
 mod memory_ceiling;

@@ -12,6 +12,7 @@
 //! This is an inner crate and has no stable API of its own. Use its types through `dd-gossip`.
 
 mod member;
+mod notes;
 mod reachability;
 mod reader;
 mod reader_slots;
@@ -29,6 +30,8 @@ use bytes::Bytes;
 use dd_gossip_types::{FrameError, NodeId, Time};
 
 pub use member::{Member, MemberState};
+#[doc(hidden)]
+pub use notes::MemberNotes;
 pub use reader::ReaderMembership;
 pub use reader_slots::{FedReader, MAX_READERS};
 pub use roster::{MAX_ADDRESS, MAX_GONE, MAX_MEMBERS};
@@ -63,6 +66,12 @@ pub trait Membership: Send + Debug {
     /// Returns a number that changes whenever [`members`](Self::members),
     /// [`readers`](Self::readers) or [`reachable_indirectly`](Self::reachable_indirectly) changes.
     fn version(&self) -> u64;
+
+    /// Returns what the service needs after a restart, besides the member list.
+    #[doc(hidden)]
+    fn notes(&self, _now: Time) -> Option<MemberNotes> {
+        None
+    }
 
     /// Called when a connection to a node is established.
     fn handle_connected(&mut self, _now: Time, _node: &NodeId) {}

@@ -44,8 +44,8 @@ impl Member {
     /// Returns the form of this member to persist for [`Swim::resume`](crate::Swim::resume).
     ///
     /// A removed member that can no longer return is stored as having left, since the cluster waits
-    /// for neither. One that may still return gets its full grace period again after a restart. No
-    /// timestamps are stored, because the clock may be wrong at startup.
+    /// for neither. The result holds no timestamp, because the clock may be wrong at startup, so
+    /// `resume` gives a member that may still return its full grace period again.
     #[must_use]
     pub fn kept(&self) -> Self {
         let state = match self.state {

@@ -5,8 +5,10 @@
 //! wins, and within a generation, "gone" wins. This is a lattice join, so the order in which
 //! entries arrive does not matter.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::hash::Hasher;
+use std::time::Duration;
 
 use crdt_core::codec::{DecodeError, Reader, Writer};
 use crdt_core::holds;
@@ -35,6 +37,37 @@ pub(super) enum Departure {
     Removed,
     /// Removed so long ago that the cluster no longer waits for its writes.
     Abandoned,
+}
+
+/// How long this node has been running since it learned of a departure. Time between its runs does
+/// not count, because only the wall clock could measure it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Age {
+    /// When this run began to count.
+    since: Time,
+    /// What earlier runs have counted.
+    earlier: Duration,
+}
+
+impl Age {
+    fn starting(since: Time) -> Self {
+        let earlier = Duration::ZERO;
+        Self { since, earlier }
+    }
+
+    /// Creates an age that was `earlier` when this run began.
+    pub(super) fn resumed(earlier: Duration) -> Self {
+        let since = Time::ZERO;
+        Self { since, earlier }
+    }
+
+    pub(super) fn at(self, now: Time) -> Duration {
+        self.earlier.saturating_add(now.since(self.since))
+    }
+
+    fn reaches(self, period: Duration) -> Time {
+        self.since + period.saturating_sub(self.earlier)
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,7 +120,7 @@ pub(super) struct RosterUpdate {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Roster {
     entries: BTreeMap<NodeId, Entry>,
-    departed_at: BTreeMap<NodeId, Time>,
+    departed: BTreeMap<NodeId, Age>,
     /// For each part, the wrapping sum of its entries' hashes.
     hashes: [u64; PARTS],
     changes: u64,
@@ -110,12 +143,15 @@ impl Roster {
         }
         if entry.gone.is_some() {
             let same_generation = old.is_some_and(|old| old.generation == entry.generation);
-            let since = self.departed_at.entry(node.clone()).or_insert(now);
+            let age = self
+                .departed
+                .entry(node.clone())
+                .or_insert(Age::starting(now));
             if !same_generation || entry.gone == Some(Departure::Abandoned) {
-                *since = now;
+                *age = Age::starting(now);
             }
         } else {
-            self.departed_at.remove(node);
+            self.departed.remove(node);
         }
         self.changes += 1;
         let (part, hash) = hashed(node, &entry);
@@ -123,8 +159,11 @@ impl Roster {
         if let Some(old) = self.entries.insert(node.clone(), entry) {
             self.subtract_hash(node, &old);
         }
-        if self.departed_at.len() > MAX_GONE {
-            let oldest = self.departed_at.iter().min_by_key(|(_, since)| **since);
+        if self.departed.len() > MAX_GONE {
+            let oldest = self
+                .departed
+                .iter()
+                .min_by_key(|(_, age)| Reverse(age.at(now)));
             if let Some(oldest) = oldest.map(|(node, _)| node.clone()) {
                 self.drop_entry(&oldest);
             }
@@ -132,35 +171,47 @@ impl Roster {
         true
     }
 
-    /// Returns the nodes that were removed at or before `cutoff` and are still expected to return.
-    pub(super) fn awaited_since(&self, cutoff: Time) -> Vec<(NodeId, Entry)> {
+    /// Returns the nodes that were removed at least `period` ago and are still expected to return.
+    pub(super) fn awaited_for(&self, now: Time, period: Duration) -> Vec<(NodeId, Entry)> {
         let old = self
-            .departed_at
+            .departed
             .iter()
-            .filter(|(_, since)| **since <= cutoff);
+            .filter(|(_, age)| age.reaches(period) <= now);
         let entries = old.filter_map(|(node, _)| Some((node.clone(), self.get(node)?.clone())));
         let removed = entries.filter(|(_, entry)| entry.gone == Some(Departure::Removed));
         removed.collect()
     }
 
-    /// Drops the nodes that have been permanently gone since `cutoff` or earlier. Returns whether
-    /// there were any.
-    pub(super) fn drop_departed(&mut self, cutoff: Time) -> bool {
+    /// Drops the nodes that have been permanently gone for at least `period`. Returns whether there
+    /// were any.
+    pub(super) fn drop_departed(&mut self, now: Time, period: Duration) -> bool {
         let may_return = |node: &NodeId| {
             self.get(node).map(|entry| entry.gone) == Some(Some(Departure::Removed))
         };
         let old = self
-            .departed_at
+            .departed
             .iter()
-            .filter(|(_, since)| **since <= cutoff);
+            .filter(|(_, age)| age.reaches(period) <= now);
         let old = old.filter(|(node, _)| !may_return(node));
         let old: Vec<NodeId> = old.map(|(node, _)| node.clone()).collect();
         old.iter().for_each(|node| self.drop_entry(node));
         !old.is_empty()
     }
 
-    pub(super) fn oldest_departure(&self) -> Option<Time> {
-        self.departed_at.values().min().copied()
+    /// Returns when the oldest departure is `period` old.
+    pub(super) fn next_departure_aged(&self, period: Duration) -> Option<Time> {
+        self.departed.values().map(|age| age.reaches(period)).min()
+    }
+
+    pub(super) fn departure_age(&self, node: &NodeId) -> Option<Age> {
+        self.departed.get(node).copied()
+    }
+
+    /// Sets the age of the departure of `node`, if it has departed.
+    pub(super) fn set_departure_age(&mut self, node: &NodeId, age: Age) {
+        if let Some(old) = self.departed.get_mut(node) {
+            *old = age;
+        }
     }
 
     fn drop_entry(&mut self, node: &NodeId) {
@@ -168,7 +219,7 @@ impl Roster {
         if let Some(old) = self.entries.remove(node) {
             self.subtract_hash(node, &old);
         }
-        self.departed_at.remove(node);
+        self.departed.remove(node);
     }
 
     fn subtract_hash(&mut self, node: &NodeId, old: &Entry) {
@@ -178,7 +229,7 @@ impl Roster {
 
     /// Returns whether the roster has entries for nodes that have left or been removed.
     pub(super) fn has_departed(&self) -> bool {
-        !self.departed_at.is_empty()
+        !self.departed.is_empty()
     }
 
     /// Returns a counter that increases with every change.
@@ -330,13 +381,13 @@ mod tests {
         let mut roster = Roster::default();
         for n in 0..=MAX_GONE {
             let node = format!("n{n}").parse().unwrap();
-            let now = Time::from_start(std::time::Duration::from_secs(n as u64));
+            let now = Time::from_start(Duration::from_secs(n as u64));
             roster.join(now, &node, entry(1, Some(Departure::Left)));
         }
         assert_eq!(roster.iter().count(), MAX_GONE);
         assert!(roster.get(&"n0".parse().unwrap()).is_none(), "the oldest");
-        let cutoff = Time::from_start(std::time::Duration::from_secs(MAX_GONE as u64 - 1));
-        assert!(roster.drop_departed(cutoff));
+        let now = Time::from_start(Duration::from_secs(MAX_GONE as u64));
+        assert!(roster.drop_departed(now, Duration::from_secs(1)));
         assert_eq!(roster.iter().count(), 1);
     }
 

@@ -15,6 +15,7 @@ mod down_members;
 mod generation;
 mod readers;
 mod regions;
+mod restart;
 mod roster_sync;
 mod states;
 mod surplus;
@@ -38,7 +39,7 @@ use crate::reader_slots::{FedReader, READERS, ReaderSlots, SOURCE_REQUEST};
 use crate::region_message::REGION;
 use crate::roster::{self, Departure, Entry, Roster, RosterUpdate};
 use crate::swim_id::SwimId;
-use crate::{Member, MemberState, Membership, Message, SwimTiming};
+use crate::{Member, MemberNotes, MemberState, Membership, Message, SwimTiming};
 
 /// The log target. It differs from the module path so that existing log filters keep working.
 const LOG_TARGET: &str = "dd_gossip::membership::swim";
@@ -240,6 +241,10 @@ impl Membership for Swim {
         self.version
     }
 
+    fn notes(&self, now: Time) -> Option<MemberNotes> {
+        Some(self.take_notes(now))
+    }
+
     fn handle_connected(&mut self, now: Time, node: &NodeId) {
         self.connected.insert(node.clone(), now);
         self.send_region(node);
@@ -335,12 +340,9 @@ impl Membership for Swim {
         if self.bootstrap_at().is_some_and(|at| at <= now) {
             self.join_as(Phase::Bootstrapped);
         }
-        if now.since(Time::ZERO) >= self.timing.remove_after {
-            let then = now.before(self.timing.remove_after);
-            self.abandon_removed(then, now);
-            if self.roster.drop_departed(then) {
-                self.refresh_states(now);
-            }
+        self.abandon_removed(now);
+        if self.roster.drop_departed(now, self.timing.remove_after) {
+            self.refresh_states(now);
         }
     }
 
@@ -354,8 +356,7 @@ impl Membership for Swim {
             .map(|downtime| downtime.logged)
             .min();
         let logged = logged.map(|logged| logged + self.timing.remove_after);
-        let gone = self.roster.oldest_departure();
-        let gone = gone.map(|since| since + self.timing.remove_after);
+        let gone = self.roster.next_departure_aged(self.timing.remove_after);
         let pending_raise = self.raise.pending.map(|(due, _)| due);
         let deadlines = [
             timer,

@@ -25,6 +25,7 @@ mod key_searches;
 mod lag;
 mod large;
 mod limits;
+mod member_notes;
 mod membership;
 mod memory;
 mod memory_pressure;

@@ -399,7 +399,8 @@ impl Cluster {
         let rejoin = self.0.rejoin.as_ref().ok_or(StartError::TransportUsed)?;
         // The process is still a member. Until other nodes respond, it uses its previous member
         // list.
-        let parts = rejoin.rebind(self.node(), &self.members())?;
+        let notes = self.0.shared.notes.lock().clone();
+        let parts = rejoin.rebind(self.node(), &self.members(), notes.as_deref())?;
         // Drop requests that the previous network handle left unhandled.
         self.0.shared.clear_requests();
         Ok(NetworkHandle::new(parts, self.0.shared.clone()))
@@ -430,7 +431,12 @@ pub(crate) enum Rejoin {}
 
 #[cfg(not(feature = "quic"))]
 impl Rejoin {
-    fn rebind(&self, _node: &NodeId, _before: &[Member]) -> Result<NetworkParts, JoinError> {
+    fn rebind(
+        &self,
+        _node: &NodeId,
+        _before: &[Member],
+        _notes: Option<&dd_gossip::MemberNotes>,
+    ) -> Result<NetworkParts, JoinError> {
         match *self {}
     }
 

@@ -14,8 +14,8 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use dd_gossip::{
-    FedReader, Member, MemberState, Membership, NodeId, Replica, SendError, StaticMembers, Time,
-    Transport, TransportEvent, membership_frame, membership_message,
+    FedReader, Member, MemberNotes, MemberState, Membership, NodeId, Replica, SendError,
+    StaticMembers, Time, Transport, TransportEvent, membership_frame, membership_message,
 };
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
@@ -33,6 +33,12 @@ const MAX_REFUSALS: usize = 16;
 
 /// Maximum duration for which the timer is set.
 const MAX_TIMER_DURATION: Duration = Duration::from_secs(60 * 60);
+
+/// Interval at which the [`LatestNotes`] are renewed while the member list does not change.
+const NOTES_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The membership service's notes, for the disk writer and for the next store in this process.
+pub(crate) type LatestNotes = Arc<Mutex<Option<Arc<MemberNotes>>>>;
 
 /// A network event other than a membership message.
 #[derive(Debug)]
@@ -61,6 +67,7 @@ impl NetworkEvent {
 pub(crate) struct Shared {
     node: NodeId,
     pub(crate) members: watch::Sender<Arc<[Member]>>,
+    pub(crate) notes: LatestNotes,
     pub(crate) readers: Mutex<Vec<FedReader>>,
     pub(crate) joined: watch::Sender<bool>,
     /// Whether this node bootstrapped the cluster.
@@ -87,6 +94,7 @@ impl Shared {
         Arc::new(Self {
             node,
             members: watch::Sender::new(members.into()),
+            notes: LatestNotes::default(),
             readers: Mutex::default(),
             joined: watch::Sender::new(joined),
             begun: AtomicBool::new(false),
@@ -206,6 +214,7 @@ pub(crate) struct NetworkHandle {
     waiting: BTreeMap<NodeId, VecDeque<Bytes>>,
     /// The membership's version number and `has_joined` flag at the last reported change.
     version: Option<(u64, bool)>,
+    notes_due: Time,
     timer: Option<Pin<Box<Sleep>>>,
     /// Timer for the next certificate expiry check.
     certificate_timer: Option<Pin<Box<Sleep>>>,
@@ -223,6 +232,7 @@ impl NetworkHandle {
             dialled,
             seeds,
         } = parts;
+        *shared.notes.lock() = membership.notes(Time::ZERO).map(Arc::new);
         Self {
             transport,
             membership,
@@ -236,6 +246,7 @@ impl NetworkHandle {
             refused_by: BTreeSet::new(),
             waiting: BTreeMap::new(),
             version: None,
+            notes_due: Time::ZERO,
             timer: None,
             certificate_timer: None,
             leaves: None,
@@ -412,6 +423,9 @@ impl NetworkHandle {
             if at <= now {
                 self.membership.handle_timeout(now);
             }
+            if self.notes_due <= now {
+                self.publish_notes();
+            }
         }
         while let Some(message) = self.membership.poll_message() {
             let frame = membership_frame(&message.bytes);
@@ -434,6 +448,7 @@ impl NetworkHandle {
             return false;
         }
         self.version = Some(version);
+        self.publish_notes();
         self.update_seed_dialling();
         self.dial();
         *self.shared.readers.lock() = self.membership.readers();
@@ -448,6 +463,12 @@ impl NetworkHandle {
             changed
         });
         true
+    }
+
+    fn publish_notes(&mut self) {
+        let now = self.now();
+        self.notes_due = now + NOTES_INTERVAL;
+        *self.shared.notes.lock() = self.membership.notes(now).map(Arc::new);
     }
 
     /// Starts or stops dialling the seeds, depending on whether the membership protocol needs them.
@@ -560,6 +581,7 @@ impl NetworkHandle {
 
 impl Drop for NetworkHandle {
     fn drop(&mut self) {
+        self.publish_notes();
         // Only update the member list if a cluster handle is left to read it.
         if Arc::strong_count(&self.shared) > 1 {
             self.shared.record_shutdown();

@@ -19,10 +19,12 @@ use crate::error::FolderError;
 pub(crate) mod aside;
 pub(crate) mod file_system;
 pub(crate) mod history;
+mod notes;
 pub(crate) mod stamp;
 mod uptime;
 
 use history::History;
+use notes::SavedNotes;
 
 const LOCK_FILE: &str = "lock";
 const MEMBERS_FILE: &str = "members";
@@ -44,6 +46,7 @@ pub(crate) struct DataDir {
     lock: Mutex<File>,
     /// The contents that this process last wrote to the members file.
     written: Mutex<Option<String>>,
+    notes: Mutex<SavedNotes>,
     /// Cloned into `DataDirFiles` to detect whether a store is using the files.
     in_use: Arc<()>,
     history_start: Arc<HistoryStart>,
@@ -62,6 +65,7 @@ impl DataDir {
             path: path.to_owned(),
             lock: Mutex::new(lock(path)?),
             written: Mutex::default(),
+            notes: Mutex::default(),
             in_use: Arc::default(),
             history_start: Arc::default(),
         })
@@ -155,15 +159,21 @@ impl DataDir {
 
     /// Atomically replaces the members file.
     pub(crate) fn write_members(&self, text: &str) -> io::Result<()> {
+        self.replace(MEMBERS_FILE, text.as_bytes())
+    }
+
+    /// Atomically replaces the file `name`, which is the member list or its notes. One thread
+    /// writes both, so they share a temporary file.
+    fn replace(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
         let new = self.path.join(format!("{MEMBERS_FILE}.new"));
         let mut options = OpenOptions::new();
         let file = open_private(&new, options.write(true).truncate(true));
         let written = file.and_then(|mut file| {
-            file.write_all(text.as_bytes())?;
+            file.write_all(bytes)?;
             file.sync_all()
         });
         written.map_err(explain_io(&new))?;
-        fs::rename(new, self.path.join(MEMBERS_FILE))?;
+        fs::rename(new, self.path.join(name))?;
         sync_dir(&self.path)
     }
 

@@ -10,10 +10,11 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant, SystemTime};
 
 use dd_gossip::{
-    DiskError, DiskLog, DiskSnapshot, PersistedState, Replica, SnapshotSource, Storage,
+    DiskError, DiskLog, DiskSnapshot, Member, PersistedState, Replica, SnapshotSource, Storage,
 };
 use tokio::sync::oneshot;
 
+use crate::cluster::network::LatestNotes;
 use crate::config::Durability;
 use crate::data_dir::DataDir;
 use crate::data_dir::file_system::free_bytes;
@@ -41,6 +42,7 @@ pub(crate) struct DiskWriter {
     pub(crate) store: Arc<Inner>,
     pub(crate) disk: Arc<Disk>,
     pub(crate) folder: Arc<DataDir>,
+    pub(crate) notes: LatestNotes,
     pub(crate) log: DiskLog<Box<dyn Storage>>,
     pub(crate) durability: Durability,
 }
@@ -242,7 +244,7 @@ impl DiskWriter {
         let saved = if members.is_empty() || is_reader {
             Ok(())
         } else {
-            self.folder.save_members(&members)
+            self.save_members(&members)
         };
         let saved = saved.map_err(DiskError::of("writing the member list"));
         let has_history = self.disk.history_since().is_some();
@@ -297,6 +299,16 @@ impl DiskWriter {
 }
 
 impl DiskWriter {
+    /// Saves the member list, and then the notes that belong to it.
+    fn save_members(&self, members: &[Member]) -> io::Result<()> {
+        let notes = self.notes.lock().clone();
+        self.folder.save_members(members)?;
+        if let Some(notes) = notes {
+            self.folder.save_notes(notes, self.store.is_stopped());
+        }
+        Ok(())
+    }
+
     /// Returns true if `replica` was reset, and still lacks events that are on disk.
     fn is_behind_disk(&self, replica: &Replica) -> bool {
         !replica.is_caught_up() && !self.log.is_contained_in(&replica.disk_snapshot())

@@ -44,7 +44,7 @@ impl Swim {
     ///   disconnected are still connected. Otherwise, nodes that restart under new names would
     ///   eventually make a majority unreachable.
     ///
-    /// A member is exempt from replacement if this process saw it up while more than `nodes`
+    /// A member is exempt from replacement if this node saw it up while more than `nodes`
     /// members were up for three times [`suspect`](SwimTiming::suspect). The exemption lasts until
     /// the cluster is back to `nodes` members.
     #[must_use]

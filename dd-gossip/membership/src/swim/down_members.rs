@@ -147,9 +147,9 @@ impl Swim {
         }
     }
 
-    /// Stops waiting for the writes of members that were removed at or before `then`.
-    pub(super) fn abandon_removed(&mut self, then: Time, now: Time) {
-        for (node, entry) in self.roster.awaited_since(then) {
+    /// Stops waiting for the writes of members whose grace period has ended.
+    pub(super) fn abandon_removed(&mut self, now: Time) {
+        for (node, entry) in self.roster.awaited_for(now, self.timing.remove_after) {
             let gone = Some(Departure::Abandoned);
             self.merge_entry(now, &node, Entry { gone, ..entry }, None);
         }

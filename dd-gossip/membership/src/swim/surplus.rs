@@ -25,13 +25,23 @@ pub(super) struct Surplus {
 }
 
 impl Swim {
+    /// Returns whether `node` is exempt, or would be if it went down now.
+    pub(super) fn is_exempt(&self, now: Time, node: &NodeId) -> bool {
+        let Surplus { since, exempt } = &self.replacement.surplus;
+        let minimum = self.timing.suspect * MIN_SURPLUS_FACTOR;
+        exempt.contains(node) || since.get(node).is_some_and(|at| now.since(*at) >= minimum)
+    }
+
     /// Updates the exempt members after the member states have changed.
     pub(super) fn update_surplus(&mut self, now: Time) {
         let Some(nodes) = self.nodes else { return };
+        let surplus = self.replacement.surplus.since.keys();
+        let lasted: Vec<NodeId> = surplus
+            .filter(|node| self.is_exempt(now, node))
+            .cloned()
+            .collect();
         let Surplus { since, exempt } = &mut self.replacement.surplus;
-        let minimum = self.timing.suspect * MIN_SURPLUS_FACTOR;
-        let lasted = since.iter().filter(|(_, at)| now.since(**at) >= minimum);
-        exempt.extend(lasted.map(|(node, _)| node.clone()));
+        exempt.extend(lasted);
 
         let with = |is: fn(MemberState) -> bool| -> BTreeSet<&NodeId> {
             let states = self.states.list.iter().filter(|(.., state)| is(*state));

@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 
 use crdt_core::holds;
 use dd_gossip::{
-    ConfigError, Member, NodeId, ReaderMembership, Region, Swim, SwimTiming, Transport,
+    ConfigError, Member, MemberNotes, NodeId, ReaderMembership, Region, Swim, SwimTiming, Transport,
 };
 use dd_transport_quic::{Identity, QuicConfig, QuicTransport, SharedSecret};
 use parking_lot::Mutex;
@@ -88,13 +88,14 @@ impl Rejoin {
         &self,
         node: &NodeId,
         before: &[Member],
+        notes: Option<&MemberNotes>,
     ) -> Result<NetworkParts, JoinError> {
         // Hold the lock so that the identity cannot be renewed while we replace the transport.
         let mut credentials = self.credentials.lock();
         let transport = QuicTransport::bind(credentials.identity.clone(), self.quic.clone())?;
         credentials.renewal = transport.renewal();
         drop(credentials);
-        let initial = InitialMembers::Saved(before);
+        let initial = InitialMembers::Saved(before, notes);
         self.members.start(Box::new(transport), node, initial)
     }
 
@@ -397,8 +398,9 @@ impl Cluster {
             Members::Listed(peers.collect::<Result<_, JoinError>>()?)
         };
         let id = identity.cluster().clone();
+        let notes = folder.as_ref().and_then(DataDir::notes);
         let initial = match (&saved_members, mode) {
-            (Some(saved_members), _) => InitialMembers::Saved(saved_members),
+            (Some(saved_members), _) => InitialMembers::Saved(saved_members, notes.as_ref()),
             (None, Mode::Bootstrap) => InitialMembers::OnlyThisNode,
             (None, _) => InitialMembers::Unknown,
         };
@@ -429,7 +431,7 @@ impl Cluster {
         cluster.drive(parts);
         Ok(match initial {
             InitialMembers::OnlyThisNode => cluster.begun_here(),
-            InitialMembers::Unknown | InitialMembers::Saved(_) => cluster,
+            InitialMembers::Unknown | InitialMembers::Saved(..) => cluster,
         })
     }
 
@@ -548,7 +550,7 @@ enum InitialMembers<'m> {
     /// The node bootstraps a new cluster.
     OnlyThisNode,
     /// The node resumes with the members that it knew before.
-    Saved(&'m [Member]),
+    Saved(&'m [Member], Option<&'m MemberNotes>),
 }
 
 impl Members {
@@ -608,13 +610,13 @@ impl Members {
                 if !together {
                     swim = swim.only_joining();
                 }
-                if let InitialMembers::Saved(members) = initial {
+                if let InitialMembers::Saved(members, notes) = initial {
                     let members = if holds!("members-are-persisted") {
                         members
                     } else {
                         &[]
                     };
-                    swim = swim.resume(members);
+                    swim = swim.resume_with(members, notes);
                 }
                 let membership = Box::new(swim);
                 Ok(NetworkParts {

@@ -37,8 +37,9 @@ impl Cluster {
             together: true,
             region: None,
         };
+        let notes = folder.notes();
         let initial = match resumes {
-            true => InitialMembers::Saved(&saved),
+            true => InitialMembers::Saved(&saved, notes.as_ref()),
             false => InitialMembers::Unknown,
         };
         let parts = members.start(transport, &node, initial)?;

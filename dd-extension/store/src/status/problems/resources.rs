@@ -131,12 +131,12 @@ impl Diagnosis<'_> {
         let remedy = match fails.len() {
             1 => {
                 "Free disk space or repair the disk. Until then, do not stop this node, because it \
-                  reaches no other member that could keep those writes"
+                 reaches no other member that could keep those writes"
             }
             _ => {
-                "Free disk space or repair the disks. Until then, only stop nodes one at a time, and \
-                  wait until each is ready again. Stopping all nodes loses those writes, even with \
-                  a graceful shutdown"
+                "Free disk space or repair the disks. Until then, only stop nodes one at a time, \
+                 and wait until each is ready again. Stopping all nodes loses those writes, even \
+                 with a graceful shutdown"
             }
         };
         self.report(ProblemKind::NoMemberPersists, text.to_owned(), remedy);
