@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dd_gossip::Transport;
+use dd_gossip::{SwimTiming, Transport};
 use dd_redis::serve_in_memory;
 use dd_store::host::{inherit, run_on};
 use dd_store::types::ReplicaId;
@@ -107,10 +107,12 @@ impl Process {
         seeds: Vec<String>,
         directory: &Path,
         config: StoreConfig,
+        timing: SwimTiming,
     ) -> Result<(), Box<dyn Error>> {
         let boot = async {
             let id = "faults".parse()?;
-            let cluster = Cluster::join_simulated(id, node, transport, seeds, directory).await?;
+            let cluster =
+                Cluster::join_simulated(id, node, transport, seeds, directory, timing).await?;
             let store = self.data.start(&cluster, config).await?;
             let (listener, incoming) = channel(LISTEN_BACKLOG);
             tokio::spawn(inherit(serve_in_memory(store.clone(), incoming)));

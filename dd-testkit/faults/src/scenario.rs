@@ -36,6 +36,12 @@ impl Scenario {
         self
     }
 
+    /// Sets for how long a removed member may return, instead of a day.
+    pub fn grace_period(mut self, period: Duration) -> Self {
+        self.0.membership.remove_after = period;
+        self
+    }
+
     /// Changes the configuration of all stores.
     pub fn configure(mut self, change: impl FnOnce(&mut StoreConfig)) -> Self {
         change(&mut self.0.config);
@@ -141,6 +147,13 @@ impl Script {
         self.0.nemesis.wipe(node);
     }
 
+    /// Removes the member `node`, by a command on the node `by`.
+    pub fn remove(&self, by: usize, node: usize) {
+        self.log(node, "is removed");
+        let process = self.0.world.process(by).expect("the node is running");
+        assert!(process.remove(self.0.world.name(node)));
+    }
+
     /// Suspends `node`, as `SIGSTOP` does.
     pub fn pause(&self, node: usize) {
         self.log(node, "is paused");
@@ -157,6 +170,12 @@ impl Script {
     pub fn hang_disk(&self, node: usize) {
         self.log(node, "has a hung disk");
         self.0.nemesis.break_disk(ProcessFault::HungDisk, node);
+    }
+
+    /// Leaves no free space on the disk of `node`, until its process ends.
+    pub fn fill_disk(&self, node: usize) {
+        self.log(node, "has a full disk");
+        self.0.nemesis.break_disk(ProcessFault::FullDisk, node);
     }
 
     /// Ends the faults of the disk of `node`, and waits for a commit.

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
+use dd_gossip::SwimTiming;
 use dd_store::host::Host;
 use dd_store::types::Context;
 use dd_store::{Durability, MaxMemory, NodeId, StoreConfig};
@@ -81,6 +82,7 @@ pub(crate) struct Settings {
     pub(crate) size: usize,
     pub(crate) bytes_per_sec: u64,
     pub(crate) config: StoreConfig,
+    pub(crate) membership: SwimTiming,
 }
 
 impl Settings {
@@ -89,6 +91,7 @@ impl Settings {
             size,
             bytes_per_sec,
             config: StoreConfig::default(),
+            membership: SwimTiming::default(),
         };
         settings.set_memory_limit(MEMORY_LIMIT);
         settings
@@ -172,6 +175,7 @@ pub(crate) struct World {
     pub(crate) machines: Vec<Machine>,
     pub(crate) network: Network,
     pub(crate) config: StoreConfig,
+    membership: SwimTiming,
     pub(crate) phase: Cell<Phase>,
     pub(crate) outage: Cell<Option<Outage>>,
     /// The node of each burst that the nemesis has requested so far.
@@ -203,6 +207,7 @@ impl World {
             size,
             bytes_per_sec,
             config,
+            membership,
         } = settings;
         let machine = |index| Machine {
             name: format!("n{index}").parse().expect("the name is valid"),
@@ -225,6 +230,7 @@ impl World {
             network: Network::new(names.collect(), bytes_per_sec, Rng::new(rng.next_u64())),
             machines,
             config,
+            membership,
             phase: Cell::new(Phase::Running),
             outage: Cell::new(None),
             bursts: RefCell::default(),
@@ -299,7 +305,14 @@ impl World {
             let Machine {
                 name, directory, ..
             } = &world.machines[node];
-            let boot = process.boot(name.clone(), transport, seeds, directory, world.config);
+            let boot = process.boot(
+                name.clone(),
+                transport,
+                seeds,
+                directory,
+                world.config,
+                world.membership,
+            );
             if let Err(error) = boot.await {
                 world.violation("a node failed to start", format!("n{node}: {error}"));
             }

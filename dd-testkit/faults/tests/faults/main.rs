@@ -3,6 +3,7 @@
 
 mod availability;
 mod memory;
+mod restarts;
 mod web;
 
 use std::thread;

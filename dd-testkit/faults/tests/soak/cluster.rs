@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
+use dd_gossip::SwimTiming;
 use dd_redis::serve_in_memory;
 use dd_store::host::{inherit, run_on};
 use dd_store::{Cluster, DistributedData, MaxMemory, NodeId, Store, StoreConfig};
@@ -119,7 +120,15 @@ impl Node {
             let transport = Box::new(network.transport(name.clone()));
             let seeds = NAMES.map(String::from).to_vec();
             let directory = directory.join(name.as_str());
-            let cluster = Cluster::join_simulated(id, name, transport, seeds, &directory).await;
+            let cluster = Cluster::join_simulated(
+                id,
+                name,
+                transport,
+                seeds,
+                &directory,
+                SwimTiming::default(),
+            )
+            .await;
             let cluster = cluster.expect("failed to join");
 
             let mut config = StoreConfig::default();

@@ -24,6 +24,7 @@ impl Cluster {
         transport: Box<dyn Transport>,
         seeds: Vec<String>,
         data: &Path,
+        timing: SwimTiming,
     ) -> Result<Self, JoinError> {
         let folder = DataDir::open(data)?;
         let saved = folder.members()?;
@@ -33,7 +34,7 @@ impl Cluster {
             nodes: Some(seeds.len()),
             seeds,
             advertise: node.to_string(),
-            timing: SwimTiming::default(),
+            timing,
             together: true,
             region: None,
         };

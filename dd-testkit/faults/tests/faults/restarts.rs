@@ -1,0 +1,135 @@
+//! What a cluster still knows and holds after all its nodes have restarted.
+
+use std::time::Duration;
+
+use dd_fault_test::{Scenario, Script};
+use dd_store::host::inherit;
+use dd_store::types::PnCounter;
+use dd_store::{Consistency, Keys, Member, MemberState, ProblemKind};
+
+const CARTS: Keys<PnCounter> = Keys::with_prefix("cart/");
+
+async fn restart(cluster: &mut Script, nodes: &[usize]) {
+    for &node in nodes {
+        cluster.stop(node).await;
+        cluster.start(node);
+        cluster.settle().await;
+    }
+}
+
+/// Returns node 0's view of `node`.
+async fn member(cluster: &Script, node: usize) -> Member {
+    let status = cluster.with_store(0, async |store| store.status()).await;
+    status.unwrap().members.swap_remove(node)
+}
+
+#[test]
+fn a_lost_member_is_replaced_after_a_rolling_restart() {
+    Scenario::new(3).run(async |cluster| {
+        cluster.wait(5).await;
+        cluster.crash(2);
+        cluster.wait(15).await;
+        restart(cluster, &[0, 1]).await;
+        cluster.start(3);
+        cluster.wait(65).await;
+        assert_eq!(member(cluster, 2).await.state, MemberState::Removed);
+
+        // Two of three members are a majority.
+        cluster.crash(1);
+        cluster.call(0, "SET key 1").await;
+        let majority = Consistency::majority();
+        let confirmed = cluster.with_store(0, async |store| store.confirmed(majority).await);
+        confirmed.await.unwrap();
+    });
+}
+
+#[test]
+fn a_cut_off_surplus_member_is_not_removed_after_a_rolling_restart() {
+    Scenario::new(3).run(async |cluster| {
+        cluster.start(3);
+        cluster.wait(20).await;
+        cluster.isolate(&[2]);
+        cluster.wait(15).await;
+        for node in [0, 1, 3] {
+            cluster.stop(node).await;
+            cluster.start(node);
+            cluster.wait(5).await;
+        }
+        cluster.wait(70).await;
+        assert_eq!(member(cluster, 2).await.state, MemberState::Down);
+    });
+}
+
+#[test]
+fn a_removal_ends_although_no_process_outlasts_its_grace_period() {
+    let scenario = Scenario::new(3).grace_period(Duration::from_secs(150));
+    scenario.run(async |cluster| {
+        let cart = CARTS.key("ann");
+        let write = cluster.with_store(0, async |store| {
+            store.expire_idle(&CARTS, Some(Duration::from_secs(15)))?;
+            store.update(&cart, |items| items.add(1))
+        });
+        write.await.unwrap();
+        let state = async |cluster: &Script| {
+            let read = cluster.with_store(0, async |store| store.read(&cart, |it| it.value()));
+            (member(cluster, 2).await.may_return, read.await.unwrap())
+        };
+        cluster.settle().await;
+        cluster.crash(2);
+        cluster.wait(12).await;
+        cluster.remove(0, 2);
+
+        // A crash keeps the first minute, and a graceful stop all of the next 50 s. The time in
+        // which no node runs does not count.
+        cluster.wait(65).await;
+        (0..2).for_each(|node| cluster.crash(node));
+        cluster.wait(200).await;
+        (0..2).for_each(|node| cluster.start(node));
+        cluster.wait(50).await;
+        restart(cluster, &[0, 1]).await;
+        cluster.wait(20).await;
+        assert_eq!(state(cluster).await, (true, 1));
+        cluster.wait(35).await;
+        assert_eq!(state(cluster).await, (false, 0));
+    });
+}
+
+#[test]
+fn full_disks_are_reported_and_a_rolling_restart_keeps_the_writes() {
+    Scenario::new(3).run(async |cluster| {
+        let is_reported = async |cluster: &Script, node| {
+            let problems = cluster
+                .with_store(node, async |store| store.problems())
+                .await;
+            let mut kinds = problems.unwrap().into_iter().map(|problem| problem.kind);
+            kinds.any(|kind| kind == ProblemKind::NoMemberPersists)
+        };
+        for node in 0..3 {
+            let publish = cluster.with_store(node, async |store| {
+                let store = store.clone();
+                tokio::spawn(inherit(async move { store.publish_profile().await }));
+            });
+            publish.await;
+        }
+        cluster.wait(6).await;
+        for full in 0..3 {
+            cluster.fill_disk(full);
+            cluster.call(0, "INCR count").await;
+            cluster.wait(10).await;
+            for node in 0..3 {
+                assert_eq!(is_reported(cluster, node).await, full == 2, "n{node}");
+            }
+        }
+        for node in 0..3 {
+            cluster.stop(node).await;
+            cluster.start(node);
+            cluster.fill_disk(node);
+            cluster.wait(5).await;
+            assert_eq!(cluster.call(node, "GET count").await.text(), "3");
+        }
+        for node in 0..3 {
+            cluster.repair_disk(node).await;
+            assert!(!is_reported(cluster, node).await, "n{node}");
+        }
+    });
+}
