@@ -62,6 +62,10 @@ pub(super) struct Command {
     pub(super) deletes: bool,
     /// The command copies the whole value at its first key, and may delete the values at its keys.
     pub(super) copies: bool,
+    /// The command replaces or deletes its keys, whatever they hold.
+    pub(super) overwrites: bool,
+    /// Like `overwrites`, unless an option after the key and value refers to the old value.
+    pub(super) may_overwrite: bool,
     /// The command names one key, but writes it in two databases.
     pub(super) spans_databases: bool,
     /// The command's argument is the database for the commands that follow it, also inside a
@@ -143,7 +147,7 @@ pub(super) enum Next {
     Flush(FlushScope),
     /// Reply once all writes are on disk.
     Save,
-    /// Run the command again, because it was too slow to run inline and was rolled back.
+    /// Run the command again, because it was deferred and rolled back.
     Rerun(Deferral),
 }
 
@@ -165,6 +169,13 @@ impl Command {
             Run::Script(_) => !self.is_read_only,
             _ => false,
         }
+    }
+
+    /// Returns `true` if a call with `args` writes the same whether or not its keys have expired.
+    pub(super) fn ignores_old_values(&self, args: Arguments<'_>) -> bool {
+        const READING_OPTIONS: [&str; 4] = ["NX", "XX", "GET", "KEEPTTL"];
+        let reads = |arg: &&[u8]| READING_OPTIONS.iter().any(|option| is(arg, option));
+        self.overwrites || self.may_overwrite && !args.iter().skip(2).any(reads)
     }
 
     /// Returns `true` if the command runs a script or function, which may have any number of keys.

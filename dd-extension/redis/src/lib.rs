@@ -67,6 +67,7 @@ mod dispatch;
 #[doc(hidden)]
 pub mod export;
 mod glob;
+mod horizon;
 #[doc(hidden)]
 pub mod import;
 mod keyspace;

@@ -34,6 +34,8 @@ const DEFAULTS: Command = Command {
     is_read_only: false,
     deletes: false,
     copies: false,
+    overwrites: false,
+    may_overwrite: false,
     spans_databases: false,
     selects: false,
     resets: false,
@@ -83,15 +85,15 @@ macro_rules! commands {
 
 commands! {
     "get" 2 (1, 1, 1) Read strings::get;
-    "set" -3 (1, 1, 1) Write strings::set, grows;
+    "set" -3 (1, 1, 1) Write strings::set, grows, may_overwrite;
     "setnx" 3 (1, 1, 1) Write strings::setnx, grows;
-    "setex" 4 (1, 1, 1) Write strings::setex, grows;
-    "psetex" 4 (1, 1, 1) Write strings::psetex, grows;
+    "setex" 4 (1, 1, 1) Write strings::setex, grows, overwrites;
+    "psetex" 4 (1, 1, 1) Write strings::psetex, grows, overwrites;
     "getset" 3 (1, 1, 1) Write strings::getset, grows;
     "getdel" 2 (1, 1, 1) Write strings::getdel;
     "getex" -2 (1, 1, 1) Write strings::getex;
     "mget" -2 (1, -1, 1) Read strings::mget;
-    "mset" -3 (1, -1, 2) Write strings::mset, grows;
+    "mset" -3 (1, -1, 2) Write strings::mset, grows, overwrites;
     "msetnx" -3 (1, -1, 2) Write strings::msetnx, grows;
     "append" 3 (1, 1, 1) Write strings::append, grows;
     "strlen" 2 (1, 1, 1) Read strings::strlen;
@@ -115,8 +117,8 @@ commands! {
     "pfcount" -2 (1, -1, 1) Read sketches::pfcount;
     "pfmerge" -2 (1, -1, 1) Write sketches::pfmerge, grows;
 
-    "del" -2 (1, -1, 1) Write keys::del, deletes;
-    "unlink" -2 (1, -1, 1) Write keys::del, deletes;
+    "del" -2 (1, -1, 1) Write keys::del, deletes, overwrites;
+    "unlink" -2 (1, -1, 1) Write keys::del, deletes, overwrites;
     "exists" -2 (1, -1, 1) Read keys::exists;
     "touch" -2 (1, -1, 1) Read keys::touch;
     "type" 2 (1, 1, 1) Read keys::kind;
@@ -343,8 +345,8 @@ commands! {
     "wait" 3 (0, 0, 0) Session admin::wait, locks;
     "waitaof" 4 (0, 0, 0) Session wait_aof::waitaof, locks;
     "info" -1 (0, 0, 0) Session info::info, locks;
-    "flushdb" -1 (0, 0, 0) Flush FlushScope::Selected;
-    "flushall" -1 (0, 0, 0) Flush FlushScope::All;
+    "flushdb" -1 (0, 0, 0) Flush FlushScope::Selected, overwrites;
+    "flushall" -1 (0, 0, 0) Flush FlushScope::All, overwrites;
     "command" -1 (0, 0, 0) Table introspection::commands, has_subcommands;
     "command|count" 2 (0, 0, 0) Table introspection::command_count;
     "command|list" -2 (0, 0, 0) Table introspection::command_list;

@@ -274,6 +274,15 @@ impl<'t, 'a> Keys<'_, 't, 'a> {
         }
     }
 
+    /// Like [`Writer::take_passed_deadline`].
+    #[inline]
+    pub(crate) fn take_passed_deadline(&mut self) -> Option<u64> {
+        match self {
+            Self::Write(writer) => writer.take_passed_deadline(),
+            Self::Read(_) => None,
+        }
+    }
+
     /// Makes the following commands use `database`.
     pub(crate) fn select(&mut self, database: Database) {
         match self {
@@ -337,6 +346,13 @@ impl Writer<'_, '_> {
             self.effects.roll_back(before);
         }
         result
+    }
+
+    /// Returns the latest deadline of the expired values that were cleared since the last call, if
+    /// there is another node that may have extended it.
+    #[inline]
+    pub(crate) fn take_passed_deadline(&mut self) -> Option<u64> {
+        self.tx.take_passed_deadline().filter(|_| !self.is_alone)
     }
 
     /// Runs `part` in `database`, and then returns to the selected database.

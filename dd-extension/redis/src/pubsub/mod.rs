@@ -3,6 +3,7 @@
 //! Messages travel between nodes through the [`relay`].
 
 pub(crate) mod channels;
+mod expirations;
 pub(crate) mod notifications;
 pub(crate) mod quota;
 pub(crate) mod relay;

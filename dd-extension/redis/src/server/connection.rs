@@ -18,7 +18,9 @@ use crate::arguments::Arguments;
 use crate::command::Next;
 use crate::commands::keys::FlushScope;
 use crate::commands::throttle::Throttle;
+use crate::deferral::Deferral;
 use crate::dispatch::FLUSH_SIZE;
+use crate::horizon::Patience;
 use crate::memory::Meter;
 use crate::pubsub::channels::{Message, Subscriber, shard_name};
 use crate::server::backpressure::{must_wait, wait_for_room};
@@ -71,6 +73,7 @@ async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
         // Wait for write backpressure at most once per time slice. Otherwise every command of a
         // pipeline could wait for the full timeout.
         let mut has_waited = false;
+        let mut patience = Patience::default();
         while !client.is_killed() {
             if !has_waited && must_wait(&session, &mut requests) {
                 write(&mut stream, &mut reply, &mut session).await?;
@@ -83,6 +86,7 @@ async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
                 let done =
                     session.run_pipeline(&mut requests, &mut reply, slice_start + TIME_SLICE);
                 if done > 0 {
+                    patience = Patience::default();
                     session.uncounted += done;
                     partial_since = None;
                     last = Instant::now();
@@ -91,9 +95,9 @@ async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
             }
             // Offset of this command's reply in the buffer.
             let mut start = reply.bytes().len();
-            let argv = match requests.next(session.is_authenticated) {
-                Ok(Some(argv)) => argv,
-                Ok(None) => break,
+            let argv = match requests.parse_next(session.is_authenticated) {
+                Ok(true) => requests.argv(),
+                Ok(false) => break,
                 Err(malformed) => {
                     reply.error(&ErrorReply::new(malformed.to_string()));
                     return write(&mut stream, &mut reply, &mut session).await;
@@ -112,10 +116,21 @@ async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
             if matches!(next, Next::Rerun(_)) {
                 (session, reply, next) = rerun(session, reply, &argv, next).await?;
             }
+            if let Next::Rerun(Deferral::CatchUp(deadline)) = next {
+                // Leave the command in the buffer. The client may be gone or paused after the wait.
+                drop(argv);
+                write(&mut stream, &mut reply, &mut session).await?;
+                shared.horizon.wait(deadline, &mut patience).await;
+                shared.check_abandoned(&mut stream, &mut requests).await?;
+                (slice_start, last) = (Instant::now(), Instant::now());
+                continue;
+            }
             let now = Instant::now();
             let took = now - last;
             shared.slow_log.record(took, &argv, &client);
             drop(argv);
+            requests.consume();
+            patience = Patience::default();
             session.uncounted += 1;
             partial_since = None;
             last = now;

@@ -1,4 +1,5 @@
-//! The keys whose blocked clients cannot be served until a large index has been built.
+//! The keys whose blocked clients cannot be served until a large index has been built, or the
+//! [horizon](crate::horizon) has advanced.
 
 use std::collections::VecDeque;
 

@@ -38,7 +38,7 @@ pub(crate) struct WaitQueue {
     /// held.
     ready: Mutex<Names>,
     /// Keys to check again shortly: streams whose entries may be waiting for earlier events to
-    /// arrive, and sorted sets that could not be queued for indexing because that queue was full.
+    /// arrive, and keys whose requests were deferred.
     retry: Mutex<Names>,
     has_retry: Notify,
     /// A subscription to changes of the keys that clients are blocked on.
