@@ -225,6 +225,7 @@ async fn check_events_across_a_partition(stale: &Node, others: &[&Node]) {
     extend(others[0]).await;
     sleep(40 * SECOND).await;
     assert_eq!(subscriber.messages().await, [""; 0]);
+    write(stale, "CONFIG SET notify-keyspace-events Ex").await;
     stale.heal(others);
     sleep(SECOND).await;
     assert_eq!(subscriber.messages().await, ["ended"]);

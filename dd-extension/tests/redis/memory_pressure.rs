@@ -47,7 +47,8 @@ async fn a_cache_keeps_what_is_read_and_reports_what_it_evicts() {
     assert!(policy.contains("allkeys-lfu"), "{policy}");
     client.ask("CONFIG SET notify-keyspace-events Ege");
     subscriber.ask("PSUBSCRIBE __keyevent@*");
-    // Client libraries repeat this for each connection, which replaces the notifier.
+    // Each change of the flags replaces the notifier.
+    client.ask("CONFIG SET notify-keyspace-events Eg");
     client.ask("CONFIG SET notify-keyspace-events Ege");
 
     let value = "x".repeat(1_000);
