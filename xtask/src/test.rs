@@ -87,6 +87,7 @@ const SHORT: &[(&str, Tests)] = &[
             "a_full_hyperloglog_is_compact_on_every_node",
             "a_group_gets_all_entries_in_order_during_a_sync",
             "a_script_has_limits_on_its_size_and_memory",
+            "rate_limiter_across_regions_waits_once",
             "a_transaction_can_pop_from_a_large_set_that_it_fills",
             "all_nodes_order_entries_the_same_way",
             "concurrent_scripts_merge_like_the_commands_they_call",

@@ -24,6 +24,7 @@ pub(crate) fn ceiling(excuse: Excuse) -> f64 {
         "a node with a lease may be out of reach" => 50.0,
         "a GETDEL got no reply" => 40.0,
         "the reply to a trim was lost" => 50.0,
+        "the majority that had the extension has changed" => 40.0,
         "the network loses probes" => 25.0,
         "no member could have been the source" => 35.0,
         "the read replica has just found its source" => 15.0,

@@ -3,9 +3,10 @@
 //! Time is virtual, so work is free, and any delay is a wait. A command must be answered within
 //! [`PROMPT`], plus the time that each of the [`REASONS`] allows it.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use dd_store::MAX_WRITE_WAIT;
+use dd_store::host::Host;
 
 use crate::checks::Excuse;
 use crate::health::{DELIVERY_TIME, QUORUM_TIME};
@@ -21,6 +22,8 @@ const MIN_WINDOW: u64 = 64;
 const STALL_TIME: Duration = Duration::from_secs(1);
 /// Time after which a node has noticed a change of its resident memory.
 pub(crate) const MEASURE_TIME: Duration = Duration::from_millis(20);
+/// Time after which a write to an expired key stops waiting for a majority.
+pub(crate) const MAX_HORIZON_WAIT: Duration = Duration::from_secs(2);
 
 pub(crate) const NOT_PROMPT: &str = "a command waited without a reason";
 pub(crate) const OVERDUE: &str = "a command waited longer than its reasons allow";
@@ -34,6 +37,7 @@ const REASONS: &[(Excuse, Reason)] = &[
     ("the rate limiter may have to lease units", lease),
     ("a peer is behind, which slows writers", backpressure),
     ("memory is short, which slows writers", short_memory),
+    ("the command writes to an expired key", expired_key),
 ];
 
 /// A pipeline that a client has sent.
@@ -46,6 +50,8 @@ pub(crate) struct Request<'a> {
     events_before: u64,
     /// The peers that lacked a window of the node's events at that time.
     behind: Vec<usize>,
+    /// The shortest TTL, at that time, of the values that the commands add to.
+    shortest_ttl: Option<Duration>,
 }
 
 impl<'a> Request<'a> {
@@ -64,6 +70,7 @@ impl<'a> Request<'a> {
             sent_at: world.now(),
             events_before: latest.map_or(0, |event| event.seq),
             behind,
+            shortest_ttl: shortest_ttl(world, node, commands),
         }
     }
 
@@ -126,6 +133,30 @@ fn backpressure(world: &World, request: &Request<'_>) -> Option<Duration> {
                     .was_busy(world.name(node), world.name(peer), since)
         });
     is_slowed.then(|| request.time_when_slowed(world))
+}
+
+fn expired_key(world: &World, request: &Request<'_>) -> Option<Duration> {
+    let has_expired = request.sent_at + request.shortest_ttl? <= world.now();
+    has_expired.then(
+        || match world.lack_of_majority(request.node, request.sent_at) {
+            Some(_) => MAX_HORIZON_WAIT,
+            None => DELIVERY_TIME,
+        },
+    )
+}
+
+/// Returns the shortest TTL on `node` of the stored values that `commands` add to. It is zero for
+/// one that has expired.
+fn shortest_ttl(world: &World, node: usize, commands: &str) -> Option<Duration> {
+    let process = world.process(node)?;
+    let store = process.store()?.by_bytes();
+    let deadline = |line: &str| {
+        let arguments = line.strip_prefix("INCR ").or(line.strip_prefix("HSET "))?;
+        let key = arguments.split(' ').next()?;
+        store.view().values(0).deadline(key.as_bytes())
+    };
+    let first = UNIX_EPOCH + Duration::from_millis(commands.lines().filter_map(deadline).min()?);
+    Some(first.duration_since(process.host.now()).unwrap_or_default())
 }
 
 fn short_memory(world: &World, request: &Request<'_>) -> Option<Duration> {

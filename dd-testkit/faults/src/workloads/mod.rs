@@ -8,6 +8,7 @@ mod counters;
 mod databases;
 mod deliveries;
 mod export;
+mod extensions;
 pub(crate) mod full_cache;
 mod handles;
 mod hyper_log_log;
@@ -128,6 +129,9 @@ pub(crate) const WORKLOADS: &[(&str, Start)] = &[
     }),
     ("sliding sessions", |setup| {
         start(sliding_sessions::SlidingSessions::default(), setup)
+    }),
+    ("extensions", |setup| {
+        start(extensions::Extensions::default(), setup)
     }),
 ];
 

@@ -1,0 +1,68 @@
+//! Pauses and partitions across the deadline of a key. The workload makes most of the checks.
+
+use std::time::Duration;
+
+use dd_fault_test::Scenario;
+use tokio::time::Instant;
+
+#[test]
+fn a_node_that_is_paused_across_a_deadline_keeps_extended_keys() {
+    Scenario::new(3).run(async |cluster| {
+        cluster.start_workload("extensions");
+        // The longer pause outlasts the connections.
+        for (node, seconds) in [(2, 4), (0, 13)] {
+            cluster.wait(6).await;
+            cluster.pause(node);
+            cluster.wait(seconds).await;
+            cluster.resume(node);
+        }
+        cluster.wait(3).await;
+    });
+}
+
+#[test]
+fn the_first_write_on_a_machine_that_was_frozen_keeps_an_extended_key() {
+    Scenario::new(3).run(async |cluster| {
+        cluster.call(0, "HSET cart user ann\nEXPIRE cart 3").await;
+        cluster.wait(1).await;
+        cluster.pause(2);
+        cluster.isolate(&[2]);
+        cluster.call(0, "EXPIRE cart 1000").await;
+        cluster.wait(4).await;
+        cluster.heal();
+        cluster.resume(2);
+        cluster.call(2, "HSET cart pear 1").await;
+        cluster.settle().await;
+        assert_eq!(cluster.call(0, "HLEN cart").await.item(), 2);
+    });
+}
+
+#[test]
+fn a_node_that_is_cut_off_across_a_deadline_announces_only_expired_keys() {
+    Scenario::new(3).run(async |cluster| {
+        cluster.start_workload("extensions");
+        cluster.wait(4).await;
+        cluster.isolate(&[2]);
+        cluster.wait(12).await;
+        // With a member down, expired values are not deleted, which would announce them too.
+        cluster.crash(1);
+        cluster.heal();
+        cluster.wait(8).await;
+    });
+}
+
+#[test]
+fn only_the_first_write_to_an_expired_key_waits_on_a_cut_off_node() {
+    Scenario::new(3).run(async |cluster| {
+        cluster.isolate(&[0]);
+        let mut waited = Duration::ZERO;
+        for _ in 0..15 {
+            cluster.call(0, "SET count 5 PX 10").await;
+            cluster.wait(1).await;
+            let start = Instant::now();
+            assert_eq!(cluster.call(0, "INCR count").await.item(), 1);
+            waited += start.elapsed();
+        }
+        assert_eq!(waited, Duration::from_secs(2));
+    });
+}
