@@ -187,7 +187,8 @@ impl ExpiryHorizon {
 pub(crate) struct Renewals(watch::Receiver<State>);
 
 impl Renewals {
-    /// Waits until the horizon may have advanced since the last call. Returns `false` if it is gone.
+    /// Waits until the horizon may have advanced since the last call. Returns `false` if it is
+    /// gone.
     pub(crate) async fn next(&mut self) -> bool {
         self.0.changed().await.is_ok()
     }
