@@ -73,6 +73,8 @@ pub use transport::{
     TransportStats,
 };
 pub use wire::frame::{FIRST_UNKNOWN_FRAME, carries_data, membership_frame, membership_message};
+#[doc(hidden)]
+pub use wire::standing::Vote;
 pub use wire::traffic::{Traffic, TrafficByKind};
 
 /// Fixed limits on frames, keys, members and buffers.

@@ -18,7 +18,8 @@ use crate::{MAX_FRAME, NodeId};
 ///   bytes.
 /// * Frames may be lost, duplicated or reordered. This slows replication down but does not affect
 ///   correctness. An ordered, reliable transport is the fast path, and the only kind on which
-///   several nodes can safely leave at once.
+///   several nodes can safely leave at once, and a removed or replaced node is certain to be
+///   excluded from quorums in time.
 /// * The transport authenticates the [`NodeId`] in each event, so a peer cannot impersonate
 ///   another.
 /// * The events for a peer are `Connected`, any number of frames, then `Disconnected`, possibly

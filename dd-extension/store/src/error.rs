@@ -625,6 +625,9 @@ pub enum StartError {
     /// Rejoining the cluster failed.
     #[error(transparent)]
     Join(#[from] JoinError),
+    /// The member list in the data directory cannot be read.
+    #[error(transparent)]
+    Members(FolderError),
 }
 
 /// The error returned when the store has not been started.

@@ -90,7 +90,11 @@ impl Replica {
         let mut replica =
             Self::from_key_space(config, restored.keys, Role::Member, has_joined, now);
         replica.core.resume();
-        replica.quorum.set_in_doubt(restored.is_in_doubt);
+        if restored.votes {
+            replica.quorum.record_restored_vote(&replica.core);
+        } else if restored.is_in_doubt {
+            replica.quorum.set_in_doubt();
+        }
         replica
     }
 

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use crdt_core::{Context, ReplicaId};
 
-use crate::NodeId;
 use crate::replica::Replica;
 use crate::replica::core::events::Counts;
+use crate::{NodeId, Vote};
 
 /// A snapshot of a replica's status.
 #[derive(Clone, Debug)]
@@ -50,6 +50,9 @@ pub struct Status {
     /// Whether this process has a vote in majority reads, because it bootstrapped the cluster or
     /// has caught up with enough members.
     pub votes: bool,
+    /// This node and the connected members, if they have no vote, each with the reason.
+    #[doc(hidden)]
+    pub without_vote: Vec<(NodeId, Vote)>,
     /// The status of each peer.
     pub peers: Vec<PeerStatus>,
     /// Cumulative statistics since the replica started.
@@ -127,6 +130,7 @@ impl Replica {
             syncing,
             syncs_started,
             votes: self.votes(),
+            without_vote: self.quorum.without_vote(&self.core),
             peers: peers.collect(),
             counts: self.core.counts,
             context,

@@ -5,5 +5,6 @@ pub(crate) mod context_delta;
 pub(crate) mod frame;
 pub(crate) mod message;
 pub(crate) mod node_state;
+pub(crate) mod standing;
 pub(crate) mod traffic;
 pub(crate) mod unsettled;

@@ -75,10 +75,10 @@ impl TrafficByKind {
             Frame::Bound { body, .. } => body,
         };
         match body {
-            Body::Features(..) | Body::Clock(_) => &mut self.hello,
+            Body::Features(..) | Body::Clock(_) | Body::Standing { .. } => &mut self.hello,
             Body::Digest { .. } => &mut self.digest,
             Body::Same(_) => &mut self.same,
-            Body::Want { .. } => &mut self.want,
+            Body::Want { .. } | Body::ReportRequest(_) | Body::Report { .. } => &mut self.want,
             Body::Data(data) => match data.kind {
                 SyncKind::Ordinary => &mut self.exchange,
                 SyncKind::Push => &mut self.flush,

@@ -44,6 +44,7 @@ mod sick_members;
 mod situations;
 mod slices;
 mod snapshot_memory;
+mod standing;
 mod support;
 mod surplus;
 mod sync;

@@ -455,8 +455,12 @@ fn only_the_gateway_fetches_a_slow_backlog() {
     for _ in 0..60 {
         net.run_millis(2_000);
         for far in far {
-            if let Some(frame) = net.poll(far, gateway) {
+            while let Some(frame) = net.poll(far, gateway) {
                 net.deliver(far, gateway, &frame);
+                // A standing shares its packet with the frame that it precedes.
+                if craft::kind(&frame) != craft::STANDING {
+                    break;
+                }
             }
         }
     }

@@ -167,7 +167,7 @@ fn expiry_needs_the_writes_of_a_lagging_member_but_not_its_progress() {
     net.run_millis(20 * SECOND);
     assert!(stores(&net, "a", "expired"), "there is no pressure yet");
 
-    set(&mut net, "c", "late", 100, Some(5 * SECOND));
+    set(&mut net, "c", "late", 100, Some(2 * SECOND));
     net.run_millis(SECOND);
     net.pause_link("c", "a");
     net.pause_link("c", "b");
@@ -175,7 +175,7 @@ fn expiry_needs_the_writes_of_a_lagging_member_but_not_its_progress() {
         assert!(tx.expire_at(b"late", Some(wall + DAY)));
     });
     press(&mut net, "a");
-    net.run_millis(20 * SECOND);
+    net.run_millis(4 * SECOND);
     assert!(stores(&net, "a", "late"));
 
     net.release("c", "a");
@@ -512,20 +512,42 @@ fn nodes_that_dropped_their_data_do_not_catch_up_from_each_other() {
 }
 
 #[test]
-fn a_member_that_answers_too_late_for_expiry_is_reported() {
+fn a_majority_waits_once_for_a_slow_member_and_again_when_it_has_recovered() {
     let mut net = cluster(&THREE);
+    press(&mut net, "a");
+    let is_freed_within = |net: &mut Net, seconds| {
+        let key = format!("token at {:?}", net.now);
+        set(net, "a", &key, 100, Some(SECOND));
+        net.run_millis(seconds * SECOND);
+        !stores(net, "a", &key)
+    };
+    for _ in 0..2 {
+        net.pause_link("c", "a");
+        net.pause_link("c", "b");
+        assert!(!is_freed_within(&mut net, 6));
+        assert!(is_freed_within(&mut net, 3));
+        assert!(is_freed_within(&mut net, 3));
+        assert_eq!(net["a"].expired_values_kept(), None);
+
+        net.release("c", "a");
+        net.release("c", "b");
+        assert!(is_freed_within(&mut net, 3));
+    }
+}
+
+#[test]
+fn a_member_that_answers_too_late_for_expiry_is_reported() {
+    let mut net = cluster(&["a", "c"]);
     set(&mut net, "a", "token", 100, Some(2 * SECOND));
     net.run_millis(SECOND);
     press(&mut net, "a");
     net.pause_link("a", "c");
-    net.pause_link("b", "c");
     net.run_millis(10 * SECOND);
     let reason = Some(ExpiredValuesKept::SlowMember);
     assert_eq!(net["a"].expired_values_kept(), reason);
     assert!(stores(&net, "a", "token"));
 
     net.release("a", "c");
-    net.release("b", "c");
     net.run_millis(5 * SECOND);
     assert_eq!(net["a"].expired_values_kept(), None);
     assert!(!stores(&net, "a", "token"));

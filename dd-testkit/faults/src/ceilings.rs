@@ -20,7 +20,6 @@ pub(crate) fn ceiling(excuse: Excuse) -> f64 {
         "the command is WAIT" => 12.0,
         "the rate limiter may have to lease units" => 5.0,
         // These come from a few seeds only.
-        "a link is slower than the writes" => 60.0,
         "a node with a lease may be out of reach" => 50.0,
         "a GETDEL got no reply" => 40.0,
         "the reply to a trim was lost" => 50.0,

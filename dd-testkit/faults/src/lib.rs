@@ -53,6 +53,7 @@ use crate::world::Settings;
 pub use crate::checks::{Campaign, Check, Tally};
 pub use crate::resp::Value;
 pub use crate::scenario::{Scenario, Script};
+pub use crate::world::OldProcess;
 
 /// Share of the seeds in which the workloads run beside a full cache.
 const FULL_CACHE_PERCENT: usize = 25;

@@ -196,12 +196,7 @@ impl Nemesis {
         if kind == OutageKind::Stopped {
             self.stop(node).await;
         }
-        let excuse = (kind == OutageKind::Lagging).then_some("a link is slower than the writes");
-        world.outage.set(Some(Outage {
-            node,
-            detected_at,
-            excuse,
-        }));
+        world.outage.set(Some(Outage { node, detected_at }));
         let throttle = |bytes_per_sec| {
             let to = &world.machines[node].name;
             let others = world.machines.iter().filter(|from| from.name != *to);

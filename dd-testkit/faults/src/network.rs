@@ -94,6 +94,8 @@ struct State {
     silent: BTreeMap<(NodeId, NodeId), Option<Instant>>,
     /// What has happened in each direction.
     records: BTreeMap<(NodeId, NodeId), Record>,
+    /// The ports for processes that take their name back from a replacement.
+    reattached: BTreeMap<NodeId, MemoryTransport>,
     /// Number of datagrams delivered so far.
     datagrams: u64,
     trace: DefaultHasher,
@@ -156,6 +158,7 @@ impl Network {
             awake: BTreeSet::new(),
             silent: BTreeMap::new(),
             records: BTreeMap::new(),
+            reattached: BTreeMap::new(),
             datagrams: 0,
             trace: DefaultHasher::new(),
         };
@@ -307,8 +310,13 @@ impl Network {
         }
     }
 
-    /// Returns the transport of a process that starts now.
-    pub(crate) fn transport(&self, node: &NodeId) -> Box<dyn Transport> {
+    /// Gives the name `node` back to the earlier process that next polls its transport.
+    pub(crate) fn reattach(&self, node: &NodeId) {
+        let port = self.open_port(node);
+        self.state.lock().reattached.insert(node.clone(), port);
+    }
+
+    fn open_port(&self, node: &NodeId) -> MemoryTransport {
         self.set_awake(node, true);
         let mut state = self.state.lock();
         for other in state.nodes.clone() {
@@ -318,8 +326,13 @@ impl Network {
                 state.silent.insert(pair, None);
             }
         }
+        self.memory.transport(node.clone())
+    }
+
+    /// Returns the transport of a process that starts now.
+    pub(crate) fn transport(&self, node: &NodeId) -> Box<dyn Transport> {
         Box::new(SlowTransport {
-            inner: self.memory.transport(node.clone()),
+            inner: self.open_port(node),
             state: Arc::clone(&self.state),
             seeds: BTreeSet::new(),
             queues: BTreeMap::new(),
@@ -382,6 +395,18 @@ struct SlowTransport {
 }
 
 impl SlowTransport {
+    /// Moves to the port from [`Network::reattach`], once all old connections have closed.
+    fn take_reattached_port(&mut self) {
+        if self.queues.is_empty()
+            && let Some(port) = self.state.lock().reattached.remove(self.inner.node())
+        {
+            self.inner = port;
+            for seed in &self.seeds {
+                self.inner.seed(seed).expect("the seed was accepted before");
+            }
+        }
+    }
+
     /// Delivers the frames that are due, and arranges a wake-up for the next one.
     fn deliver(&mut self, cx: &mut Context<'_>) {
         let now = Instant::now();
@@ -493,6 +518,7 @@ impl Transport for SlowTransport {
     }
 
     fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<TransportEvent> {
+        self.take_reattached_port();
         self.deliver(cx);
         for (peer, queue) in &mut self.queues {
             if queue.was_full && queue.bytes <= SEND_WINDOW / 2 {

@@ -12,7 +12,7 @@ use crate::history::History;
 use crate::nemesis::ProcessFault;
 use crate::resp::Value;
 use crate::run::{Run, in_virtual_time};
-use crate::world::Settings;
+use crate::world::{OldProcess, Settings};
 
 const BYTES_PER_SEC: u64 = 20_000_000;
 /// Time in which all disks and peers have what was written before it.
@@ -147,11 +147,35 @@ impl Script {
         self.0.nemesis.wipe(node);
     }
 
+    /// Makes `node` leave the cluster and stop. It keeps its data directory.
+    pub async fn leave(&self, node: usize) {
+        self.log(node, "leaves");
+        let process = self.0.world.process(node).expect("the node is running");
+        assert!(process.try_leave().await, "n{node} is not allowed to leave");
+        self.stop(node).await;
+    }
+
     /// Removes the member `node`, by a command on the node `by`.
     pub fn remove(&self, by: usize, node: usize) {
         self.log(node, "is removed");
         let process = self.0.world.process(by).expect("the node is running");
         assert!(process.remove(self.0.world.name(node)));
+    }
+
+    /// Starts an empty replacement for `node`, whose machine hangs without ending its process.
+    pub async fn replace(&self, node: usize) -> OldProcess {
+        self.pause(node);
+        // Its connections time out after 10 s.
+        self.wait(12).await;
+        let old = self.0.world.set_aside(node);
+        self.start(node);
+        old
+    }
+
+    /// Lets a process continue in place of its replacement, which must have stopped.
+    pub fn bring_back(&self, old: OldProcess) {
+        self.0.world.log("a replaced process resumes");
+        self.0.world.bring_back(old);
     }
 
     /// Suspends `node`, as `SIGSTOP` does.
@@ -193,6 +217,14 @@ impl Script {
     pub fn isolate(&self, side: &[usize]) {
         self.0.world.log(format!("{side:?} are cut off"));
         self.0.nemesis.isolate(side);
+    }
+
+    /// Breaks the link between `a` and `b`, in addition to any other network fault.
+    pub fn cut(&self, a: usize, b: usize) {
+        self.log(a, &format!("can't reach n{b}"));
+        let world = &self.0.world;
+        world.network.block(world.name(a), world.name(b));
+        world.network.block(world.name(b), world.name(a));
     }
 
     /// Limits the frames from `from` to `to` to `bytes_per_sec`.

@@ -1,6 +1,7 @@
 //! The simulated cluster, and the record of what happened to it.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::fmt::{Debug, Display};
 use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -130,8 +131,6 @@ pub(crate) struct Outage {
     pub(crate) node: usize,
     /// When the other nodes have noticed it, and have had time to free memory.
     pub(crate) detected_at: Duration,
-    /// Why the other nodes may fill up with expired keys all the same.
-    pub(crate) excuse: Option<Excuse>,
 }
 
 /// The middle of a long fault. Clients slow down in it, because commands take most of a run's CPU
@@ -167,6 +166,14 @@ pub(crate) struct Machine {
     /// Periods in which the node may have used a wrong clock that it could not correct yet.
     pub(crate) wrong_clocks: RefCell<Vec<Range<Duration>>>,
     process: RefCell<Option<Rc<Process>>>,
+}
+
+/// A paused process whose name has been given to another, with its data.
+pub struct OldProcess {
+    node: usize,
+    process: Rc<Process>,
+    files: BTreeMap<String, Vec<u8>>,
+    directory: PathBuf,
 }
 
 pub(crate) struct World {
@@ -399,6 +406,32 @@ impl World {
             self.network.set_awake(&self.machines[node].name, true);
             process.host.resume();
         }
+    }
+
+    /// Takes the paused process of `node` and its data away, so that an empty one can start.
+    pub(crate) fn set_aside(&self, node: usize) -> OldProcess {
+        let machine = &self.machines[node];
+        let old = OldProcess {
+            node,
+            process: machine.process.take().expect("the node has a process"),
+            files: machine.disk.files(),
+            directory: machine.directory.with_extension("old"),
+        };
+        fs::rename(&machine.directory, &old.directory).expect("failed to move the data directory");
+        machine.disk.put_back([].into());
+        machine.has_data.set(false);
+        old
+    }
+
+    /// Undoes [`set_aside`](Self::set_aside), and resumes the process.
+    pub(crate) fn bring_back(&self, old: OldProcess) {
+        let machine = &self.machines[old.node];
+        self.wipe(old.node);
+        fs::rename(&old.directory, &machine.directory).expect("failed to move the data directory");
+        machine.disk.put_back(old.files);
+        machine.process.replace(Some(old.process));
+        self.network.reattach(&machine.name);
+        self.resume(old.node);
     }
 
     /// Deletes the data directory of a node that is not running.

@@ -116,12 +116,8 @@ impl OpenBudgets {
         // If that happens after the stock was created, the member assumes that the cluster has lost
         // state, and stops all spending from the stock. To avoid that, wait for all members if they
         // are up.
-        let down = store
-            .membership
-            .log
-            .lock()
-            .down_for(store.now(), Duration::ZERO);
-        if down == 0 && handle.with_replica(|it| is_missing(it)).await {
+        let is_any_down = store.membership.log.lock().is_any_down();
+        if !is_any_down && handle.with_replica(|it| is_missing(it)).await {
             match handle.refreshed(Consistency::All).await {
                 Ok(()) | Err(BarrierError::TimedOut { .. }) => {}
                 Err(error) => return Err(error.into()),

@@ -9,6 +9,7 @@ use std::task::{Context, Waker};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant, SystemTime};
 
+use crdt_core::holds;
 use dd_gossip::{
     DiskError, DiskLog, DiskSnapshot, Member, PersistedState, Replica, SnapshotSource, Storage,
 };
@@ -226,14 +227,21 @@ impl DiskWriter {
         interval: Duration,
         shrink: &mut ShrinkPolicy,
     ) -> Option<Result<(), DiskError>> {
-        let (caught_up, is_reader) = {
+        let (caught_up, is_reader, has_vote) = {
             let replica = self.store.replica.read();
             if self.is_behind_disk(&replica) {
                 return None;
             }
-            (replica.is_caught_up(), replica.is_reader())
+            (replica.is_caught_up(), replica.is_reader(), replica.votes())
         };
-        if let Err(error) = self.check_files() {
+        // A vote that has ended must not return with the next restart.
+        let checked = self.check_files().and_then(|()| {
+            match has_vote || !holds!("ended-vote-leaves-the-disk") {
+                true => Ok(()),
+                false => self.log.forget_vote(),
+            }
+        });
+        if let Err(error) = checked {
             self.disk.status.lock().error = Some(error.to_string());
             return Some(Err(error));
         }

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use crdt_core::Name;
 use dd_gossip::{
-    Budget, Changed, ClaimOutcome, Consistency, Lease, Replica, Reservation, ReservedIn, Supply,
-    Time, UpdateError,
+    Budget, Changed, ClaimOutcome, Lease, Replica, Reservation, ReservedIn, Supply, Time,
+    UpdateError,
 };
 use parking_lot::Mutex;
 use tokio::time::sleep_until;
@@ -22,9 +22,6 @@ use crate::wall_clock::{self, wall};
 
 /// Interval between checks for idle units to return.
 const LEASE_POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a member must be down before we stop waiting for it. If we kept waiting, every call
-/// would take seconds during a partition. A dropped connection recovers in less time than this.
-const PARTITION_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// Maximum number of stocks for which dropped permits are reported.
 const MAX_DROPPED: usize = 4096;
@@ -203,7 +200,7 @@ impl Inner {
         }
         let replica = self.replica.read();
         let is_requested = !replica.is_reader()
-            && !self.lacks_majority(&replica, now)
+            && replica.can_reach_quorum(now)
             && !lease.refuses(&replica, now, needed)
             && lease.units(&replica, now) < wanted
             && lease.request(needed, wanted);
@@ -274,17 +271,6 @@ impl Inner {
         Some(taken)
     }
 
-    /// Returns whether too many members are down to reach a majority.
-    fn lacks_majority(&self, replica: &Replica, now: Time) -> bool {
-        let down = self
-            .membership
-            .log
-            .lock()
-            .down_for(now, PARTITION_THRESHOLD);
-        let nodes = replica.nodes();
-        nodes.saturating_sub(down) < Consistency::majority().needed(nodes)
-    }
-
     /// Takes `units` from the lease, or tries to lease more. `claim` tracks the attempt that this
     /// call is waiting for.
     pub(crate) fn spend_or_claim<T>(
@@ -337,7 +323,7 @@ impl Inner {
                 return Err(spent(&replica));
             }
             self.check_memory(now)?;
-            if self.lacks_majority(&replica, now) {
+            if !replica.can_reach_quorum(now) {
                 return Err(SpendError::CutOff);
             }
             let claimed_for = lease.claimed_for().unwrap_or(units);

@@ -95,11 +95,8 @@ impl MemberLog {
         self.down.retain(|node, _| self.states.contains_key(node));
     }
 
-    /// Returns the number of members that have been down for at least `min_duration`.
-    pub(crate) fn down_for(&self, now: Time, min_duration: Duration) -> usize {
-        let down = self.down.values();
-        down.filter(|(since, _)| now >= *since + min_duration)
-            .count()
+    pub(crate) fn is_any_down(&self) -> bool {
+        !self.down.is_empty()
     }
 
     /// Returns when the next warning is due.
@@ -144,8 +141,7 @@ mod tests {
         log.record(at(50), &local, &in_state(MemberState::Down));
         log.warn(at(89));
         assert_eq!(log.next(), None);
-        let down_for = |seconds| log.down_for(at(89), Duration::from_secs(seconds));
-        assert_eq!((down_for(59), down_for(60)), (1, 0));
+        assert!(log.is_any_down());
         for state in [MemberState::Up, MemberState::Down].repeat(MAX_EVENTS) {
             log.record(at(100), &local, &in_state(state));
         }

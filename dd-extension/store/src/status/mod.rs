@@ -176,6 +176,8 @@ pub struct StoreStatus {
     pub cache: &'static [(u8, &'static str)],
     /// Why this node keeps expired values although it is short of memory, if it does.
     pub expired_values_kept: Option<ExpiredValuesKept>,
+    /// Whether enough members are reachable and have a vote for calls that need a majority.
+    pub(crate) can_reach_quorum: bool,
     /// The disk status, if the node has a data directory.
     pub disk: Option<DiskStatus>,
     /// Round-trip time to each connected peer, if the transport measures it.
@@ -275,6 +277,7 @@ impl StoreStatus {
             .collect();
         let count_awaited = replica.defer_tombstones_awaited(store.now());
         let expired_values_kept = replica.expired_values_kept();
+        let can_reach_quorum = replica.can_reach_quorum(store.now());
         let stocks = StockStatus::of(store, &replica);
         let disk = DiskStatus::of(store, &replica);
         let profiles = NodeProfile::all(store, &replica);
@@ -335,6 +338,7 @@ impl StoreStatus {
             evict: store.memory.evict,
             cache: store.memory.cache,
             expired_values_kept,
+            can_reach_quorum,
             refusal_count: store.diagnostics.refusal_count.load(Ordering::Relaxed),
             write_wait: store.backpressure.waited(),
             barriers: *store.barriers.counts.lock(),

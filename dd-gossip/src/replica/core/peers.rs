@@ -99,6 +99,12 @@ impl Peers {
     }
 
     pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut Peer> {
+        self.touch_all();
+        self.all.values_mut()
+    }
+
+    /// Marks all connected peers as possibly having a frame due.
+    pub(crate) fn touch_all(&mut self) {
         // This runs on every write, so skip the marking if all peers are already marked as touched.
         if !std::mem::replace(&mut self.are_all_touched, true) {
             let connected = self.all.values().filter(|peer| peer.connected);
@@ -106,7 +112,6 @@ impl Peers {
             self.deadlines.clear();
             self.by_due.clear();
         }
-        self.all.values_mut()
     }
 
     pub(crate) fn process(&self, node: &NodeId) -> Option<&Process> {
@@ -154,6 +159,9 @@ impl Peers {
     /// Copies each peer's reported context to its `settled` field, if we have received all events
     /// in that context.
     pub(crate) fn settle_reported_contexts(&mut self, here: &Context) {
+        for peer in self.all.values_mut() {
+            peer.relayed.settle(here);
+        }
         for process in self.untouched_mut() {
             // Without all of the peer's events, we could inherit increments whose removal is still
             // in flight, and those increments would survive the removal.

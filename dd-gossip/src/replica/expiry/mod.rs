@@ -43,6 +43,7 @@ pub(super) mod idle_timeouts;
 pub(super) mod local_deadlines;
 pub(super) mod owned;
 pub(super) mod pressure;
+mod slow_members;
 mod write;
 
 use std::fmt;

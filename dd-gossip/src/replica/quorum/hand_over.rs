@@ -12,6 +12,7 @@
 
 use crdt_core::{Context, holds};
 
+use crate::Vote;
 use crate::replica::core::Core;
 use crate::replica::core::peer::Process;
 use crate::replica::core::peer::control_queue::ControlFrame;
@@ -67,7 +68,11 @@ impl Quorum {
         let stays =
             |process: &Process| !process.is_leaving || !holds!("leaving-node-holds-nothing");
         let members = core.peers.values().filter(|peer| peer.member);
-        let processes = members.filter_map(|peer| peer.process.as_ref());
+        let processes = members.filter_map(|peer| {
+            // A replaced process is about to be stopped, with whatever it has.
+            let is_current = |it: &&Process| self.vote_of(&peer.node, it) != Some(Vote::Superseded);
+            peer.process.as_ref().filter(is_current)
+        });
         let counted = processes.filter(|it| !it.is_reader() && stays(it) && counts(it));
         2 * (counted.count() + 1) > core.peers.member_count()
     }

@@ -24,6 +24,7 @@ pub(crate) const SEAL_REQUEST: u8 = 10;
 pub(crate) const SEAL_RESPONSE: u8 = 11;
 pub(crate) const DIFFERS: u8 = 12;
 pub(crate) const FEATURES: u8 = 13;
+pub(crate) const STANDING: u8 = 20;
 pub(crate) const CONFIRM: u8 = 17;
 pub(crate) const REPLY: u8 = 18;
 

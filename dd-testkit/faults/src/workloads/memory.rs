@@ -108,9 +108,7 @@ impl Workload for Cache {
         let commands = keys.map(|key| format!("SET c:{batch}:{key} value EX 1\n"));
         let written = unless_full(client.call(&commands.collect::<String>()).await)?;
         if is_outage_detected(client) {
-            let excuse = outage_of_another(client).and_then(|outage| outage.excuse);
-            let failure = "refused with a member down";
-            client.expect_unless(excuse, written.is_some(), failure, batch);
+            client.expect(written.is_some(), "refused with a member down", batch);
             client.world().count("cache writes during an outage", 1);
         }
         if client.rng.chance(30) {
@@ -182,9 +180,7 @@ impl Workload for FullStore {
         }
         let probe = Self::fill_and_delete(client).await?;
         if is_checked && is_outage_detected(client) {
-            let excuse = outage_of_another(client).and_then(|outage| outage.excuse);
-            let failure = "deleting did not end the refusal";
-            client.expect_unless(excuse, probe.is_ok(), failure, probe);
+            client.expect(probe.is_ok(), "deleting did not end the refusal", probe);
             client.world().count("refusals during an outage", 1);
         }
         Ok(())

@@ -3,8 +3,10 @@
 
 mod availability;
 mod deadlines;
+mod garbage;
 mod memory;
 mod restarts;
+mod stale_nodes;
 mod web;
 
 use std::thread;

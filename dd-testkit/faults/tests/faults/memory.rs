@@ -6,7 +6,7 @@ use crate::numbered;
 
 const LIMIT: u64 = 1_000_000;
 
-fn small_store() -> Scenario {
+pub(crate) fn small_store() -> Scenario {
     Scenario::new(3).memory_limit(LIMIT)
 }
 
@@ -15,19 +15,19 @@ fn cache() -> Scenario {
 }
 
 /// Writes values under `prefix` that take `percent` of the limit.
-async fn fill(cluster: &Script, node: usize, prefix: &str, percent: u64) {
+pub(crate) async fn fill(cluster: &Script, node: usize, prefix: &str, percent: u64) {
     let value = "x".repeat(LIMIT as usize / 200);
     for set in numbered(2 * percent, &format!("SET {prefix}:{{}} {value}")).lines() {
         cluster.call(node, set).await;
     }
 }
 
-async fn used_percent(cluster: &Script, node: usize) -> u64 {
+pub(crate) async fn used_percent(cluster: &Script, node: usize) -> u64 {
     let used = cluster.with_store(node, async |store| store.by_bytes().memory_in_use());
     used.await.expect("the store has a limit") * 100 / LIMIT
 }
 
-async fn tombstones(cluster: &Script, node: usize) -> usize {
+pub(crate) async fn tombstones(cluster: &Script, node: usize) -> usize {
     let status = cluster.with_store(node, async |store| store.status());
     status.await.expect("the store is running").replica.records
 }

@@ -112,15 +112,18 @@ pub enum ProblemKind {
     GuessableSecret,
     /// Disks fail, and no running member is known to have one that works.
     NoMemberPersists,
+    /// A member is up but can't get its vote, so calls that need a majority fail.
+    NoVote,
 }
 
 impl ProblemKind {
     /// All kinds, from most to least urgent.
-    pub(crate) const ALL: [Self; 40] = [
+    pub(crate) const ALL: [Self; 41] = [
         Self::Diverged,
         Self::NoSource,
         Self::CutOff,
         Self::RegionSilent,
+        Self::NoVote,
         Self::MemberDown,
         Self::NodesMissing,
         Self::OutOfMemory,

@@ -1,11 +1,10 @@
 //! Problems with the membership: members that are down, missing, extra or partitioned.
 
-use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
 use crdt_core::advice;
-use dd_gossip::{Member, MemberState, NodeId, Region};
+use dd_gossip::{Member, MemberState, NodeId, Region, Vote};
 
 use super::{Diagnosis, ProblemKind, format_duration, listed};
 use crate::status::is_late;
@@ -77,10 +76,12 @@ impl<'s> Diagnosis<'s> {
             let since = status.state_since(node);
             let problem = match kind {
                 ProblemKind::MemberDown => {
-                    let then = match up.cmp(&majority) {
-                        Ordering::Less => ", but calls that need a majority fail",
-                        Ordering::Equal => ", but one more failure would lose the majority",
-                        Ordering::Greater => "",
+                    let then = if up < majority || !status.can_reach_quorum {
+                        ", but calls that need a majority fail"
+                    } else if up <= majority + status.replica.without_vote.len() {
+                        ", but one more failure would lose the majority"
+                    } else {
+                        ""
                     };
                     let remedy = format!(
                         "Start it, or fix its network: nothing is lost{then}. Remove it only \
@@ -112,6 +113,40 @@ impl<'s> Diagnosis<'s> {
             let remedy =
                 "Check the network between the regions, and the load on that region's nodes";
             self.report(ProblemKind::RegionLate, text, remedy);
+        }
+    }
+
+    /// Reports the members without a vote, if a majority is connected and still has no quorum.
+    pub(super) fn check_votes(&mut self) {
+        let status = self.status;
+        let members = status.members.iter().filter(|it| it.state.is_member());
+        let is_reached = |member: &Member| {
+            let mut peers = status.replica.peers.iter();
+            member.state.is_alive() && peers.any(|peer| peer.node == member.node && peer.up)
+        };
+        let missing: Vec<&NodeId> = members
+            .clone()
+            .filter(|member| member.node != *self.local() && !is_reached(member))
+            .map(|member| &member.node)
+            .collect();
+        if status.can_reach_quorum || 2 * missing.len() >= members.count() {
+            return;
+        }
+        for (node, vote) in &status.replica.without_vote {
+            let reason = match vote {
+                Vote::Held => continue,
+                Vote::Unearned => "it is new or may have lost writes in a restart",
+                Vote::InDoubt => "the last commit on its disk was damaged",
+                Vote::Departed => "it had left or been removed",
+                Vote::Superseded => "a newer process has used its name",
+            };
+            let text = format!("{node} has no vote, because {reason}");
+            let remedy = format!(
+                "Calls that need a majority fail until it has caught up with more members. Start \
+                 or reconnect {}, or remove the members that are gone permanently",
+                listed(&missing)
+            );
+            self.report(ProblemKind::NoVote, text, remedy).node = Some(node.clone());
         }
     }
 

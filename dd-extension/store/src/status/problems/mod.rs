@@ -81,6 +81,7 @@ impl StoreStatus {
         diagnosis.check_data();
         diagnosis.check_stocks();
         diagnosis.check_members();
+        diagnosis.check_votes();
         diagnosis.check_redis_access();
         diagnosis.check_clocks();
         diagnosis.check_resources();

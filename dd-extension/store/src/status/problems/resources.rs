@@ -255,7 +255,7 @@ impl Diagnosis<'_> {
         };
         let (cause, fix) = match reason {
             ExpiredValuesKept::Minority => (
-                "it reaches fewer than half of the members",
+                "fewer than half of the members respond and have a vote",
                 "Bring the other members back, or remove those that are gone \
                  permanently",
             ),

@@ -11,7 +11,7 @@ pub(crate) enum ControlFrame {
     Features,
     /// A reading of this replica's wall clock.
     Clock,
-    /// Reports which of the peer's events are on our disk.
+    /// Reports which events are on our disk.
     Kept,
     /// Reports that our context equals the one with this hash.
     Same(u64),
@@ -41,6 +41,10 @@ pub(crate) enum ControlFrame {
     Query,
     /// The hash of this replica's context.
     Digest,
+    /// Asks for the context report of the member with this hashed name.
+    ReportRequest(u64),
+    /// Responds to the peer's [`ControlFrame::ReportRequest`].
+    Report(u64),
 }
 
 /// Queued control frames in sending order, at most one of each kind.
