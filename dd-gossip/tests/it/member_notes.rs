@@ -19,12 +19,12 @@ impl Saved {
     fn of(swim: &Swim, now: Time) -> Self {
         Self {
             members: swim.members().iter().map(Member::kept).collect(),
-            notes: swim.notes(now).unwrap().encode(),
+            notes: swim.notes(now).expect("SWIM has notes").encode(),
         }
     }
 
     fn resume(&self, swim: Swim) -> Swim {
-        let notes = MemberNotes::decode(&self.notes).unwrap();
+        let notes = MemberNotes::decode(&self.notes).expect("the notes are intact");
         swim.resume_with(&self.members, Some(&notes))
     }
 }
@@ -57,7 +57,9 @@ fn start(members: &mut Members, nodes: Range<usize>) {
 }
 
 fn save(members: &mut Members, at: usize) -> Saved {
-    members.with(at, |swim, now| Saved::of(swim, now)).unwrap()
+    members
+        .with(at, |swim, now| Saved::of(swim, now))
+        .expect("the node is running")
 }
 
 /// Restarts the first nodes together, one for each of `saved`.

@@ -125,9 +125,11 @@ mod tests {
         let mut command = Command::new("sh");
         command.args(["-c", script]);
         let rerun = |test: Option<&str>| format!("rerun {}", test.unwrap_or("all"));
-        report.run("suite", &mut command, rerun, &mut out).unwrap();
+        report
+            .run("suite", &mut command, rerun, &mut out)
+            .expect("the shell runs");
         let result = report.finish(&mut out);
-        (String::from_utf8(out).unwrap(), result)
+        (String::from_utf8(out).expect("the output is text"), result)
     }
 
     #[test]

@@ -20,7 +20,10 @@ async fn restart(cluster: &mut Script, nodes: &[usize]) {
 /// Returns node 0's view of `node`.
 async fn member(cluster: &Script, node: usize) -> Member {
     let status = cluster.with_store(0, async |store| store.status()).await;
-    status.unwrap().members.swap_remove(node)
+    status
+        .expect("the store is running")
+        .members
+        .swap_remove(node)
 }
 
 #[test]
