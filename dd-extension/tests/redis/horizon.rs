@@ -57,6 +57,7 @@ async fn writes_after_a_pause_keep_an_extended_key() {
         ("MULTI\nINCR n\nRPUSH k new\nEXEC", ":1 :2", "old new"),
         ("WATCH k\nMULTI\nRPUSH k new\nEXEC", "*-1", "old"),
         ("RPUSH n new\nBLMOVE n k LEFT RIGHT 0", "new", "old new"),
+        ("WATCH k\nMULTI\nDEL k\nEXEC", "*-1", "old"),
         ("SET k new NX", "$-1", "old"),
         ("SET n new\nRENAMENX n k", ":0", "old"),
         (catches.as_str(), ":2", "old new"),

@@ -138,7 +138,7 @@ fn backpressure(world: &World, request: &Request<'_>) -> Option<Duration> {
 fn expired_key(world: &World, request: &Request<'_>) -> Option<Duration> {
     let has_expired = request.sent_at + request.shortest_ttl? <= world.now();
     has_expired.then(
-        || match world.lack_of_majority(request.node, request.sent_at) {
+        || match world.lack_of_voters(request.node, request.sent_at) {
             Some(_) => MAX_HORIZON_WAIT,
             None => DELIVERY_TIME,
         },

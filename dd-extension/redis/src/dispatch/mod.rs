@@ -291,7 +291,7 @@ impl Session {
                     deferred.push((start, command.name, run, args));
                     continue;
                 }
-                match run_on(command, &shared, keys.borrow(), args, reply) {
+                match run::run_in_transaction(command, &shared, keys.borrow(), args, reply) {
                     Err(interrupt) if interrupt.aborts_transaction() => return Err(interrupt),
                     result => conclude(result, reply, start)?,
                 };

@@ -26,7 +26,14 @@ impl Drop for PendingRead<'_> {
 
 /// Implements [`ByteStore::heard_from_majority`](crate::by_bytes::ByteStore::heard_from_majority).
 pub(super) async fn heard_from_majority(store: &Inner) -> Result<(), TooManyBarriers> {
+    while !read_once(store).await? {}
+    Ok(())
+}
+
+/// Makes one read. Returns `false` if the replica was reset, which discards its barriers.
+async fn read_once(store: &Inner) -> Result<bool, TooManyBarriers> {
     let permit = store.write_permits.read().await;
+    let replica = store.replica_id();
     let read = PendingRead(store, store.replica.write().begin_refresh()?);
     drop(permit);
     loop {
@@ -37,7 +44,10 @@ pub(super) async fn heard_from_majority(store: &Inner) -> Result<(), TooManyBarr
             progress.as_mut().enable();
             let permit = store.write_permits.read().await;
             if store.replica.read().has_heard_majority(store.now(), read.1) {
-                return Ok(());
+                return Ok(true);
+            }
+            if store.replica_id() != replica {
+                return Ok(false);
             }
             drop(permit);
             if store.now() >= next_check {

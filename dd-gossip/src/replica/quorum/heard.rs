@@ -1,7 +1,8 @@
 //! The read that a node makes before it acts on a deadline that has passed.
 //!
-//! It is weaker than a majority read, so that keys still expire in a cluster without a quorum:
-//! members count without a vote, and half of them suffice once the others are down.
+//! A majority read completes it, but keys must also expire in a cluster without a quorum. Once no
+//! further response can be expected, members count without a vote, and half of them suffice if the
+//! others are down.
 
 use std::time::Duration;
 
@@ -9,7 +10,6 @@ use crdt_core::holds;
 
 use crate::Time;
 use crate::replica::core::Core;
-use crate::replica::core::peer::Peer;
 use crate::replica::quorum::{Quorum, Refresh};
 
 /// How long a member that is down is given to reconnect. A process that resumes after a pause finds
@@ -23,15 +23,24 @@ impl Quorum {
         if core.is_reader() && holds!("read-replica-must-hear-its-source") {
             return others > 0;
         }
-        let is_down = |peer: &&Peer| {
-            let may_reconnect =
-                now.since(peer.seen) < RECONNECT_TIME && holds!("half-waits-for-reconnection");
-            peer.member && !peer.is_alive() && !may_reconnect
-        };
-        let (heard, members) = (others + 1, core.peers.member_count());
-        let down = core.peers.values().filter(is_down).count();
+        let members = core.peers.member_count();
+        if 2 * self.refreshed_by(core, refresh).len() > members {
+            return true;
+        }
+        let silent = core.peers.values().filter(|peer| {
+            peer.member
+                && (now.since(peer.seen) >= RECONNECT_TIME
+                    || !holds!("half-waits-for-reconnection"))
+        });
+        let down = silent.clone().filter(|peer| !peer.is_alive()).count();
+        let unreachable = silent
+            .filter(|peer| !peer.is_alive() || peer.is_absent())
+            .count();
+        let heard = others + 1;
+        // A member without a vote may have lost an extension that a slower one still has.
+        let has_heard_all = heard + unreachable >= members || !holds!("horizon-prefers-voters");
         let is_surviving_half =
             2 * heard == members && down >= heard && holds!("surviving-half-believes-deadlines");
-        core.startup.has_joined() && (2 * heard > members || is_surviving_half)
+        core.startup.has_joined() && (2 * heard > members && has_heard_all || is_surviving_half)
     }
 }

@@ -38,6 +38,26 @@ fn the_first_write_on_a_machine_that_was_frozen_keeps_an_extended_key() {
 }
 
 #[test]
+fn an_emptied_member_does_not_make_a_stale_node_believe_a_deadline() {
+    Scenario::new(3).run(async |cluster| {
+        cluster.call(0, "HSET cart user ann\nEXPIRE cart 5").await;
+        cluster.settle().await;
+        cluster.isolate(&[2]);
+        cluster.call(0, "EXPIRE cart 1000").await;
+        assert_eq!(cluster.call(0, "WAIT 1 1000").await.item(), 1);
+        cluster.wipe(1);
+        cluster.isolate(&[0]);
+        cluster.start(1);
+        cluster.wait(4).await;
+        // Only node 0 has the extension, and it answers last.
+        cluster.heal();
+        cluster.call(2, "HSET cart pear 1").await;
+        cluster.settle().await;
+        assert_eq!(cluster.call(0, "HLEN cart").await.item(), 2);
+    });
+}
+
+#[test]
 fn a_node_that_is_cut_off_across_a_deadline_announces_only_expired_keys() {
     Scenario::new(3).run(async |cluster| {
         cluster.start_workload("extensions");

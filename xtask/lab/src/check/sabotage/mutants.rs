@@ -149,6 +149,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("unused-horizon-is-not-renewed", "an idle node stops renewing its horizon", Test("dd-extension", "rate_limiter_across_regions_waits_once")),
     rule("horizon-moves-back-with-clock", "setting the clock back does not make the horizon look recent", Test("dd-extension", "clock_that_is_set_back_does_not_renew_the_horizon")),
     rule("surviving-half-believes-deadlines", "half of the members renew the horizon once the others are down", Test("dd-extension", "survivor_of_a_pair_announces_expired_keys")),
+    rule("horizon-prefers-voters", "members without a vote only count once all reachable ones have answered", Test("dd-testkit/faults", "an_emptied_member_does_not_make_a_stale_node_believe_a_deadline")),
     rule("half-waits-for-reconnection", "the others first get time to reconnect", Test("dd-extension", "node_of_a_pair_waits_for_its_connection_after_a_pause")),
     rule("read-replica-must-hear-its-source", "a read replica renews its horizon from its source", Test("dd-extension", "cut_off_read_replica_announces_only_keys_that_have_expired")),
     rule("expired-event-waits-for-horizon", "an `expired` event is held until the node has heard from a majority", Test("dd-extension", "cut_off_node_announces_only_keys_that_have_expired")),
