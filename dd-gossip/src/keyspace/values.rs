@@ -178,7 +178,7 @@ impl<'a> Values<'a> {
             Some(after) if after >= prefix => Bound::Excluded(after),
             _ => Bound::Included(prefix),
         };
-        let keys = self.keys(from).take_while(|key| key.starts_with(prefix));
+        let keys = self.keys_while(from, |key| key.starts_with(prefix));
         keys.take(limit).map(Name::new).collect()
     }
 
