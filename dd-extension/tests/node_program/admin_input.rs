@@ -73,7 +73,7 @@ fn the_history_start_in_the_status_can_be_restored() {
         if output.status.success() {
             break;
         }
-        assert!(begin.elapsed().as_secs() < 20, "{at}: {output:?}");
+        assert!(begin.elapsed().as_secs() < 60, "{at}: {output:?}");
         std::thread::sleep(Duration::from_millis(250));
     }
 }

@@ -137,7 +137,7 @@ impl MemoryLimits {
             Some(program) => program.clone(),
             None => build("dd-node", Profile::Release)?,
         };
-        let cgroups = self.cgroups();
+        let cgroups = self.cgroups()?;
         let logs = tempfile::Builder::new()
             .prefix("dd-memory-")
             .tempdir()?
@@ -177,12 +177,12 @@ impl MemoryLimits {
         scenarios.iter().filter(is_chosen).collect()
     }
 
-    fn cgroups(&self) -> Option<Hierarchy> {
-        let found = (!self.no_cgroups).then(Hierarchy::find)?;
-        if let Err(error) = &found {
-            println!("Checking peak resident memory instead of using cgroups: {error:#}");
-        }
-        found.ok()
+    /// Returns `None` if the scenarios have to check peak resident memory instead.
+    fn cgroups(&self) -> Result<Option<Hierarchy>> {
+        let found = (!self.no_cgroups).then(Hierarchy::find).transpose();
+        found.or_else(|error| {
+            xtask::skip::skip("the cgroup limits", &format!("{error:#}")).map(|()| None)
+        })
     }
 }
 

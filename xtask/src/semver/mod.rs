@@ -16,8 +16,7 @@ use clap::Args;
 use serde_json::Value;
 use xtask::cargo::{WRAPPER, cargo, root};
 
-/// Version 0.1.0, the last that existing programs were written against.
-const BASELINE: &str = "8c66413a";
+use crate::upgrade::LAST_RELEASE;
 
 /// The crates that applications depend on. The others have no stable API of their own.
 const PUBLIC: [&str; 5] = [
@@ -36,7 +35,7 @@ const RUSTDOC_FLAGS: &str = "-Zunstable-options --output-format=json --document-
 #[derive(Debug, Args)]
 pub(crate) struct Semver {
     /// The Git revision to compare with
-    #[arg(long, value_name = "REVISION", default_value = BASELINE)]
+    #[arg(long, value_name = "REVISION", default_value = LAST_RELEASE)]
     baseline: String,
 }
 

@@ -23,7 +23,7 @@ use load::{Load, Ready, Tally, send};
 use workload::{CACHE_PREFIX, Kind, SHARED_COUNTER, SHORT_TTL_MS, Workload, Write};
 
 /// Version 0.1.1, the latest that clusters are known to run.
-const LAST_RELEASE: &str = "5f47ab64";
+pub(crate) const LAST_RELEASE: &str = "5f47ab64";
 const MB: u64 = 1_000_000;
 /// How long the clients write before a node stops, and again after it is ready.
 const LOAD_TIME: Duration = Duration::from_secs(1);

@@ -60,9 +60,7 @@ fn measure(cluster: &mut Cluster) -> Result<(u64, Duration)> {
     let before = traffic(cluster)?;
     for _ in 0..WRITES {
         cluster.node(A)?.ask("add hits 1")?;
-        cluster
-            .node(A)?
-            .request_until("confirm", |response| response.is_ok())?;
+        cluster.node(A)?.ask("confirm")?;
         sleep(WRITE_INTERVAL);
     }
     Ok((traffic(cluster)? - before, began.elapsed()))

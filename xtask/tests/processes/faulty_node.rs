@@ -75,7 +75,8 @@ fn a_new_node_that_is_killed_during_startup_loses_nothing() -> Result<()> {
     run(|settings| {
         let mut shop = Shop::start(settings)?;
         shop.cluster.begin(D)?;
-        sleep(Duration::from_millis(50));
+        let knows_d = |response: Result<&str, &str>| response.is_ok_and(|it| it.contains("; d "));
+        shop.cluster.node(A)?.request_until("members", knows_d)?;
         shop.cluster.kill(D)?;
         shop.keep_writing(5)?;
         shop.check()

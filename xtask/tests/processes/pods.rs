@@ -38,6 +38,8 @@ fn restart(mut settings: Settings, lines: &[&str]) -> Result<()> {
     std::fs::write(&file, lines.join("\n") + "\n")?;
     if can_run_as_pid_1() {
         settings.wrapper = AS_PID_1.map(OsString::from).into();
+    } else {
+        xtask::skip::skip("running as PID 1", "no PID namespace can be created")?;
     }
     let has_disks = settings.disks;
     let mut cluster = Cluster::prepare(Settings {
