@@ -676,8 +676,8 @@ pub enum SpendError {
     },
     /// This node has leased too few units and cannot reach a majority.
     #[error(
-        "this node has no units left, and no majority of the nodes is reachable: retry on another \
-         node, or later"
+        "this node has no units left, and no majority of the nodes is reachable and has a vote: \
+         retry on another node, or later"
     )]
     CutOff,
     /// The number of remaining units is unknown: the stock has not been created or must be

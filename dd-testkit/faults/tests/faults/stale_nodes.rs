@@ -263,7 +263,10 @@ fn limiters_fail_at_once_and_the_status_says_why_if_votes_are_missing() {
             assert!(no_vote.starts_with("n1 has no vote, because it is new or may have lost"));
             assert!(no_vote.contains("reconnect n2"), "{no_vote}");
             let down = reported(cluster, node, ProblemKind::MemberDown).await;
-            assert!(down.contains("calls that need a majority fail"), "{down}");
+            assert!(
+                down.contains("majority reads, rate limits and budgets fail"),
+                "{down}"
+            );
         }
         cluster.remove(0, 2);
         cluster.wait(1).await;

@@ -112,7 +112,7 @@ pub enum ProblemKind {
     GuessableSecret,
     /// Disks fail, and no running member is known to have one that works.
     NoMemberPersists,
-    /// A member is up but can't get its vote, so calls that need a majority fail.
+    /// A member is up but can't get its vote, so majority reads fail.
     NoVote,
 }
 

@@ -76,8 +76,10 @@ impl<'s> Diagnosis<'s> {
             let since = status.state_since(node);
             let problem = match kind {
                 ProblemKind::MemberDown => {
-                    let then = if up < majority || !status.can_reach_quorum {
+                    let then = if up < majority {
                         ", but calls that need a majority fail"
+                    } else if !status.can_reach_quorum {
+                        ", but majority reads, rate limits and budgets fail"
                     } else if up <= majority + status.replica.without_vote.len() {
                         ", but one more failure would lose the majority"
                     } else {
@@ -142,8 +144,9 @@ impl<'s> Diagnosis<'s> {
             };
             let text = format!("{node} has no vote, because {reason}");
             let remedy = format!(
-                "Calls that need a majority fail until it has caught up with more members. Start \
-                 or reconnect {}, or remove the members that are gone permanently",
+                "Majority reads fail until it has caught up with more members. Start or reconnect \
+                 {}. Remove a member only if it is gone permanently, because it may have the last \
+                 copy of a confirmed write",
                 listed(&missing)
             );
             self.report(ProblemKind::NoVote, text, remedy).node = Some(node.clone());
