@@ -21,6 +21,7 @@ pub(crate) fn ceiling(excuse: Excuse) -> f64 {
         "the rate limiter may have to lease units" => 5.0,
         // These come from a few seeds only.
         "a node with a lease may be out of reach" => 50.0,
+        "only a minority extended a session beside a full cache" => 25.0,
         "a GETDEL got no reply" => 40.0,
         "the reply to a trim was lost" => 50.0,
         "the majority that had the extension has changed" => 40.0,

@@ -18,6 +18,8 @@ use crate::world::World;
 pub(crate) const DELIVERY_TIME: Duration = Duration::from_secs(1);
 /// Time after which a majority read or write fails by default.
 pub(crate) const QUORUM_TIME: Duration = Duration::from_secs(3);
+/// The part of that time for each half of a claim for units, which writes and then reads.
+pub(crate) const CLAIM_STEP_TIME: Duration = Duration::from_millis(1500);
 /// Number of frames in a row that a promise may depend on: a push, a sync for its dependencies, and
 /// two rounds of confirmation. A link is only an excuse if it is too slow for these.
 const FRAMES_IN_A_ROW: u32 = 7;

@@ -33,7 +33,7 @@ const SEND_WINDOW: usize = 64 * 1024;
 /// A link counts as busy while its window is half full, and takes this long to drain.
 const BUSY_DELAY: Duration = Duration::from_millis(50);
 /// The resolution with which delays are recorded. Shorter ones excuse nothing.
-const DELAY_STEP: Duration = Duration::from_millis(20);
+const DELAY_STEP: Duration = Duration::from_millis(10);
 
 /// The network between all nodes. Clones share it.
 #[derive(Clone)]

@@ -50,6 +50,8 @@ pub(crate) struct Request<'a> {
     events_before: u64,
     /// The peers that lacked a window of the node's events at that time.
     behind: Vec<usize>,
+    /// Whether the node was already slowing its writers.
+    was_slowed: bool,
     /// The shortest TTL, at that time, of the values that the commands add to.
     shortest_ttl: Option<Duration>,
 }
@@ -70,6 +72,9 @@ impl<'a> Request<'a> {
             sent_at: world.now(),
             events_before: latest.map_or(0, |event| event.seq),
             behind,
+            was_slowed: world
+                .process(node)
+                .is_some_and(|it| it.store().is_some_and(|store| !store.by_bytes().has_room())),
             shortest_ttl: shortest_ttl(world, node, commands),
         }
     }
@@ -126,7 +131,12 @@ fn backpressure(world: &World, request: &Request<'_>) -> Option<Duration> {
     let is_slowed = (0..world.machines.len())
         .filter(|peer| *peer != node && !world.stayed_apart(node, *peer, since))
         .any(|peer| {
+            // On a slow link, a window can be full of events that the peer already has.
+            let delays_acks = world
+                .slowness(DELIVERY_TIME, world.name(node), world.name(peer), since)
+                .is_some();
             fills_window
+                || request.was_slowed && delays_acks
                 || request.behind.contains(&peer)
                 || world
                     .network

@@ -78,7 +78,9 @@ pub(crate) const WORKLOADS: &[(&str, Start)] = &[
     ("counters", |setup| start(counters::Counters, setup)),
     ("atomic", |setup| start(atomic::Atomic::default(), setup)),
     ("causal", |setup| start(causal::Causal, setup)),
-    ("sessions", |setup| start(sessions::Sessions, setup)),
+    ("sessions", |setup| {
+        start(sessions::Sessions::default(), setup)
+    }),
     ("queue", |setup| start(queue::Queue, setup)),
     ("stream", |setup| start(stream::Stream, setup)),
     ("indexes", |setup| start(indexes::Indexes, setup)),

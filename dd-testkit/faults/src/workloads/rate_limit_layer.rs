@@ -16,7 +16,7 @@ use tower::{Layer, ServiceExt, service_fn};
 use super::Workload;
 use super::web_sessions::power_loss;
 use crate::client::{Client, Interrupted, Step};
-use crate::health::QUORUM_TIME;
+use crate::health::CLAIM_STEP_TIME;
 
 /// Divides a minute, so the first window starts with the run.
 const WINDOW: Duration = Duration::from_secs(10);
@@ -91,7 +91,7 @@ impl Workload for RateLimit {
         let response = request(client, "ann", WithoutMajority::Refuse).await?;
         let world = client.world();
         let during = start..=world.now();
-        let excuse = world.lack_of_voters_within(QUORUM_TIME, client.node, start);
+        let excuse = world.lack_of_voters_within(CLAIM_STEP_TIME, client.node, start);
         let is_counted = response.status() != StatusCode::SERVICE_UNAVAILABLE;
         client.expect_unless(excuse, is_counted, UNAVAILABLE, &during);
         if response.status() == StatusCode::OK {

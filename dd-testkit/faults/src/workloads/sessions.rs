@@ -1,16 +1,39 @@
 //! Sessions expire after a short TTL, and not earlier, unless any node extends them.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::Workload;
 use crate::client::{Client, Step};
+use crate::health::DELIVERY_TIME;
+use crate::world::World;
 
 pub(crate) const SESSION_TTL_SECS: u64 = 10;
 /// Nodes only correct a clock that is off by more than a second.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(2);
 
-pub(super) struct Sessions;
+#[derive(Default)]
+pub(super) struct Sessions {
+    /// The item, node and time of each extension that is not due on the other nodes yet.
+    in_flight: RefCell<Vec<(u64, usize, Duration)>>,
+    /// The items whose extensions may have stayed on a minority, next to a full cache.
+    at_risk: RefCell<BTreeSet<u64>>,
+}
+
+impl Sessions {
+    /// Finds the extensions that a majority need not have received. A full cache is always under
+    /// pressure, so that majority deletes those sessions.
+    fn update_risks(&self, world: &World) {
+        let mut in_flight = self.in_flight.borrow_mut();
+        let due = in_flight.extract_if(.., |(.., at)| *at + DELIVERY_TIME <= world.now());
+        for (item, node, at) in due {
+            if !world.config.cache.is_empty() && world.lack_of_majority(node, at).is_some() {
+                self.at_risk.borrow_mut().insert(item);
+            }
+        }
+    }
+}
 
 impl Workload for Sessions {
     type Session = ();
@@ -18,6 +41,7 @@ impl Workload for Sessions {
     const CHECKS: &[&str] = &["expired early", "lost", "did not expire"];
 
     async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
+        self.update_risks(client.world());
         let Some(added) = client.recent("add").filter(|_| client.rng.chance(70)) else {
             // The marker never expires. It shows that the session has reached a node.
             let item = client.new_item();
@@ -40,6 +64,8 @@ impl Workload for Sessions {
             client.expect_unless(excuse, found[0] == found[1], "expired early", (&added, age));
         }
         if client.rng.chance(20) {
+            let now = client.world().now();
+            self.in_flight.borrow_mut().push((item, client.node, now));
             client
                 .write("extend", item, &format!("EXPIRE session:{item} 864000"))
                 .await?;
@@ -55,7 +81,12 @@ impl Workload for Sessions {
             .map(|key| &key.text()["session:".len()..]);
         let present: BTreeSet<u64> = numbers.flat_map(str::parse).collect();
         let history = client.history.clone();
-        client.expect_none("lost", &history.surely_changed("extend") - &present);
+        for item in history.surely_changed("extend") {
+            let is_at_risk = self.at_risk.borrow().contains(&item);
+            let excuse =
+                is_at_risk.then_some("only a minority extended a session beside a full cache");
+            client.expect_unless(excuse, present.contains(&item), "lost", item);
+        }
 
         let extended = history.maybe_changed("extend");
         for add in history.attempted("add") {

@@ -10,7 +10,7 @@ use dd_testkit::Rng;
 use super::Workload;
 use crate::checks::Excuse;
 use crate::client::{Client, Interrupted, Step};
-use crate::health::QUORUM_TIME;
+use crate::health::CLAIM_STEP_TIME;
 use crate::history::Write;
 use crate::resp::Value;
 
@@ -53,7 +53,7 @@ impl Workload for Throttle {
             outcome => Some(outcome?),
         };
         let world = client.world();
-        let excuse = world.lack_of_voters_within(QUORUM_TIME, client.node, start);
+        let excuse = world.lack_of_voters_within(CLAIM_STEP_TIME, client.node, start);
         client.expect_unless(excuse, reply.is_some(), "found no majority", start);
 
         if reply.is_some_and(|reply| !is_granted(&reply)) {
