@@ -584,9 +584,13 @@ fn reset_if_needed(net: &mut Net, name: &str, number: u64, members: &[Member]) -
 fn reset_replica_resyncs_from_the_node_that_revealed_the_conflict() {
     let (mut net, members) = after_a_removal();
     let near = &ALL[..3];
-    heal(&mut net, &pairs(near, &["x", "y"]));
+    heal(&mut net, &pairs(near, &["x"]));
     let mut resets = 0;
-    for _ in 0..3_000 {
+    for step in 0..3_000 {
+        // Node y still has the old state when x is reset.
+        if step == 1_500 {
+            heal(&mut net, &pairs(near, &["y"]));
+        }
         for name in ["x", "y"] {
             if reset_if_needed(&mut net, name, resets + 1, &members) {
                 resets += 1;
