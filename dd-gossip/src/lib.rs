@@ -65,6 +65,8 @@ pub use replica::{
     Refresh, RegionStatus, Replica, Status, TombstonesAwaited, TooManyBarriers, Transaction,
     UpdateError, check_key,
 };
+#[doc(hidden)]
+pub use replica::{Term, TermView};
 pub use salvage::baseline::Baseline;
 pub use salvage::{Salvage, SalvageKeys};
 pub use sync::sender::{DuePush, MadePush};

@@ -144,7 +144,7 @@ pub(crate) async fn run_node(args: Args) -> Result<(), Failure> {
         never = running.renew_on_sighup(&hangups) => match never {},
     };
     drop(interpreter);
-    running.stop_redis();
+    running.stop_redis().await;
     #[cfg(unix)]
     drop(control);
     if leave_on_stop {
@@ -185,7 +185,7 @@ async fn start(
     if let Some(secret_file) = &secret_file {
         secret_file.report(&store);
     }
-    let servers = ports.serve(&store).await?;
+    let servers = ports.serve(&args, cluster, &store).await?;
     let publisher = store.clone();
     // The task exits when the store stops.
     tokio::spawn(async move { publisher.publish_profile().await });

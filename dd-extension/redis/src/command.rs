@@ -75,6 +75,9 @@ pub(super) struct Command {
     pub(super) resets: bool,
     /// The command reads the clock. Within a script, all its calls return the first one's reply.
     pub(super) reads_clock: bool,
+    /// On the primary port, the reply does not wait for a fence. A failover then delivers the popped
+    /// element twice, where a dropped reply would lose it.
+    pub(super) is_unfenced: bool,
 }
 
 /// The keys of a command whose positions depend on its arguments.

@@ -104,7 +104,9 @@ pub use pubsub::notifications::NoNotifications;
 pub use scripts::{MAX_SCRIPT_TIME, MAX_SCRIPTS, MAX_SCRIPTS_BYTES};
 pub use server::RedisServer;
 #[doc(hidden)]
-pub use server::in_memory::serve_in_memory;
+pub use server::in_memory::{serve_in_memory, serve_ports_in_memory};
+#[doc(hidden)]
+pub use server::primary_port::PrimaryPort;
 pub use state::buffer_limit::MAX_BUFFERED;
 pub use state::session::MAX_QUEUED;
 pub use state::wait_queue::MAX_WAITED;

@@ -31,10 +31,21 @@ impl Cluster {
         store: &Store,
         stop_writing: impl FnOnce(),
     ) -> Result<(), BarrierError> {
+        self.try_leave_after(store, async { stop_writing() }).await
+    }
+
+    /// Like [`try_leave_with`](Self::try_leave_with), for a writer that takes time to stop. This is
+    /// internal and has no stable API.
+    #[doc(hidden)]
+    pub async fn try_leave_after(
+        &self,
+        store: &Store,
+        stop_writing: impl Future<Output = ()>,
+    ) -> Result<(), BarrierError> {
         store.check()?;
         let mut attempt = LeaveAttempt::begin(&store.inner);
         store.handed_over_for_leave().await?;
-        stop_writing();
+        stop_writing.await;
         attempt.drain();
         let departure = &store.inner.departure;
         let mut open = 0;

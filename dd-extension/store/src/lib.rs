@@ -62,6 +62,8 @@ pub use disk::sliced::BackupSlices;
 pub use former_names::{ACCEPTED, CHUNK, Former, MAX_DUE};
 #[doc(hidden)]
 pub use log::joined;
+#[doc(hidden)]
+pub use state::diagnostics::{PrimaryOutage, PrimaryStatus};
 #[cfg(feature = "status-page")]
 #[doc(hidden)]
 pub use status::show;

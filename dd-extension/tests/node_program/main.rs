@@ -35,6 +35,8 @@ mod outages;
 mod own_address;
 mod packages;
 #[cfg(unix)]
+mod primary;
+#[cfg(unix)]
 mod process;
 mod program;
 #[cfg(unix)]

@@ -31,6 +31,8 @@ pub(crate) const REOPENED: &[u8] = b"\0reopened";
 pub(crate) const OUT_OF_MEMORY: &[u8] = b"\0out-of-memory";
 /// The key that holds the nodes' [profiles](crate::replica).
 pub(crate) const PROFILES: &[u8] = b"\0profiles";
+/// The key that holds the [term](crate::Term) of the primary.
+pub(crate) const PRIMARY: &[u8] = b"\0primary";
 /// The key that records the last key merged from each [set-aside file](crate::Salvage).
 pub(crate) const SALVAGED: &[u8] = b"\0salvaged";
 /// A bound that sorts after all internal keys and before all user keys.

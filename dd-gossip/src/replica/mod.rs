@@ -35,6 +35,7 @@ mod profiles;
 mod quorum;
 mod reads;
 mod status;
+mod term;
 mod timers;
 mod transaction;
 mod writes;
@@ -65,6 +66,7 @@ pub use expiry::pressure::{ExpiredValuesKept, MAX_WAITING};
 pub use maintenance::tombstone_gc::{MAX_TOMBSTONES, TombstonesAwaited};
 pub use quorum::{Confirm, MAX_BARRIERS, Refresh, TooManyBarriers};
 pub use status::{PeerStatus, Status};
+pub use term::{Term, TermView};
 pub use transaction::Transaction;
 
 /// A sans-I/O replica of the store.

@@ -20,6 +20,9 @@ pub(crate) fn ceiling(excuse: Excuse) -> f64 {
         "the command is WAIT" => 12.0,
         "the rate limiter may have to lease units" => 5.0,
         // These come from a few seeds only.
+        "the primary may be failing over" => 90.0,
+        "the primary may have been out of reach" => 90.0,
+        "a majority lost its memory" => 10.0,
         "a node with a lease may be out of reach" => 50.0,
         "only a minority extended a session beside a full cache" => 25.0,
         "a GETDEL got no reply" => 40.0,

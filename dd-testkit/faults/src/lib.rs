@@ -20,11 +20,12 @@
 //! | `health` | which nodes are undisturbed, and which are connected |
 //! | `checks`, `ceilings` | how often each check ran or was excused |
 //! | `nemesis` | picks and injects the faults |
-//! | `world`, `process`, `host`, `network`, `syncs` | the simulated cluster |
+//! | `world`, `process`, `host`, `network`, `forwarding`, `syncs` | the simulated cluster |
 
 mod ceilings;
 mod checks;
 mod client;
+mod forwarding;
 mod health;
 mod history;
 mod host;
@@ -51,7 +52,7 @@ use crate::workloads::{WORKLOADS, full_cache};
 use crate::world::Settings;
 
 pub use crate::checks::{Campaign, Check, Tally};
-pub use crate::resp::Value;
+pub use crate::resp::{Connection, Value};
 pub use crate::scenario::{Scenario, Script};
 pub use crate::world::OldProcess;
 

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use dd_gossip::{AddressError, NodeId, SendError, Transport, TransportEvent, TransportStats};
 use dd_testkit::{MemoryNetwork, MemoryTransport, Rng};
 use parking_lot::Mutex;
-use tokio::time::{Instant, Sleep, sleep_until};
+use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
 use crate::checks::Excuse;
 use crate::health::Trouble;
@@ -339,6 +339,15 @@ impl Network {
             datagrams: VecDeque::new(),
             timer: Box::pin(sleep_until(Instant::now())),
         })
+    }
+
+    /// Waits until a TCP segment that is sent now has arrived at `to`.
+    pub(crate) async fn transmit(&self, from: &NodeId, to: &NodeId) {
+        while !self.state.lock().delivers(from, to) {
+            sleep(RETRANSMIT_DELAY).await;
+        }
+        let latency = self.state.lock().link(from, to).latency;
+        sleep(latency).await;
     }
 
     pub(crate) fn datagrams(&self) -> u64 {

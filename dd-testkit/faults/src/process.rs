@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dd_gossip::{SwimTiming, Transport};
-use dd_redis::serve_in_memory;
+use dd_primary::{Dial, Primary};
+use dd_redis::serve_ports_in_memory;
 use dd_store::host::{inherit, run_on};
 use dd_store::types::ReplicaId;
 use dd_store::{Cluster, DistributedData, NodeId, Store, StoreConfig};
@@ -54,6 +55,8 @@ struct Started {
     /// The replica that the store started with. A reset replaces it.
     replica: ReplicaId,
     listener: Sender<DuplexStream>,
+    primary: Arc<Primary>,
+    primary_listener: Sender<DuplexStream>,
 }
 
 impl Process {
@@ -104,23 +107,34 @@ impl Process {
         &self,
         node: NodeId,
         transport: Box<dyn Transport>,
+        dial: Dial,
         seeds: Vec<String>,
         directory: &Path,
-        config: StoreConfig,
-        timing: SwimTiming,
+        (config, timing): (StoreConfig, SwimTiming),
     ) -> Result<(), Box<dyn Error>> {
+        let primary_config = dd_primary::Config {
+            nodes: seeds.len(),
+            port: 6380,
+            probe: timing.probe,
+        };
         let boot = async {
             let id = "faults".parse()?;
             let cluster =
                 Cluster::join_simulated(id, node, transport, seeds, directory, timing).await?;
             let store = self.data.start(&cluster, config).await?;
             let (listener, incoming) = channel(LISTEN_BACKLOG);
-            tokio::spawn(inherit(serve_in_memory(store.clone(), incoming)));
+            let (primary_listener, for_primary) = channel(LISTEN_BACKLOG);
+            let primary = Arc::new(Primary::new(store.clone(), primary_config, dial));
+            let primary_port = Some((Arc::clone(&primary), for_primary));
+            let server = serve_ports_in_memory(store.clone(), incoming, primary_port);
+            tokio::spawn(inherit(server));
             self.started.get_or_init(|| Started {
                 cluster,
                 replica: store.replica_id(),
                 store,
                 listener,
+                primary,
+                primary_listener,
             });
             Ok(())
         };
@@ -143,9 +157,32 @@ impl Process {
 
     /// Opens a Redis connection. Returns `None` if the process is not listening.
     pub(crate) fn connect(&self) -> Option<DuplexStream> {
-        let (client, server) = duplex(SOCKET_BUFFER);
-        self.started.get()?.listener.try_send(server).ok()?;
-        Some(client)
+        connect(&self.started.get()?.listener)
+    }
+
+    /// Like [`connect`](Self::connect), for the primary port.
+    pub(crate) fn connect_to_primary_port(&self) -> Option<DuplexStream> {
+        connect(&self.started.get()?.primary_listener)
+    }
+
+    /// Starts taking part in elections, if the store has started.
+    pub(crate) fn open_primary_port(&self) {
+        if let Some(started) = self.started.get() {
+            let (primary, cluster) = (Arc::clone(&started.primary), started.cluster.clone());
+            let election = async move { primary.run(&cluster).await };
+            tokio::spawn(run_on(Some(self.host.clone()), election));
+        }
+    }
+
+    /// Returns the node to which the primary port leads, and its term.
+    pub(crate) fn primary(&self) -> Option<(NodeId, u64)> {
+        self.started.get()?.primary.status().primary
+    }
+
+    async fn close_primary_port(&self) {
+        if let Some(started) = self.started.get() {
+            started.primary.stop().await;
+        }
     }
 
     /// Leaves while clients keep writing. The manual promises nothing for writes that the peers
@@ -153,6 +190,7 @@ impl Process {
     pub(crate) async fn force_leave(&self) {
         self.trouble.set(Trouble::ongoing(STOPPING));
         if let Some(started) = self.started.get() {
+            self.run(self.close_primary_port()).await;
             self.run(started.cluster.leave()).await;
         }
     }
@@ -166,7 +204,8 @@ impl Process {
         self.trouble.set(Trouble::ongoing(STOPPING));
         self.is_draining.set(true);
         sleep(DRAIN_TIME).await;
-        self.run(cluster.try_leave(store)).await.is_ok()
+        let leave = cluster.try_leave_after(store, self.close_primary_port());
+        self.run(leave).await.is_ok()
     }
 
     /// Shuts down gracefully. Returns `true` if the peers and the disk received everything.
@@ -177,8 +216,15 @@ impl Process {
             if let Some(action) = self.before_stop.take().filter(|_| is_serving) {
                 action();
             }
+            self.close_primary_port().await;
             self.data.stop().await
         };
         self.run(stop).await.is_ok()
     }
+}
+
+fn connect(listener: &Sender<DuplexStream>) -> Option<DuplexStream> {
+    let (client, server) = duplex(SOCKET_BUFFER);
+    listener.try_send(server).ok()?;
+    Some(client)
 }

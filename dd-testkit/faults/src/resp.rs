@@ -64,7 +64,8 @@ fn argument(word: &str) -> Cow<'_, [u8]> {
     (0..digits.len()).step_by(2).map(byte).collect()
 }
 
-pub(crate) struct Connection(BufReader<DuplexStream>);
+/// A client's connection.
+pub struct Connection(BufReader<DuplexStream>);
 
 impl Connection {
     pub(crate) fn new(stream: DuplexStream) -> Self {
@@ -73,13 +74,7 @@ impl Connection {
 
     /// Sends each line of `commands` as one command, in one pipeline, and reads the replies.
     pub(crate) async fn pipeline(&mut self, commands: &str) -> io::Result<Vec<Value>> {
-        let mut bytes = Vec::new();
-        for line in commands.lines() {
-            let words: Vec<_> = line.split(' ').map(argument).collect();
-            let words: Vec<&[u8]> = words.iter().map(AsRef::as_ref).collect();
-            bytes.extend(request(&words));
-        }
-        self.0.write_all(&bytes).await?;
+        self.send(commands).await?;
         let mut replies = Vec::new();
         for _ in commands.lines() {
             replies.push(self.read().await?);
@@ -87,12 +82,29 @@ impl Connection {
         Ok(replies)
     }
 
+    /// Sends each line of `commands` as one command, without waiting for the replies.
+    pub async fn send(&mut self, commands: &str) -> io::Result<()> {
+        let mut bytes = Vec::new();
+        for line in commands.lines() {
+            let words: Vec<_> = line.split(' ').map(argument).collect();
+            let words: Vec<&[u8]> = words.iter().map(AsRef::as_ref).collect();
+            bytes.extend(request(&words));
+        }
+        self.send_bytes(&bytes).await
+    }
+
+    /// Sends `bytes` as they are.
+    pub async fn send_bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.0.write_all(bytes).await
+    }
+
     /// Waits until a reply or the end of the stream has arrived. Cancel-safe.
     pub(crate) async fn readable(&mut self) -> io::Result<()> {
         self.0.fill_buf().await.map(drop)
     }
 
-    pub(crate) async fn read(&mut self) -> io::Result<Value> {
+    /// Reads one reply or message. Fails if the connection is closed.
+    pub async fn read(&mut self) -> io::Result<Value> {
         let mut line = String::new();
         self.0.read_line(&mut line).await?;
         let (kind, rest) = line

@@ -10,7 +10,7 @@ use dd_testkit::Rng;
 use crate::client::{Client, Interrupted};
 use crate::history::History;
 use crate::nemesis::ProcessFault;
-use crate::resp::Value;
+use crate::resp::{Connection, Value};
 use crate::run::{Run, in_virtual_time};
 use crate::world::{OldProcess, Settings};
 
@@ -98,6 +98,23 @@ impl Script {
             Err(Interrupted::Refused(error)) => Value::Error(error),
             Err(Interrupted::Disconnected) => panic!("n{node} did not answer"),
         }
+    }
+
+    /// Makes all nodes elect a primary from now on.
+    pub fn open_primary_ports(&self) {
+        self.0.world.open_primary_ports();
+    }
+
+    /// Returns the node to which the primary port of `node` leads, and its term.
+    pub fn primary_of(&self, node: usize) -> Option<(usize, u64)> {
+        self.0.world.primary_of(node)
+    }
+
+    /// Connects to the primary port of `node`.
+    pub fn connect_to_primary_port(&self, node: usize) -> Connection {
+        let process = self.0.world.process(node).expect("the node is running");
+        let stream = process.connect_to_primary_port();
+        Connection::new(stream.expect("the node is listening"))
     }
 
     /// Calls the Rust API of `node`, from inside its process.
@@ -234,6 +251,14 @@ impl Script {
         world
             .network
             .throttle(world.name(from), world.name(to), bytes_per_sec);
+    }
+
+    /// Delays all packets between `a` and `b` by `latency`.
+    pub fn delay(&self, a: usize, b: usize, latency: Duration) {
+        self.log(a, &format!("is {latency:?} away from n{b}"));
+        let world = &self.0.world;
+        world.network.delay(world.name(a), world.name(b), latency);
+        world.network.delay(world.name(b), world.name(a), latency);
     }
 
     /// Ends all network faults.

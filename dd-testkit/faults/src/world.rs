@@ -21,6 +21,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::Report;
 use crate::checks::{Check, Excuse};
+use crate::forwarding::dialer;
 use crate::health::Trouble;
 use crate::history::Loss;
 use crate::host::SimHost;
@@ -165,6 +166,8 @@ pub(crate) struct Machine {
     pub(crate) spread_until: Cell<Duration>,
     /// Periods in which the node may have used a wrong clock that it could not correct yet.
     pub(crate) wrong_clocks: RefCell<Vec<Range<Duration>>>,
+    /// When the node last reset a forwarded connection that the primary had not closed.
+    pub(crate) reset_connection_at: Cell<Option<Duration>>,
     process: RefCell<Option<Rc<Process>>>,
 }
 
@@ -196,6 +199,8 @@ pub(crate) struct World {
     /// Whether a process has ended while it may have been sending a long sync.
     pub(crate) has_lost_backlog: Cell<bool>,
     pub(crate) lull: Cell<Lull>,
+    /// Whether the nodes elect a primary.
+    has_primary_ports: Cell<bool>,
     epoch: Instant,
     /// Seeds the random numbers of each new process.
     rng: RefCell<Rng>,
@@ -228,6 +233,7 @@ impl World {
             replicated_until: Cell::default(),
             spread_until: Cell::default(),
             wrong_clocks: RefCell::default(),
+            reset_connection_at: Cell::new(None),
             process: RefCell::default(),
         };
         let machines: Vec<_> = (0..size + SPARE_NODES).map(machine).collect();
@@ -246,6 +252,7 @@ impl World {
             has_lost_backlog: Cell::new(false),
             converged: RefCell::default(),
             lull: Cell::default(),
+            has_primary_ports: Cell::new(false),
             epoch: Instant::now(),
             rng: RefCell::new(Rng::new(rng.next_u64())),
             trace: RefCell::default(),
@@ -315,13 +322,16 @@ impl World {
             let boot = process.boot(
                 name.clone(),
                 transport,
+                dialer(&world, node),
                 seeds,
                 directory,
-                world.config,
-                world.membership,
+                (world.config, world.membership),
             );
             if let Err(error) = boot.await {
                 world.violation("a node failed to start", format!("n{node}: {error}"));
+            }
+            if world.has_primary_ports.get() {
+                process.open_primary_port();
             }
             if let Some(store) = process.store()
                 && process.run(store.ready()).await.is_ok()
@@ -330,6 +340,21 @@ impl World {
                 world.check_ready(node, &process);
             }
         });
+    }
+
+    /// Makes all current and future processes elect a primary.
+    pub(crate) fn open_primary_ports(&self) {
+        if !self.has_primary_ports.replace(true) {
+            let processes = (0..self.machines.len()).filter_map(|node| self.process(node));
+            processes.for_each(|process| process.open_primary_port());
+        }
+    }
+
+    /// Returns the node to which the primary port of `node` leads, and its term.
+    pub(crate) fn primary_of(&self, node: usize) -> Option<(usize, u64)> {
+        let (name, term) = self.process(node)?.primary()?;
+        let primary = self.machines.iter().position(|it| it.name == name)?;
+        Some((primary, term))
     }
 
     /// Ends the process of `node` at once, and loses whatever its disk has not synced.

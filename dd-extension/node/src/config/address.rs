@@ -24,6 +24,13 @@ impl TcpAddress {
         parse_listen_address(text).map(Self::One)
     }
 
+    pub(crate) fn is_loopback(self) -> bool {
+        match self {
+            Self::One(address) => address.ip().to_canonical().is_loopback(),
+            Self::Localhost(_) => true,
+        }
+    }
+
     pub(crate) fn listen(self) -> io::Result<Listeners> {
         match self {
             Self::One(address) => listen(address).map(Listeners::from),

@@ -1,5 +1,6 @@
 //! Command-line options of the Redis-compatible server.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use dd_redis::{RedisConfig, TlsError};
@@ -15,6 +16,11 @@ pub(crate) struct RedisArgs {
     /// password, anyone who can connect can read and write all data
     #[arg(long, value_name = "ADDRESS", value_parser = TcpAddress::parse)]
     pub(crate) redis: Option<TcpAddress>,
+    /// Experimental: a second TCP address for Redis clients, for queues and locks. Every node
+    /// forwards it to one elected node, which replies once a majority has confirmed. Set it on all
+    /// members. It needs --nodes, and uses the passwords and the certificate of --redis
+    #[arg(long, value_name = "ADDRESS", value_parser = TcpAddress::parse, requires = "redis", conflicts_with = "reader")]
+    pub(crate) redis_primary: Option<TcpAddress>,
     /// File containing the password that Redis clients must provide. If a second line has another
     /// password, both are valid. Reloaded on SIGHUP and `dd-node renew`
     #[arg(long, value_name = "FILE", requires = "redis")]
@@ -56,6 +62,29 @@ impl RedisArgs {
             config = config.local_locks();
         }
         Ok((config, findings))
+    }
+
+    /// Fails if there is a primary port but no cluster size `nodes`, or if the other nodes can reach
+    /// the cluster address `listen` but not that port.
+    pub(crate) fn check_primary(
+        &self,
+        nodes: Option<usize>,
+        listen: SocketAddr,
+    ) -> Result<(), Failure> {
+        match self.redis_primary {
+            Some(_) if nodes.is_none() => Err("--redis-primary needs to know how many nodes a \
+                majority is: pass --nodes, instead of --bootstrap or --peer"
+                .into()),
+            Some(address) if address.is_loopback() && !TcpAddress::One(listen).is_loopback() => {
+                Err(format!(
+                    "--redis-primary {address} is a loopback address, but --listen {listen} is \
+                     not: other nodes forward their clients to this port, so use the IP address \
+                     of --listen"
+                )
+                .into())
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Describes `error`, starting with the file that is at fault.

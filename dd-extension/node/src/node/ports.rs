@@ -6,11 +6,12 @@
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::task::Poll;
+use std::time::Duration;
 
-use dd_redis::{RedisConfig, RedisServer};
+use dd_redis::{PrimaryPort, RedisConfig, RedisServer};
 use dd_status_page::StatusPage;
-use dd_store::Store;
 use dd_store::by_bytes::Listeners;
+use dd_store::{Cluster, Store};
 
 use crate::config::address::TcpAddress;
 use crate::config::options::Args;
@@ -24,6 +25,7 @@ pub(crate) struct Ports {
     metrics: Option<Listeners>,
     changes: Option<(Listeners, Vec<String>)>,
     redis: Option<(Listeners, RedisConfig)>,
+    primary: Option<Listeners>,
     /// Warnings about lines in the token file and the password file that may not be meant as
     /// secrets.
     findings: [Option<Findings>; 2],
@@ -41,6 +43,7 @@ impl Ports {
         let tokens = args.changes_token.as_deref().map(secrets::tokens);
         let (tokens, token_findings) = tokens.transpose()?.unzip();
         let (redis, password_findings) = args.redis.config()?;
+        args.redis.check_primary(args.nodes, args.listen)?;
         let open = |what: &str, address: Option<TcpAddress>| {
             let opened = address.map(|address| {
                 address
@@ -54,6 +57,7 @@ impl Ports {
             metrics: open("the metrics endpoint", args.metrics)?,
             changes: open("the change feed", args.changes)?.zip(tokens),
             redis: open("the Redis server", args.redis.redis)?.zip(Some(redis)),
+            primary: open("the primary port", args.redis.redis_primary)?,
             findings: [token_findings, password_findings],
         })
     }
@@ -63,7 +67,8 @@ impl Ports {
     pub(crate) async fn reject_connections(&self) -> Infallible {
         let changes = self.changes.as_ref().map(|(listener, _)| listener);
         let redis = self.redis.as_ref().map(|(listener, _)| listener);
-        let all = [self.status.as_ref(), self.metrics.as_ref(), changes, redis];
+        let (status, metrics) = (self.status.as_ref(), self.metrics.as_ref());
+        let all = [status, metrics, changes, redis, self.primary.as_ref()];
         poll_fn(|cx| {
             for listener in all.into_iter().flatten() {
                 // After an error, such as too many open files, retry on the next wakeup.
@@ -75,7 +80,12 @@ impl Ports {
     }
 
     /// Starts the servers for `store` and prints their addresses.
-    pub(crate) async fn serve(self, store: &Store) -> Result<Servers, Failure> {
+    pub(crate) async fn serve(
+        self,
+        args: &Args,
+        cluster: &Cluster,
+        store: &Store,
+    ) -> Result<Servers, Failure> {
         for findings in self.findings.iter().flatten() {
             findings.report(store);
         }
@@ -99,11 +109,23 @@ impl Ports {
         if let Some(page) = &changes {
             print_line(format!("changes http://{}/changes", page.local_addr())).await;
         }
-        let redis = self.redis;
-        let redis = redis.map(|(at, config)| RedisServer::serve_on_all(store.clone(), at, config));
+        let primary_address = self.primary.as_ref().map(Listeners::local_addr);
+        let primary = self.primary.zip(args.nodes);
+        let primary = primary.map(|(listener, nodes)| PrimaryPort {
+            listener,
+            cluster: cluster.clone(),
+            nodes,
+            probe: Duration::from_millis(args.probe),
+        });
+        let redis = self.redis.map(|(listener, config)| {
+            RedisServer::serve_with_primary(store.clone(), listener, primary, config)
+        });
         let redis = redis.transpose()?;
         if let Some(server) = &redis {
             print_line(format!("redis {}", server.local_addr())).await;
+        }
+        if let Some(address) = primary_address.transpose()? {
+            print_line(format!("redis-primary {address}")).await;
         }
         Ok(Servers {
             changes,

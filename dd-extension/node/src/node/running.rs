@@ -78,9 +78,12 @@ impl Running {
     }
 
     /// Stops the Redis server. Its clients then move to other nodes, so that this node gets no new
-    /// writes while it hands over its data.
-    pub(crate) fn stop_redis(&self) {
-        self.servers.lock().redis.take();
+    /// writes while it hands over its data. If this node is the primary, it resigns first.
+    pub(crate) async fn stop_redis(&self) {
+        let redis = self.servers.lock().redis.take();
+        if let Some(redis) = redis {
+            redis.stop().await;
+        }
     }
 
     /// Leaves the cluster permanently. The caller should then call
@@ -90,7 +93,7 @@ impl Running {
     /// fails if the data directory has `aside-…` files with writes that have not been merged back.
     pub(crate) async fn leave(&self, force: bool) -> Result<(), Failure> {
         if force {
-            self.stop_redis();
+            self.stop_redis().await;
             self.cluster.leave().await;
             return Ok(());
         }
@@ -99,11 +102,14 @@ impl Running {
             return Err(SET_ASIDE.into());
         }
         let mut is_serving = true;
-        let stop_writing = || {
+        let stop_writing = async {
             is_serving = false;
-            self.stop_redis();
+            self.stop_redis().await;
         };
-        let left = self.cluster.try_leave_with(&self.store, stop_writing).await;
+        let left = self
+            .cluster
+            .try_leave_after(&self.store, stop_writing)
+            .await;
         left.map_err(|error| match (explain_refusal(error), is_serving) {
             (why, true) => why.into(),
             (why, false) => {

@@ -39,6 +39,10 @@ pub(crate) fn report(json: &Value) -> Result<String, Failure> {
     if !readers.is_empty() {
         writeln!(out, "replicas {}", readers.join(", "))?;
     }
+    let primary = &json["primary"];
+    if let (Some(node), Some(term)) = (primary["node"].as_str(), primary["term"].as_u64()) {
+        writeln!(out, "primary  {node}, term {term}")?;
+    }
     writeln!(out, "keys     {}", json["keys"])?;
     let megabytes = |name: &str| json[name].as_u64().map(|bytes| bytes / 1_000_000);
     let (in_use, limit) = ("memory_in_use_bytes", "memory_limit_bytes");

@@ -222,10 +222,21 @@ fn replication(s: &Session) -> Result<Section, ErrorReply> {
     };
     let others = s.shared.store.by_bytes().followers();
     let (syncing, syncs_started) = s.shared.store.by_bytes().syncing();
-    Ok(replication
+    let mut section = replication
         .with("connected_slaves", others)
         .with("syncing", u8::from(syncing))
-        .with("syncs_started", syncs_started))
+        .with("syncs_started", syncs_started);
+    let status = s.shared.primary.as_ref().map(|primary| primary.status());
+    let status = status.unwrap_or_default();
+    if let Some((node, term)) = status.primary {
+        section = section
+            .with("primary_node", node)
+            .with("primary_term", term);
+    }
+    if let Some(time) = status.fence_time {
+        section = section.with("primary_fence_usec", time.as_micros());
+    }
+    Ok(section)
 }
 
 fn keyspace(s: &Session) -> Result<Section, ErrorReply> {

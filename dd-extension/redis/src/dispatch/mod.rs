@@ -13,6 +13,7 @@ mod table;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crdt_core::holds;
 use dd_redis_protocol::{ErrorReply, Reply};
 use tokio::time::Instant;
 
@@ -71,6 +72,14 @@ impl Session {
     /// Returns `true` if the command or the resulting [`Next`] action takes the replica lock.
     pub(crate) fn takes_lock(&self, argv: &[&[u8]]) -> bool {
         self.writes(argv) || COMMANDS.resolve(argv).is_ok_and(|command| command.locks)
+    }
+
+    /// Returns `true` if this is a client of the primary port, and the reply to `argv` must be sent
+    /// without a fence.
+    pub(crate) fn skips_fence(&self, argv: &[&[u8]]) -> bool {
+        self.gate.is_some()
+            && COMMANDS.find(argv[0]).is_some_and(|it| it.is_unfenced)
+            && holds!("blocking-pops-skip-the-fence")
     }
 
     /// Rejects a command without running it, and returns the error to reply with. As in Redis, this

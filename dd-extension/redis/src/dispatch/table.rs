@@ -40,6 +40,7 @@ const DEFAULTS: Command = Command {
     selects: false,
     resets: false,
     reads_clock: false,
+    is_unfenced: false,
 };
 
 /// Creates the [`Run`] of a table entry. A handler with access to keys returns either kind of result,
@@ -203,8 +204,8 @@ commands! {
     "lmove" 5 (1, 2, 1) Blocking pops::lmove, grows;
     "rpoplpush" 3 (1, 2, 1) Blocking pops::lmove, grows;
     "lmpop" -4 (0, 0, 0) Blocking pops::lmpop, more_keys = Counted(1);
-    "blpop" -3 (1, -2, 1) Blocking pops::blpop;
-    "brpop" -3 (1, -2, 1) Blocking pops::brpop;
+    "blpop" -3 (1, -2, 1) Blocking pops::blpop, is_unfenced;
+    "brpop" -3 (1, -2, 1) Blocking pops::brpop, is_unfenced;
     "blmove" 6 (1, 2, 1) Blocking pops::blmove, grows;
     "brpoplpush" 4 (1, 2, 1) Blocking pops::blmove, grows;
     "blmpop" -5 (0, 0, 0) Blocking pops::blmpop, more_keys = Counted(2);

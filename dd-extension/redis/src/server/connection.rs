@@ -25,6 +25,7 @@ use crate::memory::Meter;
 use crate::pubsub::channels::{Message, Subscriber, shard_name};
 use crate::server::backpressure::{must_wait, wait_for_room};
 use crate::server::counted::Counted;
+use crate::server::gate::{needs_fence, wait_for_admission};
 use crate::server::running::{rerun, run};
 use crate::state::session::{Queue, Session};
 use crate::state::shared::Shared;
@@ -82,6 +83,12 @@ async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
                 (has_waited, slice_start, last) = (true, Instant::now(), Instant::now());
                 continue;
             }
+            if needs_fence(&session, &mut requests, &reply) {
+                write(&mut stream, &mut reply, &mut session).await?;
+                wait_for_admission(&mut stream, &mut session, &mut requests).await?;
+                (slice_start, last) = (Instant::now(), Instant::now());
+                continue;
+            }
             if !shared.clients.is_paused() {
                 let done =
                     session.run_pipeline(&mut requests, &mut reply, slice_start + TIME_SLICE);
@@ -110,8 +117,12 @@ async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
                     .clients
                     .wait_until_resumed(|| session.writes(&argv))
                     .await;
+                if !session.is_admitted() {
+                    continue;
+                }
                 (start, last) = (0, Instant::now());
             }
+            let skips_fence = session.skips_fence(&argv);
             let mut next = run(&mut session, &argv, &mut reply).await;
             if matches!(next, Next::Rerun(_)) {
                 (session, reply, next) = rerun(session, reply, &argv, next).await?;
@@ -155,7 +166,9 @@ async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
             {
                 return Err(large_reply_error());
             }
-            if reply.bytes().len() >= FLUSH_SIZE {
+            if skips_fence {
+                send(&mut stream, &mut reply, &mut session).await?;
+            } else if reply.bytes().len() >= FLUSH_SIZE {
                 write(&mut stream, &mut reply, &mut session).await?;
             }
             if last - slice_start >= TIME_SLICE {
@@ -168,7 +181,9 @@ async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
                 (has_waited, slice_start, last) = (false, Instant::now(), Instant::now());
             }
         }
-        write(&mut stream, &mut reply, &mut session).await?;
+        if holds!("held-replies-stop-the-connection") || !requests.is_incomplete() {
+            write(&mut stream, &mut reply, &mut session).await?;
+        }
         if let Err(error) = input.set(&shared.memory, requests.pending_bytes()) {
             reply.error(&error.into());
             return write(&mut stream, &mut reply, &mut session).await;
@@ -297,12 +312,16 @@ async fn finish(
         }
         Next::Block(mut handle) => loop {
             tokio::select! {
+                biased;
                 taken = handle.wait(stream, requests) => {
                     match taken? {
                         Some(taken) => reply.append_all(taken),
                         None => reply.null_array(),
                     }
                     break;
+                }
+                () = session.client.killed() => {
+                    return Err(io::Error::other("the blocked client was disconnected"));
                 }
                 // A blocked RESP3 client still receives pub/sub messages on the same connection.
                 message = next_message(&mut session.subscriber) => {
@@ -315,9 +334,26 @@ async fn finish(
     Ok(())
 }
 
-/// Sends all buffered replies. Publishes the session's state first, so that `CLIENT LIST` and `INFO`
-/// on any connection reflect every command that has been answered.
+/// Sends all buffered replies and messages. On the primary port, waits for a fence first.
 async fn write(
+    stream: &mut (impl AsyncWrite + Unpin),
+    reply: &mut Reply,
+    session: &mut Session,
+) -> io::Result<()> {
+    if let Some(gate) = &mut session.gate
+        && !reply.bytes().is_empty()
+        && holds!("replies-wait-for-a-fence")
+    {
+        let held = &session.client.buffers.replies;
+        held.store(reply.bytes().len(), Ordering::Relaxed);
+        gate.fence().await?;
+    }
+    send(stream, reply, session).await
+}
+
+/// Like [`write()`], without a fence. Publishes the session's state first, so that `CLIENT LIST`
+/// and `INFO` on any connection reflect every command that has been answered.
+async fn send(
     stream: &mut (impl AsyncWrite + Unpin),
     reply: &mut Reply,
     session: &mut Session,

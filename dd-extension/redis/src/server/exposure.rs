@@ -9,16 +9,23 @@ use dd_store::by_bytes::Contribution;
 use crate::state::shared::Shared;
 
 /// Reports the `redis_unprotected` problem in the store's status. Dropping it clears the problem.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Exposure {
+    local: SocketAddr,
     /// The port that is open without a password, or 0 if there is none.
     port: Arc<AtomicU64>,
 }
 
 impl Exposure {
-    /// Raises or clears the `redis_unprotected` problem for a server that listens on `local`. Call
-    /// this whenever the passwords change.
-    pub(super) fn update(&self, shared: &Shared, local: SocketAddr) {
+    /// Creates the report for a server that listens on `local`.
+    pub(super) fn new(local: SocketAddr) -> Self {
+        let port = Arc::default();
+        Self { local, port }
+    }
+
+    /// Raises or clears the `redis_unprotected` problem. Call this whenever the passwords change.
+    pub(super) fn update(&self, shared: &Shared) {
+        let local = self.local;
         if local.ip().to_canonical().is_loopback() || !shared.passwords.is_empty() {
             self.port.store(0, Ordering::Relaxed);
             return;

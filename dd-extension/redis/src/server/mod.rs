@@ -5,11 +5,15 @@ mod client_limit;
 mod connection;
 mod counted;
 mod exposure;
+mod gate;
 pub(crate) mod in_memory;
+pub(crate) mod primary_port;
 mod running;
 
+use std::future::pending;
 use std::io;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -26,6 +30,8 @@ use crate::config::certificate::{TlsConfig, TlsError};
 use crate::server::client_limit::{MAX_CLIENTS_ERROR, MAX_REFUSED, refuse};
 use crate::server::connection::serve;
 use crate::server::exposure::Exposure;
+use crate::server::gate::within_term;
+use crate::server::primary_port::PrimaryPort;
 use crate::state::log_throttle::LogThrottle;
 use crate::state::session::Session;
 use crate::state::shared::Shared;
@@ -88,11 +94,26 @@ impl RedisServer {
         listener: Listeners,
         config: RedisConfig,
     ) -> io::Result<Self> {
+        Self::serve_with_primary(store, listener, None, config)
+    }
+
+    /// Like [`serve_on_all`](Self::serve_on_all), and also serves `primary_port` if there is one.
+    #[doc(hidden)]
+    pub fn serve_with_primary(
+        store: Store,
+        listener: Listeners,
+        primary_port: Option<PrimaryPort>,
+        config: RedisConfig,
+    ) -> io::Result<Self> {
         let local = listener.local_addr()?;
-        if !local.ip().is_loopback() && config.passwords.is_empty() {
+        let most_exposed = match &primary_port {
+            Some(port) if local.ip().to_canonical().is_loopback() => port.listener.local_addr()?,
+            _ => local,
+        };
+        if !most_exposed.ip().is_loopback() && config.passwords.is_empty() {
             log!(
                 warn,
-                address = %local,
+                address = %most_exposed,
                 "anyone who can reach this address can read and write all data: set a password"
             );
         }
@@ -102,10 +123,12 @@ impl RedisServer {
                 .by_bytes()
                 .contribute(Contribution::RedisCertificateEnds, &tls.expires_at);
         }
-        let shared = Arc::new(Shared::new(store, &config));
-        let exposure = Exposure::default();
-        exposure.update(&shared, local);
-        let (weak, accept) = (Arc::downgrade(&shared), accept(listener, shared, config));
+        let primary = primary_port.as_ref().map(|port| port.router(&store));
+        let shared = Arc::new(Shared::new(store, &config, primary.transpose()?));
+        let exposure = Exposure::new(most_exposed);
+        exposure.update(&shared);
+        let weak = Arc::downgrade(&shared);
+        let accept = accept(listener, primary_port, shared, config);
         Ok(Self {
             local,
             task: tokio::spawn(accept).abort_handle(),
@@ -118,6 +141,16 @@ impl RedisServer {
     /// Returns the address that the server is listening on, including the actual port.
     pub fn local_addr(&self) -> SocketAddr {
         self.local
+    }
+
+    /// Shuts the server down. Unlike dropping it, this lets the clients of the primary port receive
+    /// their last replies, and hands the primary's role to another node.
+    #[doc(hidden)]
+    pub async fn stop(self) {
+        let primary = self.shared.upgrade().and_then(|it| it.primary.clone());
+        if let Some(primary) = primary {
+            primary.stop().await;
+        }
     }
 
     /// Reloads the certificate from its [files](RedisConfig::tls_files), for use by new
@@ -145,7 +178,7 @@ impl RedisServer {
         let had_no_password = shared.passwords.is_empty();
         let passwords = passwords.into_iter().map(Into::into).collect();
         shared.passwords.replace(passwords);
-        self.exposure.update(&shared, self.local);
+        self.exposure.update(&shared);
         if shared.passwords.is_empty() {
             return;
         }
@@ -174,12 +207,27 @@ impl Drop for ClientCountGuard {
     }
 }
 
-async fn accept(listener: Listeners, shared: Arc<Shared>, config: RedisConfig) {
+async fn accept(
+    listener: Listeners,
+    primary_port: Option<PrimaryPort>,
+    shared: Arc<Shared>,
+    config: RedisConfig,
+) {
     let stopped = shared.store.by_bytes().stopped();
     let serving = Arc::clone(&shared).serve_changed();
     tokio::pin!(stopped, serving);
     // Dropping the set aborts its tasks, so all connections close together with the listener.
     let mut connections = JoinSet::new();
+    if let Some((primary, port)) = shared.primary.clone().zip(primary_port.as_ref()) {
+        let cluster = port.cluster.clone();
+        connections.spawn(async move { primary.run(&cluster).await });
+    }
+    let accept_for_primary = || async {
+        match &primary_port {
+            Some(port) => port.listener.accept().await,
+            None => pending().await,
+        }
+    };
     let refused = Arc::new(Semaphore::new(MAX_REFUSED));
     let (accept_warnings, reload_warnings) = (LogThrottle::default(), LogThrottle::default());
     let (mut sweep, mut reload) = (
@@ -188,8 +236,9 @@ async fn accept(listener: Listeners, shared: Arc<Shared>, config: RedisConfig) {
     );
     let mut last_id = 0;
     loop {
-        let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
+        let (accepted, is_for_primary) = tokio::select! {
+            accepted = listener.accept() => (accepted, false),
+            accepted = accept_for_primary() => (accepted, true),
             _ = connections.join_next(), if !connections.is_empty() => continue,
             _ = sweep.tick() => {
                 shared.sweep();
@@ -248,9 +297,19 @@ async fn accept(listener: Listeners, shared: Arc<Shared>, config: RedisConfig) {
             continue;
         }
         last_id += 1;
-        let session = shared.clients.connect(last_id, Some(&stream));
-        let session = Session::new(Arc::clone(&shared), session);
-        connections.spawn(connect(stream, address, tls, session, client));
+        let accepted = Accepted {
+            id: last_id,
+            stream,
+            address,
+            tls,
+            is_for_primary,
+        };
+        connections.spawn(async move {
+            if let Err(error) = accepted.serve(&client.0).await {
+                log!(debug, %address, %error, "client connection closed with an error");
+            }
+            drop(client);
+        });
     }
 }
 
@@ -280,32 +339,61 @@ fn keepalive() -> TcpKeepalive {
     keepalive.with_retries(3)
 }
 
-async fn connect(
-    stream: TcpStream,
-    address: SocketAddr,
-    tls: Option<TlsAcceptor>,
-    session: Session,
-    client: ClientCountGuard,
-) {
-    let socket = SockRef::from(&stream);
+fn set_tcp_options(stream: &TcpStream) {
+    let socket = SockRef::from(stream);
     if let Err(error) = stream
         .set_nodelay(true)
         .and(socket.set_tcp_keepalive(&keepalive()))
     {
         log!(debug, %error, "failed to set TCP options on a client connection; using the system defaults");
     }
-    let result = match tls {
-        None => serve(stream, session, address).await,
-        Some(tls) => match timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await {
-            Ok(Ok(stream)) => serve(stream, session, address).await,
-            Ok(Err(error)) => Err(error),
-            Err(_) => Err(io::ErrorKind::TimedOut.into()),
-        },
-    };
-    if let Err(error) = result {
-        log!(debug, %address, %error, "client connection closed with an error");
+}
+
+/// A connection that has been accepted on one of the ports.
+struct Accepted {
+    id: u64,
+    stream: TcpStream,
+    address: SocketAddr,
+    tls: Option<TlsAcceptor>,
+    is_for_primary: bool,
+}
+
+impl Accepted {
+    /// Serves the client, or forwards it to the primary, until the connection ends.
+    async fn serve(mut self, shared: &Arc<Shared>) -> io::Result<()> {
+        set_tcp_options(&self.stream);
+        let mut gate = None;
+        if let Some(primary) = shared.primary.as_ref().filter(|_| self.is_for_primary) {
+            let first = self.peek(shared).await?;
+            gate = primary.accept(&mut self.stream, first).await?;
+            if gate.is_none() {
+                return Ok(());
+            }
+        }
+        let client = shared.clients.connect(self.id, Some(&self.stream));
+        let session = Session::new(Arc::clone(shared), Arc::clone(&client), gate.clone());
+        let connection = async {
+            let Some(tls) = self.tls else {
+                return serve(self.stream, session, self.address).await;
+            };
+            let stream = timeout(HANDSHAKE_TIMEOUT, tls.accept(self.stream)).await??;
+            serve(stream, session, self.address).await
+        };
+        within_term(gate, &client, pin!(connection)).await
     }
-    drop(client);
+
+    /// Waits for the client's first byte, for as long as the ordinary port would.
+    async fn peek(&self, shared: &Shared) -> io::Result<u8> {
+        let limit = match self.tls {
+            Some(_) => HANDSHAKE_TIMEOUT,
+            None => shared.idle.unwrap_or(Duration::MAX),
+        };
+        let mut first = [0];
+        match timeout(limit, self.stream.peek(&mut first)).await?? {
+            0 => Err(io::ErrorKind::UnexpectedEof.into()),
+            _ => Ok(first[0]),
+        }
+    }
 }
 
 #[cfg(test)]

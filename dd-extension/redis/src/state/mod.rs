@@ -13,6 +13,6 @@ pub(crate) mod session;
 pub(crate) mod shared;
 mod shedding;
 pub(crate) mod slow_log;
-mod stalls;
+pub(crate) mod stalls;
 pub(crate) mod stats;
 pub(crate) mod wait_queue;

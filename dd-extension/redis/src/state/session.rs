@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use dd_gossip::{Database, View};
+use dd_primary::Gate;
 use dd_redis_protocol::{ErrorReply, MAX_REQUEST, Protocol, Reply};
 use tokio::time::Instant;
 
@@ -22,6 +23,8 @@ pub const MAX_QUEUED: usize = 100_000;
 pub(crate) struct Session {
     pub(crate) shared: Arc<Shared>,
     pub(crate) client: Arc<Client>,
+    /// Set for a client of the primary port.
+    pub(crate) gate: Option<Gate>,
     /// Whether the client has authenticated, or does not need to.
     pub(crate) is_authenticated: bool,
     /// The database chosen with `SELECT`.
@@ -64,12 +67,13 @@ pub(crate) struct Queue {
 }
 
 impl Session {
-    pub(crate) fn new(shared: Arc<Shared>, client: Arc<Client>) -> Self {
+    pub(crate) fn new(shared: Arc<Shared>, client: Arc<Client>, gate: Option<Gate>) -> Self {
         Self {
             is_authenticated: shared.passwords.is_empty(),
             cursors: shared.scans.of_client(client.id),
             shared,
             client,
+            gate,
             database: Database::ZERO,
             queue: None,
             watched: Watched::default(),
@@ -116,6 +120,11 @@ impl Session {
             ReplyMode::SkipThis => self.reply_mode = ReplyMode::On,
         }
         self.must_reply
+    }
+
+    /// Returns `false` if a client of the primary port has to wait before its next command.
+    pub(crate) fn is_admitted(&self) -> bool {
+        self.gate.as_ref().is_none_or(Gate::is_open)
     }
 
     pub(crate) fn reader<'a>(&'a self, view: &'a View) -> Reader<'a> {

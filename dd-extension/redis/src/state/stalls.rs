@@ -72,17 +72,27 @@ impl Shared {
         if !self.check_stall() {
             return Ok(());
         }
-        while requests.buffered_bytes() < MAX_READ_AHEAD {
-            tokio::select! {
-                biased;
-                read = unconstrained(stream.read_buf(requests.buffer())) => {
-                    if read? == 0 {
-                        return Err(io::Error::other("the client left while this node was paused"));
-                    }
-                }
-                () = sleep(CLOSE_WAIT) => break,
-            }
-        }
-        Ok(())
+        read_ahead(stream, requests, || sleep(CLOSE_WAIT)).await
     }
+}
+
+/// Reads input until `wait` completes before more arrives. Fails if the client has closed the
+/// connection.
+pub(crate) async fn read_ahead<F: Future>(
+    stream: &mut (impl AsyncRead + Unpin),
+    requests: &mut Requests,
+    wait: impl Fn() -> F,
+) -> io::Result<()> {
+    while requests.buffered_bytes() < MAX_READ_AHEAD {
+        tokio::select! {
+            biased;
+            read = unconstrained(stream.read_buf(requests.buffer())) => {
+                if read? == 0 {
+                    return Err(io::Error::other("the client left before its commands could run"));
+                }
+            }
+            _ = wait() => break,
+        }
+    }
+    Ok(())
 }

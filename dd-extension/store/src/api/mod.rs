@@ -16,6 +16,7 @@ pub(crate) mod expiry;
 mod heard;
 pub(crate) mod permit;
 pub(crate) mod presence;
+mod primary;
 pub(crate) mod quorum;
 pub(crate) mod reentrancy;
 pub(crate) mod snapshot;

@@ -34,6 +34,32 @@ pub(crate) struct Diagnostics {
     pub(crate) last_stall: Mutex<Option<(SystemTime, Duration)>>,
     /// Statistics contributed by servers, available for as long as the server keeps them alive.
     pub(crate) contributed: Mutex<BTreeMap<Contribution, Weak<dyn Number>>>,
+    /// The state of the election, for as long as this node has a primary port.
+    pub(crate) primary: Mutex<Weak<Mutex<PrimaryStatus>>>,
+}
+
+/// The state of a node's primary port. This is internal and has no stable API.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PrimaryStatus {
+    /// The node to which the port leads, and the number of its term.
+    pub primary: Option<(NodeId, u64)>,
+    /// The duration of the latest fence, if this node is the primary.
+    pub fence_time: Option<Duration>,
+    /// Why the port serves no clients, and since when.
+    pub outage: Option<(PrimaryOutage, SystemTime)>,
+}
+
+/// The reason why a primary port serves no clients. This is internal and has no stable API.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PrimaryOutage {
+    /// An election is under way, or this node is still catching up.
+    Electing,
+    /// Too few members are reachable and have a vote.
+    NoMajority,
+    /// This member runs a version that does not know the term.
+    OutdatedMember(NodeId),
+    /// Connecting to the primary's port failed, with this description.
+    Unreachable(String),
 }
 
 /// Describes a password, token or secret file from which the node accepts two secrets.

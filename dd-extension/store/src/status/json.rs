@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::cluster::certificate::CertificateState;
 use crate::cluster::incarnation;
 use crate::status::is_late;
-use crate::{Agreement, Problem, Repair, StoreStatus};
+use crate::{Agreement, PrimaryStatus, Problem, Repair, StoreStatus};
 
 /// Uses the stable field names of `/status.json`.
 impl Serialize for StoreStatus {
@@ -139,6 +139,7 @@ fn as_json(status: &StoreStatus) -> Value {
         "subscriptions_behind": status.subscriptions_behind,
         "conflicts": status.conflicts,
         "stocks": status.stocks,
+        "primary": status.primary.as_ref().map(primary),
         "records": {
             "kept": replica.records,
             "awaited": awaited,
@@ -254,6 +255,15 @@ fn traffic(counts: &Counts) -> Value {
         })
     });
     kinds.collect()
+}
+
+fn primary(status: &PrimaryStatus) -> Value {
+    let primary = status.primary.as_ref();
+    json!({
+        "node": primary.map(|(node, _)| node.as_str()),
+        "term": primary.map(|(_, term)| term),
+        "fence_ms": status.fence_time.as_ref().map(millis),
+    })
 }
 
 fn millis(time: &Duration) -> f64 {

@@ -97,6 +97,7 @@ impl Collector for StoreMetrics {
             families.disk(&status);
             families.faults(&status);
             families.redis(store);
+            families.primary(&status);
         }
         families.encode(encoder)
     }
@@ -551,6 +552,29 @@ impl Families {
             "dd_redis_certificate_expiry_timestamp_seconds",
             "Expiry time of the Redis server's certificate",
             ends.filter(|ends| *ends > 0).map(|ends| ([], ends)),
+        );
+    }
+
+    fn primary(&mut self, status: &StoreStatus) {
+        let Some(port) = &status.primary else {
+            return;
+        };
+        let primary = port.primary.as_ref();
+        let is_local = primary.is_some_and(|(node, _)| *node == status.replica.node);
+        self.gauge(
+            "dd_is_primary",
+            "1 while this node is the primary",
+            [([], i64::from(is_local))],
+        );
+        self.gauge(
+            "dd_primary_term",
+            "Number of the primary's term, which increases with each failover",
+            primary.map(|(_, term)| ([], *term)),
+        );
+        self.gauge(
+            "dd_primary_fence_seconds",
+            "Time that the primary last waited for a majority before it replied",
+            port.fence_time.map(|time| ([], time.as_secs_f64())),
         );
     }
 }

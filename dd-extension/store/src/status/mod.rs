@@ -27,7 +27,7 @@ use crate::error::StoreError;
 use crate::key::text::key_text;
 use crate::state::conflicts::has_type_conflict;
 use crate::state::diagnostics::TwoSecrets;
-use crate::state::diagnostics::{BarrierCounts, Contribution, Repair};
+use crate::state::diagnostics::{BarrierCounts, Contribution, PrimaryStatus, Repair};
 use crate::state::disk::DiskStatus;
 use crate::state::member_log::MemberEvent;
 use crate::state::memory::resident::resident;
@@ -78,6 +78,7 @@ const MAX_PREFIXES: usize = 32;
 /// | `out_of_memory` | the members that are out of memory |
 /// | `stocks` | keys of `uncounted` stocks, and pairs of key and units that are `written_off`, `unreachable` or `dropped`: [`StockStatus`] |
 /// | `barriers` | the number of finished barriers that succeeded (`reached`) and failed (`missed`), and their total waiting time (`waited_ms`) |
+/// | `primary` | the `node` to which the primary port leads and its `term`, or null during an election, and on the primary the duration of the latest fence (`fence_ms`). Null without that port |
 /// | `records` | tombstones: `kept`, `awaited` by node, `awaited_of_counters`, `forgotten` |
 /// | `traffic`, `transport`, `sessions`, `frames_refused`, `scrubs`, `sealed` | counters since startup |
 /// | `disk` | the number of events not yet on disk (`behind`), the file size (`bytes`), the free and required disk space (`free_bytes`, `needed_bytes`), the last `error`, and the time of the last commit (`written_ms`). Null without a data directory |
@@ -201,6 +202,8 @@ pub struct StoreStatus {
     pub certificate: Option<CertificateState>,
     /// The port of this node's Redis server, if it listens beyond loopback without a password.
     pub unprotected_redis_port: Option<u16>,
+    /// The state of this node's primary port, if it has one.
+    pub(crate) primary: Option<PrimaryStatus>,
 }
 
 /// Whether the nodes have converged, from one node's point of view.
@@ -303,6 +306,7 @@ impl StoreStatus {
         drop(log);
         let refusals = store.diagnostics.refusals.lock().iter().cloned().unzip();
         let (refusals, refused_at): (Vec<_>, Vec<_>) = refusals;
+        let primary = store.diagnostics.primary.lock().upgrade();
         let (memory, memory_ceiling) = (resident(), store.memory.ceiling());
         Self {
             cluster,
@@ -356,6 +360,7 @@ impl StoreStatus {
                 .contributed(Contribution::UnprotectedRedisPort)
                 .and_then(|port| u16::try_from(port).ok())
                 .filter(|port| *port != 0),
+            primary: primary.map(|status| status.lock().clone()),
             disk,
         }
     }

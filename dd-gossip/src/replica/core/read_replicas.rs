@@ -19,9 +19,8 @@ use crdt_core::{Context, holds};
 
 use crate::replica::core::Core;
 use crate::replica::core::health::Damage;
-use crate::replica::core::peer::app_feature::FeatureSupport;
 use crate::replica::core::peer::control_queue::ControlFrame;
-use crate::replica::core::peer::{APP_FEATURE, FEATURES, FED, Peer, Process, READS};
+use crate::replica::core::peer::{APP_FEATURE, FEATURES, FED, KNOWS_TERM, Peer, Process, READS};
 use crate::replica::core::peers::{Mark, Peers};
 use crate::replica::core::regions::Regions;
 use crate::wire::frame::{Body, WantKind};
@@ -72,7 +71,7 @@ impl Role {
             (true, true) => FEATURES | READS | FED,
         };
         match peers.advertises_app_feature {
-            true => features | APP_FEATURE,
+            true => features | APP_FEATURE | KNOWS_TERM,
             false => features,
         }
     }
@@ -143,11 +142,7 @@ impl Peers {
         }
         let is_fed = peer.process.as_ref().is_some_and(Process::is_fed);
         self.mark(Mark::Fed, node, is_fed);
-        let support = match features & APP_FEATURE {
-            0 => FeatureSupport::Unsupported,
-            _ => FeatureSupport::Supported,
-        };
-        self.record_app_feature_support(node, support);
+        self.record_app_features(node, features);
     }
 }
 

@@ -19,6 +19,7 @@ mod notifications;
 mod overload;
 mod payload;
 mod presence;
+mod primary;
 mod pub_sub;
 mod queue;
 mod quorum;
@@ -134,6 +135,9 @@ pub(crate) const WORKLOADS: &[(&str, Start)] = &[
     }),
     ("extensions", |setup| {
         start(extensions::Extensions::default(), setup)
+    }),
+    ("primary", |setup| {
+        start(primary::PrimaryPort::open(&setup.world), setup)
     }),
 ];
 

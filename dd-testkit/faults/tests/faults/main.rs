@@ -5,6 +5,7 @@ mod availability;
 mod deadlines;
 mod garbage;
 mod memory;
+mod primary;
 mod restarts;
 mod stale_nodes;
 mod web;
@@ -118,6 +119,7 @@ fn promises_hold_under_faults() {
             "majority writes",
             "messages received",
             "presence changes",
+            "primary replies",
             "throttle grants",
             "tickets sold",
         ] {

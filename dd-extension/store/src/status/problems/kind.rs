@@ -114,11 +114,15 @@ pub enum ProblemKind {
     NoMemberPersists,
     /// A member is up but can't get its vote, so majority reads fail.
     NoVote,
+    /// This node's primary port serves no clients, because no primary is elected.
+    NoPrimary,
+    /// This node can't forward its clients to the primary.
+    PrimaryUnreachable,
 }
 
 impl ProblemKind {
     /// All kinds, from most to least urgent.
-    pub(crate) const ALL: [Self; 41] = [
+    pub(crate) const ALL: [Self; 43] = [
         Self::Diverged,
         Self::NoSource,
         Self::CutOff,
@@ -126,6 +130,8 @@ impl ProblemKind {
         Self::NoVote,
         Self::MemberDown,
         Self::NodesMissing,
+        Self::NoPrimary,
+        Self::PrimaryUnreachable,
         Self::OutOfMemory,
         Self::MemoryCeiling,
         Self::CannotCatchUp,

@@ -6,6 +6,7 @@ mod clocks;
 mod data;
 mod kind;
 mod members;
+mod primary;
 mod refusals;
 mod replication;
 mod resources;
@@ -82,6 +83,7 @@ impl StoreStatus {
         diagnosis.check_stocks();
         diagnosis.check_members();
         diagnosis.check_votes();
+        diagnosis.check_primary();
         diagnosis.check_redis_access();
         diagnosis.check_clocks();
         diagnosis.check_resources();

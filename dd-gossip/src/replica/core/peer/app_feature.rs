@@ -6,6 +6,7 @@
 //! one.
 
 use crate::NodeId;
+use crate::replica::core::peer::{APP_FEATURE, KNOWS_TERM};
 use crate::replica::core::peers::Peers;
 
 /// Whether the other members support the application's feature. For a member that is down, we
@@ -22,11 +23,18 @@ pub enum FeatureSupport {
 }
 
 impl Peers {
-    /// Records whether the process of `node` supports the feature.
-    pub(crate) fn record_app_feature_support(&mut self, node: &NodeId, support: FeatureSupport) {
-        if let Some(peer) = self.get_mut(node)
-            && std::mem::replace(&mut peer.app_feature_support, support) != support
-        {
+    /// Records whether the process of `node`, which has advertised `features`, supports the feature
+    /// and knows the term.
+    pub(crate) fn record_app_features(&mut self, node: &NodeId, features: u64) {
+        let Some(peer) = self.get_mut(node) else {
+            return;
+        };
+        peer.lacks_term = features & KNOWS_TERM == 0;
+        let support = match features & APP_FEATURE {
+            0 => FeatureSupport::Unsupported,
+            _ => FeatureSupport::Supported,
+        };
+        if std::mem::replace(&mut peer.app_feature_support, support) != support {
             self.update_app_feature_support();
         }
     }

@@ -1,0 +1,154 @@
+//! Follows the term, and claims the next one when it is vacant.
+//!
+//! Everything here only serves availability: it decides when to fail over, and keeps nodes from
+//! deposing each other. Any node could claim a term at any time without losing a write.
+
+use std::time::Duration;
+
+use crdt_core::holds;
+use dd_gossip::{Term, TermView};
+use dd_store::{Cluster, Member, MemberState, PrimaryOutage};
+use tokio::time::{Instant, sleep};
+
+use crate::{POLL_INTERVAL, Primary, Remote, Route};
+
+/// How long a candidate waits for each live member that ranks before it.
+const RANK_DELAY: Duration = Duration::from_millis(500);
+
+pub(crate) struct Election<'a> {
+    primary: &'a Primary,
+    cluster: &'a Cluster,
+    /// The term that we saw last.
+    term: Option<Term>,
+    /// When we first saw `term`, or last lacked a majority. The term may have arrived with the end
+    /// of a partition, which our failure detector has yet to notice.
+    informed_since: Instant,
+    /// Since when we could have claimed the next term.
+    vacant_since: Option<Instant>,
+}
+
+impl<'a> Election<'a> {
+    pub(crate) fn new(primary: &'a Primary, cluster: &'a Cluster) -> Self {
+        Self {
+            primary,
+            cluster,
+            term: None,
+            informed_since: Instant::now(),
+            vacant_since: None,
+        }
+    }
+
+    /// Routes connections to the current primary until this node has claimed a term.
+    pub(crate) async fn follow_until_claimed(&mut self) -> Term {
+        loop {
+            let view = self.primary.store.term().await;
+            if self.follow(&view) {
+                self.vacant_since = None;
+                if let Some(term) = self.claim().await {
+                    return term;
+                }
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Updates the route from `view`. Returns `true` if it is our turn to claim the next term.
+    fn follow(&mut self, view: &TermView) -> bool {
+        let primary = self.primary;
+        let has_majority = view.can_reach_quorum && primary.config.has_members(view);
+        if self.term != view.term {
+            self.term = view.term.clone();
+            self.vacant_since = None;
+            self.informed_since = Instant::now();
+        } else if !has_majority {
+            self.informed_since = Instant::now();
+        }
+        let members = self.cluster.members();
+        if let Some(remote) = self.remote_primary(view, &members, has_majority) {
+            self.vacant_since = None;
+            if !matches!(&*primary.route.borrow(), Route::Remote(known) if *known == remote) {
+                primary.route_to(Route::Remote(remote.clone()), &remote.term);
+            }
+            return false;
+        }
+        let outage = match &view.outdated {
+            Some(node) => PrimaryOutage::OutdatedMember(node.clone()),
+            None if has_majority => PrimaryOutage::Electing,
+            None => PrimaryOutage::NoMajority,
+        };
+        let is_candidate = outage == PrimaryOutage::Electing && primary.store.is_ready();
+        primary.route_nowhere(outage);
+        self.vacant_since = is_candidate.then(|| self.vacant_since.unwrap_or_else(Instant::now));
+        self.vacant_since
+            .is_some_and(|since| since.elapsed() >= RANK_DELAY * self.rank(&members))
+    }
+
+    /// Returns the other node that holds the term, unless it has resigned or failed.
+    fn remote_primary(
+        &self,
+        view: &TermView,
+        members: &[Member],
+        has_majority: bool,
+    ) -> Option<Remote> {
+        let term = self.term.as_ref()?;
+        if term.is_resigned || term.node == *self.cluster.node() {
+            return None;
+        }
+        let member = members.iter().find(|member| member.node == term.node)?;
+        // A node that returns from a partition spreads the rumour that the others are down. We know
+        // better if we receive the primary's fences, of which there is one per probe interval.
+        let is_heard = view
+            .silence
+            .is_some_and(|it| it < 2 * self.primary.config.probe)
+            && holds!("audible-primary-is-not-deposed");
+        let is_running = (member.state.is_alive() || is_heard)
+            && view.running.is_none_or(|it| it == term.process);
+        let may_be_misinformed = has_majority
+            && member.state != MemberState::Left
+            && self.informed_since.elapsed() < self.primary.config.detection_time()
+            && holds!("new-term-outlasts-failure-detector");
+        (is_running || may_be_misinformed).then(|| Remote {
+            term: term.clone(),
+            address: member.address.clone(),
+        })
+    }
+
+    /// Returns the number of live members that get their turn before us. They go by name, and the
+    /// last primary goes last, because it is stopping or has failed.
+    fn rank(&self, members: &[Member]) -> u32 {
+        let last = self.term.as_ref().map(|term| &term.node);
+        let own = self.cluster.node();
+        let live = members.iter().filter(|member| member.state.is_alive());
+        live.filter(|it| (Some(&it.node) == last, &it.node) < (Some(own) == last, own))
+            .map(|_| 1)
+            .sum()
+    }
+
+    /// Writes the next term, if a majority read shows that no other node has done so. The read
+    /// keeps a node without a majority from writing a term that would depose the primary later.
+    async fn claim(&self) -> Option<Term> {
+        let Primary { store, config, .. } = self.primary;
+        if let Err(error) = store.refreshed(config.quorum()).await {
+            log!(debug, %error, "failed to reach a majority for an election");
+            return None;
+        }
+        let view = store.term().await;
+        if view.term != self.term || view.outdated.is_some() {
+            return None;
+        }
+        let term = Term {
+            number: view.term.map_or(1, |term| term.number.saturating_add(1)),
+            process: store.replica_id(),
+            is_resigned: false,
+            node: store.node().clone(),
+            port: config.port,
+        };
+        match store.raise_term(&term).await {
+            Ok(()) => Some(term),
+            Err(error) => {
+                log!(warn, %error, "failed to claim the next term");
+                None
+            }
+        }
+    }
+}

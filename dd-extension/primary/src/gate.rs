@@ -1,0 +1,221 @@
+//! Lets the connections of the primary wait for fences, and tells them when its term ends.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use std::{fmt, io};
+
+use crdt_core::{ReplicaId, holds};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, timeout};
+
+/// How long after the start of a fence that has passed commands may run without another. Replies
+/// are safe either way. This only keeps a primary that was paused or cut off from making writes
+/// that it can't acknowledge.
+const FRESH_TIME: Duration = Duration::from_millis(100);
+
+/// This node is no longer the primary, or is about to resign.
+///
+/// Close the connection without an error reply, which would imply that nothing was written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("this node is no longer the primary")]
+pub struct Closed;
+
+impl From<Closed> for io::Error {
+    fn from(closed: Closed) -> Self {
+        Self::other(closed)
+    }
+}
+
+/// One attempt at a fence.
+#[derive(Clone, Copy)]
+pub(crate) struct Fence {
+    number: u64,
+    began: Instant,
+}
+
+#[derive(Clone, Copy)]
+enum Progress {
+    /// No fence has passed yet.
+    Claimed,
+    Passed(Fence),
+    Ended,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Phase {
+    Serving,
+    /// No command may start, but fences still run.
+    Draining,
+    Ended,
+}
+
+/// The fences of one term, shared between the task that runs them and the connections.
+pub(crate) struct Fences {
+    /// The process that holds the term.
+    pub(crate) process: ReplicaId,
+    /// A fence that took this long may predate the election of a successor.
+    stale_after: Duration,
+    /// The number of the latest fence that has begun.
+    begun: AtomicU64,
+    /// The number of the latest fence that a connection waits for.
+    wanted: AtomicU64,
+    is_wanted: Notify,
+    progress: watch::Sender<Progress>,
+    /// Separate from `progress`, so that a fence does not wake idle connections. Each [`Gate`] holds
+    /// a receiver.
+    phase: watch::Sender<Phase>,
+}
+
+impl Fences {
+    pub(crate) fn new(process: ReplicaId, stale_after: Duration) -> Self {
+        Self {
+            process,
+            stale_after,
+            begun: AtomicU64::new(0),
+            wanted: AtomicU64::new(0),
+            is_wanted: Notify::new(),
+            progress: watch::Sender::new(Progress::Claimed),
+            phase: watch::Sender::new(Phase::Serving),
+        }
+    }
+
+    /// Waits until a connection needs a fence that has not begun yet.
+    pub(crate) async fn wanted(&self) {
+        while self.wanted.load(Ordering::SeqCst) <= self.begun.load(Ordering::SeqCst) {
+            self.is_wanted.notified().await;
+        }
+    }
+
+    /// Begins a fence, which covers all commands that have run so far.
+    pub(crate) fn begin(&self) -> Fence {
+        Fence {
+            number: self.begun.fetch_add(1, Ordering::SeqCst) + 1,
+            began: Instant::now(),
+        }
+    }
+
+    /// Releases the connections that `fence` covers.
+    pub(crate) fn pass(&self, fence: Fence) {
+        self.progress.send_replace(Progress::Passed(fence));
+    }
+
+    /// Lets no more commands start, and waits for a fence over those that have run. Then gives the
+    /// connections `time` to send their replies and close.
+    pub(crate) async fn drain(&self, time: Duration) {
+        self.phase.send_replace(Phase::Draining);
+        if self.next().await.is_ok() && timeout(time, self.phase.closed()).await.is_err() {
+            let connections = self.phase.receiver_count();
+            log!(info, connections, "closing connections that are still busy");
+        }
+    }
+
+    /// Ends the term, and waits until no connection can run a command any more.
+    pub(crate) async fn end(&self) {
+        if holds!("end-of-term-closes-connections") {
+            self.progress.send_replace(Progress::Ended);
+            self.phase.send_replace(Phase::Ended);
+            self.phase.closed().await;
+        }
+    }
+
+    /// Waits until a fence that begins after this call has passed.
+    async fn next(&self) -> Result<Fence, Closed> {
+        let number = self.begun.load(Ordering::SeqCst) + 1;
+        self.wanted.fetch_max(number, Ordering::SeqCst);
+        self.is_wanted.notify_one();
+        let mut progress = self.progress.subscribe();
+        loop {
+            match *progress.borrow_and_update() {
+                Progress::Passed(fence) if fence.number >= number => return Ok(fence),
+                Progress::Ended => return Err(Closed),
+                Progress::Claimed | Progress::Passed(_) => {}
+            }
+            progress.changed().await.map_err(|_| Closed)?;
+        }
+    }
+}
+
+/// The permission to serve one connection as the primary. The server must:
+///
+/// * run a command only while the gate [is open](Self::is_open);
+/// * wait for a [`fence`](Self::fence) before it sends anything, and run no command meanwhile;
+/// * close the connection after its last reply once the gate is [`closing`](Self::closing), and at
+///   once when the term has [`ended`](Self::ended).
+#[derive(Clone)]
+pub struct Gate {
+    fences: Arc<Fences>,
+    phase: watch::Receiver<Phase>,
+    /// When this connection was last released by a fence. On a slow network, no fence is still
+    /// fresh when it passes.
+    released: Option<Instant>,
+}
+
+impl Gate {
+    pub(crate) fn new(fences: Arc<Fences>) -> Self {
+        Self {
+            phase: fences.phase.subscribe(),
+            fences,
+            released: None,
+        }
+    }
+
+    /// Returns `true` if a command may run now.
+    pub fn is_open(&self) -> bool {
+        let Progress::Passed(fence) = *self.fences.progress.borrow() else {
+            return false;
+        };
+        let confirmed = self.released.map_or(fence.began, |it| it.max(fence.began));
+        let is_fresh = confirmed.elapsed() <= FRESH_TIME || !holds!("commands-need-a-fresh-fence");
+        is_fresh && *self.phase.borrow() == Phase::Serving
+    }
+
+    /// Waits until a command may run.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Closed`] if no further command may run.
+    pub async fn open(&mut self) -> Result<(), Closed> {
+        while !self.is_open() {
+            if *self.phase.borrow() != Phase::Serving {
+                return Err(Closed);
+            }
+            self.fence().await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until it is safe to send the replies of all commands that have run.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Closed`] if the term has ended. The replies must then be dropped.
+    pub async fn fence(&mut self) -> Result<(), Closed> {
+        let fence = self.fences.next().await?;
+        if fence.began.elapsed() < self.fences.stale_after {
+            self.released = Some(Instant::now());
+        }
+        Ok(())
+    }
+
+    /// Waits until no further command may run.
+    pub async fn closing(&mut self) {
+        self.reach(Phase::Draining).await;
+    }
+
+    /// Waits until the term has ended.
+    pub async fn ended(&mut self) {
+        self.reach(Phase::Ended).await;
+    }
+
+    async fn reach(&mut self, phase: Phase) {
+        // We keep the sender alive, so waiting can't fail.
+        let _ = self.phase.wait_for(|now| *now >= phase).await;
+    }
+}
+
+impl fmt::Debug for Gate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Gate").finish_non_exhaustive()
+    }
+}

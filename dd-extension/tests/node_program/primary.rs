@@ -1,0 +1,212 @@
+//! `--redis-primary` on real sockets. The fault test covers the rules of the election.
+
+use std::io;
+
+use dd_testkit::free_address;
+use dd_testkit::redis::Client;
+use tempfile::TempDir;
+
+use crate::commands::text;
+use crate::program::{Program, dev, run, wait_until};
+use crate::{get, get_until, page_address};
+
+const PASSWORD: &str = "correct-horse-battery-staple";
+
+struct Node {
+    program: Program,
+    data: TempDir,
+    page: String,
+    redis: String,
+    primary: String,
+}
+
+impl Node {
+    /// Reads the addresses that a node prints when it starts.
+    fn of(mut program: Program, data: TempDir) -> Self {
+        let page = page_address(&mut program);
+        let mut address = |prefix| program.line().strip_prefix(prefix).unwrap().to_owned();
+        let (redis, primary) = (address("redis "), address("redis-primary "));
+        Self {
+            program,
+            data,
+            page,
+            redis,
+            primary,
+        }
+    }
+
+    /// Sends `command` to the primary port, on a new connection.
+    fn ask(&self, command: &str) -> io::Result<String> {
+        logged_in(&self.primary)?.ask(command)
+    }
+
+    /// Waits until the primary port answers, and returns the primary's name.
+    fn primary_name(&self) -> String {
+        let mut name = None;
+        wait_until("a primary serves", || {
+            let info = self.ask("INFO replication").unwrap_or_default();
+            let rest = info.split_once("primary_node:").map(|(_, rest)| rest);
+            name = rest.map(|rest| rest[..1].to_owned());
+            name.is_some()
+        });
+        name.unwrap()
+    }
+}
+
+fn logged_in(address: &str) -> io::Result<Client> {
+    let mut client = Client::connect(address)?;
+    assert_eq!(client.ask(&format!("AUTH {PASSWORD}"))?, "+OK");
+    Ok(client)
+}
+
+/// Starts the nodes a, b and c, whose primary ports listen on `address`.
+fn start_cluster(address: &str) -> Vec<Node> {
+    let listen = [(); 3].map(|()| free_address().unwrap().to_string());
+    let start = |(name, own): (&str, &str)| {
+        let data = tempfile::tempdir().unwrap();
+        let password = data.path().join("password");
+        std::fs::write(&password, PASSWORD).unwrap();
+        let options = [
+            ["--node", name],
+            ["--dev", "secret"],
+            ["--nodes", "3"],
+            ["--listen", own],
+            ["--seed", &listen.join(",")],
+            ["--data", data.path().to_str().unwrap()],
+            ["--status", "127.0.0.1:0"],
+            ["--redis", "127.0.0.1:0"],
+            ["--redis-primary", address],
+            ["--redis-password-file", password.to_str().unwrap()],
+            // Only a resignation can cause a failover before a test times out.
+            ["--probe", "20000"],
+        ];
+        Node::of(Program::start(options.as_flattened()), data)
+    };
+    // A node prints nothing until it has met the others.
+    std::thread::scope(|scope| {
+        let nodes = ["a", "b", "c"].into_iter().zip(&listen);
+        let spawn = |(name, own): (_, &'_ String)| {
+            let own = own.clone();
+            scope.spawn(move || start((name, &own)))
+        };
+        let threads: Vec<_> = nodes.map(spawn).collect();
+        threads.into_iter().map(|it| it.join().unwrap()).collect()
+    })
+}
+
+/// Waits until all `nodes` lead to the same primary, and returns its index.
+fn agreed_primary(nodes: &[Node]) -> usize {
+    let mut index = None;
+    wait_until("the nodes agree on a primary", || {
+        let statuses = nodes.iter().map(|node| get_until(&node.page, |_| true));
+        let statuses: Vec<_> = statuses.collect();
+        let name = nodes[0].primary_name();
+        let is_settled = statuses.iter().all(|status| {
+            status["primary"]["node"] == *name
+                && status["caught_up"] == true
+                && status["votes"] == true
+        });
+        index = statuses
+            .iter()
+            .position(|it| it["node"] == *name && is_settled);
+        index.is_some()
+    });
+    index.unwrap()
+}
+
+#[test]
+fn every_node_leads_to_the_primary_and_reports_it() {
+    let nodes = start_cluster("127.0.0.1:0");
+    let primary = agreed_primary(&nodes);
+    let name = nodes[0].primary_name();
+    for (id, node) in (1..).zip(&nodes) {
+        assert_eq!(node.ask("INCR id").unwrap(), format!(":{id}"));
+        let mut stranger = Client::connect(&node.primary).unwrap();
+        assert!(stranger.ask("GET id").unwrap().starts_with("-NOAUTH"));
+    }
+    for (index, node) in nodes.iter().enumerate() {
+        let is_primary = index == primary;
+        let status = get_until(&node.page, |_| true);
+        let term = &status["primary"]["term"];
+        assert_eq!(status["primary"]["fence_ms"].is_number(), is_primary);
+
+        let info = logged_in(&node.redis)
+            .unwrap()
+            .ask("INFO replication")
+            .unwrap();
+        assert!(info.contains(&format!("primary_node:{name}")), "{info}");
+        assert!(info.contains(&format!("primary_term:{term}")), "{info}");
+        assert_eq!(info.contains("primary_fence_usec:"), is_primary);
+
+        let metrics = get(&node.page, "/metrics");
+        let flag = u8::from(is_primary);
+        assert!(metrics.contains(&format!("\ndd_is_primary {flag}\n")));
+        assert!(metrics.contains(&format!("\ndd_primary_term {term}\n")));
+        assert_eq!(metrics.contains("\ndd_primary_fence_seconds "), is_primary);
+
+        let printed = text(node.data.path(), &["status"]);
+        let line = format!("\nprimary  {name}, term {term}\n");
+        assert!(printed.contains(&line), "{printed}");
+    }
+}
+
+#[test]
+fn a_primary_that_stops_or_leaves_resigns() {
+    for leaves in [false, true] {
+        let mut nodes = start_cluster("127.0.0.1:0");
+        let mut old = nodes.remove(agreed_primary(&nodes));
+        assert_eq!(old.ask("RPUSH jobs one").unwrap(), ":1");
+        let mut worker = logged_in(&nodes[0].primary).unwrap();
+        worker.send(b"BRPOP no-jobs 0\r\n").unwrap();
+        match leaves {
+            true => drop(text(old.data.path(), &["leave"])),
+            false => old.program.signal("TERM"),
+        }
+        assert!(old.program.end().success());
+        assert_eq!(worker.rest(), b"");
+        agreed_primary(&nodes);
+        assert_eq!(nodes[0].ask("RPUSH jobs two").unwrap(), ":2");
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_primary_port_on_another_address_is_reported_as_unreachable() {
+    let nodes = start_cluster("127.0.0.2:0");
+    wait_until("a node reports that it can't forward", || {
+        nodes.iter().any(|node| {
+            let problems = get_until(&node.page, |_| true)["problems"].to_string();
+            problems.contains("primary_unreachable") && problems.contains("refused")
+        })
+    });
+}
+
+#[test]
+fn an_open_primary_port_without_a_password_is_a_problem() {
+    let ports = ["--redis", "127.0.0.1:0", "--redis-primary", "0.0.0.0:0"];
+    let options = ["--nodes", "1", "--status", "127.0.0.1:0"];
+    let mut a = Program::start(&dev("a", &[ports, options].concat()));
+    get_until(&page_address(&mut a), |status| {
+        status["problems"].to_string().contains("redis_unprotected")
+    });
+}
+
+#[test]
+fn options_that_can_not_work_are_refused() {
+    let (free, one) = ("127.0.0.1:0", ["--nodes", "1"]);
+    for (more, cause) in [
+        (&["--redis", free, "--bootstrap"][..], "--nodes"),
+        (&one, "--redis <ADDRESS>"),
+        (
+            &["--redis", free, "--reader", "--seed", "127.0.0.1:1"],
+            "--reader",
+        ),
+        (
+            &["--redis", free, "--nodes", "1", "--listen", "0.0.0.0:0"],
+            "is a loopback address",
+        ),
+    ] {
+        let (success, errors) = run(&dev("a", &[&["--redis-primary", free], more].concat()));
+        assert!(!success && errors.contains(cause), "{more:?}: {errors}");
+    }
+}

@@ -1,0 +1,144 @@
+//! The TCP connections over which nodes forward clients to the primary. They suffer the same
+//! partitions, latency and loss as the frames between those nodes.
+
+use std::future::pending;
+use std::io;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll};
+
+use dd_primary::{Dial, Upstream};
+use tokio::io::{
+    AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, ReadBuf, duplex, split,
+};
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::spawn_local;
+
+use crate::world::World;
+
+/// Maximum number of bytes that cross the network at once, and that a sender can buffer.
+const WINDOW: usize = 64 * 1024;
+
+/// Returns the function with which a process of `node` connects to other nodes.
+pub(crate) fn dialer(world: &Rc<World>, node: usize) -> Dial {
+    let (requests, mut incoming) = mpsc::unbounded_channel::<(String, _)>();
+    let world = Rc::clone(world);
+    spawn_local(async move {
+        while let Some((address, reply)) = incoming.recv().await {
+            let mut names = world.machines.iter().map(|machine| machine.name.as_str());
+            let to = names.position(|name| name == address);
+            let to = to.expect("a member's address is its name");
+            spawn_local(connect(Rc::clone(&world), node, to, reply));
+        }
+    });
+    Box::new(move |address, _| {
+        let (reply, outcome) = oneshot::channel();
+        let sent = requests.send((address.to_owned(), reply));
+        sent.expect("the network outlives the nodes");
+        // The sender is dropped if nothing listens at the address.
+        Box::pin(async { Ok(outcome.await.or(Err(io::ErrorKind::ConnectionRefused))?) })
+    })
+}
+
+/// Connects `from` to the primary port of `to`, and carries the bytes until the connection ends.
+async fn connect(
+    world: Rc<World>,
+    from: usize,
+    to: usize,
+    mut reply: oneshot::Sender<Box<dyn Upstream>>,
+) {
+    let handshake = async {
+        world.transmit(from, to).await;
+        world.transmit(to, from).await;
+    };
+    tokio::select! {
+        biased;
+        () = reply.closed() => return,
+        () = handshake => {}
+    }
+    let Some(far) = world
+        .process(to)
+        .and_then(|it| it.connect_to_primary_port())
+    else {
+        return;
+    };
+    let (stream, near) = duplex(WINDOW);
+    let (_is_open, reset) = oneshot::channel();
+    if reply.send(Box::new(Socket { stream, _is_open })).is_err() {
+        return;
+    }
+    let (mut near_in, mut near_out) = split(near);
+    let (mut far_in, mut far_out) = split(far);
+    let commands = async {
+        // The replies may still be read after the primary has closed its end.
+        drop(carry(&world, (from, &mut near_in), (to, &mut far_out)).await);
+        pending().await
+    };
+    tokio::select! {
+        biased;
+        Ok(()) = carry(&world, (to, &mut far_in), (from, &mut near_out)) => {}
+        () = commands => {}
+        _ = reset => {
+            world.machines[from].reset_connection_at.set(Some(world.now()));
+            // The primary keeps the connection until the reset reaches it.
+            world.transmit(from, to).await;
+        }
+    }
+}
+
+/// Copies one direction of a connection, including its end.
+async fn carry(
+    world: &World,
+    (from, sender): (usize, &mut (impl AsyncRead + Unpin)),
+    (to, receiver): (usize, &mut (impl AsyncWrite + Unpin)),
+) -> io::Result<()> {
+    let mut buffer = vec![0; WINDOW];
+    loop {
+        let length = sender.read(&mut buffer).await?;
+        world.transmit(from, to).await;
+        match length {
+            0 => return receiver.shutdown().await,
+            _ => receiver.write_all(&buffer[..length]).await?,
+        }
+    }
+}
+
+impl World {
+    async fn transmit(&self, from: usize, to: usize) {
+        self.network.transmit(self.name(from), self.name(to)).await;
+    }
+}
+
+/// The forwarder's end of a connection. Dropping it resets the connection.
+struct Socket {
+    stream: DuplexStream,
+    _is_open: oneshot::Sender<()>,
+}
+
+impl AsyncRead for Socket {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(cx, buffer)
+    }
+}
+
+impl AsyncWrite for Socket {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
