@@ -15,6 +15,7 @@ use super::Workload;
 use super::payload::{item_of, payload};
 use crate::checks::{Check, Excuse};
 use crate::client::{Client, Interrupted, Step};
+use crate::health::DELIVERY_TIME;
 use crate::resp::{Connection, Value};
 use crate::world::{Phase, World};
 
@@ -22,7 +23,7 @@ use crate::world::{Phase, World};
 const FAILOVER_TIME: Duration = Duration::from_secs(15);
 /// Time after which a client gives up on a command and closes its connection.
 const TIMEOUT: Duration = Duration::from_secs(5);
-const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 /// Number of latest elements or tokens that a command picks from.
 const RECENT: usize = 20;
 
@@ -86,9 +87,15 @@ async fn watch_primaries(world: Rc<World>, primaries: Rc<RefCell<BTreeMap<usize,
                 .borrow()
                 .iter()
                 .any(|(node, at)| *node != term.0 && *at >= since && *at + SAMPLE_INTERVAL < now);
-            let excuse = (world.separation_from_any(term.0, since))
-                .or(world.lack_of_voters(term.0, since))
-                .or(world.network.loss(since));
+            // Whatever happens to the process of a third node must not cause a failover.
+            let of_link = |other: usize| {
+                let (own, other) = (world.name(term.0), world.name(other));
+                (world.network.cut(own, other, since))
+                    .or_else(|| world.slowness(DELIVERY_TIME, own, other, since))
+            };
+            let excuse = (world.network.loss(since))
+                .or_else(|| (0..world.size).find_map(of_link))
+                .or_else(|| world.lack_of_voters(term.0, since));
             let excuse =
                 (excuse.is_some() || has_rival).then_some("the primary may have been out of reach");
             let example = format_args!("n{} lost term {}", term.0, term.1);

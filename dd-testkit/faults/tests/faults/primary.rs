@@ -235,6 +235,24 @@ fn commands_run_although_no_fence_is_fresh_on_a_slow_network() {
 }
 
 #[test]
+fn a_fence_does_not_wait_for_the_push_interval_of_other_nodes() {
+    let interval = Duration::from_millis(100);
+    let scenario = Scenario::new(3).configure(|it| it.timing.flush = interval);
+    with_primary(scenario, async |cluster| {
+        let mut client = admitted(cluster, 0).await;
+        for _ in 0..20 {
+            for node in [1, 2, 1, 2] {
+                cluster.call(node, "INCR visits").await;
+                sleep(Duration::from_millis(1)).await;
+            }
+            let start = Instant::now();
+            try_ask(&mut client, "INCR id").await.unwrap();
+            assert!(start.elapsed() < interval / 4, "{:?}", start.elapsed());
+        }
+    });
+}
+
+#[test]
 fn a_planned_stop_hands_over_at_once_and_leaves_no_late_write() {
     for (leaves, delay) in [(false, 0), (false, 3), (true, 0), (true, 3)] {
         with_primary(Scenario::new(3), async |cluster| {

@@ -367,6 +367,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("primary-announces-resignation", "a stopping primary marks its term as resigned", Test("dd-testkit/faults", "a_planned_stop_hands_over_at_once_and_leaves_no_late_write")),
     rule("new-term-outlasts-failure-detector", "after a heal, a node waits before it believes that the primary is down", Test("dd-testkit/faults", "a_heal_does_not_depose_the_primary_of_the_majority")),
     rule("audible-primary-is-not-deposed", "a node that hears from the primary ignores a rumour that it is down", Test("dd-testkit/faults", "a_heal_does_not_depose_the_primary_of_the_majority")),
+    rule("query-expedites-pushes", "a node pushes its writes at once when a quorum read will wait for them", Test("dd-testkit/faults", "a_fence_does_not_wait_for_the_push_interval_of_other_nodes")),
     rule("connections-are-forwarded-once", "a forwarded connection is only served by the process that it names", Test("dd-testkit/faults", "a_forwarded_connection_only_reaches_the_process_that_it_names")),
     rule("forwarder-passes-on-last-replies", "a forwarder copies the replies in flight before it closes", Test("dd-testkit/faults", "a_stopping_forwarder_passes_on_a_job_that_is_in_flight")),
     rule("primary-quorum-exceeds-half-of-nodes", "the primary's quorums exceed half of the configured cluster size", Test("dd-testkit/faults", "a_lone_member_of_three_is_no_majority")),
