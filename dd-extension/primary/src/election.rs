@@ -22,7 +22,7 @@ pub(crate) struct Election<'a> {
     term: Option<Term>,
     /// When we first saw `term`, or last lacked a majority. The term may have arrived with the end
     /// of a partition, which our failure detector has yet to notice.
-    informed_since: Instant,
+    grace_period_start: Instant,
     /// Since when we could have claimed the next term.
     vacant_since: Option<Instant>,
 }
@@ -33,7 +33,7 @@ impl<'a> Election<'a> {
             primary,
             cluster,
             term: None,
-            informed_since: Instant::now(),
+            grace_period_start: Instant::now(),
             vacant_since: None,
         }
     }
@@ -59,9 +59,9 @@ impl<'a> Election<'a> {
         if self.term != view.term {
             self.term = view.term.clone();
             self.vacant_since = None;
-            self.informed_since = Instant::now();
+            self.grace_period_start = Instant::now();
         } else if !has_majority {
-            self.informed_since = Instant::now();
+            self.grace_period_start = Instant::now();
         }
         let members = self.cluster.members();
         if let Some(remote) = self.remote_primary(view, &members, has_majority) {
@@ -74,6 +74,7 @@ impl<'a> Election<'a> {
         let outage = match &view.outdated {
             Some(node) => PrimaryOutage::OutdatedMember(node.clone()),
             None if has_majority => PrimaryOutage::Electing,
+            None if !primary.config.has_members(view) => PrimaryOutage::TooFewMembers,
             None => PrimaryOutage::NoMajority,
         };
         let is_candidate = outage == PrimaryOutage::Electing && primary.store.is_ready();
@@ -95,19 +96,19 @@ impl<'a> Election<'a> {
             return None;
         }
         let member = members.iter().find(|member| member.node == term.node)?;
-        // A node that returns from a partition spreads the rumour that the others are down. We know
-        // better if we receive the primary's fences, of which there is one per probe interval.
-        let is_heard = view
+        // A node that returns from a partition spreads stale failure reports. Ignore them while we
+        // receive the primary's fences, of which there is one per probe interval.
+        let was_heard_recently = view
             .silence
             .is_some_and(|it| it < 2 * self.primary.config.probe)
             && holds!("audible-primary-is-not-deposed");
-        let is_running = (member.state.is_alive() || is_heard)
+        let is_running = (member.state.is_alive() || was_heard_recently)
             && view.running.is_none_or(|it| it == term.process);
-        let may_be_misinformed = has_majority
+        let is_in_grace_period = has_majority
             && member.state != MemberState::Left
-            && self.informed_since.elapsed() < self.primary.config.detection_time()
+            && self.grace_period_start.elapsed() < self.primary.config.detection_time()
             && holds!("new-term-outlasts-failure-detector");
-        (is_running || may_be_misinformed).then(|| Remote {
+        (is_running || is_in_grace_period).then(|| Remote {
             term: term.clone(),
             address: member.address.clone(),
         })
@@ -117,11 +118,11 @@ impl<'a> Election<'a> {
     /// last primary goes last, because it is stopping or has failed.
     fn rank(&self, members: &[Member]) -> u32 {
         let last = self.term.as_ref().map(|term| &term.node);
-        let own = self.cluster.node();
+        let sort_key = |node| (Some(node) == last, node);
+        let own = sort_key(self.cluster.node());
         let live = members.iter().filter(|member| member.state.is_alive());
-        live.filter(|it| (Some(&it.node) == last, &it.node) < (Some(own) == last, own))
-            .map(|_| 1)
-            .sum()
+        let before = live.filter(|member| sort_key(&member.node) < own).count();
+        u32::try_from(before).unwrap_or(u32::MAX)
     }
 
     /// Writes the next term, if a majority read shows that no other node has done so. The read

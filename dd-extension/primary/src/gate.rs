@@ -6,12 +6,12 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use crdt_core::{ReplicaId, holds};
+use dd_store::NodeId;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 
-/// How long after the start of a fence that has passed commands may run without another. Replies
-/// are safe either way. This only keeps a primary that was paused or cut off from making writes
-/// that it can't acknowledge.
+/// How long commands may run after a fence has passed. Replies are safe either way. This only keeps
+/// a primary that was paused or cut off from making writes that it can't acknowledge.
 const FRESH_TIME: Duration = Duration::from_millis(100);
 
 /// This node is no longer the primary, or is about to resign.
@@ -38,7 +38,11 @@ pub(crate) struct Fence {
 enum Progress {
     /// No fence has passed yet.
     Claimed,
-    Passed(Fence),
+    Passed {
+        number: u64,
+        /// When the fence passed, or `None` if it was too slow to admit commands.
+        at: Option<Instant>,
+    },
     Ended,
 }
 
@@ -65,6 +69,8 @@ pub(crate) struct Fences {
     /// Separate from `progress`, so that a fence does not wake idle connections. Each [`Gate`] holds
     /// a receiver.
     phase: watch::Sender<Phase>,
+    /// The members that are down or have left.
+    down: watch::Sender<Vec<NodeId>>,
 }
 
 impl Fences {
@@ -77,6 +83,7 @@ impl Fences {
             is_wanted: Notify::new(),
             progress: watch::Sender::new(Progress::Claimed),
             phase: watch::Sender::new(Phase::Serving),
+            down: watch::Sender::default(),
         }
     }
 
@@ -97,7 +104,18 @@ impl Fences {
 
     /// Releases the connections that `fence` covers.
     pub(crate) fn pass(&self, fence: Fence) {
-        self.progress.send_replace(Progress::Passed(fence));
+        self.progress.send_replace(Progress::Passed {
+            number: fence.number,
+            at: (fence.began.elapsed() < self.stale_after).then(Instant::now),
+        });
+    }
+
+    /// Closes the connections that the members in `down` have forwarded. Their clients can't be
+    /// reached, and those that are blocked would keep taking jobs.
+    pub(crate) fn set_down(&self, down: Vec<NodeId>) {
+        if *self.down.borrow() != down && holds!("down-forwarder-loses-its-connections") {
+            self.down.send_replace(down);
+        }
     }
 
     /// Lets no more commands start, and waits for a fence over those that have run. Then gives the
@@ -119,17 +137,23 @@ impl Fences {
         }
     }
 
-    /// Waits until a fence that begins after this call has passed.
-    async fn next(&self) -> Result<Fence, Closed> {
+    /// Asks for a fence that begins after this call, and returns its number.
+    fn request(&self) -> u64 {
         let number = self.begun.load(Ordering::SeqCst) + 1;
         self.wanted.fetch_max(number, Ordering::SeqCst);
         self.is_wanted.notify_one();
+        number
+    }
+
+    /// Waits until a fence that begins after this call has passed.
+    async fn next(&self) -> Result<(), Closed> {
+        let wanted = self.request();
         let mut progress = self.progress.subscribe();
         loop {
             match *progress.borrow_and_update() {
-                Progress::Passed(fence) if fence.number >= number => return Ok(fence),
+                Progress::Passed { number, .. } if number >= wanted => return Ok(()),
                 Progress::Ended => return Err(Closed),
-                Progress::Claimed | Progress::Passed(_) => {}
+                Progress::Claimed | Progress::Passed { .. } => {}
             }
             progress.changed().await.map_err(|_| Closed)?;
         }
@@ -139,35 +163,40 @@ impl Fences {
 /// The permission to serve one connection as the primary. The server must:
 ///
 /// * run a command only while the gate [is open](Self::is_open);
-/// * wait for a [`fence`](Self::fence) before it sends anything, and run no command meanwhile;
+/// * wait for a [`fence`](Self::fence) before it sends anything, and read no more commands
+///   meanwhile;
 /// * close the connection after its last reply once the gate is [`closing`](Self::closing), and at
 ///   once when the term has [`ended`](Self::ended).
 #[derive(Clone)]
 pub struct Gate {
     fences: Arc<Fences>,
     phase: watch::Receiver<Phase>,
-    /// When this connection was last released by a fence. On a slow network, no fence is still
-    /// fresh when it passes.
-    released: Option<Instant>,
+    /// The node that has forwarded this connection.
+    forwarder: Option<NodeId>,
 }
 
 impl Gate {
-    pub(crate) fn new(fences: Arc<Fences>) -> Self {
+    pub(crate) fn new(fences: Arc<Fences>, forwarder: Option<NodeId>) -> Self {
         Self {
             phase: fences.phase.subscribe(),
             fences,
-            released: None,
+            forwarder,
         }
     }
 
     /// Returns `true` if a command may run now.
     pub fn is_open(&self) -> bool {
-        let Progress::Passed(fence) = *self.fences.progress.borrow() else {
+        let Progress::Passed { at, .. } = *self.fences.progress.borrow() else {
             return false;
         };
-        let confirmed = self.released.map_or(fence.began, |it| it.max(fence.began));
-        let is_fresh = confirmed.elapsed() <= FRESH_TIME || !holds!("commands-need-a-fresh-fence");
+        let is_fresh = at.is_some_and(|at| at.elapsed() <= FRESH_TIME)
+            || !holds!("commands-need-a-fresh-fence");
         is_fresh && *self.phase.borrow() == Phase::Serving
+    }
+
+    /// Asks for a fence without waiting for it. When it passes, the gate opens for 100 ms.
+    pub fn request_opening(&self) {
+        self.fences.request();
     }
 
     /// Waits until a command may run.
@@ -175,7 +204,7 @@ impl Gate {
     /// # Errors
     ///
     /// Returns [`Closed`] if no further command may run.
-    pub async fn open(&mut self) -> Result<(), Closed> {
+    pub async fn open(&self) -> Result<(), Closed> {
         while !self.is_open() {
             if *self.phase.borrow() != Phase::Serving {
                 return Err(Closed);
@@ -190,17 +219,19 @@ impl Gate {
     /// # Errors
     ///
     /// Returns [`Closed`] if the term has ended. The replies must then be dropped.
-    pub async fn fence(&mut self) -> Result<(), Closed> {
-        let fence = self.fences.next().await?;
-        if fence.began.elapsed() < self.fences.stale_after {
-            self.released = Some(Instant::now());
-        }
-        Ok(())
+    pub async fn fence(&self) -> Result<(), Closed> {
+        self.fences.next().await
     }
 
-    /// Waits until no further command may run.
+    /// Waits until no further command may run, or the connection's forwarder is down.
     pub async fn closing(&mut self) {
-        self.reach(Phase::Draining).await;
+        let (mut down, forwarder) = (self.fences.down.subscribe(), self.forwarder.clone());
+        let has_forwarder = |down: &Vec<_>| forwarder.as_ref().is_some_and(|it| down.contains(it));
+        tokio::select! {
+            biased;
+            () = self.reach(Phase::Draining) => {}
+            _ = down.wait_for(has_forwarder) => {}
+        }
     }
 
     /// Waits until the term has ended.

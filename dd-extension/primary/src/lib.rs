@@ -164,7 +164,7 @@ impl Primary {
                     term = election.follow_until_claimed() => term,
                     _ = is_stopping.changed() => break,
                 };
-                tenure::serve(self, term).await;
+                tenure::serve(self, cluster, term).await;
             }
         };
         tokio::select! {
@@ -199,7 +199,8 @@ impl Primary {
     /// Stops routing connections, and reports `outage` as the reason.
     fn route_nowhere(&self, outage: PrimaryOutage) {
         let mut status = self.status.lock();
-        (status.primary, status.fence_time) = (None, None);
+        status.primary = None;
+        status.fence_time = None;
         drop(status);
         self.report(Some(outage));
         self.route.send_if_modified(|route| {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crdt_core::holds;
 use dd_gossip::{Term, TermView};
-use dd_store::{BarrierError, NodeId, PrimaryOutage};
+use dd_store::{BarrierError, Cluster, NodeId, PrimaryOutage};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::gate::Fences;
@@ -27,12 +27,12 @@ enum End {
     Outdated(NodeId),
     #[error("the cluster has no more than half of its nodes")]
     TooFewMembers,
-    #[error("no majority has confirmed this node's replies: {0}")]
+    #[error("a majority did not answer: {0}")]
     NoQuorum(#[from] BarrierError),
 }
 
 /// Serves clients as the primary of `term`, until the term ends.
-pub(crate) async fn serve(primary: &Primary, term: Term) {
+pub(crate) async fn serve(primary: &Primary, cluster: &Cluster, term: Term) {
     let tenure = Tenure {
         primary,
         fences: Arc::new(Fences::new(term.process, primary.config.detection_time())),
@@ -43,13 +43,14 @@ pub(crate) async fn serve(primary: &Primary, term: Term) {
     let end = tokio::select! {
         biased;
         end = tenure.run_fences() => end,
-        end = tenure.watch_term() => end,
+        end = tenure.watch_cluster(cluster) => end,
         () = tenure.drain_on_stop() => End::Stopping,
     };
     let term = tenure.term.number;
-    match end {
-        End::Stopping => log!(info, term, reason = %end, "this node is no longer the primary"),
-        _ => log!(warn, term, reason = %end, "this node is no longer the primary"),
+    // When all nodes stop together, the last fence finds no majority. Nothing is wrong then.
+    match *primary.is_stopping.borrow() {
+        true => log!(info, term, reason = %end, "this node is no longer the primary"),
+        false => log!(warn, term, reason = %end, "this node is no longer the primary"),
     }
     primary.route_nowhere(PrimaryOutage::Electing);
     tenure.fences.end().await;
@@ -132,10 +133,14 @@ impl Tenure<'_> {
         }
     }
 
-    /// Notices the end of the term between two fences, and during one that gets no answer.
-    async fn watch_term(&self) -> End {
+    /// Notices members that go down, and the end of the term between two fences or during one that
+    /// gets no answer.
+    async fn watch_cluster(&self, cluster: &Cluster) -> End {
         loop {
             sleep(POLL_INTERVAL).await;
+            let members = cluster.members().into_iter();
+            let down = members.filter(|member| !member.state.is_alive());
+            self.fences.set_down(down.map(|it| it.node).collect());
             if let Err(end) = self.check(&self.primary.store.term().await) {
                 return end;
             }

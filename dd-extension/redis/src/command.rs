@@ -48,6 +48,8 @@ pub(super) struct Command {
     pub(super) while_subscribed: bool,
     /// Writes the reply in place of the handler while a RESP2 client has subscriptions.
     pub(super) subscriber_reply: Option<fn(Arguments<'_>, &mut Reply)>,
+    /// Runs in place of a session handler if a script calls the command.
+    pub(super) in_script: Option<fn(Arguments<'_>, &mut Reply) -> CommandResult>,
     /// The reply is sent even if the client has turned replies off, like a pub/sub message.
     pub(super) always_replies: bool,
     /// The command is rejected until the node has caught up with its peers, even though it reads no
@@ -174,9 +176,14 @@ impl Command {
         }
     }
 
+    /// Returns `true` if the command reads keys and never changes one.
+    pub(super) fn only_reads(&self) -> bool {
+        self.is_read_only || matches!(self.run, Run::Read(_))
+    }
+
     /// Returns `true` if a call with `args` writes the same whether or not its keys have expired.
     pub(super) fn ignores_old_values(&self, args: Arguments<'_>) -> bool {
-        const READING_OPTIONS: [&str; 4] = ["NX", "XX", "GET", "KEEPTTL"];
+        const READING_OPTIONS: [&str; 5] = ["NX", "XX", "IFEQ", "GET", "KEEPTTL"];
         let reads = |arg: &&[u8]| READING_OPTIONS.iter().any(|option| is(arg, option));
         self.overwrites || self.may_overwrite && !args.iter().skip(2).any(reads)
     }
@@ -302,26 +309,17 @@ impl Table {
 }
 
 /// Unsupported Redis commands, each with a hint for the error message.
-const UNSUPPORTED_HINTS: [(&str, &str); 9] = [
+const UNSUPPORTED_HINTS: [(&str, &str); 6] = [
     ("migrate", "every node already has all keys"),
     ("swapdb", "use MOVE to move keys between databases"),
-    (
-        "cluster",
-        "every node has all keys and accepts writes, so use a standalone client",
-    ),
-    (
-        "readonly",
-        "every node has all keys and accepts writes, so use a standalone client",
-    ),
-    (
-        "readwrite",
-        "every node has all keys and accepts writes, so use a standalone client",
-    ),
     ("replicaof", "use --seed to connect nodes"),
     ("slaveof", "use --seed to connect nodes"),
     ("failover", "every node accepts writes"),
     ("shutdown", "stop the process"),
 ];
+
+/// The commands of Redis Cluster. Tools match the exact text of their error.
+const CLUSTER_COMMANDS: [&str; 4] = ["asking", "cluster", "readonly", "readwrite"];
 
 /// The commands for TTLs on hash fields, which are not supported.
 const FIELD_TTL_COMMANDS: [&str; 10] = [
@@ -340,6 +338,9 @@ const FIELD_TTL_COMMANDS: [&str; 10] = [
 fn unknown_command(argv: &[&[u8]]) -> ErrorReply {
     /// Maximum number of bytes of each argument to quote in the error.
     const MAX_QUOTED_LEN: usize = 128;
+    if CLUSTER_COMMANDS.iter().any(|name| is(argv[0], name)) {
+        return ErrorReply::from_static("ERR This instance has cluster support disabled");
+    }
     let quote = |arg: &[u8]| {
         let arg = &arg[..arg.len().min(MAX_QUOTED_LEN)];
         format!("'{}'", String::from_utf8_lossy(arg))

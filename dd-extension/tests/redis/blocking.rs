@@ -142,6 +142,7 @@ async fn blocking_pops_send_pop_notifications() {
         "BZMPOP 0 1 z MAX",
         "XADD s 1 a 1",
         "XGROUP CREATE s g 0",
+        "XREADGROUP GROUP g c STREAMS s >",
         "XDEL s 1",
     ] {
         client.ask(command);
@@ -160,6 +161,7 @@ async fn blocking_pops_send_pop_notifications() {
         "zpopmax z",
         "xadd s",
         "xgroup-create s",
+        "xgroup-createconsumer s",
         "xdel s",
     ];
     for event in events {
@@ -309,4 +311,36 @@ async fn a_reply_does_not_wait_for_the_end_of_a_long_pipeline() {
         "the whole pipeline ran before the first reply"
     );
     (2..=COMMANDS).for_each(|n| assert_eq!(client.reply(), format!(":{n}")));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_blocked_client_takes_from_its_first_key_when_several_fill_at_once() {
+    let nodes = Served::three().await;
+    // The first key sorts last in one case, and first in the other.
+    for (first, second) in [("high", "default"), ("critical", "low")] {
+        for (pop, push) in [("BRPOP", "RPUSH {} job"), ("BZPOPMIN", "ZADD {} 1 job")] {
+            for producer in &nodes[..2] {
+                let [mut worker] = block_clients(&nodes[0], [&format!("{pop} {first} {second} 0")]);
+                let mut producer = producer.connect();
+                producer.ask("MULTI");
+                producer.ask(&push.replace("{}", second));
+                producer.ask(&push.replace("{}", first));
+                producer.ask("EXEC");
+                let reply = worker.reply();
+                assert!(reply.starts_with(&format!("*[\"{first}\"")), "{reply}");
+                worker.ask(&format!("DEL {second}"));
+                assert_eq!(worker.ask("WAIT 2 0"), ":2");
+            }
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_blocked_consumer_fails_when_its_stream_is_replaced() {
+    let node = Served::alone().await;
+    let mut client = node.connect();
+    client.ask("XGROUP CREATE s g $ MKSTREAM");
+    let [mut consumer] = block_clients(&node, ["XREADGROUP GROUP g c BLOCK 0 STREAMS s >"]);
+    client.ask("SET s text");
+    assert!(consumer.reply().starts_with("-WRONGTYPE"));
 }

@@ -54,6 +54,9 @@ async fn clients_can_be_listed_and_killed() {
         a.ask(&format!("CLIENT KILL {address}")),
         "-ERR No such client"
     );
+    let [mut blocked] = crate::blocking::block_clients(&served, ["BRPOP jobs 0"]);
+    assert_eq!(a.ask("CLIENT KILL TYPE normal"), ":1");
+    assert_eq!(blocked.rest(), "");
     // A client that kills itself is disconnected after the reply.
     assert_eq!(a.ask("CLIENT KILL TYPE normal SKIPME no"), ":1");
     assert_eq!(a.rest(), "");

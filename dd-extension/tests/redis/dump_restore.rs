@@ -184,3 +184,15 @@ async fn a_dumped_group_does_not_skip_an_entry_that_arrived_late() {
     let reply = pair.a.ask("DUMP s");
     assert!(reply.starts_with("-ERR two nodes added"), "{reply}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dump_refuses_a_stream_that_some_servers_would_misread() {
+    let served = Served::alone().await;
+    let mut client = served.connect();
+    for (size, is_refused) in [(16_377, false), (16_378, true), (16_379, false)] {
+        let (name, field) = (size.to_string(), vec![b'x'; size]);
+        client.ask_bytes(&[b"XADD", name.as_bytes(), b"1", b"f", &field]);
+        let reply = client.ask(&format!("DUMP {name}"));
+        assert_eq!(reply.starts_with("-ERR"), is_refused, "{reply:.100}");
+    }
+}

@@ -40,3 +40,5 @@ mod stream_restarts;
 mod stream_upgrade;
 mod streams;
 mod throttle;
+mod tracking;
+mod valkey;

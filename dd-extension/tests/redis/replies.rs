@@ -6,7 +6,7 @@
 //! * `~` before a command: the elements of the reply are unordered.
 //! * `!` before a command: the reply is specific to the server.
 //! * `=` below a reply: this server gives the following reply instead. It adds decimals exactly,
-//!   and formats them like Redis 7.2.
+//!   and otherwise follows newer servers.
 //!
 //! If `redis-server` is installed, a test checks the files against it. After adding commands,
 //! record their replies with:

@@ -158,6 +158,12 @@ impl Replica {
         self.core.keys.forget_changes();
     }
 
+    /// Takes the changed keys that [`poll_event`](Self::poll_event) would report next.
+    #[doc(hidden)]
+    pub fn take_changes(&mut self) -> crate::Changed {
+        self.core.keys.take_changed()
+    }
+
     /// Returns the ID of this replica's cluster.
     pub fn cluster(&self) -> &ClusterId {
         &self.core.config.cluster

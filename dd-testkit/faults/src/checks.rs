@@ -13,6 +13,8 @@ use crate::nemesis::fault_names;
 /// The reason why the manual promises nothing in some situation, such as "the node is paused".
 pub(crate) type Excuse = &'static str;
 
+pub(crate) const PAUSED: Excuse = "the node is paused";
+
 /// Identifies a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Check {

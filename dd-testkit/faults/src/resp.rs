@@ -1,4 +1,4 @@
-//! A minimal RESP2 connection.
+//! A minimal RESP connection.
 
 use std::borrow::Cow;
 use std::io;
@@ -17,6 +17,8 @@ pub enum Value {
     Text(String),
     /// A list of replies.
     Array(Vec<Value>),
+    /// A RESP3 message that is not a reply.
+    Push(Vec<Value>),
     /// An error message.
     Error(String),
 }
@@ -122,12 +124,16 @@ impl Connection {
                 self.0.read_exact(&mut bytes).await?;
                 Value::Text(String::from_utf8_lossy(&bytes[..bytes.len() - 2]).into_owned())
             }
-            "*" => {
+            "_" => Value::Null,
+            "*" | "%" | ">" => {
                 let mut elements = Vec::new();
-                for _ in 0..length()? {
+                for _ in 0..length()? * if kind == "%" { 2 } else { 1 } {
                     elements.push(Box::pin(self.read()).await?);
                 }
-                Value::Array(elements)
+                match kind {
+                    ">" => Value::Push(elements),
+                    _ => Value::Array(elements),
+                }
             }
             _ => return Err(io::ErrorKind::InvalidData.into()),
         })

@@ -419,7 +419,7 @@ impl World {
     /// Suspends the process of `node`, as `SIGSTOP` does.
     pub(crate) fn pause(&self, node: usize) {
         if let Some(process) = self.process(node) {
-            process.trouble.set(Trouble::ongoing("the node is paused"));
+            process.trouble.set(Trouble::ongoing(crate::checks::PAUSED));
             process.host.freeze();
             self.network.set_awake(&self.machines[node].name, false);
         }

@@ -72,9 +72,9 @@ impl RedisArgs {
         listen: SocketAddr,
     ) -> Result<(), Failure> {
         match self.redis_primary {
-            Some(_) if nodes.is_none() => Err("--redis-primary needs to know how many nodes a \
-                majority is: pass --nodes, instead of --bootstrap or --peer"
-                .into()),
+            Some(_) if nodes.is_none() => Err(
+                "--redis-primary requires --nodes: pass it instead of --bootstrap or --peer".into(),
+            ),
             Some(address) if address.is_loopback() && !TcpAddress::One(listen).is_loopback() => {
                 Err(format!(
                     "--redis-primary {address} is a loopback address, but --listen {listen} is \

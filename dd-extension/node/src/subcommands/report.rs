@@ -42,6 +42,8 @@ pub(crate) fn report(json: &Value) -> Result<String, Failure> {
     let primary = &json["primary"];
     if let (Some(node), Some(term)) = (primary["node"].as_str(), primary["term"].as_u64()) {
         writeln!(out, "primary  {node}, term {term}")?;
+    } else if !primary.is_null() {
+        writeln!(out, "primary  none")?;
     }
     writeln!(out, "keys     {}", json["keys"])?;
     let megabytes = |name: &str| json[name].as_u64().map(|bytes| bytes / 1_000_000);

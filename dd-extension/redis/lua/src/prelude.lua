@@ -207,6 +207,7 @@ function redis.error_reply(...)
   return reply
 end
 base.redis = read_only(redis)
+base.server = base.redis
 
 setmetatable(base, {
   __index = function(_, name)

@@ -77,6 +77,10 @@ impl Consumer {
         } else {
             previous.map_or(0, |previous| previous.got)
         };
+        if previous.is_none() && w.effects.has_notifier {
+            let event = (w.database, stream.to_vec(), (b't', "xgroup-createconsumer"));
+            w.effects.events.push(event);
+        }
         let mut stream = w.edit::<RedisStream>(stream)?;
         let mut groups = stream.groups();
         let mut group = groups.entry(&self.group);
@@ -156,29 +160,35 @@ fn existing_group<'a>(
     group_view.ok_or_else(|| no_group(name, group))
 }
 
-/// Parses the options that follow the start ID of the `XGROUP` subcommand `part`. Returns whether
-/// `MKSTREAM` was given.
-fn options(args: Arguments<'_>, part: &str) -> Result<bool, ErrorReply> {
-    let mut makes_stream = false;
+/// The options of `XGROUP CREATE` and `XGROUP SETID`.
+#[derive(Default)]
+struct Options {
+    makes_stream: bool,
+    entries_read: Option<i64>,
+}
+
+/// Parses the options that follow the start ID of the `XGROUP` subcommand `part`.
+fn options(args: Arguments<'_>, part: &str) -> Result<Options, ErrorReply> {
+    let mut options = Options::default();
     let mut rest = args[3..].iter();
     while let Some(option) = rest.next() {
         if part == "CREATE" && is(option, "MKSTREAM") {
-            makes_stream = true;
+            options.makes_stream = true;
         } else if is(option, "ENTRIESREAD") {
-            // Validate the value but ignore it, because we derive the number of entries read from
-            // the group's position.
-            if to_integer(value_of(&mut rest)?)? < -1 {
+            let count = to_integer(value_of(&mut rest)?)?;
+            if count < -1 {
                 return Err(ErrorReply::new(
                     "ERR value for ENTRIESREAD must be positive or -1",
                 ));
             }
+            options.entries_read = Some(count).filter(|count| *count >= 0);
         } else {
             return Err(ErrorReply::new(format!(
                 "ERR unknown subcommand or wrong number of arguments for '{part}'. Try XGROUP HELP."
             )));
         }
     }
-    Ok(makes_stream)
+    Ok(options)
 }
 
 /// Parses the ID after which a group starts reading. `$` is the stream's last ID.
@@ -194,14 +204,27 @@ fn begin(r: Reader<'_>, args: Arguments<'_>) -> Result<Id, ErrorReply> {
 
 /// Moves a group's start position to `begin`. A group that starts at `$` also receives entries with
 /// lower IDs that arrive later from other nodes.
-fn start_at(w: &mut Writer<'_, '_>, args: Arguments<'_>, begin: Id) -> CommandResult {
+fn start_at(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    begin: Id,
+    options: &Options,
+) -> CommandResult {
     let r = w.read();
     let position = if args[2] == b"$" && !w.is_alone {
         r.view::<RedisStream>(args[0])?.end_position(&r.horizon())?
     } else {
         Position::after(begin)
     };
-    edit(w, args[0], args[1], |mut group| group.start_at(&position))
+    // We derive the number of entries read from the position, so store only the difference.
+    let stream = r.view::<RedisStream>(args[0])?;
+    let unread = stream.entries().unread(&position).count_left() as i64;
+    let derived = (stream.end()?.1 as i64).saturating_sub(unread);
+    let correction = options.entries_read.map(|it| it.saturating_sub(derived));
+    Ok(edit(w, args[0], args[1], |mut group| {
+        group.start_at(&position);
+        correction.map_or(Ok(()), |it| group.set_read_correction(it))
+    })??)
 }
 
 pub(crate) fn create(
@@ -210,9 +233,9 @@ pub(crate) fn create(
     reply: &mut Reply,
 ) -> CommandResult {
     let (name, group) = (args[0], args[1]);
-    let makes_stream = options(args, "CREATE")?;
+    let options = options(args, "CREATE")?;
     let is_new = w.read().get::<RedisStream>(name)?.is_none();
-    if !(is_new && makes_stream) {
+    if !(is_new && options.makes_stream) {
         stream(w.read(), name)?;
     }
     let begin = begin(w.read(), args)?;
@@ -238,7 +261,7 @@ pub(crate) fn create(
     // Remove any leftover state under this name, so that the new group does not inherit it. A read
     // that was concurrent with `XGROUP DESTROY` can leave the old group's progress behind.
     w.edit::<RedisStream>(name)?.groups().remove(group);
-    start_at(w, args, begin)?;
+    start_at(w, args, begin, &options)?;
     reply.ok();
     Ok(())
 }
@@ -248,14 +271,14 @@ pub(crate) fn set_id(
     args: Arguments<'_>,
     reply: &mut Reply,
 ) -> CommandResult {
-    options(args, "SETID")?;
+    let options = options(args, "SETID")?;
     existing_group(w.read(), args[0], args[1])?;
     let begin = match args[2] {
         b"-" => Id::default(),
         b"+" => Id::MAX,
         _ => begin(w.read(), args)?,
     };
-    start_at(w, args, begin)?;
+    start_at(w, args, begin, &options)?;
     w.mark_ready(args[0]);
     reply.ok();
     Ok(())

@@ -232,17 +232,19 @@ pub(crate) fn hscan(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Co
         return scan::end(args[1], reply);
     }
     let cursors = r.cursors;
-    let scan = Scan::parse(cursors, &args[1..])?;
+    let scan = Scan::parse(cursors, &args[1..], "HSCAN")?;
     let page = scan.page(
         cursors,
         fields.iter_from(scan.from()),
         |(name, _)| *name,
         reply,
     );
-    reply.array(page.len() * 2);
+    reply.array(page.len() * (1 + usize::from(scan.has_values)));
     for (name, node) in page {
         reply.bulk(name);
-        reply.bulk(&value(node)?);
+        if scan.has_values {
+            reply.bulk(&value(node)?);
+        }
     }
     Ok(())
 }

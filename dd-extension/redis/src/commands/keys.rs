@@ -160,7 +160,7 @@ pub(crate) fn scan(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Com
         args[0] = b"0";
     }
     let cursors = r.cursors;
-    let scan = Scan::of_keys(cursors, &args)?;
+    let scan = Scan::parse(cursors, &args, "SCAN")?;
     let keys = r.keys(b"", scan.after.as_deref());
     let keys = scan.unfiltered_page(cursors, keys, |key| *key, reply);
     let names = keys.into_iter().filter_map(|key| r.listed_name(key));

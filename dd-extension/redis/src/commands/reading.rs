@@ -12,7 +12,8 @@ use super::streams::reply_entry;
 use crate::deferral::Deferrable;
 use crate::keyspace::recent_positions::RecentPositions;
 use crate::keyspace::{Reader, Writer};
-use crate::types::stream::{Id, Pending, Position, RedisStream};
+use crate::pubsub::notifications::with_notifications;
+use crate::types::stream::{Id, Pending, Position, RedisStream, RedisStreamView};
 
 type CommandResult = Result<(), ErrorReply>;
 
@@ -52,6 +53,8 @@ pub(super) enum Start {
     After(Id),
     /// After all entries that exist when the command arrives (`$`).
     Newest,
+    /// At the entry with the stream's last ID (`+`).
+    Last,
     /// After an exact position, resolved from `Newest` or `After`. Includes the ID that the client
     /// gave, if any.
     Exact(Position, Option<Id>),
@@ -68,6 +71,12 @@ pub(crate) struct StreamRead {
     pub(super) member: Option<Consumer>,
     pub(super) positions: Arc<StreamPositions>,
     pub(super) recent: Arc<RecentPositions>,
+}
+
+/// Returns the position just before the last ID of `stream`.
+fn before_last(stream: &RedisStreamView<'_>) -> Result<Position, ErrorReply> {
+    let (last, _) = stream.end()?;
+    Ok(Position::after(Id(last.0.saturating_sub(1))))
 }
 
 /// Writes the reply header for the entries of one stream.
@@ -103,6 +112,7 @@ impl StreamRead {
                     let stream = r.view::<RedisStream>(name)?;
                     Start::Exact(stream.end_position(&r.horizon())?, None)
                 }
+                Start::Last => Start::Exact(before_last(&r.view::<RedisStream>(name)?)?, None),
                 Start::After(id) if self.member.is_none() => {
                     let key = r.key(name);
                     let own = positions.after(&key, id);
@@ -134,6 +144,7 @@ impl StreamRead {
             let (position, from) = match start {
                 Start::Exact(position, from) => (position.clone(), *from),
                 Start::After(id) => (Position::after(*id), Some(*id)),
+                Start::Last => (before_last(&stream)?, None),
                 // Skip the stream: a non-blocking read finds nothing after the newest entry.
                 Start::Newest | Start::New => continue,
             };
@@ -177,6 +188,23 @@ impl StreamRead {
         let Some(member) = &self.member else {
             return Ok(self.read(w.read(), names, reply)?);
         };
+        let mut has_entries = false;
+        let keys = || names.iter().map(Vec::as_slice).collect();
+        with_notifications(w, "xreadgroup", &[], keys, |w| {
+            has_entries = self.deliver(w, names, member, reply)?;
+            Ok(())
+        })?;
+        Ok(has_entries)
+    }
+
+    /// Delivers entries to the consumer `member`. Returns false if there are none.
+    fn deliver(
+        &self,
+        w: &mut Writer<'_, '_>,
+        names: &[Vec<u8>],
+        member: &Consumer,
+        reply: &mut Reply,
+    ) -> Deferrable<bool> {
         let mut found = Vec::new();
         for (name, start) in names.iter().zip(&self.starts) {
             w.read().get::<RedisStream>(name)?;

@@ -12,6 +12,8 @@ use crate::keyspace::cursors::{Cursors, number};
 const DEFAULT_COUNT: usize = 10;
 /// Maximum number of elements to examine per call, regardless of `COUNT`.
 const MAX_COUNT: usize = 100_000;
+/// The options that leave out the values, each with the command that accepts it.
+const NAMES_ONLY: [(&str, &str); 2] = [("NOVALUES", "HSCAN"), ("NOSCORES", "ZSCAN")];
 
 /// Replies with a finished, empty scan. Validates the cursor but not the options.
 pub(super) fn end(cursor: &[u8], reply: &mut Reply) -> Result<(), ErrorReply> {
@@ -28,29 +30,35 @@ pub(super) struct Scan<'a> {
     pattern: Option<&'a [u8]>,
     count: usize,
     pub(super) kind: Option<&'a [u8]>,
+    /// Whether each field or member is followed by its value or score.
+    pub(super) has_values: bool,
 }
 
 impl<'a> Scan<'a> {
-    /// Parses a cursor and the options that follow it.
-    pub(super) fn parse(cursors: &Cursors, args: Arguments<'a>) -> Result<Self, ErrorReply> {
-        Self::read(cursors, args, false)
-    }
-
-    /// Like `parse`, but also accepts the `TYPE` option of `SCAN`.
-    pub(super) fn of_keys(cursors: &Cursors, args: Arguments<'a>) -> Result<Self, ErrorReply> {
-        Self::read(cursors, args, true)
-    }
-
-    fn read(cursors: &Cursors, args: Arguments<'a>, has_types: bool) -> Result<Self, ErrorReply> {
+    /// Parses a cursor and the options that follow it, for the command named `command`.
+    pub(super) fn parse(
+        cursors: &Cursors,
+        args: Arguments<'a>,
+        command: &str,
+    ) -> Result<Self, ErrorReply> {
         let mut scan = Self {
             after: None,
             pattern: None,
             count: DEFAULT_COUNT,
             kind: None,
+            has_values: true,
         };
         number(args[0])?;
         let mut rest = args[1..].iter();
         while let Some(option) = rest.next() {
+            if let Some((name, only_in)) = NAMES_ONLY.iter().find(|(name, _)| is(option, name)) {
+                if command != *only_in {
+                    let text = format!("ERR {name} option can only be used in {only_in}");
+                    return Err(ErrorReply::new(text));
+                }
+                scan.has_values = false;
+                continue;
+            }
             let value = value_of(&mut rest)?;
             if is(option, "MATCH") {
                 scan.pattern = Some(value);
@@ -60,7 +68,7 @@ impl<'a> Scan<'a> {
                 if scan.count == 0 {
                     return Err(ErrorReply::SYNTAX);
                 }
-            } else if is(option, "TYPE") && has_types {
+            } else if is(option, "TYPE") && command == "SCAN" {
                 scan.kind = Some(value);
             } else {
                 return Err(ErrorReply::SYNTAX);

@@ -82,7 +82,7 @@ pub(crate) fn sscan(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Co
         return scan::end(args[1], reply);
     }
     let cursors = r.cursors;
-    let scan = Scan::parse(cursors, &args[1..])?;
+    let scan = Scan::parse(cursors, &args[1..], "SSCAN")?;
     let all = members.iter_from(scan.from()).map(|(member, _)| member);
     let page = scan.page(cursors, all, |member| *member, reply);
     reply.array(page.len());

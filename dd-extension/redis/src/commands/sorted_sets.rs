@@ -510,18 +510,20 @@ pub(crate) fn zscan(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Co
         return scan::end(args[1], reply);
     }
     let cursors = r.cursors;
-    let scan = Scan::parse(cursors, &args[1..])?;
+    let scan = Scan::parse(cursors, &args[1..], "ZSCAN")?;
     let page = scan.page(
         cursors,
         members.iter_from(scan.from()),
         |(name, _)| *name,
         reply,
     );
-    reply.array(page.len() * 2);
+    reply.array(page.len() * (1 + usize::from(scan.has_values)));
     for (name, node) in page {
         reply.bulk(name);
-        // The score is a bulk string even in RESP3.
-        reply.bulk_str(&crate::number::float_text(score_at(node)?));
+        if scan.has_values {
+            // The score is a bulk string even in RESP3.
+            reply.bulk_str(&crate::number::float_text(score_at(node)?));
+        }
     }
     Ok(())
 }

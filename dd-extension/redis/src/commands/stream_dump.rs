@@ -18,13 +18,11 @@ use crate::types::stream::{
     Id, Pending, Position, RedisStream, RedisStreamView, Seen, StreamGroupView,
 };
 
-/// What to do with entries that a server could not read.
+/// What to do with entries that some servers could not read.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Unfit {
-    /// Fail, unless Redis 7.0 can read them.
     Fail,
-    /// Leave them out, even if only some servers can't read them. A server that can't read one key
-    /// of a snapshot loads none.
+    /// Leave them out. A server that can't read one key of a snapshot loads none.
     LeaveOut,
 }
 
@@ -43,7 +41,7 @@ pub(super) fn encode(
         Some(match fields {
             _ if is_repeated => Err((found.id, "two nodes added an entry with the ID")),
             None => Err((found.id, "the fields are malformed in the entry")),
-            Some(fields) if unfit == Unfit::LeaveOut && !is_portable(&fields) => Err((
+            Some(fields) if !is_portable(&fields) => Err((
                 found.id,
                 "versions of Redis disagree on how to encode the length of a field in the entry",
             )),
@@ -119,7 +117,10 @@ fn read_group(
     Ok(Group {
         name,
         last_delivered_id,
-        entries_read: (position.records() > 0).then_some(entries_read),
+        entries_read: match group.read_correction()? {
+            Some(correction) => Some(entries_read.saturating_add_signed(correction)),
+            None => (position.records() > 0).then_some(entries_read),
+        },
         consumers: consumers.collect(),
     })
 }

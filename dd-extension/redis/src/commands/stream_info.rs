@@ -95,17 +95,19 @@ fn reply_progress(
     reply: &mut Reply,
 ) -> CommandResult {
     let (position, (_, added)) = (group.position()?, stream.end()?);
-    let lag = stream.entries().unread(&position).count_left();
+    let correction = group.read_correction()?;
+    let unread = stream.entries().unread(&position).count_left() as i64;
+    let lag = unread.saturating_sub(correction.unwrap_or(0));
     reply.bulk_str("last-delivered-id");
     reply.bulk_str(&position.last().to_string());
     reply.bulk_str("entries-read");
-    if position.records() == 0 {
+    if position.records() == 0 && correction.is_none() {
         reply.null();
     } else {
-        reply.integer(added as i64 - lag as i64);
+        reply.integer((added as i64).saturating_sub(lag));
     }
     reply.bulk_str("lag");
-    reply.count(lag);
+    reply.integer(lag.max(0));
     Ok(())
 }
 

@@ -59,9 +59,11 @@ fn parse(args: Arguments<'_>, of_group: bool) -> Result<BlockingRequest, ErrorRe
     let (names, ids) = streams.split_at(streams.len() / 2);
     let start = |arg: &&[u8]| match (*arg, of_group) {
         (b"$", false) => Ok(Start::Newest),
-        (b"$", true) => Err(ErrorReply::new(
-            "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by specifying a proper ID, or use the > ID to get new messages. The $ ID would just return an empty result set.",
-        )),
+        (b"+", false) => Ok(Start::Last),
+        (&[id @ (b'$' | b'+')], true) => Err(ErrorReply::new(format!(
+            "ERR The {0} ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by specifying a proper ID, or use the > ID to get new messages. The {0} ID would just return an empty result set.",
+            char::from(id)
+        ))),
         (b">", true) => Ok(Start::New),
         (b">", false) => Err(ErrorReply::new(
             "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",

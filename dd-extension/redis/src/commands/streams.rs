@@ -450,6 +450,11 @@ pub(crate) fn xsetid(
         .read()
         .get::<RedisStream>(args[0])?
         .ok_or(ErrorReply::NO_SUCH_KEY)?;
+    if last.0 < stream.deleted().get().unwrap_or_default() {
+        return Err(ErrorReply::new(
+            "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id",
+        ));
+    }
     let entries = stream.entries();
     let newest = entries.between(Id::default(), Id::MAX).next_back();
     if newest.is_some_and(|newest| last < newest.id) {

@@ -53,15 +53,24 @@ enum TtlOption<'a> {
     At(&'a [u8], (Unit, TimeOrigin)),
 }
 
+/// What a key must hold for `SET` to replace it.
+enum Condition<'a> {
+    Missing,
+    Exists,
+    Equals(&'a [u8]),
+}
+
 pub(crate) fn set(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     let (name, value) = (args[0], args[1]);
-    let (mut only_if_missing, mut only_if_exists, mut gets, mut ttl) = (false, false, false, None);
+    let (mut condition, mut gets, mut ttl) = (None, false, None);
     let mut rest = args[2..].iter();
     while let Some(option) = rest.next() {
-        if is(option, "NX") && !only_if_exists {
-            only_if_missing = true;
-        } else if is(option, "XX") && !only_if_missing {
-            only_if_exists = true;
+        if is(option, "NX") && matches!(condition, None | Some(Condition::Missing)) {
+            condition = Some(Condition::Missing);
+        } else if is(option, "XX") && matches!(condition, None | Some(Condition::Exists)) {
+            condition = Some(Condition::Exists);
+        } else if is(option, "IFEQ") && condition.is_none() {
+            condition = Some(Condition::Equals(value_of(&mut rest)?));
         } else if is(option, "GET") {
             gets = true;
         } else if is(option, "KEEPTTL") && matches!(ttl, None | Some(TtlOption::Keep)) {
@@ -80,13 +89,21 @@ pub(crate) fn set(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply
             Ttl::At(Some(new_deadline(number, unit, w.wall, "set")?))
         }
     };
-    if only_if_missing && matches!(ttl, Ttl::At(Some(_))) {
+    if matches!(
+        (&condition, ttl),
+        (Some(Condition::Missing), Ttl::At(Some(_)))
+    ) {
         // `SET NX` with a TTL is the usual way to take a lock. Flag it in a cluster, where such a
         // lock does not exclude the clients of other nodes.
         w.effects.may_be_lock |= !w.is_alone;
     }
     let previous = if gets { read(w.read(), name)? } else { None };
-    let is_set = !(only_if_missing || only_if_exists) || w.read().exists(name) == only_if_exists;
+    let is_set = match condition {
+        None => true,
+        Some(Condition::Missing) => !w.read().exists(name),
+        Some(Condition::Exists) => w.read().exists(name),
+        Some(Condition::Equals(expected)) => w.read().string(name)?.as_deref() == Some(expected),
+    };
     if is_set {
         put(w, name, value, ttl)?;
     }
@@ -149,6 +166,16 @@ pub(crate) fn getdel(
     let previous = read(w.read(), args[0])?;
     w.delete(args[0]);
     reply.bulk_or_null(previous.as_deref());
+    Ok(())
+}
+
+pub(crate) fn delifeq(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
+    let is_equal = w.read().string(args[0])?.as_deref() == Some(args[1]);
+    reply.flag(is_equal && w.delete(args[0]));
     Ok(())
 }
 

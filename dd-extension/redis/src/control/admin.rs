@@ -142,6 +142,14 @@ pub(crate) fn wait(_: &mut Session, args: Arguments<'_>, _: &mut Reply) -> Sessi
     Ok(Next::Wait { nodes, millis })
 }
 
+/// `WAIT` in a script, which can't wait. No other node has the script's writes yet.
+pub(crate) fn wait_in_script(args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
+    to_integer(args[0])?;
+    to_millis(args[1])?;
+    reply.count(0);
+    Ok(())
+}
+
 /// Fails if the node has no data directory. A node that has one persists its data continuously.
 fn check_disk(s: &Session) -> CommandResult {
     let text = "ERR this node has no data directory to save to";

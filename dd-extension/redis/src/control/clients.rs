@@ -227,31 +227,3 @@ fn parse_switch(arg: &[u8]) -> Result<bool, ErrorReply> {
     }
     Ok(is(arg, "ON"))
 }
-
-pub(crate) fn tracking(_: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> SessionResult {
-    match *args {
-        [switch] if is(switch, "OFF") => ok(reply),
-        [switch, ..] if is(switch, "ON") => Err(ErrorReply::new(
-            "ERR client tracking is not supported: use keyspace notifications instead",
-        )),
-        _ => Err(ErrorReply::SYNTAX),
-    }
-}
-
-pub(crate) fn getredir(_: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> SessionResult {
-    // -1 means that tracking is off, which it always is.
-    reply.integer(-1);
-    Ok(Next::Continue)
-}
-
-pub(crate) fn trackinginfo(_: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> SessionResult {
-    reply.map(3);
-    reply.bulk_str("flags");
-    reply.set(1);
-    reply.bulk_str("off");
-    reply.bulk_str("redirect");
-    reply.integer(-1);
-    reply.bulk_str("prefixes");
-    reply.array(0);
-    Ok(Next::Continue)
-}

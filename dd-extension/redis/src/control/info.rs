@@ -86,6 +86,7 @@ fn clients(s: &Session) -> Result<Section, ErrorReply> {
         )
         .with("maxclients", shared.max_clients)
         .with("blocked_clients", shared.wait_queue.len())
+        .with("tracking_clients", shared.tracking.counts().0)
         .with("pubsub_clients", subscribers.count()))
 }
 
@@ -160,6 +161,7 @@ fn stats(s: &Session) -> Result<Section, ErrorReply> {
         .with("keyspace_misses", count(&counts.lookups.misses))
         .with("expired_keys", shared.store.by_bytes().expired_keys())
         .with("evicted_keys", shared.store.by_bytes().evicted_keys())
+        .with("tracking_total_keys", shared.tracking.counts().1)
         .with("pubsub_channels", shared.channels.channels().len())
         .with("pubsub_patterns", shared.channels.patterns().len()))
 }
@@ -226,13 +228,15 @@ fn replication(s: &Session) -> Result<Section, ErrorReply> {
         .with("connected_slaves", others)
         .with("syncing", u8::from(syncing))
         .with("syncs_started", syncs_started);
-    let status = s.shared.primary.as_ref().map(|primary| primary.status());
-    let status = status.unwrap_or_default();
-    if let Some((node, term)) = status.primary {
-        section = section
+    let Some(status) = s.shared.primary.as_ref().map(|primary| primary.status()) else {
+        return Ok(section);
+    };
+    section = match status.primary {
+        Some((node, term)) => section
             .with("primary_node", node)
-            .with("primary_term", term);
-    }
+            .with("primary_term", term),
+        None => section.with("primary_term", "none"),
+    };
     if let Some(time) = status.fence_time {
         section = section.with("primary_fence_usec", time.as_micros());
     }

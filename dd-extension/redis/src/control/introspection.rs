@@ -3,7 +3,7 @@
 use dd_redis_protocol::{ErrorReply, Reply};
 
 use crate::arguments::{Arguments, is};
-use crate::command::{Command, CommandResult, Run, Table};
+use crate::command::{Command, CommandResult, MoreKeys, Run, Table};
 use crate::glob;
 
 /// The handler for a command that was sent without its required subcommand.
@@ -20,15 +20,19 @@ fn describe(command: &Command, reply: &mut Reply) {
     reply.array(6);
     reply.bulk_str(command.name);
     reply.integer(command.arity.into());
-    reply.set(1 + usize::from(command.grows));
+    let has_movable_keys = command.more_keys != MoreKeys::None;
+    reply.set(1 + usize::from(command.grows) + usize::from(has_movable_keys));
     reply.simple_string(match command.run {
+        _ if command.only_reads() => "readonly",
         _ if command.writes() => "write",
-        Run::Read(_) | Run::Script(_) => "readonly",
         Run::Session(_) | Run::Exec => "noscript",
         _ => "fast",
     });
     if command.grows {
         reply.simple_string("denyoom");
+    }
+    if has_movable_keys {
+        reply.simple_string("movablekeys");
     }
     let (first, last, step) = command.keys;
     [first, last, step]

@@ -11,4 +11,5 @@ pub(crate) mod introspection;
 pub(crate) mod pubsub;
 pub(crate) mod scripts;
 pub(crate) mod throttle;
+pub(crate) mod tracking;
 pub(crate) mod wait_aof;

@@ -43,3 +43,14 @@ pub(crate) fn waitaof(
         millis,
     })
 }
+
+/// `WAITAOF` in a script, which can't wait. No disk has the script's writes yet.
+pub(crate) fn waitaof_in_script(args: Arguments<'_>, reply: &mut Reply) -> Result<(), ErrorReply> {
+    to_count(args[0])?;
+    to_count(args[1])?;
+    to_millis(args[2])?;
+    reply.array(2);
+    reply.count(0);
+    reply.count(0);
+    Ok(())
+}

@@ -106,6 +106,9 @@ impl Session {
     /// Runs a command and writes its reply.
     pub(crate) fn run(&mut self, argv: &[&[u8]], reply: &mut Reply) -> Next {
         let start = reply.bytes().len();
+        if let Some(tracker) = &mut self.tracker {
+            tracker.begin_command();
+        }
         let result = self.try_run(argv, reply);
         conclude(result, reply, start)
             .map_or_else(Next::Rerun, |next| next.unwrap_or(Next::Continue))
@@ -170,6 +173,9 @@ impl Session {
             }
             Run::Blocking(request) => {
                 self.shared.check_ready()?;
+                if let Some(tracker) = self.tracker.as_ref().filter(|_| command.only_reads()) {
+                    tracker.record_reads(self.database, &command.keys_in_args(args));
+                }
                 let handle = self.take_or_wait(request(args)?, reply)?;
                 return Ok(handle.map_or(Next::Continue, Next::Block));
             }
@@ -221,7 +227,13 @@ impl Session {
         write: impl FnOnce(&mut Writer<'_, '_>) -> Deferrable<R>,
     ) -> Deferrable<R> {
         let shared = &self.shared;
-        shared.write(self.database, &self.cursors, is_atomic, write)
+        shared.write(
+            self.database,
+            &self.cursors,
+            self.tracker.as_ref(),
+            is_atomic,
+            write,
+        )
     }
 
     /// Calls `run` in a write transaction. On a read replica, calls it with read-only access

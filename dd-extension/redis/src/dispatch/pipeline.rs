@@ -54,6 +54,7 @@ impl Session {
         let is_plain = self.queue.is_none() && self.reply_mode == ReplyMode::On;
         if !is_plain
             || self.subscriber.is_some()
+            || self.tracker.is_some()
             || !self.is_authenticated
             || requests.parse_next(true) != Ok(true)
             || !requests.is_followed()

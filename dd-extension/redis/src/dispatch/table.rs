@@ -9,7 +9,8 @@ use crate::commands::{
 };
 use crate::control::introspection::{self, help};
 use crate::control::{
-    acl, admin, clients, config, connection, functions, info, pubsub, scripts, throttle, wait_aof,
+    acl, admin, clients, config, connection, functions, info, pubsub, scripts, throttle, tracking,
+    wait_aof,
 };
 use crate::deferral::Interrupt;
 use crate::scripts::ScriptName;
@@ -28,6 +29,7 @@ const DEFAULTS: Command = Command {
     before_auth: false,
     while_subscribed: false,
     subscriber_reply: None,
+    in_script: None,
     always_replies: false,
     when_ready: false,
     locks: false,
@@ -92,6 +94,7 @@ commands! {
     "psetex" 4 (1, 1, 1) Write strings::psetex, grows, overwrites;
     "getset" 3 (1, 1, 1) Write strings::getset, grows;
     "getdel" 2 (1, 1, 1) Write strings::getdel;
+    "delifeq" 3 (1, 1, 1) Write strings::delifeq;
     "getex" -2 (1, 1, 1) Write strings::getex;
     "mget" -2 (1, -1, 1) Read strings::mget;
     "mset" -3 (1, -1, 2) Write strings::mset, grows, overwrites;
@@ -314,9 +317,10 @@ commands! {
     "client|reply" 3 (0, 0, 0) Session clients::replies;
     "client|no-evict" 3 (0, 0, 0) Session clients::no_evict;
     "client|no-touch" 3 (0, 0, 0) Session clients::no_touch;
-    "client|tracking" -3 (0, 0, 0) Session clients::tracking;
-    "client|trackinginfo" 2 (0, 0, 0) Session clients::trackinginfo;
-    "client|getredir" 2 (0, 0, 0) Session clients::getredir;
+    "client|tracking" -3 (0, 0, 0) Session tracking::tracking;
+    "client|caching" 3 (0, 0, 0) Session tracking::caching;
+    "client|trackinginfo" 2 (0, 0, 0) Session tracking::trackinginfo;
+    "client|getredir" 2 (0, 0, 0) Session tracking::getredir;
     "client|help" 2 (0, 0, 0) Table help::client;
     "eval" -3 (0, 0, 0) Script ScriptName::Text, more_keys = OfCode;
     "evalsha" -3 (0, 0, 0) Script ScriptName::Digest, more_keys = OfCode;
@@ -343,8 +347,8 @@ commands! {
     "ping" -1 (0, 0, 0) Plain connection::ping, while_subscribed, when_ready, subscriber_reply = Some(connection::subscriber_ping);
     "echo" 2 (0, 0, 0) Plain connection::echo;
     "time" 1 (0, 0, 0) Plain admin::time, reads_clock;
-    "wait" 3 (0, 0, 0) Session admin::wait, locks;
-    "waitaof" 4 (0, 0, 0) Session wait_aof::waitaof, locks;
+    "wait" 3 (0, 0, 0) Session admin::wait, locks, in_script = Some(admin::wait_in_script);
+    "waitaof" 4 (0, 0, 0) Session wait_aof::waitaof, locks, in_script = Some(wait_aof::waitaof_in_script);
     "info" -1 (0, 0, 0) Session info::info, locks;
     "flushdb" -1 (0, 0, 0) Flush FlushScope::Selected, overwrites;
     "flushall" -1 (0, 0, 0) Flush FlushScope::All, overwrites;

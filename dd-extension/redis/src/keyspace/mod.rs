@@ -16,6 +16,7 @@ pub(crate) mod ranks;
 pub(crate) mod recent_positions;
 pub(crate) mod sketches;
 pub(crate) mod stored;
+pub(crate) mod tracking;
 pub(crate) mod watched;
 
 use std::borrow::Cow;
@@ -36,6 +37,7 @@ use crate::keyspace::gaps::StalledOrigins;
 use crate::keyspace::indexes::{INLINE_ELEMENTS, Index, Indexes};
 use crate::keyspace::names::{key_of, limit_key_of};
 use crate::keyspace::stored::Stored;
+use crate::keyspace::tracking::Tracker;
 use crate::memory::Memory;
 use crate::types::bits::{Bits, RedisBits, RedisBitsEdit};
 use crate::types::stream::Horizon;
@@ -61,6 +63,8 @@ pub(crate) struct Reader<'a> {
     pub(crate) memory: &'a Memory,
     /// The scan cursors of the client that is reading.
     pub(crate) cursors: &'a Cursors,
+    /// Set if that client tracks the keys that it reads.
+    pub(crate) tracker: Option<&'a Tracker>,
     /// Wall-clock time in milliseconds since the Unix epoch.
     pub(crate) wall: u64,
     /// Counters to update on each lookup. Only set for read-only commands.
@@ -249,6 +253,7 @@ pub(crate) struct Writer<'t, 'a> {
     pub(crate) indexes: &'t Arc<Indexes>,
     pub(crate) budget: &'t WriteBudget<'t>,
     pub(crate) cursors: &'t Cursors,
+    pub(crate) tracker: Option<&'t Tracker>,
     /// Wall-clock time in milliseconds since the Unix epoch.
     pub(crate) wall: u64,
     /// Whether this is the only node in the cluster.
@@ -291,6 +296,15 @@ impl<'t, 'a> Keys<'_, 't, 'a> {
         }
     }
 
+    /// Returns the tracker of the client, if it tracks keys, and the selected database.
+    #[inline]
+    pub(crate) fn tracker(&self) -> Option<(&Tracker, Database)> {
+        match self {
+            Self::Write(writer) => Some((writer.tracker?, writer.database)),
+            Self::Read(reader) => Some((reader.tracker?, reader.database)),
+        }
+    }
+
     /// Reborrows `self` for a shorter lifetime.
     pub(crate) fn borrow(&mut self) -> Keys<'_, 't, 'a> {
         match self {
@@ -311,6 +325,7 @@ impl Writer<'_, '_> {
             indexes: self.indexes,
             memory: self.budget.memory,
             cursors: self.cursors,
+            tracker: self.tracker,
             wall: self.wall,
             lookups: None,
             may_defer: self.may_defer,
@@ -323,7 +338,7 @@ impl Writer<'_, '_> {
         &mut self,
         part: impl FnOnce(&mut Writer<'_, '_>) -> Deferrable<R>,
     ) -> Deferrable<R> {
-        let (indexes, cursors) = (self.indexes, self.cursors);
+        let (indexes, cursors, tracker) = (self.indexes, self.cursors, self.tracker);
         let (stalled, budget) = (self.stalled, self.budget);
         let (wall, is_alone) = (self.wall, self.is_alone);
         let (database, may_defer) = (self.database, self.may_defer);
@@ -336,6 +351,7 @@ impl Writer<'_, '_> {
                 indexes,
                 budget,
                 cursors,
+                tracker,
                 wall,
                 is_alone,
                 may_defer,

@@ -127,6 +127,12 @@ pub(crate) fn is_client_key(key: &[u8]) -> bool {
     decode(key).is_some()
 }
 
+/// Returns the name of the store key `key`, unless it is a long key or clients can't address it.
+pub(crate) fn plain_name_of_key(key: &[u8]) -> Option<&[u8]> {
+    let (_, encoding, name) = decode(key)?;
+    (encoding != Encoding::Digest).then_some(name)
+}
+
 /// Maps a store key back to its database and name. Returns `None` for keys that clients can't
 /// address, and for a long key that does not exist in `values`.
 pub fn name_of_key<'a>(values: Values<'a>, key: &'a [u8]) -> Option<(Database, &'a [u8])> {

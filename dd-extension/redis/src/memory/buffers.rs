@@ -13,13 +13,18 @@ pub(crate) struct Buffers {
     pub(crate) replies: AtomicUsize,
     /// The queued pub/sub messages.
     pub(crate) messages: AtomicUsize,
+    /// The queued invalidations of the client's cache.
+    pub(crate) invalidations: AtomicUsize,
+    /// Wakes the connection when it has invalidations to send, or has been killed.
+    pub(crate) wakeup: Notify,
     evicted: Notify,
 }
 
 impl Buffers {
     /// Returns the number of bytes of replies and messages that the client has not read yet.
     pub(crate) fn output(&self) -> usize {
-        self.replies.load(Ordering::Relaxed) + self.messages.load(Ordering::Relaxed)
+        let parts = [&self.replies, &self.messages, &self.invalidations];
+        parts.iter().map(|part| part.load(Ordering::Relaxed)).sum()
     }
 
     pub(crate) fn total(&self) -> usize {

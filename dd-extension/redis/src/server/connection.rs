@@ -158,6 +158,7 @@ async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
                 }
             }
             session.count_call(took, reply.bytes().get(start..).unwrap_or_default());
+            session.advance_caching();
             if !session.advance_reply_mode() {
                 reply.truncate(start);
             }
@@ -181,6 +182,7 @@ async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
                 (has_waited, slice_start, last) = (false, Instant::now(), Instant::now());
             }
         }
+        // The mutant reads on without sending, until the end of a pipeline.
         if holds!("held-replies-stop-the-connection") || !requests.is_incomplete() {
             write(&mut stream, &mut reply, &mut session).await?;
         }
@@ -210,8 +212,8 @@ async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
     }
 }
 
-/// Waits for more input, or for pub/sub messages, which are appended to `reply`. Returns `false` if
-/// the connection was closed or killed.
+/// Waits for more input, for invalidations, or for pub/sub messages, which are appended to `reply`.
+/// Returns `false` if the connection was closed or killed.
 async fn receive(
     stream: &mut (impl AsyncRead + Unpin),
     session: &mut Session,
@@ -231,7 +233,7 @@ async fn receive(
             }
             Ok(true)
         }
-        () = client.killed() => Ok(false),
+        () = client.woken() => Ok(!client.is_killed()),
         () = async { sleep_until(until.unwrap_or_else(Instant::now)).await }, if until.is_some() => {
             Err(io::ErrorKind::TimedOut.into())
         }
@@ -296,7 +298,7 @@ async fn finish(
             Ok(()) => reply.ok(),
             Err(error) => reply.error(&ErrorReply::new(format!("ERR {error}"))),
         },
-        Next::Flush(scope) => match flush(session, scope).await {
+        Next::Flush(scope) => match flush(session, scope).await? {
             Ok(()) => reply.ok(),
             Err(error) => reply.error(&error),
         },
@@ -320,9 +322,14 @@ async fn finish(
                     }
                     break;
                 }
-                () = session.client.killed() => {
-                    return Err(io::Error::other("the blocked client was disconnected"));
-                }
+                () = session.client.woken() => match session.client.is_killed() {
+                    true => {
+                        let error = || io::Error::other("the blocked client was disconnected");
+                        reply.append_all(handle.cancel().ok_or_else(error)?);
+                        break;
+                    }
+                    false => write(stream, reply, session).await?,
+                },
                 // A blocked RESP3 client still receives pub/sub messages on the same connection.
                 message = next_message(&mut session.subscriber) => {
                     write_message(&message.ok_or_else(slow_subscriber_error)?, reply);
@@ -334,13 +341,18 @@ async fn finish(
     Ok(())
 }
 
-/// Sends all buffered replies and messages. On the primary port, waits for a fence first.
+/// Sends all buffered replies and messages, followed by the client's invalidations. On the primary
+/// port, waits for a fence first.
 async fn write(
     stream: &mut (impl AsyncWrite + Unpin),
     reply: &mut Reply,
     session: &mut Session,
 ) -> io::Result<()> {
-    if let Some(gate) = &mut session.gate
+    if session.client.outbox.is_filled() {
+        let is_subscriber = session.subscriber.is_some();
+        session.client.outbox.drain(reply, is_subscriber);
+    }
+    if let Some(gate) = &session.gate
         && !reply.bytes().is_empty()
         && holds!("replies-wait-for-a-fence")
     {
@@ -452,39 +464,51 @@ fn wait_timeout(millis: u64) -> Duration {
     }
 }
 
-/// Deletes all keys of the databases in `scope`.
-async fn flush(session: &Session, scope: FlushScope) -> Result<(), ErrorReply> {
-    session.shared.check_ready()?;
-    for database in scope.databases(session.database) {
-        delete_all(session, database).await?;
+/// Deletes all keys of the databases in `scope`, in batches. Yields between batches so that other
+/// clients can make progress. The outer error means that the primary's term has ended.
+async fn flush(session: &Session, scope: FlushScope) -> io::Result<Result<(), ErrorReply>> {
+    if let Err(error) = session.shared.check_ready() {
+        return Ok(Err(error));
     }
-    Ok(())
+    for database in scope.databases(session.database) {
+        let mut last = None;
+        loop {
+            if let Some(gate) = &session.gate {
+                gate.open().await?;
+            }
+            last = match delete_batch(session, database, last).await {
+                Ok(None) => break,
+                Ok(last) => last,
+                Err(error) => return Ok(Err(error)),
+            };
+            wait_for_room(session).await;
+            tokio::task::yield_now().await;
+        }
+    }
+    // The deletes have invalidated their keys, but clients also expect to be told of the flush.
+    session.shared.tracking.invalidate_all();
+    Ok(Ok(()))
 }
 
-/// Deletes the keys of `database` in batches, yielding between batches so that other clients can
-/// make progress.
-async fn delete_all(session: &Session, database: Database) -> Result<(), ErrorReply> {
+/// Deletes the next keys of `database` after the store key `last`, and returns the last of them.
+async fn delete_batch(
+    session: &Session,
+    database: Database,
+    last: Option<Vec<u8>>,
+) -> Result<Option<Vec<u8>>, ErrorReply> {
     let store = session.shared.store.by_bytes();
-    let mut last: Option<Vec<u8>> = None;
-    loop {
-        // Drop the view before deleting, or copy-on-write would clone every tree node that we
-        // touch.
-        let keys: Vec<Vec<u8>> = {
-            let view = store.view();
-            let keys = session
-                .reader(&view)
-                .of(database)
-                .stored_keys(last.as_deref());
-            keys.take(FLUSH_BATCH_SIZE).map(<[u8]>::to_vec).collect()
-        };
-        if keys.is_empty() {
-            return Ok(());
-        }
-        let permit = store.write_permit().await;
+    // Drop the view before deleting, or copy-on-write would clone every tree node that we touch.
+    let mut keys: Vec<Vec<u8>> = {
+        let view = store.view();
+        let keys = session
+            .reader(&view)
+            .of(database)
+            .stored_keys(last.as_deref());
+        keys.take(FLUSH_BATCH_SIZE).map(<[u8]>::to_vec).collect()
+    };
+    if !keys.is_empty() {
+        let _permit = store.write_permit().await;
         session.flush(&keys)?;
-        drop(permit);
-        last = keys.into_iter().next_back();
-        wait_for_room(session).await;
-        tokio::task::yield_now().await;
     }
+    Ok(keys.pop())
 }

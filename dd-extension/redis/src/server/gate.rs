@@ -29,7 +29,7 @@ pub(super) async fn wait_for_admission(
     session: &mut Session,
     requests: &mut Requests,
 ) -> io::Result<()> {
-    if let Some(gate) = session.gate.as_mut().filter(|gate| !gate.is_open()) {
+    if let Some(gate) = session.gate.as_ref().filter(|gate| !gate.is_open()) {
         gate.open().await?;
         if holds!("abandoned-commands-are-not-admitted") {
             // The runtime has polled the socket during the fence, so there is no need to wait.

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::keyspace::Lookups;
+use crate::keyspace::tracking::outbox::Outbox;
 use crate::memory::buffers::Buffers;
 use crate::state::stats::{ClientStats, Totals, TrafficRates};
 use dd_store::by_bytes::AcceptedSecret;
@@ -61,11 +62,11 @@ pub(crate) struct Client {
     since: Instant,
     info: Mutex<ClientInfo>,
     pub(crate) buffers: Arc<Buffers>,
+    pub(crate) outbox: Arc<Outbox>,
     pub(crate) stats: ClientStats,
     /// The password that the client authenticated with, if any.
     password: Mutex<Option<AcceptedSecret>>,
     is_killed: AtomicBool,
-    killed: Notify,
 }
 
 /// The mutable client details shown by `CLIENT LIST`.
@@ -82,6 +83,8 @@ pub(crate) struct ClientInfo {
     pub(crate) queued: Option<usize>,
     pub(crate) protocol: u8,
     pub(crate) database: u8,
+    /// The reply to `CLIENT GETREDIR`, which is negative unless the client tracks keys.
+    pub(crate) redirect: i64,
     /// Whether the client asked with `CLIENT NO-EVICT` to stay connected when memory is critical.
     pub(crate) no_evict: bool,
 }
@@ -133,6 +136,10 @@ impl Clients {
         let mut departed = self.departed.lock();
         *departed = Totals::default();
         self.all().iter().for_each(|client| client.stats.reset());
+    }
+
+    pub(crate) fn get(&self, id: u64) -> Option<Arc<Client>> {
+        self.by_id.lock().get(&id).cloned()
     }
 
     /// Returns all clients, oldest first.
@@ -225,6 +232,7 @@ impl Client {
         let both = |stream: &TcpStream| stream.peer_addr().ok().zip(stream.local_addr().ok());
         let addresses = stream.and_then(both);
         let now = Instant::now();
+        let buffers = Arc::<Buffers>::default();
         Self {
             id,
             addresses,
@@ -240,13 +248,14 @@ impl Client {
                 queued: None,
                 protocol: 2,
                 database: 0,
+                redirect: -1,
                 no_evict: false,
             }),
-            buffers: Arc::default(),
+            outbox: Arc::new(Outbox::new(Arc::clone(&buffers))),
+            buffers,
             stats: ClientStats::default(),
             password: Mutex::default(),
             is_killed: AtomicBool::new(false),
-            killed: Notify::new(),
         }
     }
 
@@ -284,17 +293,18 @@ impl Client {
     /// Asks the connection to close after its current command.
     pub(crate) fn kill(&self) {
         self.is_killed.store(true, Ordering::Release);
-        self.killed.notify_one();
+        self.buffers.wakeup.notify_one();
     }
 
     pub(crate) fn is_killed(&self) -> bool {
         self.is_killed.load(Ordering::Acquire)
     }
 
-    /// Waits until `kill` is called.
-    pub(crate) async fn killed(&self) {
-        while !self.is_killed() {
-            self.killed.notified().await;
+    /// Waits until the client is killed, or has invalidations to send. Only the connection's task
+    /// may wait.
+    pub(crate) async fn woken(&self) {
+        while !self.is_killed() && !self.outbox.is_filled() {
+            self.buffers.wakeup.notified().await;
         }
     }
 }
@@ -307,15 +317,16 @@ impl std::fmt::Display for Client {
             address.map_or_else(String::new, |address| address.to_string())
         };
         let is_subscriber = info.channels + info.patterns > 0;
-        let flags = match (is_subscriber, info.queued) {
-            (true, Some(_)) => "Px",
-            (true, None) => "P",
-            (false, Some(_)) => "x",
-            (false, None) => "N",
-        };
+        let flags = [
+            (is_subscriber, 'P'),
+            (info.queued.is_some(), 'x'),
+            (info.redirect >= 0, 't'),
+        ];
+        let flags: String = flags.iter().filter(|it| it.0).map(|it| it.1).collect();
+        let flags = if flags.is_empty() { "N" } else { &flags };
         write!(
             f,
-            "id={} addr={} laddr={} name={} age={} idle={} flags={flags} db={} sub={} psub={} multi={} omem={} tot-mem={} cmd={} user=default redir=-1 resp={} lib-name={} lib-ver={}",
+            "id={} addr={} laddr={} name={} age={} idle={} flags={flags} db={} sub={} psub={} multi={} omem={} tot-mem={} cmd={} user=default redir={} resp={} lib-name={} lib-ver={}",
             self.id,
             address(self.addresses.map(|both| both.0)),
             address(self.addresses.map(|both| both.1)),
@@ -329,6 +340,7 @@ impl std::fmt::Display for Client {
             self.buffers.output(),
             self.buffers.total(),
             info.command,
+            info.redirect,
             info.protocol,
             info.library,
             info.library_version,

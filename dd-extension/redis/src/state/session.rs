@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use crate::commands::reading::StreamPositions;
 use crate::keyspace::Reader;
 use crate::keyspace::cursors::Cursors;
+use crate::keyspace::tracking::Tracker;
 use crate::keyspace::watched::Watched;
 use crate::memory::{ELEMENT_OVERHEAD, Memory, Meter, size_of_all};
 use crate::pubsub::channels::{Subscriber, SubscriptionKind};
@@ -32,6 +33,8 @@ pub(crate) struct Session {
     pub(crate) queue: Option<Queue>,
     pub(crate) watched: Watched,
     pub(crate) subscriber: Option<Subscriber>,
+    /// Set while the client tracks keys for its cache.
+    pub(crate) tracker: Option<Tracker>,
     pub(crate) cursors: Cursors,
     pub(crate) stream_positions: Arc<StreamPositions>,
     pub(crate) reply_mode: ReplyMode,
@@ -78,6 +81,7 @@ impl Session {
             queue: None,
             watched: Watched::default(),
             subscriber: None,
+            tracker: None,
             stream_positions: Arc::default(),
             reply_mode: ReplyMode::On,
             command: "",
@@ -108,7 +112,26 @@ impl Session {
             name => name,
         };
         info.database = self.database.index();
+        info.redirect = self.redirect_id();
         info.last = Instant::now();
+    }
+
+    /// Returns the ID of the client that receives this one's invalidations: 0 if it receives them
+    /// itself, and -1 if it does not track keys.
+    pub(crate) fn redirect_id(&self) -> i64 {
+        let redirect = self.tracker.as_ref().map(|it| &it.listener().redirect);
+        redirect.map_or(-1, |it| it.as_ref().map_or(0, |(id, _)| *id as i64))
+    }
+
+    /// Ends the effect of `CLIENT CACHING`, which lasts for the next command or transaction. As in
+    /// Redis, `CLIENT` commands don't count.
+    pub(crate) fn advance_caching(&mut self) {
+        if let Some(tracker) = &mut self.tracker
+            && self.queue.is_none()
+            && !self.command.starts_with("client|")
+        {
+            tracker.is_exception = false;
+        }
     }
 
     /// Advances the reply mode past the last command, and returns whether to send its reply.
@@ -128,7 +151,10 @@ impl Session {
     }
 
     pub(crate) fn reader<'a>(&'a self, view: &'a View) -> Reader<'a> {
-        self.shared.reader(view, self.database, &self.cursors)
+        Reader {
+            tracker: self.tracker.as_ref(),
+            ..self.shared.reader(view, self.database, &self.cursors)
+        }
     }
 
     /// Returns `true` if the connection is in subscriber mode, meaning that it uses RESP2 and has

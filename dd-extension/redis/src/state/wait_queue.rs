@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use dd_gossip::{Changed, Database};
+use dd_primary::Gate;
 use dd_redis_protocol::{ErrorReply, Protocol, Reply, Requests};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -64,7 +65,19 @@ pub(crate) struct Client {
     /// Maps the store key of each name in `request` to the index of that name.
     keys: BTreeMap<Vec<u8>, usize>,
     pub(crate) protocol: Protocol,
+    /// Set for a client of the primary port.
+    pub(crate) gate: Option<Gate>,
     reply: oneshot::Sender<Reply>,
+}
+
+/// A client's chance to pop from one of its keys. Turns are taken in ascending order.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Turn {
+    ticket: u64,
+    /// The position of the key in the client's request.
+    position: usize,
+    source: Source,
+    key: Vec<u8>,
 }
 
 /// A blocked client's place in the queue. Dropping it removes the client from the queue.
@@ -109,7 +122,7 @@ impl WaitQueue {
     /// Waits until a scheduled check is due, and marks its keys as ready.
     pub(crate) async fn retry_due(&self) {
         /// Delay between two checks. It bounds how long a stream reader waits after the missing
-        /// events have arrived.
+        /// events have arrived. It must be shorter than the time for which a fence opens a gate.
         const RETRY_INTERVAL: std::time::Duration = std::time::Duration::from_millis(50);
         self.has_retry.notified().await;
         tokio::time::sleep(RETRY_INTERVAL).await;
@@ -148,22 +161,27 @@ impl WaitQueue {
 
     fn serve_queue(&self, queue: &mut Queue, take: &impl Fn(&Client, &[u8]) -> Option<Reply>) {
         self.mark_changed_ready(queue);
-        // Serving `BLMOVE` can make its destination key ready, so loop until no ready keys are
-        // left.
-        while let Some(key) = { self.ready.lock().pop_first() } {
-            for source in [Source::List, Source::SortedSet] {
-                loop {
-                    let first = queue.blocked_on(&key, source).next();
-                    if !first.is_some_and(|first| self.serve_one(queue, first, &key, take)) {
-                        break;
-                    }
+        // The first client of each ready list or sorted set. Clients take their turns in arrival
+        // order, and each tries its keys in the order that it gave, which workers use for priorities.
+        let mut turns = BTreeSet::new();
+        loop {
+            // Serving `BLMOVE` can make its destination key ready.
+            while let Some(key) = { self.ready.lock().pop_first() } {
+                turns.extend(queue.first_turn(&key, Source::List));
+                turns.extend(queue.first_turn(&key, Source::SortedSet));
+                // Try every stream reader, since each may want different entries and reading does
+                // not remove them.
+                let readers: Vec<u64> = queue.blocked_on(&key, Source::Stream).collect();
+                for ticket in readers {
+                    self.serve_one(queue, ticket, &key, take);
                 }
             }
-            // Try every stream reader, since each may want different entries and reading does not
-            // remove them.
-            let readers: Vec<u64> = queue.blocked_on(&key, Source::Stream).collect();
-            for ticket in readers {
-                self.serve_one(queue, ticket, &key, take);
+            let Some(turn) = turns.pop_first() else {
+                return;
+            };
+            let was_served = !queue.clients.contains_key(&turn.ticket);
+            if was_served || self.serve_one(queue, turn.ticket, &turn.key, take) {
+                turns.extend(queue.first_turn(&turn.key, turn.source));
             }
         }
     }
@@ -244,7 +262,7 @@ impl WaitQueue {
     /// returns its handle.
     pub(crate) fn serve_or_enqueue(
         self: &Arc<Self>,
-        id: u64,
+        (id, gate): (u64, Option<&Gate>),
         database: Database,
         request: BlockingRequest,
         reply: &mut Reply,
@@ -286,8 +304,15 @@ impl WaitQueue {
             id,
             database,
             request,
-            keys: keys.into_iter().zip(0..).collect(),
+            // Of a key that is given twice, the first position counts.
+            keys: keys
+                .into_iter()
+                .enumerate()
+                .rev()
+                .map(|(at, key)| (key, at))
+                .collect(),
             protocol: reply.protocol,
+            gate: gate.cloned(),
             reply: sender,
         };
         queue.clients.insert(ticket, client);
@@ -305,6 +330,17 @@ impl WaitQueue {
 }
 
 impl Queue {
+    /// Returns the turn of the first client that is blocked on `key` with type `source`.
+    fn first_turn(&self, key: &[u8], source: Source) -> Option<Turn> {
+        let ticket = self.blocked_on(key, source).next()?;
+        Some(Turn {
+            ticket,
+            position: *self.clients.get(&ticket)?.keys.get(key)?,
+            source,
+            key: key.to_vec(),
+        })
+    }
+
     /// Returns the clients blocked on `key` with type `source`, in arrival order.
     fn blocked_on(&self, key: &[u8], source: Source) -> impl Iterator<Item = u64> {
         let clients = self.by_key.get(key).into_iter();
@@ -333,10 +369,7 @@ impl WaitHandle {
                     return reply.map(Some).map_err(|_| io::Error::other("the server stopped serving blocked clients"));
                 }
                 () = async { sleep_until(until.unwrap_or_else(Instant::now)).await }, if until.is_some() => {
-                    self.leave();
-                    // Check once more for a reply, which may have arrived just before we left the
-                    // queue.
-                    return Ok(self.reply.try_recv().ok());
+                    return Ok(self.cancel());
                 }
                 read = stream.read_buf(requests.buffer()), if requests.buffered_bytes() < MAX_READ_AHEAD => {
                     if read? == 0 {
@@ -345,6 +378,12 @@ impl WaitHandle {
                 }
             }
         }
+    }
+
+    /// Leaves the queue. Returns the reply if the client was served just before.
+    pub(crate) fn cancel(&mut self) -> Option<Reply> {
+        self.leave();
+        self.reply.try_recv().ok()
     }
 
     fn leave(&self) {

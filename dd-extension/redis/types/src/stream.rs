@@ -123,6 +123,9 @@ record! {
         pending: LwwMap<u128, Pending>,
         /// The consumers, by name.
         consumers: LwwMap<Vec<u8>, Seen>,
+        /// By how much `ENTRIESREAD` exceeded the number of entries before the start position, and
+        /// the epoch of that position.
+        read_offset: LwwRegister<(Epoch, i64)>,
     }
 }
 

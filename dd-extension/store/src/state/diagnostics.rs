@@ -56,6 +56,8 @@ pub enum PrimaryOutage {
     Electing,
     /// Too few members are reachable and have a vote.
     NoMajority,
+    /// The cluster has no more than half of its configured size.
+    TooFewMembers,
     /// This member runs a version that does not know the term.
     OutdatedMember(NodeId),
     /// Connecting to the primary's port failed, with this description.

@@ -122,6 +122,12 @@ impl DirtyKeys {
 impl Subscribers {
     /// Marks the changed keys as dirty for all matching subscribers.
     pub(crate) fn changed(&self, changed: &Changed) {
+        self.changed_except(changed, None);
+    }
+
+    /// Like [`changed`](Self::changed), but does not tell the prefix subscriber `skipped` about
+    /// individual keys.
+    pub(crate) fn changed_except(&self, changed: &Changed, skipped: Option<&DirtyKeys>) {
         let Changed::Keys(keys) = changed else {
             self.each(DirtyKeys::set_all);
             return;
@@ -137,7 +143,9 @@ impl Subscribers {
         let by_prefix = self.by_prefix.lock();
         if !by_prefix.is_empty() {
             for (key, changes) in keys {
-                watchers_of_prefixes(&by_prefix, key).for_each(|dirty| dirty.set(key, *changes));
+                watchers_of_prefixes(&by_prefix, key)
+                    .filter(|dirty| !skipped.is_some_and(|it| std::ptr::eq(it, *dirty)))
+                    .for_each(|dirty| dirty.set(key, *changes));
             }
         }
         drop(by_prefix);

@@ -573,7 +573,7 @@ impl Families {
         );
         self.gauge(
             "dd_primary_fence_seconds",
-            "Time that the primary last waited for a majority before it replied",
+            "Duration of the primary's latest exchange with a majority, which each reply waits for",
             port.fence_time.map(|time| ([], time.as_secs_f64())),
         );
     }

@@ -34,6 +34,7 @@ mod sliding_sessions;
 mod stream;
 mod subscriptions;
 mod throttle;
+mod tracking;
 mod trim;
 mod web_sessions;
 
@@ -139,6 +140,7 @@ pub(crate) const WORKLOADS: &[(&str, Start)] = &[
     ("primary", |setup| {
         start(primary::PrimaryPort::open(&setup.world), setup)
     }),
+    ("tracking", |setup| start(tracking::Tracking, setup)),
 ];
 
 /// A use of the store, with the checks of what the manual promises for it. One client per node

@@ -77,7 +77,7 @@ async fn watch_primaries(world: Rc<World>, primaries: Rc<RefCell<BTreeMap<usize,
         let own_term = |node| world.primary_of(node).filter(|(it, _)| *it == node);
         let current: Vec<_> = (0..world.machines.len()).filter_map(own_term).collect();
         for (node, _) in &current {
-            if world.disturbance(*node, now) != Some("the node is paused") {
+            if world.disturbance(*node, now) != Some(crate::checks::PAUSED) {
                 primaries.borrow_mut().insert(*node, now);
             }
         }

@@ -313,13 +313,73 @@ fn a_forwarder_does_not_deliver_an_abandoned_command_after_a_partition() {
 }
 
 #[test]
+fn a_forwarder_that_wakes_from_a_pause_discards_abandoned_commands() {
+    with_primary(Scenario::new(3), async |cluster| {
+        let known = admitted(cluster, 1).await;
+        cluster.pause(1);
+        let value = "x".repeat(4000);
+        for mut client in [known, cluster.connect_to_primary_port(1)] {
+            client.send(&format!("SET key {value}")).await.unwrap();
+        }
+        cluster.wait(1).await;
+        let mut client = admitted(cluster, 0).await;
+        try_ask(&mut client, "SET key new").await.unwrap();
+        cluster.resume(1);
+        cluster.wait(1).await;
+        assert_eq!(ask(cluster, 0, "GET key").await.text(), "new");
+    });
+}
+
+#[test]
+fn the_blocked_clients_of_a_forwarder_that_is_down_take_no_jobs() {
+    with_primary(Scenario::new(3), async |cluster| {
+        let mut worker = admitted(cluster, 1).await;
+        worker.send("BRPOP jobs 0").await.unwrap();
+        cluster.wait(1).await;
+        cluster.pause(1);
+        cluster.wait(10).await;
+        ask(cluster, 2, "RPUSH jobs job").await;
+        assert_eq!(ask(cluster, 2, "LLEN jobs").await.item(), 1);
+        cluster.resume(1);
+    });
+}
+
+#[test]
+fn a_blocked_client_is_only_served_after_a_fresh_fence() {
+    with_primary(Scenario::new(3), async |cluster| {
+        let mut worker = admitted(cluster, 0).await;
+        worker.send("BZPOPMIN jobs 0").await.unwrap();
+        cluster.wait(1).await;
+        cluster.isolate(&[0]);
+        cluster.wait(1).await;
+        // To the primary, this is the same as merging the write of a successor.
+        cluster.call(0, "ZADD jobs 1 job").await;
+        cluster.wait(1).await;
+        assert_eq!(cluster.call(0, "ZCARD jobs").await.item(), 1);
+        cluster.heal();
+        assert_eq!(next(&mut worker).await.unwrap().array()[1].text(), "job");
+
+        // An idle primary does not wait for its next periodic fence.
+        for _ in 0..5 {
+            worker.send("BZPOPMIN jobs 0").await.unwrap();
+            sleep(Duration::from_millis(300)).await;
+            let start = Instant::now();
+            cluster.call(1, "ZADD jobs 1 job").await;
+            next(&mut worker).await.unwrap();
+            assert!(start.elapsed() < Duration::from_millis(200));
+        }
+    });
+}
+
+#[test]
 fn a_forwarded_connection_only_reaches_the_process_that_it_names() {
     with_primary(Scenario::new(3), async |cluster| {
         let replica_id = async |store: &Store| store.replica_id().to_bytes();
         for (node, named, is_served) in [(0, 0, true), (0, 1, false), (1, 0, false), (1, 1, false)]
         {
             let mut client = cluster.connect_to_primary_port(node);
-            let header = [&[0xff], &cluster.with_store(named, replica_id).await[..]].concat();
+            let process = cluster.with_store(named, replica_id).await;
+            let header = [&[0xff], &process[..], b"\x02n2"].concat();
             client.send_bytes(&header).await.unwrap();
             let reply = try_ask(&mut client, "PING").await;
             assert_eq!(reply.is_ok(), is_served, "n{node} for n{named}");
@@ -336,7 +396,9 @@ fn a_lone_member_of_three_is_no_majority() {
         cluster.wait(10).await;
         let mut client = cluster.connect_to_primary_port(0);
         try_ask(&mut client, "INCR id").await.unwrap_err();
-        assert!(has_problem(cluster, 0, ProblemKind::NoPrimary).await);
+        let problems = async |store: &Store| format!("{:?}", store.problems());
+        let problems = cluster.with_store(0, problems).await;
+        assert!(problems.contains("with a lower --nodes"), "{problems}");
     });
 }
 

@@ -288,9 +288,32 @@ impl StreamGroupView<'_> {
             started_at,
         })
     }
+
+    /// Returns what to add to the number of entries before the group's position to get its
+    /// `entries-read`, if that was given with the current start position.
+    ///
+    /// # Errors
+    ///
+    /// [`PayloadError`] if the start position or the number is malformed.
+    pub fn read_correction(&self) -> Result<Option<i64>, PayloadError> {
+        let (stored, epoch) = (self.read_offset().get()?, self.epoch()?);
+        Ok(stored.and_then(|(of, correction)| (of == epoch).then_some(correction)))
+    }
 }
 
 impl StreamGroupEdit<'_> {
+    /// Sets the [`read_correction`](StreamGroupView::read_correction), until the next
+    /// [`start_at`](Self::start_at).
+    ///
+    /// # Errors
+    ///
+    /// [`PayloadError`] if the start position is malformed.
+    pub fn set_read_correction(&mut self, correction: i64) -> Result<(), PayloadError> {
+        let epoch = self.view().epoch()?;
+        self.read_offset().set(&(epoch, correction));
+        Ok(())
+    }
+
     /// Discards the group's progress, and restarts it at `position`.
     pub fn start_at(&mut self, position: &Position) {
         let begin = position.started_at.unwrap_or(position.had.up_to);

@@ -10,7 +10,7 @@ impl Diagnosis<'_> {
             return;
         };
         let local = self.local();
-        let no_primary = |cause: &str| format!("{local} has no primary: {cause}");
+        let no_primary = |cause: &str| format!("{local} knows no primary: {cause}");
         let problem = match outage {
             PrimaryOutage::Electing => self.report(
                 ProblemKind::NoPrimary,
@@ -22,6 +22,11 @@ impl Diagnosis<'_> {
                 ProblemKind::NoPrimary,
                 no_primary("it can't reach a majority of nodes that have a vote"),
                 "Start or reconnect the other nodes. More than half of --nodes are needed",
+            ),
+            PrimaryOutage::TooFewMembers => self.report(
+                ProblemKind::NoPrimary,
+                no_primary("the cluster has no more than half of its --nodes"),
+                "Add nodes, or restart the members with a lower --nodes",
             ),
             PrimaryOutage::OutdatedMember(node) => self.report(
                 ProblemKind::NoPrimary,

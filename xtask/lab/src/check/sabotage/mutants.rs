@@ -366,12 +366,17 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("stopping-primary-releases-replies", "a stopping primary answers the commands that it has run", Test("dd-testkit/faults", "a_planned_stop_hands_over_at_once_and_leaves_no_late_write")),
     rule("primary-announces-resignation", "a stopping primary marks its term as resigned", Test("dd-testkit/faults", "a_planned_stop_hands_over_at_once_and_leaves_no_late_write")),
     rule("new-term-outlasts-failure-detector", "after a heal, a node waits before it believes that the primary is down", Test("dd-testkit/faults", "a_heal_does_not_depose_the_primary_of_the_majority")),
-    rule("audible-primary-is-not-deposed", "a node that hears from the primary ignores a rumour that it is down", Test("dd-testkit/faults", "a_heal_does_not_depose_the_primary_of_the_majority")),
+    rule("audible-primary-is-not-deposed", "a node that hears from the primary ignores a stale report that it is down", Test("dd-testkit/faults", "a_heal_does_not_depose_the_primary_of_the_majority")),
     rule("query-expedites-pushes", "a node pushes its writes at once when a quorum read will wait for them", Test("dd-testkit/faults", "a_fence_does_not_wait_for_the_push_interval_of_other_nodes")),
     rule("connections-are-forwarded-once", "a forwarded connection is only served by the process that it names", Test("dd-testkit/faults", "a_forwarded_connection_only_reaches_the_process_that_it_names")),
     rule("forwarder-passes-on-last-replies", "a forwarder copies the replies in flight before it closes", Test("dd-testkit/faults", "a_stopping_forwarder_passes_on_a_job_that_is_in_flight")),
+    rule("forwarder-discards-abandoned-commands", "a forwarder does not copy the input of a closed connection", Test("dd-testkit/faults", "a_forwarder_that_wakes_from_a_pause_discards_abandoned_commands")),
+    rule("down-forwarder-loses-its-connections", "the primary closes the connections of a forwarder that is down", Test("dd-testkit/faults", "the_blocked_clients_of_a_forwarder_that_is_down_take_no_jobs")),
+    rule("blocked-clients-need-a-fresh-fence", "the primary serves a blocked client only while it may run commands", Test("dd-testkit/faults", "a_blocked_client_is_only_served_after_a_fresh_fence")),
     rule("primary-quorum-exceeds-half-of-nodes", "the primary's quorums exceed half of the configured cluster size", Test("dd-testkit/faults", "a_lone_member_of_three_is_no_majority")),
     rule("forwarder-resets-its-connection", "a forwarder discards the commands that it could not deliver", UnitTest("dd-extension/redis", "a_dropped_connection_to_the_primary_is_reset")),
+    rule("remote-changes-invalidate-caches", "changes by other nodes and by expiry invalidate the caches of clients", Test("dd-extension", "a_write_on_any_node_invalidates_the_caches_on_all")),
+    rule("read-during-a-write-is-invalidated", "a key that changes while a client reads it is invalidated", UnitTest("dd-extension/redis", "a_key_that_changed_since_the_snapshot_is_invalidated_at_once")),
 ];
 
 #[cfg(test)]

@@ -1,0 +1,163 @@
+//! Client-side caching. The expected replies are those of Valkey 9.1, which may put several keys in
+//! one invalidation.
+
+use crate::client::Client;
+use crate::served::Served;
+
+const EVERYTHING: &str = r#">["invalidate", _]"#;
+
+fn invalidation(name: &str) -> String {
+    format!(r#">["invalidate", *["{name}"]]"#)
+}
+
+/// Returns a RESP3 client that tracks with `options`.
+fn tracking(node: &Served, options: &str) -> Client {
+    let mut client = node.connect();
+    client.ask("HELLO 3");
+    assert_eq!(client.ask(&format!("CLIENT TRACKING ON {options}")), "+OK");
+    client
+}
+
+/// Returns the pushes that `client` has received. Those of local writes precede any later reply.
+fn pushes(client: &mut Client) -> Vec<String> {
+    client.send(b"PING\r\n");
+    let mut pushes = Vec::new();
+    // The pushes of a batch follow its replies.
+    for last in [false, true] {
+        let replies = std::iter::repeat_with(|| client.reply());
+        pushes.extend(replies.take_while(|reply| reply != "+PONG"));
+        if !last {
+            client.send(b"PING\r\n");
+        }
+    }
+    pushes
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_on_any_node_invalidates_the_caches_on_all() {
+    let nodes = Served::three().await;
+    let mut readers = nodes.each_ref().map(|node| tracking(node, ""));
+    let long_name = "n".repeat(2000);
+    for (node, name) in nodes.iter().zip(["a", "b", &long_name]) {
+        let mut writer = node.connect();
+        for write in [format!("HSET {name} f v"), format!("DEL {name}")] {
+            for reader in &mut readers {
+                reader.ask(&format!("HGETALL {name}"));
+            }
+            writer.ask(&write);
+            for reader in &mut readers {
+                assert_eq!(reader.reply(), invalidation(name), "{write}");
+            }
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_way_of_reading_tracks_a_key_until_its_next_change() {
+    let node = Served::alone().await;
+    let (mut reader, mut writer) = (tracking(&node, ""), node.connect());
+    for read in [
+        &["GET k"][..],
+        &["MGET other k"],
+        &["EXISTS k"],
+        &["PTTL k"],
+        &["MULTI", "GET k", "EXEC"],
+        &["EVAL \"return redis.call('get', 'k')\" 0"],
+        &["SELECT 0", "STRLEN k"],
+    ] {
+        read.iter().for_each(|command| drop(reader.ask(command)));
+        writer.ask("SET unread v");
+        assert_eq!(pushes(&mut reader), [""; 0], "{read:?}");
+        writer.ask("APPEND k x");
+        writer.ask("APPEND k x");
+        assert_eq!(pushes(&mut reader), [invalidation("k")], "{read:?}");
+    }
+    reader.ask("GET k");
+    assert_eq!(reader.ask("CLIENT TRACKING OFF"), "+OK");
+    writer.ask("DEL k");
+    assert_eq!(pushes(&mut reader), [""; 0]);
+    let info = writer.ask("INFO");
+    assert!(info.contains("tracking_clients:0") && info.contains("tracking_total_keys:0"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_expiry_and_a_flush_invalidate_also_for_a_blocked_client() {
+    let node = Served::alone().await;
+    let (mut reader, mut writer) = (tracking(&node, ""), node.connect());
+    writer.ask("SET k v PX 1000");
+    // On a busy machine, the key may have expired already.
+    if reader.ask("GET k") != "_" {
+        assert_eq!(reader.reply(), invalidation("k"));
+    }
+    reader.send(b"BLPOP jobs 0\r\n");
+    crate::blocking::wait_until_blocked(node.address(), 1);
+    writer.ask("FLUSHALL");
+    assert_eq!(reader.reply(), EVERYTHING);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn modes_choose_which_keys_are_tracked() {
+    let node = Served::alone().await;
+    let mut writer = node.connect();
+    for (options, exception, tracked) in [("OPTIN", "YES", "a"), ("OPTOUT", "NO", "b")] {
+        let mut reader = tracking(&node, options);
+        assert_eq!(reader.ask(&format!("CLIENT CACHING {exception}")), "+OK");
+        reader.ask("GET a");
+        reader.ask("GET b");
+        writer.ask(&format!("MSET a {options} b {options}"));
+        assert_eq!(pushes(&mut reader), [invalidation(tracked)]);
+    }
+    let mut reader = tracking(&node, "BCAST PREFIX cart: PREFIX user: NOLOOP");
+    reader.ask("SET user:own v");
+    writer.ask("SET page:1 v");
+    writer.ask("SET cart:1 v");
+    assert_eq!(pushes(&mut reader), [invalidation("cart:1")]);
+    assert_eq!(
+        reader.ask("CLIENT TRACKINGINFO"),
+        r#"%["flags", ~["on", "bcast", "noloop"], "redirect", :0, "prefixes", *["cart:", "user:"]]"#
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn invalidations_can_be_redirected_to_a_subscriber() {
+    let node = Served::alone().await;
+    let [mut subscriber, mut writer] = [(); 2].map(|()| node.connect());
+    let id = subscriber.ask("CLIENT ID");
+    subscriber.ask("SUBSCRIBE __redis__:invalidate");
+    let mut reader = tracking(&node, &format!("REDIRECT {}", &id[1..]));
+    assert_eq!(reader.ask("CLIENT GETREDIR"), id);
+    reader.ask("MGET a b");
+    writer.ask("SET a v");
+    let message = r#"*["message", "__redis__:invalidate", *["a"]]"#;
+    assert_eq!(subscriber.reply(), message);
+
+    subscriber.ask("QUIT");
+    while writer.ask(&format!("CLIENT LIST ID {}", &id[1..])) != "\"\"" {
+        std::thread::yield_now();
+    }
+    writer.ask("SET b v");
+    let broken = format!(r#">["tracking-redir-broken", {id}]"#);
+    assert_eq!(pushes(&mut reader), [broken]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn contradictory_options_are_refused() {
+    let node = Served::alone().await;
+    let mut client = node.connect();
+    for (command, cause) in [
+        ("CACHING YES", "only when the client is in tracking mode"),
+        ("TRACKING ON REDIRECT 9999", "does not exist"),
+        ("TRACKING ON PREFIX a", "requires BCAST"),
+        ("TRACKING ON OPTIN OPTOUT", "both OPTIN mode and OPTOUT"),
+        ("TRACKING ON BCAST OPTIN", "not compatible with BCAST"),
+        ("TRACKING ON BCAST PREFIX a PREFIX ab", "overlaps"),
+        ("TRACKING ON FOO", "syntax error"),
+    ] {
+        let reply = client.ask(&format!("CLIENT {command}"));
+        assert!(
+            reply.starts_with("-ERR") && reply.contains(cause),
+            "{reply}"
+        );
+    }
+    assert_eq!(client.ask("CLIENT GETREDIR"), ":-1");
+}
