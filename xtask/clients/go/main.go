@@ -1,4 +1,5 @@
-// Program clients writes to one node with go-redis, and reads from another.
+// Program clients writes to one node with go-redis, and reads from another with go-redis,
+// valkey-go and rueidis.
 package main
 
 import (
@@ -9,6 +10,8 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+	"github.com/redis/rueidis"
+	"github.com/valkey-io/valkey-go"
 )
 
 func check(err error) {
@@ -21,6 +24,60 @@ func equal(actual, expected any) {
 	if !reflect.DeepEqual(actual, expected) {
 		panic(fmt.Sprintf("%v instead of %v", actual, expected))
 	}
+}
+
+// invalidate checks that each change made through write evicts the value that get has cached.
+func invalidate(ctx context.Context, write *redis.Client, get func() (value string, hit bool)) {
+	awaitHit := func(expected, after string) {
+		deadline := time.Now().Add(10 * time.Second)
+		for value, hit := get(); value != expected || !hit; value, hit = get() {
+			if time.Now().After(deadline) {
+				panic(fmt.Sprintf("%q (hit: %v) instead of %q after %s", value, hit, expected, after))
+			}
+			time.Sleep(10 * time.Millisecond)
+		}
+	}
+	for _, change := range []struct {
+		command  []any
+		expected string
+	}{
+		{[]any{"SET", "cached", "new"}, "new"},
+		{[]any{"DEL", "cached"}, ""},
+		{[]any{"PEXPIRE", "cached", 500}, ""},
+		{[]any{"FLUSHALL"}, ""},
+	} {
+		check(write.Set(ctx, "cached", "old", 0).Err())
+		awaitHit("old", "the first SET")
+		check(write.Do(ctx, change.command...).Err())
+		awaitHit(change.expected, fmt.Sprint(change.command))
+	}
+}
+
+// cache runs valkey-go and rueidis with their default options, which enable client-side caching.
+func cache(ctx context.Context, write *redis.Client, address string) {
+	valkeyClient, err := valkey.NewClient(valkey.ClientOption{InitAddress: []string{address}})
+	check(err)
+	defer valkeyClient.Close()
+	invalidate(ctx, write, func() (string, bool) {
+		reply := valkeyClient.DoCache(ctx, valkeyClient.B().Get().Key("cached").Cache(), time.Hour)
+		value, err := reply.ToString()
+		if !valkey.IsValkeyNil(err) {
+			check(err)
+		}
+		return value, reply.IsCacheHit()
+	})
+
+	rueidisClient, err := rueidis.NewClient(rueidis.ClientOption{InitAddress: []string{address}})
+	check(err)
+	defer rueidisClient.Close()
+	invalidate(ctx, write, func() (string, bool) {
+		reply := rueidisClient.DoCache(ctx, rueidisClient.B().Get().Key("cached").Cache(), time.Hour)
+		value, err := reply.ToString()
+		if !rueidis.IsRedisNil(err) {
+			check(err)
+		}
+		return value, reply.IsCacheHit()
+	})
 }
 
 func main() {
@@ -69,4 +126,6 @@ func main() {
 	message, err := listener.ReceiveMessage(ctx)
 	check(err)
 	equal(message.Payload, data)
+
+	cache(ctx, write, os.Args[2])
 }

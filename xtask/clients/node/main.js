@@ -2,11 +2,13 @@
 // another one read.
 import assert from "node:assert/strict";
 import { once } from "node:events";
+import { setTimeout as sleep } from "node:timers/promises";
 
 import { RedisStore } from "connect-redis";
 import { Redis } from "ioredis";
+import { Redis as Valkey } from "iovalkey";
 import { RedisStore as Counts } from "rate-limit-redis";
-import { RateLimiterRedis } from "rate-limiter-flexible";
+import { RateLimiterRedis, RateLimiterValkey } from "rate-limiter-flexible";
 import { createClient } from "redis";
 
 const addresses = process.argv.slice(2);
@@ -66,6 +68,16 @@ async function limitWithIoredis(write, read) {
   await assert.rejects(here.consume("ann"), (refusal) => refusal.msBeforeNext > 0);
 }
 
+// This limiter's script calls `server.call`, which is Valkey's name for `redis.call`.
+async function limitWithValkey(write, read) {
+  const settings = { keyPrefix: "valkey-limit", points: 3, duration: 60 };
+  const [there, here] = [write, read].map((storeClient) => new RateLimiterValkey({ ...settings, storeClient }));
+  await there.consume("ann", 2);
+  assert.equal(await write.wait(2, 10_000), 2);
+  assert.equal((await here.consume("ann")).remainingPoints, 0);
+  await assert.rejects(here.consume("ann"), (refusal) => refusal.msBeforeNext > 0);
+}
+
 async function limitWithExpress(write, read) {
   const [there, here] = [write, read].map((client) => {
     const store = new Counts({ sendCommand: (...words) => client.sendCommand(words) });
@@ -79,13 +91,43 @@ async function limitWithExpress(write, read) {
   assert.ok(resetTime > new Date());
 }
 
+// Each change on another node evicts the value from node-redis's client-side cache.
+async function cache(write, address) {
+  const read = await createClient({ url: `redis://${address}`, RESP: 3, clientSideCache: { ttl: 0 } }).connect();
+  const hits = () => read.clientSideCache.stats().hitCount;
+  async function awaitHit(expected, after) {
+    for (const deadline = Date.now() + 10_000; Date.now() < deadline; await sleep(10)) {
+      const before = hits();
+      if ((await read.get("cached")) === expected && hits() > before) return;
+    }
+    assert.fail(`no cache hit with ${expected} after ${after}`);
+  }
+  for (const [change, expected] of [
+    [["SET", "cached", "new"], "new"],
+    [["DEL", "cached"], null],
+    [["PEXPIRE", "cached", "500"], null],
+    [["FLUSHALL"], null],
+  ]) {
+    await write.set("cached", "old");
+    await awaitHit("old", "the first SET");
+    await write.sendCommand(change);
+    await awaitHit(expected, change.join(" "));
+  }
+  read.destroy();
+}
+
 const clients = addresses.map((address) => new Redis(`redis://${address}`));
 await useIoredis(clients[0], clients[1]);
 await limitWithIoredis(clients[0], clients[1]);
 clients.forEach((client) => client.disconnect());
 
+const valkeys = addresses.map((address) => new Valkey(`redis://${address}`));
+await limitWithValkey(valkeys[0], valkeys[1]);
+valkeys.forEach((client) => client.disconnect());
+
 const others = addresses.map((address) => createClient({ url: `redis://${address}` }));
 await Promise.all(others.map((client) => client.connect()));
 await keepSession(others[0], others[1]);
 await limitWithExpress(others[0], others[1]);
+await cache(others[0], addresses[1]);
 others.forEach((client) => client.destroy());

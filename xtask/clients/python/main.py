@@ -3,6 +3,7 @@
 import os
 import socket
 import sys
+import time
 from pathlib import Path
 
 import django.conf
@@ -11,6 +12,7 @@ from django.core.cache import caches
 from flask import Flask, session
 from flask_limiter import Limiter
 from flask_session import Session
+from redis.cache import CacheConfig
 
 ADDRESSES = sys.argv[1:]
 
@@ -163,6 +165,44 @@ def start_with_a_node_down(address: str) -> None:
         exec(example + "assert client.set('failover', 1)", {})
 
 
+def cache(write, address):
+    """Each change on another node evicts the value from redis-py's client-side cache."""
+    node = connect(address, 3)
+    read = redis.Redis.from_url(f"redis://{address}", protocol=3, cache_config=CacheConfig())
+    version = node.info()["redis_version"]
+    if tuple(map(int, version.split("."))) < (7, 4):
+        try:
+            read.ping()
+        except redis.ConnectionError as refusal:
+            assert "Redis 7.4 or later" in str(refusal)
+            print(f"python: redis-py refuses client-side caching with version {version}.")
+            return
+
+    def gets():
+        return node.info("commandstats").get("cmdstat_get", {}).get("calls", 0)
+
+    def await_value(expected, after):
+        deadline = time.monotonic() + 10
+        while time.monotonic() < deadline:
+            before = gets()
+            # redis-py does not cache missing keys.
+            if read.get("cached") == expected and (expected is None or gets() == before):
+                return
+            time.sleep(0.01)
+        raise AssertionError(f"the cache did not return {expected} after {after}")
+
+    for change, expected in [
+        ("SET cached new", b"new"),
+        ("DEL cached", None),
+        ("PEXPIRE cached 500", None),
+        ("FLUSHALL", None),
+    ]:
+        write.set("cached", "old")
+        await_value(b"old", "the first SET")
+        write.execute_command(*change.split())
+        await_value(expected, change)
+
+
 for version in (2, 3):
     nodes = [connect(address, version) for address in ADDRESSES]
     use(nodes[0], nodes[1])
@@ -179,3 +219,5 @@ django.conf.settings.configure(
     }
 )
 use_django()
+
+cache(connect(ADDRESSES[0], 3), ADDRESSES[1])
