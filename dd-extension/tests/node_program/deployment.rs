@@ -8,6 +8,7 @@ use crate::packages::{code_block, read, variables};
 use crate::program::command;
 
 const COMPOSE: &str = "dd-extension/packaging/compose/compose.yaml";
+const COMPOSE_PRIMARY: &str = "dd-extension/packaging/compose/primary.yaml";
 const CHART: &str = "dd-extension/packaging/helm/dd-redis";
 const ONE_POD: &str = "statefulset.kubernetes.io/pod-name: ";
 /// A nonexistent directory to use for the secret files, so that the node fails before it opens any
@@ -44,10 +45,40 @@ fn assert_valid_pod(manifest: &str) {
     assert_valid(container().args(arguments));
 }
 
+/// Returns the `DD_NODE_*` variables that the Compose file `compose` sets.
+fn compose_options(compose: &str) -> BTreeMap<&str, &str> {
+    (compose.lines())
+        .filter_map(|line| line.trim().split_once(": "))
+        .filter(|(name, _)| name.starts_with("DD_NODE_"))
+        .map(|(name, value)| (name, value.trim_matches('"')))
+        .collect()
+}
+
 fn run_in_repository(program: &str, arguments: &[&str]) -> std::io::Result<Output> {
     let root = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
     let mut command = Command::new(program);
     command.args(arguments).current_dir(root).output()
+}
+
+/// Returns the manifests of the chart with `values`, or `None` if Helm rejects them.
+fn render(values: &str) -> Option<String> {
+    // The release name must not determine the names of the Services.
+    let arguments = ["template", "redis", CHART, "--set", values];
+    let output = run_in_repository("helm", &arguments).unwrap();
+    let text = String::from_utf8(output.stdout).unwrap();
+    output.status.success().then_some(text)
+}
+
+/// Returns the project that Docker Compose builds from `files`.
+fn compose_project(files: &[&str]) -> serde_json::Value {
+    let mut config = vec!["compose"];
+    config.extend(files.iter().flat_map(|file| ["--file", file]));
+    config.extend(["config", "--format", "json"]);
+    let output = run_in_repository("docker-compose", &config[1..])
+        .or_else(|_| run_in_repository("docker", &config))
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    serde_json::from_slice(&output.stdout).unwrap()
 }
 
 #[test]
@@ -61,11 +92,7 @@ fn the_documented_configuration_is_valid() {
 #[test]
 fn the_compose_file_has_valid_options_and_one_node_for_queues() {
     let compose = read(COMPOSE).replace("/run/secrets/", MISSING);
-    let options: BTreeMap<&str, &str> = (compose.lines())
-        .filter_map(|line| line.trim().split_once(": "))
-        .filter(|(name, _)| name.starts_with("DD_NODE_"))
-        .map(|(name, value)| (name, value.trim_matches('"')))
-        .collect();
+    let options = compose_options(&compose);
     assert!(options.contains_key("DD_NODE_REDIS_PASSWORD_FILE"));
     assert_valid(container().envs(&options));
     let seeds: Vec<&str> = options["DD_NODE_SEED"].split(',').collect();
@@ -77,6 +104,18 @@ fn the_compose_file_has_valid_options_and_one_node_for_queues() {
     }
     assert_eq!(compose.matches("aliases: [dd-redis]").count(), 1);
     assert!(compose.contains(concat!("image: dd-node:", env!("CARGO_PKG_VERSION"))));
+}
+
+#[test]
+fn the_compose_files_have_valid_options_for_the_primary_port() {
+    let compose = read(COMPOSE).replace("/run/secrets/", MISSING) + &read(COMPOSE_PRIMARY);
+    let options = compose_options(&compose);
+    assert_valid(container().envs(&options));
+    let (_, port) = options["DD_NODE_REDIS_PRIMARY"].rsplit_once(':').unwrap();
+    let published = (compose.lines())
+        .filter(|line| line.contains("ports: ") && line.ends_with(&format!(":{port}\"]")))
+        .count();
+    assert_eq!(published.to_string(), options["DD_NODE_NODES"]);
 }
 
 #[test]
@@ -111,13 +150,6 @@ fn both_services_of_the_manifests_select_the_same_pod() {
 fn helm_renders_the_chart() {
     let lint = run_in_repository("helm", &["lint", "--strict", CHART]).unwrap();
     assert!(lint.status.success(), "{lint:?}");
-    let render = |values: &str| {
-        // The release name must not determine the names of the Services.
-        let arguments = ["template", "redis", CHART, "--set", values];
-        let output = run_in_repository("helm", &arguments).unwrap();
-        let text = String::from_utf8(output.stdout).unwrap();
-        output.status.success().then_some(text)
-    };
     let default = render("").unwrap();
     assert_valid_pod(&default);
     let mut names = (default.lines()).filter_map(|line| line.strip_prefix("  name: "));
@@ -139,14 +171,38 @@ fn helm_renders_the_chart() {
 }
 
 #[test]
+#[ignore = "needs helm"]
+fn helm_opens_the_primary_port_only_on_request() {
+    // `primary` is null when `--reuse-values` upgrades a release from a chart without that value.
+    for values in ["", "primary=null"] {
+        let manifests = render(&format!("networkPolicy.enabled=true,{values}")).unwrap();
+        assert!(!manifests.contains("6380"), "{manifests}");
+    }
+    assert_eq!(render("primary.enabled=yes"), None);
+
+    let manifests = render("networkPolicy.enabled=true,primary.enabled=true").unwrap();
+    assert!(!manifests.contains("WARNING"), "{manifests}");
+    assert_valid_pod(&manifests);
+    let object = |line: &str| {
+        let mut objects = manifests.split("\n---\n");
+        objects.find(|object| object.contains(line)).unwrap()
+    };
+    let pods = object("kind: StatefulSet\n");
+    assert!(pods.contains("- --redis-primary=[::]:6380\n"));
+    assert!(pods.contains("{name: redis-primary, containerPort: 6380}"));
+    let service = object("  name: dd-redis-primary\n");
+    assert!(service.contains("port: 6380, targetPort: redis-primary}"));
+    assert!(!service.contains(ONE_POD) && !service.contains("sessionAffinity"));
+    // The first rule admits the other pods, and the second the clients.
+    let policy = object("kind: NetworkPolicy\n");
+    assert!(policy.contains("[{port: 7400, protocol: UDP}, {port: 6380}]"));
+    assert!(policy.contains("[{port: 6379}, {port: 6380}]"));
+}
+
+#[test]
 #[ignore = "needs Docker Compose"]
 fn compose_accepts_the_file() {
-    let config = ["compose", "--file", COMPOSE, "config", "--format", "json"];
-    let output = run_in_repository("docker-compose", &config[1..])
-        .or_else(|_| run_in_repository("docker", &config))
-        .unwrap();
-    assert!(output.status.success(), "{output:?}");
-    let project: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    let project = compose_project(&[COMPOSE]);
     let services = project["services"].as_object().unwrap();
     assert_eq!(services.len(), 3);
     for (name, service) in services {
@@ -159,5 +215,25 @@ fn compose_accepts_the_file() {
             let source = file.strip_prefix("/run/secrets/").unwrap();
             assert!(secrets.iter().any(|secret| secret["source"] == source));
         }
+    }
+}
+
+#[test]
+#[ignore = "needs Docker Compose"]
+fn compose_adds_the_primary_port_to_every_node() {
+    let project = compose_project(&[COMPOSE, COMPOSE_PRIMARY]);
+    let services = project["services"].as_object().unwrap();
+    assert_eq!(services.len(), 3);
+    for (name, service) in services {
+        assert_eq!(service["environment"]["DD_NODE_REDIS_PRIMARY"], "[::]:6380");
+        let ports = service["ports"].as_array().unwrap();
+        let targets: Vec<_> = ports.iter().map(|port| &port["target"]).collect();
+        assert_eq!(targets, [6379, 6380], "{name}");
+        assert!(ports.iter().all(|port| port["host_ip"] == "127.0.0.1"));
+        let aliases = service["networks"]["default"]["aliases"]
+            .as_array()
+            .unwrap();
+        assert!(aliases.contains(&"dd-redis-primary".into()), "{name}");
+        assert_eq!(aliases.contains(&"dd-redis".into()), name == "dd-redis-1");
     }
 }

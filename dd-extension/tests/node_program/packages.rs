@@ -63,6 +63,18 @@ fn the_service_uses_only_valid_options() {
 }
 
 #[test]
+fn the_packaged_configuration_offers_valid_redis_options() {
+    let place = tempfile::tempdir().unwrap();
+    let options = read("dd-extension/packaging/dd-node.toml")
+        .replace("/etc/dd-node", place.path().to_str().unwrap())
+        .replace("\n# redis", "\nredis");
+    assert!(options.contains("\nredis-primary = "), "{options}");
+    let file = place.path().join("dd-node.toml");
+    std::fs::write(&file, options).unwrap();
+    takes_all(command(&["--config"]).arg(file));
+}
+
+#[test]
 fn the_service_waits_for_the_clock_and_has_files_for_all_clients() {
     use dd_extension::redis::{MAX_CLIENTS, RESERVED_FILES};
     use dd_extension::status_page::MAX_FEEDS;

@@ -28,6 +28,11 @@ replicas: 0
 # their clients before you change it: see "Switching to another node" in docs/redis.md.
 redisPod: 0
 
+# Experimental. Adds the Service `dd-redis-primary` on port 6380, which leads to an elected pod, so
+# that queues and locks fail over. It needs a majority of `nodes`: see docs/primary.md.
+primary:
+  enabled: false
+
 # Memory per node. Every node holds all data, which may fill half of this.
 memory: 1Gi
 cpu: 100m

@@ -21,6 +21,7 @@ app.kubernetes.io/instance: {{ .Values.name }}
   "image" (list "repository" "tag" "pullPolicy")
   "networkPolicy" (list "enabled" "clients" "monitoring")
   "podMonitor" (list "enabled" "labels")
+  "primary" (list "enabled")
   "prometheusRule" (list "enabled" "labels") -}}
 {{- $plain := list "global" "enabled" "name" "cluster" "secretName" "imagePullSecrets" "nodes" "replicas"
   "redisPod" "memory" "cpu" "storage" "storageClass" "extraArgs" "podAnnotations" "nodeSelector"

@@ -1,4 +1,7 @@
 {{- if (.Values.networkPolicy).enabled }}
+{{- /* The pods forward connections to each other, so the primary port admits them and the clients. */}}
+{{- $primary := "" }}
+{{- if (.Values.primary).enabled }}{{ $primary = ", {port: 6380}" }}{{ end }}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -9,12 +12,12 @@ spec:
     matchLabels: {{- include "dd-redis.selector" . | nindent 6 }}
   policyTypes: [Ingress]
   ingress:
-    - ports: [{port: 7400, protocol: UDP}]
+    - ports: [{port: 7400, protocol: UDP}{{ $primary }}]
       from:
         - podSelector:
             matchLabels: {{- include "dd-redis.selector" . | nindent 14 }}
     {{- with .Values.networkPolicy.clients }}
-    - ports: [{port: 6379}]
+    - ports: [{port: 6379}{{ $primary }}]
       from: {{- toYaml . | nindent 8 }}
     {{- end }}
     {{- with .Values.networkPolicy.monitoring }}

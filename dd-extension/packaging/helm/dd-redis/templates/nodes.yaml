@@ -58,6 +58,9 @@ spec:
             - --secret-file=/secrets/cluster-secret
             - --redis=[::]:6379
             - --redis-password-file=/secrets/redis-password
+            {{- if (.Values.primary).enabled }}
+            - --redis-primary=[::]:6380
+            {{- end }}
             {{- if .Values.joinOnly }}
             - --join-only
             {{- end }}
@@ -72,6 +75,9 @@ spec:
             - {name: nodes, containerPort: 7400, protocol: UDP}
             - {name: metrics, containerPort: 7480}
             - {name: redis, containerPort: 6379}
+            {{- if (.Values.primary).enabled }}
+            - {name: redis-primary, containerPort: 6380}
+            {{- end }}
           # Passes once the node has caught up and reaches its peers, which may take indefinitely.
           startupProbe:
             {{- $others := sub (min .Values.nodes (include "dd-redis.replicas" .)) 1 }}

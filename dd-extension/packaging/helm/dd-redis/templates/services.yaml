@@ -27,6 +27,21 @@ spec:
     clientIP: {timeoutSeconds: 86400}
   ports:
     - {name: redis, port: 6379}
+{{- if (.Values.primary).enabled }}
+---
+# Sends each client to any ready pod, which forwards the connection to the elected primary.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Values.name }}-primary
+  labels: {{- include "dd-redis.selector" . | nindent 4 }}
+spec:
+  # No session affinity: a pod in a minority stays ready, so a client's retry must reach another.
+  selector: {{- include "dd-redis.selector" . | nindent 4 }}
+  ports:
+    # With a named target, pods that don't have the port yet get no connections during a rollout.
+    - {name: redis-primary, port: 6380, targetPort: redis-primary}
+{{- end }}
 ---
 # Resolves to all pods. The nodes use it as their seed.
 apiVersion: v1
