@@ -23,6 +23,17 @@ image alpine:3
 image rust:1.95-alpine -C /opt dd-node
 "#;
 
+/// Uses the primary port of every node, stops the primary, and continues through the shared alias.
+const FAILOVER: &str = r#"export REDISCLI_AUTH=$(cat secrets/redis-password)
+for n in 1 2 3; do eventually "redis-cli -e -p 639$n -n 1 incr ids"; done
+last=$(redis-cli -e -p 6391 -n 1 incr ids)
+primary=$(redis-cli -p 6391 info replication | grep -oP '^primary_node:\K[\w-]+')
+docker compose stop $primary
+address=$(docker run --rm --network dd-redis_default alpine:3 nslookup -type=a dd-redis-primary. |
+    grep -oP -m1 '^Address: \K[\d.]+$')
+eventually "redis-cli -h $address -p 6380 -n 1 get ids | grep -x $last"
+docker compose up --detach --wait"#;
+
 pub(super) fn test_compose(sandbox: &Sandbox) -> Result<()> {
     sandbox.step("start Docker", START)?;
     let build = documented("installing.md", "docker build")?;
@@ -37,6 +48,9 @@ pub(super) fn test_compose(sandbox: &Sandbox) -> Result<()> {
         eventually 'docker compose exec dd-redis-2 dd-node status --check'"
     );
     sandbox.step("install, and restart everything", &script)?;
+    let enable = documented("deploying.md", "primary.yaml")?;
+    let script = format!("cd src/dd-extension/packaging/compose\n{enable}\n{FAILOVER}");
+    sandbox.step("the primary port fails over", &script)?;
     let exporter = documented("metrics.md", "redis_exporter --")?;
     let script = format!(
         "cd src/dd-extension/packaging/compose/secrets

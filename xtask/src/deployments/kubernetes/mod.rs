@@ -1,6 +1,7 @@
-//! The Helm chart, the scheduled backups and the alert rules.
+//! The Helm chart with its primary port, the scheduled backups and the alert rules.
 
 mod cluster;
+mod queue;
 
 use anyhow::Result;
 
@@ -8,13 +9,14 @@ use super::sandbox::Sandbox;
 use super::{docker, documented};
 
 /// `change VALUES` upgrades the release, and `intact` checks that the first three pods have every
-/// write.
+/// write. `cli` uses TLS once the pods have a certificate.
 const HELPERS: &str = r#"cd src
 chart=dd-extension/packaging/helm/dd-redis
 change() { helm upgrade dd-redis $chart --reuse-values --set "$1"; }
 rollout() { kubectl rollout status statefulset/dd-redis --timeout 180s; }
 address() { kubectl get pod dd-redis-$1 -o 'jsonpath={.status.podIP}'; }
-cli() { timeout 5 redis-cli -e -h "$(address $1)" "${@:2}"; }
+tls() { if [ -f ~/redis.pem ]; then echo --tls --cacert ~/redis.pem; fi; }
+cli() { timeout 5 redis-cli -e $(tls) -h "$(address $1)" "${@:2}"; }
 ask() { kubectl exec dd-redis-$1 -- dd-node "${@:2}"; }
 has_writes() { [ "$(cli $1 get writes)" = "$(cat ~/writes)" ] && [ "$(cli $1 dbsize)" = 501 ]; }
 intact() { rollout; for n in 0 1 2; do eventually "has_writes $n"; done; cli 1 incr writes > ~/writes; }
@@ -28,8 +30,8 @@ render '{podMonitor: {enabled: true}, prometheusRule: {enabled: true}}'
 fails grep WARNING ~/rendered; grep -x 'kind: PodMonitor' ~/rendered
 sed -n '/^  groups:/,/^---/s/^  //p' ~/rendered | sed 's/for: .*/for: 2s/' > ~/rules.yml
 promtool check rules ~/rules.yml
-render '{image: {tag: 20261226, tga: 1}, nodse: 3, memory: 512m, secretName: "123"}'
-for text in '"dd-node:20261226"' 'secretName: "123"' 'value image.tga' 'value nodse' '512m means'; do grep -F "$text" ~/rendered; done"#;
+render '{image: {tag: 20261226, tga: 1}, primary: {enable: true}, nodse: 3, memory: 512m, secretName: "123"}'
+for text in '"dd-node:20261226"' 'secretName: "123"' 'value image.tga' 'value primary.enable ' 'value nodse' '512m means'; do grep -F "$text" ~/rendered; done"#;
 
 /// Discovers the pods as the PodMonitor does, under a job name that the rules do not know.
 const PROMETHEUS: &str = r#"cat > ~/prometheus.yml <<END
@@ -68,7 +70,10 @@ pub(super) fn test(sandbox: &Sandbox) -> Result<()> {
             cli 0 incr writes > ~/writes; intact"
         ),
     )?;
-    step(
+    queue::start(sandbox)?;
+    queue::test_failovers(sandbox)?;
+    queue::step(
+        sandbox,
         "grow, with a rolling restart and all options",
         &format!(
             "change {},{},networkPolicy.enabled=true,zoneSpread=ScheduleAnyway
@@ -79,7 +84,8 @@ pub(super) fn test(sandbox: &Sandbox) -> Result<()> {
             deploying("replicas=0")?,
         ),
     )?;
-    step(
+    queue::step(
+        sandbox,
         "shrink",
         &format!(
             "{}; ask 3 leave; change nodes=3; intact; {}",
@@ -87,6 +93,7 @@ pub(super) fn test(sandbox: &Sandbox) -> Result<()> {
             deploying("delete pvc data-dd-redis-3")?,
         ),
     )?;
+    queue::stop(sandbox)?;
     step(
         "a scheduled backup",
         &format!(
