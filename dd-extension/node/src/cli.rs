@@ -5,6 +5,47 @@ use clap::Parser;
 use crate::config::options::Args;
 use crate::subcommands::Subcommand;
 
+/// The output of `-h`. `--help` lists every option.
+pub(crate) const SHORT_HELP: &str = "\
+Runs a node of a replicated, Redis-compatible store.
+
+Usage: dd-node [OPTIONS]
+       dd-node COMMAND [OPTIONS]
+
+Examples:
+  # One node, to try it out
+  dd-node --dev secret --node a --nodes 1 --redis localhost:6379 --data try/a
+
+  # One of three nodes in production
+  dd-node --node n1 --cluster shop --secret-file cluster-secret \\
+      --nodes 3 --seed n1:7400,n2:7400,n3:7400 --listen '[::]:7400' \\
+      --redis '[::]:6379' --redis-password-file password --data /var/lib/dd-node
+
+  dd-node status --data try/a
+
+Common options:
+  --config FILE        Read options from a TOML file
+  --node NAME          This node's name
+  --secret-file FILE   The secret that all nodes share
+  --nodes COUNT        Number of nodes in the cluster
+  --seed HOST:PORT     Addresses of the nodes
+  --listen ADDRESS     UDP address for other nodes
+  --redis ADDRESS      TCP address for Redis clients
+  --data DIR           Keep the data on disk
+  --max-memory SIZE    Limit on the stored data, such as 4GB
+  --metrics ADDRESS    TCP address for metrics and health probes
+
+Commands:
+  Setup      check, certs, renew
+  Cluster    status, members, leave, remove
+  Keys       keys, get, who
+  Backups    backup, verify, restore, restore-keys, revert, merge-aside
+  Migration  import, export
+
+See `dd-node --help` for all options, and `dd-node COMMAND --help` for a
+command.
+";
+
 /// Text appended to `--help`.
 const AFTER_HELP: &str = "\
 Options can also be set with environment variables (DD_NODE_ plus the option name in upper case, \
@@ -18,7 +59,7 @@ in a container, the node runs until it receives a signal. Use --serve or --until
 choose either behaviour for any input.
 
 SIGHUP stops the node if standard input is a terminal. Otherwise it reloads certificates, \
-passwords and tokens, like `dd-node renew`.
+passwords, users, tokens and the --config file, like `dd-node renew`.
 
 Logs go to standard error. Set the RUST_LOG environment variable to filter them, such as \
 RUST_LOG=info or RUST_LOG=warn,dd_transport_quic=debug. By default, only warnings and errors are \

@@ -12,12 +12,14 @@ use std::time::Duration;
 use dd_lines::{LineError, TextLines};
 use dd_store::{
     Cluster, ClusterConfig, DistributedData, Durability, Enrolment, EnrolmentOptions, Identity,
-    JoinError, StoreConfig, SwimTiming,
+    JoinError, StoreConfig,
 };
 use tokio::sync::watch;
 
+use crate::config::cluster::cluster_config;
 use crate::config::eviction;
 use crate::config::options::{Acknowledge, Args};
+use crate::config::options_file::OptionsFile;
 use crate::config::reloaded::ReloadedFiles;
 use crate::config::secret_file::SecretFile;
 use crate::console::input::{self, Input};
@@ -41,12 +43,8 @@ static DD: DistributedData = DistributedData::new();
 /// The status reported before the node starts looking for its cluster.
 const STARTING_MESSAGE: &str = "this node is starting and has not joined a cluster yet";
 
-const NO_CLUSTER_MESSAGE: &str = "\
-    no cluster specified: pass --seed HOST:PORT for some of its nodes and --nodes with the number \
-    of nodes, or --bootstrap to start a new cluster with only this node";
-
 /// Runs a node until it is told to stop.
-pub(crate) async fn run_node(args: Args) -> Result<(), Failure> {
+pub(crate) async fn run_node(args: Args, options: OptionsFile) -> Result<(), Failure> {
     open_files::raise_limit();
     tokio::spawn(allocator::release_periodically());
     let mut stop = Shutdown::listen()?;
@@ -57,14 +55,17 @@ pub(crate) async fn run_node(args: Args) -> Result<(), Failure> {
     let file = file.transpose()?;
     // Check everything that can fail before other nodes learn of this one, and before a single-use
     // token is consumed.
-    let files = ReloadedFiles::of(&args);
+    let files = (ReloadedFiles::of(&args), options);
     let secret_file = args.identity.secret_file()?;
     let identity = match &secret_file {
         Some(_) => None,
         None if args.identity.enrols() => None,
         None => Some(args.identity.identity().await?),
     };
-    let config = cluster_config(&args)?;
+    let mut config = cluster_config(&args, args.listen)?;
+    if let Some(folder) = &args.data {
+        config = config.data(folder);
+    }
     config.validate()?;
     let ports = Ports::open(&args)?;
     let data = args.data.clone();
@@ -157,7 +158,7 @@ pub(crate) async fn run_node(args: Args) -> Result<(), Failure> {
 /// Starts the store and its servers once the node has joined `cluster`.
 async fn start(
     args: Args,
-    files: ReloadedFiles,
+    files: (ReloadedFiles, OptionsFile),
     cluster: &Cluster,
     ports: Ports,
     enrolment: Option<EnrolmentServer>,
@@ -172,8 +173,7 @@ async fn start(
         config.durability = Durability::Acknowledged;
     }
     config.history = args.history;
-    let is_cache = !args.evict.is_empty() || !args.cache.is_empty();
-    config.max_memory = memory::max_memory(args.max_memory, is_cache && args.data.is_some());
+    config.max_memory = memory::max_memory(args.max_memory, args.is_persistent_cache());
     for warning in eviction::configure(&mut config, &args.evict, &args.cache) {
         tracing::warn!(target: LOG_TARGET, "{warning}");
     }
@@ -276,37 +276,6 @@ async fn connect_read_replica(
             done => return done,
         }
     }
-}
-
-fn cluster_config(args: &Args) -> Result<ClusterConfig, Failure> {
-    let has_cluster =
-        args.bootstrap || args.nodes == Some(1) || !args.seeds.is_empty() || !args.peers.is_empty();
-    if !has_cluster {
-        return Err(NO_CLUSTER_MESSAGE.into());
-    }
-    let mut config = ClusterConfig::new(args.listen).membership(timing(args.probe));
-    if let Some(nodes) = args.nodes {
-        config = config.nodes(nodes);
-    }
-    if args.join_only {
-        config = config.join_only();
-    }
-    for (name, address) in &args.peers {
-        config = config.peer(name, address);
-    }
-    for address in &args.seeds {
-        config = config.seed(address);
-    }
-    if let Some(region) = &args.region {
-        config = config.region(region.clone());
-    }
-    if let Some(address) = &args.advertise {
-        config = config.advertise(address);
-    }
-    if let Some(folder) = &args.data {
-        config = config.data(folder);
-    }
-    Ok(config)
 }
 
 /// The lines of `--file` that got an error response.
@@ -447,19 +416,5 @@ impl EnrolmentServer {
     fn attach(&self, cluster: &Cluster) {
         // A node joins only once, so this can't fail.
         let _ = self.cluster.set(cluster.clone());
-    }
-}
-
-/// Returns the default SWIM timing, scaled to a probe interval of `probe` milliseconds.
-fn timing(probe: u64) -> SwimTiming {
-    let default = SwimTiming::default();
-    let probe = Duration::from_millis(probe);
-    let scaled = |time: Duration| probe.mul_f64(time.as_secs_f64() / default.probe.as_secs_f64());
-    SwimTiming {
-        probe,
-        answer: scaled(default.answer),
-        suspect: scaled(default.suspect),
-        gossip: scaled(default.gossip),
-        ..default
     }
 }

@@ -22,9 +22,10 @@ mod subcommands;
 
 use std::process::ExitCode;
 
-use clap::{CommandFactory, FromArgMatches};
+use clap::{ArgMatches, CommandFactory, FromArgMatches};
 
-use cli::Cli;
+use cli::{Cli, SHORT_HELP};
+use config::options_file::OptionsFile;
 use config::sources;
 #[cfg(unix)]
 use control::client::{EXIT_UNREACHABLE, Unreachable};
@@ -38,12 +39,15 @@ pub async fn main() -> ExitCode {
     let huge_pages = huge_pages::disable();
     allocator::configure();
     crdt_core::advise_for_command_line();
-    let command = Cli::command();
+    let mut command = Cli::command();
     let arguments: Vec<_> = std::env::args_os().collect();
-    let cli = sources::matches(&command, &arguments, std::env::vars_os())
-        .and_then(|matches| Cli::from_arg_matches(&matches))
+    if arguments.iter().any(|argument| argument == "-h") {
+        command = command.override_help(SHORT_HELP);
+    }
+    let (cli, matches) = sources::matches(&command, &arguments, std::env::vars_os())
+        .and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches)))
         .unwrap_or_else(|error| error.exit());
-    logs::start();
+    logs::start(cli.args.log_format);
     if let (Err(error), None) = (huge_pages, &cli.subcommand) {
         tracing::warn!(
             %error,
@@ -52,7 +56,7 @@ pub async fn main() -> ExitCode {
         );
     }
     let result = match output::start() {
-        Ok(()) => run(cli).await,
+        Ok(()) => run(cli, &matches).await,
         Err(error) => Err(error.into()),
     };
     output::finish().await;
@@ -69,9 +73,13 @@ pub async fn main() -> ExitCode {
     }
 }
 
-async fn run(cli: Cli) -> Result<ExitCode, Failure> {
+async fn run(cli: Cli, matches: &ArgMatches) -> Result<ExitCode, Failure> {
     match &cli.subcommand {
-        Some(subcommand) => subcommand.run(),
-        None => daemon::run_node(cli.args).await.map(|()| ExitCode::SUCCESS),
+        Some(subcommand) => subcommand.run().await,
+        None => {
+            let options = OptionsFile::new(&cli.args, matches);
+            daemon::run_node(cli.args, options).await?;
+            Ok(ExitCode::SUCCESS)
+        }
     }
 }

@@ -176,7 +176,7 @@ fn keys(store: &Store, query: &str) -> Result<Reply, RequestError> {
     let (prefix, after) = (key_of_text(&prefix), after.as_deref().map(key_of_text));
     let mut names = match database.transpose()? {
         Some(database) => keys_in(&view, database, &prefix, after.as_deref()),
-        None => view.keys(&prefix, after.as_deref(), KEYS_PER_PAGE + 1),
+        None => keys_in_all(&view, &prefix, after.as_deref()),
     };
     let is_last = names.len() <= KEYS_PER_PAGE;
     names.truncate(KEYS_PER_PAGE);
@@ -207,6 +207,17 @@ fn keys_in(view: &View, database: Database, prefix: &[u8], after: Option<&[u8]>)
         Database::ZERO => page(prefix, after.max(Some(LAST_PREFIXED))),
         _ => of_form(KeyForm::Short),
     });
+    keys
+}
+
+/// Like [`keys_in`], for all databases. Also finds the store keys that start with `prefix`.
+fn keys_in_all(view: &View, prefix: &[u8], after: Option<&[u8]>) -> Vec<Name> {
+    let mut keys = view.keys(prefix, after, KEYS_PER_PAGE + 1);
+    if !prefix.is_empty() {
+        keys.extend(Database::all().flat_map(|database| keys_in(view, database, prefix, after)));
+        keys.sort();
+        keys.dedup();
+    }
     keys
 }
 

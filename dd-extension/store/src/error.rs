@@ -457,6 +457,16 @@ pub enum VerifyError {
     /// The data directory cannot be used. A node would also refuse to start with it.
     #[error(transparent)]
     Folder(FolderError),
+    /// The file has another well-known format, such as gzip or a Redis snapshot.
+    #[error("{file} is {kind}: {remedy}")]
+    OtherFileType {
+        /// The file that was given.
+        file: String,
+        /// A description of the file's format.
+        kind: &'static str,
+        /// How to get at the data in the file.
+        remedy: &'static str,
+    },
     /// The files were written by a newer version.
     #[error("{file}: {reason}: use the newer version")]
     Format {

@@ -135,5 +135,13 @@ fn keys_are_shown_by_name_with_their_database() {
         (50, &format!("{}…", &long[..256]))
     );
     assert_eq!(keys(&format!("db=2&after={}", next.unwrap())).0.len(), 11);
+    // Without a database, the prefix applies to the names in all of them.
+    assert_eq!(keys("prefix=ca").0, ["cart", "cart"]);
+    let (names, next) = keys("prefix=k");
+    assert_eq!(names.len(), 50);
+    assert_eq!(
+        keys(&format!("prefix=k&after={}", next.unwrap())).0.len(),
+        10
+    );
     assert!(get(&page, "/keys.json?db=16").starts_with("HTTP/1.1 400 "));
 }

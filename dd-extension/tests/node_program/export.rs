@@ -128,3 +128,34 @@ fn writes_during_an_export_are_not_in_it() {
         );
     }
 }
+
+#[test]
+fn the_guide_back_to_redis_survives_a_restart_with_the_append_only_file() {
+    let directory = tempfile::tempdir().unwrap();
+    let data = directory.path().join("data");
+    let source = ["--data", data.to_str().unwrap()];
+    let (_node, address) = start_node(&source);
+    run(&mut Client::connect(&address).unwrap(), "SET k v");
+    let (_, printed) = export(&directory.path().join("dump.rdb"), &source);
+    assert!(printed.contains("CONFIG SET appendonly yes"), "{printed}");
+
+    let Some((redis, mut client)) = load(directory.path()) else {
+        return;
+    };
+    let guide = crate::packages::read("docs/migrating.md");
+    let (_, guide) = guide.split_once("## Moving back to Redis").unwrap();
+    let commands = guide
+        .lines()
+        .filter_map(|it| it.trim().strip_prefix("redis-cli "));
+    commands.for_each(|command| run(&mut client, command));
+    crate::program::wait_until("the append-only file is written", || {
+        let info = client.ask("INFO persistence").unwrap();
+        info.contains("aof_rewrite_in_progress:0") && info.contains("aof_rewrite_scheduled:0")
+    });
+    drop(redis);
+    let directory = directory.path().to_str().unwrap();
+    let redis = Redis::start(&["--dir", directory, "--appendonly", "yes"]).unwrap();
+    let mut client = Client::connect(redis.address()).unwrap();
+    while client.ask("PING").unwrap().starts_with("-LOADING") {}
+    assert_eq!(client.ask("GET k").unwrap(), "\"v\"");
+}

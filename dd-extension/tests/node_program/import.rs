@@ -366,7 +366,7 @@ fn the_migrate_recipe_moves_every_key_or_names_it() {
     assert!(errors.contains("too long: 70000 bytes"), "{errors}");
 }
 
-const FIXTURE: &str = concat!(
+pub(crate) const FIXTURE: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/tests/redis/fixtures/valkey-9.1.rdb"
 );
@@ -604,4 +604,36 @@ fn evictions_during_an_import_are_reported() {
     };
     let (evicted, stored) = (number_after("evicted "), number_after("holds "));
     assert!(stored <= 2000 && evicted + stored >= 3000, "{printed}");
+}
+
+#[test]
+fn import_accepts_a_url_and_a_user_and_never_prints_the_password() {
+    let directory = tempfile::tempdir().unwrap();
+    let files = ["users", "password"].map(|name| directory.path().join(name));
+    let [users, password] = files.each_ref().map(|path| path.to_str().unwrap());
+    let rules = "user ann on >hunter2@/x ~* +@all\nuser bob on >hunter2 ~* +ping\n";
+    std::fs::write(users, rules).unwrap();
+    std::fs::write(password, "hunter2@/x").unwrap();
+    let (_node, at) = start_node(&["--redis-users", users]);
+    let by_options = ["--user", "ann", "--password-file", password];
+    let cases: [(String, &[&str], &str); 9] = [
+        (
+            format!("redis://ann:hunter2%40%2Fx@{at}/0"),
+            &[],
+            "imported: ",
+        ),
+        (format!("redis://ann:hunter2@/x@{at}"), &[], "imported: "),
+        (at.clone(), &by_options, "imported: "),
+        (format!("redis://ann:hunter2@{at}"), &[], "WRONGPASS"),
+        (format!("redis://bob:hunter2@{at}"), &[], "The user needs"),
+        (format!("rediss://:hunter2@{at}"), &[], "needs --tls-ca"),
+        (format!("redis://:hunter2@{at}/3"), &[], "its own database"),
+        (format!("redis://{at}?password=hunter2"), &[], "HOST:PORT"),
+        ("redis://ann:hunter2".to_owned(), &[], "HOST:PORT"),
+    ];
+    for (to, more, expected) in cases {
+        let (_, printed) = import(&[&[FIXTURE, "--to", &to], more].concat(), Stdio::null());
+        assert!(printed.contains(expected), "{to}: {printed}");
+        assert!(!printed.contains("hunter2"), "{printed}");
+    }
 }

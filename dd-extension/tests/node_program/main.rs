@@ -29,6 +29,8 @@ mod memory;
 #[cfg(unix)]
 mod merge_aside;
 #[cfg(unix)]
+mod mistakes;
+#[cfg(unix)]
 mod options_reference;
 #[cfg(unix)]
 mod outages;
@@ -43,6 +45,8 @@ mod program;
 mod redis_status;
 #[cfg(unix)]
 mod regions;
+#[cfg(unix)]
+mod reload;
 #[cfg(target_os = "linux")]
 mod restore_stream;
 #[cfg(unix)]
@@ -54,6 +58,8 @@ mod service;
 #[cfg(unix)]
 mod sharding;
 mod starts;
+#[cfg(unix)]
+mod tls;
 
 use std::io::{Read, Write};
 

@@ -15,6 +15,8 @@ fn help(subcommand: &[&str]) -> Vec<(String, String)> {
     let text = String::from_utf8(output.stdout).unwrap();
     let mut heading = "";
     let mut entries = Vec::new();
+    // Where the names are long, each description is on a line of its own.
+    let text = text.replace("\n          ", "  ");
     for line in text.lines() {
         if line.starts_with(' ') {
             entries.push((heading.to_owned(), line.trim().to_owned()));

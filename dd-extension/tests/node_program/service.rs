@@ -48,6 +48,10 @@ fn a_node_that_may_only_join_waits_and_tells_systemd() {
         !success && errors.contains("without --join-only"),
         "{errors}"
     );
+    for _ in 0..20 {
+        let answer = get(&probes, "/readyz");
+        assert!(answer.starts_with("HTTP/1.1 503 "), "{answer}");
+    }
 
     let _c = Program::start(&dev("c", &["--bootstrap", "--listen", &member]));
     while !next_start().unwrap().ends_with("STATUS=Serving") {}

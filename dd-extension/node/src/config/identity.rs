@@ -3,11 +3,13 @@
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
+use std::time::SystemTime;
 
 use dd_store::{
     Authority, EnrolError, Identity, IdentityError, IdentityFolder, JoinToken, NodeId, TokenNames,
 };
 
+use super::options::directory_parser;
 use super::secret_file::SecretFile;
 use crate::error::Failure;
 
@@ -39,7 +41,7 @@ pub(crate) struct IdentityArgs {
     token_file: Option<PathBuf>,
     /// With --enrol: store the identity in this directory, so that the node keeps its name across
     /// restarts and needs no token while its certificate is valid
-    #[arg(long, value_name = "DIR", conflicts_with_all = ["ca", "authority", "dev"])]
+    #[arg(long, value_name = "DIR", value_parser = directory_parser(), conflicts_with_all = ["ca", "authority", "dev"])]
     identity: Option<PathBuf>,
     /// Certificate and private key of the cluster's certificate authority (PEM). Used to serve
     /// enrolment and, with --node, to issue this node's own certificate
@@ -114,6 +116,23 @@ impl IdentityArgs {
             Some(secret) => Ok(Identity::dev(&self.cluster.parse()?, &node, secret)?),
             None => Err(NO_IDENTITY.into()),
         }
+    }
+
+    /// Validates the identity's files without enrolling.
+    pub(crate) async fn check(&self) -> Result<(), Failure> {
+        self.authority()?;
+        if self.enrols() {
+            self.node()?;
+            let stored = (self.identity.as_ref()).map(|it| IdentityFolder::new(it).identity());
+            if !matches!(stored, Some(Ok(Some(_)))) {
+                self.token()?;
+            }
+        } else if self.secret_file()?.is_none()
+            && self.identity().await?.valid_until() <= SystemTime::now()
+        {
+            return Err("the node's certificate has expired: install a new one".into());
+        }
+        Ok(())
     }
 
     /// Loads the identity stored in `folder`, or enrols to obtain a new one.

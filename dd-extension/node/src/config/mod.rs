@@ -1,9 +1,12 @@
 //! The node's options, and the files that they refer to.
 
 pub(crate) mod address;
+pub(crate) mod check;
+pub(crate) mod cluster;
 pub(crate) mod eviction;
 pub(crate) mod identity;
 pub(crate) mod options;
+pub(crate) mod options_file;
 pub(crate) mod redis;
 pub(crate) mod reloaded;
 pub(crate) mod secret_file;

@@ -5,12 +5,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bytesize::ByteSize;
-use clap::builder::ArgPredicate;
+use clap::builder::{ArgPredicate, PathBufValueParser, TypedValueParser};
 use dd_store::Region;
 
 use super::address::{TcpAddress, parse_listen_address};
 use super::identity::IdentityArgs;
 use super::redis::RedisArgs;
+use crate::process::logs::LogFormat;
 use crate::process::memory::parse_limit;
 
 // The headings of `--help`. `docs/options.md` has a section for each.
@@ -97,7 +98,7 @@ pub(crate) struct Args {
     pub(crate) enrolment: Option<SocketAddr>,
     /// Data directory, one per node. A restarted node then has its data immediately, even if all
     /// nodes were stopped. Without this option, data is kept only in memory
-    #[arg(long, value_name = "DIR", help_heading = STORAGE)]
+    #[arg(long, value_name = "DIR", value_parser = directory_parser(), help_heading = STORAGE)]
     pub(crate) data: Option<PathBuf>,
     /// When to acknowledge a write. With `disk`, `confirm` waits until other nodes have the write
     /// on disk, not just in memory. Use the same value on all nodes
@@ -145,6 +146,9 @@ pub(crate) struct Args {
     #[cfg(unix)]
     #[arg(long, value_name = "PATH", help_heading = MONITORING)]
     pub(crate) control: Option<PathBuf>,
+    /// Format of the log on standard error. With `json`, each line is one object
+    #[arg(long, value_name = "FORMAT", value_enum, default_value_t = LogFormat::Text, help_heading = MONITORING)]
+    pub(crate) log_format: LogFormat,
     /// File of commands to run before reading standard input. If one fails, the rest still run,
     /// and the node exits with 1 when it stops
     #[arg(long, help_heading = LIFECYCLE)]
@@ -164,6 +168,22 @@ pub(crate) struct Args {
     /// back
     #[arg(long, help_heading = LIFECYCLE)]
     pub(crate) rejoin: bool,
+}
+
+impl Args {
+    /// Returns true if the node evicts keys and has a data directory.
+    pub(crate) fn is_persistent_cache(&self) -> bool {
+        self.data.is_some() && !(self.evict.is_empty() && self.cache.is_empty())
+    }
+}
+
+/// Parses the path of a directory that the node creates. Only a shell expands `~`, so we refuse to
+/// create a directory with that name. One that exists may hold data, and stays usable.
+pub(super) fn directory_parser() -> impl TypedValueParser<Value = PathBuf> {
+    PathBufValueParser::new().try_map(|path| match path.starts_with("~") && !path.exists() {
+        true => Err("only a shell expands ~, so write the full path"),
+        false => Ok(path),
+    })
 }
 
 fn parse_peer(text: &str) -> Result<(String, String), String> {

@@ -1,13 +1,22 @@
 //! Command-line options of the Redis-compatible server.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use dd_redis::{RedisConfig, TlsError};
+use dd_redis::{MAX_CLIENTS, RedisConfig, TlsError};
+use rustls::client::verify_server_cert_signed_by_trust_anchor;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{CertificateError, RootCertStore};
 
 use super::address::TcpAddress;
 use super::secrets::{self, Findings, Passwords};
 use crate::error::Failure;
+
+/// Maximum of the options that are durations: a year. A longer one could overflow a deadline.
+const MAX_DURATION: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// Settings of the Redis-compatible server.
 #[derive(clap::Args)]
@@ -25,6 +34,10 @@ pub(crate) struct RedisArgs {
     /// password, both are valid. Reloaded on SIGHUP and `dd-node renew`
     #[arg(long, value_name = "FILE", requires = "redis")]
     redis_password_file: Option<PathBuf>,
+    /// File with users and their permissions, in the format of Redis's ACL file. Reloaded on SIGHUP
+    /// and `dd-node renew`
+    #[arg(long, value_name = "FILE", requires = "redis")]
+    redis_users: Option<PathBuf>,
     /// Enable TLS for Redis clients, using the certificate chain in this PEM file. Reloaded when
     /// the file changes and on the `renew` command
     #[arg(long, value_name = "FILE", requires_all = ["redis", "redis_key"])]
@@ -36,6 +49,19 @@ pub(crate) struct RedisArgs {
     /// events
     #[arg(long, value_name = "FLAGS", requires = "redis")]
     redis_notifications: Option<String>,
+    /// Disconnect Redis clients that have been idle for this long, such as 5m. By default, or with
+    /// 0s, they stay connected
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, requires = "redis")]
+    redis_idle_timeout: Option<Duration>,
+    /// Maximum number of connected Redis clients. The open file limit must allow them too
+    #[arg(long, value_name = "COUNT", default_value_t = MAX_CLIENTS as u32, value_parser = clap::value_parser!(u32).range(1..=1_000_000), requires = "redis")]
+    redis_max_clients: u32,
+    /// Record the commands that take at least this long in SLOWLOG
+    #[arg(long, value_name = "DURATION", default_value = "10ms", value_parser = parse_duration, requires = "redis")]
+    redis_slow_log_threshold: Duration,
+    /// Number of commands that SLOWLOG keeps
+    #[arg(long, value_name = "COUNT", default_value_t = 128, value_parser = clap::value_parser!(u32).range(..=100_000), requires = "redis")]
+    redis_slow_log_entries: u32,
     /// Accepted but ignored: SET with NX and an expiry, which Redis clients use for locks, is
     /// always allowed. A lock is only exclusive on one node
     #[arg(long, requires = "redis", hide = true)]
@@ -43,12 +69,23 @@ pub(crate) struct RedisArgs {
 }
 
 impl RedisArgs {
-    /// Builds the server configuration, reading the password and TLS files.
+    /// Builds the server configuration, reading the password, users and TLS files.
     pub(crate) fn config(&self) -> Result<(RedisConfig, Option<Findings>), Failure> {
-        let mut config = RedisConfig::default();
+        let mut config = RedisConfig::default()
+            .clients(self.redis_max_clients as usize)
+            .slow_log(
+                self.redis_slow_log_threshold,
+                self.redis_slow_log_entries as usize,
+            );
+        if let Some(idle) = self.redis_idle_timeout.filter(|idle| !idle.is_zero()) {
+            config = config.idle(idle);
+        }
         let (passwords, findings) = self.passwords()?.unzip();
         if let Some(passwords) = passwords {
             config = config.passwords(passwords);
+        }
+        if let Some(users) = &self.redis_users {
+            config = config.users_file(users)?;
         }
         if let (Some(certificate), Some(key)) = (&self.redis_cert, &self.redis_key) {
             let tls = config.tls_files(certificate, key);
@@ -87,6 +124,32 @@ impl RedisArgs {
         }
     }
 
+    /// Fails if the TLS certificate is not valid now. A node starts with such a certificate,
+    /// because its peers still need it, and reports a problem once it has expired.
+    pub(crate) fn check_certificate_dates(&self) -> Result<(), Failure> {
+        let Some(path) = &self.redis_cert else {
+            return Ok(());
+        };
+        let no_roots = RootCertStore::empty();
+        for certificate in read_certificates(path)? {
+            // The dates are verified before the issuer.
+            let verified = ParsedCertificate::try_from(&certificate).and_then(|parsed| {
+                let now = UnixTime::now();
+                verify_server_cert_signed_by_trust_anchor(&parsed, &no_roots, &[], now, &[])
+            });
+            let Err(rustls::Error::InvalidCertificate(error)) = verified else {
+                continue;
+            };
+            let why = match error {
+                CertificateError::ExpiredContext { .. } => "has expired: replace it",
+                CertificateError::NotValidYetContext { .. } => "is not valid yet: check the clock",
+                _ => continue,
+            };
+            return Err(format!("the Redis certificate in {} {why}", path.display()).into());
+        }
+        Ok(())
+    }
+
     /// Describes `error`, starting with the file that is at fault.
     pub(crate) fn explain(&self, error: &TlsError) -> String {
         let (Some(certificate), Some(key)) = (&self.redis_cert, &self.redis_key) else {
@@ -95,15 +158,20 @@ impl RedisArgs {
         let (certificate, key) = (certificate.display(), key.display());
         match error {
             TlsError::File { .. } => error.to_string(),
-            TlsError::Certificate(_) => format!("{certificate}: {error}"),
+            TlsError::Certificate(_) | TlsError::Version1 => format!("{certificate}: {error}"),
             TlsError::Key(_) | TlsError::EncryptedKey => format!("{key}: {error}"),
             _ => format!("{certificate} and {key}: {error}"),
         }
     }
 
-    /// Returns the password and TLS files.
+    /// Returns the password, users and TLS files.
     pub(crate) fn files(&self) -> impl Iterator<Item = &PathBuf> {
-        let files = [&self.redis_password_file, &self.redis_cert, &self.redis_key];
+        let files = [
+            &self.redis_password_file,
+            &self.redis_users,
+            &self.redis_cert,
+            &self.redis_key,
+        ];
         files.into_iter().flatten()
     }
 
@@ -111,5 +179,20 @@ impl RedisArgs {
     pub(crate) fn passwords(&self) -> Result<Option<Passwords>, Failure> {
         let file = self.redis_password_file.as_deref();
         file.map(secrets::passwords).transpose()
+    }
+}
+
+/// Reads the certificates in the PEM file at `path`, ignoring byte-order marks.
+pub(crate) fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Failure> {
+    let pem = std::fs::read(path).map_err(|error| format!("{}: {error}", path.display()))?;
+    let pem = String::from_utf8_lossy(&pem).replace('\u{feff}', "");
+    let certificates = CertificateDer::pem_slice_iter(pem.as_bytes());
+    Ok(certificates.filter_map(Result::ok).collect())
+}
+
+fn parse_duration(text: &str) -> Result<Duration, String> {
+    match humantime::parse_duration(text) {
+        Ok(duration) if duration <= MAX_DURATION => Ok(duration),
+        _ => Err("expected at most 365 days, with a unit, such as 10ms, 30s or 5m".to_owned()),
     }
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::options::Args;
 
-/// The node's certificate, key, password and token files, each with a hash of its last contents.
+/// The node's credential and option files, each with a hash of its last contents.
 pub(crate) struct ReloadedFiles {
     hasher: RandomState,
     files: Vec<(PathBuf, Option<u64>)>,
@@ -15,7 +15,7 @@ impl ReloadedFiles {
     /// Records the current contents of the files that `args` names.
     pub(crate) fn of(args: &Args) -> Self {
         let paths = args.identity.files().chain(args.redis.files());
-        let paths = paths.chain(&args.changes_token);
+        let paths = paths.chain(&args.changes_token).chain(&args.config);
         let mut files = Self {
             hasher: RandomState::new(),
             files: paths.map(|path| (path.clone(), None)).collect(),

@@ -3,7 +3,9 @@
 //! Such files often contain lines that nobody meant as a secret and that are easy to guess: a
 //! comment, or the last few characters of base64 output that was wrapped. We ignore these lines and
 //! report them as a problem. A line of prose may be a real passphrase, so we accept it, but report
-//! every file that has two secrets. Messages give line numbers, and never quote the file.
+//! every file that has two secrets. We also report what was probably pasted along with a secret,
+//! such as quotes, but keep it, because clients may already send it. Messages give line numbers, and
+//! never quote the file.
 
 use std::fs::File;
 use std::io::Read;
@@ -32,6 +34,8 @@ const MIN_UNPADDED_SECRET: usize = 16;
 /// Like `MIN_UNPADDED_SECRET`, for a line that ends with base64 padding (`=`). The minimum is
 /// higher because such a line is less likely to be a chosen password.
 const MIN_PADDED_SECRET: usize = 32;
+/// The usual end markers of a shell's here-document.
+const END_MARKERS: [&[u8]; 4] = [b"EOF", b"EOT", b"EOL", b"END"];
 const GENERATE: &str = "generate one with `openssl rand -hex 32`";
 
 /// The passwords in a file, and any warning about lines that may not be meant as passwords.
@@ -48,9 +52,9 @@ pub(crate) struct Findings {
 impl Findings {
     /// Builds and logs a warning about the `lines` that don't look like secrets. `used` is the kind
     /// of line that the caller accepted as secrets. All other lines are reported as ignored.
-    fn new(path: &Path, lines: &[Line<'_>], used: Kind) -> Self {
+    fn new(path: &Path, lines: &[Line<'_>], used: Kind, spaces: Spaces) -> Self {
         let mut remarks: Vec<String> = (lines.iter())
-            .filter_map(|line| line.remark(line.kind == used))
+            .filter_map(|line| line.remark(line.kind == used, spaces))
             .take(MAX_LISTED_LINES + 1)
             .collect();
         if let Some(last) = remarks.get_mut(MAX_LISTED_LINES) {
@@ -102,6 +106,13 @@ enum Kind {
     WrappedTail,
 }
 
+/// What happens to the whitespace that is left around a [`Line`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Spaces {
+    Kept,
+    Trimmed,
+}
+
 /// A line that is not blank, without trailing whitespace.
 struct Line<'t> {
     /// The line number, starting at 1.
@@ -122,13 +133,52 @@ impl Line<'_> {
                 || word.iter().all(u8::is_ascii_uppercase)
         };
         !text.is_ascii()
+            || END_MARKERS.contains(&text)
             || text.iter().any(u8::is_ascii_whitespace)
             || words.clone().count() != 1 && words.all(is_word)
     }
 
-    fn remark(&self, is_used: bool) -> Option<String> {
+    /// Describes the part of this secret that was probably pasted by mistake, if there is one.
+    fn pasting_mistake(&self, spaces: Spaces) -> Option<&'static str> {
+        let text = String::from_utf8_lossy(self.text);
+        let trimmed = text.trim();
+        let text = match spaces {
+            Spaces::Kept => &*text,
+            Spaces::Trimmed => trimmed,
+        };
+        let is_invisible = |c: char| {
+            c.is_whitespace() && !c.is_ascii()
+                || matches!(c, '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}')
+        };
+        let quotes = ['"', '\'', '`', '“', '”', '‘', '’'];
+        let is_directive = |(word, _): (&str, &str)| word.eq_ignore_ascii_case("requirepass");
+        let is_variable = |(name, _): (&str, &str)| {
+            name.contains('_')
+                && ["PASS", "AUTH", "TOKEN", "SECRET"]
+                    .iter()
+                    .any(|it| name.contains(it))
+                || name == "PASSWORD"
+        };
+        Some(if END_MARKERS.contains(&trimmed.as_bytes()) {
+            "looks like the end of a here-document, but is accepted as a secret"
+        } else if trimmed.split_once([' ', '\t']).is_some_and(is_directive) {
+            "starts with requirepass, which counts as part of the secret"
+        } else if trimmed.split_once('=').is_some_and(is_variable) {
+            "starts with the name of a variable, which counts as part of the secret"
+        } else if trimmed.starts_with(quotes) && trimmed.ends_with(quotes) {
+            "is in quotes, which count as part of the secret"
+        } else if text.contains(is_invisible) {
+            "has a no-break space or an invisible character, which counts as part of the secret"
+        } else if text.starts_with(char::is_whitespace) {
+            "starts with whitespace, which counts as part of the secret"
+        } else {
+            return None;
+        })
+    }
+
+    fn remark(&self, is_used: bool, spaces: Spaces) -> Option<String> {
         let remark = match (self.kind, is_used) {
-            (Kind::Secret, _) | (Kind::HashWord, true) => return None,
+            (Kind::Secret, _) | (Kind::HashWord, true) => self.pasting_mistake(spaces)?,
             (Kind::Comment, true) => "looks like a comment, but is in use for lack of another line",
             (Kind::Comment | Kind::HashWord, false) => "is ignored because it starts with #",
             (Kind::WrappedTail, _) => "is ignored because it looks like the end of a wrapped line",
@@ -142,6 +192,11 @@ impl Line<'_> {
 /// Lines that start with `#` are normally ignored as comments. A password may start with `#` too,
 /// so if the file has no other lines, the ones that look most like passwords are used.
 pub(crate) fn passwords(path: &Path) -> Result<Passwords, Failure> {
+    read_secrets(path, Spaces::Kept)
+}
+
+/// Reads passwords or tokens. `spaces` says whether the caller is going to trim them.
+fn read_secrets(path: &Path, spaces: Spaces) -> Result<Passwords, Failure> {
     let name = path.display();
     let bytes = std::fs::read(path).map_err(|error| format!("{name}: {error}"))?;
     let text = read_text(&bytes[..]).map_or(bytes, String::into_bytes);
@@ -158,7 +213,7 @@ pub(crate) fn passwords(path: &Path) -> Result<Passwords, Failure> {
         )
         .into());
     }
-    Ok((secrets, Findings::new(path, &lines, used)))
+    Ok((secrets, Findings::new(path, &lines, used, spaces)))
 }
 
 /// Reads the change feed tokens from `path`.
@@ -177,7 +232,7 @@ pub(crate) fn tokens(path: &Path) -> Result<(Vec<String>, Findings), Failure> {
         }
         Ok(token)
     };
-    let (tokens, findings) = passwords(path)?;
+    let (tokens, findings) = read_secrets(path, Spaces::Trimmed)?;
     let tokens: Result<_, Failure> = tokens.into_iter().map(text).collect();
     Ok((tokens?, findings))
 }
@@ -208,7 +263,10 @@ pub(crate) fn cluster_secrets(path: &Path) -> Result<(Vec<String>, Findings), Fa
         let why = format!("{name} has no secret (lines that start with # are ignored): {GENERATE}");
         return Err(why.into());
     }
-    Ok((secrets, Findings::new(path, &lines, Kind::Secret)))
+    Ok((
+        secrets,
+        Findings::new(path, &lines, Kind::Secret, Spaces::Trimmed),
+    ))
 }
 
 fn classify(text: &[u8]) -> Vec<Line<'_>> {

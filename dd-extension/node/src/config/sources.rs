@@ -10,12 +10,16 @@ use std::path::Path;
 use clap::builder::{BoolishValueParser, TypedValueParser};
 use clap::error::{ErrorKind, Result};
 use clap::parser::ValueSource;
-use clap::{Arg, ArgAction, ArgMatches, Command};
+use clap::{Arg, ArgAction, ArgMatches, Args as _, Command, FromArgMatches as _};
 use dd_lines::read_text;
 use toml::{Table, Value};
 
+use super::options::Args;
+use crate::error::Failure;
 use crate::process::output::print_error;
 
+/// Path of the configuration file that the packages install.
+pub(crate) const DEFAULT_CONFIG: &str = "/etc/dd-node/dd-node.toml";
 /// Prefix of the environment variables that set options.
 const PREFIX: &str = "DD_NODE_";
 /// The option that names the config file.
@@ -95,6 +99,41 @@ pub(crate) fn matches(
         );
         clap::Error::raw(error.kind(), text)
     })
+}
+
+/// The unparsed values of all options of a node, by long name.
+type RawValues = BTreeMap<String, Vec<OsString>>;
+
+fn node_command() -> Command {
+    Args::augment_args(Command::new("dd-node"))
+}
+
+/// Parses the options `arguments`, the environment and the config file as a starting node does.
+/// An error is a single line.
+pub(crate) fn parse_node(
+    arguments: impl Iterator<Item = OsString>,
+) -> Result<(Args, RawValues), Failure> {
+    let arguments: Vec<_> = ["dd-node".into()].into_iter().chain(arguments).collect();
+    let parsed = matches(&node_command(), &arguments, std::env::vars_os())
+        .and_then(|matches| Ok((Args::from_arg_matches(&matches)?, raw_values(&matches))));
+    parsed.map_err(|error| {
+        let text = error.to_string();
+        let parts: Vec<String> = (text.trim_start_matches("error: ").split("\n\n"))
+            .filter(|part| !part.starts_with("Usage:") && !part.starts_with("For more information"))
+            .map(|part| part.lines().map(str::trim).collect::<Vec<_>>().join(" "))
+            .collect();
+        parts.join(". ").into()
+    })
+}
+
+/// Extracts the values of a node's options from `matches`.
+pub(crate) fn raw_values(matches: &ArgMatches) -> RawValues {
+    let entry = |arg: &Arg| {
+        let values = matches.get_raw(arg.get_id().as_str()).into_iter().flatten();
+        let values = values.map(OsStr::to_owned).collect();
+        Some((arg.get_long()?.to_owned(), values))
+    };
+    node_command().get_arguments().filter_map(entry).collect()
 }
 
 /// Returns true if `one` and `other` are the same option or conflict with each other.
@@ -268,6 +307,17 @@ pub(crate) fn read_file(path: &Path) -> Result<Table> {
         let line = before.map_or(1, |before| before.matches('\n').count() + 1);
         invalid(format_args!("{name}, line {line}: {}", error.message()))
     })
+}
+
+/// Returns the options on those lines of the config file at `path` that are valid by themselves.
+#[cfg(unix)]
+pub(crate) fn read_valid_lines(path: &Path) -> Table {
+    let bytes = std::fs::read(path).unwrap_or_default();
+    String::from_utf8_lossy(&bytes)
+        .lines()
+        .filter_map(|line| line.parse::<Table>().ok())
+        .flatten()
+        .collect()
 }
 
 /// Collects the options from the config file at `path`.

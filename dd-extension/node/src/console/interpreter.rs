@@ -100,7 +100,7 @@ impl Interpreter {
             Ok(Some(Command::Renew)) => match self.running.renew().await {
                 Ok(renewed) => {
                     let seconds = renewed.valid_for.as_secs();
-                    print_line(format!("ok valid for {seconds} s")).await;
+                    print_line(format!("ok valid for {seconds} s{}", renewed.options)).await;
                 }
                 Err(error) => self.print_failure(&error).await,
             },

@@ -326,7 +326,12 @@ async fn run(
         }
         Request::Renew => {
             let renewed = node.renew().await?;
-            json!({ "valid_seconds": renewed.valid_for.as_secs(), "changed_files": renewed.changed })
+            json!({
+                "valid_seconds": renewed.valid_for.as_secs(),
+                "changed_files": renewed.changed,
+                "applied_options": renewed.options.applied,
+                "restart_needed_for": renewed.options.need_restart,
+            })
         }
         Request::Get(key) => json!({ "key": key, "values": describe(&node.store, &key)? }),
         Request::Who(key) => serde_json::to_value(Writes::collect(node, &key)?)?,

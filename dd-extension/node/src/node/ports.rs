@@ -5,6 +5,7 @@
 
 use std::convert::Infallible;
 use std::future::poll_fn;
+use std::io;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -12,12 +13,24 @@ use dd_redis::{PrimaryPort, RedisConfig, RedisServer};
 use dd_status_page::StatusPage;
 use dd_store::by_bytes::Listeners;
 use dd_store::{Cluster, Store};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
 
 use crate::config::address::TcpAddress;
 use crate::config::options::Args;
 use crate::config::secrets::{self, Findings};
 use crate::error::Failure;
 use crate::process::output::print_line;
+
+/// Limits the HTTP requests that are answered at once while the node joins, to the number for which
+/// a server has reserved file descriptors.
+static EARLY_REQUESTS: Semaphore = Semaphore::const_new(32);
+/// Time that such a request may take.
+const EARLY_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum size in bytes of its headers.
+const MAX_EARLY_REQUEST: u64 = 16 * 1024;
 
 /// Listeners that are bound but not serving yet.
 pub(crate) struct Ports {
@@ -62,16 +75,27 @@ impl Ports {
         })
     }
 
-    /// Accepts and immediately closes connections until the store is available. Otherwise clients
-    /// would hang instead of trying another node.
+    /// Turns clients away until the store is available. Otherwise they would hang instead of trying
+    /// another node. HTTP requests get a 503, and Redis connections are closed.
     pub(crate) async fn reject_connections(&self) -> Infallible {
         let changes = self.changes.as_ref().map(|(listener, _)| listener);
         let redis = self.redis.as_ref().map(|(listener, _)| listener);
-        let (status, metrics) = (self.status.as_ref(), self.metrics.as_ref());
-        let all = [status, metrics, changes, redis, self.primary.as_ref()];
+        let http = [self.status.as_ref(), self.metrics.as_ref(), changes];
         poll_fn(|cx| {
-            for listener in all.into_iter().flatten() {
-                // After an error, such as too many open files, retry on the next wakeup.
+            // After an error, such as too many open files, retry on the next wakeup.
+            for listener in http.into_iter().flatten() {
+                while let Poll::Ready(Ok((stream, _))) = listener.poll_accept(cx) {
+                    let Ok(permit) = EARLY_REQUESTS.try_acquire() else {
+                        continue;
+                    };
+                    tokio::spawn(async move {
+                        // Only this client is affected by a failure.
+                        let _ = timeout(EARLY_REQUEST_TIMEOUT, answer_unavailable(stream)).await;
+                        drop(permit);
+                    });
+                }
+            }
+            for listener in [redis, self.primary.as_ref()].into_iter().flatten() {
                 while let Poll::Ready(Ok(_)) = listener.poll_accept(cx) {}
             }
             Poll::Pending
@@ -133,4 +157,32 @@ impl Ports {
             _pages: [status, metrics],
         })
     }
+}
+
+/// Answers one HTTP request with a 503.
+async fn answer_unavailable(mut stream: TcpStream) -> io::Result<()> {
+    const BODY: &str = "this node has not joined its cluster yet: see `dd-node status`\n";
+    // Read all headers, because closing a socket with unread data resets the connection.
+    let mut lines = BufReader::new((&mut stream).take(MAX_EARLY_REQUEST)).lines();
+    let request = lines.next_line().await?.unwrap_or_default();
+    while lines
+        .next_line()
+        .await?
+        .is_some_and(|line| !line.is_empty())
+    {}
+    // A browser reconnects to the change feed after a closed connection, but not after an error.
+    if request.starts_with("GET /changes") {
+        return Ok(());
+    }
+    let response = format!(
+        "HTTP/1.1 503 Service Unavailable\r\ncontent-type: text/plain; charset=utf-8\r\n\
+         content-length: {}\r\nconnection: close\r\n\r\n{}",
+        BODY.len(),
+        if request.starts_with("HEAD ") {
+            ""
+        } else {
+            BODY
+        }
+    );
+    stream.write_all(response.as_bytes()).await
 }

@@ -15,6 +15,7 @@ use super::leave_marker;
 use super::ports::Servers;
 use crate::config::identity::IdentityArgs;
 use crate::config::options::Args;
+use crate::config::options_file::{ChangedOptions, OptionsFile};
 use crate::config::redis::RedisArgs;
 use crate::config::reloaded::ReloadedFiles;
 use crate::config::secret_file::SecretFile;
@@ -35,10 +36,12 @@ pub(crate) struct Renewed {
     pub(crate) valid_for: Duration,
     /// The files that have changed since the start or the last successful renewal.
     pub(crate) changed: Vec<String>,
+    pub(crate) options: ChangedOptions,
 }
 
 pub(crate) struct Running {
     files: Mutex<ReloadedFiles>,
+    options: OptionsFile,
     identity: IdentityArgs,
     secret_file: Option<SecretFile>,
     redis: RedisArgs,
@@ -55,7 +58,7 @@ pub(crate) struct Running {
 impl Running {
     pub(crate) fn new(
         args: Args,
-        files: ReloadedFiles,
+        (files, options): (ReloadedFiles, OptionsFile),
         cluster: Cluster,
         store: Store,
         servers: Servers,
@@ -64,6 +67,7 @@ impl Running {
     ) -> Self {
         Self {
             files: Mutex::new(files),
+            options,
             identity: args.identity,
             secret_file,
             redis: args.redis,
@@ -135,7 +139,7 @@ impl Running {
         self.left.notified().await;
     }
 
-    /// Reloads certificates, passwords and tokens.
+    /// Reloads certificates, passwords, users and tokens, and then the options file.
     pub(crate) async fn renew(&self) -> Result<Renewed, Failure> {
         // An unreadable file must not prevent the others from being reloaded.
         let read = self.reload_files();
@@ -145,10 +149,43 @@ impl Running {
                 false => error,
             }
         });
+        let (valid_for, options) = self.reload_options_after(read.and(renewed)).await?;
         Ok(Renewed {
-            valid_for: read.and(renewed)?,
+            valid_for,
             changed: self.files.lock().take_changed(),
+            options,
         })
+    }
+
+    /// Reloads the options file, whatever the result of reloading the `credentials`. An error
+    /// describes the outcome of both.
+    async fn reload_options_after<T>(
+        &self,
+        credentials: Result<T, Failure>,
+    ) -> Result<(T, ChangedOptions), Failure> {
+        let options = self.options.reload(&self.store).await;
+        if let Ok(ChangedOptions {
+            applied,
+            need_restart,
+        }) = &options
+        {
+            if !applied.is_empty() {
+                tracing::info!(target: LOG_TARGET, ?applied, "applied changed options");
+            }
+            if !need_restart.is_empty() {
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    options = ?need_restart,
+                    "changed options take effect when the node is restarted"
+                );
+            }
+        }
+        match (credentials, options) {
+            (Ok(credentials), Ok(options)) => Ok((credentials, options)),
+            (Ok(_), Err(error)) => Err(format!("reloaded the credentials, but {error}").into()),
+            (Err(error), Ok(options)) => Err(format!("{error}{options}").into()),
+            (Err(first), Err(second)) => Err(format!("{first}. Also, {second}").into()),
+        }
     }
 
     /// Reloads on every SIGHUP, like `renew`. An enrolled node does not enrol again, because its
@@ -157,9 +194,10 @@ impl Running {
         loop {
             hangups.notified().await;
             let renewed = match self.identity.enrols() {
-                true => self
-                    .reload_files()
-                    .map(|()| self.files.lock().take_changed()),
+                true => {
+                    let reloaded = self.reload_options_after(self.reload_files()).await;
+                    reloaded.map(|_| self.files.lock().take_changed())
+                }
                 false => self.renew().await.map(|renewed| renewed.changed),
             };
             match renewed {
@@ -193,6 +231,12 @@ impl Running {
             }
             Ok::<_, Failure>(())
         };
+        let users = || {
+            if let Some(redis) = &servers.redis {
+                redis.reload_users()?;
+            }
+            Ok::<_, Failure>(())
+        };
         let tokens = || {
             if let (Some(changes), Some(file)) = (&servers.changes, &self.changes_token) {
                 let (tokens, findings) = secrets::tokens(file)?;
@@ -206,7 +250,7 @@ impl Running {
             let why = self.redis.explain(&error);
             format!("failed to reload the Redis TLS certificate: {why}").into()
         });
-        passwords().and(tokens()).and(renewed)
+        passwords().and(users()).and(tokens()).and(renewed)
     }
 
     async fn renew_identity(&self) -> Result<Duration, Failure> {

@@ -2,15 +2,20 @@
 
 use std::fmt::{self, Debug};
 use std::io::{IsTerminal, stderr};
+use std::sync::atomic::Ordering;
 
 use crdt_core::printable;
-use tracing::field::Field;
+use serde_json::{Map, Value};
+use tracing::field::{Field, Visit};
+use tracing::{Event, Subscriber};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::field::MakeExt;
 use tracing_subscriber::filter::{Directive, LevelFilter};
 use tracing_subscriber::fmt::format::{Writer, debug_fn};
+use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
+use tracing_subscriber::registry::LookupSpan;
 
-use super::output::print_error;
+use super::output::{IS_JSON, json_record, print_error};
 
 const VARIABLE: &str = "RUST_LOG";
 /// The log level used if `RUST_LOG` is empty or can't be parsed.
@@ -23,23 +28,87 @@ const TARGETS: [&str; 9] = [
     "dd_", "crdt_", "quinn", "rustls", "tokio", "hyper", "foca", "mio", "tracing",
 ];
 
+/// The value of `--log-format`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum LogFormat {
+    Text,
+    Json,
+}
+
 /// Installs the global subscriber, which logs to standard error.
-pub(crate) fn start() {
+pub(crate) fn start(format: LogFormat) {
     let value = std::env::var_os(VARIABLE).unwrap_or_default();
     let (filter, invalid) = filter(&value.to_string_lossy());
-    tracing_subscriber::fmt()
+    let subscriber = tracing_subscriber::fmt()
         .with_writer(stderr)
         .with_ansi(stderr().is_terminal())
         .fmt_fields(debug_fn(field).delimited(" "))
         // Reporting an internal error would panic if standard error is closed.
         .log_internal_errors(false)
-        .with_env_filter(filter)
-        .init();
+        .with_env_filter(filter);
+    match format {
+        LogFormat::Text => subscriber.init(),
+        LogFormat::Json => subscriber.event_format(JsonLines).init(),
+    }
+    IS_JSON.store(format == LogFormat::Json, Ordering::Relaxed);
     for part in invalid {
         print_error(format_args!(
             "{VARIABLE}: ignoring {part:?}: expected a level (error, warn, info, debug, trace, \
              off) or target=level, as in warn,dd_transport_quic=debug; warnings stay enabled"
         ));
+    }
+}
+
+/// Formats each event as a JSON object on one line.
+struct JsonLines;
+
+impl<S, N> FormatEvent<S, N> for JsonLines
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+    N: for<'a> FormatFields<'a> + 'static,
+{
+    fn format_event(
+        &self,
+        _: &FmtContext<'_, S, N>,
+        mut line: Writer<'_>,
+        event: &Event<'_>,
+    ) -> fmt::Result {
+        let mut fields = JsonFields(Map::new());
+        event.record(&mut fields);
+        let metadata = event.metadata();
+        let record = json_record(metadata.level().as_str(), metadata.target(), fields.0);
+        writeln!(line, "{}", printable(&record))
+    }
+}
+
+/// Collects the fields of an event. Integers and booleans keep their types.
+struct JsonFields(Map<String, Value>);
+
+impl JsonFields {
+    fn insert(&mut self, field: &Field, value: impl Into<Value>) {
+        self.0.insert(field.name().to_owned(), value.into());
+    }
+}
+
+impl Visit for JsonFields {
+    fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
+        self.insert(field, format!("{value:?}"));
+    }
+
+    fn record_str(&mut self, field: &Field, value: &str) {
+        self.insert(field, value);
+    }
+
+    fn record_u64(&mut self, field: &Field, value: u64) {
+        self.insert(field, value);
+    }
+
+    fn record_i64(&mut self, field: &Field, value: i64) {
+        self.insert(field, value);
+    }
+
+    fn record_bool(&mut self, field: &Field, value: bool) {
+        self.insert(field, value);
     }
 }
 

@@ -3,9 +3,11 @@
 use std::fmt::Display;
 use std::io::{self, Write, stderr, stdout};
 use std::sync::OnceLock;
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, SystemTime};
 
 use crdt_core::printable;
+use serde_json::{Map, Value, json};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
@@ -23,6 +25,9 @@ enum Output {
 }
 
 static QUEUE: OnceLock<mpsc::Sender<Output>> = OnceLock::new();
+
+/// Whether standard error is a log in JSON format.
+pub(super) static IS_JSON: AtomicBool = AtomicBool::new(false);
 
 /// Starts the output thread. A dedicated thread keeps the node running while standard output is
 /// blocked.
@@ -80,5 +85,21 @@ pub(crate) async fn finish() {
 
 /// Prints `line` to standard error. Ignores write errors.
 pub(crate) fn print_error(line: impl Display) {
-    let _ = writeln!(stderr().lock(), "{}", printable(&line.to_string()));
+    let mut line = line.to_string();
+    if IS_JSON.load(Ordering::Relaxed) {
+        let (level, message) = match line.strip_prefix("error: ") {
+            Some(message) => ("ERROR", message),
+            None => ("WARN", &*line),
+        };
+        let fields = Map::from_iter([("message".to_owned(), Value::from(message))]);
+        line = json_record(level, "dd_node", fields);
+    }
+    let _ = writeln!(stderr().lock(), "{}", printable(&line));
+}
+
+/// Formats one line of the JSON log, in the layout that `tracing-subscriber` uses.
+pub(super) fn json_record(level: &str, target: &str, fields: Map<String, Value>) -> String {
+    let timestamp = humantime::format_rfc3339_micros(SystemTime::now()).to_string();
+    json!({ "timestamp": timestamp, "level": level, "target": target, "fields": fields })
+        .to_string()
 }

@@ -10,12 +10,13 @@ use clap::{Args, Subcommand};
 use crdt_core::printable;
 use dd_store::by_bytes::Database;
 use serde_json::{Value, json};
+use toml::Table;
 
 use super::key_words::{
     KeyLister, describe_key, key_as_word, other_readings, parse_key, shell_quote,
 };
 use super::report::{check, counted, report, text};
-use crate::config::sources::read_file;
+use crate::config::sources::{DEFAULT_CONFIG, read_file, read_valid_lines};
 use crate::control::client::{EXIT_UNREACHABLE, Unreachable, send_request};
 use crate::control::databases::{self, Page, store_key, store_prefix};
 use crate::control::protocol::{self, Request, SOCKET};
@@ -24,8 +25,6 @@ use crate::control::{backup, upload};
 use crate::dates::{in_both_zones, parse_past_time};
 use crate::error::Failure;
 
-/// Path of the configuration file that the packages install.
-const DEFAULT_CONFIG: &str = "/etc/dd-node/dd-node.toml";
 /// The argument of `--from` that selects standard input.
 const STDIN: &str = "-";
 /// Maximum number of skipped keys to list after a revert. `--json` lists all of them.
@@ -72,8 +71,8 @@ pub(crate) enum AdminCommand {
         #[command(flatten)]
         node: NodeSelector,
     },
-    /// Makes the running node reload its certificates, passwords and tokens, and lists the files
-    /// that have changed
+    /// Makes the running node reload its certificates, passwords, users and tokens. Then checks its
+    /// --config file, applies a higher max-memory, and names the options that need a restart
     Renew(NodeSelector),
     /// Prints the values stored at a key
     Get {
@@ -268,7 +267,13 @@ impl AdminCommand {
                 return ignore_broken_pipe(keys(&node.socket()?, db.get()?, &prefix, node.json));
             }
         };
-        let socket = node.socket()?;
+        let socket = match self {
+            // The node must reload its credentials even if the file is broken. It then reports why.
+            Self::Renew(_) => node
+                .socket()
+                .or_else(|error| socket_in(&read_valid_lines(&node.config)).ok_or(error))?,
+            _ => node.socket()?,
+        };
         if let Some(time) = request.restore_time() {
             eprintln!("using the state at {}", in_both_zones(time));
         }
@@ -357,12 +362,18 @@ impl AdminCommand {
                 format_changed_keys(&reply["keys"], *dry_run)
             }
             Request::Renew => {
-                if let Some(files) = reply["changed_files"].as_array() {
-                    let files: Vec<_> = files.iter().map(text).collect();
-                    reply["changed_files"] = match files.is_empty() {
-                        true => "none".into(),
-                        false => files.join(", ").into(),
-                    };
+                for field in reply
+                    .as_object_mut()
+                    .into_iter()
+                    .flat_map(|it| it.values_mut())
+                {
+                    if let Some(names) = field.as_array() {
+                        let names: Vec<_> = names.iter().map(text).collect();
+                        *field = match names.is_empty() {
+                            true => "none".into(),
+                            false => names.join(", ").into(),
+                        };
+                    }
                 }
                 format_fields(&reply)
             }
@@ -414,18 +425,14 @@ fn report_check_failure(error: &Failure) -> Result<ExitCode, Failure> {
 
 impl NodeSelector {
     pub(super) fn socket(&self) -> Result<PathBuf, Failure> {
-        let (mut control, mut data) = (self.control.clone(), self.data.clone());
+        let in_data = self.data.as_ref().map(|folder| folder.join(SOCKET));
+        let mut socket = self.control.clone().or(in_data);
         let config = || self.config.try_exists();
-        if control.is_none()
-            && data.is_none()
-            && config().map_err(|error| Unreachable::at(&self.config, error))?
-        {
+        if socket.is_none() && config().map_err(|error| Unreachable::at(&self.config, error))? {
             let options = read_file(&self.config)
                 .map_err(|error| error.to_string().replacen("error: ", "", 1))?;
-            let named = |option| options.get(option)?.as_str().map(PathBuf::from);
-            (control, data) = (named("control"), named("data"));
+            socket = socket_in(&options);
         }
-        let socket = control.or(data.map(|folder| folder.join(SOCKET)));
         socket
             .ok_or_else(|| "no node specified: pass the node's --data DIR or --control PATH".into())
     }
@@ -456,6 +463,12 @@ impl NodeSelector {
         }
         Ok(())
     }
+}
+
+/// Returns the control socket of a node whose configuration file has `options`.
+fn socket_in(options: &Table) -> Option<PathBuf> {
+    let named = |option: &str| options.get(option)?.as_str().map(PathBuf::from);
+    named("control").or_else(|| Some(named("data")?.join(SOCKET)))
 }
 
 /// Parses a key prefix. A trailing `*` is ignored, as in the line-based command language.

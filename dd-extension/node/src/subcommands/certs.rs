@@ -11,20 +11,26 @@ use dd_store::{
     TokenOptions,
 };
 
+use super::redis_certs;
+
 /// Creates a cluster's certificate authority, node certificates and enrolment tokens. If the
 /// authority already exists, issues more from it.
 #[derive(Debug, Args)]
 pub(crate) struct Certs {
     /// Cluster name
-    #[arg(long)]
-    cluster: ClusterId,
+    #[arg(long, required_unless_present = "redis")]
+    cluster: Option<ClusterId>,
     /// Output directory; its contents are ignored by git
     #[arg(long, value_name = "DIR", default_value = "certs")]
     out: PathBuf,
     /// Names of the nodes to issue certificates for
     #[arg(value_name = "NODE")]
     nodes: Vec<NodeId>,
-    /// Overwrite existing certificates and keys of these nodes
+    /// Instead, issue a certificate for --redis-cert, for the host names and IP addresses that
+    /// clients connect to. It has its own authority, in the subdirectory `redis`
+    #[arg(long, value_name = "HOST", num_args = 1.., value_delimiter = ',', conflicts_with_all = ["nodes", "token", "renew_authority"])]
+    redis: Vec<String>,
+    /// Overwrite existing certificates and keys of these nodes, or the one for --redis
     #[arg(long)]
     replace: bool,
     /// Renew the authority's certificate for ten years, keeping its key. Node certificates stay
@@ -43,11 +49,14 @@ pub(crate) struct Certs {
 
 impl Certs {
     pub(crate) fn run(&self) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+        let Some(cluster) = self.cluster.as_ref().filter(|_| self.redis.is_empty()) else {
+            return redis_certs::issue(&self.out.join("redis"), &self.redis, self.replace);
+        };
         let had_authority = self.out.join("ca.key").exists();
         let authority = CertificateFolder::new(&self.out)
             .replace(self.replace)
             .renew_authority(self.renew_authority)
-            .issue(&self.cluster, &self.nodes)?;
+            .issue(cluster, &self.nodes)?;
         if (self.replace || self.renew_authority) && !had_authority {
             eprintln!(
                 "{} had no ca.key, so a new authority was created. Nodes with certificates from \

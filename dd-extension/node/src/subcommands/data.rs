@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use clap::Args;
 use dd_store::{ClusterId, DataReport, FileDamage, NodeId, restore, restore_for_cluster, verify};
 
+use super::backup_source::BackupSource;
 use crate::dates;
 use crate::error::Failure;
 use crate::process::output::print_error;
@@ -16,21 +17,25 @@ use crate::process::output::print_error;
 /// is damaged, fails and explains what to do.
 #[derive(Args)]
 pub(crate) struct Verify {
-    /// A data directory, a backup directory or a .dd file
+    /// A data directory, a backup directory, a .dd file, or - for standard input
     path: PathBuf,
 }
 
 impl Verify {
     pub(crate) fn run(&self) -> Result<(), Failure> {
-        let report = verify(&self.path)?;
-        stdout().write_all(describe(&report)?.as_bytes())?;
+        let backup = BackupSource::open(&self.path)?;
+        let mut report = verify(&backup.path).map_err(|error| backup.describe(error))?;
+        if backup.is_stdin() {
+            report.written = None;
+        }
+        stdout().write_all(backup.describe(describe(&report)?).as_bytes())?;
         let Some((last, others)) = report.damage.split_last() else {
             return Ok(());
         };
         for damage in others {
             print_error(format_args!("error: {damage}"));
         }
-        Err(last.to_string().into())
+        Err(backup.describe(last).into())
     }
 }
 
@@ -68,7 +73,7 @@ fn describe(report: &DataReport) -> Result<String, Failure> {
 /// cluster or to set up a new machine.
 #[derive(Args)]
 pub(crate) struct Restore {
-    /// The backup: a directory or a .dd file
+    /// The backup: a directory, a .dd file, or - for standard input
     backup: PathBuf,
     /// The data directory to restore into (the node's --data)
     #[arg(value_name = "DIR")]
@@ -84,17 +89,18 @@ pub(crate) struct Restore {
 
 impl Restore {
     pub(crate) fn run(&self) -> Result<(), Failure> {
-        match &self.cluster {
-            None => restore(&self.backup, &self.folder, &self.node)?,
-            Some(cluster) => {
-                restore_for_cluster(&self.backup, &self.folder, cluster, &self.node)?;
-            }
-        }
+        let backup = BackupSource::open(&self.backup)?;
+        let restored = match &self.cluster {
+            None => restore(&backup.path, &self.folder, &self.node),
+            Some(cluster) => restore_for_cluster(&backup.path, &self.folder, cluster, &self.node),
+        };
+        restored.map_err(|error| backup.describe(error))?;
         let (folder, node) = (self.folder.display(), &self.node);
         writeln!(
             stdout(),
             "Restored the data to {folder}. Start node {node} with its usual command line and \
-             --data {folder}. Start any other stopped nodes with empty data directories."
+             --data {folder}. Start any other stopped nodes with empty data directories. If no \
+             member is still running, leave out --join-only on all nodes for this start."
         )?;
         Ok(())
     }

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 
 use super::admin::NodeSelector;
+use super::backup_source::BackupSource;
 use super::progress::Progress;
 use super::report::counted;
 use crate::control::backup::{STDOUT, hide_from_others};
@@ -17,6 +18,9 @@ use crate::process::output::print_error;
 
 /// Size in bytes of the buffer for the file.
 const BUFFER_SIZE: usize = 256 * 1024;
+const APPEND_ONLY_NOTE: &str = "\
+    note: Redis ignores and overwrites this file if it starts with `appendonly yes`. Start it with \
+    `appendonly no`, run `CONFIG SET appendonly yes`, and let that finish before any restart";
 
 /// Writes the keys of a running node or a backup as a snapshot (dump.rdb) for Redis 7.0 or later,
 /// or Valkey. Names each key that cannot be exported completely, and then fails.
@@ -24,7 +28,7 @@ const BUFFER_SIZE: usize = 256 * 1024;
 pub(crate) struct Export {
     /// The file to create, or - for standard output
     file: PathBuf,
-    /// Export this backup (a directory or a .dd file) instead of a running node
+    /// Export this backup (a directory, a .dd file, or - for standard input) instead of a running node
     #[arg(long, value_name = "BACKUP")]
     from: Option<PathBuf>,
     #[command(flatten)]
@@ -59,6 +63,9 @@ impl Export {
             print_error(format_args!(
                 "note: left out {counters} of rate limits and other budgets"
             ));
+        }
+        if !self.node.json {
+            print_error(APPEND_ONLY_NOTE);
         }
         match skipped + incomplete {
             0 => Ok(()),
@@ -123,7 +130,11 @@ impl Export {
             Report::Missing(text) => progress.print(text),
         };
         match &self.from {
-            Some(backup) => from_backup(backup, out, &mut report)?,
+            Some(backup) => {
+                let backup = BackupSource::open(backup)?;
+                from_backup(&backup.path, out, &mut report)
+                    .map_err(|error| backup.describe(error))?;
+            }
             None => from_node(&self.node.socket()?, out, &mut report)?,
         }
         Ok(last)

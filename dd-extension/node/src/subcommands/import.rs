@@ -5,16 +5,16 @@ use std::fs::File;
 use std::io::{self, Read, Seek, Write, stdin, stdout};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytesize::ByteSize;
 use clap::Args;
-use dd_redis::import::{Counts, Event, HOW_TO_GET_A_SNAPSHOT, ImportError, Origin, check, import};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use dd_redis::import::{
+    Counts, Event, HOW_TO_GET_A_SNAPSHOT, ImportError, Origin, check, import_as,
+};
 
+use super::import_target::Target;
+use super::import_tls::{self, Tls};
 use super::progress::Progress;
 use crate::config::secrets;
 use crate::dates;
@@ -31,13 +31,18 @@ pub(crate) struct Import {
     /// The RDB file, or - for standard input. A file is checked for damage before any key is
     /// imported
     file: PathBuf,
-    /// Address of the node's Redis server (its --redis), such as node-a:6379
-    #[arg(long, value_name = "HOST:PORT")]
+    /// Address of the node's Redis server (its --redis), such as node-a:6379, or a URL such as
+    /// redis://user:password@node-a:6379. Other users of this machine can see a password in the URL
+    #[arg(long, value_name = "ADDRESS")]
     to: String,
+    /// The Redis user to log in as, instead of `default` or the one in the URL
+    #[arg(long, value_name = "NAME")]
+    user: Option<String>,
     /// File containing the node's Redis password. If there are two, the first is used
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
-    /// Connect with TLS, and trust the certificate authorities in this PEM file
+    /// Connect with TLS, and trust the certificate authorities or the self-signed certificate in
+    /// this PEM file
     #[arg(long, value_name = "FILE")]
     tls_ca: Option<PathBuf>,
     /// Name that the node's certificate must have, if it differs from the host in --to
@@ -52,12 +57,21 @@ impl<S: Read + Write> Stream for S {}
 
 impl Import {
     pub(crate) fn run(&self) -> Result<(), Failure> {
+        let target = Target::parse(&self.to)?;
+        if target.needs_tls && self.tls_ca.is_none() {
+            return Err("a rediss:// URL needs --tls-ca with the authority to trust".into());
+        }
+        let user = self.user.as_deref().map(str::as_bytes);
+        let user = user.or(target.user.as_deref());
         let passwords = self.password_file.as_deref().map(secrets::passwords);
         let password = passwords
             .transpose()?
             .and_then(|(all, _)| all.into_iter().next());
-        let tls = self.tls_ca.as_deref().map(|ca| self.tls(ca)).transpose()?;
-        let (source, total) = self.open()?;
+        let password = password.as_deref().or(target.password.as_deref());
+        let name = self.tls_name.as_deref().unwrap_or(target.host());
+        let tls = self.tls_ca.as_deref().map(|ca| Tls::new(ca, name));
+        let tls = tls.transpose()?;
+        let (source, total) = self.open(&target)?;
 
         let bytes = Cell::new(0);
         let mut progress = Progress::new();
@@ -91,13 +105,13 @@ impl Import {
             on_read: |total| bytes.set(total),
             total: 0,
         };
-        let mut connect = || self.connect(tls.as_ref());
-        let result = import(source, &mut connect, password.as_deref(), &mut report);
+        let mut connect = || connect(&target, tls.as_ref());
+        let result = import_as(source, &mut connect, user, password, &mut report);
         drop(progress);
         if result.is_ok() || last != Counts::default() {
             summarize(last)?;
         }
-        let counts = result.map_err(|error| self.explain(&error))?;
+        let counts = result.map_err(|error| self.explain(&error, &target))?;
         if counts.function_libraries > 0 {
             print_error(
                 "note: the snapshot's function libraries were ignored; nodes only run EVAL",
@@ -114,7 +128,7 @@ impl Import {
 
     /// Opens the snapshot. If it is a regular file, also checks it for damage and returns its
     /// number of keys. A pipe can only be read once, so it is not checked in advance.
-    fn open(&self) -> Result<(Box<dyn Read>, Option<u64>), Failure> {
+    fn open(&self, target: &Target) -> Result<(Box<dyn Read>, Option<u64>), Failure> {
         if self.file == Path::new("-") {
             return Ok((Box::new(stdin().lock()), None));
         }
@@ -134,7 +148,7 @@ impl Import {
             total: 0,
         };
         let summary = check(source)
-            .map_err(|error| format!("{}. No key was imported", self.explain(&error)))?;
+            .map_err(|error| format!("{}. No key was imported", self.explain(&error, target)))?;
         if summary.origin.is_aof_base {
             self.refuse_outdated_base()?;
         }
@@ -169,62 +183,35 @@ impl Import {
         }
     }
 
-    fn tls(&self, authorities: &Path) -> Result<Tls, Failure> {
-        let in_file = |error: &dyn std::error::Error| format!("{}: {error}", authorities.display());
-        let pem = std::fs::read(authorities).map_err(|error| in_file(&error))?;
-        let mut roots = RootCertStore::empty();
-        let certificates = CertificateDer::pem_slice_iter(&pem).filter_map(Result::ok);
-        roots.add_parsable_certificates(certificates);
-        if roots.is_empty() {
-            return Err(format!("{} contains no PEM certificate", authorities.display()).into());
-        }
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let config = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()?
-            .with_root_certificates(roots)
-            .with_no_client_auth();
-        let host = self.to.rsplit_once(':').map_or(&*self.to, |(host, _)| host);
-        let name = self.tls_name.as_deref();
-        let name = name.unwrap_or(host.trim_matches(['[', ']']));
-        Ok(Tls {
-            config: Arc::new(config),
-            name: ServerName::try_from(name.to_owned())
-                .map_err(|error| format!("{name}: {error}"))?,
-        })
-    }
-
-    fn connect(&self, tls: Option<&Tls>) -> io::Result<Box<dyn Stream>> {
-        let socket = TcpStream::connect(&self.to)?;
-        socket.set_nodelay(true)?;
-        socket.set_read_timeout(Some(TIMEOUT))?;
-        socket.set_write_timeout(Some(TIMEOUT))?;
-        let Some(tls) = tls else {
-            return Ok(Box::new(socket));
-        };
-        let session = ClientConnection::new(Arc::clone(&tls.config), tls.name.clone());
-        let session = session.map_err(io::Error::other)?;
-        Ok(Box::new(StreamOwned::new(session, socket)))
-    }
-
     /// Adds the file or address to `error`, and the option that may help.
-    fn explain(&self, error: &ImportError) -> String {
+    fn explain(&self, error: &ImportError, target: &Target) -> String {
         let advice = match error {
             ImportError::Snapshot { .. } => return format!("{}: {error}", self.file.display()),
             ImportError::Refused(reply) if reply.starts_with("NOAUTH") => " Use --password-file.",
+            ImportError::Refused(reply) if reply.starts_with("NOPERM") => {
+                ". The user needs PING, INFO, SELECT, SET, RESTORE and DEL"
+            }
             ImportError::NotANode(_) => ". Give --to the --redis address of a node",
             ImportError::Full(_) => ". Raise --max-memory on all nodes, and import the file again",
             ImportError::Connection(_) if self.tls_ca.is_none() => {
                 ". Check that the node serves Redis there, and use --tls-ca if it requires TLS"
             }
+            ImportError::Connection(error) => import_tls::advice(error),
             _ => "",
         };
-        format!("{}: {error}{advice}", self.to)
+        format!("{}: {error}{advice}", target.address)
     }
 }
 
-struct Tls {
-    config: Arc<ClientConfig>,
-    name: ServerName<'static>,
+fn connect(target: &Target, tls: Option<&Tls>) -> io::Result<Box<dyn Stream>> {
+    let socket = TcpStream::connect(&target.address)?;
+    socket.set_nodelay(true)?;
+    socket.set_read_timeout(Some(TIMEOUT))?;
+    socket.set_write_timeout(Some(TIMEOUT))?;
+    Ok(match tls {
+        Some(tls) => Box::new(tls.wrap(socket)?),
+        None => Box::new(socket),
+    })
 }
 
 /// Finds a non-empty increment of the append-only file whose base is `base`. Redis calls them

@@ -2,14 +2,19 @@
 
 #[cfg(unix)]
 mod admin;
+mod backup_source;
 mod certs;
+mod check;
 mod data;
 #[cfg(unix)]
 mod export;
 mod import;
+mod import_target;
+mod import_tls;
 #[cfg(unix)]
 mod key_words;
 mod progress;
+mod redis_certs;
 #[cfg(unix)]
 mod report;
 
@@ -19,12 +24,14 @@ use crate::error::Failure;
 #[cfg(unix)]
 use admin::AdminCommand;
 use certs::Certs;
+use check::Check;
 use data::{Restore, Verify};
 use import::Import;
 
 /// Subcommands, which run instead of a node.
 #[derive(clap::Subcommand)]
 pub(crate) enum Subcommand {
+    Check(Check),
     Certs(Certs),
     Verify(Verify),
     Restore(Restore),
@@ -37,8 +44,9 @@ pub(crate) enum Subcommand {
 }
 
 impl Subcommand {
-    pub(crate) fn run(&self) -> Result<ExitCode, Failure> {
+    pub(crate) async fn run(&self) -> Result<ExitCode, Failure> {
         match self {
+            Self::Check(check) => check.run().await,
             Self::Certs(certs) => certs.run(),
             Self::Verify(verify) => verify.run(),
             Self::Restore(restore) => restore.run(),

@@ -51,6 +51,9 @@ pub(crate) fn report(json: &Value) -> Result<String, Failure> {
     if let (Some(in_use), Some(limit)) = (megabytes(in_use), megabytes(limit)) {
         writeln!(out, "memory   {in_use} of {limit} MB in use by stored data")?;
     }
+    if let Some(limits) = different_limits(members) {
+        writeln!(out, "limits   {limits}")?;
+    }
     let eviction = &json["eviction"];
     let evict = list(&eviction["evict"])
         .iter()
@@ -112,6 +115,22 @@ pub(crate) fn report(json: &Value) -> Result<String, Failure> {
     let headings = headings.map(str::to_owned);
     writeln!(out, "\n{}", columns([headings].into_iter().chain(rows)))?;
     Ok(out)
+}
+
+/// Lists the memory limits of the running `members`, unless they are all the same.
+fn different_limits(members: &[Value]) -> Option<String> {
+    let limits: Vec<(String, u64)> = (members.iter())
+        .filter(|member| is_one_of(member, &["up", "suspect"]))
+        .filter_map(|member| {
+            let bytes = member["memory_limit_bytes"].as_u64()?;
+            Some((text(&member["node"]), bytes / 1_000_000))
+        })
+        .collect();
+    let differ = limits.windows(2).any(|pair| pair[0].1 != pair[1].1);
+    let limits = limits
+        .iter()
+        .map(|(node, size)| format!("{node} {size} MB"));
+    differ.then(|| limits.collect::<Vec<_>>().join(", "))
 }
 
 /// Formats a JSON value as human-readable text.

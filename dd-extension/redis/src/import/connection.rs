@@ -54,6 +54,7 @@ pub(super) type Outcome = Result<(), String>;
 
 pub(super) struct Connection<'a, S> {
     connect: &'a mut dyn FnMut() -> io::Result<S>,
+    user: Option<&'a [u8]>,
     password: Option<&'a [u8]>,
     stream: BufReader<S>,
     /// The selected database.
@@ -67,11 +68,13 @@ pub(super) struct Connection<'a, S> {
 impl<'a, S: Read + Write> Connection<'a, S> {
     pub(super) fn open(
         connect: &'a mut dyn FnMut() -> io::Result<S>,
+        user: Option<&'a [u8]>,
         password: Option<&'a [u8]>,
     ) -> Result<Self, ImportError> {
         let mut connection = Self {
             stream: BufReader::new(connect().map_err(ImportError::Connection)?),
             connect,
+            user,
             password,
             database: 0,
             queued: Vec::new(),
@@ -83,10 +86,15 @@ impl<'a, S: Read + Write> Connection<'a, S> {
 
     /// Authenticates a new connection, checks that the server is a node, and selects the database.
     fn greet(&mut self) -> Result<(), ImportError> {
-        if let Some(password) = self.password {
-            let authenticated = self.round_trip(&[b"AUTH", password])?;
-            authenticated.map_err(ImportError::Refused)?;
-        }
+        let authenticated = match (self.user, self.password) {
+            (None, None) => Ok(()),
+            (None, Some(password)) => self.round_trip(&[b"AUTH", password])?,
+            // A user with `nopass` accepts any password.
+            (Some(user), password) => {
+                self.round_trip(&[b"AUTH", user, password.unwrap_or_default()])?
+            }
+        };
+        authenticated.map_err(ImportError::Refused)?;
         self.round_trip(&[b"PING"])?.map_err(ImportError::Refused)?;
         // Only a node reports a node name. Redis would accept most of the import, and lose its
         // newer values.
@@ -101,14 +109,17 @@ impl<'a, S: Read + Write> Connection<'a, S> {
         self.select(self.database)?.map_err(ImportError::Refused)
     }
 
-    /// Requests a `section` of `INFO`, which is empty if the server rejects the command. The
+    /// Requests a `section` of `INFO`, which is empty if the server lacks the command. The
     /// pipeline must be empty.
     pub(super) fn info(&mut self, section: &str) -> Result<Info, ImportError> {
         self.queue(&["INFO", section]);
         self.flush()?;
         let line = self.line()?;
         let Some(len) = line.strip_prefix(b"$") else {
-            return self.outcome(&line).map(|_| Info(String::new()));
+            return match self.outcome(&line)? {
+                Err(reply) if reply.starts_with("NOPERM") => Err(ImportError::Refused(reply)),
+                _ => Ok(Info(String::new())),
+            };
         };
         let len = integer(len).and_then(|len| u64::try_from(len).ok());
         let len = len.filter(|len| *len <= MAX_REPLY).ok_or_else(not_redis)?;

@@ -147,9 +147,24 @@ pub fn import<S: Read + Write>(
     password: Option<&[u8]>,
     report: &mut dyn FnMut(Event<'_>),
 ) -> Result<Counts, ImportError> {
+    import_as(source, connect, None, password, report)
+}
+
+/// Like [`import`], but authenticates as `user`, if there is one.
+///
+/// # Errors
+///
+/// See [`import`].
+pub fn import_as<S: Read + Write>(
+    source: impl Read,
+    connect: &mut dyn FnMut() -> io::Result<S>,
+    user: Option<&[u8]>,
+    password: Option<&[u8]>,
+    report: &mut dyn FnMut(Event<'_>),
+) -> Result<Counts, ImportError> {
     let mut snapshot = Snapshot::open(source).map_err(|error| Stop::from(error).at(0))?;
     let mut importer = Importer {
-        connection: Connection::open(connect, password)?,
+        connection: Connection::open(connect, user, password)?,
         report,
         counts: Counts::default(),
         database: (0, Ok(())),

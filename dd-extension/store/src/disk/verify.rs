@@ -1,7 +1,7 @@
 //! Read-only verification of a node's files.
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -179,8 +179,44 @@ pub(super) fn read_error(path: &Path, unread: ReadError) -> VerifyError {
     match unread {
         ReadError::Io(source) => io_error(path, source),
         ReadError::Format { .. } => VerifyError::Format { file, reason },
-        _ => VerifyError::Damaged(FileDamage::Unreadable { file, reason }),
+        _ => match other_file_type(path) {
+            Some((kind, remedy)) => VerifyError::OtherFileType { file, kind, remedy },
+            None => VerifyError::Damaged(FileDamage::Unreadable { file, reason }),
+        },
     }
+}
+
+/// Recognizes the formats that get mistaken for a backup. Returns a description and a remedy.
+fn other_file_type(path: &Path) -> Option<(&'static str, &'static str)> {
+    const TAR_MAGIC_OFFSET: usize = 257;
+    const TAR_HEADER_LEN: u64 = 512;
+    const DECOMPRESS: &str = "decompress it first";
+    const EXTRACT: &str = "extract it, and specify the directory or .dd file that it contains";
+    let mut start = Vec::new();
+    let mut header = File::open(path).ok()?.take(TAR_HEADER_LEN);
+    header.read_to_end(&mut start).ok()?;
+    let is_tar = start
+        .get(TAR_MAGIC_OFFSET..)
+        .is_some_and(|rest| rest.starts_with(b"ustar"));
+    Some(match start[..] {
+        _ if is_tar => ("a tar archive", EXTRACT),
+        [b'P', b'K', 3, 4, ..] => ("a zip archive", EXTRACT),
+        [0x1f, 0x8b, ..] => (
+            "compressed with gzip",
+            crdt_core::advice(
+                "decompress it first",
+                "pipe it from `gunzip -c FILE`, and specify - as the backup",
+            ),
+        ),
+        [0x28, 0xb5, 0x2f, 0xfd, ..] => ("compressed with zstd", DECOMPRESS),
+        [0xfd, b'7', b'z', b'X', b'Z', ..] => ("compressed with xz", DECOMPRESS),
+        [b'B', b'Z', b'h', ..] => ("compressed with bzip2", DECOMPRESS),
+        _ if start.starts_with(b"REDIS") || start.starts_with(b"VALKEY") => (
+            "a Redis snapshot",
+            "load it into a running node with `dd-node import`",
+        ),
+        _ => return None,
+    })
 }
 
 pub(super) fn io_error(path: &Path, source: io::Error) -> VerifyError {

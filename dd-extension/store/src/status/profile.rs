@@ -1,6 +1,6 @@
 //! Node profiles: replicated facts that let any node's status page describe the other nodes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crdt_core::holds;
@@ -19,7 +19,8 @@ use crate::wall_clock::wall;
 const FIRST_PUBLISH_DELAY: Duration = Duration::from_secs(5);
 /// Interval between checks for profile changes. Each change causes a write on every node.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(60);
-/// Interval between checks whether the disk has failed or recovered, which is published at once.
+/// Interval between checks whether the disk has failed or recovered, or a setting has changed,
+/// which is published at once.
 const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Time that a disk gets to recover before it is published as failing. A commit also looks stalled
 /// right after the whole process was paused.
@@ -45,49 +46,103 @@ pub struct NodeProfile {
     pub history_since: Option<SystemTime>,
     /// Whether the node is unable to write to its disk.
     pub disk_fails: bool,
+    /// `None` if the node has not published them.
+    pub(crate) settings: Option<Settings>,
+}
+
+/// The settings that members compare. This is part of the stored format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Settings {
+    /// The memory limit in bytes.
+    pub(crate) memory_limit: Option<u64>,
+    /// A digest of the eviction rules.
+    pub(crate) eviction: u64,
+    /// A digest of the Redis users without their passwords, if the node runs a Redis server.
+    pub(crate) users: Option<u64>,
+}
+
+impl Settings {
+    fn local(store: &Inner) -> Self {
+        Self {
+            memory_limit: store.memory.limit(),
+            eviction: eviction_digest(store.memory.evict, store.memory.cache),
+            users: store.contributed(Contribution::RedisUsers),
+        }
+    }
+}
+
+/// Hashes the eviction rules, regardless of their order and of repeats. Uses FNV-1a, because all
+/// versions must get the same result.
+fn eviction_digest(evict: &[&str], cache: &[(u8, &str)]) -> u64 {
+    /// Stands for all databases, and ends a prefix. It is neither a database nor valid in UTF-8.
+    const MARKER: u8 = 0xff;
+    let evict = evict.iter().map(|prefix| (MARKER, *prefix));
+    let rules: BTreeSet<(u8, &str)> = evict.chain(cache.iter().copied()).collect();
+    rules
+        .into_iter()
+        .flat_map(|(database, prefix)| [database].into_iter().chain(prefix.bytes()).chain([MARKER]))
+        .fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| {
+            (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
+        })
 }
 
 /// The stored form of a profile. To change the format, append a new variant.
 #[derive(Debug, Serialize, Deserialize)]
 enum Stored {
-    V1 {
-        version: String,
-        memory: Option<u64>,
-        redis_clients: Option<u64>,
-        /// Seconds since the Unix epoch.
-        history_since: Option<u64>,
-        disk_fails: bool,
-    },
+    V1(Facts),
+    /// Nodes that only know `V1` ignore such a profile. See [`Stored::needs_v1`].
+    V2(Facts, Settings),
+}
+
+/// The part of a stored profile that all formats have.
+#[derive(Debug, Serialize, Deserialize)]
+struct Facts {
+    version: String,
+    memory: Option<u64>,
+    redis_clients: Option<u64>,
+    /// Seconds since the Unix epoch.
+    history_since: Option<u64>,
+    disk_fails: bool,
+}
+
+impl Stored {
+    /// Returns true if the node that published this may be unable to read `V2`. All nodes then
+    /// publish `V1`, so that it still sees their versions and failing disks during an upgrade.
+    fn needs_v1(&self) -> bool {
+        matches!(self, Self::V1(facts) if facts.version != env!("CARGO_PKG_VERSION"))
+    }
 }
 
 impl From<Stored> for NodeProfile {
     fn from(stored: Stored) -> Self {
-        let Stored::V1 {
-            version,
-            memory,
-            redis_clients,
-            history_since,
-            disk_fails,
-        } = stored;
+        let (facts, settings) = match stored {
+            Stored::V1(facts) => (facts, None),
+            Stored::V2(facts, settings) => (facts, Some(settings)),
+        };
         let time = |seconds| UNIX_EPOCH.checked_add(Duration::from_secs(seconds));
         Self {
-            version: version.chars().take(MAX_VERSION_CHARS).collect(),
-            memory,
-            redis_clients,
-            history_since: history_since.and_then(time),
-            disk_fails,
+            version: facts.version.chars().take(MAX_VERSION_CHARS).collect(),
+            memory: facts.memory,
+            redis_clients: facts.redis_clients,
+            history_since: facts.history_since.and_then(time),
+            disk_fails: facts.disk_fails,
+            settings,
         }
     }
 }
 
 impl From<&NodeProfile> for Stored {
     fn from(profile: &NodeProfile) -> Self {
-        Self::V1 {
+        let facts = Facts {
             version: profile.version.clone(),
             memory: profile.memory,
             redis_clients: profile.redis_clients,
             history_since: profile.history_since.map(seconds),
             disk_fails: profile.disk_fails,
+        };
+        match profile.settings {
+            None => Self::V1(facts),
+            Some(settings) => Self::V2(facts, settings),
         }
     }
 }
@@ -102,6 +157,7 @@ impl NodeProfile {
             redis_clients: store.contributed(Contribution::RedisClients),
             history_since: disk.and_then(|disk| disk.history_since()),
             disk_fails: disk.is_some_and(|disk| disk.is_sick()),
+            settings: Some(Settings::local(store)),
         }
     }
 
@@ -126,6 +182,7 @@ impl NodeProfile {
         };
         self.version == published.version
             && self.disk_fails == published.disk_fails
+            && self.settings == published.settings
             && has_same_history
             && near(self.memory, published.memory)
             && near(self.redis_clients, published.redis_clients)
@@ -139,13 +196,13 @@ fn seconds(time: SystemTime) -> u64 {
 }
 
 impl Store {
-    /// Publishes this node's version, memory use, client count and history range for the
+    /// Publishes this node's version, memory use, client count, history range and settings for the
     /// [status](Self::status) of other nodes. Runs until the store stops.
     ///
-    /// Each publication sends about 140 bytes to every other node. The profile is published once
+    /// Each publication sends about 160 bytes to every other node. The profile is published once
     /// after startup, and then at most once a minute if it has changed. Memory use and client count
-    /// must change by more than a quarter. A disk that fails or recovers is published within
-    /// seconds. A node without peers publishes nothing.
+    /// must change by more than a quarter. A disk that fails or recovers, and a changed setting, are
+    /// published within seconds. A node without peers publishes nothing.
     ///
     /// `dd-node` does this automatically. In an application, run it as a separate task:
     ///
@@ -166,6 +223,7 @@ impl Store {
             }
             let permit = self.by_bytes().write_permit().await;
             let disk_failed = disk_fails();
+            let settings = Settings::local(&self.inner);
             if let Err(error) = self.publish_profile_now() {
                 log!(debug, %error, "failed to publish this node's profile");
             }
@@ -175,17 +233,23 @@ impl Store {
                 if disk_fails() != disk_failed && holds!("disk-failure-is-published-at-once") {
                     break;
                 }
+                if Settings::local(&self.inner) != settings {
+                    break;
+                }
             }
         }
     }
 
     fn publish_profile_now(&self) -> Result<(), StoreError> {
         self.check()?;
-        let (now, local) = (self.inner.now(), NodeProfile::local(&self.inner));
+        let (now, mut local) = (self.inner.now(), NodeProfile::local(&self.inner));
         let mut replica = self.inner.replica.write();
         // Read replicas cannot write.
         if replica.is_alone() || replica.is_reader() {
             return Ok(());
+        }
+        if replica.profiles::<Stored>().any(|(_, it)| it.needs_v1()) {
+            local.settings = None;
         }
         let published = replica
             .profiles::<Stored>()
@@ -211,6 +275,7 @@ mod tests {
             redis_clients: Some(0),
             history_since: None,
             disk_fails: false,
+            settings: None,
         };
         let with = |change: fn(&mut NodeProfile)| {
             let mut local = published.clone();
@@ -239,13 +304,14 @@ mod tests {
 
     #[test]
     fn long_version_string_is_truncated() {
-        let long = Stored::V1 {
+        let long = Stored::V1(Facts {
             version: "é".repeat(1000),
             memory: None,
             redis_clients: None,
             history_since: Some(u64::MAX),
             disk_fails: false,
-        };
+        });
+        assert!(long.needs_v1());
         let profile = NodeProfile::from(long);
         assert_eq!(profile.version, "é".repeat(MAX_VERSION_CHARS));
         assert_eq!(profile.history_since, None);

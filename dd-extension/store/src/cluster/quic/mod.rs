@@ -531,8 +531,9 @@ fn describe_wait(
              majority is needed to bootstrap the cluster"
         ),
         false => format!(
-            "this node is waiting for a member of its cluster. If no member has any data left, \
-             restart the nodes without {} to bootstrap an empty cluster",
+            "this node is waiting for a member of its cluster. If no member is left, as after \
+             restoring a backup, start all nodes once without {}. The new cluster has the \
+             restored data, and is empty if there is none",
             crdt_core::advice("`ClusterConfig::join_only`", "--join-only")
         ),
     };

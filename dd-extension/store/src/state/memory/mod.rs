@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
-use dd_gossip::{NodeId, Replica, Time, UseCounts};
+use dd_gossip::{Database, NodeId, Replica, Time, UseCounts};
 use parking_lot::Mutex;
 
 use crate::error::StoreError;
@@ -33,6 +33,9 @@ pub(crate) struct Memory {
     max: Option<MaxMemory>,
     /// Whether the node started with more data than its limit, so that the fallback limit applies.
     uses_fallback: AtomicBool,
+    /// The limit and the ceiling in bytes from [`Inner::raise_memory_limit`], or 0 before that.
+    raised_limit: AtomicU64,
+    raised_ceiling: AtomicU64,
     /// Whether this node is a read replica. It accepts no writes, so it never counts as out of
     /// memory.
     is_reader: bool,
@@ -113,6 +116,8 @@ impl Memory {
         let memory = Self {
             max,
             uses_fallback: AtomicBool::new(false),
+            raised_limit: AtomicU64::new(0),
+            raised_ceiling: AtomicU64::new(0),
             is_reader: replica.is_reader(),
             data,
             can_evict: AtomicBool::new(false),
@@ -153,10 +158,11 @@ impl Memory {
 
     /// Returns the limit that is in effect.
     pub(crate) fn limit(&self) -> Option<u64> {
-        match self.uses_fallback.load(Ordering::Relaxed) {
-            true => self.max?.fallback,
-            false => self.max.map(MaxMemory::bytes),
-        }
+        let initial = match self.uses_fallback.load(Ordering::Relaxed) {
+            true => self.max?.fallback?,
+            false => self.max?.bytes(),
+        };
+        Some(initial.max(self.raised_limit.load(Ordering::Relaxed)))
     }
 
     /// Returns the configured limit if the fallback limit has replaced it.
@@ -171,7 +177,8 @@ impl Memory {
     }
 
     pub(crate) fn ceiling(&self) -> Option<u64> {
-        self.max?.ceiling()
+        let initial = self.max?.ceiling()?;
+        Some(initial.max(self.raised_ceiling.load(Ordering::Relaxed)))
     }
 
     /// Returns true if the ceiling is the default one, which an application may not know about.
@@ -330,6 +337,32 @@ impl Memory {
 }
 
 impl Inner {
+    /// Implements [`ByteStore::raise_memory_limit`](crate::by_bytes::ByteStore::raise_memory_limit).
+    pub(crate) fn raise_memory_limit(&self, max: MaxMemory) -> bool {
+        let memory = &self.memory;
+        let mut replica = self.replica.write();
+        let mut state = memory.state.lock();
+        if memory.limit().is_none_or(|limit| max.bytes() <= limit) {
+            return false;
+        }
+        memory.raised_limit.store(max.bytes(), Ordering::Relaxed);
+        memory.uses_fallback.store(false, Ordering::Relaxed);
+        state.is_limit_final = true;
+        if let (Some(ceiling), Some(bytes)) = (&mut state.ceiling, max.ceiling()) {
+            ceiling.raise(bytes);
+            memory.raised_ceiling.fetch_max(bytes, Ordering::Relaxed);
+        }
+        drop(state);
+        let prefixes: Vec<_> = memory.evict.iter().map(|it| (*it).into()).collect();
+        let caches: Vec<_> = (memory.cache.iter())
+            .filter_map(|(index, prefix)| Some((Database::new(*index)?, (*prefix).into())))
+            .collect();
+        replica.set_eviction_with_caches(&prefixes, &caches, max.bytes());
+        drop(replica);
+        self.driver.wake();
+        true
+    }
+
     /// Rejects a write that grows the store if any member is out of memory, or if this process is
     /// close to its ceiling.
     pub(crate) fn check_memory(&self, now: Time) -> Result<(), StoreError> {

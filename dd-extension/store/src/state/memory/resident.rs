@@ -59,6 +59,11 @@ impl Ceiling {
         })
     }
 
+    /// Moves the ceiling up to `bytes`, unless it is already higher.
+    pub(super) fn raise(&mut self, bytes: u64) {
+        self.bytes = self.bytes.max(bytes);
+    }
+
     pub(super) fn register_cache(&mut self, cache: Weak<dyn Reclaimable>) {
         self.caches.retain(|cache| cache.strong_count() > 0);
         self.caches.push(cache);

@@ -2,9 +2,31 @@
 
 use crdt_core::advice;
 
-use super::{Diagnosis, ProblemKind};
+use super::{Diagnosis, ProblemKind, format_duration};
+use crate::CertificateState;
 
 impl Diagnosis<'_> {
+    pub(super) fn check_redis_certificate(&mut self) {
+        let local = self.local();
+        let (kind, how) = match self.status.redis_certificate {
+            Some((_, CertificateState::Over)) => (
+                ProblemKind::CertificateEnded,
+                "has expired, so clients refuse to connect".to_owned(),
+            ),
+            Some((until, CertificateState::EndsSoon)) => {
+                let left = format_duration(until.duration_since(self.now).unwrap_or_default());
+                (
+                    ProblemKind::CertificateEndsSoon,
+                    format!("expires in {left}"),
+                )
+            }
+            _ => return,
+        };
+        let text = format!("the Redis certificate of {local} {how}");
+        let remedy = "Replace its certificate and key files. The node loads them within seconds";
+        self.report(kind, text, remedy).node = Some(local.clone());
+    }
+
     pub(super) fn check_redis_access(&mut self) {
         let Some(port) = self.status.unprotected_redis_port else {
             return;

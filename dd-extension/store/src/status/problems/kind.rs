@@ -47,7 +47,7 @@ pub enum ProblemKind {
     MemoryCeiling,
     /// A member can't write to its disk.
     DiskFails,
-    /// This node's certificate has expired.
+    /// This node's certificate, or that of its Redis server, has expired.
     CertificateEnded,
     /// This node refused a peer, or was refused by one.
     Refused,
@@ -71,7 +71,7 @@ pub enum ProblemKind {
     ClockWrong,
     /// Another program deleted files in this node's data directory.
     FilesDeleted,
-    /// This node's certificate expires soon.
+    /// This node's certificate, or that of its Redis server, expires soon.
     CertificateEndsSoon,
     /// A password, token or secret file has a line that does not look like a secret.
     SecretFile,
@@ -118,11 +118,15 @@ pub enum ProblemKind {
     NoPrimary,
     /// This node can't forward its clients to the primary.
     PrimaryUnreachable,
+    /// Another member may evict different keys than this node.
+    EvictionDiffers,
+    /// Another member has different Redis users or permissions than this node.
+    UsersDiffer,
 }
 
 impl ProblemKind {
     /// All kinds, from most to least urgent.
-    pub(crate) const ALL: [Self; 43] = [
+    pub(crate) const ALL: [Self; 45] = [
         Self::Diverged,
         Self::NoSource,
         Self::CutOff,
@@ -145,6 +149,8 @@ impl ProblemKind {
         Self::RegionLate,
         Self::Lagging,
         Self::RedisUnprotected,
+        Self::UsersDiffer,
+        Self::EvictionDiffers,
         Self::MemoryLow,
         Self::MemoryLimitRaised,
         Self::ExpiredValuesKept,

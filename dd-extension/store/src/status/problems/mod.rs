@@ -11,6 +11,7 @@ mod refusals;
 mod replication;
 mod resources;
 mod secret_files;
+mod settings;
 mod stocks;
 
 use std::fmt;
@@ -85,6 +86,8 @@ impl StoreStatus {
         diagnosis.check_votes();
         diagnosis.check_primary();
         diagnosis.check_redis_access();
+        diagnosis.check_redis_certificate();
+        diagnosis.check_settings();
         diagnosis.check_clocks();
         diagnosis.check_resources();
         diagnosis.check_persistence();

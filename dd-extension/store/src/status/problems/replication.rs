@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use dd_gossip::MemberState;
+
 use super::{Diagnosis, ProblemKind, format_duration};
 use crate::Agreement;
 
@@ -15,6 +17,11 @@ impl Diagnosis<'_> {
     pub(super) fn check_lag(&mut self) {
         let (status, local) = (self.status, self.local());
         for peer in &status.replica.peers {
+            // The connection to a crashed member outlives it, and it is already reported as down.
+            let member = status.member(&peer.node);
+            if member.is_some_and(|member| member.state == MemberState::Down) {
+                continue;
+            }
             let directions = [
                 (&peer.node, local, peer.behind_by),
                 (local, &peer.node, peer.ahead_by),

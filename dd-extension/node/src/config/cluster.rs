@@ -1,0 +1,56 @@
+//! Builds the cluster configuration from the options.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use dd_store::{ClusterConfig, SwimTiming};
+
+use super::options::Args;
+use crate::error::Failure;
+
+const NO_CLUSTER_MESSAGE: &str = "\
+    no cluster specified: pass --seed HOST:PORT for some of its nodes and --nodes with the number \
+    of nodes, or --bootstrap to start a new cluster with only this node";
+
+/// Returns the cluster configuration for the address `listen`, without the data directory.
+pub(crate) fn cluster_config(args: &Args, listen: SocketAddr) -> Result<ClusterConfig, Failure> {
+    let has_cluster =
+        args.bootstrap || args.nodes == Some(1) || !args.seeds.is_empty() || !args.peers.is_empty();
+    if !has_cluster {
+        return Err(NO_CLUSTER_MESSAGE.into());
+    }
+    let mut config = ClusterConfig::new(listen).membership(timing(args.probe));
+    if let Some(nodes) = args.nodes {
+        config = config.nodes(nodes);
+    }
+    if args.join_only {
+        config = config.join_only();
+    }
+    for (name, address) in &args.peers {
+        config = config.peer(name, address);
+    }
+    for address in &args.seeds {
+        config = config.seed(address);
+    }
+    if let Some(region) = &args.region {
+        config = config.region(region.clone());
+    }
+    if let Some(address) = &args.advertise {
+        config = config.advertise(address);
+    }
+    Ok(config)
+}
+
+/// Returns the default SWIM timing, scaled to a probe interval of `probe` milliseconds.
+fn timing(probe: u64) -> SwimTiming {
+    let default = SwimTiming::default();
+    let probe = Duration::from_millis(probe);
+    let scaled = |time: Duration| probe.mul_f64(time.as_secs_f64() / default.probe.as_secs_f64());
+    SwimTiming {
+        probe,
+        answer: scaled(default.answer),
+        suspect: scaled(default.suspect),
+        gossip: scaled(default.gossip),
+        ..default
+    }
+}

@@ -1,0 +1,109 @@
+//! Reloads the `--config` file of a running node.
+//!
+//! Only a higher `max-memory` is applied, because a lower one, or other eviction rules, could delete
+//! keys on all nodes. Every other change is reported as needing a restart. Messages name options
+//! but not their values, which may be secrets.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::fmt;
+use std::path::PathBuf;
+
+use clap::ArgMatches;
+use dd_store::Store;
+use parking_lot::Mutex;
+
+use super::options::Args;
+use super::{check, sources};
+use crate::error::Failure;
+use crate::process::memory;
+
+const MAX_MEMORY: &str = "max-memory";
+
+/// The options that a node runs with, for comparison with its file.
+pub(crate) struct OptionsFile {
+    path: Option<PathBuf>,
+    is_persistent_cache: bool,
+    /// The unparsed values of each option, by long name.
+    in_effect: Mutex<BTreeMap<String, Vec<OsString>>>,
+}
+
+/// The names of the options in the file that differ from those that were in effect.
+#[derive(Default)]
+pub(crate) struct ChangedOptions {
+    pub(crate) applied: Vec<String>,
+    pub(crate) need_restart: Vec<String>,
+}
+
+/// Formats the lists that are not empty, for the end of a line.
+impl fmt::Display for ChangedOptions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if !self.applied.is_empty() {
+            write!(f, "; applied options: {}", self.applied.join(", "))?;
+        }
+        if !self.need_restart.is_empty() {
+            write!(f, "; restart needed for: {}", self.need_restart.join(", "))?;
+        }
+        Ok(())
+    }
+}
+
+impl OptionsFile {
+    /// Records `args`, which were parsed from `matches`.
+    pub(crate) fn new(args: &Args, matches: &ArgMatches) -> Self {
+        Self {
+            path: args.config.clone(),
+            is_persistent_cache: args.is_persistent_cache(),
+            in_effect: Mutex::new(sources::raw_values(matches)),
+        }
+    }
+
+    /// Reads the file as the next start would, and raises the memory limit of `store` if it has a
+    /// higher one. Applies nothing if the file has an error.
+    pub(crate) async fn reload(&self, store: &Store) -> Result<ChangedOptions, Failure> {
+        // A pipe can only be read once.
+        let Some(path) = self.path.as_ref().filter(|it| it.is_file() || !it.exists()) else {
+            return Ok(ChangedOptions::default());
+        };
+        let invalid = |error: Failure| {
+            let path = path.display();
+            format!("no option in {path} was applied; fix this before the next start: {error}")
+        };
+        let (args, values) = sources::parse_node(std::env::args_os().skip(1)).map_err(invalid)?;
+        let mut need_restart: Vec<String> = {
+            let in_effect = self.in_effect.lock();
+            (values.iter())
+                .filter(|(name, value)| in_effect.get(*name) != Some(*value))
+                .map(|(name, _)| name.clone())
+                .collect()
+        };
+        if !need_restart.is_empty() {
+            check::validate(&args).await.map_err(invalid)?;
+        }
+        let mut applied = Vec::new();
+        if let Some(at) = need_restart.iter().position(|name| name == MAX_MEMORY)
+            && self.raise_limit(&args, store)
+        {
+            applied.push(need_restart.remove(at));
+            let raised = values.into_iter().filter(|(name, _)| name == MAX_MEMORY);
+            self.in_effect.lock().extend(raised);
+        }
+        Ok(ChangedOptions {
+            applied,
+            need_restart,
+        })
+    }
+
+    /// Returns true if `store` now has the limit in `args`.
+    fn raise_limit(&self, args: &Args, store: &Store) -> bool {
+        let store = store.by_bytes();
+        let (Some(size), Some(limit)) = (args.max_memory, store.memory_limit()) else {
+            return false;
+        };
+        if size.as_u64() <= limit {
+            return size.as_u64() == limit;
+        }
+        memory::max_memory(Some(size), self.is_persistent_cache)
+            .is_some_and(|max| store.raise_memory_limit(max))
+    }
+}
