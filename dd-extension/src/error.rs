@@ -154,4 +154,5 @@ convert! {
     dd_redis::NoNotifications,
     dd_redis::import::ImportError,
     dd_redis::TlsError,
+    dd_redis::UsersError,
 }

@@ -83,3 +83,11 @@ groups:
         annotations:
           summary: "Calls of {{ $labels.instance }} that ask other nodes fail"
           description: "See that enough nodes run and reach each other."
+      - alert: DdBackupOverdue
+        expr: time() - max by (job, namespace) (max_over_time(dd_last_backup_timestamp_seconds[7d])) > 26 * 3600
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "No node of {{ $labels.job }} has completed a backup for over a day"
+          description: "Check the job that runs dd-node backup."

@@ -9,6 +9,7 @@ use crate::arguments::{Arguments, is};
 use crate::commands::hashes::NO_FIELD_TTLS;
 use crate::commands::keys::FlushScope;
 use crate::commands::pops::BlockingRequest;
+use crate::commands::sort;
 use crate::commands::throttle::Throttle;
 use crate::deferral::{Deferrable, Deferral};
 use crate::keyspace::{Reader, Writer};
@@ -239,13 +240,14 @@ impl Command {
                 let count = count_at(2).unwrap_or(0);
                 keys.extend(argv.get(3..)?.get(..count).unwrap_or_default());
             }
-            MoreKeys::AfterStore => {
-                let store = argv.iter().rposition(|arg| is(arg, "STORE"));
-                keys.extend(store.and_then(|store| argv.get(store + 1)));
-            }
+            MoreKeys::AfterStore => keys.extend(sort::destination(&argv[2..])),
             MoreKeys::AfterStreams => {
-                let streams = argv.iter().position(|arg| is(arg, "STREAMS"))?;
-                let rest = &argv[streams + 1..];
+                let mut rest = &argv[1..];
+                while !is(rest.first()?, "STREAMS") {
+                    // A group or a consumer may be called `STREAMS`.
+                    rest = rest.get(if is(rest[0], "GROUP") { 3 } else { 1 }..)?;
+                }
+                let rest = &rest[1..];
                 keys.extend(&rest[..rest.len() / 2]);
             }
         }
@@ -308,14 +310,19 @@ impl Table {
     }
 }
 
+const USE_EXPORT: &str = "use `dd-node export` to get an RDB file";
+
 /// Unsupported Redis commands, each with a hint for the error message.
-const UNSUPPORTED_HINTS: [(&str, &str); 6] = [
+const UNSUPPORTED_HINTS: [(&str, &str); 9] = [
     ("migrate", "every node already has all keys"),
     ("swapdb", "use MOVE to move keys between databases"),
     ("replicaof", "use --seed to connect nodes"),
     ("slaveof", "use --seed to connect nodes"),
     ("failover", "every node accepts writes"),
     ("shutdown", "stop the process"),
+    ("sync", USE_EXPORT),
+    ("psync", USE_EXPORT),
+    ("replconf", USE_EXPORT),
 ];
 
 /// The commands of Redis Cluster. Tools match the exact text of their error.

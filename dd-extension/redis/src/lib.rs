@@ -58,6 +58,7 @@ macro_rules! variants {
 }
 
 mod arguments;
+mod authorization;
 mod command;
 mod commands;
 mod config;
@@ -78,6 +79,7 @@ mod scripts;
 mod server;
 mod state;
 mod store_errors;
+mod users;
 
 use dd_redis_types::{self as types, extended, number};
 
@@ -110,3 +112,4 @@ pub use server::primary_port::PrimaryPort;
 pub use state::buffer_limit::MAX_BUFFERED;
 pub use state::session::MAX_QUEUED;
 pub use state::wait_queue::MAX_WAITED;
+pub use users::UsersError;

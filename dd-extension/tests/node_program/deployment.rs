@@ -172,6 +172,17 @@ fn helm_renders_the_chart() {
 
 #[test]
 #[ignore = "needs helm"]
+fn helm_replaces_the_password_with_users_on_request() {
+    for (values, has_users) in [("", false), ("redisUsers=true", true)] {
+        let manifests = render(values).unwrap();
+        assert_valid_pod(&manifests);
+        assert_eq!(manifests.contains("--redis-users="), has_users);
+        assert_eq!(manifests.contains("--redis-password-file="), !has_users);
+    }
+}
+
+#[test]
+#[ignore = "needs helm"]
 fn helm_opens_the_primary_port_only_on_request() {
     // `primary` is null when `--reuse-values` upgrades a release from a chart without that value.
     for values in ["", "primary=null"] {

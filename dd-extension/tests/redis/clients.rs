@@ -54,7 +54,11 @@ async fn clients_can_be_listed_and_killed() {
         a.ask(&format!("CLIENT KILL {address}")),
         "-ERR No such client"
     );
-    let [mut blocked] = crate::blocking::block_clients(&served, ["BRPOP jobs 0"]);
+    let mut blocked = served.connect();
+    blocked.send(b"BRPOP jobs 0\r\n");
+    while !a.ask("INFO clients").contains("blocked_clients:1") {
+        std::thread::yield_now();
+    }
     assert_eq!(a.ask("CLIENT KILL TYPE normal"), ":1");
     assert_eq!(blocked.rest(), "");
     // A client that kills itself is disconnected after the reply.

@@ -13,7 +13,7 @@ use crate::served::Served;
 /// expected reply, or `...` if the client should be blocked.
 type Conversation = &'static [&'static str];
 
-const CONVERSATIONS: [Conversation; 6] = [
+const CONVERSATIONS: [Conversation; 5] = [
     // A client that turned replies off still receives pub/sub messages.
     &[
         "a CLIENT REPLY OFF",
@@ -34,28 +34,16 @@ const CONVERSATIONS: [Conversation; 6] = [
         "a SUBSCRIBE c",
         r#"a <*["subscribe", "c", :1]"#,
     ],
-    // A client blocked on several lists is served from the list that was pushed to first.
+    // A client blocked on several lists is served once, after the script that fills them. Redis 7.0
+    // goes by the order of the pushes, and we by the order of the keys, as Valkey does.
     &[
         "a BLPOP x y 0",
         "a ...",
-        "b MULTI",
-        "b <+OK",
-        "b RPUSH y 1",
-        "b <+QUEUED",
-        "b RPUSH x 2",
-        "b <+QUEUED",
-        "b EXEC",
-        "b <*[:1, :1]",
-        r#"a <*["y", "1"]"#,
-        "b LLEN x",
-        "b <:1",
-    ],
-    &[
-        "a BLPOP x y 0",
-        "a ...",
-        r#"b EVAL "redis.call('rpush','y',1) redis.call('rpush','x',2) redis.call('rpush','y',3)" 0"#,
+        r#"b EVAL "redis.call('rpush','x',1) redis.call('rpush','y',2) redis.call('lpush','x',3)" 0"#,
         "b <$nothing",
-        r#"a <*["y", "1"]"#,
+        r#"a <*["x", "3"]"#,
+        "b LLEN y",
+        "b <:1",
     ],
     // `FLUSHALL` sends no notifications for the keys that it deletes.
     &[

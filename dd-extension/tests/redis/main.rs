@@ -41,4 +41,5 @@ mod stream_upgrade;
 mod streams;
 mod throttle;
 mod tracking;
+mod users;
 mod valkey;

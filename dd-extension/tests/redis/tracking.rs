@@ -1,8 +1,10 @@
 //! Client-side caching. The expected replies are those of Valkey 9.1, which may put several keys in
 //! one invalidation.
 
+use dd_extension::{Cluster, MaxMemory, StoreConfig};
+
 use crate::client::Client;
-use crate::served::Served;
+use crate::served::{Served, dev, patient};
 
 const EVERYTHING: &str = r#">["invalidate", _]"#;
 
@@ -18,7 +20,7 @@ fn tracking(node: &Served, options: &str) -> Client {
     client
 }
 
-/// Returns the pushes that `client` has received. Those of local writes precede any later reply.
+/// Returns the pushes that local writes have caused for `client` so far.
 fn pushes(client: &mut Client) -> Vec<String> {
     client.send(b"PING\r\n");
     let mut pushes = Vec::new();
@@ -160,4 +162,82 @@ async fn contradictory_options_are_refused() {
         );
     }
     assert_eq!(client.ask("CLIENT GETREDIR"), ":-1");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn prefixes_are_limited_and_may_be_nested_between_clients() {
+    let node = Served::alone().await;
+    let prefixes = |count| {
+        (0..count)
+            .map(|n| format!(" PREFIX {n:04}:"))
+            .collect::<String>()
+    };
+    let mut many = tracking(&node, &format!("BCAST{}", prefixes(1024)));
+    assert!(
+        many.ask("CLIENT TRACKING ON BCAST PREFIX x")
+            .contains("at most 1024")
+    );
+    let mut others = ["BCAST", "BCAST PREFIX 07", "BCAST PREFIX L"].map(|it| tracking(&node, it));
+    let mut writer = node.connect();
+    writer.ask("SET 0700:k v");
+    assert_eq!(pushes(&mut many), [invalidation("0700:k")]);
+    assert_eq!(others.each_mut().map(|it| pushes(it).len()), [1, 1, 0]);
+
+    let long_name = "L".repeat(2000);
+    writer.ask(&format!("SET {long_name} v"));
+    assert_eq!(pushes(&mut others[2]), [invalidation(&long_name)]);
+    writer.ask(&format!("DEL {long_name}"));
+    assert_eq!(pushes(&mut others[2]), [EVERYTHING]);
+    assert_eq!(pushes(&mut many), [""; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_waiting_client_is_told_at_once_and_a_blocked_read_stays_tracked() {
+    let node = Served::alone().await;
+    let (mut reader, mut writer) = (tracking(&node, ""), node.connect());
+    reader.send(b"XREAD BLOCK 0 STREAMS s 0\r\n");
+    crate::blocking::wait_until_blocked(node.address(), 1);
+    writer.ask("XGROUP CREATE s g $ MKSTREAM");
+    assert_eq!(reader.reply(), invalidation("s"));
+    writer.ask("XADD s 1 f v");
+    assert!(reader.reply().starts_with("%["));
+    writer.ask("XADD s 2 f v");
+    assert_eq!(pushes(&mut reader), [invalidation("s")]);
+
+    writer.ask("SET k v PX 1500");
+    let is_cached = reader.ask("GET k") != "_";
+    writer.ask("CLIENT PAUSE 600000 WRITE");
+    reader.send(b"SET other v\r\n");
+    if is_cached {
+        assert_eq!(reader.reply(), invalidation("k"));
+    }
+    writer.ask("CLIENT UNPAUSE");
+    assert_eq!(reader.reply(), "+OK");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_with_noloop_is_told_what_its_writes_evict() {
+    let mut config = StoreConfig::default();
+    config.max_memory = Some(MaxMemory::new(1_000_000));
+    config.cache = &[(0, "")];
+    let cluster = Cluster::bootstrap(dev("a")).await.unwrap();
+    let node = Served::of(cluster, patient(), config).await;
+    let mut client = tracking(&node, "BCAST NOLOOP");
+    let (value, mut told) = ("x".repeat(4000), Vec::new());
+    for key in 0..500 {
+        client.send(format!("SET k{key} {value}\r\n").as_bytes());
+        told.extend(pushes(&mut client));
+    }
+    let mut other = node.connect();
+    let is_evicted = |name: &String| other.ask(&format!("EXISTS {name}")) == ":0";
+    let evicted: Vec<_> = (0..500)
+        .map(|key| format!("k{key}"))
+        .filter(is_evicted)
+        .collect();
+    assert!(evicted.len() > 200);
+    for name in evicted {
+        while !told.contains(&invalidation(&name)) {
+            told.push(client.reply());
+        }
+    }
 }

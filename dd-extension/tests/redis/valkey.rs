@@ -49,6 +49,9 @@ async fn command_info_calls_xread_a_read_with_movable_keys() {
     let mut client = node.connect();
     for (command, flag) in [("xread", "+readonly"), ("xreadgroup", "+write")] {
         let info = client.ask(&format!("COMMAND INFO {command}"));
-        assert!(info.contains(flag) && info.contains("+movablekeys"), "{info}");
+        assert!(
+            info.contains(flag) && info.contains("+movablekeys"),
+            "{info}"
+        );
     }
 }

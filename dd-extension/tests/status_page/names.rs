@@ -39,6 +39,7 @@ async fn served() -> String {
     let b = Served::over(&Cluster::join(second).await.unwrap()).await;
     timeout(TIMEOUT, b.store.ready()).await.unwrap().unwrap();
     b.store.persisted().await.unwrap();
+    b.store.backup_to(std::io::sink()).await.unwrap();
     #[cfg(feature = "redis")]
     let _redis = serve_redis(&b.store).await;
     let late = [
@@ -46,16 +47,20 @@ async fn served() -> String {
         "dd_peer_clock_skew_seconds{",
         "dd_region_lag_seconds{region=\"east\"}",
         #[cfg(feature = "redis")]
-        "dd_redis_clients",
+        "dd_redis_commands_total{command=\"get\"} 3\n",
+        #[cfg(feature = "redis")]
+        "dd_redis_errors_total{code=\"WRONGTYPE\"} 1\n",
+        #[cfg(feature = "redis")]
+        "dd_redis_lookups_total{result=\"miss\"} 2\n",
     ];
     let reader = config("r").seed(&seed);
     let reader = Served::over(&Cluster::read(reader).await.unwrap()).await;
     b.until_metrics_have(&late).await + &reader.metrics().await
 }
 
-/// Starts a Redis server with TLS.
+/// Starts a Redis server with TLS, and one without that has run some commands.
 #[cfg(feature = "redis")]
-async fn serve_redis(store: &dd_extension::Store) -> dd_extension::redis::RedisServer {
+async fn serve_redis(store: &dd_extension::Store) -> [dd_extension::redis::RedisServer; 2] {
     use dd_extension::redis::{RedisConfig, RedisServer};
 
     let authority = dd_extension::Authority::new(&"shop".parse().unwrap()).unwrap();
@@ -63,7 +68,14 @@ async fn serve_redis(store: &dd_extension::Store) -> dd_extension::redis::RedisS
     let (certificate, key) = (own.certificate_pem(), own.key_pem());
     let config = RedisConfig::default().tls(certificate.as_bytes(), key.as_bytes());
     let server = RedisServer::serve(store.clone(), LOOPBACK, config.unwrap());
-    server.await.unwrap()
+    let with_tls = server.await.unwrap();
+    let plain = RedisServer::serve(store.clone(), LOOPBACK, RedisConfig::default());
+    let plain = plain.await.unwrap();
+    let mut client = dd_testkit::redis::Client::connect(plain.local_addr()).unwrap();
+    let commands = ["GET none", "GET none", "SADD set a", "GET set"];
+    let run = move || commands.map(|command| client.ask(command).unwrap());
+    tokio::task::spawn_blocking(run).await.unwrap();
+    [with_tls, plain]
 }
 
 #[tokio::test]
@@ -75,6 +87,8 @@ async fn documented_metrics_match_the_served_ones() {
         .collect();
     let page = read("docs/metrics.md");
     let mut written = names(&page);
+    // These need a primary port, so the tests of `dd-node` check them.
+    written.retain(|name| !name.contains("_primary"));
     if cfg!(not(feature = "redis")) {
         written.retain(|name| !name.starts_with("dd_redis_"));
     }

@@ -169,14 +169,6 @@ def cache(write, address):
     """Each change on another node evicts the value from redis-py's client-side cache."""
     node = connect(address, 3)
     read = redis.Redis.from_url(f"redis://{address}", protocol=3, cache_config=CacheConfig())
-    version = node.info()["redis_version"]
-    if tuple(map(int, version.split("."))) < (7, 4):
-        try:
-            read.ping()
-        except redis.ConnectionError as refusal:
-            assert "Redis 7.4 or later" in str(refusal)
-            print(f"python: redis-py refuses client-side caching with version {version}.")
-            return
 
     def gets():
         return node.info("commandstats").get("cmdstat_get", {}).get("calls", 0)

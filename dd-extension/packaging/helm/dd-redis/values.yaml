@@ -11,6 +11,8 @@ cluster: shop
 # chart does not generate it: `helm template` would render a different secret each time, and pods
 # with different secrets reject each other.
 secretName: dd-redis
+# Takes the users from the Secret's key `redis-users`, instead of `redis-password`: see docs/users.md.
+redisUsers: false
 
 image:
   repository: dd-node

@@ -129,6 +129,18 @@ impl<'a> Sort<'a> {
     }
 }
 
+/// Returns the key that `SORT` with `options` writes. With invalid options, it writes none.
+pub(crate) fn destination<'a>(options: &[&'a [u8]]) -> Option<&'a [u8]> {
+    let destination = Sort::parse(options, true).ok()?.to?;
+    options.iter().copied().find(|it| *it == destination)
+}
+
+/// Returns `true` if `SORT` with `options` reads keys that its elements name.
+pub(crate) fn looks_up_keys(options: Arguments<'_>) -> bool {
+    let looks_up = |sort: Sort<'_>| !sort.gets.is_empty() || sort.by.is_some() && sort.is_sorted();
+    Sort::parse(options, true).is_ok_and(looks_up)
+}
+
 fn result_size(result: Option<&[u8]>) -> usize {
     ELEMENT_OVERHEAD + result.map_or(0, <[u8]>::len)
 }

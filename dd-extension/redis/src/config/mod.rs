@@ -8,6 +8,7 @@ use std::time::Duration;
 use crate::config::certificate::{TlsConfig, TlsError};
 use crate::pubsub::notifications::{EventKinds, NoNotifications};
 use crate::scripts::MAX_SCRIPT_TIME;
+use crate::users::{Definitions, UsersError};
 
 /// Default maximum number of concurrent clients.
 pub const MAX_CLIENTS: usize = 10_000;
@@ -15,23 +16,27 @@ pub const MAX_CLIENTS: usize = 10_000;
 /// Configuration for a [`RedisServer`](crate::RedisServer).
 #[derive(Clone)]
 pub struct RedisConfig {
-    pub(crate) passwords: Vec<Vec<u8>>,
+    pub(crate) users: Definitions,
     pub(crate) tls: Option<TlsConfig>,
     pub(crate) clients: usize,
     pub(crate) idle: Option<Duration>,
     pub(crate) script_time: Duration,
     pub(crate) notifications: EventKinds,
+    pub(crate) slow_log_threshold: Duration,
+    pub(crate) slow_log_entries: usize,
 }
 
 impl Default for RedisConfig {
     fn default() -> Self {
         Self {
-            passwords: Vec::new(),
+            users: Definitions::default(),
             tls: None,
             clients: MAX_CLIENTS,
             idle: None,
             script_time: MAX_SCRIPT_TIME,
             notifications: EventKinds::default(),
+            slow_log_threshold: Duration::from_millis(10),
+            slow_log_entries: 128,
         }
     }
 }
@@ -50,7 +55,31 @@ impl RedisConfig {
     /// [`RedisServer::set_passwords`](crate::RedisServer::set_passwords).
     #[must_use]
     pub fn passwords(mut self, passwords: impl IntoIterator<Item = impl Into<Vec<u8>>>) -> Self {
-        self.passwords = passwords.into_iter().map(Into::into).collect();
+        self.users.set_passwords(passwords);
+        self
+    }
+
+    /// Loads users and their permissions from a file in the ACL format of Redis.
+    ///
+    /// The user `default` is then off, unless the file or the [passwords](Self::passwords) define
+    /// it. If both do, the server fails to start. `ACL LOAD` and
+    /// [`reload_users`](crate::RedisServer::reload_users) read the file again.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`UsersError`] if the file can't be read, or has a rule that is invalid or not
+    /// supported.
+    pub fn users_file(mut self, path: impl Into<PathBuf>) -> Result<Self, UsersError> {
+        self.users.load(path.into())?;
+        Ok(self)
+    }
+
+    /// Makes `SLOWLOG` keep the latest `entries` commands that took at least `threshold`. The
+    /// defaults are 10 ms and 128 entries.
+    #[must_use]
+    pub fn slow_log(mut self, threshold: Duration, entries: usize) -> Self {
+        self.slow_log_threshold = threshold;
+        self.slow_log_entries = entries;
         self
     }
 
@@ -144,7 +173,7 @@ impl RedisConfig {
 impl std::fmt::Debug for RedisConfig {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("RedisConfig")
-            .field("has_password", &!self.passwords.is_empty())
+            .field("has_password", &self.users.has_passwords())
             .field("has_tls", &self.tls.is_some())
             .field("clients", &self.clients)
             .field("idle", &self.idle)

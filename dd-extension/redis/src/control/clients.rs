@@ -102,7 +102,7 @@ pub(crate) fn list(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> S
 
 pub(crate) fn kill(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> SessionResult {
     let (mut id, mut kind, mut skips_self) = (None, None, true);
-    let (mut peer, mut local) = (None, None);
+    let (mut peer, mut local, mut user) = (None, None, None);
     if let [address] = *args {
         (peer, skips_self) = (Some(address), false);
     }
@@ -121,10 +121,9 @@ pub(crate) fn kill(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> S
         } else if is(option, "LADDR") {
             local = Some(value);
         } else if is(option, "USER") {
-            if value != b"default" {
-                let user = String::from_utf8_lossy(value);
-                return Err(ErrorReply::new(format!("ERR No such user '{user}'")));
-            }
+            let name = String::from_utf8_lossy(value);
+            let unknown = || ErrorReply::new(format!("ERR No such user '{name}'"));
+            user = Some(s.shared.users.get(value).ok_or_else(unknown)?);
         } else if is(option, "SKIPME") && is(value, "YES") {
             skips_self = true;
         } else if is(option, "SKIPME") && is(value, "NO") {
@@ -139,6 +138,7 @@ pub(crate) fn kill(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> S
         id.is_none_or(|id| client.id == id)
             && kind.is_none_or(|is_subscriber| has_type(client, is_subscriber))
             && client.has_addresses(peer, local)
+            && user.as_ref().is_none_or(|it| it.name == client.user_name())
             && !(skips_self && client.id == s.client.id)
     });
     clients.iter().for_each(|client| client.kill());

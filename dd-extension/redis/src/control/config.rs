@@ -7,7 +7,6 @@ use crate::command::{CommandResult, Next};
 use crate::glob;
 use crate::pubsub::notifications::EventKinds;
 use crate::state::session::Session;
-use crate::state::slow_log;
 
 type SessionResult = Result<Next, ErrorReply>;
 
@@ -17,8 +16,8 @@ pub(crate) fn get(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> Se
     let notify = s.shared.enabled_events().text();
     let timeout = s.shared.idle.map_or(0, |idle| idle.as_secs()).to_string();
     let (slower, entries) = (
-        slow_log::THRESHOLD.as_micros().to_string(),
-        slow_log::MAX_ENTRIES.to_string(),
+        s.shared.slow_log.threshold.as_micros().to_string(),
+        s.shared.slow_log.max_entries.to_string(),
     );
     let max_memory = s.shared.store.by_bytes().memory_limit();
     let max_memory = max_memory.unwrap_or(0).to_string();
@@ -55,7 +54,7 @@ pub(crate) fn set(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> Se
         if !is(name, NOTIFY) {
             let name = String::from_utf8_lossy(name);
             return Err(ErrorReply::new(format!(
-                "ERR CONFIG SET failed - {name} cannot be changed at runtime: use the node's configuration"
+                "ERR CONFIG SET failed - {name} cannot be changed at runtime: use the node's options, which `dd-node --help` lists"
             )));
         }
         let letters = EventKinds::parse(&String::from_utf8_lossy(value));
@@ -66,6 +65,7 @@ pub(crate) fn set(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> Se
         })?);
     }
     if let Some(enabled) = enabled {
+        s.audit("config|set");
         s.shared.set_enabled_events(enabled);
     }
     reply.ok();

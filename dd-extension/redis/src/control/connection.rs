@@ -1,7 +1,7 @@
 //! Connection commands: authentication, protocol negotiation and transaction state.
 
 use dd_gossip::Database;
-use dd_redis_protocol::{ErrorReply, Protocol, Reply, VERSION};
+use dd_redis_protocol::{ErrorReply, Protocol, Reply};
 
 use crate::arguments::{Arguments, is, value_of};
 use crate::command::{CommandResult, Next};
@@ -9,6 +9,13 @@ use crate::keyspace::names::parse_database;
 use crate::keyspace::watched::Watched;
 use crate::number::integer;
 use crate::state::session::{Queue, ReplyMode, Session};
+use crate::users::DEFAULT_USER;
+use crate::users::denials::Denial;
+
+/// The version that `HELLO` reports. redis-py only turns its cache on from 7.4. `INFO` reports
+/// [an earlier one](dd_redis_protocol::VERSION), because clients infer from it that hash fields can
+/// expire.
+const HELLO_VERSION: &str = "7.4.0";
 
 type SessionResult = Result<Next, ErrorReply>;
 
@@ -52,26 +59,20 @@ pub(crate) fn unwatch(s: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> S
 
 /// Authenticates the session with `password` and an optional user name.
 fn authenticate(s: &mut Session, user: Option<&[u8]>, password: &[u8]) -> CommandResult {
-    if s.shared.passwords.is_empty() {
-        return match user {
-            // As in Redis, a default user without a password accepts any password.
-            Some(b"default") => Ok(()),
-            Some(_) => Err(ErrorReply::WRONG_PASSWORD),
-            None => Err(ErrorReply::new(
-                "ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?",
-            )),
-        };
+    let name = user.unwrap_or(DEFAULT_USER.as_bytes());
+    let known = s.shared.users.get(name);
+    if user.is_none() && known.as_ref().is_some_and(|it| !it.needs_password()) {
+        return Err(ErrorReply::new(
+            "ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?",
+        ));
     }
-    let pass = s.shared.passwords.accept(password);
-    let pass = pass.filter(|_| user.is_none_or(|user| user == b"default"));
-    s.client
-        .set_password(pass.ok_or(ErrorReply::WRONG_PASSWORD)?);
-    // Check again, because the password may have been replaced before we recorded it on the client.
-    if s.client.has_valid_password() != Some(true) {
-        return Err(ErrorReply::WRONG_PASSWORD);
+    if s.log_in(name, Some(password)) {
+        return Ok(());
     }
-    s.is_authenticated = true;
-    Ok(())
+    // An unknown name may be a password in the wrong place.
+    let name = known.as_ref().map_or("(unknown)", |it| &it.name);
+    s.report_denial(name, "auth", Denial::new("auth", b"AUTH"), "toplevel");
+    Err(ErrorReply::WRONG_PASSWORD)
 }
 
 pub(crate) fn auth(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> SessionResult {
@@ -114,7 +115,7 @@ pub(crate) fn hello(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> 
             )));
         }
     }
-    if !s.is_authenticated {
+    if !s.is_authenticated() {
         return Err(ErrorReply::new(
             "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time",
         ));
@@ -124,7 +125,7 @@ pub(crate) fn hello(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> 
     reply.bulk_str("server");
     reply.bulk_str("redis");
     reply.bulk_str("version");
-    reply.bulk_str(VERSION);
+    reply.bulk_str(HELLO_VERSION);
     reply.bulk_str("proto");
     reply.integer(if protocol == Protocol::Resp3 { 3 } else { 2 });
     reply.bulk_str("id");
@@ -161,7 +162,7 @@ pub(crate) fn quit(_: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> Sess
 }
 
 pub(crate) fn reset(s: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> SessionResult {
-    s.is_authenticated = s.shared.passwords.is_empty();
+    s.reset_login();
     (s.queue, s.subscriber, s.reply_mode) = (None, None, ReplyMode::On);
     s.watched = Watched::default();
     s.tracker = None;

@@ -1,4 +1,4 @@
-//! Command introspection: `COMMAND`, `ACL CAT` and the `HELP` subcommands.
+//! Command introspection: `COMMAND` and the `HELP` subcommands.
 
 use dd_redis_protocol::{ErrorReply, Reply};
 
@@ -122,36 +122,6 @@ pub(crate) fn command_getkeys(
     }
     reply.array(keys.len());
     keys.iter().for_each(|key| reply.bulk(key));
-    Ok(())
-}
-
-pub(crate) fn categories(
-    all: &'static Table,
-    args: Arguments<'_>,
-    reply: &mut Reply,
-) -> CommandResult {
-    let of = |command: &Command| match command.run {
-        _ if command.writes() => "write",
-        Run::Read(_) | Run::Script(_) => "read",
-        _ => "connection",
-    };
-    let names: Vec<&str> = match *args {
-        [] => vec!["read", "write", "connection"],
-        [category] => {
-            let all = all.commands.iter();
-            let all = all.filter(|command| is(category, of(command)));
-            all.map(|command| command.name).collect()
-        }
-        _ => return Err(ErrorReply::SYNTAX),
-    };
-    if names.is_empty() {
-        let category = String::from_utf8_lossy(args[0]);
-        return Err(ErrorReply::new(format!(
-            "ERR Unknown category '{category}'"
-        )));
-    }
-    reply.array(names.len());
-    names.iter().for_each(|name| reply.bulk_str(name));
     Ok(())
 }
 

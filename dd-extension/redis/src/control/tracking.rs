@@ -8,6 +8,8 @@ use crate::arguments::{Arguments, is, to_integer, value_of};
 use crate::command::{CommandResult, Next};
 use crate::keyspace::tracking::{Listener, Mode, Tracker};
 use crate::state::session::Session;
+use crate::users::denials::Denial;
+use crate::users::permissions::Access;
 
 type SessionResult = Result<Next, ErrorReply>;
 
@@ -130,6 +132,9 @@ fn turn_on(s: &mut Session, options: &Options<'_>) -> CommandResult {
         .ok()
         .and_then(|id| s.shared.clients.get(id))
     {
+        Some(target) if target.user_name() != s.user_name() => {
+            error("REDIRECT must name a client of the same user")
+        }
         Some(target) => Ok((target.id, Arc::downgrade(&target.outbox))),
         None => error("The client ID you want redirect to does not exist"),
     };
@@ -138,6 +143,14 @@ fn turn_on(s: &mut Session, options: &Options<'_>) -> CommandResult {
     let mode = options.mode(previous.map(|it| it.mode))?;
     let mut prefixes = previous.map(|it| it.prefixes.clone()).unwrap_or_default();
     options.add_prefixes(&mut prefixes)?;
+    // Broadcasts reveal the names of keys, in all databases.
+    if let Some(permissions) = s.restrictions()
+        && let Some(prefix) = prefixes.iter().find(|prefix| {
+            !permissions.allows_prefix(prefix, Access::Read) || !permissions.allows_all_databases()
+        })
+    {
+        return Err(s.deny("client|tracking", Denial::new("key", prefix), "toplevel"));
+    }
     let listener = Listener {
         mode,
         prefixes,

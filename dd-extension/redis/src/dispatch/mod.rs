@@ -165,6 +165,7 @@ impl Session {
             Run::Exec => return self.execute(reply),
             Run::Flush(scope) => {
                 check_flush(args)?;
+                self.audit(command.name);
                 return Ok(Next::Flush(scope));
             }
             Run::Plain(run) => {
@@ -177,6 +178,12 @@ impl Session {
                     tracker.record_reads(self.database, &command.keys_in_args(args));
                 }
                 let handle = self.take_or_wait(request(args)?, reply)?;
+                if let Some(tracker) = &mut self.tracker
+                    && handle.is_some()
+                    && command.only_reads()
+                {
+                    tracker.begin_waiting(&command.keys_in_args(args));
+                }
                 return Ok(handle.map_or(Next::Continue, Next::Block));
             }
             Run::Read(_) | Run::Write(_) | Run::Publish(_) | Run::Script(_) => {
@@ -194,7 +201,7 @@ impl Session {
         args: Arguments<'_>,
         reply: &mut Reply,
     ) -> Deferrable {
-        let mut run = |keys: Keys<'_, '_, '_>| run_on(command, &self.shared, keys, args, reply);
+        let mut run = |keys: Keys<'_, '_, '_>| run_on(command, self, keys, args, reply);
         if command.writes() {
             let is_atomic = command.spans_keys(argc);
             self.write_if_allowed(is_atomic, run)
@@ -203,15 +210,17 @@ impl Session {
         }
     }
 
-    /// Looks up a command, and checks its arity, authentication, the memory limit and readiness.
+    /// Looks up a command, and checks its arity, permissions, the memory limit and readiness.
     fn find(&self, argv: &[&[u8]]) -> Result<&'static Command, ErrorReply> {
         let command = COMMANDS.resolve(argv)?;
         if !command.accepts_argc(argv.len()) {
             return Err(ErrorReply::wrong_arity(command.name));
         }
-        if !self.is_authenticated && !command.before_auth {
+        if !self.is_authenticated() && !command.before_auth {
             return Err(ErrorReply::NO_AUTH);
         }
+        let context = self.queue.as_ref().map_or("toplevel", |_| "multi");
+        self.authorize(command, argv, self.database, context)?;
         if command.grows {
             self.shared.check_memory()?;
         }
@@ -312,7 +321,7 @@ impl Session {
                     deferred.push((start, command.name, run, args));
                     continue;
                 }
-                match run::run_in_transaction(command, &shared, keys.borrow(), args, reply) {
+                match run::run_in_transaction(command, self, keys.borrow(), args, reply) {
                     Err(interrupt) if interrupt.aborts_transaction() => return Err(interrupt),
                     result => conclude(result, reply, start)?,
                 };

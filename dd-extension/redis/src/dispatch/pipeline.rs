@@ -32,7 +32,10 @@ impl Session {
             if command.selects || command.resets {
                 break;
             }
-            if command.name == self.command && command.accepts_argc(argv.len()) {
+            if command.name == self.command
+                && command.accepts_argc(argv.len())
+                && self.may_run(command, &argv)
+            {
                 calls.extend(parse(&argv[1..]));
             }
         }
@@ -55,7 +58,7 @@ impl Session {
         if !is_plain
             || self.subscriber.is_some()
             || self.tracker.is_some()
-            || !self.is_authenticated
+            || !self.is_authenticated()
             || requests.parse_next(true) != Ok(true)
             || !requests.is_followed()
             || self.shared.check_ready().is_err()
@@ -96,7 +99,7 @@ struct Pipeline<'p> {
 impl Pipeline<'_> {
     /// Runs consecutive reads on one snapshot.
     fn read(&mut self) {
-        let shared = &self.session.shared;
+        let (session, shared) = (self.session, &self.session.shared);
         let is_read = |command: &Command, _| matches!(command.run, Run::Read(_)) && !command.locks;
         if self.find(&self.requests.argv(), is_read).is_none() {
             return;
@@ -104,7 +107,7 @@ impl Pipeline<'_> {
         let view = shared.view();
         let reader = self.session.reader(&view);
         self.run_while(is_read, |command, args, reply| {
-            run_on(command, shared, Keys::Read(reader), args, reply)
+            run_on(command, session, Keys::Read(reader), args, reply)
         });
     }
 
@@ -135,7 +138,7 @@ impl Pipeline<'_> {
             self.run_while(is_batchable, |command, args, reply| {
                 w.reset_budget();
                 w.attempt(|w: &mut Writer<'_, '_>| {
-                    run_on(command, shared, Keys::Write(w), args, reply)
+                    run_on(command, session, Keys::Write(w), args, reply)
                 })
             });
             Ok(())
@@ -148,7 +151,8 @@ impl Pipeline<'_> {
         }
     }
 
-    /// Looks up the command for `argv`. Returns `None` unless the arity is valid and `accepts`
+    /// Looks up the command for `argv`. Returns `None` unless the call is valid and allowed, and
+    /// `accepts`
     /// returns `true` for the command and its argument count.
     fn find(
         &self,
@@ -162,7 +166,8 @@ impl Pipeline<'_> {
             Some(last) => last,
             None => COMMANDS.resolve(argv).ok()?,
         };
-        (command.accepts_argc(argv.len()) && accepts(command, argv.len())).then_some(command)
+        let is_accepted = command.accepts_argc(argv.len()) && accepts(command, argv.len());
+        (is_accepted && self.session.may_run(command, argv)).then_some(command)
     }
 
     /// Runs buffered commands for as long as `accepts` returns `true` for them.

@@ -57,6 +57,9 @@ macro_rules! handler {
     (Table $function:path) => {
         Run::Plain(|args, reply| $function(&COMMANDS, args, reply))
     };
+    (SessionAndTable $function:path) => {
+        Run::Session(|s, args, reply| $function(&COMMANDS, s, args, reply))
+    };
     ($run:ident $($function:path)?) => {
         Run::$run $(($function))?
     };
@@ -296,7 +299,7 @@ commands! {
     "multi" 1 (0, 0, 0) Session connection::multi, in_multi;
     "exec" 1 (0, 0, 0) Exec, in_multi;
     "discard" 1 (0, 0, 0) Session connection::discard, in_multi;
-    "watch" -2 (0, 0, 0) Session connection::watch, in_multi;
+    "watch" -2 (1, -1, 1) Session connection::watch, in_multi;
     "unwatch" 1 (0, 0, 0) Session connection::unwatch;
     "auth" -2 (0, 0, 0) Session connection::auth, before_auth;
     "hello" -1 (0, 0, 0) Session connection::hello, before_auth;
@@ -386,18 +389,18 @@ commands! {
     "module|list" 2 (0, 0, 0) Plain admin::modules;
     "module|help" 2 (0, 0, 0) Table help::module;
     "acl" -2 (0, 0, 0) Table introspection::missing_subcommand, has_subcommands;
-    "acl|whoami" 2 (0, 0, 0) Plain acl::whoami;
-    "acl|users" 2 (0, 0, 0) Plain acl::users;
+    "acl|whoami" 2 (0, 0, 0) Session acl::whoami;
+    "acl|users" 2 (0, 0, 0) Session acl::users;
     "acl|list" 2 (0, 0, 0) Session acl::rules;
     "acl|getuser" 3 (0, 0, 0) Session acl::getuser;
-    "acl|setuser" -3 (0, 0, 0) Plain acl::setuser;
-    "acl|deluser" -3 (0, 0, 0) Plain acl::deluser;
-    "acl|cat" -2 (0, 0, 0) Table introspection::categories;
-    "acl|dryrun" -4 (0, 0, 0) Table acl::dryrun;
+    "acl|setuser" -3 (0, 0, 0) Plain acl::refuse_change;
+    "acl|deluser" -3 (0, 0, 0) Session acl::deluser;
+    "acl|cat" -2 (0, 0, 0) Table acl::cat;
+    "acl|dryrun" -4 (0, 0, 0) SessionAndTable acl::dryrun;
     "acl|genpass" -2 (0, 0, 0) Plain acl::genpass;
-    "acl|log" -2 (0, 0, 0) Plain acl::log;
-    "acl|save" 2 (0, 0, 0) Plain acl::no_file;
-    "acl|load" 2 (0, 0, 0) Plain acl::no_file;
+    "acl|log" -2 (0, 0, 0) Session acl::log;
+    "acl|save" 2 (0, 0, 0) Plain acl::refuse_change;
+    "acl|load" 2 (0, 0, 0) Session acl::load;
     "acl|help" 2 (0, 0, 0) Table help::acl;
 }
 
@@ -439,6 +442,14 @@ mod tests {
         let parents = parents.filter(|command| command.has_subcommands);
         let parents: BTreeSet<&str> = parents.map(|command| command.name).collect();
         assert_eq!(with_subcommands, parents);
+    }
+
+    #[test]
+    fn every_command_has_categories() {
+        use crate::users::categories::Categories;
+        for Command { name, .. } in COMMANDS.commands {
+            assert_ne!(Categories::of(name), Categories::default(), "{name}");
+        }
     }
 
     #[test]

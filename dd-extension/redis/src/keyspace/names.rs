@@ -127,6 +127,12 @@ pub(crate) fn is_client_key(key: &[u8]) -> bool {
     decode(key).is_some()
 }
 
+/// Returns the part of a long key's name that its store key `key` contains.
+pub(crate) fn head_of_key(key: &[u8]) -> &[u8] {
+    let rest = decode(key).map_or(&[][..], |(_, _, rest)| rest);
+    &rest[..rest.len().min(HEAD_LEN)]
+}
+
 /// Returns the name of the store key `key`, unless it is a long key or clients can't address it.
 pub(crate) fn plain_name_of_key(key: &[u8]) -> Option<&[u8]> {
     let (_, encoding, name) = decode(key)?;

@@ -9,7 +9,7 @@ use dd_store::MAX_WRITE_WAIT;
 /// Returns `true` if the next buffered command is a write for which the store has no room.
 pub(super) fn must_wait(session: &Session, requests: &mut Requests) -> bool {
     !session.shared.store.by_bytes().has_room()
-        && session.is_authenticated
+        && session.is_authenticated()
         && requests.parse_next(true) == Ok(true)
         && session.creates_events(&requests.argv())
 }

@@ -4,6 +4,7 @@
 use std::io;
 use std::mem::take;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -29,7 +30,7 @@ use crate::server::gate::{needs_fence, wait_for_admission};
 use crate::server::running::{rerun, run};
 use crate::state::session::{Queue, Session};
 use crate::state::shared::Shared;
-use dd_store::{BarrierError, MAX_DEADLINE};
+use dd_store::{BarrierError, MAX_DEADLINE, Store};
 
 /// Timeout for a client to finish sending a command, or to read its replies.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(300);
@@ -102,7 +103,7 @@ async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
             }
             // Offset of this command's reply in the buffer.
             let mut start = reply.bytes().len();
-            let argv = match requests.parse_next(session.is_authenticated) {
+            let argv = match requests.parse_next(session.is_authenticated()) {
                 Ok(true) => requests.argv(),
                 Ok(false) => break,
                 Err(malformed) => {
@@ -113,10 +114,9 @@ async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
             check_no_http(argv[0], &shared, address)?;
             if shared.clients.is_paused() {
                 write(&mut stream, &mut reply, &mut session).await?;
-                shared
-                    .clients
-                    .wait_until_resumed(|| session.writes(&argv))
-                    .await;
+                let writes = session.writes(&argv);
+                let resumed = shared.clients.wait_until_resumed(|| writes);
+                wait(resumed, &mut stream, &mut reply, &mut session).await?;
                 if !session.is_admitted() {
                     continue;
                 }
@@ -131,7 +131,8 @@ async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
                 // Leave the command in the buffer. The client may be gone or paused after the wait.
                 drop(argv);
                 write(&mut stream, &mut reply, &mut session).await?;
-                shared.horizon.wait(deadline, &mut patience).await;
+                let caught_up = shared.horizon.wait(deadline, &mut patience);
+                wait(caught_up, &mut stream, &mut reply, &mut session).await?;
                 shared.check_abandoned(&mut stream, &mut requests).await?;
                 (slice_start, last) = (Instant::now(), Instant::now());
                 continue;
@@ -225,11 +226,11 @@ async fn receive(
     tokio::select! {
         read = stream.read_buf(requests.buffer()) => Ok(read? > 0),
         message = next_message(&mut session.subscriber) => {
-            write_message(&message.ok_or_else(slow_subscriber_error)?, reply);
+            write_message(session, &message.ok_or_else(slow_subscriber_error)?, reply);
             while reply.bytes().len() < FLUSH_SIZE
                 && let Some(message) = session.subscriber.as_mut().and_then(Subscriber::try_next)
             {
-                write_message(&message, reply);
+                write_message(session, &message, reply);
             }
             Ok(true)
         }
@@ -263,29 +264,33 @@ async fn finish(
     requests: &mut Requests,
     reply: &mut Reply,
 ) -> io::Result<()> {
+    let store = &session.shared.store.clone();
     match next {
         Next::Continue | Next::Quit | Next::Rerun(_) => {}
-        Next::Wait { nodes, millis } => reply.count(confirmed(session, nodes, millis).await),
+        Next::Wait { nodes, millis } => {
+            let confirmed = wait(confirmed(store, nodes, millis), stream, reply, session).await?;
+            reply.count(confirmed);
+        }
         Next::WaitForDisks {
             is_persisted,
             local,
             nodes,
             millis,
         } => {
-            let session = &*session;
             let own = async {
                 match local {
-                    true => persisted(session, millis).await,
+                    true => persisted(store, millis).await,
                     false => Ok(is_persisted),
                 }
             };
             let others = async {
                 match nodes {
-                    Some(nodes) => confirmed(session, nodes, millis).await,
+                    Some(nodes) => confirmed(store, nodes, millis).await,
                     None => 0,
                 }
             };
-            match tokio::join!(own, others) {
+            let both = async { tokio::join!(own, others) };
+            match wait(both, stream, reply, session).await? {
                 (Ok(own), others) => {
                     reply.array(2);
                     reply.flag(own);
@@ -294,7 +299,7 @@ async fn finish(
                 (Err(error), _) => reply.error(&error),
             }
         }
-        Next::Save => match session.shared.store.persisted().await {
+        Next::Save => match wait(store.persisted(), stream, reply, session).await? {
             Ok(()) => reply.ok(),
             Err(error) => reply.error(&ErrorReply::new(format!("ERR {error}"))),
         },
@@ -303,7 +308,7 @@ async fn finish(
             Err(error) => reply.error(&error),
         },
         Next::Throttle(throttle) => {
-            let store = session.shared.store.by_bytes();
+            let store = store.by_bytes();
             let permit = store.write_permit().await;
             if requests.is_incomplete() {
                 let parse = |args: Arguments<'_>| Throttle::parse(session.database, args).ok();
@@ -332,13 +337,36 @@ async fn finish(
                 },
                 // A blocked RESP3 client still receives pub/sub messages on the same connection.
                 message = next_message(&mut session.subscriber) => {
-                    write_message(&message.ok_or_else(slow_subscriber_error)?, reply);
+                    write_message(session, &message.ok_or_else(slow_subscriber_error)?, reply);
                     write(stream, reply, session).await?;
                 }
             }
         },
     }
+    if let Some(tracker) = &mut session.tracker {
+        tracker.end_waiting(session.database);
+    }
     Ok(())
+}
+
+/// Waits for `event`, and sends the client's invalidations meanwhile. A client that shares its
+/// connection between tasks keeps using its cache while one of them waits.
+async fn wait<T>(
+    event: impl Future<Output = T>,
+    stream: &mut (impl AsyncWrite + Unpin),
+    reply: &mut Reply,
+    session: &mut Session,
+) -> io::Result<T> {
+    let mut event = pin!(event);
+    loop {
+        tokio::select! {
+            biased;
+            output = &mut event => return Ok(output),
+            () = session.client.woken(), if !session.client.is_killed() => {
+                write(stream, reply, session).await?;
+            }
+        }
+    }
 }
 
 /// Sends all buffered replies and messages, followed by the client's invalidations. On the primary
@@ -408,7 +436,10 @@ fn slow_subscriber_error() -> io::Error {
     io::Error::other("the subscriber did not read its messages fast enough")
 }
 
-fn write_message(message: &Message, reply: &mut Reply) {
+fn write_message(session: &Session, message: &Message, reply: &mut Reply) {
+    if !session.may_receive(message) {
+        return;
+    }
     if let Some(channel) = shard_name(&message.channel) {
         reply.push(3);
         reply.bulk_str("smessage");
@@ -433,8 +464,7 @@ fn write_message(message: &Message, reply: &mut Reply) {
 
 /// Implements `WAIT`: waits until `nodes` other nodes have confirmed all local writes, or until
 /// `millis` have passed. Returns the number of nodes that confirmed.
-async fn confirmed(session: &Session, nodes: usize, millis: u64) -> usize {
-    let store = &session.shared.store;
+async fn confirmed(store: &Store, nodes: usize, millis: u64) -> usize {
     let permit = store.by_bytes().write_permit().await;
     let others = store.by_bytes().other_nodes();
     drop(permit);
@@ -448,8 +478,8 @@ async fn confirmed(session: &Session, nodes: usize, millis: u64) -> usize {
 }
 
 /// Waits until all writes are on this node's disk. Returns `false` if `millis` pass first.
-async fn persisted(session: &Session, millis: u64) -> Result<bool, ErrorReply> {
-    match timeout(wait_timeout(millis), session.shared.store.persisted()).await {
+async fn persisted(store: &Store, millis: u64) -> Result<bool, ErrorReply> {
+    match timeout(wait_timeout(millis), store.persisted()).await {
         Ok(Ok(())) => Ok(true),
         Ok(Err(error)) => Err(ErrorReply::new(format!("ERR {error}"))),
         Err(_) => Ok(false),

@@ -17,7 +17,7 @@ use crate::state::stalls::read_ahead;
 /// old, or because its reply must not be held together with the replies in `reply`.
 pub(super) fn needs_fence(session: &Session, requests: &mut Requests, reply: &Reply) -> bool {
     session.gate.is_some()
-        && requests.parse_next(session.is_authenticated) == Ok(true)
+        && requests.parse_next(session.is_authenticated()) == Ok(true)
         && (!session.is_admitted()
             || !reply.bytes().is_empty() && session.skips_fence(&requests.argv()))
 }

@@ -4,7 +4,6 @@ mod backpressure;
 mod client_limit;
 mod connection;
 mod counted;
-mod exposure;
 mod gate;
 pub(crate) mod in_memory;
 pub(crate) mod primary_port;
@@ -29,12 +28,13 @@ use crate::config::RedisConfig;
 use crate::config::certificate::{TlsConfig, TlsError};
 use crate::server::client_limit::{MAX_CLIENTS_ERROR, MAX_REFUSED, refuse};
 use crate::server::connection::serve;
-use crate::server::exposure::Exposure;
 use crate::server::gate::within_term;
 use crate::server::primary_port::PrimaryPort;
+use crate::state::exposure::Exposure;
 use crate::state::log_throttle::LogThrottle;
 use crate::state::session::Session;
 use crate::state::shared::Shared;
+use crate::users::UsersError;
 use dd_store::Store;
 use dd_store::by_bytes::{Contribution, Listeners, is_reserved};
 
@@ -60,7 +60,6 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct RedisServer {
     local: SocketAddr,
     task: AbortHandle,
-    exposure: Exposure,
     tls: Option<TlsConfig>,
     shared: Weak<Shared>,
 }
@@ -72,7 +71,7 @@ impl RedisServer {
     ///
     /// # Errors
     ///
-    /// Fails if the address can't be bound.
+    /// Fails if the address can't be bound, or if `config` defines the user `default` twice.
     pub async fn serve(store: Store, listen: SocketAddr, config: RedisConfig) -> io::Result<Self> {
         Self::serve_on(store, dd_store::by_bytes::listen(listen)?, config)
     }
@@ -110,13 +109,8 @@ impl RedisServer {
             Some(port) if local.ip().to_canonical().is_loopback() => port.listener.local_addr()?,
             _ => local,
         };
-        if !most_exposed.ip().is_loopback() && config.passwords.is_empty() {
-            log!(
-                warn,
-                address = %most_exposed,
-                "anyone who can reach this address can read and write all data: set a password"
-            );
-        }
+        let checked = config.users.check();
+        checked.map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
         let tls = config.tls.clone();
         if let Some(tls) = &tls {
             store
@@ -124,15 +118,23 @@ impl RedisServer {
                 .contribute(Contribution::RedisCertificateEnds, &tls.expires_at);
         }
         let primary = primary_port.as_ref().map(|port| port.router(&store));
-        let shared = Arc::new(Shared::new(store, &config, primary.transpose()?));
-        let exposure = Exposure::new(most_exposed);
-        exposure.update(&shared);
+        let mut shared = Shared::new(store, &config, primary.transpose()?);
+        shared.exposure = Some(Exposure::new(most_exposed));
+        shared.apply_users();
+        if !most_exposed.ip().is_loopback() && shared.users.is_open() {
+            log!(
+                warn,
+                address = %most_exposed,
+                "anyone who can reach this address can read and write all data: set a password"
+            );
+        }
+        let shared = Arc::new(shared);
+        shared.store.by_bytes().report_redis(&shared);
         let weak = Arc::downgrade(&shared);
         let accept = accept(listener, primary_port, shared, config);
         Ok(Self {
             local,
             task: tokio::spawn(accept).abort_handle(),
-            exposure,
             tls,
             shared: weak,
         })
@@ -169,26 +171,30 @@ impl RedisServer {
     /// that is no longer accepted.
     ///
     /// An empty list disables authentication. If authentication was disabled before, enabling it
-    /// disconnects the existing clients.
+    /// disconnects the existing clients. With a [users file](RedisConfig::users_file), an empty list
+    /// turns the user `default` off instead, and if the file defines that user, the call only logs
+    /// an error.
     pub fn set_passwords(&self, passwords: impl IntoIterator<Item = impl Into<Vec<u8>>>) {
         // The server has shut down, so there are no clients.
         let Some(shared) = self.shared.upgrade() else {
             return;
         };
-        let had_no_password = shared.passwords.is_empty();
         let passwords = passwords.into_iter().map(Into::into).collect();
-        shared.passwords.replace(passwords);
-        self.exposure.update(&shared);
-        if shared.passwords.is_empty() {
-            return;
+        match shared.users.set_passwords(passwords) {
+            Ok(()) => shared.apply_users(),
+            Err(error) => log!(error, %error, "ignoring the new Redis passwords"),
         }
-        for client in shared.clients.all() {
-            // A client that never sent a password is disconnected only if the server required none
-            // until now. Otherwise it has yet to authenticate, and may stay.
-            if !client.has_valid_password().unwrap_or(!had_no_password) {
-                client.kill();
-            }
-        }
+    }
+
+    /// Reads the [users file](RedisConfig::users_file) again, if there is one. Disconnects the
+    /// clients whose user, password or permissions it removes or changes.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`UsersError`] if the file can't be loaded. The server then keeps its current
+    /// users.
+    pub fn reload_users(&self) -> Result<(), UsersError> {
+        self.shared.upgrade().map_or(Ok(()), |it| it.reload_users())
     }
 }
 

@@ -10,7 +10,7 @@ use crate::keyspace::Lookups;
 use crate::keyspace::tracking::outbox::Outbox;
 use crate::memory::buffers::Buffers;
 use crate::state::stats::{ClientStats, Totals, TrafficRates};
-use dd_store::by_bytes::AcceptedSecret;
+use crate::users::{DEFAULT_USER, Login};
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
@@ -64,8 +64,8 @@ pub(crate) struct Client {
     pub(crate) buffers: Arc<Buffers>,
     pub(crate) outbox: Arc<Outbox>,
     pub(crate) stats: ClientStats,
-    /// The password that the client authenticated with, if any.
-    password: Mutex<Option<AcceptedSecret>>,
+    /// A copy of the session's login, for other tasks.
+    login: Mutex<Option<Login>>,
     is_killed: AtomicBool,
 }
 
@@ -254,7 +254,7 @@ impl Client {
             outbox: Arc::new(Outbox::new(Arc::clone(&buffers))),
             buffers,
             stats: ClientStats::default(),
-            password: Mutex::default(),
+            login: Mutex::default(),
             is_killed: AtomicBool::new(false),
         }
     }
@@ -280,14 +280,17 @@ impl Client {
         self.since.elapsed()
     }
 
-    /// Records the password that the client authenticated with.
-    pub(crate) fn set_password(&self, password: AcceptedSecret) {
-        *self.password.lock() = Some(password);
+    pub(crate) fn set_login(&self, login: Option<Login>) {
+        *self.login.lock() = login;
     }
 
-    /// Returns whether the client's password is still valid, or `None` if it never sent one.
-    pub(crate) fn has_valid_password(&self) -> Option<bool> {
-        self.password.lock().as_ref().map(AcceptedSecret::is_valid)
+    pub(crate) fn login(&self) -> Option<Login> {
+        self.login.lock().clone()
+    }
+
+    pub(crate) fn user_name(&self) -> String {
+        let name = self.login().map(|login| login.user.name.clone());
+        name.unwrap_or_else(|| DEFAULT_USER.to_owned())
     }
 
     /// Asks the connection to close after its current command.
@@ -326,7 +329,7 @@ impl std::fmt::Display for Client {
         let flags = if flags.is_empty() { "N" } else { &flags };
         write!(
             f,
-            "id={} addr={} laddr={} name={} age={} idle={} flags={flags} db={} sub={} psub={} multi={} omem={} tot-mem={} cmd={} user=default redir={} resp={} lib-name={} lib-ver={}",
+            "id={} addr={} laddr={} name={} age={} idle={} flags={flags} db={} sub={} psub={} multi={} omem={} tot-mem={} cmd={} user={} redir={} resp={} lib-name={} lib-ver={}",
             self.id,
             address(self.addresses.map(|both| both.0)),
             address(self.addresses.map(|both| both.1)),
@@ -340,6 +343,7 @@ impl std::fmt::Display for Client {
             self.buffers.output(),
             self.buffers.total(),
             info.command,
+            self.user_name(),
             info.redirect,
             info.protocol,
             info.library,

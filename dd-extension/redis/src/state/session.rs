@@ -16,6 +16,7 @@ use crate::memory::{ELEMENT_OVERHEAD, Memory, Meter, size_of_all};
 use crate::pubsub::channels::{Subscriber, SubscriptionKind};
 use crate::state::clients::Client;
 use crate::state::shared::Shared;
+use crate::users::Login;
 
 /// Maximum number of commands queued between `MULTI` and `EXEC`.
 pub const MAX_QUEUED: usize = 100_000;
@@ -26,8 +27,8 @@ pub(crate) struct Session {
     pub(crate) client: Arc<Client>,
     /// Set for a client of the primary port.
     pub(crate) gate: Option<Gate>,
-    /// Whether the client has authenticated, or does not need to.
-    pub(crate) is_authenticated: bool,
+    /// Set once the client has authenticated, or if it does not need to.
+    pub(crate) login: Option<Login>,
     /// The database chosen with `SELECT`.
     pub(crate) database: Database,
     pub(crate) queue: Option<Queue>,
@@ -71,8 +72,8 @@ pub(crate) struct Queue {
 
 impl Session {
     pub(crate) fn new(shared: Arc<Shared>, client: Arc<Client>, gate: Option<Gate>) -> Self {
-        Self {
-            is_authenticated: shared.passwords.is_empty(),
+        let mut session = Self {
+            login: None,
             cursors: shared.scans.of_client(client.id),
             shared,
             client,
@@ -88,7 +89,9 @@ impl Session {
             has_written: false,
             must_reply: false,
             uncounted: 0,
-        }
+        };
+        session.reset_login();
+        session
     }
 
     /// Copies the session's state to the client registry, for `CLIENT LIST` and `CLIENT INFO`.

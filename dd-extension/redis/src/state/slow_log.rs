@@ -5,20 +5,23 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use crate::arguments::is;
 use crate::state::clients::Client;
 use dd_store::by_bytes::wall;
 
-/// Commands that take at least this long are logged.
-pub(crate) const THRESHOLD: Duration = Duration::from_millis(10);
-/// Maximum number of entries. Beyond it, the oldest are dropped.
-pub(crate) const MAX_ENTRIES: usize = 128;
 /// Maximum number of arguments stored per entry, and of bytes stored per argument.
 const MAX_ARGS: usize = 32;
 const MAX_ARG_LEN: usize = 128;
 
 /// The most recent slow commands, newest first.
-#[derive(Debug, Default)]
-pub(crate) struct SlowLog(Mutex<Entries>);
+#[derive(Debug)]
+pub(crate) struct SlowLog {
+    /// Commands that take at least this long are logged.
+    pub(crate) threshold: Duration,
+    /// Beyond this number of entries, the oldest are dropped.
+    pub(crate) max_entries: usize,
+    entries: Mutex<Entries>,
+}
 
 #[derive(Debug, Default)]
 struct Entries {
@@ -39,11 +42,24 @@ pub(crate) struct Entry {
 }
 
 impl SlowLog {
+    pub(crate) fn new(threshold: Duration, max_entries: usize) -> Self {
+        Self {
+            threshold,
+            max_entries,
+            entries: Mutex::default(),
+        }
+    }
+
     /// Logs the command `argv` if `took` reaches the threshold.
     pub(crate) fn record(&self, took: Duration, argv: &[&[u8]], client: &Client) {
-        if took < THRESHOLD {
+        if took < self.threshold {
             return;
         }
+        let may_have_password = ["AUTH", "HELLO", "ACL", "CONFIG", "MIGRATE"];
+        let argv = match may_have_password.iter().any(|name| is(argv[0], name)) {
+            true => &[argv[0], b"(redacted)"],
+            false => argv,
+        };
         let shown = if argv.len() > MAX_ARGS {
             MAX_ARGS - 1
         } else {
@@ -54,7 +70,7 @@ impl SlowLog {
             let more = argv.len() - shown;
             kept.push(format!("... ({more} more arguments)").into_bytes());
         }
-        let mut entries = self.0.lock();
+        let mut entries = self.entries.lock();
         let entry = Entry {
             id: entries.next,
             at: wall() / 1000,
@@ -65,20 +81,31 @@ impl SlowLog {
         };
         entries.next += 1;
         entries.all.push_front(entry);
-        entries.all.truncate(MAX_ENTRIES);
+        entries.all.truncate(self.max_entries);
     }
 
     /// Returns up to `count` entries, newest first.
     pub(crate) fn newest(&self, count: usize) -> Vec<Entry> {
-        self.0.lock().all.iter().take(count).cloned().collect()
+        self.entries
+            .lock()
+            .all
+            .iter()
+            .take(count)
+            .cloned()
+            .collect()
+    }
+
+    /// Returns the number of commands that have ever been logged.
+    pub(crate) fn total(&self) -> u64 {
+        self.entries.lock().next
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.0.lock().all.len()
+        self.entries.lock().all.len()
     }
 
     pub(crate) fn clear(&self) {
-        self.0.lock().all.clear();
+        self.entries.lock().all.clear();
     }
 }
 
@@ -95,9 +122,13 @@ mod tests {
     use super::*;
     use crate::state::clients::Clients;
 
+    const THRESHOLD: Duration = Duration::from_millis(10);
+    const MAX_ENTRIES: usize = 128;
+
     #[test]
     fn slow_commands_are_kept_up_to_a_limit() {
-        let (log, client) = (SlowLog::default(), Clients::default().connect(1, None));
+        let log = SlowLog::new(THRESHOLD, MAX_ENTRIES);
+        let client = Clients::default().connect(1, None);
         log.record(THRESHOLD - Duration::from_micros(1), &[b"GET"], &client);
         assert_eq!(log.len(), 0);
         let long = [b'x'; MAX_ARG_LEN + 5];

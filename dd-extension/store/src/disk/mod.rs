@@ -142,6 +142,8 @@ impl Store {
         if self.inner.is_stopped() {
             return Err(StoreError::Stopped.into());
         }
-        backup::run(&self.inner, write).await
+        backup::run(&self.inner, write).await?;
+        *self.inner.diagnostics.last_backup.lock() = Some(crate::wall_clock::now());
+        Ok(())
     }
 }

@@ -34,6 +34,10 @@ pub(crate) struct Diagnostics {
     pub(crate) last_stall: Mutex<Option<(SystemTime, Duration)>>,
     /// Statistics contributed by servers, available for as long as the server keeps them alive.
     pub(crate) contributed: Mutex<BTreeMap<Contribution, Weak<dyn Number>>>,
+    /// The Redis server, for as long as it runs.
+    pub(crate) redis: Mutex<Option<Weak<dyn super::redis_stats::RedisStats>>>,
+    /// When this process last completed a backup.
+    pub(crate) last_backup: Mutex<Option<SystemTime>>,
     /// The state of the election, for as long as this node has a primary port.
     pub(crate) primary: Mutex<Weak<Mutex<PrimaryStatus>>>,
 }
@@ -109,12 +113,19 @@ pub enum Contribution {
     /// The port on which other machines can use the Redis server without a password, or 0 if they
     /// cannot.
     UnprotectedRedisPort,
+    /// A digest of the Redis server's users without their passwords, or 0 if it has no users file.
+    RedisUsers,
 }
 
 /// A number that can be read while it is being updated.
 pub trait Number: std::fmt::Debug + Send + Sync + 'static {
     /// Returns the current value.
     fn now(&self) -> u64;
+
+    /// For an expiry time, returns the earlier time from which the status warns about it.
+    fn warn_from(&self) -> Option<u64> {
+        None
+    }
 }
 
 impl Number for AtomicU64 {

@@ -5,6 +5,7 @@ pub(crate) mod barriers;
 pub(crate) mod conflicts;
 pub(crate) mod departure;
 pub(crate) mod diagnostics;
+pub(crate) mod redis_stats;
 pub(crate) mod disk;
 pub(crate) mod leases;
 pub(crate) mod member_log;
@@ -258,6 +259,10 @@ impl Inner {
     pub(crate) fn contributed(&self, what: Contribution) -> Option<u64> {
         let number = self.diagnostics.contributed.lock().get(&what)?.upgrade()?;
         Some(number.now())
+    }
+
+    pub(crate) fn redis_stats(&self) -> Option<Arc<dyn redis_stats::RedisStats>> {
+        self.diagnostics.redis.lock().as_ref()?.upgrade()
     }
 
     #[inline]

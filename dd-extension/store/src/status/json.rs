@@ -98,6 +98,9 @@ fn as_json(status: &StoreStatus) -> Value {
     let awaited = status.records_awaited.by_peer.iter();
     let awaited: BTreeMap<_, _> = awaited.map(|(node, n)| (node.as_str(), n)).collect();
     let transport = &status.transport;
+    let redis = status.redis;
+    let redis =
+        redis.map(|it| json!({ "commands": it.commands, "hits": it.hits, "misses": it.misses }));
     json!({
         "node": replica.node.as_str(),
         "cluster": status.cluster.as_str(),
@@ -107,6 +110,8 @@ fn as_json(status: &StoreStatus) -> Value {
         "memory_in_use_bytes": status.memory_in_use,
         "memory_limit_bytes": status.memory_limit,
         "eviction": eviction,
+        "evicted_keys": replica.counts.keys_evicted,
+        "redis": redis,
         "out_of_memory": out_of_memory,
         "replica": replica.replica.to_string(),
         "role": if status.is_reader { "reader" } else { "member" },
@@ -177,6 +182,8 @@ fn as_json(status: &StoreStatus) -> Value {
         "repairs": status.repairs,
         "certificate_until_ms": status.valid_until.map(since_epoch),
         "certificate": status.certificate,
+        "redis_certificate_until_ms": status.redis_certificate.map(|(until, _)| since_epoch(until)),
+        "redis_certificate": status.redis_certificate.map(|(_, state)| state),
         "disk": status.disk.as_ref().map(|disk| json!({
             "behind": disk.behind,
             "stalled_ms": disk.stalled.map(|stalled| stalled.as_millis() as u64),
@@ -220,6 +227,7 @@ fn members(status: &StoreStatus) -> Value {
             "ahead_ms": peer.map_or(0.0, |peer| millis(&peer.ahead_by)),
             "version": profile.map(|profile| &*profile.version),
             "memory_bytes": profile.and_then(|profile| profile.memory),
+            "memory_limit_bytes": profile.and_then(|profile| profile.settings?.memory_limit),
             "redis_clients": profile.and_then(|profile| profile.redis_clients),
             "history_since_ms": profile.and_then(|profile| profile.history_since).map(since_epoch),
             "disk_fails": profile.map(|profile| profile.disk_fails),

@@ -97,6 +97,8 @@ impl Collector for StoreMetrics {
             families.disk(&status);
             families.faults(&status);
             families.redis(store);
+            families.redis_commands(store);
+            families.backups(store);
             families.primary(&status);
         }
         families.encode(encoder)
@@ -552,6 +554,54 @@ impl Families {
             "dd_redis_certificate_expiry_timestamp_seconds",
             "Expiry time of the Redis server's certificate",
             ends.filter(|ends| *ends > 0).map(|ends| ([], ends)),
+        );
+    }
+
+    fn redis_commands(&mut self, store: &Store) {
+        let Some(server) = store.inner.redis_stats() else {
+            return;
+        };
+        let (counts, details) = (server.counts(), server.details());
+        let (commands, errors) = (details.commands.iter(), details.errors.iter());
+        self.counter(
+            "dd_redis_commands",
+            "Redis commands that have run",
+            commands
+                .clone()
+                .map(|(name, calls, _)| ([("command", *name)], *calls)),
+        );
+        self.counter(
+            "dd_redis_command_seconds",
+            "Time spent running Redis commands",
+            commands.map(|(name, _, time)| ([("command", *name)], time.as_secs_f64())),
+        );
+        self.counter(
+            "dd_redis_slow_commands",
+            "Redis commands that were slow enough for the slow log",
+            [([], details.slow_commands)],
+        );
+        self.counter(
+            "dd_redis_errors",
+            "Error replies to Redis clients",
+            errors.map(|(code, count)| ([("code", &**code)], *count)),
+        );
+        self.counter(
+            "dd_redis_lookups",
+            "Key lookups by Redis commands that read",
+            [
+                ([("result", "hit")], counts.hits),
+                ([("result", "miss")], counts.misses),
+            ],
+        );
+    }
+
+    fn backups(&mut self, store: &Store) {
+        let last = *store.inner.diagnostics.last_backup.lock();
+        let last = last.and_then(|at| at.duration_since(std::time::UNIX_EPOCH).ok());
+        self.gauge(
+            "dd_last_backup_timestamp_seconds",
+            "Last time at which this process completed a backup",
+            last.map(|since| ([], since.as_secs())),
         );
     }
 

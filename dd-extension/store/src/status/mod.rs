@@ -22,7 +22,7 @@ use dd_gossip::{
 };
 
 use crate::api::Store;
-use crate::cluster::certificate::CertificateState;
+use crate::cluster::certificate::{CertificateState, Validity};
 use crate::error::StoreError;
 use crate::key::text::key_text;
 use crate::state::conflicts::has_type_conflict;
@@ -60,7 +60,7 @@ const MAX_PREFIXES: usize = 32;
 /// | `diverged` | `node` and `since_ms` of each peer that had a different state after the same events |
 /// | `problems` | current problems, most urgent first: `kind`, `severity` (`critical`, `warning` or `note`), `node`, `since_ms`, `text`, `remedy` and `command`. See [`Problem`](crate::Problem) |
 /// | `member_events` | recent changes in member states, newest first: `node`, `state`, `at_ms` |
-/// | `members` | for each node: `node`, `self`, `address`, `region`, `state`, `generation` (a string), `started_ms`, `connected`, `replica`, `round_trip_ms`, `skew_ms`, the number of events that it is missing (`behind`, 0 if [unknown](StoreStatus::lacking)) and that this node is missing from it (`ahead`), and the replication lag in each direction (`behind_ms`, `ahead_ms`). From its [profile](NodeProfile), or null if unknown: `version`, `memory_bytes`, `redis_clients`, `history_since_ms` and `disk_fails` |
+/// | `members` | for each node: `node`, `self`, `address`, `region`, `state`, `generation` (a string), `started_ms`, `connected`, `replica`, `round_trip_ms`, `skew_ms`, the number of events that it is missing (`behind`, 0 if [unknown](StoreStatus::lacking)) and that this node is missing from it (`ahead`), and the replication lag in each direction (`behind_ms`, `ahead_ms`). From its [profile](NodeProfile), or null if unknown: `version`, `memory_bytes`, `memory_limit_bytes`, `redis_clients`, `history_since_ms` and `disk_fails` |
 /// | `regions` | for each remote region: `region`, its number of `members` and how many are `up`, the replication lag (`lag_ms`), whether the region is `late`, the remote member that pushes to this node (`source`, or null), and the local member that forwards the region's changes (`gateway`) |
 /// | `keys`, `events`, `writers` | the number of keys, of events seen, and of replicas that have their own entry in the context |
 /// | `values` | the number of values under all keys: [`StoreStatus::values`] |
@@ -79,10 +79,12 @@ const MAX_PREFIXES: usize = 32;
 /// | `stocks` | keys of `uncounted` stocks, and pairs of key and units that are `written_off`, `unreachable` or `dropped`: [`StockStatus`] |
 /// | `barriers` | the number of finished barriers that succeeded (`reached`) and failed (`missed`), and their total waiting time (`waited_ms`) |
 /// | `primary` | the `node` to which the primary port leads and its `term`, or null during an election, and on the primary the duration of the latest fence (`fence_ms`). Null without that port |
+/// | `redis`, `evicted_keys` | the numbers of Redis `commands`, `hits` and `misses`, or null without a Redis server, and of keys that this node has evicted |
 /// | `records` | tombstones: `kept`, `awaited` by node, `awaited_of_counters`, `forgotten` |
 /// | `traffic`, `transport`, `sessions`, `frames_refused`, `scrubs`, `sealed` | counters since startup |
 /// | `disk` | the number of events not yet on disk (`behind`), the file size (`bytes`), the free and required disk space (`free_bytes`, `needed_bytes`), the last `error`, and the time of the last commit (`written_ms`). Null without a data directory |
 /// | `certificate`, `certificate_until_ms` | `valid`, `ends soon` or `over`, and the expiry time. Null without a certificate |
+/// | `redis_certificate`, `redis_certificate_until_ms` | the same for the Redis server's TLS certificate |
 ///
 /// ```
 /// # fn example(store: dd_extension::Store) -> Result<(), Box<dyn std::error::Error>> {
@@ -200,10 +202,14 @@ pub struct StoreStatus {
     /// How close the certificate is to expiry, by the same thresholds as the log warnings. `None`
     /// if there is no certificate.
     pub certificate: Option<CertificateState>,
+    /// Expiry time and state of the Redis server's TLS certificate, if it has one.
+    pub(crate) redis_certificate: Option<(SystemTime, CertificateState)>,
     /// The port of this node's Redis server, if it listens beyond loopback without a password.
     pub unprotected_redis_port: Option<u16>,
     /// The state of this node's primary port, if it has one.
     pub(crate) primary: Option<PrimaryStatus>,
+    /// The counts of this node's Redis server, if it has one.
+    pub(crate) redis: Option<crate::by_bytes::RedisCounts>,
 }
 
 /// Whether the nodes have converged, from one node's point of view.
@@ -356,10 +362,12 @@ impl StoreStatus {
             repairs: store.diagnostics.repairs.lock().iter().copied().collect(),
             valid_until,
             certificate,
+            redis_certificate: redis_certificate(store, now),
             unprotected_redis_port: store
                 .contributed(Contribution::UnprotectedRedisPort)
                 .and_then(|port| u16::try_from(port).ok())
                 .filter(|port| *port != 0),
+            redis: store.redis_stats().map(|server| server.counts()),
             primary: primary.map(|status| status.lock().clone()),
             disk,
         }
@@ -429,6 +437,18 @@ impl StoreStatus {
             Agreement::Equal
         }
     }
+}
+
+/// Returns the expiry time of the Redis server's certificate, and its state at `now`.
+fn redis_certificate(store: &Inner, now: SystemTime) -> Option<(SystemTime, CertificateState)> {
+    let contributed = store.diagnostics.contributed.lock();
+    let expiry = contributed.get(&Contribution::RedisCertificateEnds)?;
+    let expiry = expiry.upgrade()?;
+    let time = |seconds| SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(seconds));
+    let until = time(expiry.now()).filter(|until| *until != SystemTime::UNIX_EPOCH)?;
+    let renew_from = expiry.warn_from().and_then(time).unwrap_or(until);
+    let validity = Validity::new(store.node.clone(), renew_from, until);
+    Some((until, validity.state(now)))
 }
 
 /// Returns whether `region` has connected members but has lagged for at least

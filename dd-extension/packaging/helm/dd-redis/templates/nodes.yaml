@@ -57,7 +57,11 @@ spec:
             - --seed={{ .Values.name }}-nodes:7400
             - --secret-file=/secrets/cluster-secret
             - --redis=[::]:6379
+            {{- if .Values.redisUsers }}
+            - --redis-users=/secrets/redis-users
+            {{- else }}
             - --redis-password-file=/secrets/redis-password
+            {{- end }}
             {{- if (.Values.primary).enabled }}
             - --redis-primary=[::]:6380
             {{- end }}

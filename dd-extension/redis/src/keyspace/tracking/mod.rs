@@ -2,8 +2,8 @@
 //!
 //! Every change of a key reaches [`Tracking::invalidate`], whichever node made it. A local write
 //! passes its keys directly, so its invalidations are queued before its reply is sent. All other
-//! changes, including expiry and eviction, come from a subscription to the store. That subscription
-//! never drops a change: if there are too many, it reports that everything has changed.
+//! changes, including expiry, come from a subscription to the store. That subscription never drops
+//! a change: if there are too many, it reports that everything has changed.
 //!
 //! While no client tracks, there is no subscription, and a write only loads one flag.
 
@@ -160,6 +160,8 @@ pub(crate) struct Tracker {
     pub(crate) is_exception: bool,
     /// The value of [`Tracking::round`] before the current command took its snapshot.
     round: u64,
+    /// The names that the current command reads, if it is blocked.
+    awaited: Vec<Vec<u8>>,
 }
 
 impl Tracker {
@@ -171,6 +173,7 @@ impl Tracker {
             listener,
             is_exception: false,
             round: 0,
+            awaited: Vec::new(),
         }
     }
 
@@ -191,6 +194,19 @@ impl Tracker {
     /// Prepares for a command. Call this before the command looks at the store.
     pub(crate) fn begin_command(&mut self) {
         self.round = self.tracking.round.load(Ordering::Acquire);
+    }
+
+    /// Notes that the current command blocks until it can read the keys `names`.
+    pub(crate) fn begin_waiting(&mut self, names: &[&[u8]]) {
+        self.awaited = names.iter().map(|name| name.to_vec()).collect();
+    }
+
+    /// Records the reads of a blocked command again. A change during its wait has used up the entries,
+    /// and its invalidation has overtaken the reply.
+    pub(crate) fn end_waiting(&mut self, database: Database) {
+        let names = std::mem::take(&mut self.awaited);
+        let names: Vec<_> = names.iter().map(Vec::as_slice).collect();
+        self.record_reads(database, &names);
     }
 
     /// Records that the current command has read the keys `names` of `database`.

@@ -10,7 +10,7 @@ use dd_gossip::View;
 use rustc_hash::FxBuildHasher;
 use smallvec::SmallVec;
 
-use crate::keyspace::names::{is_client_key, name_of_key, plain_name_of_key};
+use crate::keyspace::names::{head_of_key, is_client_key, name_of_key, plain_name_of_key};
 use crate::keyspace::tracking::outbox::Outbox;
 
 /// Bytes that an entry uses on top of its key and its name.
@@ -187,15 +187,43 @@ impl Table {
         if self.by_prefix.is_empty() || !is_client_key(key) {
             return;
         }
-        // A long key that has been deleted has no name any more, so it invalidates everything.
         let stored_name = || Some(name_of_key(view?.values(0), key)?.1);
         let name: Option<Arc<[u8]>> = plain_name_of_key(key).or_else(stored_name).map(Arc::from);
+        let tell = |ids: &BTreeSet<u64>| {
+            let others = ids.iter().filter(|id| Some(**id) != skipped);
+            others.for_each(|id| self.send(*id, name.as_ref()));
+        };
+        if let Some(name) = &name {
+            return self.listeners_of_prefixes(name).for_each(tell);
+        }
+        // Of a deleted long key, only the head is left. The clients that may have it drop all keys.
+        let head = head_of_key(key);
         for (prefix, ids) in &self.by_prefix {
-            if name.as_ref().is_none_or(|name| name.starts_with(prefix)) {
-                let others = ids.iter().filter(|id| Some(**id) != skipped);
-                others.for_each(|id| self.send(*id, name.as_ref()));
+            if head.starts_with(prefix) || prefix.starts_with(head) {
+                tell(ids);
             }
         }
+    }
+
+    /// Returns the clients of each prefix of `name`, without visiting all prefixes.
+    fn listeners_of_prefixes(&self, name: &[u8]) -> impl Iterator<Item = &BTreeSet<u64>> {
+        let mut rest = Some(name);
+        std::iter::from_fn(move || {
+            loop {
+                let up_to = (Bound::Unbounded, Bound::Included(rest?));
+                let (found, ids) = self.by_prefix.range::<[u8], _>(up_to).next_back()?;
+                let common = name
+                    .iter()
+                    .zip(&**found)
+                    .take_while(|(a, b)| a == b)
+                    .count();
+                if common == found.len() {
+                    rest = common.checked_sub(1).map(|shorter| &name[..shorter]);
+                    return Some(ids);
+                }
+                rest = Some(&name[..common]);
+            }
+        })
     }
 
     /// Tells the readers of `key`, except `skipped`, which goes on tracking it.

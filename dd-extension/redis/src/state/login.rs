@@ -1,0 +1,70 @@
+//! Logs a session in, and records what its user does.
+
+use tokio::time::Instant;
+
+use crate::state::session::Session;
+use crate::users::DEFAULT_USER;
+use crate::users::denials::{Denial, Entry};
+
+impl Session {
+    /// Logs in as the user `name`. Returns `false`, and changes nothing, if that fails.
+    pub(crate) fn log_in(&mut self, name: &[u8], password: Option<&[u8]>) -> bool {
+        let Some(login) = self.shared.users.log_in(name, password) else {
+            return false;
+        };
+        self.client.set_login(Some(login.clone()));
+        // A reload may have looked at this client before it had the login.
+        if !self.shared.users.is_valid(&login) {
+            self.client.kill();
+        }
+        self.login = Some(login);
+        true
+    }
+
+    /// Logs out, and in as the default user if that needs no password.
+    pub(crate) fn reset_login(&mut self) {
+        self.login = None;
+        self.client.set_login(None);
+        self.log_in(DEFAULT_USER.as_bytes(), None);
+    }
+
+    pub(crate) fn is_authenticated(&self) -> bool {
+        self.login.is_some()
+    }
+
+    pub(crate) fn user_name(&self) -> &str {
+        self.login.as_ref().map_or(DEFAULT_USER, |it| &it.user.name)
+    }
+
+    /// Adds a denial of `user` to `ACL LOG`, and to the node's log. The latter omits the key or
+    /// channel, whose name may be a secret such as a session ID.
+    pub(crate) fn report_denial(
+        &self,
+        user: &str,
+        command: &str,
+        denial: Denial,
+        context: &'static str,
+    ) {
+        let (shared, reason) = (&self.shared, denial.reason);
+        if reason == "auth" {
+            if shared.login_warnings.try_acquire() {
+                log!(target: "users", warn, user, address = %self.client.address(), "a Redis client failed to log in; ACL LOG lists further failures");
+            }
+        } else if shared.denial_warnings.try_acquire() {
+            log!(target: "users", warn, user, address = %self.client.address(), command, reason, "denied a Redis command; ACL LOG lists further denials");
+        }
+        shared.denials.record(Entry {
+            denial,
+            context,
+            user: user.to_owned(),
+            count: 1,
+            latest: (Instant::now(), self.client.to_string()),
+        });
+    }
+
+    /// Logs that this client runs `command`, which deletes all keys or changes the configuration.
+    pub(crate) fn audit(&self, command: &str) {
+        let (user, address) = (self.user_name(), self.client.address());
+        log!(target: "users", info, user, %address, command, "a Redis client ran an administrative command");
+    }
+}

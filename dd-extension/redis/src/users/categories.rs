@@ -1,0 +1,151 @@
+//! The ACL categories of each command, as `COMMAND INFO` of Redis 7.0 gives them. Newer commands
+//! have those of Valkey 9.1.
+
+use std::sync::LazyLock;
+
+use rustc_hash::FxHashMap;
+
+/// The names of the categories, separated by spaces.
+const NAMES: &str = "keyspace read write set sortedset list hash string bitmap hyperloglog geo \
+    stream pubsub admin fast slow blocking dangerous connection transaction scripting";
+
+/// Lists of categories, each with the commands that are in exactly those.
+#[rustfmt::skip]
+const COMMANDS: &[(&str, &str)] = &[
+    ("read string fast", "get mget strlen"),
+    ("write string slow", "set setex psetex mset msetnx setrange"),
+    ("write string fast", "setnx getset getdel delifeq getex append incr decr incrby decrby \
+        incrbyfloat"),
+    ("read string slow", "getrange substr"),
+    ("write bitmap slow", "setbit bitop bitfield"),
+    ("read bitmap fast", "getbit bitfield_ro"),
+    ("read bitmap slow", "bitcount bitpos"),
+    ("write hyperloglog fast", "pfadd"),
+    ("read hyperloglog slow", "pfcount"),
+    ("write hyperloglog slow", "pfmerge"),
+    ("keyspace write slow", "del rename copy"),
+    ("keyspace write fast", "unlink expire pexpire expireat pexpireat persist renamenx move"),
+    ("keyspace read fast", "exists touch type ttl pttl expiretime pexpiretime dbsize"),
+    ("keyspace read slow dangerous", "keys"),
+    ("keyspace read slow", "scan randomkey dump object|encoding object|refcount object|idletime \
+        object|freq"),
+    ("write set sortedset list slow dangerous", "sort"),
+    ("read set sortedset list slow dangerous", "sort_ro"),
+    ("keyspace write slow dangerous", "restore flushdb flushall"),
+    ("slow", "object xgroup xinfo pubsub pubsub|help client script function config config|help \
+        slowlog slowlog|help latency latency|help memory memory|help module module|help acl \
+        acl|whoami acl|cat acl|genpass acl|help"),
+    ("keyspace slow", "object|help"),
+    ("write set fast", "sadd srem spop smove"),
+    ("read set slow", "smembers sscan srandmember sinter sunion sdiff sintercard"),
+    ("read set fast", "sismember smismember scard"),
+    ("write set slow", "sinterstore sunionstore sdiffstore"),
+    ("write hash fast", "hset hmset hsetnx hsetex hdel hincrby hincrbyfloat"),
+    ("read hash fast", "hget hmget hexists hlen hstrlen"),
+    ("read hash slow", "hgetall hkeys hvals hscan hrandfield"),
+    ("write list fast", "lpush rpush lpushx rpushx lpop rpop"),
+    ("read list fast", "llen"),
+    ("read list slow", "lrange lindex lpos"),
+    ("write list slow", "lset linsert lrem ltrim lmove rpoplpush lmpop"),
+    ("write list slow blocking", "blpop brpop blmove brpoplpush blmpop"),
+    ("write sortedset fast blocking", "bzpopmin bzpopmax"),
+    ("write sortedset slow blocking", "bzmpop"),
+    ("write sortedset fast", "zadd zincrby zrem zpopmin zpopmax"),
+    ("read sortedset fast", "zscore zmscore zcard zcount zlexcount zrank zrevrank"),
+    ("read sortedset slow", "zrange zrevrange zrangebyscore zrevrangebyscore zrangebylex \
+        zrevrangebylex zrandmember zunion zinter zdiff zintercard zscan"),
+    ("write sortedset slow", "zremrangebyrank zremrangebyscore zremrangebylex zrangestore zmpop \
+        zunionstore zinterstore zdiffstore"),
+    ("write stream fast", "xadd xdel xsetid xack xclaim xautoclaim"),
+    ("write stream slow", "xtrim xgroup|create xgroup|setid xgroup|destroy xgroup|createconsumer \
+        xgroup|delconsumer"),
+    ("read stream fast", "xlen"),
+    ("read stream slow", "xrange xrevrange xpending xinfo|stream xinfo|groups xinfo|consumers"),
+    ("read stream slow blocking", "xread"),
+    ("write stream slow blocking", "xreadgroup"),
+    ("stream slow", "xgroup|help xinfo|help"),
+    ("pubsub fast", "publish spublish"),
+    ("pubsub slow", "subscribe unsubscribe psubscribe punsubscribe ssubscribe sunsubscribe \
+        pubsub|channels pubsub|numsub pubsub|numpat pubsub|shardchannels \
+        pubsub|shardnumsub"),
+    ("fast transaction", "multi discard watch unwatch"),
+    ("slow transaction", "exec"),
+    ("fast connection", "auth hello select quit reset ping echo"),
+    ("slow connection", "client|id client|getname client|setname client|setinfo client|info \
+        client|reply client|no-touch client|tracking client|caching \
+        client|trackinginfo client|getredir client|help wait command \
+        command|count command|list command|info command|getkeys command|help"),
+    ("admin slow dangerous connection", "client|list client|kill client|unblock client|pause \
+        client|unpause client|no-evict"),
+    ("slow scripting", "eval evalsha eval_ro evalsha_ro script|load script|exists script|flush \
+        script|kill script|debug script|help function|list function|stats \
+        function|kill function|help fcall fcall_ro"),
+    ("write slow scripting", "function|load function|delete function|flush"),
+    ("fast", "time"),
+    ("slow blocking connection", "waitaof"),
+    ("slow dangerous", "info"),
+    ("admin slow dangerous", "config|get config|set config|resetstat config|rewrite save bgsave \
+        bgrewriteaof slowlog|get slowlog|len slowlog|reset latency|latest \
+        latency|history latency|reset module|list acl|users acl|list \
+        acl|getuser acl|setuser acl|deluser acl|dryrun acl|log acl|save \
+        acl|load"),
+    ("admin fast dangerous", "role lastsave"),
+    ("read slow", "memory|usage"),
+    ("write fast", "cl.throttle"),
+];
+
+/// Commands of Redis and Valkey that we lack. A rule may name them, and has no effect.
+const UNSUPPORTED: &str = "\
+    asking client|capa client|import-source cluster clusterscan commandlog command|docs \
+    command|getkeysandflags debug failover function|dump function|restore geoadd geodist geohash \
+    geopos georadius georadius_ro georadiusbymember georadiusbymember_ro geosearch \
+    geosearchstore hexpire hexpireat hexpiretime hgetdel hgetex hpersist hpexpire hpexpireat \
+    hpexpiretime hpttl httl latency|doctor latency|graph latency|histogram lcs lolwut \
+    memory|doctor memory|malloc-stats memory|purge memory|stats migrate module|load \
+    module|loadex module|unload monitor msetex pfdebug pfselftest psync readonly readwrite \
+    replconf replicaof restore-asking script|show shutdown slaveof swapdb sync";
+
+/// A set of categories.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Categories(u32);
+
+static BY_COMMAND: LazyLock<FxHashMap<&str, Categories>> = LazyLock::new(|| {
+    let mut by_command = FxHashMap::default();
+    for (categories, commands) in COMMANDS {
+        let categories = categories.split(' ').filter_map(Categories::named);
+        let categories = Categories(categories.map(|it| it.0).sum());
+        by_command.extend(commands.split(' ').map(|command| (command, categories)));
+    }
+    by_command
+});
+
+impl Categories {
+    /// Returns the names of all categories.
+    pub(crate) fn names() -> impl Iterator<Item = &'static str> + Clone {
+        NAMES.split(' ')
+    }
+
+    /// Returns the category `name`, ignoring case.
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        let index = Self::names().position(|it| it.eq_ignore_ascii_case(name))?;
+        Some(Self(1 << index))
+    }
+
+    /// Returns the categories of a command or subcommand, such as `client|id`.
+    pub(crate) fn of(command: &str) -> Self {
+        BY_COMMAND.get(command).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn overlaps(self, other: Self) -> bool {
+        self.0 & other.0 != 0
+    }
+}
+
+/// Returns `true` if a rule may name `command`.
+pub(super) fn is_known(command: &str) -> bool {
+    let parent = command.split('|').next();
+    BY_COMMAND.contains_key(command)
+        || UNSUPPORTED
+            .split(' ')
+            .any(|it| it == command || Some(it) == parent)
+}
