@@ -107,9 +107,9 @@ impl Config {
 /// Intervals and timeouts. [`Timing::default`] is suitable for a local network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
-    /// How long local writes are batched before they are pushed. The first write after an idle
-    /// period is pushed immediately. A longer interval saves bandwidth, and a shorter one reduces
-    /// latency. Defaults to 1 ms.
+    /// How long local writes are batched before they are pushed, under sustained load. An idle
+    /// replica sends up to eight pushes without waiting. A longer interval saves bandwidth, and a
+    /// shorter one reduces latency. Defaults to 1 ms.
     #[doc(alias("push interval"))]
     pub flush: Duration,
     /// Delay between receiving other replicas' events and checking whether some peers are missing

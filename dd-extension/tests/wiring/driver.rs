@@ -79,9 +79,14 @@ fn waiting_writers_and_a_stop_skip_the_push_interval() {
         assert!(a.store.status().unwrap().write_wait < SECOND / 2);
 
         a.store.confirmed(Consistency::All).await.unwrap();
-        write(&a.store, 20, 1);
+        // Use up any burst, so that the last write waits for the interval.
+        for n in 20..30 {
+            write(&a.store, n, 1);
+            sleep(MILLISECOND).await;
+        }
+        assert!(!has(&b.store, 29));
         assert_eq!(timed(a.dd.stop()).await, (Ok(()), Duration::ZERO));
-        until(|| has(&b.store, 20)).await;
+        until(|| has(&b.store, 29)).await;
     });
 }
 

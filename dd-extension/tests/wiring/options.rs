@@ -41,7 +41,7 @@ fn status(page: &str) -> Value {
 }
 
 #[test]
-fn pushes_are_at_least_the_push_interval_apart() {
+fn sustained_pushes_are_the_push_interval_apart() {
     for (options, interval) in [(&["--push-interval", "100"][..], 100), (&["--wan"], 20)] {
         let (mut a, _b, page) = pair(options);
         let pushes = || status(&page)["sessions"]["flushes_sent"].as_u64().unwrap();
@@ -52,8 +52,9 @@ fn pushes_are_at_least_the_push_interval_apart() {
             std::thread::sleep(5 * MILLISECOND);
         }
         let sent = pushes() - before;
-        // A new member may ask for a few confirmations, which skip the interval.
-        let allowed = start.elapsed().as_millis() as u64 / interval + 5;
+        // The first eight pushes skip the interval, and so do the few confirmations that a new
+        // member may ask for.
+        let allowed = start.elapsed().as_millis() as u64 / interval + 7 + 5;
         assert!(sent <= allowed, "{options:?}: {sent} > {allowed}");
     }
 }

@@ -21,7 +21,8 @@ fn the_presets_differ_in_how_often_they_push_and_compare() {
         for (config, pushes) in [
             (StoreConfig::local(), 50..=100),
             (StoreConfig::lan(), 50..=100),
-            (StoreConfig::wan(), 10..=12),
+            // A burst of eight, and then one every 20 ms.
+            (StoreConfig::wan(), 17..=19),
         ] {
             let cluster = TestCluster::with_nodes(config, &["a", "b"]).await;
             let a = cluster.store("a");

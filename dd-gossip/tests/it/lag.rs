@@ -5,6 +5,7 @@ use std::time::Duration;
 use crdt_core::{LwwRegister, OrSet};
 use dd_gossip::{MAX_PUSH_EVENTS, UpdateError};
 
+use crate::push::use_up_burst;
 use crate::support::net::Net;
 use crate::support::{WALL, config, node};
 
@@ -61,7 +62,9 @@ fn full_batch_does_not_wait_for_the_push_interval() {
     });
     let mut net = Net::with(configs.into());
     net.connect_all();
-    for (key, count, pushes) in [("first", 1, 1), ("second", 1023, 1), ("third", 1, 2)] {
+    // This leaves one event unsent.
+    let burst = use_up_burst(&mut net) as u64;
+    for (key, count, pushes) in [("second", 1022, burst), ("third", 1, burst + 1)] {
         insert(&mut net, key, count);
         net.settle();
         assert_eq!(net["a"].counts().flushes_sent, pushes, "{key}");

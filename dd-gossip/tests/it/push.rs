@@ -26,47 +26,76 @@ fn pushes(net: &Net, since: usize, from: &str, to: &str) -> usize {
     data.filter(|data| data.flags & 3 == craft::PUSH).count()
 }
 
-#[test]
-fn first_write_is_pushed_immediately_and_later_ones_are_batched() {
-    let mut config_a = config("a", &["b"]);
-    config_a.timing.flush = Duration::from_millis(20);
-    let mut net = Net::with(vec![config_a, config("b", &["a"])]);
+/// Writes on `a` until a write is not pushed to `b` at once, and returns how many were.
+pub(crate) fn use_up_burst(net: &mut Net) -> usize {
+    let is_pushed = |_: &usize| {
+        let key = format!("burst-{}", net["a"].context().len());
+        insert(net, "a", &key, "x");
+        net.settle();
+        has(net, "b", &key)
+    };
+    (0..100).take_while(is_pushed).count()
+}
+
+/// Returns two nodes that don't compare their contexts, so that only pushes deliver writes.
+fn pair_with_interval(interval: Duration) -> Net {
+    let hour = Duration::from_secs(3600);
+    let configs = ["a", "b"].map(|name| {
+        let mut config = config(name, &["a", "b"]);
+        let timing = &mut config.timing;
+        timing.flush = interval;
+        (timing.relay, timing.exchange, timing.exchange_idle) = (hour, hour, hour);
+        config
+    });
+    let mut net = Net::with(configs.into());
     net.connect_all();
+    net
+}
+
+#[test]
+fn a_burst_is_pushed_immediately_and_later_writes_are_batched() {
+    let mut net = pair_with_interval(Duration::from_millis(20));
     let since = net.sent.len();
-    insert(&mut net, "a", "first", "x");
-    net.settle();
-    assert!(has(&net, "b", "first"), "no time has passed");
-    assert_eq!(pushes(&net, since, "a", "b"), 1);
+    assert_eq!(use_up_burst(&mut net), 8);
+    assert_eq!(pushes(&net, since, "a", "b"), 8);
     for n in 0..10 {
         insert(&mut net, "a", &format!("more-{n}"), "x");
         net.run_millis(1);
     }
-    assert_eq!(pushes(&net, since, "a", "b"), 1, "the interval is not over");
+    assert_eq!(pushes(&net, since, "a", "b"), 8, "the interval is not over");
     net.run_millis(10);
-    assert_eq!(
-        pushes(&net, since, "a", "b"),
-        2,
-        "ten writes share one push"
-    );
+    assert_eq!(pushes(&net, since, "a", "b"), 9, "they share one push");
     assert!((0..10).all(|n| has(&net, "b", &format!("more-{n}"))));
-    // After an idle period, the next write is pushed immediately again.
-    net.run_millis(100);
-    insert(&mut net, "a", "later", "x");
-    net.settle();
-    assert!(has(&net, "b", "later"));
-    assert_eq!(pushes(&net, since, "a", "b"), 3);
-    assert_eq!(net["a"].counts().flushes_sent, 3);
-    assert_eq!(net["b"].counts().flushes_received, 3);
+    assert_eq!(net["a"].counts().flushes_sent, 9);
+    assert_eq!(net["b"].counts().flushes_received, 9);
+}
+
+#[test]
+fn each_idle_interval_restores_one_push_of_the_burst() {
+    for (idle_millis, burst) in [(19, 0), (20, 1), (79, 3), (160, 8), (60_000, 8)] {
+        let mut net = pair_with_interval(Duration::from_millis(20));
+        use_up_burst(&mut net);
+        // The write that ended the burst is pushed after one interval.
+        net.run_millis(20 + idle_millis);
+        assert_eq!(use_up_burst(&mut net), burst, "after {idle_millis} ms");
+    }
+}
+
+#[test]
+fn sustained_writes_cause_one_push_per_interval() {
+    let mut net = pair_with_interval(Duration::from_millis(20));
+    use_up_burst(&mut net);
+    for n in 0..200 {
+        insert(&mut net, "a", "key", &n.to_string());
+        net.run_millis(3);
+    }
+    assert_eq!(net["a"].counts().flushes_sent, 8 + 600 / 20);
 }
 
 #[test]
 fn push_now_does_not_wait_for_the_interval() {
-    let mut config_a = config("a", &["b"]);
-    config_a.timing.flush = Duration::from_secs(5);
-    let mut net = Net::with(vec![config_a, config("b", &["a"])]);
-    net.connect_all();
-    insert(&mut net, "a", "first", "x");
-    net.settle();
+    let mut net = pair_with_interval(Duration::from_secs(5));
+    use_up_burst(&mut net);
     insert(&mut net, "a", "second", "x");
     net.settle();
     assert!(!has(&net, "b", "second"));
@@ -558,6 +587,8 @@ fn begin_push(net: &mut Net, peer: &str, push: MadePush) {
 #[test]
 fn large_push_is_built_once_outside_the_replica_during_writes() {
     let mut net = Net::mesh(&["a", "b", "c"]);
+    let before = 2 * use_up_burst(&mut net) as u64 + 2;
+    net.run_millis(2);
     burst(&mut net, 0, 63);
     assert!(made_for(&net, "b").is_none());
     burst(&mut net, 63, 1);
@@ -573,7 +604,10 @@ fn large_push_is_built_once_outside_the_replica_during_writes() {
     net.run_millis(1);
     net.assert_equal();
     let counts = net["a"].counts();
-    assert_eq!((counts.flushes_sent, counts.exchanges_sent), (4, 0));
+    assert_eq!(
+        (counts.flushes_sent, counts.exchanges_sent),
+        (before + 4, 0)
+    );
 }
 
 #[test]

@@ -81,8 +81,8 @@ pub(crate) struct Args {
     /// and probe every 3000 ms
     #[arg(long, help_heading = CLUSTER)]
     pub(crate) wan: bool,
-    /// Minimum time in milliseconds between two pushes of this node's writes to a peer. The first
-    /// write after a pause, and one that a client waits for, are pushed at once. A shorter interval
+    /// Time in milliseconds between two pushes of a busy node's writes to a peer. The first eight
+    /// writes after a pause, and any that a client waits for, are pushed at once. A shorter interval
     /// lowers the replication delay of a busy node, and costs more CPU time on all nodes
     #[arg(long, value_name = "MS", default_value_t = 5, default_value_if("wan", "true", "20"), value_parser = clap::value_parser!(u64).range(..=100), help_heading = CLUSTER)]
     pub(crate) push_interval: u64,

@@ -149,7 +149,7 @@ impl Core {
         }
         process.push.is_due = false;
         let (origins, missing) = news.filter(|(_, missing)| *missing > 0)?;
-        process.push.last = Some(now);
+        process.push.record_sent(now, self.config.timing.flush);
         process.outgoing.syncs += 1;
         let id = process.outgoing.syncs;
         let is_small = missing <= MAX_PUSH_EVENTS || made.is_some();
@@ -214,8 +214,8 @@ impl Core {
     }
 
     /// Schedules a push of our own events to every connected peer, and of all events to read
-    /// replicas. It is due immediately if the push interval has elapsed since the last push, and is
-    /// batched until then otherwise.
+    /// replicas. The first few pushes after a pause are due immediately, and later ones are a push
+    /// interval apart.
     pub(crate) fn schedule_pushes(&mut self, now: Time) {
         let (own, interval) = (self.config.replica, self.config.timing.flush);
         let here = self.keys.context();

@@ -37,6 +37,20 @@ fn a_cut_off_node_answers_writes_at_once() {
     });
 }
 
+#[test]
+fn a_crash_right_after_a_login_loses_none_of_its_writes() {
+    let scenario = Scenario::new(3).configure(|it| it.timing.flush = Duration::from_millis(100));
+    scenario.run(async |cluster| {
+        for write in ["SET anonymous 1", "SET session 1", "DEL anonymous"] {
+            cluster.call(0, write).await;
+            sleep(Duration::from_millis(5)).await;
+        }
+        cluster.crash(0);
+        assert_eq!(cluster.call(1, "EXISTS session").await.item(), 1);
+        assert_eq!(cluster.call(1, "EXISTS anonymous").await.item(), 0);
+    });
+}
+
 /// The workload checks that no request fails next to a majority.
 #[test]
 fn strict_sessions_work_while_a_member_is_paused_or_down() {

@@ -15,6 +15,10 @@ pub const MAX_UNACKNOWLEDGED: usize = 64;
 /// interval would let more events accumulate than fit in one push.
 const FULL_BATCH: u64 = 1024;
 
+/// Number of pushes that an idle replica sends without waiting for the push interval. A web request
+/// often writes a few keys in a row, and the next request may read them on another node.
+const PUSH_BURST: u32 = 8;
+
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Push {
     /// Whether a push is due now.
@@ -22,7 +26,10 @@ pub(crate) struct Push {
     /// When the next push is due.
     pub(crate) due_at: Option<Time>,
     /// When the last push was sent.
-    pub(crate) last: Option<Time>,
+    last: Option<Time>,
+    /// How much of [`PUSH_BURST`] was used up at that time. This is a token bucket: each push takes
+    /// a token, and each whole push interval between two pushes returns one.
+    burst_used: u32,
     /// When the peer's last push arrived.
     pub(crate) heard: Option<Time>,
     /// When to send a digest, so that the peer notices events we received from other peers.
@@ -38,6 +45,16 @@ pub(crate) struct Push {
 }
 
 impl Push {
+    /// Records that a push is sent at `now`. `interval` is the push interval.
+    pub(crate) fn record_sent(&mut self, now: Time, interval: Duration) {
+        let pause = self.last.map_or(Duration::ZERO, |last| now.since(last));
+        let intervals = pause.as_nanos().checked_div(interval.as_nanos());
+        let returned = intervals.and_then(|it| u32::try_from(it).ok());
+        let used = self.burst_used.saturating_sub(returned.unwrap_or(u32::MAX));
+        self.burst_used = (used + 1).min(PUSH_BURST);
+        self.last = Some(now);
+    }
+
     /// Returns whether an acknowledgement is outstanding and has been for less than `timeout`.
     pub(crate) fn expects_ack(&self, now: Time, timeout: Duration) -> bool {
         !self.unacknowledged.is_empty() && now < self.finished_at + timeout
@@ -62,7 +79,7 @@ impl Process {
 
     /// Schedules a push if the peer has not been sent all our own events up to `newest`. If we also
     /// forward other nodes' events to the peer, it must have been sent everything in our context
-    /// `here`. The push is due immediately if `interval` has elapsed since the last one.
+    /// `here`. [`push_after`](Self::push_after) decides when it is due.
     pub(crate) fn schedule_push(
         &mut self,
         now: Time,
@@ -86,9 +103,11 @@ impl Process {
         }
     }
 
-    /// Schedules a push, no sooner than `interval` after the last one.
+    /// Schedules a push: for `now` during a burst, and otherwise no sooner than `interval` after the
+    /// last one.
     pub(crate) fn push_after(&mut self, now: Time, interval: Duration) {
-        let last = self.push.last;
+        let is_batching = self.push.burst_used == PUSH_BURST;
+        let last = self.push.last.filter(|_| is_batching);
         let next = last.map_or(now, |last| (last + interval).max(now));
         self.push.due_at.get_or_insert(next);
     }
