@@ -184,7 +184,8 @@ impl Replica {
     /// bytes. Replaces any earlier setting. Does nothing on a read replica.
     ///
     /// Only keys that start with one of `prefixes`, in any database, and have a deadline are
-    /// evicted. The least [used](Self::use_counts) go first. Owned keys and budgets are exempt.
+    /// evicted. Those that were [used](Self::use_counts) least recently and least often go first.
+    /// Owned keys and budgets are exempt.
     pub fn set_eviction(&mut self, _now: Time, prefixes: Vec<Name>, limit: u64) {
         self.set_eviction_with_caches(&prefixes, &[], limit);
     }

@@ -81,6 +81,83 @@ fn busy_keys_survive_among_idle_ones() {
     assert!(stale < 10, "{stale} keys of the first hot set are left");
 }
 
+/// Returns a single node whose cache holds about [`PAGES`] pages.
+fn page_cache() -> Net {
+    let mut net = cluster(&["a"]);
+    net["a"].set_eviction_with_caches(&[], &[(Database::ZERO, Name::from(""))], 5 * LIMIT);
+    net
+}
+
+const PAGES: usize = 820;
+
+/// Reads `count` pages under `prefix`, writes those that are missing, and returns their number.
+fn visit(net: &mut Net, prefix: &str, count: usize) -> usize {
+    let mut misses = 0;
+    for n in 0..count {
+        let key = format!("{prefix}:{}", n * 7919 % count);
+        if stores(net, "a", &key) {
+            net["a"].use_counts().record(key.as_bytes());
+        } else {
+            set(net, "a", &key, 1_000, None);
+            misses += 1;
+        }
+        if n % 50 == 0 {
+            net.run_millis(300);
+        }
+    }
+    misses
+}
+
+/// Visits `count` pages again and again, while other pages that are used once fill the cache.
+fn make_popular(net: &mut Net, prefix: &str, count: usize) {
+    for round in 0..16 {
+        visit(net, prefix, count);
+        visit(net, &format!("once:{round}"), PAGES / 12);
+    }
+}
+
+#[test]
+fn a_new_working_set_displaces_a_popular_one() {
+    let mut net = page_cache();
+    let count = PAGES * 7 / 10;
+    make_popular(&mut net, "v1", count);
+    let misses: Vec<usize> = (0..8).map(|_| visit(&mut net, "v2", count)).collect();
+    assert!(misses.iter().sum::<usize>() < count * 5 / 2, "{misses:?}");
+}
+
+#[test]
+fn new_keys_survive_among_popular_ones() {
+    let mut net = page_cache();
+    make_popular(&mut net, "popular", PAGES * 9 / 10);
+    visit(&mut net, "popular", PAGES * 9 / 10);
+    visit(&mut net, "new", 20);
+    let evicted = net["a"].counts().keys_evicted;
+    visit(&mut net, "later", PAGES / 20);
+    assert!(net["a"].counts().keys_evicted - evicted > PAGES as u64 / 30);
+    assert_eq!(visit(&mut net, "new", 20), 0);
+}
+
+#[test]
+fn popular_keys_outlast_a_scan() {
+    let mut net = page_cache();
+    make_popular(&mut net, "popular", PAGES / 4);
+    visit(&mut net, "scan", PAGES);
+    let misses = visit(&mut net, "popular", PAGES / 4);
+    assert!(misses < PAGES / 40, "{misses}");
+}
+
+#[test]
+fn overwriting_one_key_does_not_age_the_others() {
+    let mut net = page_cache();
+    visit(&mut net, "old", PAGES);
+    visit(&mut net, "new", 20);
+    for _ in 0..2 * PAGES {
+        set(&mut net, "a", "busy", 1, None);
+    }
+    visit(&mut net, "later", PAGES / 4);
+    assert_eq!(visit(&mut net, "new", 20), 0);
+}
+
 #[test]
 fn a_cache_covers_one_database_with_or_without_deadlines() {
     let mut net = cluster(&THREE);

@@ -1,8 +1,9 @@
 //! Eviction: deletes cache keys when the data approaches the memory limit.
 //!
-//! The victim is the least [used](UseCounts) of a few [random](super::cache_keys) cache keys, or an
-//! expired value among them. It is removed with an ordinary delete, which does not wait for the
-//! other members. Each replica judges by its own reads, and by the writes of all.
+//! The victim is the one with the lowest [rank](crate::keyspace::use_counts) among a few
+//! [random](super::cache_keys) cache keys, or an expired value among them. It is removed with an
+//! ordinary delete, which does not wait for the other members. Each replica judges by its own
+//! reads, and by the writes of all.
 //!
 //! Each eviction must lower the amount that is compared with the target. Otherwise a replica whose
 //! garbage collection is held up would evict all keys at once.
@@ -14,7 +15,7 @@ use dd_gossip_types::rng::Rng;
 
 use crate::Time;
 use crate::keyspace::expiry_record::KeyContents;
-use crate::keyspace::use_counts::UseCounts;
+use crate::keyspace::use_counts::{PERIODS_PER_TURNOVER, UseCounts};
 use crate::replica::core::Core;
 use crate::replica::expiry::Expiry;
 use crate::replica::expiry::cache_keys::{CacheKeys, Candidate, EvictionRules, Scan, Survey};
@@ -45,10 +46,11 @@ const MAX_SCANS: usize = 8;
 const CHANGES_PER_SURVEY: usize = 1024;
 /// A small cache is surveyed this many times while all its keys are removed.
 const SURVEYS_PER_TURNOVER: usize = 32;
-/// All use counts are halved once in the time that the cache takes to turn over this many times.
-const TURNOVERS_PER_HALVING: usize = 2;
-/// Maximum number of counters halved for each cache key that is removed.
-const MAX_HALVED: usize = 4096;
+/// Percentage of the memory limit up to which the store is assumed to grow, when estimating how many
+/// keys the cache will hold. Otherwise each write to a nearly empty cache would age the whole table.
+const ASSUMED_FILL_PERCENT: u64 = 50;
+/// Maximum number of slots of the use counts that one write ages, which takes a few microseconds.
+const MAX_AGED_PER_WRITE: u64 = 32 * 1024;
 /// Maximum number of evicted keys that are remembered until the application asks about them.
 const MAX_TRACKED: usize = 65_536;
 
@@ -61,8 +63,9 @@ pub(crate) struct Eviction {
     /// The percentage of `limit` above which keys are evicted.
     target_percent: u64,
     uses: UseCounts,
-    /// The index of the next use counter to halve.
-    halve_from: usize,
+    /// The number of slots of `uses` that have been aged so far, and that each write adds.
+    aged: u64,
+    aged_per_write: u64,
     rng: Rng,
     survey: Survey,
     /// The size of the tree at the last survey, and the number of changes to cache keys since.
@@ -82,7 +85,8 @@ impl Default for Eviction {
             limit: 0,
             target_percent: DEFAULT_TARGET_PERCENT,
             uses: UseCounts::default(),
-            halve_from: 0,
+            aged: 0,
+            aged_per_write: 0,
             rng: Rng::new(0),
             survey: Survey::default(),
             surveyed: (0, 0),
@@ -102,6 +106,15 @@ impl Eviction {
         self.survey = cache_keys(core, &self.rules, owned).survey(&mut self.rng);
         self.surveyed = (tree_bytes(core), 0);
         self.may_have_candidates &= !self.survey.has_none;
+        let slots = self.uses.len() * PERIODS_PER_TURNOVER;
+        self.aged_per_write = (slots / self.capacity().max(1)).clamp(1, MAX_AGED_PER_WRITE);
+    }
+
+    /// Estimates from the last survey how many keys the cache holds when it is full.
+    fn capacity(&self) -> u64 {
+        let (keys, bytes) = (self.survey.len as u64, self.survey.candidate_bytes);
+        let free = self.percent(ASSUMED_FILL_PERCENT).saturating_sub(self.surveyed.0);
+        keys + free / (bytes / keys.max(1)).max(TOMBSTONE_BYTES)
     }
 
     /// Accounts for a local or remote change to `key`.
@@ -112,23 +125,17 @@ impl Eviction {
         }
         let node = core.keys.store().key(key);
         let has_value = node.is_some_and(|node| KeyContents::of(node.children()).has_value);
-        match node {
-            // In a full cache, a key leaves for each one that arrives.
-            None => {
-                let share = self.uses.len() / (TURNOVERS_PER_HALVING * self.survey.len).max(1);
-                self.halve_from = self.uses.halve(self.halve_from, share.clamp(1, MAX_HALVED));
+        if let Some(node) = node.filter(|_| has_value) {
+            // Repeated writes of one key displace nothing, so they don't age the others.
+            if self.uses.record_write(key) && holds!("unused-keys-age") {
+                self.uses.age(self.aged, self.aged_per_write);
+                self.aged += self.aged_per_write;
             }
-            Some(node) if has_value => {
-                self.uses.record(key);
-                // The scan in progress may have passed this key.
-                let is_in_doubt = !self.may_have_candidates || self.scan.1;
-                if is_in_doubt
-                    && (cache_keys(core, &self.rules, owned).candidate(key, node)).is_some()
-                {
-                    (self.may_have_candidates, self.scan.1) = (true, false);
-                }
+            // The scan in progress may have passed this key.
+            let is_in_doubt = !self.may_have_candidates || self.scan.1;
+            if is_in_doubt && (cache_keys(core, &self.rules, owned).candidate(key, node)).is_some() {
+                (self.may_have_candidates, self.scan.1) = (true, false);
             }
-            Some(_) => {}
         }
         self.surveyed.1 += 1;
         let has_resized = self.surveyed.0.abs_diff(tree_bytes(core)) > self.percent(1);
@@ -146,8 +153,7 @@ impl Eviction {
         let draws = (0..MAX_DRAWS).filter_map(|_| keys.draw(&self.survey, &mut self.rng));
         let value = |it: &Candidate<'_>| {
             let is_visible = it.deadline.is_none_or(|at| at > time);
-            let uses = self.uses.get(it.key) * u64::from(holds!("eviction-keeps-used-keys"));
-            (is_visible, uses, it.deadline.unwrap_or(u64::MAX))
+            (is_visible, self.uses.rank(it.key), it.deadline.unwrap_or(u64::MAX))
         };
         let victim = draws.take(SAMPLE_SIZE).min_by_key(value)?;
         Some(Name::new(victim.key))
@@ -183,6 +189,7 @@ impl Expiry {
             rules,
             limit,
             uses: previous.uses,
+            aged: previous.aged,
             rng: Rng::new(core.config.seed),
             tracked: previous.tracked,
             ..Eviction::default()

@@ -156,3 +156,32 @@ fn a_merge_of_two_full_caches_keeps_part_of_them() {
         }
     });
 }
+
+/// Reads `count` pages under `prefix` on node 0, writes those that are missing, and returns their
+/// number. The cache holds about 400 pages.
+async fn visit(cluster: &Script, prefix: &str, count: u64) -> u64 {
+    let (page, mut misses) = ("x".repeat(2000), 0);
+    for n in 0..count {
+        if cluster.call(0, &format!("STRLEN {prefix}:{n}")).await.item() == 0 {
+            cluster.call(0, &format!("SET {prefix}:{n} {page}")).await;
+            misses += 1;
+        }
+    }
+    cluster.wait(1).await;
+    misses
+}
+
+#[test]
+fn a_cache_adapts_to_a_new_key_prefix_while_a_member_is_down() {
+    cache().run(async |cluster| {
+        for _ in 0..16 {
+            visit(cluster, "v1", 280).await;
+        }
+        cluster.crash(2);
+        let mut misses = 0;
+        for _ in 0..6 {
+            misses += visit(cluster, "v2", 280).await;
+        }
+        assert!(misses <= 2 * 280, "{misses} misses");
+    });
+}
