@@ -147,7 +147,9 @@ impl UseCounts {
 
     /// Returns the number of slots.
     pub(crate) fn len(&self) -> u64 {
-        self.0.get().map_or(0, |it| it.len() as u64 * SLOTS_PER_WORD)
+        self.0
+            .get()
+            .map_or(0, |it| it.len() as u64 * SLOTS_PER_WORD)
     }
 
     /// Ages about `count` slots by one period. `aged` is the number of slots that earlier calls

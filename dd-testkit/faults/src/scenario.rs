@@ -129,6 +129,18 @@ impl Script {
         process.is_some_and(|process| process.store().is_some_and(Store::is_ready))
     }
 
+    /// Waits until the very moment at which `node`, which must be starting, is ready.
+    pub async fn until_ready(&self, node: usize) {
+        let process = self.0.world.process(node).expect("the node is running");
+        let ready = loop {
+            match process.store() {
+                Some(store) => break process.run(store.ready()).await,
+                None => tokio::time::sleep(Duration::from_millis(1)).await,
+            }
+        };
+        ready.expect("the store is running");
+    }
+
     /// Lets `seconds` of virtual time pass.
     pub async fn wait(&self, seconds: u64) {
         self.0.nemesis.hold(Duration::from_secs(seconds)).await;
@@ -144,6 +156,11 @@ impl Script {
     pub fn start(&self, node: usize) {
         self.log(node, "starts");
         self.0.world.start(node, 0);
+    }
+
+    /// Sets the memory limit that `node` has from its next start.
+    pub fn set_memory_limit(&self, node: usize, bytes: u64) {
+        self.0.world.machines[node].memory_limit.set(Some(bytes));
     }
 
     /// Shuts `node` down gracefully.

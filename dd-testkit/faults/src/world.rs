@@ -119,8 +119,12 @@ impl Settings {
     }
 
     pub(crate) fn set_memory_limit(&mut self, bytes: u64) {
-        self.config.max_memory = Some(MaxMemory::new(bytes).with_ceiling(MEMORY_CEILING));
+        self.config.max_memory = Some(max_memory(bytes));
     }
+}
+
+fn max_memory(limit: u64) -> MaxMemory {
+    MaxMemory::new(limit).with_ceiling(MEMORY_CEILING)
 }
 
 /// A node that is never the subject of an [`Outage`].
@@ -153,6 +157,8 @@ pub(crate) struct Machine {
     pub(crate) killed_at: Cell<Duration>,
     /// Whether the node has converged with the others since its data directory was created.
     pub(crate) has_data: Cell<bool>,
+    /// The memory limit of the node's next processes, if it differs from that of the cluster.
+    pub(crate) memory_limit: Cell<Option<u64>>,
     directory: PathBuf,
     /// Whether a process has started with its clock ahead, and so got an incarnation number from
     /// the future.
@@ -227,6 +233,7 @@ impl World {
             disk_trouble: Cell::default(),
             killed_at: Cell::default(),
             has_data: Cell::new(false),
+            memory_limit: Cell::new(None),
             directory: directory.path().join(format!("n{index}")),
             has_future_incarnation: Cell::new(false),
             may_be_sealed: Cell::new(None),
@@ -312,6 +319,10 @@ impl World {
         let process = Rc::new(Process::new(host, self.now()));
         machine.process.replace(Some(Rc::clone(&process)));
         let transport = self.network.transport(&machine.name);
+        let mut config = self.config;
+        if let Some(limit) = machine.memory_limit.get() {
+            config.max_memory = Some(max_memory(limit));
+        }
         let world = Rc::clone(self);
         spawn_local(async move {
             let members = world.machines[..world.size].iter();
@@ -325,7 +336,7 @@ impl World {
                 dialer(&world, node),
                 seeds,
                 directory,
-                (world.config, world.membership),
+                (config, world.membership),
             );
             if let Err(error) = boot.await {
                 world.violation("a node failed to start", format!("n{node}: {error}"));

@@ -125,6 +125,7 @@ impl Driver {
     pub(super) fn begin_resync(&mut self) {
         self.peers.values_mut().for_each(|waiting| *waiting = None);
         self.store.lifecycle.ready.send_replace(false);
+        self.ready_by = None;
         self.repairs.in_progress = true;
         self.repairs.postponed = None;
     }

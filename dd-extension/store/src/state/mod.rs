@@ -152,8 +152,8 @@ impl Inner {
         max_memory: Option<MaxMemory>,
         expected_nodes: Option<usize>,
     ) -> Self {
-        let ready = replica.is_caught_up();
         let memory = Memory::new(max_memory, &replica);
+        let ready = replica.is_caught_up() && !memory.is_overfull_cache(&replica);
         Self {
             node: replica.node().clone(),
             replica_id: Mutex::new(replica.replica_id()),

@@ -113,7 +113,9 @@ impl Eviction {
     /// Estimates from the last survey how many keys the cache holds when it is full.
     fn capacity(&self) -> u64 {
         let (keys, bytes) = (self.survey.len as u64, self.survey.candidate_bytes);
-        let free = self.percent(ASSUMED_FILL_PERCENT).saturating_sub(self.surveyed.0);
+        let free = self
+            .percent(ASSUMED_FILL_PERCENT)
+            .saturating_sub(self.surveyed.0);
         keys + free / (bytes / keys.max(1)).max(TOMBSTONE_BYTES)
     }
 
@@ -133,7 +135,8 @@ impl Eviction {
             }
             // The scan in progress may have passed this key.
             let is_in_doubt = !self.may_have_candidates || self.scan.1;
-            if is_in_doubt && (cache_keys(core, &self.rules, owned).candidate(key, node)).is_some() {
+            if is_in_doubt && (cache_keys(core, &self.rules, owned).candidate(key, node)).is_some()
+            {
                 (self.may_have_candidates, self.scan.1) = (true, false);
             }
         }
@@ -153,7 +156,11 @@ impl Eviction {
         let draws = (0..MAX_DRAWS).filter_map(|_| keys.draw(&self.survey, &mut self.rng));
         let value = |it: &Candidate<'_>| {
             let is_visible = it.deadline.is_none_or(|at| at > time);
-            (is_visible, self.uses.rank(it.key), it.deadline.unwrap_or(u64::MAX))
+            (
+                is_visible,
+                self.uses.rank(it.key),
+                it.deadline.unwrap_or(u64::MAX),
+            )
         };
         let victim = draws.take(SAMPLE_SIZE).min_by_key(value)?;
         Some(Name::new(victim.key))

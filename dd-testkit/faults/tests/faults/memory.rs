@@ -162,7 +162,12 @@ fn a_merge_of_two_full_caches_keeps_part_of_them() {
 async fn visit(cluster: &Script, prefix: &str, count: u64) -> u64 {
     let (page, mut misses) = ("x".repeat(2000), 0);
     for n in 0..count {
-        if cluster.call(0, &format!("STRLEN {prefix}:{n}")).await.item() == 0 {
+        if cluster
+            .call(0, &format!("STRLEN {prefix}:{n}"))
+            .await
+            .item()
+            == 0
+        {
             cluster.call(0, &format!("SET {prefix}:{n} {page}")).await;
             misses += 1;
         }
@@ -183,5 +188,30 @@ fn a_cache_adapts_to_a_new_key_prefix_while_a_member_is_down() {
             misses += visit(cluster, "v2", 280).await;
         }
         assert!(misses <= 2 * 280, "{misses} misses");
+    });
+}
+
+#[test]
+fn a_cache_that_restarts_with_a_lower_limit_refuses_no_session() {
+    [1, 3].into_iter().for_each(restart_with_a_lower_limit);
+}
+
+fn restart_with_a_lower_limit(nodes: usize) {
+    let scenario = Scenario::new(nodes).memory_limit(3 * LIMIT);
+    let scenario = scenario.configure(|config| config.cache = &[(0, "page:")]);
+    scenario.run(async |cluster| {
+        for part in 0..20 {
+            let pages = numbered(1000, &format!("SET page:{part}:{{}} {:050} EX 9000", 0));
+            cluster.call(0, &pages).await;
+        }
+        cluster.settle().await;
+        cluster.stop(0).await;
+        cluster.set_memory_limit(0, LIMIT / 2);
+        cluster.start(0);
+        cluster.until_ready(0).await;
+        cluster.call(0, "SET session 1 EX 9000").await;
+        assert!(used_percent(cluster, 0).await <= 50);
+        cluster.settle().await;
+        assert_eq!(cluster.call(nodes - 1, "GET session").await.item(), 1);
     });
 }

@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
+use crdt_core::holds;
 use dd_gossip::{Database, NodeId, Replica, Time, UseCounts};
 use parking_lot::Mutex;
 
@@ -201,6 +202,14 @@ impl Memory {
         self.can_evict.store(replica.can_evict(), Ordering::Relaxed);
         self.evictable
             .store(replica.evictable_bytes(), Ordering::Relaxed);
+    }
+
+    /// Returns true if the data of `replica` exceeds the limit, and evictions can still reduce it.
+    pub(crate) fn is_overfull_cache(&self, replica: &Replica) -> bool {
+        let exceeds = |limit| replica.data_bytes() > limit;
+        replica.can_evict()
+            && self.data_limit().is_some_and(exceeds)
+            && holds!("cache-evicts-before-serving")
     }
 
     /// Returns the bytes that count towards the limit.
