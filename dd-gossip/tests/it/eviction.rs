@@ -158,6 +158,46 @@ fn overwriting_one_key_does_not_age_the_others() {
     assert_eq!(visit(&mut net, "new", 20), 0);
 }
 
+/// Fills a cache until its first eviction, which leaves most victims of that sample waiting. Returns
+/// the remaining keys.
+fn fill_until_eviction(net: &mut Net) -> Vec<Name> {
+    enable(net, "a", "c:");
+    let mut count = 0;
+    while net["a"].counts().keys_evicted == 0 {
+        set(net, "a", &format!("c:{count}"), 1_000, Some(DAY));
+        count += 1;
+    }
+    net["a"].keys(b"c:", None, count)
+}
+
+#[test]
+fn a_victim_that_is_persisted_before_its_turn_stays() {
+    let mut net = cluster(&["a"]);
+    let keys = fill_until_eviction(&mut net);
+    run(&mut net, "a", |tx, _| {
+        keys.iter().for_each(|key| _ = tx.expire_at(key, None));
+    });
+    net["a"].set_eviction_target(0);
+    net.run_millis(SECOND);
+    assert_eq!(net["a"].keys(b"c:", None, keys.len()), keys);
+}
+
+#[test]
+fn a_victim_that_is_read_before_its_turn_stays() {
+    let mut net = cluster(&["a"]);
+    let keys = fill_until_eviction(&mut net);
+    let next_victims = |net: &Net| {
+        let (mut replica, now) = (net["a"].clone(), net.now);
+        replica.set_eviction_target(88);
+        replica.handle_timeout(now);
+        let left = replica.keys(b"c:", None, keys.len());
+        Vec::from_iter(keys.iter().filter(|key| !left.contains(key)))
+    };
+    let read = next_victims(&net)[0];
+    net["a"].use_counts().record(read);
+    assert!(!next_victims(&net).contains(&read));
+}
+
 #[test]
 fn a_cache_covers_one_database_with_or_without_deadlines() {
     let mut net = cluster(&THREE);
@@ -293,6 +333,37 @@ fn a_write_that_is_concurrent_with_an_eviction_keeps_the_deadline() {
     });
     net.converge();
     assert!(net["c"].deadline(b"c:hits").is_some());
+}
+
+#[test]
+fn a_cache_key_is_evicted_with_one_event() {
+    let mut net = cluster(&THREE);
+    net["a"].set_eviction_with_caches(&[], &[(Database::ZERO, Name::from("c:"))], LIMIT);
+    run(&mut net, "a", |tx, wall| {
+        tx.edit::<PnCounter>(b"c:hits").add(1);
+        tx.expire_at(b"c:hits", Some(wall + DAY));
+    });
+    net.run_millis(SECOND);
+    let before = net["a"].context().len();
+    net["a"].set_eviction_target(0);
+    set(&mut net, "a", "other", 1, None);
+    assert_eq!(net["a"].context().len() - before, 2);
+    assert_eq!(
+        net["a"].ended_keys().count(),
+        0,
+        "nothing is left to delete"
+    );
+
+    // A concurrent write loses the deadline, but can be evicted in turn.
+    net["a"].set_eviction_target(90);
+    run(&mut net, "b", |tx, _| {
+        tx.edit::<PnCounter>(b"c:hits").add(1);
+    });
+    net.converge();
+    assert!(stores(&net, "c", "c:hits") && net["c"].deadline(b"c:hits").is_none());
+    net["a"].set_eviction_target(0);
+    net.run_millis(SECOND);
+    assert!(!stores(&net, "c", "c:hits"));
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! Eviction: deletes cache keys when the data approaches the memory limit.
 //!
-//! The victim is the one with the lowest [rank](crate::keyspace::use_counts) among a few
-//! [random](super::cache_keys) cache keys, or an expired value among them. It is removed with an
-//! ordinary delete, which does not wait for the other members. Each replica judges by its own
+//! The victims are the keys with the lowest [rank](crate::keyspace::use_counts) in a
+//! [random sample](super::cache_keys) of the cache, after any expired values in it. Each is removed
+//! with an ordinary delete, which does not wait for the other members. A replica judges by its own
 //! reads, and by the writes of all.
 //!
 //! Each eviction must lower the amount that is compared with the target. Otherwise a replica whose
@@ -15,7 +15,7 @@ use dd_gossip_types::rng::Rng;
 
 use crate::Time;
 use crate::keyspace::expiry_record::KeyContents;
-use crate::keyspace::use_counts::{PERIODS_PER_TURNOVER, UseCounts};
+use crate::keyspace::use_counts::{PERIODS_PER_TURNOVER, Rank, UseCounts};
 use crate::replica::core::Core;
 use crate::replica::expiry::Expiry;
 use crate::replica::expiry::cache_keys::{CacheKeys, Candidate, EvictionRules, Scan, Survey};
@@ -34,9 +34,12 @@ const EVICTION_BATCH: usize = 1024;
 /// batches would leave too little time to replicate the deletes. Peers would then need syncs, whose
 /// snapshots take more memory than the evictions free.
 const SHRINK_BATCH: usize = 64;
-/// Number of candidates from which a victim is chosen.
-const SAMPLE_SIZE: usize = 8;
-/// Maximum number of random keys drawn for one victim. If none is a candidate, we scan instead.
+/// Number of candidates that are ranked together.
+const SAMPLE_SIZE: usize = 32;
+/// One in this many candidates of a sample becomes a victim. The lowest quarter of a sample ranks as
+/// low on average as the lowest of seven keys, and takes only four draws per victim.
+const CANDIDATES_PER_VICTIM: usize = 4;
+/// Maximum number of random keys drawn for one sample. If none is a candidate, we scan instead.
 const MAX_DRAWS: usize = 64;
 /// Maximum number of keys scanned for one victim.
 const SCAN_BATCH: usize = 1024;
@@ -68,6 +71,8 @@ pub(crate) struct Eviction {
     aged_per_write: u64,
     rng: Rng,
     survey: Survey,
+    /// The remaining victims of the last sample, with their ranks at that time. The last goes first.
+    victims: Vec<(Name, Rank)>,
     /// The size of the tree at the last survey, and the number of changes to cache keys since.
     surveyed: (u64, usize),
     /// False if there is known to be no candidate.
@@ -89,6 +94,7 @@ impl Default for Eviction {
             aged_per_write: 0,
             rng: Rng::new(0),
             survey: Survey::default(),
+            victims: Vec::new(),
             surveyed: (0, 0),
             may_have_candidates: false,
             scan: (Name::new(&[]), true),
@@ -150,20 +156,32 @@ impl Eviction {
         }
     }
 
-    /// Returns the best victim among a few random keys. `time` is the cluster time.
+    /// Returns the next victim, from a new sample if necessary. `time` is the cluster time.
     fn draw_victim(&mut self, core: &Core, owned: &Owned, time: u64) -> Option<Name> {
         let keys = cache_keys(core, &self.rules, owned);
+        while let Some((key, rank)) = self.victims.pop() {
+            // The key may have been used, changed or deleted since it was drawn.
+            let node = core.keys.store().key(&key);
+            let is_victim = node.is_some_and(|node| keys.candidate(&key, node).is_some())
+                && self.uses.rank(&key) <= rank;
+            if is_victim || !holds!("victims-are-checked-again") {
+                return Some(key);
+            }
+        }
         let draws = (0..MAX_DRAWS).filter_map(|_| keys.draw(&self.survey, &mut self.rng));
-        let value = |it: &Candidate<'_>| {
+        let ranked = draws
+            .take(SAMPLE_SIZE)
+            .map(|it| (it, self.uses.rank(it.key)));
+        let mut sample: Vec<(Candidate<'_>, Rank)> = ranked.collect();
+        sample.sort_by_key(|(it, rank)| {
             let is_visible = it.deadline.is_none_or(|at| at > time);
-            (
-                is_visible,
-                self.uses.rank(it.key),
-                it.deadline.unwrap_or(u64::MAX),
-            )
-        };
-        let victim = draws.take(SAMPLE_SIZE).min_by_key(value)?;
-        Some(Name::new(victim.key))
+            (is_visible, *rank, it.deadline.unwrap_or(u64::MAX))
+        });
+        sample.truncate(sample.len().div_ceil(CANDIDATES_PER_VICTIM));
+        let victims = sample.iter().rev();
+        self.victims
+            .extend(victims.map(|(it, rank)| (Name::new(it.key), *rank)));
+        self.victims.pop().map(|(key, _)| key)
     }
 
     /// Continues the scan for a candidate by up to `max` keys.
@@ -316,10 +334,13 @@ impl Expiry {
     fn evict_key(&mut self, core: &mut Core, now: Time, key: &Name) {
         let was_visible = !self.deadlines.is_hidden(key);
         // If memory allows, delete the value but keep its deadline, so that a concurrent write to
-        // the key expires too.
+        // the key expires too. That takes a second delete later, which we can skip for a key that
+        // may also be evicted without a deadline.
         let room = self.eviction.percent(DEADLINES_PERCENT);
         let has_room = (self.deadlines.hidden_bytes() as u64) < room;
-        let removed = match has_room && holds!("eviction-keeps-deadline") {
+        let stays_evictable = self.eviction.rules.without_deadline.contains(key)
+            && holds!("cache-key-takes-one-delete");
+        let removed = match has_room && !stays_evictable && holds!("eviction-keeps-deadline") {
             true => self.remove_key(core, now, key),
             false => self.remove_at(core, now, std::slice::from_ref(key)),
         };
