@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use dd_store::{Store, StoreConfig};
 use dd_testkit::Rng;
+use tokio::io::DuplexStream;
 
 use crate::client::{Client, Interrupted};
 use crate::history::History;
@@ -115,6 +116,12 @@ impl Script {
         let process = self.0.world.process(node).expect("the node is running");
         let stream = process.connect_to_primary_port();
         Connection::new(stream.expect("the node is listening"))
+    }
+
+    /// Connects to the Redis port of `node`, for a client that misbehaves.
+    pub fn connect(&self, node: usize) -> DuplexStream {
+        let process = self.0.world.process(node).expect("the node is running");
+        process.connect().expect("the node is listening")
     }
 
     /// Calls the Rust API of `node`, from inside its process.

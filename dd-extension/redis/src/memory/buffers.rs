@@ -17,6 +17,8 @@ pub(crate) struct Buffers {
     pub(crate) invalidations: AtomicUsize,
     /// Wakes the connection when it has invalidations to send, or has been killed.
     pub(crate) wakeup: Notify,
+    /// The number of [stall checks](Self::check_stalled) since the client last accepted output.
+    checks_without_progress: AtomicUsize,
     evicted: Notify,
 }
 
@@ -29,6 +31,20 @@ impl Buffers {
 
     pub(crate) fn total(&self) -> usize {
         self.input.load(Ordering::Relaxed) + self.output()
+    }
+
+    /// Records that the client has accepted a part of its output.
+    pub(crate) fn record_progress(&self) {
+        self.checks_without_progress.store(0, Ordering::Relaxed);
+    }
+
+    /// Returns the number of consecutive calls, including this one, during which the client has had
+    /// output and accepted none.
+    pub(crate) fn check_stalled(&self) -> usize {
+        match self.output() {
+            0 => 0,
+            _ => self.checks_without_progress.fetch_add(1, Ordering::Relaxed) + 1,
+        }
     }
 
     /// Closes the connection without sending its pending output.

@@ -34,6 +34,8 @@ use dd_store::{BarrierError, MAX_DEADLINE, Store};
 
 /// Timeout for a client to finish sending a command, or to read its replies.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(300);
+/// Bytes of a large reply that a client has to accept to show that it is still reading.
+const PROGRESS_BYTES: usize = 128 * 1024;
 /// How long one client's commands may run before the task yields to other clients.
 const TIME_SLICE: Duration = Duration::from_millis(1);
 /// Number of keys that a flush deletes per transaction, which takes about one [`TIME_SLICE`].
@@ -409,7 +411,10 @@ async fn send(
             .replies
             .store(reply.bytes().len(), Ordering::Relaxed);
         timeout(CLIENT_TIMEOUT, async {
-            stream.write_all(reply.bytes()).await?;
+            for part in reply.bytes().chunks(PROGRESS_BYTES) {
+                stream.write_all(part).await?;
+                buffers.record_progress();
+            }
             stream.flush().await
         })
         .await??;

@@ -2,13 +2,20 @@
 //!
 //! Memory reservations keep a single client from exhausting memory. However, many small buffers can
 //! add up, and the data can grow after a buffer was reserved.
+//!
+//! A cache shrinks long before memory is critical, and on all nodes. Clients that have stopped
+//! reading are therefore disconnected as soon as their buffers would cost it keys.
 
 use std::cmp::Reverse;
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
+use crdt_core::holds;
+use dd_store::by_bytes::ByteStore;
 use tokio::time::sleep;
 
+use crate::state::clients::Client;
 use crate::state::log_throttle::LogThrottle;
 use crate::state::shared::Shared;
 
@@ -18,14 +25,22 @@ const SHED_INTERVAL: Duration = Duration::from_millis(100);
 /// Clients that buffer no more than this many bytes are never evicted. This is twice what an
 /// ordinary pipeline needs.
 const MAX_SPARED_BYTES: usize = 128 * 1024;
+/// Percentage of the ceiling from which the store's memory policy shrinks a cache.
+const CACHE_SHRINK_PERCENT: u64 = 70;
+/// Number of checks without progress after which a client has stopped reading. That is longer than
+/// a TCP retransmission, and the cache shrinks by at most a point per check.
+const STALLED_CHECKS: usize = 5;
+/// Percentage of the memory limit that the output of such clients may take in a shrinking cache. A
+/// full cache is often near [`CACHE_SHRINK_PERCENT`] by itself, and a few replies don't matter.
+const MAX_STALLED_PERCENT: u64 = 10;
 
 impl Shared {
     /// Keeps the cached indexes within their limit, and evicts clients whenever memory is critical.
     pub(crate) async fn shed_clients(&self) -> Infallible {
         let store = self.store.by_bytes();
-        if store.data_limit().is_none() {
+        let Some(limit) = store.data_limit() else {
             return std::future::pending().await;
-        }
+        };
         let warnings = LogThrottle::default();
         loop {
             sleep(SHED_INTERVAL).await;
@@ -33,17 +48,47 @@ impl Shared {
             if store.is_memory_critical() {
                 self.evict_largest(&warnings);
             }
+            if is_cache_shrinking(&store) && holds!("cache-sheds-stalled-clients") {
+                self.evict_stalled(limit / 100 * MAX_STALLED_PERCENT, &warnings);
+            }
+        }
+    }
+
+    /// Returns the clients that may be evicted, each with the size of its buffers.
+    fn large_clients(&self) -> Vec<(usize, Arc<Client>)> {
+        let clients = self.clients.all().into_iter();
+        clients
+            .map(|client| (client.buffers.total(), client))
+            .filter(|(bytes, client)| *bytes > MAX_SPARED_BYTES && !client.info().no_evict)
+            .collect()
+    }
+
+    /// Evicts the clients that have stopped reading, if together they hold over `max_bytes`.
+    fn evict_stalled(&self, max_bytes: u64, warnings: &LogThrottle) {
+        let mut stalled = self.large_clients();
+        stalled.retain(|(_, client)| client.buffers.check_stalled() >= STALLED_CHECKS);
+        let bytes: usize = stalled.iter().map(|(bytes, _)| bytes).sum();
+        if bytes as u64 <= max_bytes {
+            return;
+        }
+        for (_, client) in &stalled {
+            client.buffers.evict();
+        }
+        if warnings.try_acquire() {
+            log!(
+                warn,
+                clients = stalled.len(),
+                first = stalled.first().map(|(_, client)| client.address()),
+                bytes,
+                "unread replies are displacing the cache: disconnecting the Redis clients that \
+                 have stopped reading"
+            );
         }
     }
 
     /// Evicts the largest clients, until half of the bytes in large buffers are released.
     fn evict_largest(&self, warnings: &LogThrottle) {
-        let clients = self.clients.all().into_iter();
-        let mut large: Vec<_> = clients
-            .filter(|client| !client.info().no_evict)
-            .map(|client| (client.buffers.total(), client))
-            .filter(|(bytes, _)| *bytes > MAX_SPARED_BYTES)
-            .collect();
+        let mut large = self.large_clients();
         large.sort_by_key(|(bytes, _)| Reverse(*bytes));
         let mut excess = large.iter().map(|(bytes, _)| bytes).sum::<usize>() / 2;
         for (bytes, client) in large {
@@ -63,4 +108,10 @@ impl Shared {
             }
         }
     }
+}
+
+/// Returns whether `store` evicts keys, and its process is so large that it may lower its target.
+fn is_cache_shrinking(store: &ByteStore) -> bool {
+    let reaches = |ceiling: u64| store.memory() >= Some(ceiling / 100 * CACHE_SHRINK_PERCENT);
+    store.evicts() && store.memory_ceiling().is_some_and(reaches)
 }

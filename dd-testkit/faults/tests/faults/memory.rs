@@ -1,6 +1,10 @@
 //! The steps that `docs/memory.md` promises when memory is short.
 
+use std::time::Duration;
+
 use dd_fault_test::{Scenario, Script, Value};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
+use tokio::time::sleep;
 
 use crate::numbered;
 
@@ -214,4 +218,64 @@ fn restart_with_a_lower_limit(nodes: usize) {
         cluster.settle().await;
         assert_eq!(cluster.call(nodes - 1, "GET session").await.item(), 1);
     });
+}
+
+/// Connects to node 0, and requests `megabytes` more than the connection's buffers hold.
+async fn request_large_reply(cluster: &Script, setup: &str, megabytes: usize) -> DuplexStream {
+    let mut stream = cluster.connect(0);
+    let keys = " large".repeat(168 + 10 * megabytes);
+    let commands = format!("{setup}\r\nMGET{keys}\r\n");
+    stream.write_all(commands.as_bytes()).await.unwrap();
+    stream
+}
+
+async fn is_connected(cluster: &Script, name: &str) -> bool {
+    let clients = cluster.call(0, "CLIENT LIST").await;
+    clients.text().contains(&format!(" name={name} "))
+}
+
+#[test]
+fn a_cache_disconnects_clients_that_do_not_read_instead_of_shrinking() {
+    let scenario = small_store().configure(|config| config.cache = &[(0, "page:")]);
+    scenario.run(async |cluster| {
+        cluster.call(0, "SETRANGE large 99999 x").await;
+        fill(cluster, 0, "page", 100).await;
+        let _stalled = request_large_reply(cluster, "CLIENT SETNAME stalled", 1).await;
+        let exempt = "CLIENT NO-EVICT ON\r\nCLIENT SETNAME exempt";
+        let _exempt = request_large_reply(cluster, exempt, 1).await;
+        let mut slow = request_large_reply(cluster, "CLIENT SETNAME slow", 5).await;
+        cluster.set_resident_percent(0, 69);
+        cluster.wait(5).await;
+        assert!(is_connected(cluster, "stalled").await);
+
+        for tenth in 0..20 {
+            // The process is large for as long as it holds the stalled client's reply.
+            let is_held = is_connected(cluster, "stalled").await;
+            cluster.set_resident_percent(0, if is_held && tenth > 0 { 85 } else { 70 });
+            slow.read_exact(&mut vec![0; 100_000]).await.unwrap();
+            sleep(Duration::from_millis(100)).await;
+        }
+        for (name, stays) in [("stalled", false), ("exempt", true), ("slow", true)] {
+            assert_eq!(is_connected(cluster, name).await, stays, "{name}");
+        }
+        let used = used_percent(cluster, 1).await;
+        assert!(used >= 80, "{used} % used");
+        cluster.set_resident_percent(0, 0);
+    });
+}
+
+#[test]
+fn a_client_that_does_not_read_stays_unless_it_displaces_a_cache() {
+    // The reply is within the quota of a large cache.
+    for scenario in [small_store(), cache().memory_limit(200 * LIMIT)] {
+        scenario.run(async |cluster| {
+            cluster.call(0, "SETRANGE large 99999 x").await;
+            let _stalled = request_large_reply(cluster, "CLIENT SETNAME stalled", 1).await;
+            cluster.wait(1).await;
+            cluster.set_resident_percent(0, 85);
+            cluster.wait(5).await;
+            assert!(is_connected(cluster, "stalled").await);
+            cluster.set_resident_percent(0, 0);
+        });
+    }
 }
