@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use dd_testkit::redis::Client;
 use serde_json::Value;
 
-use super::TIMEOUT;
+use super::{PollTimeout, TIMEOUT, node_named};
 
 /// Fetches `path` from the status page at the address `page`.
 pub fn fetch_json(page: &str, path: &str) -> Result<Value> {
@@ -31,4 +31,32 @@ pub fn info(client: &mut Client, section: &str, name: &str) -> Result<u64> {
     Ok(value
         .with_context(|| format!("no {name} in {reply}"))?
         .parse()?)
+}
+
+/// Waits until `nodes` agree that one of them is the primary, and returns it with its term.
+/// `replication` returns the text of a node's `INFO replication`.
+pub fn await_primary(
+    nodes: &[usize],
+    mut replication: impl FnMut(usize) -> Result<String>,
+) -> Result<(usize, u64)> {
+    let timeout = PollTimeout::begin();
+    loop {
+        let views = nodes.iter().map(|at| primary_in(&replication(*at)?));
+        let views = views.collect::<Result<Vec<_>>>()?;
+        if let Some(primary) = views[0]
+            && nodes.contains(&primary.0)
+            && views.iter().all(|view| *view == views[0])
+        {
+            return Ok(primary);
+        }
+        timeout.wait(format_args!("the primaries and terms are {views:?}"))?;
+    }
+}
+
+fn primary_in(info: &str) -> Result<Option<(usize, u64)>> {
+    let field = |name| info.lines().find_map(|line| line.strip_prefix(name));
+    match (field("primary_node:"), field("primary_term:")) {
+        (Some(node), Some(term)) => Ok(Some((node_named(node)?, term.parse()?))),
+        _ => Ok(None),
+    }
 }

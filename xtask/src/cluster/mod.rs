@@ -3,6 +3,7 @@
 //! The commands and tests of this package start their nodes through [`Cluster`].
 
 mod clients;
+mod network;
 mod node;
 mod settings;
 mod timeout;
@@ -21,7 +22,8 @@ use tempfile::TempDir;
 
 use crate::cargo::{Profile, build};
 
-pub use clients::{fetch_json, info};
+pub use clients::{await_primary, fetch_json, info};
+pub use network::Network;
 pub use node::Node;
 pub use settings::{OnChange, Settings, shifted_clock};
 pub use timeout::{POLL_INTERVAL, PollTimeout, TIMEOUT};
@@ -197,6 +199,15 @@ impl Cluster {
             timeout.wait(format_args!("{} is still loading", NAMES[at]))?;
         }
         Ok(client)
+    }
+
+    /// Waits until the running nodes agree that one of them is the primary, and returns it.
+    pub fn await_primary(&mut self) -> Result<usize> {
+        let agreed = await_primary(&self.alive(), |at| {
+            let reply = self.node(at)?.client()?.ask("INFO replication")?;
+            Ok(reply.replace("\\r\\n", "\n"))
+        });
+        agreed.map(|(primary, _)| primary)
     }
 
     /// Returns whether node `at` is running.

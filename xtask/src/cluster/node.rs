@@ -22,8 +22,10 @@ pub struct Node {
     transcript: Transcript,
     has_page: bool,
     has_redis: bool,
+    has_primary_port: bool,
     page: Option<String>,
     redis: Option<String>,
+    primary_port: Option<String>,
 }
 
 impl Node {
@@ -57,8 +59,10 @@ impl Node {
             transcript: settings.transcript.clone(),
             has_page: settings.status_pages,
             has_redis: settings.redis,
+            has_primary_port: settings.primary,
             page: None,
             redis: None,
+            primary_port: None,
         })
     }
 
@@ -75,6 +79,9 @@ impl Node {
         }
         if self.has_redis {
             self.redis = Some(self.address("redis ")?);
+        }
+        if self.has_primary_port {
+            self.primary_port = Some(self.address("redis-primary ")?);
         }
         Ok(())
     }
@@ -98,6 +105,12 @@ impl Node {
     pub fn redis(&self) -> Result<&str> {
         let redis = self.redis.as_deref();
         redis.with_context(|| format!("node {} does not accept Redis clients", self.name))
+    }
+
+    /// Returns the address of the node's primary port.
+    pub fn primary_port(&self) -> Result<&str> {
+        let port = self.primary_port.as_deref();
+        port.with_context(|| format!("node {} has no primary port", self.name))
     }
 
     /// Connects a Redis client to the node.

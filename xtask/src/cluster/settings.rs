@@ -25,6 +25,8 @@ pub struct Settings {
     pub status_pages: bool,
     /// Whether each node accepts Redis clients.
     pub redis: bool,
+    /// Whether each node has a primary port. Needs `redis` and `size`.
+    pub primary: bool,
     /// Called when a node reports a change to a watched key.
     pub on_change: OnChange,
     /// Whether each node has a data directory, from which it recovers after a restart.
@@ -61,6 +63,7 @@ impl Default for Settings {
         Self {
             status_pages: false,
             redis: false,
+            primary: false,
             on_change: Arc::new(|_, _| {}),
             disks: false,
             options: Vec::new(),
@@ -115,6 +118,9 @@ impl Settings {
         }
         if self.redis {
             command.args(["--redis", "127.0.0.1:0"]);
+        }
+        if self.primary {
+            command.args(["--redis-primary", "127.0.0.1:0"]);
         }
         command.args(&self.options).envs(self.variables.clone());
         Ok(command)

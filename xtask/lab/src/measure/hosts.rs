@@ -1,7 +1,5 @@
 //! Runs node processes in separate network namespaces, to simulate one machine per node.
 
-mod network;
-
 use std::collections::BTreeSet;
 use std::process::Stdio;
 use std::thread::sleep;
@@ -12,8 +10,8 @@ use clap::Args;
 use dd_testkit::process::{Process, node_command};
 use tempfile::TempDir;
 use xtask::cargo::{Profile, build};
+use xtask::cluster::Network;
 
-use self::network::Network;
 use super::report::{About, Column, Output, Report, cells, number};
 
 /// Number of nodes that serve as seeds for all others.
