@@ -1,6 +1,7 @@
 //! `cargo xtask demo`: takes three node processes through a network partition and a crash, and
 //! verifies every claim that it prints.
 
+mod failover;
 mod implied;
 mod script;
 
@@ -25,6 +26,7 @@ pub(crate) const DEFAULT: &str = include_str!("default.ops");
 ///
 /// Starts the nodes with fresh certificates and runs a file of operations. The demo partitions one
 /// node, kills one, then kills all, and checks that every node ends up with the expected values.
+/// Without --ops, it then shows a failover of the primary port.
 #[derive(Debug, Args)]
 pub(crate) struct Demo {
     /// File of operations to run. For an example, see the default: xtask/src/demo/default.ops
@@ -44,7 +46,11 @@ impl Demo {
         };
         let mut world = World::start()?;
         world.run(&steps)?;
+        let program = world.cluster.settings.program.clone();
         world.finish()?;
+        if self.ops.is_none() {
+            failover::run(program)?;
+        }
         println!(
             "\nAll checks passed in {:.1} s.",
             began.elapsed().as_secs_f64()
