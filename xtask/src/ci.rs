@@ -11,7 +11,7 @@ use serde_json::Value;
 use xtask::cargo::{self, Profile, build, root};
 use xtask::skip::skip;
 
-use crate::{browser, play};
+use crate::{browser, failover, play};
 
 /// Check formatting, lints and docs, and smoke-test the long-running checks and experiments
 #[derive(Debug, Args)]
@@ -51,6 +51,7 @@ impl Ci {
 
     fn lints(&self) -> Result<()> {
         cargo(&["fmt", "--all", "--check"])?;
+        failover::lint()?;
         let lint = |features: &[&str]| {
             let what = ["clippy", "--workspace", "--all-targets"];
             cargo(&[&what, features, &["--", "--deny", "warnings"]].concat())
@@ -119,8 +120,9 @@ fn programs() -> Result<()> {
             "client-set",
             "grow-to-five",
         ])?;
+        xtask(&["failover", &node, "--smoke", "--rounds=1"])?;
     } else {
-        skip("the memory scenarios", "they need Linux")?;
+        skip("the memory scenarios and failovers", "they need Linux")?;
     }
     xtask(&["redis-clients"])?;
     if browser::find(None).is_ok() {

@@ -10,6 +10,7 @@ mod crash;
 mod demo;
 #[cfg(target_os = "linux")]
 mod deployments;
+mod failover;
 mod ledger;
 mod memory_limits;
 mod offline_list;
@@ -45,6 +46,7 @@ enum Command {
     StatusPage(status_page::StatusPage),
     OfflineList(offline_list::OfflineList),
     Crash(crash::Crash),
+    Failover(failover::Failover),
     Upgrade(upgrade::Upgrade),
     Memory(memory_limits::MemoryLimits),
     #[cfg(target_os = "linux")]
@@ -78,6 +80,7 @@ fn main() -> ExitCode {
         Command::StatusPage(page) => page.run(),
         Command::OfflineList(list) => list.run(),
         Command::Crash(crash) => crash.run(),
+        Command::Failover(failover) => failover.run(),
         Command::Upgrade(upgrade) => upgrade.run(),
         Command::Memory(memory) => memory.run(),
         #[cfg(target_os = "linux")]

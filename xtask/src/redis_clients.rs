@@ -92,7 +92,8 @@ impl Language {
     }
 }
 
-fn command(folder: &Path, words: &[&str]) -> Command {
+/// Returns the command `words`, which runs in `folder`.
+pub(crate) fn command(folder: &Path, words: &[&str]) -> Command {
     // Use the full path for programs in `folder`, so that the working directory does not matter.
     let program = Some(folder.join(words[0])).filter(|path| path.exists());
     let mut command = Command::new(program.unwrap_or_else(|| words[0].into()));
@@ -100,7 +101,8 @@ fn command(folder: &Path, words: &[&str]) -> Command {
     command
 }
 
-fn copy(from: &Path, to: &Path) -> Result<()> {
+/// Copies the directory `from` into `to`, recursively.
+pub(crate) fn copy(from: &Path, to: &Path) -> Result<()> {
     fs::create_dir_all(to).with_context(|| format!("making {}", to.display()))?;
     for entry in fs::read_dir(from).with_context(|| format!("reading {}", from.display()))? {
         let entry = entry?;
