@@ -15,6 +15,7 @@ mod memory;
 mod original;
 mod partition;
 mod pekko;
+mod primary;
 mod redis_cache;
 mod redis_client;
 mod redis_server;
@@ -52,6 +53,7 @@ enum Which {
     Memory(memory::Memory),
     /// Measure majority writes on three nodes, compared with the bare transport's round trip
     Majority(majority::Majority),
+    Primary(primary::Primary),
     Feeds(feeds::Feeds),
     Hosts(hosts::Hosts),
     /// Measure the latency from a write on one of three nodes to subscribers on the others
@@ -77,6 +79,7 @@ impl Experiment {
             Which::Original(original) => ("original", original.run(output)),
             Which::Memory(memory) => ("memory", memory.run(output)),
             Which::Majority(majority) => ("majority", majority.run(output)),
+            Which::Primary(primary) => ("primary", primary.run(output)),
             Which::Feeds(feeds) => ("feeds", feeds.run(output)),
             Which::Hosts(hosts) => ("hosts", hosts.run(output)),
             Which::Latency(latency) => ("latency", latency.run(output)),
