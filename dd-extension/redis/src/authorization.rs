@@ -8,7 +8,7 @@ use crate::command::{Command, MoreKeys, Run};
 use crate::commands::keys::FlushScope;
 use crate::commands::sort;
 use crate::keyspace::names::parse_database;
-use crate::pubsub::channels::Message;
+use crate::pubsub::channels::{Message, shard_name};
 use crate::pubsub::notifications::key_of_notification;
 use crate::state::session::Session;
 use crate::users::denials::Denial;
@@ -72,9 +72,11 @@ pub(crate) fn check(
         return Err(Denial::new("database", command.name.as_bytes()));
     }
     check_keys(permissions, command, argv)?;
+    // A plain channel could imitate the internal name of a shard channel.
+    let is_denied = |it: &&&[u8]| !permissions.allows_channel(it) || shard_name(it).is_some();
     let denied = match command.name {
-        "publish" | "spublish" => argv[1..2].iter().find(|it| !permissions.allows_channel(it)),
-        "subscribe" | "ssubscribe" => argv[1..].iter().find(|it| !permissions.allows_channel(it)),
+        "publish" | "spublish" => argv[1..2].iter().find(is_denied),
+        "subscribe" | "ssubscribe" => argv[1..].iter().find(is_denied),
         "psubscribe" => argv[1..]
             .iter()
             .find(|it| !permissions.allows_channel_pattern(it)),

@@ -46,6 +46,14 @@ impl Served {
         Self::over(dev("a"), None, patient(), config).await
     }
 
+    /// Starts a single-node cluster that evicts any key of database 0 beyond 1 MB.
+    pub(crate) async fn small_cache() -> Self {
+        let mut config = StoreConfig::default();
+        config.max_memory = Some(MaxMemory::new(1_000_000));
+        config.cache = &[(0, "")];
+        Self::over(dev("a"), None, patient(), config).await
+    }
+
     /// Starts three nodes and waits until they have caught up with each other.
     pub(crate) async fn three() -> [Self; 3] {
         let a = Self::start("a", None, patient()).await;

@@ -1,10 +1,8 @@
 //! Client-side caching. The expected replies are those of Valkey 9.1, which may put several keys in
 //! one invalidation.
 
-use dd_extension::{Cluster, MaxMemory, StoreConfig};
-
 use crate::client::Client;
-use crate::served::{Served, dev, patient};
+use crate::served::Served;
 
 const EVERYTHING: &str = r#">["invalidate", _]"#;
 
@@ -217,11 +215,7 @@ async fn a_waiting_client_is_told_at_once_and_a_blocked_read_stays_tracked() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_with_noloop_is_told_what_its_writes_evict() {
-    let mut config = StoreConfig::default();
-    config.max_memory = Some(MaxMemory::new(1_000_000));
-    config.cache = &[(0, "")];
-    let cluster = Cluster::bootstrap(dev("a")).await.unwrap();
-    let node = Served::of(cluster, patient(), config).await;
+    let node = Served::small_cache().await;
     let mut client = tracking(&node, "BCAST NOLOOP");
     let (value, mut told) = ("x".repeat(4000), Vec::new());
     for key in 0..500 {

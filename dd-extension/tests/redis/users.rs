@@ -197,6 +197,7 @@ async fn a_user_is_limited_to_their_databases() {
     let node = Node::with("user app on >secret ~* db=1,2 +@all").await;
     let mut app = node.log_in("app");
     assert_denied(&mut app, &["GET k", "KEYS *", "FLUSHDB", "WATCH k"]);
+    assert_allowed(&mut app, &["MULTI", "SELECT 2", "GET k", "EXEC"]);
     assert_allowed(&mut app, &["PING", "SELECT 1", "SET k v", "COPY k l DB 2"]);
     assert_denied(
         &mut app,
@@ -300,4 +301,44 @@ async fn admins_see_rules_and_denials_but_no_password() {
     }
     assert!(admin.ask("CLIENT LIST").contains(" user=app "));
     assert_eq!(admin.ask("CLIENT KILL USER app"), ":1");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_carries_over_from_another_user() {
+    let node = Node::with("user app on >secret ~app:* &[^a]* +@all -config").await;
+    let (mut app, mut admin) = (node.log_in("app"), node.log_in("admin"));
+    let members: String = (0..200).map(|n| format!(" token{n}")).collect();
+    admin.ask(&format!("SADD tokens{members}"));
+    let reply = admin.ask("SSCAN tokens 0 COUNT 3");
+    let cursor = reply.split('"').nth(1).unwrap();
+    app.ask("SADD app:probes token");
+    let resumed = app.ask(&format!("SSCAN app:probes {cursor}"));
+    assert!(resumed.contains("unknown cursor"), "{resumed}");
+    assert_allowed(
+        &mut node.log_in("admin"),
+        &[&format!("SSCAN tokens {cursor}")],
+    );
+
+    let to_shard = app.ask_bytes(&[b"PUBLISH", b"\0shard\0admin", b"text"]);
+    assert!(to_shard.starts_with("-NOPERM"), "{to_shard}");
+
+    let commands = ["HELLO 3", "SUBSCRIBE admin", "MULTI", "AUTH app secret"];
+    assert_allowed(&mut admin, &commands);
+    admin.ask("CONFIG RESETSTAT");
+    assert!(admin.ask("EXEC").starts_with("*[+OK, -NOPERM"));
+    assert_eq!(node.log_in("admin").ask("PUBLISH admin text"), ":0");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_paused_write_of_a_removed_user_does_not_run() {
+    let node = Node::with("user app on >secret ~* +@all").await;
+    let (mut app, mut admin) = (node.log_in("app"), node.log_in("admin"));
+    admin.ask("CLIENT PAUSE 600000 WRITE");
+    // The server sends the first reply once it has reached the write.
+    app.send(b"PING\r\nSET k v\r\n");
+    assert_eq!(app.reply(), "+PONG");
+    node.rewrite("");
+    assert_allowed(&mut admin, &["ACL LOAD", "CLIENT UNPAUSE"]);
+    assert_eq!(app.rest(), "");
+    assert_eq!(admin.ask("EXISTS k"), ":0");
 }

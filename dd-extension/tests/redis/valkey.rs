@@ -55,3 +55,21 @@ async fn command_info_calls_xread_a_read_with_movable_keys() {
         );
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn object_freq_tells_hot_keys_from_cold_ones_in_a_cache() {
+    let plain = Served::alone().await;
+    let mut client = plain.connect();
+    client.ask("SET hot v");
+    assert!(client.ask("OBJECT FREQ hot").starts_with("-ERR An LFU"));
+
+    let cache = Served::small_cache().await;
+    let (mut client, value) = (cache.connect(), "x".repeat(4000));
+    client.ask("SET hot v");
+    for key in 0..500 {
+        client.ask(&format!("SET cold{key} {value}"));
+        client.ask("GET hot");
+    }
+    let mut freq = |name| client.ask(&format!("OBJECT FREQ {name}"))[1..].parse::<u8>();
+    assert!(freq("hot").unwrap() > freq("cold499").unwrap());
+}

@@ -115,6 +115,14 @@ impl UseCounts {
         true
     }
 
+    /// Returns the count of `key`, or `None` if the replica does not evict. This is internal and has
+    /// no stable API.
+    #[doc(hidden)]
+    pub fn count(&self, key: &[u8]) -> Option<u64> {
+        let (word, slots) = self.locate(key)?;
+        Some(slots.count(word.load(Relaxed)))
+    }
+
     pub(crate) fn rank(&self, key: &[u8]) -> Rank {
         let Some((word, slots)) = self.locate(key) else {
             return Rank::default();

@@ -78,6 +78,19 @@ pub(super) fn test(sandbox: &Sandbox, node: &Path) -> Result<()> {
         fails on 1 'dd-node restore-keys greting --from /backup/*.dd'",
     )?;
     step(
+        "restore the cluster, which needs a start without --join-only",
+        r#"options=/etc/dd-node/dd-node.toml
+        restart() { for n in 1 2 3; do on $n "$1; systemctl restart dd-node"; done; }
+        for n in 1 2 3; do on $n 'systemctl stop dd-node; find /var/lib/dd-node -mindepth 1 -delete'; done
+        on 1 'dd-node restore /backup/*.dd /var/lib/dd-node --node n1'
+        restart "echo 'join-only = true' >> $options"
+        eventually "on 1 'dd-node status 2>&1 || true' | grep 'without --join-only'"
+        restart "sed -i /^join-only/d $options"
+        for n in 1 2 3; do eventually "redis-cli -h n$n get greeting | grep hello"; done
+        restart "echo 'join-only = true' >> $options"
+        eventually 'redis-cli -h n3 get greeting | grep hello'"#,
+    )?;
+    step(
         "a misspelt option fails the restart",
         "on 3 'echo \"max_memry = 1\" >> /etc/dd-node/dd-node.toml'
         fails on 3 'systemctl restart dd-node'",

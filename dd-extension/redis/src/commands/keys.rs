@@ -365,7 +365,15 @@ pub(crate) fn idletime(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) ->
 }
 
 pub(crate) fn freq(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
-    idletime(r, args, reply)
+    // Tools match the start of this text.
+    const NOT_COUNTED: ErrorReply = ErrorReply::from_static(
+        "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Start the node with --cache or --evict",
+    );
+    with_type(r, args[0], reply, |_, reply| {
+        let count = r.memory.use_count(&r.key(args[0])).ok_or(NOT_COUNTED)?;
+        reply.integer(count as i64);
+        Ok(())
+    })
 }
 
 /// `MOVE`: moves a key to another database, unless it exists there.

@@ -157,6 +157,9 @@ impl Session {
                 return Err(ErrorReply::NOT_IN_MULTI.into());
             }
             queue.add(&self.shared.memory, argv)?;
+            if command.selects {
+                queue.database = parse_database(args[0]).ok().or(queue.database);
+            }
             reply.simple_string("QUEUED");
             return Ok(Next::Continue);
         }
@@ -219,8 +222,11 @@ impl Session {
         if !self.is_authenticated() && !command.before_auth {
             return Err(ErrorReply::NO_AUTH);
         }
-        let context = self.queue.as_ref().map_or("toplevel", |_| "multi");
-        self.authorize(command, argv, self.database, context)?;
+        let (database, context) = match &self.queue {
+            Some(queue) => (queue.database.unwrap_or(self.database), "multi"),
+            None => (self.database, "toplevel"),
+        };
+        self.authorize(command, argv, database, context)?;
         if command.grows {
             self.shared.check_memory()?;
         }
@@ -318,7 +324,7 @@ impl Session {
                     {
                         keys.select(database);
                     }
-                    deferred.push((start, command.name, run, args));
+                    deferred.push((start, *command, run, *argv));
                     continue;
                 }
                 match run::run_in_transaction(command, self, keys.borrow(), args, reply) {
@@ -352,11 +358,13 @@ impl Session {
         let first = deferred[0].0;
         let mut written = 0;
         let mut next = Next::Continue;
-        for (offset, name, run, args) in deferred {
+        for (offset, command, run, argv) in deferred {
             reply.append_raw(&rest[written..offset - first]);
             written = offset - first;
             let (start, begin) = (reply.bytes().len(), Instant::now());
-            match run(self, args, reply) {
+            // An earlier command may have changed the user.
+            let allowed = self.authorize(command, argv, self.database, "multi");
+            match allowed.and_then(|()| run(self, &argv[command.name_len()..], reply)) {
                 // Inside a transaction, `WAIT` does not block.
                 Ok(Next::Wait { .. }) => reply.count(self.shared.store.by_bytes().confirmed_now()),
                 Ok(Next::WaitForDisks {
@@ -384,7 +392,7 @@ impl Session {
                     reply.error(&error);
                 }
             }
-            count(name, begin.elapsed(), &reply.bytes()[start..]);
+            count(command.name, begin.elapsed(), &reply.bytes()[start..]);
         }
         reply.append_raw(&rest[written..]);
         Ok(next)

@@ -152,8 +152,7 @@ impl Pipeline<'_> {
     }
 
     /// Looks up the command for `argv`. Returns `None` unless the call is valid and allowed, and
-    /// `accepts`
-    /// returns `true` for the command and its argument count.
+    /// `accepts` returns `true` for the command and its argument count.
     fn find(
         &self,
         argv: &[&[u8]],

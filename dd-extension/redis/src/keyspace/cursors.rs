@@ -51,7 +51,15 @@ struct ScanPositions {
 struct ScanPosition {
     owner: Owner,
     since: u64,
+    resume: Resume,
+}
+
+/// Where a scan resumes.
+#[derive(Debug)]
+struct Resume {
     name: Vec<u8>,
+    /// The only user who may use the cursor. Another could find out `name` with it.
+    user: Arc<str>,
 }
 
 /// One owner's cursors, oldest first, and the total size of their names in bytes.
@@ -62,14 +70,20 @@ struct Owned {
 }
 
 impl ScanPositions {
-    fn put(&mut self, cursor: u64, owner: Owner, name: Vec<u8>) {
+    fn put(&mut self, cursor: u64, owner: Owner, resume: Resume) {
         self.sequence += 1;
         let since = self.sequence;
         let owned = self.by_owner.entry(owner).or_default();
-        owned.bytes += name.len();
+        owned.bytes += resume.name.len();
         owned.cursors.insert(since, cursor);
-        self.by_cursor
-            .insert(cursor, ScanPosition { owner, since, name });
+        self.by_cursor.insert(
+            cursor,
+            ScanPosition {
+                owner,
+                since,
+                resume,
+            },
+        );
         let (max, bytes) = owner.quota();
         while let Some(owned) = self.by_owner.get(&owner)
             && (owned.cursors.len() > max || owned.bytes > bytes && owned.cursors.len() > 1)
@@ -79,21 +93,25 @@ impl ScanPositions {
         }
     }
 
-    fn take(&mut self, cursor: u64) -> Option<Vec<u8>> {
-        let ScanPosition { owner, since, name } = self.by_cursor.remove(&cursor)?;
+    fn take(&mut self, cursor: u64) -> Option<Resume> {
+        let ScanPosition {
+            owner,
+            since,
+            resume,
+        } = self.by_cursor.remove(&cursor)?;
         if let Some(owned) = self.by_owner.get_mut(&owner) {
             owned.cursors.remove(&since);
-            owned.bytes -= name.len();
+            owned.bytes -= resume.name.len();
             if owned.cursors.is_empty() {
                 self.by_owner.remove(&owner);
             }
         }
-        Some(name)
+        Some(resume)
     }
 
     fn reassign(&mut self, cursor: u64, owner: Owner) {
-        if let Some(name) = self.take(cursor) {
-            self.put(cursor, owner, name);
+        if let Some(resume) = self.take(cursor) {
+            self.put(cursor, owner, resume);
         }
     }
 }
@@ -121,6 +139,7 @@ impl Scans {
     pub(crate) fn of_client(&self, id: u64) -> Cursors {
         Cursors {
             owner: Owner::Client(id),
+            user: Arc::default(),
             scans: self.clone(),
         }
     }
@@ -139,6 +158,8 @@ pub(crate) fn number(cursor: &[u8]) -> Result<u64, ErrorReply> {
 #[derive(Debug)]
 pub(crate) struct Cursors {
     owner: Owner,
+    /// The name of the client's user.
+    pub(crate) user: Arc<str>,
     scans: Scans,
 }
 
@@ -148,7 +169,8 @@ impl Cursors {
         let mut positions = self.scans.0.lock();
         positions.last += 1;
         let cursor = positions.last;
-        positions.put(cursor, self.owner, name.to_vec());
+        let (name, user) = (name.to_vec(), Arc::clone(&self.user));
+        positions.put(cursor, self.owner, Resume { name, user });
         cursor
     }
 
@@ -159,12 +181,13 @@ impl Cursors {
             return Ok(None);
         }
         let mut positions = self.scans.0.lock();
-        let position = positions.by_cursor.get(&cursor);
-        let position = position.map(|position| position.name.clone());
-        positions.reassign(cursor, Owner::Used);
         let unknown =
             "ERR unknown cursor: restart the scan at 0, and send all of its calls to the same node";
-        position.map(Some).ok_or_else(|| ErrorReply::new(unknown))
+        let resume = positions.by_cursor.get(&cursor).map(|it| &it.resume);
+        let resume = resume.filter(|it| it.user == self.user);
+        let name = resume.ok_or_else(|| ErrorReply::new(unknown))?.name.clone();
+        positions.reassign(cursor, Owner::Used);
+        Ok(Some(name))
     }
 }
 

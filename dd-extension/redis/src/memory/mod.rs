@@ -70,6 +70,11 @@ impl Memory {
         }
     }
 
+    /// Returns how often the store key `key` has been used, or `None` if the store does not evict.
+    pub(crate) fn use_count(&self, key: &[u8]) -> Option<u64> {
+        self.store.as_ref()?.use_count(key)
+    }
+
     /// Fails if the process is so short of memory that it is disconnecting clients.
     pub(crate) fn check_not_critical(&self) -> Result<(), NoRoom> {
         match &self.store {

@@ -119,7 +119,7 @@ async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
                 let writes = session.writes(&argv);
                 let resumed = shared.clients.wait_until_resumed(|| writes);
                 wait(resumed, &mut stream, &mut reply, &mut session).await?;
-                if !session.is_admitted() {
+                if client.is_killed() || !session.is_admitted() {
                     continue;
                 }
                 (start, last) = (0, Instant::now());

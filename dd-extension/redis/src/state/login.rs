@@ -17,6 +17,12 @@ impl Session {
         if !self.shared.users.is_valid(&login) {
             self.client.kill();
         }
+        if *self.cursors.user != login.user.name {
+            // These were allowed for the previous user, whose removal no longer affects this client.
+            self.subscriber = None;
+            self.tracker = None;
+            self.cursors.user = login.user.name.as_str().into();
+        }
         self.login = Some(login);
         true
     }
@@ -65,6 +71,6 @@ impl Session {
     /// Logs that this client runs `command`, which deletes all keys or changes the configuration.
     pub(crate) fn audit(&self, command: &str) {
         let (user, address) = (self.user_name(), self.client.address());
-        log!(target: "users", info, user, %address, command, "a Redis client ran an administrative command");
+        log!(target: "users", warn, user, %address, command, "a Redis client ran an administrative command");
     }
 }

@@ -64,6 +64,8 @@ pub(crate) enum ReplyMode {
 #[derive(Default)]
 pub(crate) struct Queue {
     pub(crate) commands: Vec<Vec<Vec<u8>>>,
+    /// The database that the queued commands have selected last.
+    pub(crate) database: Option<Database>,
     bytes: usize,
     meter: Meter,
     /// Whether a command was rejected while queueing, which makes `EXEC` abort.

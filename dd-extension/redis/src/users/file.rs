@@ -76,7 +76,14 @@ fn decode(text: Vec<u8>) -> Vec<u8> {
 fn parse(text: &[u8]) -> Result<ByName, (usize, String)> {
     let mut users = ByName::new();
     for (number, line) in (1..).zip(text.split(|byte| *byte == b'\n')) {
-        let words = line.split(u8::is_ascii_whitespace);
+        let line = line.trim_ascii();
+        if line.contains(&b'\t') && !line.starts_with(b"#") {
+            return Err((
+                number,
+                "use spaces: Redis reads a tab as part of a word".to_owned(),
+            ));
+        }
+        let words = line.split(|byte| *byte == b' ');
         let words: Vec<_> = words.filter(|word| !word.is_empty()).collect();
         let (name, rules) = match &words[..] {
             [] | [[b'#', ..], ..] => continue,
@@ -105,10 +112,11 @@ fn apply(user: &mut User, rule: &[u8]) -> Result<(), &'static str> {
         permissions.keys.push(KeyPattern { access, pattern });
     };
     match rule {
+        b">" => return Err("is an empty password: use `nopass` for a user without one"),
         [b'>', password @ ..] => user.add_password(hash(password)),
         [b'#', digits @ ..] => user.add_password(parse_hash(digits)?),
-        [b'<', password @ ..] => user.remove_password(hash(password)),
-        [b'!', digits @ ..] => user.remove_password(parse_hash(digits)?),
+        [b'<', password @ ..] => user.remove_password(hash(password))?,
+        [b'!', digits @ ..] => user.remove_password(parse_hash(digits)?)?,
         [b'~', pattern @ ..] => add_keys(Access::ReadWrite, pattern),
         [b'%', rest @ ..] => {
             let end = rest.iter().position(|byte| *byte == b'~');
@@ -192,7 +200,7 @@ mod tests {
 
     #[test]
     fn files_may_have_any_common_encoding_and_line_ending() {
-        let text = "# Users\r\n\r\n  user\tapp on >sécret ~* +@all \r\n";
+        let text = "# Users\r\n\r\n\tuser  app on >sécret ~* +@all \r\n";
         let utf16 = |unit: fn(u16) -> [u8; 2]| {
             let units = [0xfeff].into_iter().chain(text.encode_utf16());
             units.flat_map(unit).collect()
@@ -218,6 +226,9 @@ mod tests {
             ("user b (~hunter2 +get)", "selector"),
             ("user b #hunter2", "SHA-256"),
             ("user b %X~hunter2", "%R~"),
+            ("user b >hunter2\t~*", "tab"),
+            ("user b >", "empty password"),
+            ("user b >one <hunter2", "does not have"),
             ("user b db=0,16", "0 to 15"),
             ("user a on", "same user"),
         ] {

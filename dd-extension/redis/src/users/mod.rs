@@ -55,10 +55,11 @@ impl User {
         self.passwords.get_or_insert_default().push(hash);
     }
 
-    fn remove_password(&mut self, hash: PasswordHash) {
-        if let Some(passwords) = &mut self.passwords {
-            passwords.retain(|it| *it != hash);
-        }
+    fn remove_password(&mut self, hash: PasswordHash) -> Result<(), &'static str> {
+        let passwords = self.passwords.as_mut().filter(|it| it.contains(&hash));
+        let passwords = passwords.ok_or("removes a password that the user does not have")?;
+        passwords.retain(|it| *it != hash);
+        Ok(())
     }
 
     pub(crate) fn needs_password(&self) -> bool {
