@@ -458,7 +458,7 @@ fn nothing_is_written_to_a_server_that_is_not_a_node() {
     run(&mut there, "SET balance 5");
     let file = write_snapshot(directory.path(), b"\0\x07balance\x03100");
     let address = redis.address().to_string();
-    for name in ["the server is Redis", "the server is an unknown program"] {
+    for name in ["the server is Redis", "The user needs PING, INFO"] {
         let (code, printed) = import(&[&file, "--to", &address], Stdio::null());
         let printed = printed.replace("Valkey", "Redis");
         assert!(code == Some(1) && printed.contains(name), "{printed}");

@@ -125,7 +125,7 @@ async fn an_expired_certificate_is_reported() {
     // The page handles each certificate state that needs a warning.
     let page = served.get("/").await.body;
     for state in [CertificateState::EndsSoon, CertificateState::Over] {
-        let compared = format!("s.certificate === \"{state}\"");
+        let compared = format!("state === \"{state}\"");
         assert!(page.contains(&compared), "{compared}");
     }
 }
