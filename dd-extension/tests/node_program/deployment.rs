@@ -41,7 +41,9 @@ fn assert_valid_pod(manifest: &str) {
         .filter(|item| item.starts_with("--"))
         .collect();
     let password = format!("--redis-password-file={MISSING}redis-password");
-    assert!(arguments.contains(&password.as_str()), "{arguments:?}");
+    let users = format!("--redis-users={MISSING}redis-users");
+    let is_protected = arguments.iter().any(|it| *it == password || *it == users);
+    assert!(is_protected, "{arguments:?}");
     assert_valid(container().args(arguments));
 }
 
