@@ -225,7 +225,10 @@ async fn request_large_reply(cluster: &Script, setup: &str, megabytes: usize) ->
     let mut stream = cluster.connect(0);
     let keys = " large".repeat(168 + 10 * megabytes);
     let commands = format!("{setup}\r\nMGET{keys}\r\n");
-    stream.write_all(commands.as_bytes()).await.unwrap();
+    stream
+        .write_all(commands.as_bytes())
+        .await
+        .expect("the node reads its input");
     stream
 }
 
