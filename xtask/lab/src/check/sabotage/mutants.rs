@@ -203,7 +203,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("eviction-keeps-used-keys", "eviction prefers the keys that are used least", Test("dd-gossip", "popular_keys_outlast_a_scan")),
     rule("eviction-spares-new-keys", "a key that was just written outranks popular ones", Test("dd-gossip", "new_keys_survive_among_popular_ones")),
     rule("victims-are-checked-again", "a key that was used or persisted since it was drawn is not evicted", Test("dd-gossip", "a_victim_that_is_persisted_before_its_turn_stays")),
-    rule("unused-keys-age", "keys that are no longer used lose their rank", Test("dd-gossip", "a_new_working_set_displaces_a_popular_one")),
+    rule("unused-keys-age", "keys that are no longer used lose their rank", Test("dd-gossip", "new_keys_survive_among_popular_ones")),
     rule("cache-evicts-before-serving", "a cache that starts above its limit evicts before it is ready", Test("dd-testkit/faults", "a_cache_that_restarts_with_a_lower_limit_refuses_no_session")),
     rule("cache-sheds-stalled-clients", "clients that don't read are disconnected before a cache shrinks far", Test("dd-testkit/faults", "a_cache_disconnects_clients_that_do_not_read_instead_of_shrinking")),
     rule("eviction-discounts-tombstones", "tombstones that wait for collection cause no evictions", Test("dd-gossip", "tiny_keys_are_not_all_evicted_while_their_tombstones_wait")),
