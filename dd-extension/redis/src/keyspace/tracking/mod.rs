@@ -16,11 +16,11 @@ use std::time::Duration;
 
 use crdt_core::holds;
 use dd_gossip::{Changed, Database};
-use dd_store::by_bytes::{KeyChanges, Reclaimable};
+use dd_store::by_bytes::{KeyChanges, Reclaimable, wall};
 use dd_store::{Store, host};
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::keyspace::names::{MAX_KEY_NAME, key_of};
 use crate::keyspace::tracking::table::Table;
@@ -31,9 +31,14 @@ pub(crate) use crate::keyspace::tracking::table::{Listener, Mode};
 const MAX_TRACKED_BYTES: usize = 256 * 1024 * 1024;
 /// Percentage of the memory limit that the table may use.
 const MAX_TRACKED_PERCENT: u64 = 10;
-/// Interval at which we check whether the node has reset its replica. The store reports no changes
-/// until it has caught up again.
-const RESET_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// Interval at which we check for a reset of the replica and for a jump of the clock. The store
+/// reports neither as a change.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// Smallest jump of the wall clock that empties the caches, in milliseconds.
+const MIN_CLOCK_JUMP_MS: u64 = 500;
+/// Time that the store may need to correct for such a jump. Until then, keys with a TTL can vanish
+/// and return without changing.
+const CLOCK_CORRECTION_TIME: Duration = Duration::from_secs(10);
 
 /// The clients of a server that track keys, and what they have read.
 pub(crate) struct Tracking {
@@ -121,13 +126,21 @@ impl Tracking {
     /// Invalidates the keys that change other than by local commands, until the store stops.
     async fn follow(self: Arc<Self>, changes: Arc<KeyChanges>) {
         let mut was_ready = true;
-        while timeout(RESET_CHECK_INTERVAL, changes.wait()).await != Ok(false) {
+        let mut clocks = (Instant::now(), wall());
+        let mut distrust_until = clocks.0;
+        while timeout(CHECK_INTERVAL, changes.wait()).await != Ok(false) {
             let changed = changes.take();
             if holds!("remote-changes-invalidate-caches") {
                 self.invalidate(&changed, None);
             }
             let is_ready = self.store.is_ready();
-            if std::mem::replace(&mut was_ready, is_ready) && !is_ready {
+            let was_reset = std::mem::replace(&mut was_ready, is_ready) && !is_ready;
+            let (before, wall_before) = std::mem::replace(&mut clocks, (Instant::now(), wall()));
+            let expected = wall_before + (clocks.0 - before).as_millis() as u64;
+            if clocks.1.abs_diff(expected) >= MIN_CLOCK_JUMP_MS {
+                distrust_until = clocks.0 + CLOCK_CORRECTION_TIME;
+            }
+            if was_reset || clocks.0 < distrust_until {
                 self.invalidate_all();
             }
         }
