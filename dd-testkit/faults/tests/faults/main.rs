@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 const REPLAYED: [&str; 4] = ["sessions", "pub/sub", "throttle", "presence"];
 
 /// The seeds that run by default besides the first of each workload.
-const EXTRA_SEEDS: [(u64, &str); 6] = [
+const EXTRA_SEEDS: [(u64, &str); 7] = [
     // The kinds of outages that the first seeds miss, and the merge of two full caches.
     (101, "full store"),
     (102, "eviction"),
@@ -29,6 +29,8 @@ const EXTRA_SEEDS: [(u64, &str); 6] = [
     (943_511, "restore"),
     // A long partition with new nodes.
     (944_383, "pub/sub"),
+    // A clock jumps while clients cache keys with a TTL.
+    (4_200_009, "tracking"),
 ];
 
 /// Returns the seeds to run, each with its first workload unless the seed picks that.
