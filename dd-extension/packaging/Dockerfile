@@ -1,4 +1,4 @@
-# An image of `dd-node`: docs/installing.md says how to build it, and docs/deploying.md how to run it.
+# An image of `dd-node`: docs/deploying.md says how to build and run it.
 # Building it requires BuildKit (`docker buildx`), for the cache mounts and Dockerfile.dockerignore.
 FROM rust:1.95-alpine AS build
 WORKDIR /source

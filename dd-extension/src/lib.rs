@@ -169,7 +169,7 @@ pub mod types {
         MvRegisterView, OrMap, OrMapEdit, OrMapIter, OrMapView, OrMultiMap, OrSet, OrSetEdit,
         Payload, PayloadError, PnCounter, PnCounterEdit, PnCounterMap, PnCounterView, RecordEdit,
         RecordView, RemoveWinsSet, RemoveWinsSetEdit, RemoveWinsSetIter, RemoveWinsSetView,
-        ReplicaId, SetIter, SetView, Shape, WrittenFrom, check_payload, record,
+        ReplicaId, SetIter, SetView, Shape, WrittenFrom, check_payload, element_enum, record,
     };
 }
 
@@ -180,12 +180,16 @@ pub mod types {
 /// | Getting started | [Tutorial](guide::tutorial), [Choosing a type](guide::types) |
 /// | Writing an application | [Payloads](guide::payloads), [Consistency](guide::consistency), [Expiry and owned keys](guide::expiry), [Hot keys](guide::hot_keys), [Budgets](guide::budgets), [Sessions and rate limits](guide::sessions), [Presence](guide::presence), [Testing a service](guide::testing_a_service), [Your own transport](guide::transport), [Browsers](guide::browsers) |
 /// | Other languages | [Redis clients](guide::redis), [Queues and locks](guide::primary), [Users](guide::users), [Migrating from Redis](guide::migrating), [Redis commands](guide::redis_commands), [Change feed](guide::changes) |
-/// | Deploying | [Deploying](guide::deploying), [Embedding](guide::embedding), [Installing](guide::installing), [Certificates](guide::certificates), [Persistence](guide::disk), [Regions](guide::regions), [Read replicas](guide::readers), [Sharding](guide::sharding) |
+/// | Deploying | [Deploying](guide::deploying), [Embedding](guide::embedding), [Certificates](guide::certificates), [Persistence](guide::disk), [Regions](guide::regions), [Read replicas](guide::readers), [Sharding](guide::sharding) |
 /// | Running | [Operating a cluster](guide::operations), [Monitoring](guide::metrics), [Memory](guide::memory), [Backups](guide::backups), [Troubleshooting](guide::troubleshooting) |
 /// | Reference | [`dd-node` options](guide::options), [Limits](guide::limits), [Upgrading](guide::upgrading) |
 #[cfg(all(doc, not(doctest)))]
 pub mod guide {
     dd_doc_macros::guides!();
+
+    /// This page is now part of [Deploying](deploying#installing).
+    #[deprecated(since = "0.1.2", note = "merged into `deploying`")]
+    pub mod installing {}
 
     /// This page is now [Troubleshooting](troubleshooting).
     #[deprecated(since = "0.1.1", note = "renamed to `troubleshooting`")]

@@ -227,7 +227,7 @@ fn references_in_the_manifests_resolve() {
     }
     let version = env!("CARGO_PKG_VERSION");
     assert_eq!(value(&kustomization, "newTag: "), version);
-    let page = read("docs/installing.md");
+    let page = read("docs/deploying.md");
     assert!(page.contains(&format!(
         "docker build --file dd-extension/packaging/Dockerfile --tag dd-node:{version} ."
     )));

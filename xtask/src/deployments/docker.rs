@@ -36,7 +36,7 @@ docker compose up --detach --wait"#;
 
 pub(super) fn test_compose(sandbox: &Sandbox) -> Result<()> {
     sandbox.step("start Docker", START)?;
-    let build = documented("installing.md", "docker build")?;
+    let build = documented("deploying.md", "docker build")?;
     let install = documented("deploying.md", "docker compose up")?;
     let script = format!(
         "cd src\n{build}\n{install}

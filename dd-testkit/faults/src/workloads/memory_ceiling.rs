@@ -11,7 +11,8 @@ use super::{BURST_SIZE, Workload};
 use crate::client::{Client, Interrupted, Step};
 use crate::waits::MEASURE_TIME;
 
-/// Percentages of the ceiling: one in each range between the thresholds in `docs/memory.md`.
+/// Percentages of the ceiling: one in each range between the thresholds in
+/// `docs/design/memory-policy.md`.
 const STEPS: [u64; 7] = [0, 60, 75, 82, 89, 92, 100];
 const CEILING_ERROR: &str = "OOM this node is close to its memory ceiling";
 

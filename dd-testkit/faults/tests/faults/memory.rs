@@ -1,4 +1,4 @@
-//! The steps that `docs/memory.md` promises when memory is short.
+//! The steps that `docs/design/memory-policy.md` promises when memory is short.
 
 use std::time::Duration;
 

@@ -54,7 +54,7 @@ pub(super) fn test(sandbox: &Sandbox) -> Result<()> {
         image $kubectl -C /opt/k8s/bin kubectl
         (cd src; {})",
         docker::START,
-        documented("installing.md", "docker build")?,
+        deploying("docker build")?,
     );
     sandbox.step("start Kubernetes", &(images + cluster::START))?;
     step("render the chart's values", VALUES)?;

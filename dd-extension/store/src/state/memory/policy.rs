@@ -1,8 +1,8 @@
 //! The memory policy: one pure function, [`Policy::next`], from readings to what the node may do.
 //!
-//! All thresholds are here, and `docs/memory.md` lists them in one table. Two quantities are
-//! measured. The stored data is compared with the *limit*, and is the same on all members. The
-//! resident memory is compared with the *ceiling*, and only ever restricts this node.
+//! All thresholds are here, and `docs/design/memory-policy.md` lists them in one table. Two
+//! quantities are measured. The stored data is compared with the *limit*, and is the same on all
+//! members. The resident memory is compared with the *ceiling*, and only ever restricts this node.
 //!
 //! Besides the data, two things take much resident memory:
 //!

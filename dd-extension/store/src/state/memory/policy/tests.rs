@@ -95,7 +95,10 @@ fn effects(readings: Readings) -> String {
 /// Has the rows of the table in the manual, each with a reading on both sides of its threshold.
 #[test]
 fn thresholds_match_the_manual() {
-    let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/memory.md");
+    let manual = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../docs/design/memory-policy.md"
+    );
     let manual = std::fs::read_to_string(manual).unwrap();
     let (_, table) = manual
         .split_once("| Condition | What the node does |")
