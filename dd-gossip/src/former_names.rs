@@ -1,11 +1,8 @@
 //! Deprecated aliases that keep released names working.
 #![allow(missing_docs, reason = "the deprecation notes explain each item")]
 
-use crdt_core::ReplicaId;
-
 use crate::{
-    ClaimOutcome, CompactionHook, Lease, PersistedState, ReadError, Replica, StaleViews, Time,
-    TombstonesAwaited,
+    ClaimOutcome, CompactionHook, Lease, PersistedState, ReadError, StaleViews, TombstonesAwaited,
 };
 
 // Traits can't have aliases, so this is a re-export, which can't be marked as deprecated.
@@ -51,50 +48,5 @@ impl crate::Transaction<'_> {
     #[deprecated(note = "renamed to `app_feature_support`")]
     pub fn sketch_support(&self) -> SketchSupport {
         self.app_feature_support()
-    }
-}
-
-impl Replica {
-    #[deprecated(note = "renamed to `advertise_app_feature`")]
-    pub fn advertise_packed_sketches(&mut self) {
-        self.advertise_app_feature();
-    }
-}
-
-#[doc(hidden)]
-impl Replica {
-    #[deprecated(note = "renamed to `stale_views`")]
-    pub fn standby(&self) -> &StaleViews {
-        self.stale_views()
-    }
-
-    #[deprecated(note = "renamed to `reset`")]
-    pub fn reborn(&self, replica: ReplicaId, nonce: u64, now: Time) -> Self {
-        self.reset(replica, nonce, now)
-    }
-
-    #[deprecated(note = "renamed to `push_now`")]
-    pub fn flush_now(&mut self, now: Time) {
-        self.push_now(now);
-    }
-
-    #[deprecated(note = "renamed to `tombstones_awaited`")]
-    pub fn records_awaited(&self, now: Time) -> TombstonesAwaited {
-        self.tombstones_awaited(now)
-    }
-
-    #[deprecated(note = "renamed to `expiring_key_count`")]
-    pub fn ending_keys(&self) -> usize {
-        self.expiring_key_count()
-    }
-
-    #[deprecated(note = "renamed to `is_expired`")]
-    pub fn is_over(&self, key: &[u8], wall: u64) -> bool {
-        self.is_expired(key, wall)
-    }
-
-    #[deprecated(note = "renamed to `cluster_time`")]
-    pub fn members_wall(&self, now: Time) -> Option<u64> {
-        self.cluster_time(now)
     }
 }

@@ -11,7 +11,17 @@
 //! | [`Transport`] | The interface for carrying frames. `dd-testkit` has a conformance suite for it. |
 //! | [`Membership`], [`Swim`], [`StaticMembers`] | The membership interface and two implementations. |
 //!
-//! The [`example`] runs a cluster over TCP.
+//! The [`example`] runs a cluster over TCP. The other items serve optional features:
+//!
+//! | Feature | Start at |
+//! | --- | --- |
+//! | Updates of several keys | [`Transaction`] |
+//! | Quorum reads and writes | [`Consistency`], [`Confirm`], [`Refresh`] |
+//! | Persistence | [`DiskLog`], [`Storage`] |
+//! | A memory limit | [`MemoryPolicy`], [`MemoryReadings`] |
+//! | Reads from other threads | [`StaleViews`], [`KeyVersions`] |
+//! | Rate limits and stocks | [`Budget`], [`Lease`] |
+//! | Monitoring | [`Status`], [`Counts`] |
 
 mod budgets;
 mod config;
@@ -20,6 +30,7 @@ mod databases;
 mod disk;
 mod former_names;
 mod keyspace;
+mod memory;
 mod node_launcher;
 mod replica;
 mod salvage;
@@ -58,6 +69,7 @@ pub use keyspace::revocable_view::RevocableView;
 pub use keyspace::stale_view::{StaleViews, View};
 pub use keyspace::use_counts::UseCounts;
 pub use keyspace::values::{KeyValues, Values};
+pub use memory::{MemoryPolicy, MemoryReadings, StagedTransfers};
 #[doc(hidden)]
 pub use node_launcher::NodeLauncher;
 pub use replica::{

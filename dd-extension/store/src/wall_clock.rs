@@ -36,7 +36,14 @@ pub(crate) fn now() -> SystemTime {
     now.unwrap_or(*wall)
 }
 
-/// Returns whether tokio's clock is paused. If it is, the wall clock follows it from now on.
+/// Makes the wall clock follow tokio's clock from now on, if a test has paused that.
+pub(crate) fn follow_paused_clock() {
+    if host::current().is_none() && is_paused() {
+        PAUSED.get_or_init(|| (SystemTime::now(), Instant::now()));
+    }
+}
+
+/// Returns whether tokio's clock is paused.
 pub(crate) fn is_paused() -> bool {
     if host::current().is_some() {
         return true;
@@ -45,9 +52,5 @@ pub(crate) fn is_paused() -> bool {
     while instant.elapsed().is_zero() {
         spin_loop();
     }
-    let is_paused = TokioInstant::now() == before;
-    if is_paused {
-        PAUSED.get_or_init(|| (SystemTime::now(), Instant::now()));
-    }
-    is_paused
+    TokioInstant::now() == before
 }

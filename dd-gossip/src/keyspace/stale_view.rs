@@ -81,7 +81,7 @@ impl StaleViews {
     }
 
     /// Drops all [`revocable`](Self::revocable) views. The replica does this before a step that
-    /// would otherwise pass a [strict ceiling](crate::Replica::set_strict_ceiling).
+    /// would otherwise exceed a [strict limit](crate::MemoryPolicy::is_snapshot_room_strict).
     pub fn revoke(&self) {
         // Free the values outside the lock, which readers need.
         let views = std::mem::take(&mut self.slot().revocable);

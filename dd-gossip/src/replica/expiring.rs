@@ -10,15 +10,8 @@ use crate::replica::Replica;
 use crate::replica::core::update_error::{UpdateError, check_key};
 use crate::{NodeId, Time};
 
+/// # Expiry and owned keys
 impl Replica {
-    /// Sets the wall clock, in milliseconds since 1970. Call this whenever the system clock may
-    /// have jumped, ideally with every input. No key expires until the wall clock has been set.
-    ///
-    /// Read `now` and `wall` together, because any delay between the two looks like a clock jump.
-    pub fn set_wall(&mut self, now: Time, wall: u64) {
-        self.expiry.set_wall(&mut self.core, now, wall);
-    }
-
     /// Returns the cluster clock, in milliseconds since 1970, once it is known.
     pub fn cluster_time(&self, now: Time) -> Option<u64> {
         self.expiry.cluster_time(&self.core, now)

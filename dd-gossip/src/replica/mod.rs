@@ -18,39 +18,48 @@
 //! The other files here hold the methods of [`Replica`], which pass each input to the layers that
 //! it concerns.
 
-mod barriers;
 pub(crate) mod core;
-mod expiring;
 mod expiry;
 mod gaps;
-mod inbound;
-mod lifecycle;
 mod maintenance;
-mod members;
-mod memory;
-mod node;
+mod quorum;
+mod transaction;
+
+// Rustdoc lists the methods in the order of these modules, and rustfmt only sorts within a group.
+mod lifecycle;
+
+mod inbound;
 mod outbound;
+mod timers;
+
+mod members;
+mod reads;
+mod writes;
+
+mod status;
+
+mod barriers;
+mod catch_up;
+mod expiring;
+mod memory;
+mod pacing;
 mod persistence;
 mod profiles;
-mod quorum;
-mod reads;
-mod status;
+
+// These only have hidden methods.
+mod former_names;
+mod node;
 mod term;
-mod timers;
-mod transaction;
-mod writes;
 
 use std::fmt;
 
 use crdt_core::kernel::DotStore;
-use crdt_core::{Context, ReplicaId};
 
 use crate::replica::core::Core;
 use crate::replica::core::pushes::PushCache;
 use crate::replica::expiry::Expiry;
 use crate::replica::maintenance::Maintenance;
 use crate::replica::quorum::Quorum;
-use crate::{ClusterId, NodeId};
 
 pub use self::core::events::{Counts, Event, MAX_EVENTS};
 pub use self::core::health::Damage;
@@ -86,6 +95,13 @@ pub use transaction::Transaction;
 /// 4. Wait for the next input or the [`poll_timeout`](Self::poll_timeout) deadline.
 ///
 /// If [`handle_frame`](Self::handle_frame) returns an error, the driver must close the connection.
+///
+/// # Finding a method
+///
+/// Every driver [creates a replica](#creating-a-replica), and needs its
+/// [input](#input-from-the-transport), [output](#output) and [time](#time). One with changing
+/// membership also sets the [members](#members). [Reading](#reading), [writing](#writing) and the
+/// [status](#identity-and-status) come next. Each later section serves one optional feature.
 #[derive(Clone, Debug)]
 pub struct Replica {
     core: Core,
@@ -94,6 +110,7 @@ pub struct Replica {
     expiry: Expiry,
 }
 
+/// # Snapshots for tests and tools
 impl Replica {
     /// Returns a copy of the state, for saving. O(1).
     pub fn state(&self) -> DotStore {
@@ -128,65 +145,15 @@ impl Replica {
             self.expiry.state()
         )
     }
-
-    /// Returns the ID under which this replica writes.
-    pub fn replica_id(&self) -> ReplicaId {
-        self.core.config.replica
-    }
-
-    /// Returns the local node's ID.
-    pub fn node(&self) -> &NodeId {
-        &self.core.config.node
-    }
-
-    /// Returns the cumulative statistics.
-    pub fn counts(&self) -> Counts {
-        self.core.counts
-    }
-
-    /// Returns the next pending event, if any.
-    pub fn poll_event(&mut self) -> Option<Event> {
-        if self.core.keys.has_changed() {
-            return Some(Event::Changed(self.core.keys.take_changed()));
-        }
-        self.core.events.pop_front()
-    }
-
-    /// Discards pending key changes without producing an [`Event::Changed`]. Useful when there are
-    /// no subscribers.
-    pub fn forget_changes(&mut self) {
-        self.core.keys.forget_changes();
-    }
-
-    /// Takes the changed keys that [`poll_event`](Self::poll_event) would report next.
-    #[doc(hidden)]
-    pub fn take_changes(&mut self) -> crate::Changed {
-        self.core.keys.take_changed()
-    }
-
-    /// Returns the ID of this replica's cluster.
-    pub fn cluster(&self) -> &ClusterId {
-        &self.core.config.cluster
-    }
-
-    /// Returns the set of events that this replica has seen.
-    pub fn context(&self) -> &Context {
-        self.core.keys.context()
-    }
-
-    /// Returns `true` if this replica has seen all of `events`.
-    pub fn has_seen(&self, events: &Context) -> bool {
-        self.core.has_seen(events)
-    }
 }
 
 #[cfg(test)]
 mod tests {
-    use crdt_core::LwwRegister;
+    use crdt_core::{LwwRegister, ReplicaId};
 
     use super::*;
     use crate::keyspace::stale_view::LARGE_MESSAGE;
-    use crate::{Config, MAX_CHUNK, Time};
+    use crate::{Config, MAX_CHUNK, NodeId, Time};
 
     #[test]
     fn stale_view_is_published_while_large_message_is_encoded_and_applied() {

@@ -4,6 +4,7 @@ use crate::Time;
 use crate::disk::snapshot::{DiskSnapshot, PersistedState};
 use crate::replica::Replica;
 
+/// # Persistence
 impl Replica {
     /// Records that `kept` has been persisted.
     ///
@@ -38,7 +39,8 @@ impl Replica {
     /// Sets whether commits to the disk are failing or have stalled.
     ///
     /// Tombstones don't wait for such a disk while memory is short or they exceed their
-    /// [budget](Self::set_tombstone_budget). The next commit then writes a new snapshot file.
+    /// [budget](crate::MemoryPolicy::tombstone_budget). The next commit then writes a new snapshot
+    /// file.
     pub fn set_disk_sick(&mut self, now: Time, is_sick: bool) {
         self.core.set_disk_sick(now, is_sick);
     }

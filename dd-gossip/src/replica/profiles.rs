@@ -13,6 +13,7 @@ use crate::{NodeId, Time};
 
 type Profiles<V> = LwwMap<String, V>;
 
+/// # Node profiles
 impl Replica {
     /// Publishes this node's profile. Each call adds an event on every node, so use it only for
     /// data that rarely changes.

@@ -11,6 +11,7 @@ use crate::keyspace::stale_view::{StaleViews, View};
 use crate::keyspace::values::Values;
 use crate::replica::Replica;
 
+/// # Reading
 impl Replica {
     /// Returns a view of the value of type `T` at `key`.
     pub fn view<T: Crdt>(&self, key: &[u8]) -> T::View<'_> {

@@ -6,7 +6,7 @@ use crdt_core::{Context, ReplicaId};
 
 use crate::replica::Replica;
 use crate::replica::core::events::Counts;
-use crate::{NodeId, Vote};
+use crate::{ClusterId, NodeId, Vote};
 
 /// A snapshot of a replica's status.
 #[derive(Clone, Debug)]
@@ -39,7 +39,7 @@ pub struct Status {
     /// [refuse this node](Replica::set_refused).
     pub refused: bool,
     /// Whether the data that this replica is missing
-    /// [did not fit in memory](Replica::lacks_room_to_catch_up).
+    /// [did not fit in memory](crate::MemoryReadings::lacks_room_to_catch_up).
     pub lacks_room_to_catch_up: bool,
     /// Whether a long sync has been applied only in part, so that reads may see an effect without
     /// its cause.
@@ -89,7 +89,38 @@ pub struct PeerStatus {
     pub ahead_by: Duration,
 }
 
+/// # Identity and status
 impl Replica {
+    /// Returns the local node's ID.
+    pub fn node(&self) -> &NodeId {
+        &self.core.config.node
+    }
+
+    /// Returns the ID under which this replica writes.
+    pub fn replica_id(&self) -> ReplicaId {
+        self.core.config.replica
+    }
+
+    /// Returns the ID of this replica's cluster.
+    pub fn cluster(&self) -> &ClusterId {
+        &self.core.config.cluster
+    }
+
+    /// Returns the set of events that this replica has seen.
+    pub fn context(&self) -> &Context {
+        self.core.keys.context()
+    }
+
+    /// Returns `true` if this replica has seen all of `events`.
+    pub fn has_seen(&self, events: &Context) -> bool {
+        self.core.has_seen(events)
+    }
+
+    /// Returns the cumulative statistics.
+    pub fn counts(&self) -> Counts {
+        self.core.counts
+    }
+
     /// Returns the replica's status. O(tombstones + peers × origins).
     pub fn status(&mut self) -> Status {
         let context_hash = self.core.keys.context_hash();
@@ -126,7 +157,7 @@ impl Replica {
             transactions: self.core.keys.store().atomic_group_count(),
             caught_up: self.is_caught_up(),
             refused: self.core.startup.is_refused(),
-            lacks_room_to_catch_up: self.lacks_room_to_catch_up(),
+            lacks_room_to_catch_up: self.core.lacks_room_to_catch_up(),
             syncing,
             syncs_started,
             votes: self.votes(),

@@ -9,6 +9,7 @@ use crate::replica::core::write::WriteError;
 use crate::replica::expiry::context::ExpiryContext;
 use crate::replica::transaction::{Bookkeeping, Transaction, is_plain};
 
+/// # Writing
 impl Replica {
     /// Atomically updates the value of type `T` at `key`.
     ///

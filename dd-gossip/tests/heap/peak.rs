@@ -121,7 +121,9 @@ fn scattered_changes_do_not_copy_a_store_that_fills_half_of_the_ceiling() {
     let mut a = alone();
     fill(&mut a, 1);
     let mut b = Replica::restore(config("b"), a.state(), Time::ZERO);
-    b.set_memory_ceiling(Some(2 * b.data_bytes()));
+    let mut policy = b.memory_policy();
+    policy.snapshot_room = Some(b.data_bytes() * 3 / 2);
+    b.set_memory_policy(Time::ZERO, policy);
     fill(&mut a, 7);
     assert_below(reconcile(&mut a, &mut b), 50, &b);
 }
@@ -138,7 +140,7 @@ fn writes_during_an_incoming_reconciliation_do_not_copy_the_store() {
     while b.counts().ranges_compared == 0 {
         assert!(carry(now, &mut a, &mut b) | carry(now, &mut b, &mut a));
     }
-    assert!(b.staged_bytes().is_some() && !b.is_sending());
+    assert!(b.memory_readings().staged.is_some() && !b.memory_readings().is_sending);
     let ((), peak) = peak_during(|| fill(&mut b, 11));
     assert_below(peak, 50, &b);
 }
@@ -150,14 +152,14 @@ fn a_sender_keeps_neither_a_list_of_paths_nor_the_keys_that_it_has_sent() {
     fill(&mut a, 1);
     let now = connect_after_delete(&mut a, &mut b);
     let mut send_until = |a: &mut Replica, values: usize| {
-        while b.staged_values() < values as u64 {
+        while b.memory_readings().staged.map_or(0, |it| it.values) < values as u64 {
             assert!(carry(now, a, &mut b) | carry(now, &mut b, a));
         }
     };
     let ((), peak) = peak_during(|| send_until(&mut a, 1));
     assert_below(peak, 15, &a);
     send_until(&mut a, KEYS / 10 * 9);
-    assert!(a.is_sending());
+    assert!(a.memory_readings().is_sending);
     let ((), peak) = peak_during(|| fill(&mut a, 11));
     assert_below(peak, 50, &a);
 }

@@ -5,7 +5,7 @@ use dd_gossip::Database;
 
 use crate::catch_up::resume;
 use crate::memory_pressure::{
-    DAY, SECOND, THREE, cluster, isolate, press, restart, run, set, stores, wall,
+    DAY, SECOND, THREE, adjust, cluster, isolate, press, restart, run, set, stores, wall,
 };
 use crate::support::net::Net;
 
@@ -177,7 +177,7 @@ fn a_victim_that_is_persisted_before_its_turn_stays() {
     run(&mut net, "a", |tx, _| {
         keys.iter().for_each(|key| _ = tx.expire_at(key, None));
     });
-    net["a"].set_eviction_target(0);
+    adjust(&mut net, "a", |it| it.eviction_percent = 0);
     net.run_millis(SECOND);
     assert_eq!(net["a"].keys(b"c:", None, keys.len()), keys);
 }
@@ -188,7 +188,9 @@ fn a_victim_that_is_read_before_its_turn_stays() {
     let keys = fill_until_eviction(&mut net);
     let next_victims = |net: &Net| {
         let (mut replica, now) = (net["a"].clone(), net.now);
-        replica.set_eviction_target(88);
+        let mut policy = replica.memory_policy();
+        policy.eviction_percent = 88;
+        replica.set_memory_policy(now, policy);
         replica.handle_timeout(now);
         let left = replica.keys(b"c:", None, keys.len());
         Vec::from_iter(keys.iter().filter(|key| !left.contains(key)))
@@ -302,7 +304,7 @@ fn internal_owned_and_budget_keys_are_not_evicted() {
     });
     fill(&mut net, 30, 10_000);
     net["a"].set_eviction_with_caches(&[], &[(Database::ZERO, Name::from(""))], LIMIT);
-    net["a"].set_eviction_target(0);
+    adjust(&mut net, "a", |it| it.eviction_percent = 0);
     net.run_millis(SECOND);
     assert!(!net["a"].can_evict(), "only exempt keys are left");
     for key in [
@@ -345,7 +347,7 @@ fn a_cache_key_is_evicted_with_one_event() {
     });
     net.run_millis(SECOND);
     let before = net["a"].context().len();
-    net["a"].set_eviction_target(0);
+    adjust(&mut net, "a", |it| it.eviction_percent = 0);
     set(&mut net, "a", "other", 1, None);
     assert_eq!(net["a"].context().len() - before, 2);
     assert_eq!(
@@ -355,13 +357,13 @@ fn a_cache_key_is_evicted_with_one_event() {
     );
 
     // A concurrent write loses the deadline, but can be evicted in turn.
-    net["a"].set_eviction_target(90);
+    adjust(&mut net, "a", |it| it.eviction_percent = 90);
     run(&mut net, "b", |tx, _| {
         tx.edit::<PnCounter>(b"c:hits").add(1);
     });
     net.converge();
     assert!(stores(&net, "c", "c:hits") && net["c"].deadline(b"c:hits").is_none());
-    net["a"].set_eviction_target(0);
+    adjust(&mut net, "a", |it| it.eviction_percent = 0);
     net.run_millis(SECOND);
     assert!(!stores(&net, "c", "c:hits"));
 }
@@ -428,7 +430,7 @@ fn a_lower_target_evicts_without_a_write() {
     enable(&mut net, "a", "c:");
     fill(&mut net, 100, 2_000);
     assert!(net["a"].data_bytes() > LIMIT * 8 / 10);
-    net["a"].set_eviction_target(45);
+    adjust(&mut net, "a", |it| it.eviction_percent = 45);
     net.run_millis(10 * SECOND);
     assert!((LIMIT * 35 / 100..LIMIT * 46 / 100).contains(&net["a"].data_bytes()));
 }
@@ -445,7 +447,7 @@ fn a_cache_shrinks_to_a_lowered_target_in_short_steps() {
     enable(&mut net, "a", "c:");
     assert!(step(&mut net) > 200, "the normal target is urgent");
     net.run_millis(10 * SECOND);
-    net["a"].set_eviction_target(30);
+    adjust(&mut net, "a", |it| it.eviction_percent = 30);
     assert!((1..=64).contains(&step(&mut net)));
     net.run_millis(10 * SECOND);
     assert!(net["a"].data_bytes() < LIMIT * 35 / 100);

@@ -5,7 +5,9 @@ use std::ops::Bound;
 
 use crdt_core::Context;
 use crdt_core::kernel::{AtomicGroup, DotStore, Link, Record, Tombstone};
-use dd_gossip::{RecordsAwaited, Replica, StaleViews, Standby, Time, TombstonesAwaited};
+use dd_gossip::{
+    MemoryPolicy, RecordsAwaited, Replica, StaleViews, Standby, Time, TombstonesAwaited,
+};
 
 use crate::support::{config, incarnation};
 
@@ -29,6 +31,39 @@ fn deprecated_replica_names_are_aliases() {
 }
 
 #[test]
+fn each_deprecated_memory_setter_changes_only_its_part_of_the_policy() {
+    let mut replica = Replica::new(config("a", &["b"]), Time::ZERO);
+    replica.set_memory_pressure(Time::ZERO, true);
+    replica.pause_intake(Time::ZERO, true);
+    replica.set_tombstone_budget(7);
+    replica.cap_never_records(1000);
+    replica.set_eviction_target(45);
+    replica.set_memory_ceiling(Some(400));
+    let mut expected = MemoryPolicy::default();
+    expected.is_under_pressure = true;
+    expected.pauses_intake = true;
+    expected.tombstone_budget = Some(7);
+    expected.max_never_bytes = Some(50);
+    expected.eviction_percent = 45;
+    expected.snapshot_room = Some(300);
+    assert_eq!(replica.memory_policy(), expected);
+
+    replica.set_idle(true);
+    expected.is_idle = true;
+    assert_eq!(replica.memory_policy(), expected);
+    replica.set_strict_ceiling(true);
+    expected.is_snapshot_room_strict = true;
+    assert_eq!(replica.memory_policy(), expected);
+    replica.pause_removals(true);
+    expected.pauses_removals = true;
+    assert_eq!(replica.memory_policy(), expected);
+
+    replica.set_eviction(Time::ZERO, Vec::new(), 1000);
+    expected.eviction_percent = 90;
+    assert_eq!(replica.memory_policy(), expected);
+}
+
+#[test]
 fn deprecated_lease_and_storage_names_are_aliases() {
     fn is_storage<T: dd_gossip::Storage>() {}
     is_storage::<Box<dyn dd_gossip::Files>>();
@@ -49,4 +84,24 @@ fn deprecated_dot_store_names_are_aliases() {
     assert_eq!(store.links_lacked_by(&Context::new()).count(), 0);
     assert_eq!(store.forget_links(|_| true), 0);
     assert_eq!(store.forget_some_links(None, 1, |_| true), (0, None));
+}
+
+/// Compares the separate memory getters with the readings. Call this during a transfer.
+pub(crate) fn assert_deprecated_readings_agree(replica: &Replica) {
+    let readings = replica.memory_readings();
+    assert_eq!(replica.is_sending(), readings.is_sending);
+    assert_eq!(
+        replica.lacks_room_to_catch_up(),
+        readings.lacks_room_to_catch_up
+    );
+    let Some(staged) = readings.staged else {
+        return assert_eq!(replica.staged_bytes(), None);
+    };
+    assert_eq!(replica.staged_bytes(), Some((&staged.sender, staged.bytes)));
+    assert_eq!(replica.staged_values(), staged.values);
+    assert_eq!(replica.staged_events(), staged.events);
+    assert_eq!(
+        replica.is_contained_in(&staged.sender),
+        staged.sender_has_all
+    );
 }

@@ -2,7 +2,7 @@
 
 use crdt_core::LwwRegister;
 
-use crate::memory_pressure::{SECOND, THREE, cluster, isolate, run, set};
+use crate::memory_pressure::{SECOND, THREE, adjust, cluster, isolate, run, set};
 use crate::support::net::Net;
 
 const LIMIT: u64 = 500_000;
@@ -20,7 +20,9 @@ fn replace(net: &mut Net, name: &str, key: &str) {
 /// c. Returns the number of keys.
 fn filled_without_c() -> (Net, usize) {
     let (mut net, mut keys) = (cluster(&THREE), 0);
-    net["a"].cap_never_records(LIMIT);
+    adjust(&mut net, "a", |it| {
+        it.max_never_bytes = Some(LIMIT / 100 * 5)
+    });
     while net["a"].data_bytes() < LIMIT * 65 / 100 {
         set(&mut net, "a", &format!("user:{keys}"), 100, None);
         keys += 1;

@@ -8,15 +8,21 @@ use dd_gossip::{DiskLog, ExpiredValuesKept, Replica, UpdateError};
 use dd_testkit::FaultyDisk;
 
 use crate::catch_up::resume;
-use crate::memory_pressure::{DAY, SECOND, THREE, cluster, isolate, press, run, set, stores, wall};
+use crate::former_names::assert_deprecated_readings_agree;
+use crate::memory_pressure::{
+    DAY, SECOND, THREE, adjust, cluster, isolate, press, run, set, stores, wall,
+};
 use crate::support::net::{Net, Sent};
 use crate::support::{cluster as cluster_id, craft, node, restarted};
 
 /// Makes `name` ignore all data, as a member with a hung disk does near its ceiling. It still
 /// answers requests and sends its own writes.
 fn stall(net: &mut Net, name: &str, is_stalled: bool) {
-    let now = net.now;
-    net[name].pause_intake(now, is_stalled);
+    adjust(net, name, |it| it.pauses_intake = is_stalled);
+}
+
+fn staged_values(replica: &Replica) -> u64 {
+    replica.memory_readings().staged.map_or(0, |it| it.values)
 }
 
 /// Creates and deletes 20 keys per second on a.
@@ -38,7 +44,7 @@ fn tombstones_above_their_budget_stop_waiting_but_the_newer_half_stays() {
     let mut net = cluster(&THREE);
     set(&mut net, "a", "deleted", 100, None);
     net.run_millis(SECOND);
-    net["a"].set_tombstone_budget(200);
+    adjust(&mut net, "a", |it| it.tombstone_budget = Some(200));
     stall(&mut net, "c", true);
     net.delete("a", "deleted");
     churn(&mut net, 9);
@@ -62,7 +68,7 @@ fn tombstones_above_their_budget_stop_waiting_but_the_newer_half_stays() {
 #[test]
 fn a_burst_of_deletes_is_collected_although_nothing_follows_it() {
     let mut net = cluster(&THREE);
-    net["a"].set_tombstone_budget(200);
+    adjust(&mut net, "a", |it| it.tombstone_budget = Some(200));
     isolate(&mut net, "c");
     for n in 0..1_000 {
         set(&mut net, "a", &format!("job:{n}"), 100, None);
@@ -95,7 +101,7 @@ fn collection_keeps_up_with_one_step_per_batch_of_deletes() {
 fn transaction_records_above_the_budget_stop_waiting_for_a_lagging_member() {
     const BUDGET: u64 = 500_000;
     let mut net = cluster(&THREE);
-    net["a"].set_tombstone_budget(BUDGET / 100);
+    adjust(&mut net, "a", |it| it.tombstone_budget = Some(BUDGET / 100));
     stall(&mut net, "c", true);
     let keys = Vec::from_iter((0..25).map(|n| format!("{n:k>200}")));
     for round in 0..400_u32 {
@@ -139,7 +145,7 @@ fn tombstones_wait_for_a_working_disk_but_not_for_a_sick_one() {
         net["a"].handle_kept(now, &kept);
         match is_under_pressure {
             true => press(&mut net, "a"),
-            false => net["a"].set_tombstone_budget(50),
+            false => adjust(&mut net, "a", |it| it.tombstone_budget = Some(50)),
         }
         churn(&mut net, 10);
         assert_eq!(tombstones(&mut net), 200);
@@ -235,12 +241,10 @@ fn a_member_that_answers_no_request_does_not_hold_up_a_lost_push() {
     net.run_millis(10);
 
     // Node a ignores a push from b, and wants to fetch it right after its request to c.
-    let now = net.now;
-    net["a"].pause_intake(now, true);
+    adjust(&mut net, "a", |it| it.pauses_intake = true);
     set(&mut net, "b", "effect", 100, None);
     net.run_millis(10);
-    let now = net.now;
-    net["a"].pause_intake(now, false);
+    adjust(&mut net, "a", |it| it.pauses_intake = false);
     net.run_millis(300);
     assert!(stores(&net, "a", "cause") && stores(&net, "a", "effect"));
 }
@@ -259,7 +263,7 @@ fn request_from_c(net: &mut Net, count: usize) -> Sent {
     net.connect("a", "c");
     loop {
         let sent = net.deliver_one().expect("a sends a request");
-        if sent.from == node("a") && sent.to == node("c") && net["c"].is_sending() {
+        if sent.from == node("a") && sent.to == node("c") && net["c"].memory_readings().is_sending {
             net.pause_link("a", "c");
             net.pause_link("c", "a");
             net.release("b", "a");
@@ -344,8 +348,12 @@ fn session_survives(prepare_standby: impl FnOnce(&mut Net)) -> bool {
 
 #[test]
 fn an_idle_standby_keeps_the_sessions_of_the_active_node() {
-    assert!(session_survives(|net| net["a"].set_idle(true)));
-    assert!(!session_survives(|net| net["a"].set_idle(false)));
+    assert!(session_survives(
+        |net| adjust(net, "a", |it| it.is_idle = true)
+    ));
+    assert!(!session_survives(
+        |net| adjust(net, "a", |it| it.is_idle = false)
+    ));
 }
 
 #[test]
@@ -379,11 +387,13 @@ fn replace_and_postpone(net: &mut Net) {
     }
     net.run_millis(SECOND);
     net.connect("a", "b");
-    while net["a"].staged_values() == 0 {
+    while staged_values(&net["a"]) == 0 {
         assert!(net.deliver_one().is_some());
     }
     assert_eq!(net["a"].is_caught_up(), was_caught_up);
     let now = net.now;
+    assert_deprecated_readings_agree(&net["a"]);
+    assert_deprecated_readings_agree(&net["b"]);
     net["a"].postpone_reconciliation(now, &node("b"), now + Duration::from_secs(60));
     net.settle();
 }
@@ -398,11 +408,12 @@ fn a_postponed_reconciliation_is_requested_again_only_after_its_delay() {
     let frames = net.frames(since, "b", "a");
     let data = frames.iter().filter(|it| craft::kind(it) == craft::DATA);
     assert!(data.map(|frame| frame.len()).sum::<usize>() < 4000);
-    assert!(net["a"].lacks_room_to_catch_up() && net["a"].staged_bytes().is_none());
+    let readings = net["a"].memory_readings();
+    assert!(readings.lacks_room_to_catch_up && readings.staged.is_none());
     assert!(stores(&net, "a", "old") && stores(&net, "b", "own"));
 
     net.run_millis(SECOND);
-    assert!(!net["a"].lacks_room_to_catch_up());
+    assert!(!net["a"].memory_readings().lacks_room_to_catch_up);
     net.assert_equal();
 }
 
@@ -416,7 +427,7 @@ fn a_postponed_reconciliation_does_not_hold_up_other_peers() {
     }
     net.connect("a", "c");
     net.run_millis(SECOND);
-    assert!(stores(&net, "a", "of c 299") && net["a"].lacks_room_to_catch_up());
+    assert!(stores(&net, "a", "of c 299") && net["a"].memory_readings().lacks_room_to_catch_up);
 }
 
 #[test]
@@ -447,7 +458,7 @@ fn session_extended_by_member_that_does_not_fit(names: &[&str]) -> Net {
     replace_and_postpone(&mut net);
     press(&mut net, "a");
     net.run_millis(20 * SECOND);
-    assert!(net["a"].lacks_room_to_catch_up());
+    assert!(net["a"].memory_readings().lacks_room_to_catch_up);
     net
 }
 
@@ -482,7 +493,7 @@ fn an_empty_member_does_not_help_a_stale_node_to_expire_values() {
     net.connect("a", "c");
     press(&mut net, "a");
     net.run_millis(20 * SECOND);
-    assert!(net["a"].lacks_room_to_catch_up() && stores(&net, "a", "session"));
+    assert!(net["a"].memory_readings().lacks_room_to_catch_up && stores(&net, "a", "session"));
 }
 
 #[test]
@@ -565,12 +576,12 @@ fn an_abandoned_reconciliation_frees_its_snapshot_and_starts_over() {
     }
     net.run_millis(SECOND);
     net.connect("a", "b");
-    while net["a"].staged_values() == 0 {
+    while staged_values(&net["a"]) == 0 {
         assert!(net.deliver_one().is_some());
     }
-    assert!(net["b"].is_sending());
+    assert!(net["b"].memory_readings().is_sending);
     assert_eq!(net["b"].abandon_transfers(), [node("a")]);
-    assert!(!net["b"].is_sending());
+    assert!(!net["b"].memory_readings().is_sending);
     net.run_millis(10 * SECOND);
     net.assert_equal();
 }
@@ -578,7 +589,7 @@ fn an_abandoned_reconciliation_frees_its_snapshot_and_starts_over() {
 /// Makes a miss deletes of b, which then abandons the reconciliation that it is sending to a.
 fn abandon_reconciliation(net: &mut Net) {
     net.pause_link("b", "a");
-    net["b"].set_tombstone_budget(10);
+    adjust(net, "b", |it| it.tombstone_budget = Some(10));
     for n in 0..500 {
         set(net, "b", &format!("user:{n}"), 4000, None);
         set(net, "b", &format!("job:{n}"), 100, None);
@@ -586,7 +597,7 @@ fn abandon_reconciliation(net: &mut Net) {
         net.run_millis(10);
     }
     net.release("b", "a");
-    while net["a"].staged_values() == 0 {
+    while staged_values(&net["a"]) == 0 {
         assert!(net.deliver_one().is_some());
     }
     assert_eq!(net["b"].abandon_transfers(), [node("a")]);
@@ -635,10 +646,10 @@ fn a_reconciliation_that_has_sent_its_values_is_not_abandoned() {
     set(&mut net, "b", "new", 100, None);
     net.run_millis(SECOND);
     net.connect("a", "b");
-    while net["a"].staged_values() == 0 {
+    while staged_values(&net["a"]) == 0 {
         assert!(net.deliver_one().is_some());
     }
-    assert!(!net["b"].is_sending());
+    assert!(!net["b"].memory_readings().is_sending);
     assert_eq!(net["b"].abandon_transfers(), []);
     net.run_millis(10);
     assert_eq!(net["a"].counts().comparisons_received, 1);
@@ -656,9 +667,9 @@ fn an_abandoned_sync_frees_its_snapshot_and_resumes() {
     while net["a"].status().keys == 0 {
         assert!(net.deliver_one().is_some());
     }
-    assert!(net["b"].is_sending());
+    assert!(net["b"].memory_readings().is_sending);
     assert_eq!(net["b"].abandon_transfers(), [node("a")]);
-    assert!(!net["b"].is_sending());
+    assert!(!net["b"].memory_readings().is_sending);
     net.run_millis(10 * SECOND);
     net.assert_equal();
     assert_eq!(net["a"].counts().comparisons_received, 0);

@@ -1,9 +1,9 @@
 //! Snapshots that the replica gives up by itself when changes would copy too much of the store.
 
 use crdt_core::LwwRegister;
-use dd_gossip::{Time, Timing};
+use dd_gossip::{Replica, Time, Timing};
 
-use crate::memory_pressure::{SECOND, THREE, cluster, isolate, press, set};
+use crate::memory_pressure::{SECOND, THREE, adjust, cluster, isolate, press, set};
 use crate::support::net::Net;
 
 const KEYS: usize = 6000;
@@ -21,10 +21,16 @@ fn write_all(net: &mut Net, name: &str) {
     net.run_millis(2);
 }
 
+fn staged_events(replica: &Replica) -> u64 {
+    replica.memory_readings().staged.map_or(0, |it| it.events)
+}
+
 fn limit_a(net: &mut Net, factor: u64) {
     let ceiling = factor * net["a"].data_bytes();
-    net["a"].set_memory_ceiling(Some(ceiling));
-    net["a"].set_strict_ceiling(true);
+    adjust(net, "a", |it| {
+        it.snapshot_room = Some(ceiling / 4 * 3);
+        it.is_snapshot_room_strict = true;
+    });
 }
 
 /// Returns a cluster in which a is sending all keys to c, which has stopped reading.
@@ -33,7 +39,7 @@ fn stalled_transfer(names: &[&str], ceiling_factor: u64) -> Net {
     isolate(&mut net, "c");
     write_all(&mut net, "a");
     net.connect("a", "c");
-    while !net["a"].is_sending() {
+    while !net["a"].memory_readings().is_sending {
         assert!(net.deliver_one().is_some());
     }
     net.pause_link("a", "c");
@@ -50,15 +56,15 @@ fn a_reconciliation_abandons_a_transfer_whose_snapshot_would_not_fit() {
         write_all(&mut net, "b");
         net.run_millis(SECOND);
         net.connect("a", "b");
-        while net["a"].staged_events() == 0 {
+        while staged_events(&net["a"]) == 0 {
             assert!(net.deliver_one().is_some());
         }
-        assert!(net["a"].staged_events() >= KEYS as u64);
+        assert!(staged_events(&net["a"]) >= KEYS as u64);
         let view = net["a"].stale_views().revocable(net["a"].freeze());
         net.run_millis(SECOND);
         assert_eq!(view.get().is_some(), fits);
         assert_eq!(net["a"].counts().comparisons_received, 1);
-        assert_eq!(net["a"].is_sending(), fits);
+        assert_eq!(net["a"].memory_readings().is_sending, fits);
         net.release("a", "c");
         net.converge();
     }
@@ -72,11 +78,11 @@ fn a_backlog_of_pushes_abandons_a_transfer_whose_snapshot_would_not_fit() {
         set(&mut net, "d", "cause", 100, None);
         net.run_millis(2);
         write_all(&mut net, "b");
-        assert!(net["a"].is_sending());
+        assert!(net["a"].memory_readings().is_sending);
         net.release("d", "a");
         net.settle();
         assert_eq!(net["a"].context(), net["b"].context());
-        assert_eq!(net["a"].is_sending(), fits);
+        assert_eq!(net["a"].memory_readings().is_sending, fits);
         net.release("a", "c");
         net.converge();
     }
@@ -91,7 +97,7 @@ fn one_large_push_of_overwrites_abandons_no_transfer() {
     }
     net.run_millis(2);
     assert_eq!(net["a"].counts().flushes_received, pushes + 1);
-    assert!(net["a"].is_sending());
+    assert!(net["a"].memory_readings().is_sending);
 }
 
 #[test]

@@ -165,7 +165,7 @@ impl Import {
     /// Fails if the file, which is the base of an append-only file, has an increment with writes
     /// beside it.
     fn refuse_outdated_base(&self) -> Result<(), Failure> {
-        match increment_beside(&self.file) {
+        match find_aof_increment(&self.file) {
             Ok(None) => Ok(()),
             Ok(Some(increment)) => Err(format!(
                 "{} is only the base of an append-only file, and lacks the writes in {}: \
@@ -216,7 +216,7 @@ fn connect(target: &Target, tls: Option<&Tls>) -> io::Result<Box<dyn Stream>> {
 
 /// Finds a non-empty increment of the append-only file whose base is `base`. Redis calls them
 /// `NAME.1.base.rdb` and `NAME.1.incr.aof`. If the base was renamed, any increment counts.
-fn increment_beside(base: &Path) -> io::Result<Option<PathBuf>> {
+fn find_aof_increment(base: &Path) -> io::Result<Option<PathBuf>> {
     fn name_of<'a>(path: &'a Path, suffix: &str) -> Option<&'a str> {
         let numbered = path.file_name()?.to_str()?.strip_suffix(suffix)?;
         Some(numbered.rsplit_once('.')?.0)

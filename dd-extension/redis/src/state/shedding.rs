@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crdt_core::holds;
-use dd_store::by_bytes::ByteStore;
 use tokio::time::sleep;
 
 use crate::state::clients::Client;
@@ -25,13 +24,11 @@ const SHED_INTERVAL: Duration = Duration::from_millis(100);
 /// Clients that buffer no more than this many bytes are never evicted. This is twice what an
 /// ordinary pipeline needs.
 const MAX_SPARED_BYTES: usize = 128 * 1024;
-/// Percentage of the ceiling from which the store's memory policy shrinks a cache.
-const CACHE_SHRINK_PERCENT: u64 = 70;
 /// Number of checks without progress after which a client has stopped reading. That is longer than
 /// a TCP retransmission, and the cache shrinks by at most a point per check.
 const STALLED_CHECKS: usize = 5;
 /// Percentage of the memory limit that the output of such clients may take in a shrinking cache. A
-/// full cache is often near [`CACHE_SHRINK_PERCENT`] by itself, and a few replies don't matter.
+/// full cache is often close to shrinking by itself, and a few replies don't matter.
 const MAX_STALLED_PERCENT: u64 = 10;
 
 impl Shared {
@@ -48,7 +45,7 @@ impl Shared {
             if store.is_memory_critical() {
                 self.evict_largest(&warnings);
             }
-            if is_cache_shrinking(&store) && holds!("cache-sheds-stalled-clients") {
+            if store.may_shrink_cache() && holds!("cache-sheds-stalled-clients") {
                 self.evict_stalled(limit / 100 * MAX_STALLED_PERCENT, &warnings);
             }
         }
@@ -108,10 +105,4 @@ impl Shared {
             }
         }
     }
-}
-
-/// Returns whether `store` evicts keys, and its process is so large that it may lower its target.
-fn is_cache_shrinking(store: &ByteStore) -> bool {
-    let reaches = |ceiling: u64| store.memory() >= Some(ceiling / 100 * CACHE_SHRINK_PERCENT);
-    store.evicts() && store.memory_ceiling().is_some_and(reaches)
 }

@@ -193,7 +193,7 @@ pub(crate) fn track_aside_files(store: &Inner, disk: &Disk) -> io::Result<()> {
     disk.status.lock().set_aside.clone_from(&files);
     for file in files.iter().filter(|file| !aside::has_baseline(file)) {
         let replica = store.replica.read();
-        if !replica.is_caught_up() || replica.lacks_room_to_catch_up() {
+        if !replica.is_caught_up() || replica.memory_readings().lacks_room_to_catch_up {
             break;
         }
         let state = replica.state();

@@ -14,6 +14,7 @@ use crate::disk::sliced::Slices;
 use crate::disk::verify::for_each_event;
 use crate::error::{RestoreKeysError, StoreError};
 use crate::key::text::{key_of_text, key_text};
+use crate::state::memory::policy::RESTORE_ALLOWANCE;
 use crate::wall_clock::wall;
 
 /// Maximum number of keys per update. Limits how long other writers are blocked.
@@ -337,15 +338,15 @@ impl Store {
     }
 
     /// Checks that there is enough memory to restore more keys. Unlike ordinary writes, a restore
-    /// may exceed the memory limit by 10%, so that the backup of a full store fits.
+    /// may exceed the memory limit by [`RESTORE_ALLOWANCE`].
     fn check_room_to_restore(&self, now: Time) -> Result<(), StoreError> {
         let memory = &self.inner.memory;
         if memory.check_critical(now) {
             return Err(StoreError::MemoryCeiling);
         }
-        // Only allow the extra 10% if our own usage is near our limit. Otherwise the member that is
+        // Only allow the excess if our own usage is near our limit. Otherwise the member that is
         // out of memory has a lower limit than ours, and no room to spare.
-        let is_near = |limit: u64| memory.in_use().abs_diff(limit) <= limit / 10;
+        let is_near = |limit: u64| memory.in_use().abs_diff(limit) <= RESTORE_ALLOWANCE.of(limit);
         match self.inner.check_memory(now) {
             Err(StoreError::OutOfMemory { .. }) if memory.limit().is_some_and(is_near) => Ok(()),
             result => result,

@@ -2,8 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use crdt_core::holds;
-use dd_gossip::{NodeId, Replica, Time};
+use dd_gossip::{MemoryReadings, NodeId, Replica, StagedTransfers, Time};
 
 use crate::driver::Driver;
 use crate::host;
@@ -16,32 +15,24 @@ impl Driver {
         let disk = self.store.disk.as_deref();
         let is_disk_sick = disk.is_some_and(|disk| disk.is_sick());
         let holding = disk.filter(|disk| disk.snapshot.lock().is_held());
-        let snapshots = |replica: &Replica| Snapshots {
+        let snapshots = |readings: &MemoryReadings| Snapshots {
             is_compacting: holding.is_some_and(|disk| disk.is_writing_snapshot.load(Relaxed)),
             is_appending: holding.is_some_and(|disk| disk.is_committing.load(Relaxed)),
             committed_at: disk.map_or(Time::ZERO, |disk| *disk.committed_at.lock()),
-            is_sending: replica.is_sending(),
+            is_sending: readings.is_sending,
             is_window_full: self.pacer.is_window_full(),
-            events: replica.context().len(),
-            bytes_changed: replica.bytes_written() + replica.counts().bytes_received,
+            events: readings.events,
+            bytes_changed: readings.bytes_changed,
         };
         let policy = self
             .store
             .update_memory_policy(now, replica, is_disk_sick, snapshots);
         replica.set_disk_sick(now, is_disk_sick);
-        replica.set_memory_ceiling(policy.room_for_data);
-        replica.set_strict_ceiling(!self.store.memory.has_default_ceiling());
-        replica.set_memory_pressure(now, policy.is_under_pressure);
-        replica.set_idle(policy.is_idle);
-        if holds!("tombstone-budget-is-applied") {
-            replica.set_tombstone_budget(policy.tombstone_budget);
-        }
-        if let Some(limit) = self.store.memory.limit() {
-            replica.cap_never_records(limit);
-        }
-        replica.set_eviction_target(policy.eviction_percent);
-        replica.pause_intake(now, policy.pauses_intake);
-        replica.pause_removals(policy.pauses_removals);
+        let memory = &self.store.memory;
+        replica.set_memory_policy(
+            now,
+            policy.for_replica(memory.limit(), !memory.has_default_ceiling()),
+        );
         if let Some(disk) = disk {
             disk.is_staging_copy
                 .store(policy.postpones_compaction, Relaxed);
@@ -59,8 +50,13 @@ impl Driver {
         if reconciliation == Reconciliation::Continue {
             return false;
         }
-        let staged = replica.staged_bytes();
-        let Some((peer, staged)) = staged.map(|(peer, bytes)| (peer.clone(), bytes)) else {
+        // Read again, because the end of a pause may have restarted the transfer.
+        let Some(StagedTransfers {
+            sender: peer,
+            bytes: staged,
+            ..
+        }) = replica.memory_readings().staged
+        else {
             return false;
         };
         let Reconciliation::RetryAfter(delay) = reconciliation else {

@@ -1,17 +1,21 @@
 //! Applies the syncs, pushes and reconciliations received from peers.
 
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
 use crdt_core::kernel::Unit;
 use crdt_core::{Context, Dot, holds};
 use dd_gossip_types::rng::Rng;
 
 use crate::config::Config;
+use crate::keyspace::event_range::{Range, RangeFingerprint};
 use crate::replica::core::Core;
 use crate::replica::core::events::Counts;
 use crate::replica::core::health::Damage;
 use crate::replica::core::peer::control_queue::ControlFrame;
 use crate::replica::core::peer::{Peer, Process};
 use crate::replica::core::peers::{Mark, Peers};
-use crate::sync::receiver::{BufferedPush, End, IncomingSync, Step};
+use crate::sync::receiver::{BufferedPush, End, Step};
 use crate::wire::frame::{Data, SyncKind};
 use crate::{FrameError, NodeId, Time};
 
@@ -46,46 +50,61 @@ impl Peers {
         nodes: &[NodeId],
         here: &Context,
     ) -> Vec<(NodeId, BufferedPush)> {
-        let incoming = |node: &NodeId| {
-            let process = self.process(node);
-            process.map(|process| &process.catch_up.incoming)
-        };
-        let held = |node| Some((node, incoming(node)?.held().count()));
-        let all = nodes.iter().filter_map(held);
-        let mut pushes: Vec<(&NodeId, usize)> = all.filter(|(_, held)| *held > 0).collect();
-        loop {
-            if pushes.len() < 2 || !holds!("dependent-pushes-apply-together") {
-                return Vec::new();
-            }
-            let mut merged = here.clone();
-            for held in pushes.iter().filter_map(|(node, max)| {
-                let held = incoming(node)?.held();
-                Some(held.take(*max))
-            }) {
-                held.for_each(|held| merged.union(&held.brings()));
-            }
-            let is_due =
-                |held: &&BufferedPush| held.needs_only(&merged) && !held.context.contradicts(here);
-            let due = pushes.iter().map(|(node, max)| {
-                let held = incoming(node).into_iter().flat_map(IncomingSync::held);
-                (*node, held.take(*max).take_while(is_due).count())
-            });
-            let due: Vec<(&NodeId, usize)> = due.filter(|(_, held)| *held > 0).collect();
-            if due == pushes {
-                break;
-            }
-            pushes = due;
-        }
-        let pushes = pushes.into_iter();
-        let pushes: Vec<(NodeId, usize)> = pushes.map(|(node, n)| (node.clone(), n)).collect();
         let mut taken = Vec::new();
-        for (node, held) in pushes {
-            if let Ok(process) = self.process_mut(&node) {
-                let held = (0..held).filter_map(|_| process.catch_up.incoming.take_due());
-                taken.extend(held.map(|held| (node.clone(), held)));
+        for (node, count) in self.count_entangled_pushes(nodes, here) {
+            if let Ok(process) = self.process_mut(node) {
+                let pushes = (0..count).filter_map(|_| process.catch_up.incoming.take_due());
+                taken.extend(pushes.map(|push| (node.clone(), push)));
             }
         }
         taken
+    }
+
+    /// Returns how many of the oldest buffered pushes of each node can be applied together, on top
+    /// of our context `here`. Returns nothing unless at least two nodes have such pushes.
+    ///
+    /// Starts with all pushes, and drops those whose dependencies the rest don't deliver, along
+    /// with all later pushes of their senders, until none is left to drop.
+    fn count_entangled_pushes<'n>(
+        &self,
+        nodes: &'n [NodeId],
+        here: &Context,
+    ) -> Vec<(&'n NodeId, usize)> {
+        let mut candidates: Vec<(&NodeId, usize)> = nodes
+            .iter()
+            .map(|node| (node, self.buffered_pushes(node).count()))
+            .filter(|(_, count)| *count > 0)
+            .collect();
+        while candidates.len() >= 2 && holds!("dependent-pushes-apply-together") {
+            let mut merged = here.clone();
+            for (node, count) in &candidates {
+                for push in self.buffered_pushes(node).take(*count) {
+                    merged.union(&push.brings());
+                }
+            }
+            let mut has_dropped = false;
+            for (node, count) in &mut candidates {
+                let ready = self
+                    .buffered_pushes(node)
+                    .take(*count)
+                    .take_while(|push| push.needs_only(&merged) && !push.context.contradicts(here))
+                    .count();
+                has_dropped |= ready < *count;
+                *count = ready;
+            }
+            if !has_dropped {
+                return candidates;
+            }
+            candidates.retain(|(_, count)| *count > 0);
+        }
+        Vec::new()
+    }
+
+    /// Returns the buffered pushes from `node`, oldest first.
+    fn buffered_pushes(&self, node: &NodeId) -> impl Iterator<Item = &BufferedPush> {
+        self.process(node)
+            .into_iter()
+            .flat_map(|process| process.catch_up.incoming.held())
     }
 
     /// Removes and returns the next buffered push from `node`, if its dependencies are met.
@@ -155,124 +174,16 @@ impl Core {
         data: &Data,
         upper: UpperLayers,
     ) -> Result<(), FrameError> {
-        if self.intake.is_paused() {
+        if self.memory_policy.pauses_intake {
             self.peers.process_mut(node)?.catch_up.has_dropped_frames = true;
             return Ok(());
         }
-        let (limits, hashes) = (self.accepted, self.keys.hashes());
-        let bytes = self
-            .peers
-            .process_mut(node)?
-            .catch_up
-            .incoming
-            .bytes_completed_by(data);
+        let incoming = &self.peers.process_mut(node)?.catch_up.incoming;
+        let bytes = incoming.bytes_completed_by(data);
         let _view_guard = self.publish_stale_view_for(bytes);
-        let here = self.keys.context().clone();
-        let process = self.peers.process_mut(node)?;
-        let (from, incoming) = ((process.replica, &here), &mut process.catch_up.incoming);
-        let step = incoming.handle(now, data, from, &limits, &hashes)?;
-        drop(here);
-        if data.kind == SyncKind::Ordinary
-            && data.number == 0
-            && let Some(peer) = self.peers.get_mut(node)
-        {
-            peer.sync_attempts = peer.sync_attempts.saturating_add(1);
-        }
-        match step {
-            Step::Wait => {}
-            Step::RequestSync => {
-                self.counts.sessions_broken += 1;
-                self.restart_sync(now, node)?;
-            }
-            Step::Begin(floor) => {
-                self.validator().check_floor(&floor)?;
-                self.keys.merge_context(&Context::new(), &floor);
-            }
-            Step::Apply { unit, message } => {
-                // Check whether a tombstone shows that our incarnation was declared ended. Such a
-                // tombstone covers all our events, even ones that we never created, so it would
-                // fail validation.
-                let mut removals = unit.tombstones.iter().map(|(_, tombstone)| &tombstone.seen);
-                let sealed = removals.find(|seen| seen.is_sealed(self.config.replica));
-                if let Some(refusal) = sealed.and_then(|seen| self.refusal_of(node, seen)) {
-                    self.refuse(node, refusal);
-                    return Ok(());
-                }
-                let events = self.validator().check_unit(&unit)?;
-                let process = self.peers.process_mut(node)?;
-                process.catch_up.asked = process.catch_up.asked.map(|_| now);
-                process.catch_up.brought += events.len() as u64;
-                let incoming = &mut process.catch_up.incoming;
-                match (
-                    incoming.rest_to_stage(&events, self.keys.context()),
-                    message,
-                ) {
-                    (Some(rest), Some(message)) => rest.push(&message, limits, &unit),
-                    (Some(rest), None) => rest.push_decoded(unit),
-                    (None, _) => {
-                        process.known.extend_sorted(&events);
-                        incoming.defer(unit, events);
-                    }
-                }
-            }
-            Step::Stage { unit, message } => {
-                let events = self.validator().check_unit(&unit);
-                let incoming = &mut self.peers.process_mut(node)?.catch_up.incoming;
-                // Keep this part aside until the reconciliation is complete. Otherwise reads would
-                // see only some of the changes from a long period.
-                if !holds!("reconciliation-commits-atomically") {
-                    incoming.defer(unit.clone(), unit.events());
-                }
-                if let Some(staged) = incoming.staged_mut() {
-                    staged.stage(&message, limits, &unit, events);
-                }
-            }
-            Step::Ranges {
-                sync,
-                context,
-                ranges,
-            } => {
-                if let Some(refusal) = self.refusal_of(node, &context) {
-                    self.refuse(node, refusal);
-                    return Ok(());
-                }
-                self.validator().check_context(&context)?;
-                // The comparison may scan many events, so let readers use a stale view.
-                let _view_guard = self.keys.publish_stale_view();
-                let process = self.peers.process_mut(node)?;
-                let answer = process
-                    .catch_up
-                    .incoming
-                    .compare(self.keys.store(), context, &ranges);
-                if let Some((number, bits)) = answer {
-                    process
-                        .control
-                        .add(ControlFrame::Differs { sync, number, bits });
-                }
-                self.counts.ranges_compared += ranges.len() as u64;
-            }
-            Step::End(end) => self.finish_sync(now, node, end, upper)?,
-            Step::BufferedPush => {
-                self.peers.mark(Mark::BufferedPush, node, true);
-                let process = self.peers.process_mut(node)?;
-                process.push.heard = Some(now);
-                let held = process.catch_up.incoming.newest_buffered();
-                let context = held.map(|held| held.context.clone()).unwrap_or_default();
-                if let Some(refusal) = self.refusal_of(node, &context) {
-                    self.refuse(node, refusal);
-                    self.abandon_incoming(node);
-                    return Ok(());
-                }
-                let process = self.peers.process(node);
-                if let Some(push) =
-                    process.and_then(|process| process.catch_up.incoming.newest_buffered())
-                {
-                    self.validator().check_push(push)?;
-                }
-                if !context.seals().is_empty() {
-                    self.keys.adopt_seals(&context);
-                }
-            }
+        let step = self.receive_data(now, node, data)?;
+        if self.run_step(now, node, step, upper)?.is_break() {
+            return Ok(());
         }
         // A peer that we asked for its events only reports its context at the end. If that is far
         // off, ask now, so that a starting replica knows what it lacks if the connection breaks.
@@ -288,6 +199,150 @@ impl Core {
             self.apply_deferred(now, node)?;
         }
         self.apply_due_pushes(now, upper)
+    }
+
+    /// Adds `data` to the transfer from `node`, and returns what to do next.
+    fn receive_data(&mut self, now: Time, node: &NodeId, data: &Data) -> Result<Step, FrameError> {
+        let hashes = self.keys.hashes();
+        let process = self.peers.process_mut(node)?;
+        let from = (process.replica, self.keys.context());
+        let incoming = &mut process.catch_up.incoming;
+        let step = incoming.handle(now, data, from, &self.accepted, &hashes)?;
+        if data.kind == SyncKind::Ordinary
+            && data.number == 0
+            && let Some(peer) = self.peers.get_mut(node)
+        {
+            peer.sync_attempts = peer.sync_attempts.saturating_add(1);
+        }
+        Ok(step)
+    }
+
+    /// Carries out `step` of the transfer from `node`. Like the functions for the single steps, it
+    /// breaks if it has [refused](Self::refuse) the peer, so that nothing more is applied.
+    fn run_step(
+        &mut self,
+        now: Time,
+        node: &NodeId,
+        step: Step,
+        upper: UpperLayers,
+    ) -> Result<ControlFlow<()>, FrameError> {
+        match step {
+            Step::Wait => {}
+            Step::RequestSync => {
+                self.counts.sessions_broken += 1;
+                self.restart_sync(now, node)?;
+            }
+            Step::Begin(floor) => {
+                self.validator().check_floor(&floor)?;
+                self.keys.merge_context(&Context::new(), &floor);
+            }
+            Step::Apply { unit, message } => return self.accept_unit(now, node, unit, message),
+            Step::Stage { unit, message } => self.stage_unit(node, &unit, &message)?,
+            Step::Ranges {
+                sync,
+                context,
+                ranges,
+            } => return self.compare_ranges(node, sync, context, &ranges),
+            Step::End(end) => self.finish_sync(now, node, end, upper)?,
+            Step::BufferedPush => return self.accept_push(now, node),
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    /// Validates a delta of an ordinary sync, and defers or stages it.
+    fn accept_unit(
+        &mut self,
+        now: Time,
+        node: &NodeId,
+        unit: Unit,
+        message: Option<Bytes>,
+    ) -> Result<ControlFlow<()>, FrameError> {
+        // Check whether a tombstone shows that our incarnation was declared ended. Such a tombstone
+        // covers all our events, even ones that we never created, so it would fail validation.
+        let mut removals = unit.tombstones.iter().map(|(_, tombstone)| &tombstone.seen);
+        let sealed = removals.find(|seen| seen.is_sealed(self.config.replica));
+        if let Some(refusal) = sealed.and_then(|seen| self.refusal_of(node, seen)) {
+            self.refuse(node, refusal);
+            return Ok(ControlFlow::Break(()));
+        }
+        let events = self.validator().check_unit(&unit)?;
+        let process = self.peers.process_mut(node)?;
+        process.catch_up.asked = process.catch_up.asked.map(|_| now);
+        process.catch_up.brought += events.len() as u64;
+        let incoming = &mut process.catch_up.incoming;
+        let staged = incoming.rest_to_stage(&events, self.keys.context());
+        match (staged, message) {
+            (Some(rest), Some(message)) => rest.push(&message, self.accepted, &unit),
+            (Some(rest), None) => rest.push_decoded(unit),
+            (None, _) => {
+                process.known.extend_sorted(&events);
+                incoming.defer(unit, events);
+            }
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    /// Keeps a delta of a reconciliation aside until that is complete. Otherwise reads would see
+    /// only some of the changes from a long period.
+    fn stage_unit(&mut self, node: &NodeId, unit: &Unit, message: &[u8]) -> Result<(), FrameError> {
+        let events = self.validator().check_unit(unit);
+        let incoming = &mut self.peers.process_mut(node)?.catch_up.incoming;
+        if !holds!("reconciliation-commits-atomically") {
+            incoming.defer(unit.clone(), unit.events());
+        }
+        if let Some(staged) = incoming.staged_mut() {
+            staged.stage(message, self.accepted, unit, events);
+        }
+        Ok(())
+    }
+
+    /// Tells `node` which of the `ranges` of its reconciliation differ from ours.
+    fn compare_ranges(
+        &mut self,
+        node: &NodeId,
+        sync: u64,
+        context: Context,
+        ranges: &[(Range, RangeFingerprint)],
+    ) -> Result<ControlFlow<()>, FrameError> {
+        if let Some(refusal) = self.refusal_of(node, &context) {
+            self.refuse(node, refusal);
+            return Ok(ControlFlow::Break(()));
+        }
+        self.validator().check_context(&context)?;
+        // The comparison may scan many events, so let readers use a stale view.
+        let _view_guard = self.keys.publish_stale_view();
+        let process = self.peers.process_mut(node)?;
+        let incoming = &mut process.catch_up.incoming;
+        if let Some((number, bits)) = incoming.compare(self.keys.store(), context, ranges) {
+            process
+                .control
+                .add(ControlFrame::Differs { sync, number, bits });
+        }
+        self.counts.ranges_compared += ranges.len() as u64;
+        Ok(ControlFlow::Continue(()))
+    }
+
+    /// Validates the push from `node` that has just been buffered, and adopts its seals.
+    fn accept_push(&mut self, now: Time, node: &NodeId) -> Result<ControlFlow<()>, FrameError> {
+        self.peers.mark(Mark::BufferedPush, node, true);
+        let process = self.peers.process_mut(node)?;
+        process.push.heard = Some(now);
+        let push = process.catch_up.incoming.newest_buffered();
+        let context = push.map(|push| push.context.clone()).unwrap_or_default();
+        if let Some(refusal) = self.refusal_of(node, &context) {
+            self.refuse(node, refusal);
+            self.abandon_incoming(node);
+            return Ok(ControlFlow::Break(()));
+        }
+        if let Some(process) = self.peers.process(node)
+            && let Some(push) = process.catch_up.incoming.newest_buffered()
+        {
+            self.validator().check_push(push)?;
+        }
+        if !context.seals().is_empty() {
+            self.keys.adopt_seals(&context);
+        }
+        Ok(ControlFlow::Continue(()))
     }
 
     /// Applies the buffered data of a sync from `node` in one step.

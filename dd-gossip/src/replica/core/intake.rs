@@ -15,7 +15,7 @@ use crate::replica::core::pushes::MAX_PUSH_EVENTS;
 use crate::sync::packed::PackedUnits;
 use crate::sync::sender::OutgoingSync;
 use crate::wire::frame::SyncKind;
-use crate::{NodeId, Time};
+use crate::{MemoryPolicy, MemoryReadings, NodeId, StagedTransfers, Time};
 
 /// Interval at which a postponed removal is retried. It is short, because so are the gaps between
 /// two pauses.
@@ -26,44 +26,16 @@ pub const COPY_PER_EVENT: u64 = 8 * 1024;
 /// Bytes that a small event takes in a message.
 const ENCODED_EVENT_BYTES: usize = 16;
 
-/// The driver's restrictions on incoming data and on removals.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Intake {
-    is_paused: bool,
-    are_removals_paused: bool,
-    /// The memory that the process must stay below, in bytes.
-    ceiling: Option<u64>,
-    /// Whether transfers are abandoned to stay below `ceiling`.
-    is_ceiling_strict: bool,
-}
-
-impl Intake {
-    pub(crate) fn is_paused(&self) -> bool {
-        self.is_paused
-    }
-
-    pub(crate) fn are_removals_paused(&self) -> bool {
-        self.are_removals_paused
-    }
-}
-
 impl Core {
-    /// Implements [`Replica::set_memory_ceiling`](crate::Replica::set_memory_ceiling).
-    pub(crate) fn set_memory_ceiling(&mut self, ceiling: Option<u64>) {
-        self.intake.ceiling = ceiling;
-    }
-
-    /// Implements [`Replica::set_strict_ceiling`](crate::Replica::set_strict_ceiling).
-    pub(crate) fn set_strict_ceiling(&mut self, is_strict: bool) {
-        self.intake.is_ceiling_strict = is_strict;
-    }
-
-    /// Implements [`Replica::pause_intake`](crate::Replica::pause_intake).
-    pub(crate) fn pause_intake(&mut self, now: Time, is_paused: bool) {
-        let was_paused = std::mem::replace(&mut self.intake.is_paused, is_paused);
-        if is_paused || !was_paused {
-            return;
+    /// Stores `policy`. If it ends a pause of the intake, requests the events that were ignored.
+    pub(crate) fn set_memory_policy(&mut self, now: Time, policy: MemoryPolicy) {
+        let previous = std::mem::replace(&mut self.memory_policy, policy);
+        if previous.pauses_intake && !policy.pauses_intake {
+            self.resume_intake(now);
         }
+    }
+
+    fn resume_intake(&mut self, now: Time) {
         self.peers.resume_deferred_requests();
         let ignored = self.peers.values().filter(|peer| {
             let process = peer.process.as_ref();
@@ -79,13 +51,26 @@ impl Core {
         }
     }
 
-    /// Implements [`Replica::pause_removals`](crate::Replica::pause_removals).
-    pub(crate) fn pause_removals(&mut self, is_paused: bool) {
-        self.intake.are_removals_paused = is_paused;
+    /// Implements [`Replica::memory_readings`](crate::Replica::memory_readings).
+    pub(crate) fn memory_readings(&self) -> MemoryReadings {
+        MemoryReadings {
+            is_sending: self.is_sending(),
+            events: self.keys.context().len(),
+            bytes_changed: self.keys.bytes_written() + self.counts.bytes_received,
+            staged: self
+                .largest_staged()
+                .map(|(sender, bytes)| StagedTransfers {
+                    sender: sender.clone(),
+                    sender_has_all: self.is_contained_in(sender),
+                    bytes,
+                    values: self.staged_values(),
+                    events: self.staged_events(),
+                }),
+            lacks_room_to_catch_up: self.lacks_room_to_catch_up(),
+        }
     }
 
-    /// Implements [`Replica::is_sending`](crate::Replica::is_sending).
-    pub(crate) fn is_sending(&self) -> bool {
+    fn is_sending(&self) -> bool {
         self.peers
             .processes()
             .filter_map(|process| process.outgoing.sync.as_ref())
@@ -115,8 +100,8 @@ impl Core {
         receivers
     }
 
-    /// Implements [`Replica::staged_bytes`](crate::Replica::staged_bytes).
-    pub(crate) fn staged_bytes(&self) -> Option<(&NodeId, u64)> {
+    /// Returns the sender and the size in bytes of the largest staged transfer.
+    pub(crate) fn largest_staged(&self) -> Option<(&NodeId, u64)> {
         let staged = self.peers.values().filter_map(|peer| {
             let staged = peer.process.as_ref()?.catch_up.incoming.staged()?;
             Some((&peer.node, staged.bytes() as u64))
@@ -124,14 +109,13 @@ impl Core {
         staged.max_by_key(|(_, bytes)| *bytes)
     }
 
-    /// Implements [`Replica::staged_values`](crate::Replica::staged_values).
-    pub(crate) fn staged_values(&self) -> u64 {
+    fn staged_values(&self) -> u64 {
         let processes = self.peers.processes();
         let staged = processes.filter_map(|process| process.catch_up.incoming.staged());
         staged.map(PackedUnits::value_count).sum()
     }
 
-    /// Implements [`Replica::staged_events`](crate::Replica::staged_events).
+    /// Returns [`StagedTransfers::events`], or 0 if nothing is staged.
     pub(crate) fn staged_events(&self) -> u64 {
         self.peers
             .processes()
@@ -152,12 +136,12 @@ impl Core {
         self.update_caught_up(now);
     }
 
-    /// Implements [`Replica::lacks_room_to_catch_up`](crate::Replica::lacks_room_to_catch_up).
+    /// Returns [`MemoryReadings::lacks_room_to_catch_up`].
     pub(crate) fn lacks_room_to_catch_up(&self) -> bool {
         self.peers.values().any(Peer::does_not_fit)
     }
 
-    /// Implements [`Replica::is_contained_in`](crate::Replica::is_contained_in).
+    /// Returns true if `node` is known to have every event that we have.
     pub(crate) fn is_contained_in(&self, node: &NodeId) -> bool {
         let process = self.peers.process(node);
         process.is_some_and(|process| process.known.has_all(self.keys.context()))
@@ -189,7 +173,7 @@ impl Core {
     /// `events` have been applied in one step. The driver's thresholds only leave room for a step
     /// the size of a push.
     pub(super) fn make_room_for_step(&mut self, events: u64, index_bytes: usize) {
-        if self.intake.is_ceiling_strict
+        if self.memory_policy.is_snapshot_room_strict
             && events > MAX_PUSH_EVENTS
             && !self.has_room_for_snapshot(events, 0, index_bytes)
             && holds!("long-step-abandons-transfers")
@@ -212,9 +196,8 @@ impl Core {
     ) -> bool {
         let data = (self.keys.store().heap_bytes() + index_bytes) as u64;
         let needed = data + data.min(events.saturating_mul(COPY_PER_EVENT)) + extra as u64;
-        // Leave a quarter of the memory for buffers and allocator overhead.
-        self.intake
-            .ceiling
-            .is_none_or(|ceiling| needed <= ceiling / 4 * 3)
+        self.memory_policy
+            .snapshot_room
+            .is_none_or(|room| needed <= room)
     }
 }

@@ -80,7 +80,7 @@ impl Core {
     /// Returns true if the driver has told us to take no events from `node` for now.
     pub(super) fn lacks_room_for(&self, node: &NodeId) -> bool {
         let is_postponed = |process: &Process| process.catch_up.retry_at.is_some();
-        self.intake.is_paused() || self.peers.process(node).is_some_and(is_postponed)
+        self.memory_policy.pauses_intake || self.peers.process(node).is_some_and(is_postponed)
     }
 
     /// Returns true if we follow the pushes of `node`, or have seen its context and lack no more

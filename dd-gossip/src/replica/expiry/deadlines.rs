@@ -21,9 +21,6 @@ use crate::replica::expiry::cluster_clock::ClusterClock;
 use crate::replica::expiry::context::ExpiryContext;
 use crate::replica::expiry::local_deadlines::LocalDeadlines;
 
-/// The share of the memory limit, in percent, up to which keys without an expiry record are given a
-/// [`NEVER`] record. These records can't be collected while a member is down.
-const MAX_NEVER_PERCENT: u64 = 5;
 /// Approximate size in bytes of a [`NEVER`] record in the tree.
 const NEVER_RECORD_BYTES: usize = 32;
 
@@ -111,9 +108,9 @@ impl Deadlines {
         self.hidden_bytes
     }
 
-    /// Limits precautionary [`NEVER`] records to their share of `memory_limit` bytes.
-    pub(crate) fn cap_never_records(&mut self, memory_limit: u64) {
-        self.max_never_bytes = Some(memory_limit / 100 * MAX_NEVER_PERCENT);
+    /// Limits precautionary [`NEVER`] records to `max` bytes.
+    pub(crate) fn set_max_never_bytes(&mut self, max: Option<u64>) {
+        self.max_never_bytes = max;
     }
 
     /// Returns whether a key without an expiry record may be given a [`NEVER`] record, in case

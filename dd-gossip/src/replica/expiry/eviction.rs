@@ -16,16 +16,12 @@ use dd_gossip_types::rng::Rng;
 use crate::Time;
 use crate::keyspace::expiry_record::KeyContents;
 use crate::keyspace::use_counts::{PERIODS_PER_TURNOVER, Rank, UseCounts};
+use crate::memory::MemoryPolicy;
 use crate::replica::core::Core;
 use crate::replica::expiry::Expiry;
 use crate::replica::expiry::cache_keys::{CacheKeys, Candidate, EvictionRules, Scan, Survey};
 use crate::replica::expiry::owned::Owned;
 
-/// Percentage of the memory limit above which keys are evicted, until the driver sets another.
-const DEFAULT_TARGET_PERCENT: u64 = 90;
-/// Percentage of the memory limit set aside for the expiry records of evicted keys, which are kept
-/// for a second or two after the eviction.
-const DEADLINES_PERCENT: u64 = 5;
 /// Bytes that a deleted key with a short name takes until its tombstone is collected.
 const TOMBSTONE_BYTES: u64 = 32;
 /// Maximum number of keys evicted per step. Clients are blocked during a step.
@@ -63,8 +59,6 @@ pub(crate) struct Eviction {
     rules: EvictionRules,
     /// The memory limit in bytes.
     limit: u64,
-    /// The percentage of `limit` above which keys are evicted.
-    target_percent: u64,
     uses: UseCounts,
     /// The number of slots of `uses` that have been aged so far, and that each write adds.
     aged: u64,
@@ -88,7 +82,6 @@ impl Default for Eviction {
         Self {
             rules: EvictionRules::default(),
             limit: 0,
-            target_percent: DEFAULT_TARGET_PERCENT,
             uses: UseCounts::default(),
             aged: 0,
             aged_per_write: 0,
@@ -105,7 +98,7 @@ impl Default for Eviction {
 
 impl Eviction {
     fn percent(&self, percent: u64) -> u64 {
-        self.limit / 100 * percent
+        (self.limit / 100).saturating_mul(percent)
     }
 
     fn take_survey(&mut self, core: &Core, owned: &Owned) {
@@ -209,6 +202,7 @@ impl Expiry {
             return;
         }
         core.keys.watch_ranges(rules.without_deadline.clone());
+        core.memory_policy.eviction_percent = MemoryPolicy::default().eviction_percent;
         let previous = std::mem::take(&mut self.eviction);
         self.eviction = Eviction {
             rules,
@@ -226,11 +220,6 @@ impl Expiry {
             eviction.may_have_candidates = first.is_some();
             eviction.take_survey(core, &self.owned);
         }
-    }
-
-    /// Implements [`Replica::set_eviction_target`](crate::Replica::set_eviction_target).
-    pub(crate) fn set_eviction_target(&mut self, percent: u64) {
-        self.eviction.target_percent = percent.min(100);
     }
 
     /// Implements [`Replica::can_evict`](crate::Replica::can_evict).
@@ -276,22 +265,24 @@ impl Expiry {
 
     /// Returns whether [`evict`](Self::evict) has work to do.
     pub(crate) fn must_evict(&self, core: &Core) -> bool {
+        let target = core.memory_policy.eviction_percent.min(100);
         // After a restart, our deadlines may be outdated, so don't evict until we have caught up.
-        self.can_evict() && core.is_caught_up() && self.exceeds(core, self.eviction.target_percent)
+        self.can_evict() && core.is_caught_up() && self.exceeds(core, target)
     }
 
     /// Returns whether the data exceeds `percent` of the limit, apart from what evictions leave.
     fn exceeds(&self, core: &Core, percent: u64) -> bool {
         let eviction = &self.eviction;
         let deadlines = self.deadlines.hidden_bytes() as u64;
-        let deadlines = deadlines.min(eviction.percent(DEADLINES_PERCENT));
+        let deadlines =
+            deadlines.min(eviction.percent(core.memory_policy.evicted_deadlines_percent));
         // A tiny key that is not in the deadline index frees nothing until its tombstone is gone.
         let tombstones = match eviction.rules.without_deadline.is_empty() {
             false if holds!("eviction-discounts-tombstones") => core.keys.store().tombstone_count(),
             _ => 0,
         };
         let tombstones = tombstones as u64 * TOMBSTONE_BYTES;
-        self.data_bytes(core) > eviction.percent(percent) + deadlines + tombstones
+        self.data_bytes(core).saturating_sub(deadlines + tombstones) > eviction.percent(percent)
     }
 
     /// Evicts a batch of keys if the data exceeds the target.
@@ -306,7 +297,7 @@ impl Expiry {
         let mut scans = 0;
         for evicted in 0..EVICTION_BATCH {
             let yields = evicted >= SHRINK_BATCH
-                && !self.exceeds(core, DEFAULT_TARGET_PERCENT)
+                && !self.exceeds(core, core.memory_policy.urgent_eviction_percent)
                 && holds!("cache-shrinks-in-short-steps");
             if yields || scans == MAX_SCANS || !self.must_evict(core) {
                 return;
@@ -336,7 +327,9 @@ impl Expiry {
         // If memory allows, delete the value but keep its deadline, so that a concurrent write to
         // the key expires too. That takes a second delete later, which we can skip for a key that
         // may also be evicted without a deadline.
-        let room = self.eviction.percent(DEADLINES_PERCENT);
+        let room = self
+            .eviction
+            .percent(core.memory_policy.evicted_deadlines_percent);
         let has_room = (self.deadlines.hidden_bytes() as u64) < room;
         let stays_evictable = self.eviction.rules.without_deadline.contains(key)
             && holds!("cache-key-takes-one-delete");

@@ -198,11 +198,6 @@ impl Expiry {
 }
 
 impl Expiry {
-    /// Implements [`Replica::cap_never_records`](crate::Replica::cap_never_records).
-    pub(crate) fn cap_never_records(&mut self, memory_limit: u64) {
-        self.deadlines.cap_never_records(memory_limit);
-    }
-
     /// Implements [`Replica::expiring_key_count`](crate::Replica::expiring_key_count).
     pub(crate) fn expiring_key_count(&self) -> usize {
         self.deadlines.expiring_count()
@@ -334,7 +329,7 @@ impl Expiry {
             *self.deadlines.local_mut() = LocalDeadlines::default();
         }
         if now >= self.expired_keys.next_check() {
-            let next = if core.intake.are_removals_paused() {
+            let next = if core.memory_policy.pauses_removals {
                 now + REMOVAL_RETRY_INTERVAL
             } else if self.delete_due_keys(core, quorum, now) {
                 now

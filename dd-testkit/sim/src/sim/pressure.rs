@@ -25,7 +25,9 @@ impl World {
         let Some(replica) = &mut self.nodes[at].replica else {
             return Ok(());
         };
-        replica.set_memory_pressure(self.now, is_short);
+        let mut policy = replica.memory_policy();
+        policy.is_under_pressure = is_short;
+        replica.set_memory_policy(self.now, policy);
         self.tally.memory_pressures += u64::from(is_short);
         self.pump(at, "memory pressure")
     }

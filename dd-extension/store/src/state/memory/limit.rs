@@ -2,8 +2,7 @@
 
 use std::ptr;
 
-/// Minimum default ceiling in bytes. An empty node with its buffers needs a good part of this.
-const MIN_CEILING: u64 = 64_000_000;
+use crate::state::memory::policy::{DEFAULT_CEILING_FACTOR, MIN_CEILING};
 
 /// The memory limit of a store. See [`StoreConfig::max_memory`](crate::StoreConfig::max_memory).
 ///
@@ -43,11 +42,11 @@ impl MaxMemory {
     /// never waits for memory. However large the process is, the store therefore accepts writes
     /// until it holds 60% of `bytes`.
     pub const fn new(bytes: u64) -> Self {
-        let twice = bytes.saturating_mul(2);
+        let ceiling = bytes.saturating_mul(DEFAULT_CEILING_FACTOR);
         Self {
             bytes,
-            ceiling: Some(if twice > MIN_CEILING {
-                twice
+            ceiling: Some(if ceiling > MIN_CEILING {
+                ceiling
             } else {
                 MIN_CEILING
             }),

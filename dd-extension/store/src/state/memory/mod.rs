@@ -11,22 +11,20 @@ pub(crate) mod resident;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use crdt_core::holds;
-use dd_gossip::{Database, NodeId, Replica, Time, UseCounts};
+use dd_gossip::{Database, MemoryReadings, NodeId, Replica, Time, UseCounts};
 use parking_lot::Mutex;
 
 use crate::error::StoreError;
 use crate::state::memory::limit::MaxMemory;
 use crate::state::memory::policy::{
-    HYSTERESIS_PERCENT, LOW_PERCENT, Level, Policy, Readings, Snapshots, Staged,
+    COMMIT_INTERVAL, HYSTERESIS_PERCENT, LOW_PERCENT, Level, MEASURE_INTERVAL,
+    MIN_COUNTED_RESIDENT, Policy, Readings, Snapshots, Staged,
 };
-use crate::state::memory::resident::{Ceiling, MEASURE_INTERVAL, Reclaimable};
+use crate::state::memory::resident::{Ceiling, Reclaimable};
 use crate::state::{Inner, nanos};
-
-/// Minimum interval between the extra disk commits of a node that is out of memory.
-const COMMIT_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Tracks whether this node or another member is out of memory.
 #[derive(Debug)]
@@ -215,9 +213,9 @@ impl Memory {
     /// Returns the bytes that count towards the limit.
     pub(crate) fn in_use(&self) -> u64 {
         match self.max.and_then(|max| max.in_use) {
-            // Use the resident memory as a lower bound, because the kernel's OOM killer acts on it
-            // even if the allocator reports little in use.
-            Some(in_use) => in_use().max(resident::resident().unwrap_or(0) / 6 * 5),
+            Some(in_use) => {
+                in_use().max(MIN_COUNTED_RESIDENT.of(resident::resident().unwrap_or(0)))
+            }
             None => self.data.load(Ordering::Relaxed),
         }
     }
@@ -415,7 +413,7 @@ impl Inner {
         now: Time,
         replica: &mut Replica,
         is_disk_sick: bool,
-        snapshots: impl FnOnce(&Replica) -> Snapshots,
+        snapshots: impl FnOnce(&MemoryReadings) -> Snapshots,
     ) -> Policy {
         let memory = &self.memory;
         memory.record_data(replica);
@@ -433,13 +431,14 @@ impl Inner {
         if memory.max.is_some() {
             let may_start_over = memory.is_reader || !replica.is_caught_up();
             state.readings.has_peers = replica.can_catch_up();
-            state.readings.cannot_catch_up = replica.lacks_room_to_catch_up();
-            state.readings.snapshots = snapshots(replica);
-            state.readings.staged = replica.staged_bytes().map(|(sender, bytes)| Staged {
-                bytes,
-                values: replica.staged_values(),
-                events: replica.staged_events(),
-                sender_has_all: may_start_over && replica.is_contained_in(sender),
+            let readings = replica.memory_readings();
+            state.readings.cannot_catch_up = readings.lacks_room_to_catch_up;
+            state.readings.snapshots = snapshots(&readings);
+            state.readings.staged = readings.staged.map(|staged| Staged {
+                bytes: staged.bytes,
+                values: staged.values,
+                events: staged.events,
+                sender_has_all: may_start_over && staged.sender_has_all,
             });
         }
         state.policy = state.policy.next(now, &state.readings);

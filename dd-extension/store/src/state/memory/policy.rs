@@ -1,8 +1,12 @@
 //! The memory policy: one pure function, [`Policy::next`], from readings to what the node may do.
 //!
-//! All thresholds are here, and `docs/design/memory-policy.md` lists them in one table. Two
-//! quantities are measured. The stored data is compared with the *limit*, and is the same on all
-//! members. The resident memory is compared with the *ceiling*, and only ever restricts this node.
+//! Two quantities are measured. The stored data is compared with the *limit*, and is the same on
+//! all members. The resident memory is compared with the *ceiling*, and only ever restricts this
+//! node.
+//!
+//! All thresholds that the store and its replica derive from either are here. The replica gets its
+//! own through [`Policy::for_replica`]. `docs/memory.md` lists the steps that a node takes, and
+//! the quotas that the Redis server sets for its buffers and caches.
 //!
 //! Besides the data, two things take much resident memory:
 //!
@@ -16,10 +20,15 @@ mod tests;
 
 use std::time::Duration;
 
-use dd_gossip::{COPY_PER_EVENT, Time};
+use crdt_core::holds;
+use dd_gossip::{COPY_PER_EVENT, MemoryPolicy, Time};
 
 // Percentages of the limit.
 
+/// The share that "never" records may take. They can't be collected while a member is down.
+const NEVER_RECORDS_PERCENT: u64 = 5;
+/// The share that is set aside for the expiry records of evicted keys.
+const EVICTED_DEADLINES_PERCENT: u64 = 5;
 /// The share that tombstones may take before the older half is freed without waiting for members.
 const TOMBSTONE_PERCENT: u64 = 10;
 /// Above this, the node is under pressure, and keeps no garbage for absent members.
@@ -31,10 +40,13 @@ const PRESSURE_PERCENT_IN_LARGE_PROCESS: u64 = 40;
 pub(super) const HYSTERESIS_PERCENT: u64 = 5;
 /// If the data that can't be evicted exceeds this, the node warns that its memory is low.
 pub(crate) const LOW_PERCENT: u64 = 80;
-/// The normal eviction target.
+/// The normal eviction target. Above it, evictions run in long steps.
 const EVICTION_PERCENT: u64 = 90;
 /// The lowest eviction target, unless a transfer needs room.
 const MIN_EVICTION_PERCENT: u64 = 50;
+/// A full store accepts writes again at this level. Otherwise the level would flap with each
+/// request, and be broadcast each time.
+const REOPEN_PERCENT: u64 = 99;
 
 // Percentages of the ceiling.
 
@@ -42,7 +54,7 @@ const MIN_EVICTION_PERCENT: u64 = 50;
 const LARGE_PROCESS_PERCENT: u64 = 50;
 /// From here, a cache shrinks while the process grows, transfers to peers take priority, and views
 /// are revoked.
-const SHRINK_PERCENT: u64 = 70;
+pub(crate) const SHRINK_PERCENT: u64 = 70;
 /// From here, changes wait for snapshots, and only the clients of a cache can reserve memory.
 const RESERVABLE_PERCENT: u64 = 80;
 /// From here, a transfer whose snapshot has made the process grow is abandoned. This must be before
@@ -55,9 +67,32 @@ pub(super) const CRITICAL_PERCENT: u64 = 90;
 /// From here, even a cache refuses writes. Slowing them down is not enough during a merge.
 const EXHAUSTED_PERCENT: u64 = 95;
 
-/// A reconciliation is a second copy of the store if it and the data each take at least the ceiling
-/// divided by this number. Otherwise something else is using the memory.
-const SECOND_COPY_DIVISOR: u64 = 8;
+// Other proportions and sizes.
+
+/// The default ceiling, as a multiple of the limit.
+pub(super) const DEFAULT_CEILING_FACTOR: u64 = 2;
+/// Minimum default ceiling in bytes. An empty node with its buffers needs a good part of this.
+pub(super) const MIN_CEILING: u64 = 64_000_000;
+/// The most resident memory that a store takes, as a multiple of its data. The default ceiling
+/// leaves anything beyond that to the application.
+pub(super) const MAX_OVERHEAD_FACTOR: u64 = 3;
+/// The part of the resident memory that counts as in use if the application counts allocations. The
+/// kernel's OOM killer acts on resident memory, however little the allocator reports.
+pub(super) const MIN_COUNTED_RESIDENT: Fraction = Fraction(5, 6);
+/// The part of the limit by which a restore may exceed it, so that the backup of a full store fits.
+pub(crate) const RESTORE_ALLOWANCE: Fraction = Fraction(1, 10);
+/// If the data takes more than this part of the ceiling, the status blames the limit for a lack of
+/// memory. The default limit is half of the ceiling, and replicated writes can overshoot it.
+pub(crate) const MAX_DATA_IN_CEILING: Fraction = Fraction(3, 5);
+/// The part of [`Policy::room_for_data`] that the data and its snapshots may take. The rest is for
+/// buffers and allocator overhead.
+const SNAPSHOT_ROOM: Fraction = Fraction(3, 4);
+/// The part of the ceiling to which the overhead of the process is rounded, because writers wake
+/// the driver whenever the policy changes.
+const OVERHEAD_STEP: Fraction = Fraction(1, 20);
+/// A reconciliation is large if it and the data each take at least this part of the ceiling.
+/// Otherwise something else is using the memory.
+const LARGE_RECONCILIATION: Fraction = Fraction(1, 8);
 /// Typical size of a tombstone, in bytes.
 const TOMBSTONE_BYTES: u64 = 100;
 /// Bytes by which a staged value grows when it is committed.
@@ -65,6 +100,10 @@ const VALUE_GROWTH: u64 = 80;
 /// Bytes that a commit allocates per staged byte, if a snapshot keeps all the old data.
 const COMMIT_GROWTH: u64 = 2;
 
+/// How long a measurement of resident memory is reused. Measuring takes a few microseconds.
+pub(super) const MEASURE_INTERVAL: Duration = Duration::from_millis(10);
+/// Minimum interval between the extra disk commits of a node that is out of memory.
+pub(super) const COMMIT_INTERVAL: Duration = Duration::from_millis(250);
 /// Time between two steps down of the eviction target, of one percentage point each.
 const SHRINK_INTERVAL: Duration = Duration::from_millis(100);
 /// Time between two steps back up.
@@ -86,6 +125,16 @@ const RETRY_DELAY: Duration = Duration::from_secs(60);
 /// Interval at which a restricted node is measured again. Freeing memory does not always wake the
 /// driver.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A numerator and a denominator.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Fraction(u64, u64);
+
+impl Fraction {
+    pub(crate) fn of(self, bytes: u64) -> u64 {
+        bytes / self.1 * self.0
+    }
+}
 
 /// Returns the percentage of the ceiling up to which clients can reserve memory for large requests.
 ///
@@ -205,8 +254,8 @@ impl Readings {
     }
 
     /// Returns the staged reconciliation if it is a second copy of much of the store.
-    fn second_copy(&self) -> Option<Staged> {
-        let min = self.ceiling? / SECOND_COPY_DIVISOR;
+    fn large_reconciliation(&self) -> Option<Staged> {
+        let min = LARGE_RECONCILIATION.of(self.ceiling?);
         self.staged.filter(|it| it.bytes.min(self.in_use) >= min)
     }
 }
@@ -287,6 +336,13 @@ struct History {
     lacks_room_since: Option<Time>,
 }
 
+/// The changes that wait for a snapshot, because they would copy its blocks.
+#[derive(Clone, Copy, Debug)]
+struct SnapshotWaits {
+    local_changes: bool,
+    peer_writes: bool,
+}
+
 /// A period in which transfers to peers are in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Transfers {
@@ -301,14 +357,14 @@ impl Policy {
         let mut history = self.history;
         let level = self.next_level(readings);
         let is_critical = readings.reaches(CRITICAL_PERCENT);
-        let (waits_locally, waits_for_disk) = history.wait_for_snapshots(now, readings);
+        let waits = history.judge_snapshots(now, readings);
         let reconciliation = history.judge_reconciliation(now, readings);
         let abandons_transfers = history.judge_transfers(now, readings);
         history.resize_cache(now, readings);
 
         let pauses_intake =
-            readings.is_ceiling_explicit && waits_for_disk || history.lacks_room_since.is_some();
-        let pauses_removals = waits_locally || pauses_intake;
+            readings.is_ceiling_explicit && waits.peer_writes || history.lacks_room_since.is_some();
+        let pauses_removals = waits.local_changes || pauses_intake;
         // While a snapshot exists, evicting copies blocks and frees nothing.
         let has_snapshot = readings.snapshots.any() && readings.reaches(RESERVABLE_PERCENT);
         // Evictions are writes, and obey backpressure like those of clients. Otherwise they keep
@@ -340,19 +396,18 @@ impl Policy {
             tombstone_budget: readings.limit / 100 * readings.tombstone_percent() / TOMBSTONE_BYTES,
             eviction_percent: EVICTION_PERCENT - shrunk_by,
             refuses_writes: is_critical && !may_evict && !readings.is_reader,
-            slows_writers: waits_locally || is_critical && readings.can_evict,
+            slows_writers: waits.local_changes || is_critical && readings.can_evict,
             pauses_removals,
             pauses_intake,
             hurries_transfers: readings.snapshots.is_sending && readings.reaches(SHRINK_PERCENT),
             abandons_transfers,
             revokes_views: readings.reaches(SHRINK_PERCENT),
-            postpones_compaction: readings.second_copy().is_some()
+            postpones_compaction: readings.large_reconciliation().is_some()
                 || readings.commit_needs_all_room(),
             reconciliation,
             room_for_data: readings.ceiling.map(|ceiling| {
-                // Rounded, because writers wake the driver whenever the policy changes.
                 let overhead = readings.resident.saturating_sub(readings.in_use);
-                ceiling.saturating_sub(overhead - overhead % (ceiling / 20).max(1))
+                ceiling.saturating_sub(overhead - overhead % OVERHEAD_STEP.of(ceiling).max(1))
             }),
             recheck_after: if pauses_removals
                 || readings.can_evict && readings.reaches(SHRINK_PERCENT)
@@ -366,9 +421,33 @@ impl Policy {
         }
     }
 
+    /// Returns the part of this policy that the replica carries out, given the node's `limit`.
+    pub(crate) fn for_replica(
+        &self,
+        limit: Option<u64>,
+        is_ceiling_explicit: bool,
+    ) -> MemoryPolicy {
+        let mut policy = MemoryPolicy::default();
+        policy.is_under_pressure = self.is_under_pressure;
+        policy.is_idle = self.is_idle;
+        policy.tombstone_budget =
+            holds!("tombstone-budget-is-applied").then_some(self.tombstone_budget);
+        policy.max_never_bytes = limit.map(|limit| limit / 100 * NEVER_RECORDS_PERCENT);
+        policy.eviction_percent = self.eviction_percent;
+        policy.urgent_eviction_percent = EVICTION_PERCENT;
+        policy.evicted_deadlines_percent = EVICTED_DEADLINES_PERCENT;
+        policy.snapshot_room = self.room_for_data.map(|room| SNAPSHOT_ROOM.of(room));
+        policy.is_snapshot_room_strict = is_ceiling_explicit;
+        policy.pauses_intake = self.pauses_intake;
+        policy.pauses_removals = self.pauses_removals;
+        policy
+    }
+
     fn next_level(&self, readings: &Readings) -> Level {
-        // Without hysteresis, the level would flap with each request, and be broadcast each time.
-        let full_percent = if self.level == Level::Out { 99 } else { 100 };
+        let full_percent = match self.level {
+            Level::Out => REOPEN_PERCENT,
+            _ => 100,
+        };
         let exceeds = |percent| readings.exceeds(readings.unevictable(), percent);
         if !exceeds(LOW_PERCENT) {
             Level::Enough
@@ -390,8 +469,8 @@ impl Policy {
 }
 
 impl History {
-    /// Returns whether local changes, and whether the writes of peers, should wait for a snapshot.
-    fn wait_for_snapshots(&mut self, now: Time, readings: &Readings) -> (bool, bool) {
+    /// Returns which changes should wait until the current snapshots are released.
+    fn judge_snapshots(&mut self, now: Time, readings: &Readings) -> SnapshotWaits {
         let snapshots = readings.snapshots;
         let is_short = readings.reaches(RESERVABLE_PERCENT);
         let since = self.sending_since.unwrap_or(now);
@@ -410,10 +489,10 @@ impl History {
         let append_pauses_intake = for_append
             && readings.staged.is_none()
             && (readings.is_disk_sick || readings.reaches(CRITICAL_PERCENT));
-        (
-            for_compaction || for_append || for_transfer,
-            for_compaction || append_pauses_intake || commit_may_not_fit,
-        )
+        SnapshotWaits {
+            local_changes: for_compaction || for_append || for_transfer,
+            peer_writes: for_compaction || append_pauses_intake || commit_may_not_fit,
+        }
     }
 
     /// Returns whether to abandon the transfers to peers. Their snapshots keep all that is
@@ -451,7 +530,7 @@ impl History {
             readings.is_ceiling_explicit
                 && (since.is_some() || readings.would_reach(CRITICAL_PERCENT, growth))
         };
-        let Some(staged) = readings.second_copy().filter(lacks_room) else {
+        let Some(staged) = readings.large_reconciliation().filter(lacks_room) else {
             return Reconciliation::Continue;
         };
         // A member that has caught up may hold confirmed writes and serves clients, so only a

@@ -4,19 +4,12 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
 use dd_gossip::Time;
 
 use crate::host;
 use crate::state::memory::limit::MaxMemory;
-use crate::state::memory::policy::CRITICAL_PERCENT;
-
-/// How long a measurement of resident memory is reused. Measuring takes a few microseconds.
-pub(super) const MEASURE_INTERVAL: Duration = Duration::from_millis(10);
-/// The most resident memory that a store takes, as a multiple of its data. The default ceiling
-/// leaves anything beyond that to the application.
-const MAX_OVERHEAD_FACTOR: u64 = 3;
+use crate::state::memory::policy::{CRITICAL_PERCENT, MAX_OVERHEAD_FACTOR, MEASURE_INTERVAL};
 
 /// A cache that the store clears before it rejects work because the process is close to its [memory
 /// ceiling](crate::MaxMemory). See

@@ -7,7 +7,7 @@ use dd_gossip::{ExpiredValuesKept, MemberState};
 
 use super::{Diagnosis, ProblemKind, format_duration};
 use crate::CertificateState;
-use crate::state::memory::policy::LOW_PERCENT;
+use crate::state::memory::policy::{LOW_PERCENT, MAX_DATA_IN_CEILING};
 
 /// How long the deletion of data files by another program stays in the problem list. The cause may
 /// be a cleanup job that runs again the next day.
@@ -24,15 +24,13 @@ impl Diagnosis<'_> {
         ) else {
             return;
         };
-        // Blame the memory limit only if the data takes more than 60% of the ceiling. The default
-        // limit is 50%, and replicated writes can overshoot it.
         let (cause, remedy) = if status.has_default_ceiling {
             (
                 "the default ceiling also counts the application's own memory",
                 "Turn the ceiling off with `MaxMemory::without_ceiling`, or set one that covers \
                  the whole process with `MaxMemory::with_ceiling`",
             )
-        } else if data > ceiling / 5 * 3 {
+        } else if data > MAX_DATA_IN_CEILING.of(ceiling) {
             (
                 "its memory limit leaves too little headroom",
                 "Give the node twice as much memory as its limit",

@@ -53,7 +53,7 @@ pub(crate) struct Owned {
     reachable_indirectly: BTreeSet<NodeId>,
     next_check: Option<Time>,
     /// The digest of the seals at the last search for the keys of sealed owners.
-    searched_seals: u64,
+    seal_digest_at_last_search: u64,
 }
 
 impl Owned {
@@ -294,7 +294,7 @@ impl Expiry {
         let usable = all.iter().filter(usable).take(MAX_FAMILIES);
         let prefixes = usable.map(|prefix| Name::new(prefix.as_slice()));
         self.owned.prefixes = prefixes.collect();
-        self.owned.searched_seals = 0;
+        self.owned.seal_digest_at_last_search = 0;
         self.update_watched_prefixes(core);
     }
 

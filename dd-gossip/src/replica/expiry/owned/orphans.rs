@@ -69,7 +69,9 @@ impl Expiry {
     fn delete_keys_of_sealed_owners(&mut self, core: &mut Core, now: Time) {
         let context = core.keys.context();
         let seals = context.seals();
-        if self.owned.searched_seals == seals.sum() || !holds!("sealed-owner-loses-its-keys") {
+        if self.owned.seal_digest_at_last_search == seals.sum()
+            || !holds!("sealed-owner-loses-its-keys")
+        {
             return;
         }
         let is_gone = |node: &NodeId| {
@@ -87,7 +89,7 @@ impl Expiry {
             }
         }
         if keys.len() < DELETE_BATCH {
-            self.owned.searched_seals = seals.sum();
+            self.owned.seal_digest_at_last_search = seals.sum();
         }
         self.delete_orphaned_keys(core, now, &keys);
     }
