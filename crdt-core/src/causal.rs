@@ -25,7 +25,8 @@ pub const MAX_TOMBSTONES: usize = 1024;
 ///
 /// `Causal` cannot be cloned or deserialized, because either would create two replicas that
 /// generate the same dots. Instead, [`fork`](Self::fork) and [`load`](Self::load) require a new id,
-/// and [`resume`](Self::resume) requires the latest saved state.
+/// and [`resume`](Self::resume) requires the latest saved state. To take in another replica's
+/// encoded state, use [`merge_encoded`](Self::merge_encoded).
 pub struct Causal<T> {
     untyped: Untyped,
     value: PhantomData<T>,
@@ -155,10 +156,36 @@ impl<T: Crdt> Causal<T> {
     ///
     /// Returns [`DuplicateReplicaId`] if it [detects](crate#duplicate-ids) that two replicas wrote
     /// with the same id, whether this replica's or a third one's. It also fails if `other` has this
-    /// replica's id and either of them has written, so even a value that is loaded only to be
-    /// merged needs its own id.
+    /// replica's id and either of them has written.
     pub fn merge(&mut self, other: &Self) -> Result<(), DuplicateReplicaId> {
         self.untyped.merge(&other.untyped)
+    }
+
+    /// Merges the output of another replica's [`encode`](Self::encode) into this replica.
+    ///
+    /// This has the same effect as [`load`](Self::load) followed by [`merge`](Self::merge), but
+    /// needs no id for the loaded value.
+    ///
+    /// ```
+    /// use crdt_core::{Causal, PnCounter, ReplicaId};
+    ///
+    /// let mut ann = Causal::<PnCounter>::new(ReplicaId::new(1, 1));
+    /// let mut bob = Causal::<PnCounter>::new(ReplicaId::new(2, 1));
+    /// ann.update(|counter| counter.add(2))?;
+    /// bob.update(|counter| counter.add(3))?;
+    /// ann.merge_encoded(&bob.encode())?;
+    /// assert_eq!(ann.view().value(), 5);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns [`LoadError`] if `bytes` is not a valid encoding of this type, or if it
+    /// [reveals](crate#duplicate-ids) that two replicas wrote with the same id. The value is left
+    /// unchanged.
+    pub fn merge_encoded(&mut self, bytes: &[u8]) -> Result<(), LoadError> {
+        let other = load_store(check_header::<T>(bytes)?)?;
+        Ok(self.untyped.merge_store(&other, Timestamp::ZERO)?)
     }
 
     /// Applies a delta from another replica.
@@ -270,9 +297,7 @@ impl<T: Crdt> Causal<T> {
     ///
     /// Returns [`LoadError`] if `bytes` is not a valid encoding of this type.
     pub fn resume(bytes: &[u8], replica: ReplicaId) -> Result<Self, LoadError> {
-        let mut r = check_header::<T>(bytes)?;
-        let store = load_store(&mut r)?;
-        r.finish()?;
+        let store = load_store(check_header::<T>(bytes)?)?;
         Ok(Self::with(store, replica, Timestamp::ZERO))
     }
 }
@@ -302,17 +327,26 @@ impl Untyped {
         {
             return Err(DuplicateReplicaId(self.replica));
         }
-        if let Some(id) = reused_id::find_between(&self.store, &other.store) {
+        self.merge_store(&other.store, other.clock)
+    }
+
+    /// Merges `other`, whose replica's clock was at `clock`.
+    fn merge_store(
+        &mut self,
+        other: &DotStore,
+        clock: Timestamp,
+    ) -> Result<(), DuplicateReplicaId> {
+        if let Some(id) = reused_id::find_between(&self.store, other) {
             return Err(DuplicateReplicaId(id));
         }
-        if other.store.context().is_subset(self.store.context()) {
+        if other.context().is_subset(self.store.context()) {
             return Ok(());
         }
-        let tombstones = other.store.tombstones();
+        let tombstones = other.tombstones();
         let seen = tombstones.map(|(_, tombstone)| newest_seen(&tombstone, self.replica));
-        self.check_local_seq(seen.fold(other.store.context().max(self.replica), u64::max))?;
-        self.store.join(&other.store);
-        self.clock = self.clock.max(other.clock);
+        self.check_local_seq(seen.fold(other.context().max(self.replica), u64::max))?;
+        self.store.join(other);
+        self.clock = self.clock.max(clock);
         Ok(())
     }
 
@@ -400,9 +434,10 @@ impl Untyped {
     }
 }
 
-fn load_store(r: &mut Reader<'_>) -> Result<DotStore, DecodeError> {
-    let context = Context::decode(r)?;
-    let floor = VersionVector::decode(r)?;
+/// Decodes the rest of `r` as a whole value.
+fn load_store(mut r: Reader<'_>) -> Result<DotStore, DecodeError> {
+    let context = Context::decode(&mut r)?;
+    let floor = VersionVector::decode(&mut r)?;
     if !floor
         .iter()
         .all(|(o, seq)| context.contains(Dot::new(o, seq)))
@@ -411,10 +446,11 @@ fn load_store(r: &mut Reader<'_>) -> Result<DotStore, DecodeError> {
             "a collected tombstone outside of the context",
         ));
     }
-    let store = DotStore::decode_whole(r, &Limits::default(), context, floor)?;
+    let store = DotStore::decode_whole(&mut r, &Limits::default(), context, floor)?;
     if store.atomic_group_count() > 0 {
         return Err(DecodeError::Invalid("a transaction within one value"));
     }
+    r.finish()?;
     Ok(store)
 }
 

@@ -28,6 +28,14 @@ pub type PathTo<'a, 'b> = crate::kernel::LazyPath<'a, 'b>;
 #[deprecated(note = "renamed to `MAX_TOMBSTONES`")]
 pub const MAX_RECORDS: usize = crate::MAX_TOMBSTONES;
 
+#[deprecated(note = "always returns `rust`: use that text directly")]
+pub fn advice(rust: &'static str, _command_line: &'static str) -> &'static str {
+    rust
+}
+
+#[deprecated(note = "has no effect: reword a message where you print it")]
+pub fn advise_for_command_line() {}
+
 // A trait can't have a deprecated alias.
 pub use crate::kernel::ChangeObserver as Follow;
 

@@ -122,10 +122,11 @@
 //! # Elements and payloads
 //!
 //! Set elements and map keys must implement [`Element`]. They are identified by their encoding, so
-//! the compiler rejects floats, hash maps and arbitrary serde types. Register values are
-//! [`Payload`]s, which can be any serde type. A write fails if its payload could not be decoded
-//! again. The `Json` wrapper, which lets a payload gain and lose fields, is in
-//! `dd_extension::types`, because this crate does not depend on `serde_json`.
+//! the compiler rejects floats, hash maps and arbitrary serde types. [`element_enum!`] defines an
+//! enum that is an element. Register values are [`Payload`]s, which can be any serde type. A write
+//! fails if its payload could not be decoded again. The `Json` wrapper, which lets a payload gain
+//! and lose fields, is in `dd_extension::types`, because this crate does not depend on
+//! `serde_json`.
 //!
 //! A value's [`Shape`] names its type, including nested types, so `or_set<u32>` and `or_set<u64>`
 //! are distinct. Data of one shape is never decoded as another: [`Causal::load`] rejects it, and
@@ -142,6 +143,16 @@
 //! `contains_key`, `get`, `len`, `is_empty`, `iter`, `keys`, `values`, `range`, `first`, `last`.
 //! Reading bytes that are not a valid payload of the requested type returns a [`PayloadError`]
 //! rather than a wrong value.
+//!
+//! # Serialization
+//!
+//! [`Delta`], [`Context`] and [`ReplicaId`] implement `Serialize` and `Deserialize`, so they can be
+//! fields of your own messages. Each is written as its binary encoding: a base64 string in JSON and
+//! other human-readable formats, and a byte string otherwise. Deserializing rejects malformed data,
+//! and deltas of another type.
+//!
+//! To send a whole value, send the bytes of [`Causal::encode`], and pass them to
+//! [`Causal::merge_encoded`]. The README shows an exchange of JSON messages.
 //!
 //! # Replica ids
 //!
@@ -237,7 +248,6 @@ extern crate alloc;
 #[cfg(test)]
 extern crate std;
 
-mod advice;
 mod causal;
 mod causality;
 mod clock;
@@ -254,11 +264,10 @@ mod reused_id;
 #[doc(hidden)]
 pub mod rules;
 mod saved_format;
+mod serde_impls;
 mod size_limits;
 mod types;
 
-#[doc(hidden)]
-pub use advice::{advice, advise_for_command_line};
 pub use causal::{ApplyError, Causal, MissingEvents, Updated};
 pub use causality::context::Context;
 pub use causality::id::{Dot, ReplicaId};
@@ -270,7 +279,7 @@ pub use encoding::element::{Element, EncodesAs};
 pub use encoding::payload::{Payload, PayloadError, WrittenFrom, check_payload};
 #[doc(hidden)]
 #[allow(deprecated)]
-pub use former_names::{Ahead, Behind, MAX_RECORDS, UsedId};
+pub use former_names::{Ahead, Behind, MAX_RECORDS, UsedId, advice, advise_for_command_line};
 #[doc(inline)]
 pub use kernel::EditError;
 #[doc(hidden)]
@@ -325,6 +334,8 @@ pub mod example {}
 
 pub(crate) use kernel::Cut;
 
+#[doc(hidden)]
+pub use alloc::vec::Vec as __Vec;
 #[doc(hidden)]
 pub use serde as __serde;
 

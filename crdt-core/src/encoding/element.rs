@@ -39,9 +39,10 @@ use alloc::vec::Vec;
 ///
 /// # Implementing `Element`
 ///
-/// Convert your type to a tuple or a string, and delegate to that implementation. Your type must
-/// sort the same way as the tuple, so derive [`Ord`] with the fields in the same order. For an
-/// enum, give each variant a number that never changes.
+/// For an enum without fields, use [`element_enum!`](crate::element_enum).
+///
+/// Convert any other type to a tuple or a string, and delegate to that implementation. Your type
+/// must sort the same way as the tuple, so derive [`Ord`] with the fields in the same order.
 ///
 /// ```
 /// use crdt_core::{Causal, Element, OrSet, ReplicaId};
@@ -99,8 +100,8 @@ use alloc::vec::Vec;
     label = "not an `Element`",
     note = "elements can be fixed-width integers, `bool`, `char`, `String`, `Vec<u8>`, `[u8; N]` and \
          tuples of up to four of these",
-    note = "to implement `Element` for your own type, delegate to the methods of such a tuple; see \
-         the example in the `Element` documentation"
+    note = "define an enum with `element_enum!`. For other types, delegate to the methods of such \
+         a tuple; see the example in the `Element` documentation"
 )]
 pub trait Element: Sized + Ord + 'static {
     /// Appends the name that identifies this type in shapes. Types with different encodings must

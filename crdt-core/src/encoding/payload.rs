@@ -171,7 +171,7 @@ pub enum PayloadError {
     /// type has since changed, for example by removing a field.
     #[error(
         "cannot decode the stored payload as this type: {0} bytes are left over. {hint}",
-        hint = type_changed_hint()
+        hint = TYPE_CHANGED_HINT
     )]
     LeftOver(usize),
     /// The stored bytes are missing the header that this kind of register writes.
@@ -205,14 +205,10 @@ pub enum PayloadError {
     TooDeep,
 }
 
-/// Returns the likely cause of a decoding failure, and how to fix it.
-fn type_changed_hint() -> String {
-    let reference = crate::advice(" (see `Payload`, \"Types that evolve\")", "");
-    format!(
-        "Most likely the type has changed since it was written: read the value as its original \
-         type, write it again, and make the payload an enum of versions{reference}"
-    )
-}
+/// The likely cause of a decoding failure, and how to fix it.
+const TYPE_CHANGED_HINT: &str = "\
+    Most likely the type has changed since it was written: read the value as its original type, \
+    write it again, and make the payload an enum of versions";
 
 fn describe_error(error: &postcard::Error) -> String {
     use postcard::Error as E;
@@ -224,10 +220,7 @@ fn describe_error(error: &postcard::Error) -> String {
         | E::SerdeSerCustom
         | E::CollectStrError => format!("failed to serialize the payload: {error}"),
         _ => {
-            format!(
-                "cannot decode the stored payload as this type ({error}). {}",
-                type_changed_hint()
-            )
+            format!("cannot decode the stored payload as this type ({error}). {TYPE_CHANGED_HINT}")
         }
     }
 }

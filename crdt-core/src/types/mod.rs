@@ -4,6 +4,7 @@
 mod copy;
 mod counted_register;
 mod counter;
+mod element_enum;
 mod field_name;
 mod flag;
 mod iter;

@@ -198,7 +198,7 @@ impl<'a> RecordView<'a> {
     pub const fn check_name(name: &str) {
         assert!(
             is_word(name.as_bytes()),
-            "a record's shape name must be 1 to 64 characters of a-z, 0-9 and _"
+            "a shape name must be 1 to 64 characters of a-z, 0-9 and _"
         );
     }
 

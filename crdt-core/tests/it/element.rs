@@ -2,10 +2,10 @@
 
 use std::fmt::Debug;
 
-use crdt_core::{Element, EncodesAs};
+use crdt_core::{Element, EncodesAs, OrSet, Shape, element_enum};
 use proptest::prelude::*;
 
-use crate::support::property;
+use crate::support::{empty, property};
 
 fn encoded<E: Element>(element: &E) -> Vec<u8> {
     let mut out = Vec::new();
@@ -77,7 +77,21 @@ fn blob() -> impl Strategy<Value = Vec<u8>> {
     prop::collection::vec(byte, 0..4)
 }
 
+element_enum! {
+    /// The variants are declared out of order, because they have to sort by number.
+    enum Role: "role" {
+        Writer = 255,
+        Reader = 0,
+    }
+}
+
+fn role() -> impl Strategy<Value = Role> {
+    prop_oneof![Just(Role::Reader), Just(Role::Writer)]
+}
+
 elements! {
+    element_of_enum: Role, role();
+    element_pair_with_enum: (Role, String), (role(), text());
     element_u8: u8, any::<u8>();
     element_u16: u16, any::<u16>();
     element_u32: u32, any::<u32>();
@@ -150,4 +164,32 @@ fn types_with_different_encodings_have_different_shapes() {
     ];
     let different = std::collections::BTreeSet::from_iter(&shapes);
     assert_eq!(different.len(), shapes.len());
+}
+
+#[test]
+fn an_enum_is_stored_as_its_shape_name_and_numbers() {
+    assert_eq!(Shape::of::<OrSet<Role>>().as_str(), "or_set<enum<role>>");
+    assert_eq!(encoded(&Role::Writer), [255]);
+}
+
+#[test]
+fn an_unknown_variant_is_skipped_but_replicated() {
+    element_enum! {
+        enum LaterRole: "role" {
+            Viewer = 0,
+            Auditor = 7,
+        }
+    }
+    let both = [LaterRole::Viewer, LaterRole::Auditor];
+    let mut later = empty::<OrSet<LaterRole>>(1);
+    later.update(|set| both.map(|it| set.insert(&it))).unwrap();
+
+    let mut earlier = empty::<OrSet<Role>>(2);
+    earlier.merge_encoded(&later.encode()).unwrap();
+    assert!(earlier.view().iter().eq([Role::Reader]));
+    assert_eq!((earlier.view().len(), earlier.view().malformed()), (2, 1));
+
+    let mut third = empty::<OrSet<LaterRole>>(3);
+    third.merge_encoded(&earlier.encode()).unwrap();
+    assert!(third.view().iter().eq(both));
 }

@@ -16,3 +16,9 @@ fn former_error_names_refer_to_the_same_types() {
     let ahead = Duration::from_secs(1);
     assert_eq!(Ahead { ahead }, ClockDriftError { ahead });
 }
+
+#[test]
+fn advice_has_no_global_state() {
+    crdt_core::advise_for_command_line();
+    assert_eq!(crdt_core::advice("`data`", "--data"), "`data`");
+}

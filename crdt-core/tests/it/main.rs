@@ -17,6 +17,7 @@ mod leaf;
 mod list;
 mod nesting;
 mod seals;
+mod serialization;
 mod situations;
 #[allow(
     dead_code,

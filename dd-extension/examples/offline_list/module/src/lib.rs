@@ -2,15 +2,12 @@
 
 use std::num::ParseIntError;
 
-use crdt_core::{Causal, LwwMap, ReplicaId, Timestamp};
+use crdt_core::{Causal, LoadError, LwwMap, ReplicaId, Timestamp};
 use wasm_bindgen::JsError;
 use wasm_bindgen::prelude::wasm_bindgen;
 
 /// Maps each task to whether it is done.
 type Tasks = LwwMap<String, bool>;
-
-/// The replica ID for lists that are only merged and never written to.
-const READER: ReplicaId = ReplicaId::new(0, 0);
 
 /// One replica of the list, identified by a random UUID.
 #[wasm_bindgen]
@@ -89,13 +86,17 @@ impl List {
     ///
     /// Fails if `bytes` is not an encoded list, or if `spare` is needed and is not a valid UUID.
     pub fn merge(&mut self, bytes: &[u8], spare: &str) -> Result<bool, JsError> {
-        let other = Causal::load(bytes, READER)?;
-        if self.0.merge(&other).is_ok() {
-            return Ok(false);
+        match self.0.merge_encoded(bytes) {
+            Ok(()) => return Ok(false),
+            Err(LoadError::UsedId(_)) => {}
+            Err(error) => return Err(error.into()),
         }
         let mut rebuilt = Causal::<Tasks>::load(bytes, id(spare)?)?;
         let mine = self.0.view();
-        for task in mine.keys().filter(|task| !other.view().contains_key(task)) {
+        for task in mine.keys() {
+            if rebuilt.view().contains_key(&task) {
+                continue;
+            }
             let is_done = mine.get(&task)?.unwrap_or_default();
             rebuilt.update(|tasks| tasks.insert(&task, &is_done))?;
         }
