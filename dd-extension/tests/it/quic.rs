@@ -310,3 +310,21 @@ async fn invalid_configuration_is_an_error() {
     let node = Node::start(cluster.unwrap(), StoreConfig::local()).await;
     soon(node.store.ready()).await.unwrap();
 }
+
+/// The default provider is global, so no other test in this binary may install one.
+#[tokio::test]
+async fn the_default_tls_provider_belongs_to_the_application() {
+    let a = join(dev("a"), &[]).await;
+    // It has no algorithms, so any handshake that used it would fail.
+    let unusable = rustls::crypto::CryptoProvider {
+        cipher_suites: Vec::new(),
+        kx_groups: Vec::new(),
+        ..Arc::unwrap_or_clone(dd_identity::tls::provider())
+    };
+    let installed = unusable.install_default();
+    assert!(installed.is_ok(), "starting a node has set the default");
+
+    let b = join(dev("b"), &[("a", &a)]).await;
+    a.store.update(&HITS, |hits| hits.add(3)).unwrap();
+    until_real(|| b.store.read(&HITS, |hits| hits.value()).unwrap() == 3).await;
+}

@@ -60,7 +60,7 @@ impl Issued {
 
     /// Connects a client that supports the given TLS `versions`.
     fn connect(&self, address: SocketAddr, versions: &[&'static SupportedProtocolVersion]) -> Tls {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = dd_identity::tls::provider();
         let client = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(versions)
             .unwrap()

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use dd_identity::tls::provider;
 use dd_transport_quic::Authority;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{Connection, ConnectionError, Endpoint, RecvStream, SendStream};
@@ -175,8 +176,4 @@ pub(crate) fn server(chain: &str, key: &str, protocol: &[u8]) -> Endpoint {
     let server = QuicServerConfig::try_from(server).unwrap();
     let server = quinn::ServerConfig::with_crypto(Arc::new(server));
     Endpoint::server(server, ([127, 0, 0, 1], 0).into()).unwrap()
-}
-
-fn provider() -> Arc<rustls::crypto::CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
 }

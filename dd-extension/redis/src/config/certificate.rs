@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use dd_identity::tls::provider;
 use dd_store::by_bytes::Number;
 use parking_lot::Mutex;
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
-use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::{Error as PemError, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::ParsedCertificate;
@@ -156,7 +156,7 @@ impl Certificate {
                 true => TlsError::EncryptedKey,
                 false => TlsError::Key(error),
             })?;
-        let tls = ServerConfig::builder_with_provider(Arc::new(provider()))
+        let tls = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
             .with_single_cert(chain.clone(), key)?;
@@ -187,10 +187,6 @@ fn is_version_1(certificate: &CertificateDer<'_>) -> bool {
 fn is_encrypted(key: &[u8]) -> bool {
     let text = String::from_utf8_lossy(key);
     text.contains("BEGIN ENCRYPTED PRIVATE KEY") || text.contains(",ENCRYPTED")
-}
-
-fn provider() -> CryptoProvider {
-    ring::default_provider()
 }
 
 /// Returns the expiry of `certificate`, which is due for renewal in the last third of its lifetime.

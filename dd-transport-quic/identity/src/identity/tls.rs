@@ -100,9 +100,14 @@ fn no_authority(error: rustls::Error) -> IdentityError {
     IdentityError::Untrusted(format!("no trusted authority ({error})"))
 }
 
-/// Returns the ring provider. We avoid the process-wide default, which another crate may have set
-/// or made ambiguous.
-pub(crate) fn provider() -> Arc<CryptoProvider> {
+/// Returns the ring provider, for all TLS in this project.
+///
+/// We neither use nor set the process-wide default, which belongs to the application.
+#[allow(
+    deprecated,
+    reason = "since rustls 0.23.48, because ring has no post-quantum key exchange"
+)]
+pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
