@@ -19,6 +19,7 @@ mod error;
 mod node;
 mod process;
 mod subcommands;
+mod wording;
 
 use std::process::ExitCode;
 
@@ -38,7 +39,6 @@ use process::{allocator, huge_pages, logs, output};
 pub async fn main() -> ExitCode {
     let huge_pages = huge_pages::disable();
     allocator::configure();
-    crdt_core::advise_for_command_line();
     let mut command = Cli::command();
     let arguments: Vec<_> = std::env::args_os().collect();
     if arguments.iter().any(|argument| argument == "-h") {

@@ -85,7 +85,18 @@ impl StatusPage {
     /// Like [`serve_on`](Self::serve_on), for all addresses of `listener`.
     #[doc(hidden)]
     pub fn serve_on_all(store: Store, listener: Listeners) -> io::Result<Self> {
-        let page = Self::serve_paths(store, listener, Paths::All, None)?;
+        Self::serve_reworded(store, listener, |_| {})
+    }
+
+    /// Like [`serve_on_all`](Self::serve_on_all), but lets `reword` edit each `/status.json`
+    /// response, whose messages are written for Rust programmers.
+    #[doc(hidden)]
+    pub fn serve_reworded(
+        store: Store,
+        listener: Listeners,
+        reword: fn(&mut serde_json::Value),
+    ) -> io::Result<Self> {
+        let page = Self::serve_paths(store, listener, Paths::All { reword }, None)?;
         if !is_loopback(page.local.ip()) {
             log!(
                 warn,
@@ -299,7 +310,7 @@ async fn serve(stream: TcpStream, server: Arc<Server>, permits: Permits, request
         if server.tokens.is_some() && *request.method() == Method::OPTIONS {
             return Ok(preflight());
         }
-        if request.uri().path() == "/changes" && server.paths != Paths::Metrics {
+        if request.uri().path() == "/changes" && !matches!(server.paths, Paths::Metrics) {
             let feed = server
                 .check(&request)
                 .map_or_else(|| server.feed(&request, is_reserved, &evict), Err);

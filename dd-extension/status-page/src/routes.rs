@@ -92,12 +92,20 @@ pub(super) enum RequestError {
     Path,
     #[error("not found: this address serves only /metrics, /healthz and /readyz")]
     OnlyMetrics,
-    #[error("{0}")]
+    #[error("{}", describe_store_error(.0))]
     Store(#[from] StoreError),
     #[error("failed to serialize the status as JSON: {0}")]
     Json(#[from] serde_json::Error),
     #[error("failed to encode the metrics: {0}")]
     Metrics(#[from] std::fmt::Error),
+}
+
+/// Words `error` for an HTTP client, which has no use for advice about the store's handle.
+fn describe_store_error(error: &StoreError) -> String {
+    match error {
+        StoreError::Stopped => "the store was stopped".to_owned(),
+        error => error.to_string(),
+    }
 }
 
 impl RequestError {
@@ -122,9 +130,10 @@ impl RequestError {
 }
 
 /// The set of endpoints that a listener serves.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug)]
 pub(super) enum Paths {
-    All,
+    /// All endpoints. `reword` edits the JSON of the status before it is sent.
+    All { reword: fn(&mut Value) },
     /// Only the metrics and probes, which expose no keys or values.
     Metrics,
     /// Only the change feed and the probes.
@@ -139,16 +148,16 @@ pub(super) fn reply(
     query: &str,
     accept: Option<&HeaderValue>,
 ) -> Reply {
-    let reply = match path {
-        "/metrics" if paths != Paths::Changes => metrics(store, accept),
-        "/healthz" => healthy(store),
-        "/readyz" => ready(store, query),
-        _ if paths == Paths::Metrics => Err(RequestError::OnlyMetrics),
-        _ if paths == Paths::Changes => Err(RequestError::OnlyChanges),
-        "/" => Ok(Reply::ok("text/html; charset=utf-8", PAGE)),
-        "/status.json" => status(store),
-        "/keys.json" => keys(store, query),
-        "/value.json" => value(store, query),
+    let reply = match (path, paths) {
+        ("/healthz", _) => healthy(store),
+        ("/readyz", _) => ready(store, query),
+        (_, Paths::Changes) => Err(RequestError::OnlyChanges),
+        ("/metrics", _) => metrics(store, accept),
+        (_, Paths::Metrics) => Err(RequestError::OnlyMetrics),
+        ("/", _) => Ok(Reply::ok("text/html; charset=utf-8", PAGE)),
+        ("/status.json", Paths::All { reword }) => status(store, reword),
+        ("/keys.json", _) => keys(store, query),
+        ("/value.json", _) => value(store, query),
         _ => Err(RequestError::Path),
     };
     reply.unwrap_or_else(Reply::from)
@@ -160,8 +169,10 @@ impl From<RequestError> for Reply {
     }
 }
 
-fn status(store: &Store) -> Result<Reply, RequestError> {
-    Ok(Reply::json(&serde_json::to_value(store.status()?)?))
+fn status(store: &Store, reword: fn(&mut Value)) -> Result<Reply, RequestError> {
+    let mut status = serde_json::to_value(store.status()?)?;
+    reword(&mut status);
+    Ok(Reply::json(&status))
 }
 
 fn keys(store: &Store, query: &str) -> Result<Reply, RequestError> {

@@ -182,22 +182,16 @@ impl StoreConfig {
             ConfigError::unless(keeps, "durability", "must be from 1 ms to 365 days")?;
         }
         let keeps = self.max_memory.is_none_or(|max| max.bytes() > 0);
-        ConfigError::unless(
-            keeps,
-            crdt_core::advice("max_memory", "--max-memory"),
-            "must be more than 0",
-        )?;
-        let evict = crdt_core::advice("evict", "--evict");
-        let cache = crdt_core::advice("cache", "--cache");
+        ConfigError::unless(keeps, "max_memory", "must be more than 0")?;
         let limits_data = self.max_memory.is_some_and(MaxMemory::limits_data);
-        for (setting, len) in [(evict, self.evict.len()), (cache, self.cache.len())] {
+        for (setting, len) in [("evict", self.evict.len()), ("cache", self.cache.len())] {
             let keeps = len == 0 || limits_data;
             ConfigError::unless(keeps, setting, "needs a memory limit on the stored data")?;
             let keeps = len <= MAX_FAMILIES;
             ConfigError::unless(keeps, setting, "must have at most 256 prefixes")?;
         }
         let keeps = self.caches().len() == self.cache.len();
-        ConfigError::unless(keeps, cache, "must name databases from 0 to 15")?;
+        ConfigError::unless(keeps, "cache", "must name databases from 0 to 15")?;
         let keeps = self.deadline <= MAX_DEADLINE;
         ConfigError::unless(keeps, "deadline", "must be at most 30 s")
     }

@@ -2,16 +2,8 @@
 
 use std::time::SystemTime;
 
-use crdt_core::{PayloadError, advice};
+use crdt_core::PayloadError;
 use dd_gossip::{AddressError, ConfigError, MemberState, NodeId, UpdateError};
-
-fn seed_advice() -> &'static str {
-    advice("`seed(...)`", "--seed HOST:PORT")
-}
-
-fn bootstrap_advice() -> &'static str {
-    advice("`Cluster::bootstrap`", "--bootstrap")
-}
 
 /// An error returned by a store operation. The operation changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -19,11 +11,8 @@ fn bootstrap_advice() -> &'static str {
 pub enum StoreError {
     /// The store has been stopped, or its [`DistributedData`](crate::DistributedData) was dropped.
     #[error(
-        "the store was stopped{}: start it again and use the new handle",
-        advice(
-            " by `stop`, or because its `DistributedData` was dropped (keep that in a `static`)",
-            ""
-        )
+        "the store was stopped by `stop`, or because its `DistributedData` was dropped (keep that \
+         in a `static`): start it again and use the new handle"
     )]
     Stopped,
     /// The call was made from inside the closure of an update or transaction, which holds a lock.
@@ -36,8 +25,7 @@ pub enum StoreError {
     /// all data, so all nodes reject updates. Deletes are still accepted.
     #[error(
         "node {node} has no memory left, and every node stores all data: delete data, or raise \
-         that node's limit with {}",
-        advice("`StoreConfig::max_memory`", "--max-memory SIZE")
+         that node's limit with `StoreConfig::max_memory`"
     )]
     OutOfMemory {
         /// The member that is out of memory.
@@ -158,24 +146,20 @@ pub enum RemoveError {
 pub enum JoinError {
     /// The configuration has no identity.
     #[error(
-        "the node has no identity: provide certificates with {}, or use {} for development on \
-         one machine",
-        advice("`identity(...)`", "--ca, --cert and --key"),
-        advice("`Identity::dev(...)`", "--dev SECRET")
+        "the node has no identity: provide certificates with `identity(...)`, or use \
+         `Identity::dev(...)` for development on one machine"
     )]
     NoIdentity,
     /// Neither seeds nor peers are configured.
     #[error(
-        "no seeds are configured: set the address of another node with {}, or, if there is no \
-         cluster yet, create one with {}",
-        seed_advice(),
-        bootstrap_advice()
+        "no seeds are configured: set the address of another node with `seed(...)`, or, if there \
+         is no cluster yet, create one with `Cluster::bootstrap`"
     )]
     NoSeeds,
     /// The cluster size is not configured. Nodes that bootstrap a cluster together need to know it.
     #[error(
-        "the cluster size is not configured: set it with {}, using the same number on every node",
-        advice("`nodes(...)`", "--nodes COUNT")
+        "the cluster size is not configured: set it with `nodes(...)`, using the same number on \
+         every node"
     )]
     Nodes,
     /// The address to advertise to other nodes is invalid.
@@ -190,8 +174,7 @@ pub enum JoinError {
     /// A read replica was given a list of peers. It needs seeds, and finds its source by itself.
     #[error(
         "a read replica cannot use a fixed list of peers: set the addresses of some nodes with \
-         {} instead",
-        seed_advice()
+         `seed(...)` instead"
     )]
     ReaderWithPeers,
     /// A read replica was given the data directory of a member, which the cluster would then report
@@ -209,9 +192,8 @@ pub enum JoinError {
     Seed(AddressError),
     /// No member answered before the join timeout.
     #[error("no member answered within {waited:?} at {}{}{}; if there is no cluster yet, or all of \
-         its nodes were stopped, start it with {}",
-        .seeds.join(", "), waiting(.newcomers), format_attempts(.reasons),
-        bootstrap_advice())]
+         its nodes were stopped, start it with `Cluster::bootstrap`",
+        .seeds.join(", "), waiting(.newcomers), format_attempts(.reasons))]
     NoAnswer {
         /// The seeds that were tried.
         seeds: Vec<String>,
@@ -244,8 +226,7 @@ pub enum JoinError {
     /// The address at which other nodes can reach this node could not be determined.
     #[error(
         "the node listens on {listen}, which other nodes cannot dial, and no reachable address \
-         could be derived from the seeds: set one with {}",
-        advice("`advertise(...)`", "--advertise HOST:PORT")
+         could be derived from the seeds: set one with `advertise(...)`"
     )]
     Advertise {
         /// The address that this node listens on.
@@ -288,10 +269,9 @@ pub enum JoinError {
 pub enum FolderError {
     /// The directory is in use by another process, or by another `Cluster` in this process.
     #[error(
-        "{path} is in use by another process{}: stop that process{}, or give this node its own \
-         data directory",
-        advice(", or by a `Cluster` in this process", ""),
-        advice(", or stop the store and drop the `Cluster`", "")
+        "{path} is in use by another process, or by a `Cluster` in this process: stop that \
+         process, or stop the store and drop the `Cluster`, or give this node its own data \
+         directory"
     )]
     InUse {
         /// The data directory.
@@ -529,8 +509,7 @@ pub enum RestoreKeysError {
     /// The node is not configured to keep a history.
     #[error(
         "this node keeps no history: use a node that has a `history` directory in its data \
-         directory. To keep a history from now on, start this node with {}",
-        advice("`StoreConfig::history`", "`dd-node --history 7d`")
+         directory. To keep a history from now on, start this node with `StoreConfig::history`"
     )]
     NoHistory,
     /// The requested time is before the start of the node's history.
@@ -561,10 +540,7 @@ pub enum RestoreKeysError {
 #[non_exhaustive]
 pub enum PersistError {
     /// The node has no data directory.
-    #[error(
-        "this node has no data directory: set one with {}",
-        advice("`ClusterConfig::data`", "--data DIR")
-    )]
+    #[error("this node has no data directory: set one with `ClusterConfig::data`")]
     NoFolder,
     /// A disk operation failed.
     #[error("{reason}")]

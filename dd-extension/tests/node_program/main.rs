@@ -7,6 +7,8 @@
 mod addresses;
 #[cfg(unix)]
 mod admin_input;
+#[cfg(unix)]
+mod admin_json;
 #[cfg(target_os = "linux")]
 mod backup_script;
 mod certs;

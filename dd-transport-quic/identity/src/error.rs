@@ -4,7 +4,6 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 
-use crdt_core::advice;
 use dd_gossip::ConfigError;
 
 /// An error binding a transport or an enrolment service.
@@ -28,12 +27,8 @@ pub enum BindError {
     /// A development identity was used with a non-loopback address.
     #[error(
         "a development identity must not listen on {address}, which is not a loopback address; \
-         listen on 127.0.0.1 or ::1, {}",
-        advice(
-            "use certificates issued by an Authority, or, if you trust everyone who can reach the \
-             address, call Identity::allow_dev_beyond_loopback",
-            "or use --secret-file or certificates from `dd-node certs`",
-        )
+         listen on 127.0.0.1 or ::1, use certificates issued by an Authority, or, if you trust \
+         everyone who can reach the address, call Identity::allow_dev_beyond_loopback"
     )]
     DevBeyondLoopback {
         /// The requested address.
@@ -101,8 +96,7 @@ pub enum IdentityError {
     /// The certificate does not name exactly one node and cluster.
     #[error(
         "the certificate must have exactly one DNS name of the form <node>.<cluster>.dd, but \
-         {found}; issue one with {}",
-        advice("Authority::issue", "`dd-node certs`")
+         {found}; issue one with Authority::issue"
     )]
     Name {
         /// A description of what was found instead.
@@ -182,8 +176,8 @@ pub enum AuthorityError {
     /// The authority has expired.
     #[error(
         "the authority of cluster {cluster} expired on {day}, so nodes reject the certificates it \
-         issues; renew it with {} and distribute its new certificate to all nodes",
-        advice("`Authority::renewed`", "`dd-node certs --renew-authority`")
+         issues; renew it with `Authority::renewed` and distribute its new certificate to all \
+         nodes"
     )]
     Expired {
         /// The authority's cluster.

@@ -19,6 +19,7 @@ use tokio::time::timeout;
 
 use super::client::request_with_stream;
 use super::protocol::{Reply, Request};
+use super::replies::BackupHeader;
 use crate::error::Failure;
 use crate::process::output::print_error;
 
@@ -53,7 +54,7 @@ impl Write for ChunkWriter {
 pub(super) async fn send<F: Future<Output = Result<(), PersistError>>>(
     produce: impl FnOnce(ChunkWriter) -> F,
     out: &mut (impl AsyncWrite + Unpin),
-) -> io::Result<Reply> {
+) -> io::Result<Reply<()>> {
     let (chunk, chunks) = mpsc::channel::<Vec<u8>>(MAX_QUEUED_CHUNKS);
     let forward = async {
         // If the client disconnects, dropping the receiver here aborts the backup.
@@ -66,8 +67,7 @@ pub(super) async fn send<F: Future<Output = Result<(), PersistError>>>(
     let (written, sent) = tokio::join!(produce(ChunkWriter(chunk)), forward);
     sent?;
     send_chunk(out, &[]).await?;
-    let result = written.map(|()| serde_json::Value::Null);
-    Ok(result.map_err(|error| error.to_string()))
+    Ok(written.map_err(|error| error.to_string()))
 }
 
 async fn send_chunk(out: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
@@ -88,7 +88,7 @@ pub(crate) fn write(socket: &Path, to: &Path) -> Result<(), Failure> {
                    `dd-node backup - > monday.dd`, or specify a directory";
         return Err(why.into());
     }
-    let (reply, mut node) = request_with_stream(socket, &Request::Backup)?;
+    let (header, mut node) = request_with_stream::<BackupHeader>(socket, &Request::Backup)?;
     if is_stdout {
         // Bypass the line buffering of `Stdout`.
         let mut out = File::from(stdout().as_fd().try_clone_to_owned()?);
@@ -99,11 +99,10 @@ pub(crate) fn write(socket: &Path, to: &Path) -> Result<(), Failure> {
         }
         return receive(&mut node, &mut out);
     }
-    let members = reply["members"].as_str().unwrap_or_default();
     let mut out = BufWriter::with_capacity(WRITE_BUFFER_SIZE, BackupFolder::open(to)?);
     receive(&mut node, &mut out)?;
     let folder = out.into_inner().map_err(io::IntoInnerError::into_error)?;
-    Ok(folder.finish(members)?)
+    Ok(folder.finish(&header.members)?)
 }
 
 /// Removes all permissions but the owner's if `out` is a regular file. The shell creates the target
@@ -137,6 +136,6 @@ pub(super) fn receive(node: &mut impl BufRead, out: &mut impl Write) -> Result<(
     if end.is_empty() {
         return Err(TRUNCATED_MESSAGE.into());
     }
-    serde_json::from_str::<Reply>(&end)??;
+    serde_json::from_str::<Reply<()>>(&end)??;
     Ok(())
 }

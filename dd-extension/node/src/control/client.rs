@@ -5,7 +5,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
-use serde_json::Value;
+use serde::de::DeserializeOwned;
 
 use super::protocol::{Reply, Request};
 use super::socket_path::with_short_path;
@@ -43,15 +43,18 @@ impl Unreachable {
 }
 
 /// Sends `request` to the node at `socket` and returns its reply.
-pub(crate) fn send_request(socket: &Path, request: &Request) -> Result<Value, Failure> {
+pub(crate) fn send_request<T: DeserializeOwned>(
+    socket: &Path,
+    request: &Request,
+) -> Result<T, Failure> {
     Ok(request_with_stream(socket, request)?.0)
 }
 
 /// Like `send_request`, but also returns the connection, for data that follows the reply.
-pub(super) fn request_with_stream(
+pub(super) fn request_with_stream<T: DeserializeOwned>(
     socket: &Path,
     request: &Request,
-) -> Result<(Value, BufReader<UnixStream>), Failure> {
+) -> Result<(T, BufReader<UnixStream>), Failure> {
     let unreachable = |error| Unreachable::at(socket, error);
     let mut stream =
         with_short_path(socket, |path| UnixStream::connect(path)).map_err(unreachable)?;
@@ -68,7 +71,10 @@ pub(super) fn request_with_stream(
 }
 
 /// Reads one reply from `stream`, a connection to the node at `socket`.
-pub(super) fn read_reply(stream: &mut impl BufRead, socket: &Path) -> Result<Value, Failure> {
+pub(super) fn read_reply<T: DeserializeOwned>(
+    stream: &mut impl BufRead,
+    socket: &Path,
+) -> Result<T, Failure> {
     let mut message = String::new();
     let read = stream.read_line(&mut message);
     read.map_err(|error| Unreachable::at(socket, error))?;
@@ -79,7 +85,10 @@ pub(super) fn read_reply(stream: &mut impl BufRead, socket: &Path) -> Result<Val
                 .into(),
         );
     }
-    Ok(serde_json::from_str::<Reply>(&message)??)
+    let reply: Reply<T> = serde_json::from_str(&message).map_err(|error| {
+        format!("invalid reply from the node, which may run another version: {error}")
+    })?;
+    Ok(reply?)
 }
 
 #[cfg(test)]

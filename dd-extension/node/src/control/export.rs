@@ -111,7 +111,7 @@ pub(crate) fn from_node(
     out: impl Write,
     report: &mut dyn FnMut(Report),
 ) -> Result<(), Failure> {
-    let (_, mut node) = request_with_stream(socket, &Request::Export)?;
+    let ((), mut node) = request_with_stream(socket, &Request::Export)?;
     let pending = Vec::new();
     receive(
         &mut node,

@@ -7,12 +7,11 @@ use std::path::PathBuf;
 use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 /// File name of the socket in the data directory.
 pub(crate) const SOCKET: &str = "dd-node.sock";
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Request {
     Members,
@@ -73,31 +72,6 @@ impl Request {
                 | Self::Names { .. }
         )
     }
-
-    /// Returns the point in time that this request restores, if any.
-    pub(crate) fn restore_time(&self) -> Option<SystemTime> {
-        match self {
-            Self::RestoreKeys {
-                source: RestoreSource::At(time),
-                ..
-            }
-            | Self::Revert { since: time, .. } => Some(*time),
-            _ => None,
-        }
-    }
-
-    /// Returns the dry-run version of an irreversible restore or revert, or `None` for other
-    /// requests.
-    pub(crate) fn dry_run(&self) -> Option<Self> {
-        let mut request = self.clone();
-        match &mut request {
-            Self::RestoreKeys { dry_run, .. } | Self::Revert { dry_run, .. } if !*dry_run => {
-                *dry_run = true;
-                Some(request)
-            }
-            _ => None,
-        }
-    }
 }
 
 /// The state to restore from.
@@ -110,5 +84,5 @@ pub(crate) enum RestoreSource {
     Upload,
 }
 
-/// A JSON result or an error message.
-pub(crate) type Reply = Result<Value, String>;
+/// A result, usually one of the [`replies`](super::replies), or an error message.
+pub(crate) type Reply<T> = Result<T, String>;

@@ -2,15 +2,16 @@
 
 use dd_store::by_bytes::key_of_text;
 use dd_store::{RestoreKeysError, RestoreSource, Store};
-use serde::ser::{Serialize, SerializeMap, Serializer};
+use serde::ser::{Serialize, Serializer};
 use tokio::runtime::Handle;
 
 use super::databases;
+use super::replies::Restored;
 
 /// A list of keys, packed into one buffer to save memory. For a full store, a `Vec<String>` would
 /// take a third of the memory limit, and converting it to a JSON value would take another third.
 #[derive(Debug, Default)]
-struct KeyList {
+pub(super) struct KeyList {
     text: String,
     lengths: Vec<u32>,
 }
@@ -35,26 +36,6 @@ impl Serialize for KeyList {
     }
 }
 
-/// The reply to `restore-keys`. It is serialized as a list of the changed keys. If keys that belong
-/// to budgets (shared quotas) were skipped, it is an object that also has their count.
-#[derive(Debug)]
-pub(super) struct RestoredKeys {
-    keys: KeyList,
-    skipped_budget_keys: u64,
-}
-
-impl Serialize for RestoredKeys {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        if self.skipped_budget_keys == 0 {
-            return self.keys.serialize(serializer);
-        }
-        let mut map = serializer.serialize_map(Some(2))?;
-        map.serialize_entry("keys", &self.keys)?;
-        map.serialize_entry("skipped_budget_keys", &self.skipped_budget_keys)?;
-        map.end()
-    }
-}
-
 /// Restores the keys that start with `prefix`, or only that key if `is_exact`. Returns `None` if
 /// `source` has no such key. Blocks, so it must run on one of the runtime's blocking threads.
 pub(super) fn restore_keys(
@@ -63,7 +44,7 @@ pub(super) fn restore_keys(
     prefix: String,
     is_exact: bool,
     dry_run: bool,
-) -> Result<Option<RestoredKeys>, RestoreKeysError> {
+) -> Result<Option<Restored<KeyList>>, RestoreKeysError> {
     let skipped_before = store.skipped_budget_keys();
     let mut keys = KeyList::default();
     let on_batch = |changed| {
@@ -79,8 +60,5 @@ pub(super) fn restore_keys(
         return Ok(None);
     }
     let skipped_budget_keys = store.skipped_budget_keys() - skipped_before;
-    Ok(Some(RestoredKeys {
-        keys,
-        skipped_budget_keys,
-    }))
+    Ok(Some(Restored::new(keys, skipped_budget_keys)))
 }

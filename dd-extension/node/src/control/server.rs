@@ -1,4 +1,4 @@
-//! The node's side of the control socket: accepts connections and executes their requests.
+//! The node's side of the control socket: accepts connections and reads their requests.
 
 use std::io;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
@@ -6,40 +6,26 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use dd_store::by_bytes::{key_of_text, key_text};
-use dd_store::{Member, MemberState, NodeId, RestoreKeysError};
 use parking_lot::Mutex;
-use serde::Serialize;
-use serde_json::{Value, json};
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
-use tokio::net::unix::{ReadHalf, WriteHalf};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
-use super::backup;
-use super::databases::{self, Page};
-use super::export;
-use super::protocol::{Request, RestoreSource};
-use super::restore::{RestoredKeys, restore_keys};
+use super::answer::{Answer, REQUEST_TIMEOUT, answer, write_reply};
+use super::protocol::{Reply, Request};
 use super::socket_path::with_short_path;
-use super::upload::{self, Upload};
-use super::who::Writes;
+use super::{backup, export};
 use crate::error::Failure;
 use crate::node::running::Running;
-use crate::node::value::describe;
 
 /// The log target. Users name it in their filters, so it does not follow the module path.
 const LOG_TARGET: &str = "dd_node::control";
-/// Maximum number of keys per reply. The client requests the next page after the last key.
-const KEYS_PER_PAGE: usize = 1000;
 /// Maximum request size in bytes. A key can be a few hundred bytes long.
 const MAX_REQUEST: u64 = 64 * 1024;
 /// Maximum number of concurrent requests.
 const MAX_CONCURRENT_REQUESTS: usize = 16;
-/// Timeout for reading a request, writing a reply, or waiting for catch-up.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay after `accept` fails, for example because too many files are open.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Interval between checks for whether another program deleted the socket.
@@ -186,10 +172,10 @@ async fn handle_connection(
     let is_leave = matches!(request, Ok(Request::Leave | Request::ForceLeave));
     let is_backup = matches!(request, Ok(Request::Backup));
     let is_export = matches!(request, Ok(Request::Export));
-    let reply: Result<Answer, String> = match (request, node.get()) {
+    let reply: Reply<Answer> = match (request, node.get()) {
         (Ok(_), None) => Err(wait_reason.borrow().clone()),
         (Ok(request), Some(node)) => {
-            let done = run(node, request, &mut read, &mut write).await;
+            let done = answer(node, request, &mut read, &mut write).await;
             done.map_err(|error| error.to_string())
         }
         (Err(error), _) => Err(format!(
@@ -216,213 +202,6 @@ async fn handle_connection(
     if let Some(node) = node.get().filter(|_| is_leave && reply.is_ok()) {
         node.request_exit();
     }
-}
-
-async fn write_reply(
-    write: &mut (impl AsyncWrite + Unpin),
-    reply: &Result<impl Serialize, String>,
-) {
-    if let Ok(mut bytes) = serde_json::to_vec(reply) {
-        bytes.push(b'\n');
-        // Ignore errors, because the client may have disconnected.
-        let _ = timeout(REQUEST_TIMEOUT, write.write_all(&bytes)).await;
-    }
-}
-
-/// Gives a newly started node time to catch up. After a timeout, the store itself rejects the
-/// operation with an explanation.
-async fn catch_up(node: &Running) {
-    let _ = timeout(REQUEST_TIMEOUT, node.store.ready()).await;
-}
-
-/// Extends `error` with the closest times that can be restored from the retained history.
-fn with_history_bounds(error: RestoreKeysError) -> Failure {
-    match error {
-        RestoreKeysError::BeforeHistory { begins } => {
-            let begins = humantime::format_rfc3339_millis(begins);
-            format!("that time is too early: this node's history begins at {begins}").into()
-        }
-        RestoreKeysError::NotCovered { earlier, later } => {
-            let mut message = error.to_string();
-            for (words, time) in [("covered until", earlier), ("covered from", later)] {
-                if let Some(time) = time {
-                    message += &format!("; {words} {}", humantime::format_rfc3339_millis(time));
-                }
-            }
-            message.into()
-        }
-        error => error.into(),
-    }
-}
-
-const CATCHING_UP_MESSAGE: &str = "\
-    this node is catching up and does not have all data yet: try again later, or run the command \
-    on another node";
-
-const NO_MATCH_MESSAGE: &str = "\
-    nothing was restored, because no key in that backup or at that time matches. For a key in a \
-    Redis database other than 0, add --db. Keys that have expired since are not restored";
-
-/// The result of a successful request.
-#[derive(Serialize)]
-#[serde(untagged)]
-enum Answer {
-    Json(Value),
-    Restored(RestoredKeys),
-}
-
-/// Executes `request`. Only an upload uses the connection's `read` and `write` halves.
-async fn run(
-    node: &Running,
-    request: Request,
-    read: &mut BufReader<ReadHalf<'_>>,
-    write: &mut WriteHalf<'_>,
-) -> Result<Answer, Failure> {
-    if request.needs_catch_up() && !node.store.is_ready() {
-        return Err(CATCHING_UP_MESSAGE.into());
-    }
-    Ok(Answer::Json(match request {
-        Request::Members => {
-            let members = node.cluster.members();
-            let members = members.iter().map(|member| {
-                let mut entry = json!({
-                    "node": member.node.as_str(),
-                    "state": member.state.to_string(),
-                    "address": member.address,
-                });
-                if let Some(region) = &member.region {
-                    entry["region"] = region.as_str().into();
-                }
-                entry
-            });
-            let readers = node.cluster.readers();
-            let readers = readers.iter().map(|reader| {
-                json!({
-                    "node": reader.node.as_str(),
-                    "state": "reader",
-                    "address": reader.address,
-                    "source": reader.source.as_str(),
-                })
-            });
-            members.chain(readers).collect()
-        }
-        Request::Status => serde_json::to_value(node.store.status()?)?,
-        Request::Backup => json!({ "members": node.store.members_file() }),
-        Request::Export => Value::Null,
-        Request::Remove(name) => {
-            let name: NodeId = name.parse()?;
-            let is_up = |member: &Member| member.node == name && member.state == MemberState::Up;
-            if !node.cluster.is_reader() && node.cluster.members().iter().any(is_up) {
-                let why = "is up and would rejoin immediately: run `dd-node leave` on it instead";
-                return Err(format!("{name} {why}").into());
-            }
-            node.remove_member(&name).await?;
-            json!({ "removed": name.as_str() })
-        }
-        Request::Leave | Request::ForceLeave => {
-            node.leave(matches!(request, Request::ForceLeave)).await?;
-            node.mark_as_left();
-            json!({ "left": node.cluster.node().as_str() })
-        }
-        Request::Renew => {
-            let renewed = node.renew().await?;
-            json!({
-                "valid_seconds": renewed.valid_for.as_secs(),
-                "changed_files": renewed.changed,
-                "applied_options": renewed.options.applied,
-                "restart_needed_for": renewed.options.need_restart,
-            })
-        }
-        Request::Get(key) => json!({ "key": key, "values": describe(&node.store, &key)? }),
-        Request::Who(key) => serde_json::to_value(Writes::collect(node, &key)?)?,
-        Request::IdentifyBackup(path) => {
-            let opened = tokio::task::spawn_blocking(move || upload::open(&path)).await?;
-            json!(opened.ok().map(|(_, id)| id))
-        }
-        Request::RestoreKeys {
-            source,
-            prefix,
-            is_exact,
-            dry_run,
-        } => {
-            catch_up(node).await;
-            let mut upload = None;
-            let source = match source {
-                RestoreSource::Backup(path) => path.into(),
-                RestoreSource::At(at) => dd_store::RestoreSource::At(at),
-                RestoreSource::Upload => {
-                    write_reply(write, &Ok(())).await;
-                    upload
-                        .insert(Upload::receive(node, read).await?)
-                        .path()
-                        .into()
-                }
-            };
-            let store = node.store.clone();
-            let restore = move || restore_keys(&store, source, prefix, is_exact, dry_run);
-            let restored = tokio::task::spawn_blocking(restore).await?;
-            let restored = restored.map_err(|error| match &upload {
-                Some(upload) => error
-                    .to_string()
-                    .replace(&upload.path(), "the backup")
-                    .into(),
-                None => with_history_bounds(error),
-            });
-            return Ok(Answer::Restored(restored?.ok_or(NO_MATCH_MESSAGE)?));
-        }
-        Request::Revert {
-            node: name,
-            since,
-            dry_run,
-        } => {
-            catch_up(node).await;
-            let (name, store): (NodeId, _) = (name.parse()?, node.store.clone());
-            store.persisted().await?;
-            let is_member = node
-                .cluster
-                .members()
-                .iter()
-                .any(|member| member.node == name);
-            let unknown = format!("{name} is not a member, and has no writes since that time");
-            let skipped = store.skipped_budget_keys();
-            let revert = move || match dry_run {
-                true => store.keys_to_revert(&name, since),
-                false => store.revert(&name, since),
-            };
-            let reverted = tokio::task::spawn_blocking(revert).await?;
-            let reverted = reverted.map_err(with_history_bounds)?;
-            if !is_member && reverted.keys.is_empty() && reverted.shared.is_empty() {
-                return Err(unknown.into());
-            }
-            let mut reply = json!({ "keys": reverted.keys, "shared": reverted.shared });
-            if let skipped @ 1.. = node.store.skipped_budget_keys() - skipped {
-                reply["skipped_budget_keys"] = skipped.into();
-            }
-            reply
-        }
-        Request::MergeAside { dry_run } => {
-            catch_up(node).await;
-            let merged = match dry_run {
-                true => node.store.keys_to_merge().await?,
-                false => node.store.merge_aside().await?,
-            };
-            json!({ "keys": merged.keys, "incomplete": merged.incomplete })
-        }
-        Request::Names {
-            database,
-            prefix,
-            after,
-        } => {
-            let database = databases::database(database)?;
-            serde_json::to_value(Page::of(&node.store, database, &prefix, after.as_deref()))?
-        }
-        Request::Keys { prefix, after } => {
-            let (prefix, after) = (key_of_text(&prefix), after.as_deref().map(key_of_text));
-            let view = node.store.by_bytes().view();
-            let page = view.keys(&prefix, after.as_deref(), KEYS_PER_PAGE);
-            page.iter().map(|key| key_text(key)).collect()
-        }
-    }))
 }
 
 #[cfg(test)]

@@ -12,7 +12,6 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -20,6 +19,7 @@ use tokio::time::timeout;
 use super::backup::CHUNK_TIMEOUT;
 use super::client::{read_reply, request_with_stream, send_request};
 use super::protocol::Request;
+use super::replies::Restored;
 use crate::error::Failure;
 use crate::node::running::Running;
 
@@ -60,8 +60,9 @@ pub(super) fn open(backup: &Path) -> io::Result<(File, [u64; 2])> {
 pub(crate) fn open_for_node(socket: &Path, backup: &Path) -> Option<File> {
     let (file, id) = open(backup).ok()?;
     // A node of an older version rejects this request, and cannot receive a stream either.
-    let seen = send_request(socket, &Request::IdentifyBackup(backup.to_owned())).ok()?;
-    (seen != Value::from(id.to_vec())).then_some(file)
+    let request = Request::IdentifyBackup(backup.to_owned());
+    let seen: Option<[u64; 2]> = send_request(socket, &request).ok()?;
+    (seen != Some(id)).then_some(file)
 }
 
 /// Sends `request`, followed by the contents of `backup`, and returns the result.
@@ -69,8 +70,8 @@ pub(crate) fn send(
     socket: &Path,
     request: &Request,
     mut backup: impl Read,
-) -> Result<Value, Failure> {
-    let (_, mut node) = request_with_stream(socket, request)?;
+) -> Result<Restored, Failure> {
+    let ((), mut node) = request_with_stream(socket, request)?;
     let mut chunk = Vec::with_capacity(MAX_CHUNK);
     loop {
         chunk.clear();

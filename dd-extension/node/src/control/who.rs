@@ -80,6 +80,10 @@ impl Writes {
         Ok(Self { writes, more })
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.writes.is_empty()
+    }
+
     /// Formats one line per write.
     pub(crate) fn lines(&self) -> String {
         let line = |write: &Write| {

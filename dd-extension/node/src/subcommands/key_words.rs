@@ -62,6 +62,11 @@ pub(super) fn parse_key(argument: &str) -> String {
     key_text(&key_of_argument(&unescape_star(argument))).into_owned()
 }
 
+/// Parses a key prefix. A trailing `*` is ignored, as in the line-based command language.
+pub(super) fn parse_prefix(text: &str) -> String {
+    parse_key(text.strip_suffix('*').unwrap_or(text))
+}
+
 /// Replaces a trailing `*` with `\x2a`, because commands that take a prefix ignore a trailing `*`.
 /// If `text` already ends with `\x2a` or an escaped form of it, replaces the last backslash with
 /// `\x5c` instead, so that the result is unambiguous.

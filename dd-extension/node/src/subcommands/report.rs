@@ -1,103 +1,122 @@
 //! Human-readable output of `dd-node status`: problems and their remedies first, then a summary of
 //! the node's state.
 
-use std::fmt::Write as _;
+use std::fmt::{self, Write as _};
 use std::time::{Duration, SystemTime};
 
 use crdt_core::printable;
-use serde_json::Value;
 
+use crate::control::status::{Cache, Eviction, Member, Problem, Region, Status};
 use crate::error::Failure;
 
-/// Formats the JSON status `json` as a list of problems, a summary and a table of nodes.
-pub(crate) fn report(json: &Value) -> Result<String, Failure> {
+/// Bytes per megabyte.
+const MB: u64 = 1_000_000;
+
+/// Formats `status` as a list of problems, a summary and a table of nodes.
+pub(crate) fn report(status: &Status) -> Result<String, Failure> {
     let mut out = String::new();
-    problems(json, &mut out)?;
-    let members = list(&json["members"]);
-    let count = |states: &[&str]| {
-        let is = |member: &&Value| states.iter().any(|state| member["state"] == *state);
-        members.iter().filter(is).count()
-    };
-    let (up, all) = (count(&["up"]), count(&["up", "suspect", "down"]));
-    let is_reader = json["role"] == "reader";
-    match json["cluster"].as_str() {
-        Some(cluster) => writeln!(out, "node     {} in cluster {cluster}", text(&json["node"]))?,
-        None => writeln!(out, "node     {}", text(&json["node"]))?,
+    write_problems(status, &mut out)?;
+    write_cluster(status, &mut out)?;
+    write_data(status, &mut out)?;
+    writeln!(out, "\n{}", member_table(status))?;
+    Ok(out)
+}
+
+/// Writes the lines about this node's place in the cluster.
+fn write_cluster(status: &Status, out: &mut String) -> fmt::Result {
+    let node = printable(&status.node);
+    match &status.cluster {
+        Some(cluster) => writeln!(out, "node     {node} in cluster {cluster}")?,
+        None => writeln!(out, "node     {node}")?,
     }
-    match json["source"].as_str() {
+    let members = || status.members.iter().filter(|member| member.is_member());
+    let up = members().filter(|member| member.is_up()).count();
+    match &status.source {
         Some(source) => writeln!(out, "role     read replica, replicating from {source}")?,
-        None if is_reader => writeln!(out, "role     read replica, not connected to a source")?,
-        None => writeln!(out, "members  {up} of {all} up")?,
+        None if status.is_reader() => {
+            writeln!(out, "role     read replica, not connected to a source")?
+        }
+        None => writeln!(out, "members  {up} of {} up", members().count())?,
     }
-    if let Some(region) = local_region(json) {
+    let own = status.members.iter().find(|member| member.is_self);
+    if let Some(region) = own.and_then(|own| own.region.as_ref()) {
         writeln!(out, "region   {region}")?;
     }
-    for other in list(&json["regions"]) {
-        writeln!(out, "remote   {}", remote_region(other))?;
+    for region in &status.regions {
+        writeln!(out, "remote   {}", remote_region(region))?;
     }
-    let readers: Vec<String> = list(&json["readers"]).iter().map(text).collect();
-    if !readers.is_empty() {
-        writeln!(out, "replicas {}", readers.join(", "))?;
+    if !status.readers.is_empty() {
+        writeln!(out, "replicas {}", printable(&status.readers.join(", ")))?;
     }
-    let primary = &json["primary"];
-    if let (Some(node), Some(term)) = (primary["node"].as_str(), primary["term"].as_u64()) {
-        writeln!(out, "primary  {node}, term {term}")?;
-    } else if !primary.is_null() {
-        writeln!(out, "primary  none")?;
+    match status
+        .primary
+        .as_ref()
+        .map(|primary| (&primary.node, primary.term))
+    {
+        Some((Some(node), Some(term))) => writeln!(out, "primary  {node}, term {term}"),
+        Some(_) => writeln!(out, "primary  none"),
+        None => Ok(()),
     }
-    writeln!(out, "keys     {}", json["keys"])?;
-    let megabytes = |name: &str| json[name].as_u64().map(|bytes| bytes / 1_000_000);
-    let (in_use, limit) = ("memory_in_use_bytes", "memory_limit_bytes");
-    if let (Some(in_use), Some(limit)) = (megabytes(in_use), megabytes(limit)) {
+}
+
+/// Writes the lines about the stored data, and the memory and disk space that it takes.
+fn write_data(status: &Status, out: &mut String) -> fmt::Result {
+    writeln!(out, "keys     {}", status.keys)?;
+    if let Some((in_use, limit)) = status.memory_in_use_bytes.zip(status.memory_limit_bytes) {
+        let (in_use, limit) = (in_use / MB, limit / MB);
         writeln!(out, "memory   {in_use} of {limit} MB in use by stored data")?;
     }
-    if let Some(limits) = different_limits(members) {
+    if let Some(limits) = different_limits(&status.members) {
         writeln!(out, "limits   {limits}")?;
     }
-    let eviction = &json["eviction"];
-    let evict = list(&eviction["evict"])
-        .iter()
-        .map(|it| format!("--evict {it}"));
-    let cache = |it: &Value| match &it["prefix"] {
-        prefix if prefix == "" => format!("--cache {}", it["database"]),
-        prefix => format!("--cache {}:{prefix}", it["database"]),
-    };
-    let rules: Vec<String> = evict
-        .chain(list(&eviction["cache"]).iter().map(cache))
-        .collect();
-    if let Some(bytes) = eviction["evictable_bytes"]
-        .as_u64()
+    let rules = eviction_options(&status.eviction);
+    if let Some(bytes) = status
+        .eviction
+        .evictable_bytes
         .filter(|_| !rules.is_empty())
     {
-        let (evictable, rules) = (bytes / 1_000_000, rules.join(" "));
-        writeln!(out, "cache    {evictable} MB can be evicted by {rules}")?;
+        writeln!(out, "cache    {} MB can be evicted by {rules}", bytes / MB)?;
     }
-    let (resident, ceiling) = (megabytes("memory_bytes"), megabytes("memory_ceiling_bytes"));
-    if let (Some(resident), Some(ceiling)) = (resident, ceiling) {
+    if let Some((resident, ceiling)) = status.memory_bytes.zip(status.memory_ceiling_bytes) {
+        let (resident, ceiling) = (resident / MB, ceiling / MB);
         writeln!(
             out,
             "process  {resident} of {ceiling} MB resident, including the data and buffers"
         )?;
     }
-    let conflicts = list(&json["conflicts"]).len();
-    if conflicts > 0 {
-        let keys = counted(conflicts as u64, "key");
+    if !status.conflicts.is_empty() {
+        let keys = counted(status.conflicts.len() as u64, "key");
         writeln!(out, "types    {keys} with values of more than one type")?;
     }
-    if let Some(behind) = json["disk"]["behind"].as_u64() {
-        let free = json["disk"]["free_bytes"].as_u64();
-        let free = free.map(|free| format!(", {} MB free", free / 1_000_000));
-        let free = free.unwrap_or_default();
-        let events = counted(behind, "event");
+    if let Some(disk) = &status.disk {
+        let events = counted(disk.behind, "event");
+        let free = disk
+            .free_bytes
+            .map_or_else(String::new, |free| format!(", {} MB free", free / MB));
         writeln!(out, "disk     {events} waiting to be written{free}")?;
     }
-    // A read replica sees candidate sources as `down` until one accepts it, so omit those.
-    let states: &[&str] = match is_reader {
-        true => &["up"],
-        false => &["up", "suspect", "down"],
-    };
-    let is_member = |member: &&Value| is_one_of(member, states);
-    let rows = members.iter().filter(is_member).map(row);
+    Ok(())
+}
+
+/// Formats the eviction rules as options, with their prefixes in double quotes.
+fn eviction_options(eviction: &Eviction) -> String {
+    let quoted = |prefix: &str| serde_json::Value::from(prefix);
+    let evict = eviction
+        .evict
+        .iter()
+        .map(|prefix| format!("--evict {}", quoted(prefix)));
+    let cache = eviction
+        .cache
+        .iter()
+        .map(|Cache { database, prefix }| match prefix.as_str() {
+            "" => format!("--cache {database}"),
+            prefix => format!("--cache {database}:{}", quoted(prefix)),
+        });
+    evict.chain(cache).collect::<Vec<_>>().join(" ")
+}
+
+fn member_table(status: &Status) -> String {
+    let has_regions = status.members.iter().any(|member| member.region.is_some());
     let headings = [
         "node",
         "state",
@@ -106,25 +125,23 @@ pub(crate) fn report(json: &Value) -> Result<String, Failure> {
         "clients",
         "started (UTC)",
         "history since",
-        // Leave the heading empty if no member has a region.
-        match members.iter().any(|member| member["region"].is_string()) {
-            true => "region",
-            false => "",
-        },
+        if has_regions { "region" } else { "" },
     ];
-    let headings = headings.map(str::to_owned);
-    writeln!(out, "\n{}", columns([headings].into_iter().chain(rows)))?;
-    Ok(out)
+    // A read replica sees candidate sources as `down` until one accepts it, so omit those.
+    let is_shown = |member: &&Member| match status.is_reader() {
+        true => member.is_up(),
+        false => member.is_member(),
+    };
+    let rows = status.members.iter().filter(is_shown).map(row);
+    columns([headings.map(str::to_owned)].into_iter().chain(rows))
 }
 
 /// Lists the memory limits of the running `members`, unless they are all the same.
-fn different_limits(members: &[Value]) -> Option<String> {
-    let limits: Vec<(String, u64)> = (members.iter())
-        .filter(|member| is_one_of(member, &["up", "suspect"]))
-        .filter_map(|member| {
-            let bytes = member["memory_limit_bytes"].as_u64()?;
-            Some((text(&member["node"]), bytes / 1_000_000))
-        })
+fn different_limits(members: &[Member]) -> Option<String> {
+    let limits: Vec<_> = members
+        .iter()
+        .filter(|member| member.is_running())
+        .filter_map(|member| Some((printable(&member.node), member.memory_limit_bytes? / MB)))
         .collect();
     let differ = limits.windows(2).any(|pair| pair[0].1 != pair[1].1);
     let limits = limits
@@ -133,50 +150,25 @@ fn different_limits(members: &[Value]) -> Option<String> {
     differ.then(|| limits.collect::<Vec<_>>().join(", "))
 }
 
-/// Formats a JSON value as human-readable text.
-pub(super) fn text(value: &Value) -> String {
-    match value {
-        Value::String(text) => printable(text).into_owned(),
-        value => value.to_string(),
-    }
-}
-
 /// Formats `count` followed by `noun`, which is made plural unless `count` is 1.
 pub(super) fn counted(count: u64, noun: &str) -> String {
     let plural = if count == 1 { "" } else { "s" };
     format!("{count} {noun}{plural}")
 }
 
-fn list(value: &Value) -> &[Value] {
-    value.as_array().map_or(&[], Vec::as_slice)
-}
-
-fn is_one_of(member: &Value, states: &[&str]) -> bool {
-    states.iter().any(|state| member["state"] == *state)
-}
-
-fn local_region(json: &Value) -> Option<&str> {
-    let mut members = list(&json["members"]).iter();
-    members.find(|member| member["self"] == true)?["region"].as_str()
-}
-
 /// Summarizes a remote region, for example `us-east, 2 of 3 up, lag 81ms, replicating from b`.
 /// If this node has no direct source there, the line ends with `replicating via gateway a`.
-fn remote_region(region: &Value) -> String {
-    let (name, up, members) = (text(&region["region"]), &region["up"], &region["members"]);
-    let lag = region["lag_ms"].as_f64();
-    let lag = lag.map(|lag| format!(", lag {}", format_duration_ms(lag)));
-    let source = region["source"].as_str();
-    let gateway = region["gateway"].as_str();
-    let route = match (source, gateway) {
+fn remote_region(region: &Region) -> String {
+    let name = printable(&region.region);
+    let lag = region.lag_ms.map_or_else(String::new, |lag| {
+        format!(", lag {}", format_duration_ms(lag))
+    });
+    let route = match (&region.source, &region.gateway) {
         (Some(source), _) => format!(", replicating from {source}"),
         (None, Some(gateway)) => format!(", replicating via gateway {gateway}"),
         (None, None) => String::new(),
     };
-    format!(
-        "{name}, {up} of {members} up{}{route}",
-        lag.unwrap_or_default()
-    )
+    format!("{name}, {} of {} up{lag}{route}", region.up, region.members)
 }
 
 /// Formats a duration: in milliseconds below one second, otherwise in whole seconds.
@@ -190,20 +182,18 @@ fn format_duration_ms(millis: f64) -> String {
 
 /// Writes one line per problem reported by the store. An `OK` line comes first if the node has
 /// caught up and all of its problems are merely informational.
-fn problems(json: &Value, out: &mut String) -> Result<(), Failure> {
-    if json["caught_up"] == true && list(&json["problems"]).iter().all(is_note) {
+fn write_problems(status: &Status, out: &mut String) -> fmt::Result {
+    if status.caught_up && status.problems.iter().all(Problem::is_note) {
         writeln!(out, "OK       no problems")?;
     }
-    for problem in list(&json["problems"]) {
-        let severity = text(&problem["severity"]).to_uppercase();
-        let what = text(&problem["text"]);
-        let remedy = text(&problem["remedy"]);
-        write!(out, "{severity:8} {what}")?;
-        if let Some(since) = problem["since_ms"].as_u64() {
+    for problem in &status.problems {
+        let severity = printable(&problem.severity).to_uppercase();
+        write!(out, "{severity:8} {}", printable(&problem.text))?;
+        if let Some(since) = problem.since_ms {
             write!(out, ", since {} UTC, {}", date(Some(since)), ago(since))?;
         }
-        write!(out, ". {remedy}")?;
-        match problem["command"].as_str() {
+        write!(out, ". {}", printable(&problem.remedy))?;
+        match &problem.command {
             Some(command) => writeln!(out, ": {command}")?,
             None => writeln!(out)?,
         }
@@ -224,58 +214,41 @@ fn ago(millis: u64) -> String {
     }
 }
 
-fn is_note(problem: &Value) -> bool {
-    problem["severity"] == "note"
-}
-
 /// Returns a one-line summary and an exit status for Nagios-compatible monitoring systems.
-pub(crate) fn check(json: &Value) -> (String, u8) {
-    let problems = list(&json["problems"]);
-    let urgent: Vec<&Value> = problems
+pub(crate) fn check(status: &Status) -> (String, u8) {
+    let urgent: Vec<_> = status
+        .problems
         .iter()
-        .filter(|problem| !is_note(problem))
+        .filter(|problem| !problem.is_note())
         .collect();
-    let (word, status) = match urgent.first() {
-        None => ("OK", 0),
-        Some(first) if first["severity"] == "warning" => ("WARNING", 1),
+    let (word, code) = match urgent.first() {
+        None => {
+            let node = printable(&status.node);
+            return (format!("OK: {node} and its cluster are healthy\n"), 0);
+        }
+        Some(first) if first.severity == "warning" => ("WARNING", 1),
         Some(_) => ("CRITICAL", 2),
     };
-    let texts: Vec<String> = urgent
+    let texts: Vec<_> = urgent
         .iter()
-        .map(|problem| text(&problem["text"]))
+        .map(|problem| printable(&problem.text))
         .collect();
-    let node = text(&json["node"]);
-    match &texts[..] {
-        [] => (
-            format!("{word}: {node} and its cluster are healthy\n"),
-            status,
-        ),
-        texts => (format!("{word}: {}\n", texts.join("; ")), status),
-    }
+    (format!("{word}: {}\n", texts.join("; ")), code)
 }
 
-fn row(member: &Value) -> [String; 8] {
-    let or_none = |value: &Value| match value {
-        Value::Null => "-".to_owned(),
-        value => text(value),
-    };
+fn row(member: &Member) -> [String; 8] {
+    let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
     // Memory, clients and start time only apply to a running process.
-    let is_running = !is_one_of(member, &["down"]);
-    let memory = member["memory_bytes"].as_u64().filter(|_| is_running);
-    let memory = memory.map(|bytes| format!("{} MB", bytes / 1_000_000));
+    let if_running = |number: Option<u64>| number.filter(|_| member.is_running());
     [
-        text(&member["node"]),
-        text(&member["state"]),
-        or_none(&member["version"]),
-        memory.unwrap_or_else(|| "-".to_owned()),
-        or_none(if is_running {
-            &member["redis_clients"]
-        } else {
-            &Value::Null
-        }),
-        date(member["started_ms"].as_u64().filter(|_| is_running)),
-        history_start(member["history_since_ms"].as_u64()),
-        member["region"].as_str().unwrap_or_default().to_owned(),
+        printable(&member.node).into_owned(),
+        printable(&member.state).into_owned(),
+        or_dash(member.version.as_ref().map(|it| printable(it).into_owned())),
+        or_dash(if_running(member.memory_bytes).map(|bytes| format!("{} MB", bytes / MB))),
+        or_dash(if_running(member.redis_clients).map(|clients| clients.to_string())),
+        date(if_running(member.started_ms)),
+        history_start(member.history_since_ms),
+        member.region.clone().unwrap_or_default(),
     ]
 }
 
@@ -328,9 +301,14 @@ fn columns<const N: usize>(rows: impl Iterator<Item = [String; N]>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde::Deserialize;
+    use serde_json::{Value, json};
 
     use super::*;
+
+    fn report(json: &Value) -> Result<String, Failure> {
+        super::report(&Status::deserialize(json)?)
+    }
 
     fn member(node: &str, state: &str, region: Option<&str>) -> Value {
         json!({
@@ -371,7 +349,8 @@ mod tests {
         assert_eq!(ago_of(59), "just now");
         assert_eq!(ago_of(3725), "1h 2m ago");
 
-        let checked = |problems: &[&Value]| check(&report_of(problems));
+        let checked =
+            |problems: &[&Value]| check(&Status::deserialize(report_of(problems)).unwrap());
         let line = "CRITICAL: b is down; the clock of a is\\n7 s behind\n";
         assert_eq!(checked(&[&down, &clock, &note]), (line.to_owned(), 2));
         assert_eq!(checked(&[&clock]).1, 1);

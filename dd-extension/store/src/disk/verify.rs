@@ -201,13 +201,7 @@ fn other_file_type(path: &Path) -> Option<(&'static str, &'static str)> {
     Some(match start[..] {
         _ if is_tar => ("a tar archive", EXTRACT),
         [b'P', b'K', 3, 4, ..] => ("a zip archive", EXTRACT),
-        [0x1f, 0x8b, ..] => (
-            "compressed with gzip",
-            crdt_core::advice(
-                "decompress it first",
-                "pipe it from `gunzip -c FILE`, and specify - as the backup",
-            ),
-        ),
+        [0x1f, 0x8b, ..] => ("compressed with gzip", "decompress it first"),
         [0x28, 0xb5, 0x2f, 0xfd, ..] => ("compressed with zstd", DECOMPRESS),
         [0xfd, b'7', b'z', b'X', b'Z', ..] => ("compressed with xz", DECOMPRESS),
         [b'B', b'Z', b'h', ..] => ("compressed with bzip2", DECOMPRESS),

@@ -108,8 +108,7 @@ impl MemberLog {
     pub(crate) fn warn(&mut self, now: Time) {
         for (node, (_, due)) in &mut self.down {
             if due.take_if(|due| now >= *due).is_some() {
-                let status = crdt_core::advice("Store::problems", "dd-node status");
-                log!(warn, member = %node, "a member is down: see {status} for what to do");
+                log!(warn, member = %node, "a member is down: see Store::problems for what to do");
             }
         }
     }

@@ -52,8 +52,8 @@ pub enum CertificateFolderError {
     Reserved,
     /// A node's certificate or key file already exists.
     #[error(
-        "{path} already exists, so nothing was written; list only new nodes, or overwrite it with {}",
-        crdt_core::advice("`CertificateFolder::replace`", "`--replace`")
+        "{path} already exists, so nothing was written; list only new nodes, or overwrite it with \
+         `CertificateFolder::replace`"
     )]
     Exists {
         /// The path of the existing file.

@@ -17,15 +17,10 @@ pub const MAX_ADDRESSES: usize = 4;
 /// a different node.
 pub const MAX_SEED_ADDRESSES: usize = 16;
 
-fn beyond_loopback() -> &'static str {
-    crdt_core::advice(
-        "a development identity must not dial a non-loopback address; use 127.0.0.1 or ::1, use \
-         certificates issued by an Authority, or, if you trust everyone who can reach the address, \
-         call Identity::allow_dev_beyond_loopback",
-        "a development identity must not dial a non-loopback address; use 127.0.0.1 or ::1, or use \
-         --secret-file or certificates from `dd-node certs`",
-    )
-}
+const BEYOND_LOOPBACK: &str = "\
+    a development identity must not dial a non-loopback address; use 127.0.0.1 or ::1, use \
+    certificates issued by an Authority, or, if you trust everyone who can reach the address, call \
+    Identity::allow_dev_beyond_loopback";
 
 /// A syntactically valid host and port. DNS names are resolved again on every attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,7 +71,7 @@ impl Address {
             return Err(invalid("an IPv6 address must be in brackets: [::1]:7400"));
         }
         match host.parse::<IpAddr>() {
-            Ok(ip) if loopback_only && !ip.is_loopback() => return Err(invalid(beyond_loopback())),
+            Ok(ip) if loopback_only && !ip.is_loopback() => return Err(invalid(BEYOND_LOOPBACK)),
             Err(_) if bracketed.is_some() => {
                 return Err(invalid("the host in brackets is not an IPv6 address"));
             }
@@ -119,7 +114,7 @@ impl Address {
         if self.loopback_only {
             usable.retain(|address| address.ip().is_loopback());
             if usable.is_empty() {
-                return Err(beyond_loopback().to_owned());
+                return Err(BEYOND_LOOPBACK.to_owned());
             }
         }
         usable.truncate(max);

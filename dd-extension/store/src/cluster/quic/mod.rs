@@ -334,11 +334,7 @@ impl Cluster {
             waiting: _,
         } = config;
         timing.validate()?;
-        ConfigError::unless(
-            nodes != Some(0),
-            crdt_core::advice("nodes", "--nodes"),
-            "must be at least 1",
-        )?;
+        ConfigError::unless(nodes != Some(0), "nodes", "must be at least 1")?;
         let identity = match &secret {
             Some((secret, node)) => secret.identity(node)?,
             None => identity.ok_or(JoinError::NoIdentity)?,
@@ -530,11 +526,10 @@ fn describe_wait(
             "this node is waiting: {met} of {nodes} nodes have met, including this one, and a \
              majority is needed to bootstrap the cluster"
         ),
-        false => format!(
+        false => String::from(
             "this node is waiting for a member of its cluster. If no member is left, as after \
-             restoring a backup, start all nodes once without {}. The new cluster has the \
-             restored data, and is empty if there is none",
-            crdt_core::advice("`ClusterConfig::join_only`", "--join-only")
+             restoring a backup, start all nodes once without `ClusterConfig::join_only`. The new \
+             cluster has the restored data, and is empty if there is none",
         ),
     };
     for (whom, reason) in reasons.iter().filter(|(_, reason)| reason != OWN_ADDRESS) {

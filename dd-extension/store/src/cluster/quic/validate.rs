@@ -33,11 +33,7 @@ impl ClusterConfig {
         self.membership.validate()?;
         self.quic.validate()?;
         let keeps = self.nodes.is_none_or(|nodes| nodes > 0);
-        ConfigError::unless(
-            keeps,
-            crdt_core::advice("nodes", "--nodes"),
-            "must be at least 1",
-        )?;
+        ConfigError::unless(keeps, "nodes", "must be at least 1")?;
         if !self.seeds.is_empty() && !self.peers.is_empty() {
             return Err(JoinError::SeedsAndPeers);
         }

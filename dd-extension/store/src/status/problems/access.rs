@@ -1,7 +1,5 @@
 //! Problems with who can access the data.
 
-use crdt_core::advice;
-
 use super::{Diagnosis, ProblemKind, format_duration};
 use crate::CertificateState;
 
@@ -36,10 +34,7 @@ impl Diagnosis<'_> {
             "{local} has no Redis password: anyone who can reach port {port} can read and write \
              all data"
         );
-        let remedy = advice(
-            "Set `RedisConfig::password`, or listen on a loopback address",
-            "Restart the node with --redis-password-file, or with a loopback address for --redis",
-        );
+        let remedy = "Set `RedisConfig::password`, or listen on a loopback address";
         let problem = self.report(ProblemKind::RedisUnprotected, text, remedy);
         problem.node = Some(local.clone());
     }

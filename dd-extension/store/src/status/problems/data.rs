@@ -1,7 +1,5 @@
 //! Problems with the stored data: damage and type conflicts.
 
-use crdt_core::advice;
-
 use super::{Diagnosis, ProblemKind};
 use crate::key::text::{key_in_message, key_of_text};
 
@@ -40,7 +38,7 @@ impl Diagnosis<'_> {
                 discard those writes, or merge them back in";
             let problem = self.report(ProblemKind::SetAside, text, remedy);
             problem.node = Some(status.replica.node.clone());
-            problem.command = Some(advice("Store::merge_aside", "dd-node merge-aside").to_owned());
+            problem.command = Some("Store::merge_aside".to_owned());
         }
         for key in &status.conflicts {
             let key = key_in_message(&key_of_text(key));

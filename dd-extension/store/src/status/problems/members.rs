@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
-use crdt_core::advice;
 use dd_gossip::{Member, MemberState, NodeId, Region, Vote};
 
 use super::{Diagnosis, ProblemKind, format_duration, listed};
@@ -32,8 +31,6 @@ impl<'s> Diagnosis<'s> {
         let up = others.iter().filter(|member| member.state.is_alive());
         let (up, all) = (up.count() + 1, others.len() + 1);
         let majority = all / 2 + 1;
-        let size = advice("`ClusterConfig::nodes`", "--nodes");
-        let size_of_all = advice("`ClusterConfig::nodes` set to", "--nodes");
         if let Some(nodes) = status.expected_nodes
             && all < nodes
             && up == majority
@@ -42,7 +39,8 @@ impl<'s> Diagnosis<'s> {
             let text = format!("the cluster has {all} of its {nodes} nodes");
             let remedy = format!(
                 "One more failure would lose the majority. Start the missing nodes or, if the \
-                 cluster should have only {all}, restart each node with {size_of_all} {all}"
+                 cluster should have only {all}, restart each node with `ClusterConfig::nodes` \
+                 set to {all}"
             );
             self.report(ProblemKind::NodesMissing, text, remedy);
         }
@@ -54,10 +52,10 @@ impl<'s> Diagnosis<'s> {
             && answering > nodes
             && !status.is_reader
         {
-            let text = format!("{answering} members are up, but {size} is {nodes}");
+            let text = format!("{answering} members are up, but `ClusterConfig::nodes` is {nodes}");
             let remedy = format!(
-                "Restart each node with {size_of_all} {all}, or {} on the extra ones",
-                advice("call `Cluster::leave`", "run `dd-node leave`")
+                "Restart each node with `ClusterConfig::nodes` set to {all}, or call \
+                 `Cluster::leave` on the extra ones"
             );
             self.report(ProblemKind::TooManyNodes, text, remedy);
         }
@@ -90,10 +88,7 @@ impl<'s> Diagnosis<'s> {
                          if it is gone permanently"
                     );
                     let problem = self.report(kind, format!("{node} is down"), remedy);
-                    problem.command = Some(format!(
-                        "{} {node}",
-                        advice("call `Cluster::remove` for", "dd-node remove")
-                    ));
+                    problem.command = Some(format!("call `Cluster::remove` for {node}"));
                     problem
                 }
                 ProblemKind::Suspect => {
@@ -208,10 +203,9 @@ impl<'s> Diagnosis<'s> {
             let remedy = if are_replaced {
                 format!(
                     "The expected number of nodes is up. If these members were replaced under \
-                     new names, remove them{}, and in future make a node leave if its name will \
-                     not be reused. Otherwise fix the network, and do not remove any node. \
-                     {PARTITION_HEALS}",
-                    advice(" with `Cluster::remove`", "")
+                     new names, remove them with `Cluster::remove`, and in future make a node \
+                     leave if its name will not be reused. Otherwise fix the network, and do not \
+                     remove any node. {PARTITION_HEALS}"
                 )
             } else {
                 format!(

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use crdt_core::{advice, holds};
+use crdt_core::holds;
 use dd_gossip::{ExpiredValuesKept, MemberState};
 
 use super::{Diagnosis, ProblemKind, format_duration};
@@ -145,9 +145,8 @@ impl Diagnosis<'_> {
         for node in &status.out_of_memory {
             let text = format!("{node} has no memory left");
             let remedy = format!(
-                "Delete data on any node, or restart {node} with a higher {}. Until \
-                 then, all nodes reject writes that grow the store",
-                advice("`StoreConfig::max_memory`", "--max-memory")
+                "Delete data on any node, or restart {node} with a higher \
+                 `StoreConfig::max_memory`. Until then, all nodes reject writes that grow the store"
             );
             let problem = self.report(ProblemKind::OutOfMemory, text, remedy);
             problem.node = Some(node.clone());
@@ -212,9 +211,8 @@ impl Diagnosis<'_> {
             if node != local && profile.disk_fails && is_up {
                 let text = format!("{node} can't write to its disk");
                 let remedy = format!(
-                    "{} on {node} to see the cause. Until that is fixed, \
-                     the node keeps its data in memory only",
-                    advice("Call `Store::problems`", "Run `dd-node status`")
+                    "Call `Store::problems` on {node} to see the cause. Until that is fixed, \
+                     the node keeps its data in memory only"
                 );
                 self.report(ProblemKind::DiskFails, text, remedy).node = Some(node.clone());
             }
@@ -243,7 +241,7 @@ impl Diagnosis<'_> {
                 text,
                 "Install the new certificate files, then reload them",
             );
-            problem.command = Some(advice("Cluster::renew", "dd-node renew").to_owned());
+            problem.command = Some("Cluster::renew".to_owned());
         }
     }
 

@@ -1,6 +1,5 @@
 //! Problems with settings that must be the same on all members.
 
-use crdt_core::advice;
 use dd_gossip::NodeId;
 
 use super::{Diagnosis, ProblemKind, listed};
@@ -23,10 +22,7 @@ impl Diagnosis<'_> {
             (!nodes.is_empty()).then(|| listed(&nodes))
         };
         if let Some(others) = members_where(&|other| other.eviction != own.eviction) {
-            let options = advice(
-                "`StoreConfig::cache` and `StoreConfig::evict` settings",
-                "--cache and --evict options",
-            );
+            let options = "`StoreConfig::cache` and `StoreConfig::evict` settings";
             self.report(
                 ProblemKind::EvictionDiffers,
                 format!("the {options} of {local} differ from those of {others}"),
