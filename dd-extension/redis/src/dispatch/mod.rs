@@ -5,17 +5,16 @@
 //! These only differ in how they obtain the snapshot or transaction: all call [`run_on`]. What is
 //! special about a command is a field of its table entry, so nothing here tests for a name.
 
+mod exec;
 mod large_values;
 mod pipeline;
 mod run;
 mod table;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use crdt_core::holds;
 use dd_redis_protocol::{ErrorReply, Reply};
-use tokio::time::Instant;
 
 use crate::arguments::Arguments;
 use crate::command::{Command, Next, Run};
@@ -92,9 +91,7 @@ impl Session {
             None => error,
             Some(_) if COMMANDS.find(argv[0]).is_some_and(is_exec) => {
                 (self.queue, self.watched) = Default::default();
-                ErrorReply::new(format!(
-                    "EXECABORT Transaction discarded because of: {error}"
-                ))
+                exec::discarded_because(error)
             }
             Some(queue) => {
                 queue.is_refused = true;
@@ -273,128 +270,5 @@ impl Session {
             Ok(())
         });
         result.map_err(|interrupt| interrupt.to_error())
-    }
-
-    /// Implements `EXEC`: runs the queued commands atomically. A command that fails does not roll
-    /// back the others.
-    ///
-    /// Connection and server commands take their own locks, so they run after the transaction.
-    /// Their replies are still returned in queue order.
-    pub(crate) fn execute(&mut self, reply: &mut Reply) -> Deferrable<Next> {
-        let Some(queue) = self.queue.take() else {
-            return Err(ErrorReply::new("ERR EXEC without MULTI").into());
-        };
-        let watched = std::mem::take(&mut self.watched);
-        if queue.is_refused {
-            return Err(ErrorReply::new(
-                "EXECABORT Transaction discarded because of previous errors.",
-            )
-            .into());
-        }
-        let argv = queue.commands.iter();
-        let argv = argv.map(|argv| argv.iter().map(Vec::as_slice).collect());
-        let argv: Vec<Vec<&[u8]>> = argv.collect();
-        let commands = argv.iter().map(|argv| Ok((COMMANDS.resolve(argv)?, argv)));
-        let commands = commands.collect::<Result<Vec<_>, ErrorReply>>()?;
-        if commands.iter().any(|(command, _)| command.grows) {
-            // Memory may have run out since the commands were queued.
-            self.shared.check_memory().map_err(|error| {
-                let text = "EXECABORT Transaction discarded because of";
-                ErrorReply::new(format!("{text}: {error}"))
-            })?;
-        }
-        self.shared.check_ready()?;
-        let (mut deferred, shared) = (Vec::new(), Arc::clone(&self.shared));
-        // The name, duration and reply position of each command, for the statistics.
-        let mut calls = Vec::new();
-        let result = self.write_if_allowed(true, |mut keys| {
-            if watched.has_changed(keys.read()) {
-                reply.null_array();
-                return Ok(());
-            }
-            reply.array(commands.len());
-            let mut last = Instant::now();
-            for (command, argv) in &commands {
-                let (args, start) = (&argv[command.name_len()..], reply.bytes().len());
-                if let Run::Session(run) = command.run {
-                    // `SELECT` only changes the session after the transaction, so switch databases
-                    // here for the commands that follow it.
-                    if command.selects
-                        && let Ok(database) = parse_database(args[0])
-                    {
-                        keys.select(database);
-                    }
-                    deferred.push((start, *command, run, *argv));
-                    continue;
-                }
-                match run::run_in_transaction(command, self, keys.borrow(), args, reply) {
-                    Err(interrupt) if interrupt.aborts_transaction() => return Err(interrupt),
-                    result => conclude(result, reply, start)?,
-                };
-                let now = Instant::now();
-                calls.push((command.name, now - last, start..reply.bytes().len()));
-                last = now;
-            }
-            Ok(reply.take_refusal()?)
-        });
-        if let Err(deferred @ Interrupt::Deferred(_)) = result {
-            // Restore the queue, so that `EXEC` can be retried.
-            (self.queue, self.watched) = (Some(queue), watched);
-            return Err(deferred);
-        }
-        result?;
-        let client = Arc::clone(&self.client);
-        let count = |name, took, reply: &[u8]| {
-            let call = client.stats.count_reply(reply, took);
-            client.stats.add_command(name, call);
-        };
-        for (name, took, position) in calls {
-            count(name, took, &reply.bytes()[position]);
-        }
-        if deferred.is_empty() {
-            return Ok(Next::Continue);
-        }
-        let rest = reply.split_off(deferred[0].0);
-        let first = deferred[0].0;
-        let mut written = 0;
-        let mut next = Next::Continue;
-        for (offset, command, run, argv) in deferred {
-            reply.append_raw(&rest[written..offset - first]);
-            written = offset - first;
-            let (start, begin) = (reply.bytes().len(), Instant::now());
-            // An earlier command may have changed the user.
-            let allowed = self.authorize(command, argv, self.database, "multi");
-            match allowed.and_then(|()| run(self, &argv[command.name_len()..], reply)) {
-                // Inside a transaction, `WAIT` does not block.
-                Ok(Next::Wait { .. }) => reply.count(self.shared.store.by_bytes().confirmed_now()),
-                Ok(Next::WaitForDisks {
-                    is_persisted,
-                    nodes,
-                    ..
-                }) => {
-                    reply.array(2);
-                    reply.flag(is_persisted);
-                    reply.count(nodes.map_or(0, |_| shared.store.by_bytes().confirmed_now()));
-                }
-                Ok(Next::Quit) => next = Next::Quit,
-                Ok(Next::Continue) => {}
-                Ok(
-                    Next::Flush(_)
-                    | Next::Save
-                    | Next::Block(_)
-                    | Next::Throttle(_)
-                    | Next::Rerun(_),
-                ) => {
-                    reply.error(&ErrorReply::NOT_IN_MULTI);
-                }
-                Err(error) => {
-                    reply.truncate(start);
-                    reply.error(&error);
-                }
-            }
-            count(command.name, begin.elapsed(), &reply.bytes()[start..]);
-        }
-        reply.append_raw(&rest[written..]);
-        Ok(next)
     }
 }

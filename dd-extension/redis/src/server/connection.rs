@@ -2,44 +2,33 @@
 //! order.
 
 use std::io;
-use std::mem::take;
 use std::net::SocketAddr;
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crdt_core::holds;
-use dd_gossip::Database;
-use dd_redis_protocol::{ErrorReply, MAX_REPLY, Protocol, Reply, Requests};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::time::{Instant, sleep_until, timeout};
+use dd_redis_protocol::{ErrorReply, Protocol, Reply, Requests};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::Instant;
 
-use crate::arguments::Arguments;
 use crate::command::Next;
-use crate::commands::keys::FlushScope;
-use crate::commands::throttle::Throttle;
 use crate::deferral::Deferral;
 use crate::dispatch::FLUSH_SIZE;
 use crate::horizon::Patience;
 use crate::memory::Meter;
-use crate::pubsub::channels::{Message, Subscriber, shard_name};
 use crate::server::backpressure::{must_wait, wait_for_room};
+use crate::server::client_io::{CLIENT_TIMEOUT, large_reply_error, receive, send, wait, write};
 use crate::server::counted::Counted;
+use crate::server::finish::finish;
 use crate::server::gate::{needs_fence, wait_for_admission};
 use crate::server::running::{rerun, run};
+use crate::state::buffer_limit::BufferShare;
 use crate::state::session::{Queue, Session};
 use crate::state::shared::Shared;
-use dd_store::{BarrierError, MAX_DEADLINE, Store};
 
-/// Timeout for a client to finish sending a command, or to read its replies.
-const CLIENT_TIMEOUT: Duration = Duration::from_secs(300);
-/// Bytes of a large reply that a client has to accept to show that it is still reading.
-const PROGRESS_BYTES: usize = 128 * 1024;
 /// How long one client's commands may run before the task yields to other clients.
 const TIME_SLICE: Duration = Duration::from_millis(1);
-/// Number of keys that a flush deletes per transaction, which takes about one [`TIME_SLICE`].
-const FLUSH_BATCH_SIZE: usize = 200;
 
 /// Serves one client until it disconnects or is evicted.
 pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
@@ -57,189 +46,354 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     }
 }
 
+/// Alternates between running all complete commands in the input buffer, and reading more input.
 async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
-    mut stream: S,
-    mut session: Session,
+    stream: S,
+    session: Session,
     address: SocketAddr,
 ) -> io::Result<()> {
-    let (shared, client) = (Arc::clone(&session.shared), Arc::clone(&session.client));
-    let buffers = &*client.buffers;
+    let shared = Arc::clone(&session.shared);
+    let mut conn = Connection::new(stream, session, &shared);
+    // Not a field of `conn`, because the arguments of a command borrow it while the command runs.
     let mut requests = Requests::default();
-    let mut reply = Reply::within(&shared.memory.reserver, Protocol::Resp2);
-    let mut input = Meter::default();
-    let mut buffered = shared.buffered.share();
-    // The time at which the incomplete command in the input buffer, if any, started to arrive.
-    let mut partial_since = None;
     loop {
-        shared.check_abandoned(&mut stream, &mut requests).await?;
-        let mut slice_start = Instant::now();
-        let mut last = slice_start;
-        // Wait for write backpressure at most once per time slice. Otherwise every command of a
-        // pipeline could wait for the full timeout.
-        let mut has_waited = false;
-        let mut patience = Patience::default();
-        while !client.is_killed() {
-            if !has_waited && must_wait(&session, &mut requests) {
-                write(&mut stream, &mut reply, &mut session).await?;
-                wait_for_room(&session).await;
-                shared.check_abandoned(&mut stream, &mut requests).await?;
-                (has_waited, slice_start, last) = (true, Instant::now(), Instant::now());
+        conn.begin_batch(&mut requests).await?;
+        while !conn.session.client.is_killed() {
+            if conn.needs_room(&mut requests) {
+                conn.wait_for_room(&mut requests).await?;
                 continue;
             }
-            if needs_fence(&session, &mut requests, &reply) {
-                write(&mut stream, &mut reply, &mut session).await?;
-                wait_for_admission(&mut stream, &mut session, &mut requests).await?;
-                (slice_start, last) = (Instant::now(), Instant::now());
+            if needs_fence(&conn.session, &mut requests, &conn.reply) {
+                conn.wait_for_admission(&mut requests).await?;
                 continue;
             }
-            if !shared.clients.is_paused() {
-                let done =
-                    session.run_pipeline(&mut requests, &mut reply, slice_start + TIME_SLICE);
-                if done > 0 {
-                    patience = Patience::default();
-                    session.uncounted += done;
-                    partial_since = None;
-                    last = Instant::now();
-                    continue;
-                }
+            if conn.run_pipeline(&mut requests) {
+                continue;
             }
-            // Offset of this command's reply in the buffer.
-            let mut start = reply.bytes().len();
-            let argv = match requests.parse_next(session.is_authenticated()) {
+
+            let argv = match requests.parse_next(conn.session.is_authenticated()) {
                 Ok(true) => requests.argv(),
                 Ok(false) => break,
-                Err(malformed) => {
-                    reply.error(&ErrorReply::new(malformed.to_string()));
-                    return write(&mut stream, &mut reply, &mut session).await;
-                }
+                Err(malformed) => return conn.close(ErrorReply::new(malformed.to_string())).await,
             };
             check_no_http(argv[0], &shared, address)?;
-            if shared.clients.is_paused() {
-                write(&mut stream, &mut reply, &mut session).await?;
-                let writes = session.writes(&argv);
-                let resumed = shared.clients.wait_until_resumed(|| writes);
-                wait(resumed, &mut stream, &mut reply, &mut session).await?;
-                if client.is_killed() || !session.is_admitted() {
-                    continue;
-                }
-                (start, last) = (0, Instant::now());
+            if shared.clients.is_paused() && !conn.wait_until_resumed(&argv).await? {
+                continue;
             }
-            let skips_fence = session.skips_fence(&argv);
-            let mut next = run(&mut session, &argv, &mut reply).await;
+
+            let reply_start = conn.reply.bytes().len();
+            let skips_fence = conn.session.skips_fence(&argv);
+            let mut next = run(&mut conn.session, &argv, &mut conn.reply).await;
             if matches!(next, Next::Rerun(_)) {
-                (session, reply, next) = rerun(session, reply, &argv, next).await?;
+                (conn.session, conn.reply, next) =
+                    rerun(conn.session, conn.reply, &argv, next).await?;
             }
             if let Next::Rerun(Deferral::CatchUp(deadline)) = next {
                 // Leave the command in the buffer. The client may be gone or paused after the wait.
                 drop(argv);
-                write(&mut stream, &mut reply, &mut session).await?;
-                let caught_up = shared.horizon.wait(deadline, &mut patience);
-                wait(caught_up, &mut stream, &mut reply, &mut session).await?;
-                shared.check_abandoned(&mut stream, &mut requests).await?;
-                (slice_start, last) = (Instant::now(), Instant::now());
+                conn.wait_for_catch_up(deadline, &mut requests).await?;
                 continue;
             }
-            let now = Instant::now();
-            let took = now - last;
-            shared.slow_log.record(took, &argv, &client);
+            let took = conn.record_command(&argv);
             drop(argv);
             requests.consume();
-            patience = Patience::default();
-            session.uncounted += 1;
-            partial_since = None;
-            last = now;
+
             match next {
-                Next::Continue => {}
+                Next::Continue => conn.conclude_reply(reply_start, took, &requests)?,
                 Next::Quit => {
-                    session.count_call(took, &[]);
-                    return write(&mut stream, &mut reply, &mut session).await;
+                    conn.session.count_call(took, &[]);
+                    return conn.write().await;
                 }
                 next => {
-                    write(&mut stream, &mut reply, &mut session).await?;
-                    finish(next, &mut stream, &mut session, &mut requests, &mut reply).await?;
-                    (start, last) = (0, Instant::now());
+                    conn.finish(next, &mut requests).await?;
+                    // The earlier replies have been sent, so this one starts the buffer.
+                    conn.conclude_reply(0, took, &requests)?;
                 }
             }
-            session.count_call(took, reply.bytes().get(start..).unwrap_or_default());
-            session.advance_caching();
-            if !session.advance_reply_mode() {
-                reply.truncate(start);
-            }
-            if reply.is_too_large()
-                || !buffered.set(requests.buffered_bytes() + reply.bytes().len())
-            {
-                return Err(large_reply_error());
-            }
             if skips_fence {
-                send(&mut stream, &mut reply, &mut session).await?;
-            } else if reply.bytes().len() >= FLUSH_SIZE {
-                write(&mut stream, &mut reply, &mut session).await?;
+                send(&mut conn.stream, &mut conn.reply, &mut conn.session).await?;
+            } else if conn.reply.bytes().len() >= FLUSH_SIZE {
+                conn.write().await?;
             }
-            if last - slice_start >= TIME_SLICE {
-                // Send the replies before yielding. Once other tasks run, the application can
-                // observe these writes over another connection, and it expects to have received
-                // their replies by then.
-                write(&mut stream, &mut reply, &mut session).await?;
-                tokio::task::yield_now().await;
-                shared.check_abandoned(&mut stream, &mut requests).await?;
-                (has_waited, slice_start, last) = (false, Instant::now(), Instant::now());
+            if conn.slice.is_used_up() {
+                conn.yield_to_others(&mut requests).await?;
             }
         }
-        // The mutant reads on without sending, until the end of a pipeline.
-        if holds!("held-replies-stop-the-connection") || !requests.is_incomplete() {
-            write(&mut stream, &mut reply, &mut session).await?;
-        }
-        if let Err(error) = input.set(&shared.memory, requests.pending_bytes()) {
-            reply.error(&error.into());
-            return write(&mut stream, &mut reply, &mut session).await;
-        }
-        let queued = session.queue.as_ref().map_or(0, Queue::memory_size);
-        buffers
-            .input
-            .store(input.size() + queued, Ordering::Relaxed);
-        partial_since = requests
-            .is_incomplete()
-            .then(|| partial_since.unwrap_or_else(Instant::now));
-        let idle = || shared.idle.map(|idle| Instant::now() + idle);
-        let until = partial_since
-            .map(|partial_since| partial_since + CLIENT_TIMEOUT)
-            .or_else(idle);
-        if !receive(&mut stream, &mut session, &mut requests, &mut reply, until).await? {
+        if !conn.read_input(&mut requests).await? {
             return Ok(());
-        }
-        if !buffered.set(requests.buffered_bytes()) {
-            let text = "ERR the server's client buffers are full: try again later";
-            reply.error(&ErrorReply::new(text));
-            return write(&mut stream, &mut reply, &mut session).await;
         }
     }
 }
 
-/// Waits for more input, for invalidations, or for pub/sub messages, which are appended to `reply`.
-/// Returns `false` if the connection was closed or killed.
-async fn receive(
-    stream: &mut (impl AsyncRead + Unpin),
-    session: &mut Session,
-    requests: &mut Requests,
-    reply: &mut Reply,
-    until: Option<Instant>,
-) -> io::Result<bool> {
-    let client = &session.client;
-    tokio::select! {
-        read = stream.read_buf(requests.buffer()) => Ok(read? > 0),
-        message = next_message(&mut session.subscriber) => {
-            write_message(session, &message.ok_or_else(slow_subscriber_error)?, reply);
-            while reply.bytes().len() < FLUSH_SIZE
-                && let Some(message) = session.subscriber.as_mut().and_then(Subscriber::try_next)
-            {
-                write_message(session, &message, reply);
-            }
-            Ok(true)
+/// The state of [`serve_commands`]. `stream` is dropped last, so that a client's resources are free
+/// by the time that it sees the connection close.
+struct Connection<'s, S> {
+    shared: &'s Shared,
+    slice: TimeSlice,
+    /// How long the next command has waited for the node to catch up.
+    patience: Patience,
+    /// The time at which the incomplete command in the input buffer, if any, started to arrive.
+    partial_since: Option<Instant>,
+    /// This client's part of the limit on all clients' buffers.
+    buffered: BufferShare<'s>,
+    /// The memory that is reserved for the input buffer.
+    input: Meter,
+    reply: Reply,
+    session: Session,
+    stream: S,
+}
+
+impl<'s, S: AsyncRead + AsyncWrite + Unpin> Connection<'s, S> {
+    fn new(stream: S, session: Session, shared: &'s Shared) -> Self {
+        Self {
+            shared,
+            slice: TimeSlice::begin(),
+            patience: Patience::default(),
+            partial_since: None,
+            buffered: shared.buffered.share(),
+            input: Meter::default(),
+            reply: Reply::within(&shared.memory.reserver, Protocol::Resp2),
+            session,
+            stream,
         }
-        () = client.woken() => Ok(!client.is_killed()),
-        () = async { sleep_until(until.unwrap_or_else(Instant::now)).await }, if until.is_some() => {
-            Err(io::ErrorKind::TimedOut.into())
+    }
+
+    /// Prepares to run the commands that have just arrived.
+    async fn begin_batch(&mut self, requests: &mut Requests) -> io::Result<()> {
+        self.check_abandoned(requests).await?;
+        self.slice = TimeSlice::begin();
+        self.patience = Patience::default();
+        Ok(())
+    }
+
+    /// Returns `true` if write backpressure applies to the next command. It applies at most once
+    /// per time slice, or every command of a pipeline could wait for the full timeout.
+    fn needs_room(&self, requests: &mut Requests) -> bool {
+        !self.slice.has_waited_for_room && must_wait(&self.session, requests)
+    }
+
+    async fn wait_for_room(&mut self, requests: &mut Requests) -> io::Result<()> {
+        self.write().await?;
+        wait_for_room(&self.session).await;
+        self.check_abandoned(requests).await?;
+        self.slice.restart();
+        self.slice.has_waited_for_room = true;
+        Ok(())
+    }
+
+    async fn wait_for_admission(&mut self, requests: &mut Requests) -> io::Result<()> {
+        self.write().await?;
+        wait_for_admission(&mut self.stream, &mut self.session, requests).await?;
+        self.slice.restart();
+        Ok(())
+    }
+
+    /// Waits until `CLIENT PAUSE` no longer holds `argv` back. Returns `false` if the client has
+    /// been killed meanwhile, or has to be admitted again.
+    async fn wait_until_resumed(&mut self, argv: &[&[u8]]) -> io::Result<bool> {
+        self.write().await?;
+        let writes = self.session.writes(argv);
+        let resumed = self.shared.clients.wait_until_resumed(|| writes);
+        wait(
+            resumed,
+            &mut self.stream,
+            &mut self.reply,
+            &mut self.session,
+        )
+        .await?;
+        let may_run = !self.session.client.is_killed() && self.session.is_admitted();
+        if may_run {
+            self.slice.command_start = Instant::now();
         }
+        Ok(may_run)
+    }
+
+    /// Waits until the node has caught up far enough to believe that `deadline` has passed.
+    async fn wait_for_catch_up(
+        &mut self,
+        deadline: u64,
+        requests: &mut Requests,
+    ) -> io::Result<()> {
+        self.write().await?;
+        let caught_up = self.shared.horizon.wait(deadline, &mut self.patience);
+        wait(
+            caught_up,
+            &mut self.stream,
+            &mut self.reply,
+            &mut self.session,
+        )
+        .await?;
+        self.check_abandoned(requests).await?;
+        self.slice.restart();
+        Ok(())
+    }
+
+    /// Runs as many of the next commands as can run together. Returns `false` if there are none.
+    fn run_pipeline(&mut self, requests: &mut Requests) -> bool {
+        if self.shared.clients.is_paused() {
+            return false;
+        }
+        let until = self.slice.start + TIME_SLICE;
+        let done = self.session.run_pipeline(requests, &mut self.reply, until);
+        if done > 0 {
+            self.session.uncounted += done;
+            self.begin_next_command(Instant::now());
+        }
+        done > 0
+    }
+
+    /// Records that the single command `argv` has run, and returns how long it took.
+    fn record_command(&mut self, argv: &[&[u8]]) -> Duration {
+        let now = Instant::now();
+        let took = now - self.slice.command_start;
+        self.shared
+            .slow_log
+            .record(took, argv, &self.session.client);
+        self.session.uncounted += 1;
+        self.begin_next_command(now);
+        took
+    }
+
+    fn begin_next_command(&mut self, now: Instant) {
+        self.patience = Patience::default();
+        self.partial_since = None;
+        self.slice.command_start = now;
+    }
+
+    /// Sends the earlier replies, and performs the asynchronous part `next` of a command.
+    async fn finish(&mut self, next: Next, requests: &mut Requests) -> io::Result<()> {
+        self.write().await?;
+        finish(
+            next,
+            &mut self.stream,
+            &mut self.session,
+            requests,
+            &mut self.reply,
+        )
+        .await?;
+        self.slice.command_start = Instant::now();
+        Ok(())
+    }
+
+    /// Counts the reply that begins at offset `start`, and discards it if `CLIENT REPLY` says so.
+    /// Fails if the client's buffers have grown too large.
+    fn conclude_reply(
+        &mut self,
+        start: usize,
+        took: Duration,
+        requests: &Requests,
+    ) -> io::Result<()> {
+        let Self { session, reply, .. } = self;
+        session.count_call(took, reply.bytes().get(start..).unwrap_or_default());
+        session.advance_caching();
+        if !session.advance_reply_mode() {
+            reply.truncate(start);
+        }
+        let buffered = requests.buffered_bytes() + reply.bytes().len();
+        if reply.is_too_large() || !self.buffered.set(buffered) {
+            return Err(large_reply_error());
+        }
+        Ok(())
+    }
+
+    async fn yield_to_others(&mut self, requests: &mut Requests) -> io::Result<()> {
+        // Send the replies before yielding. Once other tasks run, the application can observe these
+        // writes over another connection, and it expects to have received their replies by then.
+        self.write().await?;
+        tokio::task::yield_now().await;
+        self.check_abandoned(requests).await?;
+        self.slice = TimeSlice::begin();
+        Ok(())
+    }
+
+    /// Sends the replies, and waits for more input or for something to push to the client. Returns
+    /// `false` if the connection has to end.
+    async fn read_input(&mut self, requests: &mut Requests) -> io::Result<bool> {
+        // The mutant reads on without sending, until the end of a pipeline.
+        if holds!("held-replies-stop-the-connection") || !requests.is_incomplete() {
+            self.write().await?;
+        }
+        if let Err(error) = self
+            .input
+            .set(&self.shared.memory, requests.pending_bytes())
+        {
+            self.close(error.into()).await?;
+            return Ok(false);
+        }
+        let queued = self.session.queue.as_ref().map_or(0, Queue::memory_size);
+        let reported = &self.session.client.buffers.input;
+        reported.store(self.input.size() + queued, Ordering::Relaxed);
+
+        let until = self.input_deadline(requests);
+        if !receive(
+            &mut self.stream,
+            &mut self.session,
+            requests,
+            &mut self.reply,
+            until,
+        )
+        .await?
+        {
+            return Ok(false);
+        }
+        if !self.buffered.set(requests.buffered_bytes()) {
+            let text = "ERR the server's client buffers are full: try again later";
+            self.close(ErrorReply::new(text)).await?;
+            return Ok(false);
+        }
+        Ok(true)
+    }
+
+    /// Returns the time by which the client has to complete its command, or to send one at all.
+    fn input_deadline(&mut self, requests: &Requests) -> Option<Instant> {
+        if requests.is_incomplete() {
+            return Some(*self.partial_since.get_or_insert_with(Instant::now) + CLIENT_TIMEOUT);
+        }
+        self.partial_since = None;
+        self.shared.idle.map(|idle| Instant::now() + idle)
+    }
+
+    /// Sends the remaining replies, followed by the `error` that ends the connection.
+    async fn close(&mut self, error: ErrorReply) -> io::Result<()> {
+        self.reply.error(&error);
+        self.write().await
+    }
+
+    fn write(&mut self) -> impl Future<Output = io::Result<()>> {
+        write(&mut self.stream, &mut self.reply, &mut self.session)
+    }
+
+    fn check_abandoned(&mut self, requests: &mut Requests) -> impl Future<Output = io::Result<()>> {
+        self.shared.check_abandoned(&mut self.stream, requests)
+    }
+}
+
+/// The period in which a connection runs commands without yielding.
+struct TimeSlice {
+    start: Instant,
+    /// The end of the previous command or wait, which is when the next command starts.
+    command_start: Instant,
+    has_waited_for_room: bool,
+}
+
+impl TimeSlice {
+    fn begin() -> Self {
+        let now = Instant::now();
+        Self {
+            start: now,
+            command_start: now,
+            has_waited_for_room: false,
+        }
+    }
+
+    /// Restarts the clock after a wait, during which other tasks could run.
+    fn restart(&mut self) {
+        self.start = Instant::now();
+        self.command_start = self.start;
+    }
+
+    fn is_used_up(&self) -> bool {
+        self.command_start - self.start >= TIME_SLICE
     }
 }
 
@@ -256,294 +410,4 @@ fn check_no_http(command: &[u8], shared: &Shared, client: SocketAddr) -> io::Res
              a web page in a browser");
     }
     Err(io::Error::other("the client sent an HTTP request"))
-}
-
-/// Performs the asynchronous part of a command, and writes its reply.
-async fn finish(
-    next: Next,
-    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
-    session: &mut Session,
-    requests: &mut Requests,
-    reply: &mut Reply,
-) -> io::Result<()> {
-    let store = &session.shared.store.clone();
-    match next {
-        Next::Continue | Next::Quit | Next::Rerun(_) => {}
-        Next::Wait { nodes, millis } => {
-            let confirmed = wait(confirmed(store, nodes, millis), stream, reply, session).await?;
-            reply.count(confirmed);
-        }
-        Next::WaitForDisks {
-            is_persisted,
-            local,
-            nodes,
-            millis,
-        } => {
-            let own = async {
-                match local {
-                    true => persisted(store, millis).await,
-                    false => Ok(is_persisted),
-                }
-            };
-            let others = async {
-                match nodes {
-                    Some(nodes) => confirmed(store, nodes, millis).await,
-                    None => 0,
-                }
-            };
-            let both = async { tokio::join!(own, others) };
-            match wait(both, stream, reply, session).await? {
-                (Ok(own), others) => {
-                    reply.array(2);
-                    reply.flag(own);
-                    reply.count(others);
-                }
-                (Err(error), _) => reply.error(&error),
-            }
-        }
-        Next::Save => match wait(store.persisted(), stream, reply, session).await? {
-            Ok(()) => reply.ok(),
-            Err(error) => reply.error(&ErrorReply::new(format!("ERR {error}"))),
-        },
-        Next::Flush(scope) => match flush(session, scope).await? {
-            Ok(()) => reply.ok(),
-            Err(error) => reply.error(&error),
-        },
-        Next::Throttle(throttle) => {
-            let store = store.by_bytes();
-            let permit = store.write_permit().await;
-            if requests.is_incomplete() {
-                let parse = |args: Arguments<'_>| Throttle::parse(session.database, args).ok();
-                throttle.claim_ahead(&store, || session.parse_repeats(requests, parse));
-            }
-            drop(permit);
-            throttle.wait(&store, reply).await;
-        }
-        Next::Block(mut handle) => loop {
-            tokio::select! {
-                biased;
-                taken = handle.wait(stream, requests) => {
-                    match taken? {
-                        Some(taken) => reply.append_all(taken),
-                        None => reply.null_array(),
-                    }
-                    break;
-                }
-                () = session.client.woken() => match session.client.is_killed() {
-                    true => {
-                        let error = || io::Error::other("the blocked client was disconnected");
-                        reply.append_all(handle.cancel().ok_or_else(error)?);
-                        break;
-                    }
-                    false => write(stream, reply, session).await?,
-                },
-                // A blocked RESP3 client still receives pub/sub messages on the same connection.
-                message = next_message(&mut session.subscriber) => {
-                    write_message(session, &message.ok_or_else(slow_subscriber_error)?, reply);
-                    write(stream, reply, session).await?;
-                }
-            }
-        },
-    }
-    if let Some(tracker) = &mut session.tracker {
-        tracker.end_waiting(session.database);
-    }
-    Ok(())
-}
-
-/// Waits for `event`, and sends the client's invalidations meanwhile. A client that shares its
-/// connection between tasks keeps using its cache while one of them waits.
-async fn wait<T>(
-    event: impl Future<Output = T>,
-    stream: &mut (impl AsyncWrite + Unpin),
-    reply: &mut Reply,
-    session: &mut Session,
-) -> io::Result<T> {
-    let mut event = pin!(event);
-    loop {
-        tokio::select! {
-            biased;
-            output = &mut event => return Ok(output),
-            () = session.client.woken(), if !session.client.is_killed() => {
-                write(stream, reply, session).await?;
-            }
-        }
-    }
-}
-
-/// Sends all buffered replies and messages, followed by the client's invalidations. On the primary
-/// port, waits for a fence first.
-async fn write(
-    stream: &mut (impl AsyncWrite + Unpin),
-    reply: &mut Reply,
-    session: &mut Session,
-) -> io::Result<()> {
-    if session.client.outbox.is_filled() {
-        let is_subscriber = session.subscriber.is_some();
-        session.client.outbox.drain(reply, is_subscriber);
-    }
-    if let Some(gate) = &session.gate
-        && !reply.bytes().is_empty()
-        && holds!("replies-wait-for-a-fence")
-    {
-        let held = &session.client.buffers.replies;
-        held.store(reply.bytes().len(), Ordering::Relaxed);
-        gate.fence().await?;
-    }
-    send(stream, reply, session).await
-}
-
-/// Like [`write()`], without a fence. Publishes the session's state first, so that `CLIENT LIST`
-/// and `INFO` on any connection reflect every command that has been answered.
-async fn send(
-    stream: &mut (impl AsyncWrite + Unpin),
-    reply: &mut Reply,
-    session: &mut Session,
-) -> io::Result<()> {
-    session.shared.clients.count(take(&mut session.uncounted));
-    session.update_client_info(reply);
-    let buffers = &session.client.buffers;
-    if reply.is_too_large() {
-        return Err(large_reply_error());
-    }
-    if !reply.bytes().is_empty() {
-        buffers
-            .replies
-            .store(reply.bytes().len(), Ordering::Relaxed);
-        timeout(CLIENT_TIMEOUT, async {
-            for part in reply.bytes().chunks(PROGRESS_BYTES) {
-                stream.write_all(part).await?;
-                buffers.record_progress();
-            }
-            stream.flush().await
-        })
-        .await??;
-        reply.clear();
-        buffers.replies.store(0, Ordering::Relaxed);
-    }
-    Ok(())
-}
-
-/// Waits for the next pub/sub message. Never completes if the client is not a subscriber.
-async fn next_message(subscriber: &mut Option<Subscriber>) -> Option<Message> {
-    match subscriber {
-        Some(subscriber) => subscriber.next().await,
-        None => std::future::pending().await,
-    }
-}
-
-fn large_reply_error() -> io::Error {
-    let text = format!("replies exceed {MAX_REPLY} bytes, or the memory available for them");
-    io::Error::new(io::ErrorKind::QuotaExceeded, text)
-}
-
-fn slow_subscriber_error() -> io::Error {
-    io::Error::other("the subscriber did not read its messages fast enough")
-}
-
-fn write_message(session: &Session, message: &Message, reply: &mut Reply) {
-    if !session.may_receive(message) {
-        return;
-    }
-    if let Some(channel) = shard_name(&message.channel) {
-        reply.push(3);
-        reply.bulk_str("smessage");
-        reply.bulk(channel);
-        reply.bulk(&message.text);
-        return;
-    }
-    match &message.pattern {
-        Some(pattern) => {
-            reply.push(4);
-            reply.bulk_str("pmessage");
-            reply.bulk(pattern);
-        }
-        None => {
-            reply.push(3);
-            reply.bulk_str("message");
-        }
-    }
-    reply.bulk(&message.channel);
-    reply.bulk(&message.text);
-}
-
-/// Implements `WAIT`: waits until `nodes` other nodes have confirmed all local writes, or until
-/// `millis` have passed. Returns the number of nodes that confirmed.
-async fn confirmed(store: &Store, nodes: usize, millis: u64) -> usize {
-    let permit = store.by_bytes().write_permit().await;
-    let others = store.by_bytes().other_nodes();
-    drop(permit);
-    let needed = nodes.min(others) + 1;
-    match store.confirmed_by(needed, wait_timeout(millis)).await {
-        Ok(()) => needed - 1,
-        Err(_) if !holds!("wait-counts-only-confirmations") => nodes,
-        Err(BarrierError::TimedOut { answered, .. }) => answered.len().saturating_sub(1),
-        Err(_) => 0,
-    }
-}
-
-/// Waits until all writes are on this node's disk. Returns `false` if `millis` pass first.
-async fn persisted(store: &Store, millis: u64) -> Result<bool, ErrorReply> {
-    match timeout(wait_timeout(millis), store.persisted()).await {
-        Ok(Ok(())) => Ok(true),
-        Ok(Err(error)) => Err(ErrorReply::new(format!("ERR {error}"))),
-        Err(_) => Ok(false),
-    }
-}
-
-/// Converts the timeout of `WAIT` or `WAITAOF`, in which 0 means the longest supported timeout.
-fn wait_timeout(millis: u64) -> Duration {
-    match millis {
-        0 => MAX_DEADLINE,
-        millis => Duration::from_millis(millis),
-    }
-}
-
-/// Deletes all keys of the databases in `scope`, in batches. Yields between batches so that other
-/// clients can make progress. The outer error means that the primary's term has ended.
-async fn flush(session: &Session, scope: FlushScope) -> io::Result<Result<(), ErrorReply>> {
-    if let Err(error) = session.shared.check_ready() {
-        return Ok(Err(error));
-    }
-    for database in scope.databases(session.database) {
-        let mut last = None;
-        loop {
-            if let Some(gate) = &session.gate {
-                gate.open().await?;
-            }
-            last = match delete_batch(session, database, last).await {
-                Ok(None) => break,
-                Ok(last) => last,
-                Err(error) => return Ok(Err(error)),
-            };
-            wait_for_room(session).await;
-            tokio::task::yield_now().await;
-        }
-    }
-    // The deletes have invalidated their keys, but clients also expect to be told of the flush.
-    session.shared.tracking.invalidate_all();
-    Ok(Ok(()))
-}
-
-/// Deletes the next keys of `database` after the store key `last`, and returns the last of them.
-async fn delete_batch(
-    session: &Session,
-    database: Database,
-    last: Option<Vec<u8>>,
-) -> Result<Option<Vec<u8>>, ErrorReply> {
-    let store = session.shared.store.by_bytes();
-    // Drop the view before deleting, or copy-on-write would clone every tree node that we touch.
-    let mut keys: Vec<Vec<u8>> = {
-        let view = store.view();
-        let keys = session
-            .reader(&view)
-            .of(database)
-            .stored_keys(last.as_deref());
-        keys.take(FLUSH_BATCH_SIZE).map(<[u8]>::to_vec).collect()
-    };
-    if !keys.is_empty() {
-        let _permit = store.write_permit().await;
-        session.flush(&keys)?;
-    }
-    Ok(keys.pop())
 }

@@ -1,9 +1,11 @@
 //! The server's public handle and its TCP accept loop.
 
 mod backpressure;
+mod client_io;
 mod client_limit;
 mod connection;
 mod counted;
+mod finish;
 mod gate;
 pub(crate) mod in_memory;
 pub(crate) mod primary_port;
