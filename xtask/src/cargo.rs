@@ -140,7 +140,7 @@ pub fn metadata() -> Result<Value> {
 /// # Errors
 ///
 /// Fails if cargo cannot be run or reports an error, which goes to stderr.
-pub fn stdout(args: &[&str]) -> Result<String> {
+fn stdout(args: &[&str]) -> Result<String> {
     let output = cargo()
         .current_dir(root())
         .args(args)

@@ -27,7 +27,7 @@ const PUBLIC: [&str; 5] = [
     "dd_testkit",
 ];
 /// The optional features that add to the API.
-const FEATURES: &str = "redis,status-page";
+const FEATURES: &str = "redis,status-page,tower";
 const RUSTDOC_FLAGS: &str = "-Zunstable-options --output-format=json --document-private-items \
                              --document-hidden-items --cap-lints=allow";
 
