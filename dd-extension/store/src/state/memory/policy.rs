@@ -5,8 +5,8 @@
 //! node.
 //!
 //! All thresholds that the store and its replica derive from either are here. The replica gets its
-//! own through [`Policy::for_replica`]. `docs/memory.md` lists the steps that a node takes, and
-//! the quotas that the Redis server sets for its buffers and caches.
+//! own through [`Policy::for_replica`]. `docs/design/memory-policy.md` lists the steps that a node
+//! takes, and the quotas that the Redis server sets for its buffers and caches.
 //!
 //! Besides the data, two things take much resident memory:
 //!
