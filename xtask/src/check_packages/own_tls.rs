@@ -1,5 +1,9 @@
 //! The test that `cargo xtask check-packages` runs in a project that uses our crates, and rustls
 //! with its default features. It is not part of `xtask` itself.
+#![allow(
+    deprecated,
+    reason = "applications and their dependencies still call `builder`"
+)]
 
 use rustls::{ClientConfig, ServerConfig};
 
