@@ -1,5 +1,6 @@
 //! Leases: the units that one process may spend locally, and the claim protocol that acquires them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -54,6 +55,12 @@ pub struct Lease {
     finished: (u64, Option<ClaimOutcome>),
     shortage: Option<Shortage>,
     rate: SpendRate,
+    /// Whether the lease is topped up even if only one unit per second is spent. This is set once a
+    /// rate limit is claimed from for the second time in a window, so that a client that sends a
+    /// single request costs a single claim. Stocks keep no spare, because a crash would lose it.
+    keeps_spare: bool,
+    /// The number of callers that are waiting for units, by the size of their order.
+    waiters: BTreeMap<u64, u64>,
     /// The `needed` and `wanted` numbers of units that the next poll will try to lease.
     request: Option<(u64, u64)>,
     /// The last seen value of the replicated counter that nodes increment to ask for leased units
@@ -124,6 +131,8 @@ impl Lease {
             finished: (0, None),
             shortage: None,
             rate: SpendRate::default(),
+            keeps_spare: false,
+            waiters: BTreeMap::new(),
             request: None,
             recalls: 0,
             reserved: Arc::default(),
@@ -143,6 +152,16 @@ impl Lease {
         } else {
             0
         }
+    }
+
+    /// Like [`Budget::left`], but includes the units that this lease holds or is claiming.
+    #[doc(hidden)]
+    pub fn left(&self, replica: &Replica, now: Time) -> Option<u64> {
+        let claim = self.claim.as_ref().filter(|_| self.is_valid(replica, now));
+        let claimed = claim.map_or(0, |claim| claim.units);
+        let unleased = self.budget.balance(replica, now)? + i128::from(claimed);
+        let unleased = u64::try_from(unleased).unwrap_or(0);
+        Some(unleased.saturating_add(self.units(replica, now)))
     }
 
     /// Spends `units` from the lease. Returns `false` and spends nothing if there are too few.
@@ -232,6 +251,21 @@ impl Lease {
         earlier.is_none()
     }
 
+    /// Records that a caller is waiting for `units`, so that the next claim covers its order too.
+    #[doc(hidden)]
+    pub fn add_waiter(&mut self, units: u64) {
+        *self.waiters.entry(units).or_default() += 1;
+    }
+
+    /// Reverts one call of [`add_waiter`](Self::add_waiter).
+    #[doc(hidden)]
+    pub fn remove_waiter(&mut self, units: u64) {
+        match self.waiters.get_mut(&units) {
+            Some(callers @ 2..) => *callers -= 1,
+            _ => drop(self.waiters.remove(&units)),
+        }
+    }
+
     /// Returns whether a request for `units` can be refused without asking other nodes. This is the
     /// case if it exceeds the rate limit for a whole window, or if a request of at most that size
     /// failed and no units have become available since.
@@ -278,7 +312,9 @@ impl Lease {
     /// Returns whether the lease should be topped up now, so that callers won't have to wait later.
     /// [`poll`](Self::poll) starts that claim.
     pub fn runs_low(&self, now: Time) -> bool {
-        self.claim.is_none() && self.units < self.rate.units(now).min(self.max_units()) / 2
+        let target = self.rate.units(now).min(self.max_units());
+        let spare = u64::from(self.keeps_spare && target > 0);
+        self.claim.is_none() && self.units < spare.max(target / 2)
     }
 
     /// Returns the size up to which the lease is filled before callers have asked for the units.
@@ -392,13 +428,34 @@ impl Lease {
         if self.units == 0 {
             self.recalls = self.budget.recalls(replica, period);
         }
-        let fair_share = self.fair_share(replica, period);
+        self.keeps_spare |= self.budget.supply != Supply::Stock
+            && self.budget.has_counter(replica, period)
+            && holds!("slow-client-has-a-spare-unit");
         let wanted = wanted.saturating_sub(self.units);
         let fits = i128::from(wanted) <= self.budget.remaining(replica, period);
         let wanted = if fits { wanted.max(needed) } else { needed };
-        let units = self.rate.units(now).min(fair_share).max(wanted);
-        self.begin(now, units.clamp(1, MAX_UNITS), needed.max(1));
+        let units = self.demand(replica, now, period).max(wanted);
+        self.begin(now, units, needed.max(1));
         Ok(true)
+    }
+
+    /// Returns how many units to claim for the recent rate of spending, or for the waiting callers
+    /// if they need more.
+    fn demand(&self, replica: &Replica, now: Time, period: Period) -> u64 {
+        let ahead = self.rate.units(now).min(self.fair_share(replica, period));
+        if !holds!("claim-covers-waiting-callers") {
+            return ahead;
+        }
+        // A burst often reaches all nodes at once. Their claims all fit if each takes only its
+        // part, whereas claims that overdraw the counter have to back off and retry.
+        let part = self.budget.remaining(replica, period).max(0) / replica.nodes().max(1) as i128;
+        let part = u64::try_from(part).unwrap_or(MAX_UNITS);
+        let awaited = self
+            .waiters
+            .range(..=part)
+            .map(|(units, callers)| units.saturating_mul(*callers))
+            .fold(0, u64::saturating_add);
+        awaited.saturating_sub(self.units).min(part).max(ahead)
     }
 
     /// Returns this node's fair share: half of the remaining units, divided by the number of nodes,
@@ -413,7 +470,7 @@ impl Lease {
     fn begin(&mut self, now: Time, wanted: u64, needed: u64) {
         self.claim = Some(Claim {
             units: 0,
-            wanted,
+            wanted: wanted.clamp(1, MAX_UNITS),
             needed,
             retries: 0,
             started_at: now,
@@ -486,11 +543,10 @@ impl Lease {
             // Top up in advance only while our fair share is nonzero, to leave the last units for
             // waiting callers. Otherwise, nodes that are only topping up would keep taking those
             // units from each other.
-            let fair_share = self.fair_share(replica, period);
-            if fair_share == 0 || !self.runs_low(now) {
+            if self.fair_share(replica, period) == 0 || !self.runs_low(now) {
                 return Ok(());
             }
-            self.begin(now, self.rate.units(now).min(fair_share), 1);
+            self.begin(now, self.demand(replica, now, period), 1);
         }
         loop {
             match self.step(replica, now, wall, period)? {
