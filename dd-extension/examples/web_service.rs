@@ -1,5 +1,5 @@
 //! An axum web service with shopping carts that every node can read and write. It streams changes
-//! as server-sent events, has sessions and a rate limit, and shuts down without losing writes.
+//! as server-sent events, has sessions and rate limits, and shuts down without losing writes.
 //!
 //! ```text
 //! cargo run -p dd-extension --example web_service
@@ -13,15 +13,17 @@
 use std::env;
 use std::error::Error;
 use std::future::Future;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
-use axum::extract::{ConnectInfo, Path, State};
+use axum::extract::{ConnectInfo, Path, Request, State};
 use axum::http::StatusCode;
+use axum::http::request::Parts;
+use axum::middleware::map_request;
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post, put};
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
 use dd_extension::tower::{RateLimitLayer, Sessions, WithoutMajority};
 use dd_extension::types::OrSet;
 use dd_extension::{Budgets, Change, Cluster, ClusterConfig, DistributedData, Identity, Keys};
@@ -30,11 +32,16 @@ use futures::{Stream, StreamExt};
 use serde_json::json;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
-use tower_sessions::{Session, SessionManagerLayer, session};
+use tower_sessions::{Expiry, Session, SessionManagerLayer, cookie, session};
 
 type Cart = OrSet<String>;
 const CARTS: Keys<Cart> = Keys::with_prefix("cart/");
-const CALLS: Budgets = Budgets::every(Duration::from_secs(60), 6000, "calls/");
+const PER_NETWORK: Budgets = Budgets::every(Duration::from_secs(60), 6000, "calls/");
+const PER_USER: Budgets = Budgets::every(Duration::from_secs(60), 100, "user-calls/");
+/// Time after which a node counts a request alone, instead of waiting for the other nodes.
+const MAX_WAIT: Duration = Duration::from_millis(250);
+/// Time without a request after which a user is logged out.
+const IDLE_TIMEOUT: cookie::time::Duration = cookie::time::Duration::minutes(30);
 
 static DD: DistributedData = DistributedData::new();
 
@@ -43,7 +50,8 @@ static DD: DistributedData = DistributedData::new();
 struct App {
     store: Store,
     sessions: Sessions,
-    limit: RateLimitLayer,
+    per_network: RateLimitLayer,
+    per_user: RateLimitLayer,
     /// Ends the event streams on shutdown. Otherwise the server would wait for them forever.
     stopping: watch::Sender<bool>,
 }
@@ -107,32 +115,66 @@ async fn terminated() {
 
 impl App {
     fn new(store: Store) -> Result<Self, StoreError> {
-        let limit = RateLimitLayer::new(&store, CALLS, WithoutMajority::Allow, |request| {
-            let client = request.extensions.get::<ConnectInfo<SocketAddr>>();
-            client.map_or_else(String::new, |client| client.ip().to_string())
-        })?;
+        let limit = |limit, key: fn(&Parts) -> String| {
+            RateLimitLayer::new(&store, limit, WithoutMajority::Allow, key)
+                .map(|layer| layer.count_locally_after(MAX_WAIT))
+        };
         Ok(Self {
             // A login or logout that no other node has confirmed fails.
             sessions: Sessions::new(&store).strict(),
-            limit,
+            per_network: limit(PER_NETWORK, network)?,
+            per_user: limit(PER_USER, user)?,
             store,
             stopping: watch::Sender::new(false),
         })
     }
 }
 
+/// Returns the client's IPv4 address, or the /64 network of its IPv6 address.
+fn network(request: &Parts) -> String {
+    let client = request.extensions.get::<ConnectInfo<SocketAddr>>();
+    match client.map(|client| client.ip().to_canonical()) {
+        Some(IpAddr::V6(ip)) => Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64).to_string(),
+        Some(ip) => ip.to_string(),
+        None => String::new(),
+    }
+}
+
+/// The name of the user who is logged in.
+#[derive(Clone)]
+struct User(String);
+
+fn user(request: &Parts) -> String {
+    let user = request.extensions.get::<User>();
+    user.map_or_else(String::new, |user| user.0.clone())
+}
+
+/// Adds the [`User`] to the request, or rejects it.
+async fn authenticate(session: Session, mut request: Request) -> Result<Request, Problem> {
+    let user = session.get("user").await?;
+    let user = user.ok_or_else(|| Problem(StatusCode::UNAUTHORIZED, "not logged in".to_owned()))?;
+    request.extensions_mut().insert(User(user));
+    Ok(request)
+}
+
 fn router(app: App) -> Router {
+    let sessions = SessionManagerLayer::new(app.sessions.clone())
+        .with_expiry(Expiry::OnInactivity(IDLE_TIMEOUT))
+        .with_always_save(true)
+        // Remove this once you serve HTTPS.
+        .with_secure(false);
+    // Each layer only applies to the routes above it.
     Router::new()
+        .route("/me", get(me))
+        .route_layer(app.per_user.clone())
+        .route_layer(map_request(authenticate))
         .route("/carts/{cart}", get(show))
         .route("/carts/{cart}/changes", get(changes))
         .route("/carts/{cart}/{item}", put(insert).delete(remove))
         .route("/login/{user}", post(login))
         .route("/logout", post(logout))
-        .route("/me", get(me))
-        // Remove `with_secure(false)` once you serve HTTPS.
-        .layer(SessionManagerLayer::new(app.sessions.clone()).with_secure(false))
-        .layer(app.limit.clone())
-        // The layers only apply to the routes above.
+        .layer(sessions)
+        .layer(app.per_network.clone())
         .route("/status", get(status))
         .with_state(app)
 }
@@ -147,9 +189,8 @@ async fn logout(session: Session) -> Result<(), Problem> {
     Ok(session.flush().await?)
 }
 
-async fn me(session: Session) -> Result<String, Problem> {
-    let user = session.get("user").await?;
-    user.ok_or_else(|| Problem(StatusCode::UNAUTHORIZED, "not logged in".to_owned()))
+async fn me(Extension(User(name)): Extension<User>) -> String {
+    name
 }
 
 async fn show(
@@ -322,6 +363,55 @@ mod tests {
             let request = Request::builder().method(method).uri(path);
             let request = request.header("cookie", cookie).body(Body::empty())?;
             assert_eq!(router(app.clone()).oneshot(request).await?.status(), status);
+        }
+        Ok(())
+    }
+
+    /// Logs `user` in, and returns the cookie.
+    async fn log_in(app: &App, user: &str) -> Result<String, Box<dyn Error>> {
+        let login = Request::post(format!("/login/{user}")).body(Body::empty())?;
+        let response = router(app.clone()).oneshot(login).await?;
+        Ok(response.headers()["set-cookie"].to_str()?.to_owned())
+    }
+
+    async fn visit(app: &App, cookie: &str) -> Result<StatusCode, Box<dyn Error>> {
+        let request = Request::get("/me").header("cookie", cookie);
+        let response = router(app.clone()).oneshot(request.body(Body::empty())?);
+        Ok(response.await?.status())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn sessions_slide_and_each_user_has_a_limit() -> TestResult {
+        let network = MemoryNetwork::new();
+        let ((_a, here), (_b, there)) = (node(&network, "a").await?, node(&network, "b").await?);
+        there.store.ready().await?;
+        let (ann, bob) = (log_in(&here, "ann").await?, log_in(&here, "bob").await?);
+        // The requests may fall into two windows.
+        let mut served = 0;
+        while served <= 200 && visit(&here, &ann).await? == 200 {
+            served += 1;
+        }
+        assert!((100..=200).contains(&served), "{served}");
+        assert_eq!(visit(&here, &bob).await?, 200);
+
+        for _ in 0..2 {
+            tokio::time::sleep(Duration::from_secs(20 * 60)).await;
+            assert_eq!(visit(&there, &ann).await?, 200);
+        }
+        assert_eq!(visit(&there, &bob).await?, 401);
+        Ok(())
+    }
+
+    #[test]
+    fn ipv6_clients_are_limited_by_network() -> TestResult {
+        for (address, key) in [
+            ("[2001:db8:0:1:a:b:c:d]:1", "2001:db8:0:1::"),
+            ("[::ffff:192.0.2.1]:1", "192.0.2.1"),
+            ("192.0.2.1:1", "192.0.2.1"),
+        ] {
+            let client = ConnectInfo(address.parse::<SocketAddr>()?);
+            let (request, ()) = Request::builder().extension(client).body(())?.into_parts();
+            assert_eq!(network(&request), key);
         }
         Ok(())
     }

@@ -64,6 +64,8 @@ pub use former_names::{ACCEPTED, CHUNK, Former, MAX_DUE};
 pub use log::joined;
 #[doc(hidden)]
 pub use state::diagnostics::{PrimaryOutage, PrimaryStatus};
+#[doc(hidden)]
+pub use state::leases::Quota;
 #[cfg(feature = "status-page")]
 #[doc(hidden)]
 pub use status::show;

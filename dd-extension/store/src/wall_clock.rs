@@ -20,6 +20,11 @@ pub fn wall() -> u64 {
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
+/// Returns whether [`now`] follows tokio's clock.
+pub(crate) fn follows_tokio() -> bool {
+    PAUSED.get().is_some() && host::current().is_none()
+}
+
 /// Returns the wall-clock time.
 pub(crate) fn now() -> SystemTime {
     if let Some(host) = host::current() {

@@ -163,6 +163,24 @@ async fn low_lease_is_refilled_before_callers_have_to_wait() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_a_rate_limit_that_is_used_again_keeps_a_spare_unit() {
+    const LONG: Budgets = Budgets::every(Duration::from_secs(1 << 32), 100, "calls/");
+    let network = MemoryNetwork::new();
+    let (nodes, tickets) = three(&network).await;
+    soon(tickets[0].create("gala", 100)).await.unwrap();
+    let calls = nodes[0].store.budgets(&LONG).unwrap();
+    for spare in [0, 1, 1] {
+        soon(tickets[0].spend("gala", 1)).await.unwrap();
+        soon(calls.spend("ann", 1)).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        assert_eq!(tickets[0].leased("gala"), Ok(0));
+        assert_eq!(calls.leased("ann"), Ok(spare));
+    }
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    assert_eq!(calls.left("ann"), Ok(Some(97)));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_stock_is_not_counted_while_a_member_is_down() {
     let network = MemoryNetwork::new();
     let (_nodes, tickets) = three(&network).await;

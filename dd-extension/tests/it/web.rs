@@ -1,11 +1,15 @@
 //! The session store and the rate-limit layer for tower.
 
+use std::convert::Infallible;
+use std::future::ready;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use axum::Router;
 use axum::body::Body;
-use axum::http::Request;
+use axum::http::request::Parts;
+use axum::http::{Request, StatusCode};
+use axum::response::Response;
 use axum::routing::get;
 use dd_extension::tower::{RateLimitLayer, Sessions, WithoutMajority};
 use dd_extension::{Budgets, Store, StoreConfig};
@@ -13,9 +17,9 @@ use dd_testkit::TestCluster;
 use futures::future::join_all;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
-use tower::ServiceExt;
+use tower::{Layer, ServiceExt, service_fn};
 use tower_sessions::session::{Id, Record};
-use tower_sessions::{Session, SessionStore};
+use tower_sessions::{CachingSessionStore, Expiry, Session, SessionManagerLayer, SessionStore};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -25,11 +29,11 @@ async fn three() -> (TestCluster<StoreConfig>, [Sessions; 3]) {
     (cluster, sessions)
 }
 
-async fn log_in(sessions: &Sessions, store: &Store) -> Record {
+async fn log_in(sessions: &Sessions) -> Record {
     let mut record = Record {
         id: Id(0),
         data: [("user".to_owned(), json!("ann".repeat(100)))].into(),
-        expiry_date: (store.now() + 30 * SECOND).into(),
+        expiry_date: (SystemTime::now() + 30 * SECOND).into(),
     };
     sessions.create(&mut record).await.unwrap();
     record
@@ -42,8 +46,8 @@ async fn keys_in(sessions: &Sessions, record: &Record) -> Option<usize> {
 
 #[tokio::test(start_paused = true)]
 async fn the_next_request_sees_each_change_of_a_session() {
-    let (cluster, [a, b, c]) = three().await;
-    let mut record = log_in(&a, &cluster.store("a")).await;
+    let (_cluster, [a, b, c]) = three().await;
+    let mut record = log_in(&a).await;
     assert_eq!(keys_in(&b, &record).await, Some(1));
     assert_eq!(keys_in(&c, &record).await, Some(1));
     record.data.insert("cart".to_owned(), json!([1]));
@@ -56,7 +60,7 @@ async fn the_next_request_sees_each_change_of_a_session() {
 #[tokio::test(start_paused = true)]
 async fn a_concurrent_save_does_not_undo_a_logout_and_expires() {
     let (mut cluster, [a, b, c]) = three().await;
-    let mut record = log_in(&a, &cluster.store("a")).await;
+    let mut record = log_in(&a).await;
     cluster.isolate("c");
     a.delete(&record.id).await.unwrap();
     record.data.insert("cart".to_owned(), json!([1]));
@@ -88,7 +92,7 @@ async fn a_concurrent_save_does_not_undo_a_logout_and_expires() {
 #[tokio::test(start_paused = true)]
 async fn a_node_that_missed_a_logout_asks_before_it_serves_the_session() {
     let (mut cluster, [a, _, c]) = three().await;
-    let record = log_in(&a, &cluster.store("a")).await;
+    let record = log_in(&a).await;
     assert_eq!(keys_in(&c, &record).await, Some(1));
     cluster.isolate("c");
     a.delete(&record.id).await.unwrap();
@@ -99,8 +103,8 @@ async fn a_node_that_missed_a_logout_asks_before_it_serves_the_session() {
 
 #[tokio::test(start_paused = true)]
 async fn a_login_after_a_logout_in_one_request_gets_a_new_id() {
-    let (cluster, [a, ..]) = three().await;
-    let record = log_in(&a, &cluster.store("a")).await;
+    let (_cluster, [a, ..]) = three().await;
+    let record = log_in(&a).await;
     let session = Session::new(Some(record.id), Arc::new(a.clone()), None);
     session.flush().await.unwrap();
     session.insert("user", "bob").await.unwrap();
@@ -122,6 +126,107 @@ async fn unknown_cookies_share_their_majority_reads() {
     let reads = store.status().unwrap().barriers.reached;
     assert!((1..=55).contains(&reads), "{reads}");
     assert_eq!(store.token().unwrap(), before);
+}
+
+/// Returns a service whose sessions expire after a minute without a request.
+fn service(sessions: &Sessions) -> Router {
+    const FAILED: StatusCode = StatusCode::SERVICE_UNAVAILABLE;
+    let login = async |session: Session| {
+        session.flush().await.or(Err(FAILED))?;
+        session.insert("user", "ann").await.or(Err(FAILED))
+    };
+    let me = async |session: Session| {
+        let user = session.get::<String>("user").await.or(Err(FAILED))?;
+        user.ok_or(StatusCode::UNAUTHORIZED)
+    };
+    let sessions = SessionManagerLayer::new(sessions.clone())
+        .with_expiry(Expiry::OnInactivity((60 * SECOND).try_into().unwrap()))
+        .with_always_save(true);
+    Router::new()
+        .route("/login", get(login))
+        .route("/me", get(me))
+        .layer(sessions)
+}
+
+/// Requests `path` like a browser, which updates its `cookie`. Returns the status.
+async fn browse(sessions: &Sessions, path: &str, cookie: &mut String) -> u16 {
+    let request = Request::get(path)
+        .header("cookie", &*cookie)
+        .body(Body::empty());
+    let response = service(sessions).oneshot(request.unwrap()).await.unwrap();
+    if let Some(header) = response.headers().get("set-cookie") {
+        *cookie = header
+            .to_str()
+            .unwrap()
+            .split(';')
+            .next()
+            .unwrap()
+            .to_owned();
+    }
+    response.status().as_u16()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cut_off_node_keeps_unknown_cookies_and_accepts_logins() {
+    let (mut cluster, [a, _, c]) = three().await;
+    cluster.isolate("c");
+    let mut cookie = String::new();
+    assert_eq!(browse(&a, "/login", &mut cookie).await, 200);
+    let mut deleted = cookie.clone();
+    assert_eq!(browse(&c, "/me", &mut deleted).await, 401);
+    assert_eq!(deleted, "id=");
+
+    let c = c.keep_cookies();
+    assert_eq!(browse(&c, "/me", &mut cookie).await, 503);
+    assert_eq!(browse(&a, "/me", &mut cookie).await, 200);
+    for mut cookie in [cookie, String::new()] {
+        assert_eq!(browse(&c, "/login", &mut cookie).await, 200);
+        assert_eq!(browse(&c, "/me", &mut cookie).await, 200);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_active_user_stays_logged_in_on_a_paused_clock() {
+    let (_cluster, nodes) = three().await;
+    let mut cookie = String::new();
+    assert_eq!(browse(&nodes[0], "/login", &mut cookie).await, 200);
+    for node in nodes.iter().cycle().take(6) {
+        sleep(50 * SECOND).await;
+        assert_eq!(browse(node, "/me", &mut cookie).await, 200);
+    }
+    // A loaded record has its date on the system clock again.
+    let id = cookie["id=".len()..].parse().unwrap();
+    let record = nodes[2].load(&id).await.unwrap().unwrap();
+    assert!(record.expiry_date <= SystemTime::now() + 61 * SECOND);
+    sleep(61 * SECOND).await;
+    assert_eq!(browse(&nodes[0], "/me", &mut cookie).await, 401);
+}
+
+/// `docs/sessions.md` warns of this.
+#[tokio::test(start_paused = true)]
+async fn a_login_with_clear_and_an_expired_cookie_is_not_stored() {
+    let (_cluster, [a, ..]) = three().await;
+    let session = Session::new(Some(Id(7)), Arc::new(a.clone()), None);
+    session.clear().await;
+    session.insert("user", "ann").await.unwrap();
+    session.save().await.unwrap();
+    assert_eq!(a.load(&session.id().unwrap()).await.unwrap(), None);
+}
+
+/// `docs/sessions.md` warns of this.
+#[tokio::test(start_paused = true)]
+async fn as_a_cache_it_leaves_a_session_in_the_store_behind_it() {
+    let (_cluster, [cache, ..]) = three().await;
+    let (database_cluster, [database, ..]) = three().await;
+    let session = Session::new(
+        None,
+        Arc::new(CachingSessionStore::new(cache, database)),
+        None,
+    );
+    session.insert("user", "ann").await.unwrap();
+    session.save().await.unwrap();
+    session.flush().await.unwrap();
+    assert_eq!(database_cluster.store("a").all_keys("session/").count(), 1);
 }
 
 /// Sends a request as `client` to a service on `store`. Returns the status and `Retry-After`.
@@ -153,4 +258,118 @@ async fn the_rate_limit_spans_all_nodes_and_fails_as_chosen() {
     let on_c = async |policy| request(cluster.store("c"), policy, "bob").await;
     assert_eq!(on_c(Allow).await, (200, None));
     assert_eq!(on_c(Refuse).await, (503, Some(1)));
+}
+
+/// Returns a layer that allows each URI `limit` requests, in a window that lasts for years.
+fn limit(store: &Store, limit: u64, prefix: &'static str) -> RateLimitLayer {
+    let calls = Budgets::every(Duration::from_secs(1 << 32), limit, prefix);
+    RateLimitLayer::new(store, calls, WithoutMajority::Allow, |it| {
+        it.uri.to_string()
+    })
+    .unwrap()
+}
+
+async fn get_root(app: &Router) -> Response {
+    app.clone()
+        .oneshot(Request::new(Body::empty()))
+        .await
+        .unwrap()
+}
+
+/// Returns the status, the limit and the remaining requests.
+fn quota(response: &Response) -> String {
+    let header = |name| response.headers()[name].to_str().unwrap();
+    assert!(header("x-ratelimit-reset").parse::<u64>().unwrap() > 1_000_000);
+    let (limit, left) = (header("x-ratelimit-limit"), header("x-ratelimit-remaining"));
+    format!("{} {left}/{limit}", response.status().as_u16())
+}
+
+#[tokio::test(start_paused = true)]
+async fn responses_report_the_tightest_of_several_limits() {
+    let cluster = TestCluster::start(StoreConfig::default()).await;
+    let store = cluster.store("a");
+    for (inner, outer) in [((2, "a/"), (40, "b/")), ((40, "c/"), (2, "d/"))] {
+        let app = Router::new()
+            .route("/", get(async || ()))
+            .layer(limit(&store, inner.0, inner.1))
+            .layer(limit(&store, outer.0, outer.1));
+        for expected in ["200 1/2", "200 0/2", "429 0/2"] {
+            assert_eq!(quota(&get_root(&app).await), expected);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_local_count_continues_from_the_count_of_the_cluster() {
+    let mut cluster = TestCluster::start(StoreConfig::default()).await;
+    let layer = limit(&cluster.store("c"), 4, "calls/").count_locally_after(SECOND / 4);
+    let app = Router::new().route("/", get(async || ())).layer(layer);
+    assert_eq!(quota(&get_root(&app).await), "200 3/4");
+    cluster.isolate("c");
+    assert_eq!(quota(&get_root(&app).await), "200 2/4");
+    cluster.heal();
+    cluster.converged().await;
+    for expected in ["200 1/4", "200 0/4", "429 0/4"] {
+        assert_eq!(quota(&get_root(&app).await), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_starts_without_its_peers_counts_locally() {
+    let mut cluster = TestCluster::start(StoreConfig::default()).await;
+    cluster.isolate("c");
+    cluster.restart("c").await;
+    let layer = limit(&cluster.store("c"), 2, "calls/").count_locally_after(SECOND / 4);
+    let app = Router::new().route("/", get(async || ())).layer(layer);
+    for expected in ["200 1/2", "200 0/2", "429 0/2"] {
+        assert_eq!(quota(&get_root(&app).await), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_counts_a_bounded_number_of_clients() {
+    const MAX_CLIENTS: u32 = 100_000;
+    let mut cluster = TestCluster::start(StoreConfig::default()).await;
+    let calls = Budgets::every(Duration::from_secs(1 << 32), 2, "calls/");
+    let key = |request: &Parts| request.extensions.get::<u32>().unwrap().to_string();
+    let layer = RateLimitLayer::new(&cluster.store("c"), calls, WithoutMajority::Refuse, key);
+    let layer = layer.unwrap().count_locally_after(SECOND);
+    cluster.stop("c").await;
+    let status = async |client: u32| {
+        let handler = service_fn(|_| ready(Ok::<_, Infallible>(Response::new(()))));
+        let request = Request::builder().extension(client).body(()).unwrap();
+        layer
+            .layer(handler)
+            .oneshot(request)
+            .await
+            .unwrap()
+            .status()
+    };
+    for client in 0..MAX_CLIENTS {
+        assert_eq!(status(client).await, 200);
+    }
+    for (client, expected) in [(MAX_CLIENTS, 503), (0, 200), (0, 429)] {
+        assert_eq!(status(client).await, expected);
+    }
+}
+
+/// A stock has no windows, so the node cannot count it. Too many clients have the same effect.
+#[tokio::test(start_paused = true)]
+async fn a_timeout_never_serves_a_request_uncounted() {
+    const STOCK: Budgets = Budgets::stock("stock/");
+    let mut cluster = TestCluster::start(StoreConfig::default()).await;
+    let store = cluster.store("c");
+    store
+        .budgets(&STOCK)
+        .unwrap()
+        .create("ann", 9)
+        .await
+        .unwrap();
+    cluster.isolate("c");
+    let layer = RateLimitLayer::new(&store, STOCK, WithoutMajority::Allow, |_| "ann".to_owned());
+    let layer = layer.unwrap().count_locally_after(SECOND / 4);
+    let app = Router::new().route("/", get(async || ())).layer(layer);
+    assert_eq!(get_root(&app).await.status(), 503);
+    sleep(10 * SECOND).await;
+    assert_eq!(get_root(&app).await.status(), 200);
 }

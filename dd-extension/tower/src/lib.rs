@@ -4,6 +4,7 @@
 //! requests of each client across all nodes. The page "Sessions and rate limits" of the manual has
 //! a complete service.
 
+mod local_counts;
 mod majority;
 mod rate_limit;
 mod sessions;

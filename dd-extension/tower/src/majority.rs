@@ -1,11 +1,13 @@
-//! Short waits for a majority of the members, which a node skips while it has none.
+//! Short waits for other members. A node stops waiting for a majority, or for a single member, once
+//! it has waited in vain. A background task then finds out when they answer again.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use crdt_core::holds;
-use dd_store::{BarrierError, Consistency, Store, host};
+use dd_store::{BarrierError, Consistency, MAX_DEADLINE, NodeId, Store, host};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -17,6 +19,8 @@ pub(crate) struct Majority {
     store: Store,
     /// Set from a wait that failed until a background task has reached a majority again.
     is_cut_off: AtomicBool,
+    /// The connected members that have missed a wait, and have not caught up since.
+    silent: Mutex<BTreeSet<NodeId>>,
     /// When the latest successful majority read began.
     read_at: Mutex<Option<Instant>>,
     /// Held during a majority read, so that concurrent callers share the next one.
@@ -28,6 +32,7 @@ impl Majority {
         Arc::new(Self {
             store,
             is_cut_off: AtomicBool::new(false),
+            silent: Mutex::default(),
             read_at: Mutex::new(None),
             turn: tokio::sync::Mutex::new(()),
         })
@@ -68,8 +73,8 @@ impl Majority {
         is_read
     }
 
-    /// Waits up to `wait` until a majority, and every connected member, has this node's writes.
-    /// Returns whether a majority has them.
+    /// Waits up to `wait` until a majority, and every connected member that is not silent, has this
+    /// node's writes. Returns whether a majority has them.
     pub(crate) async fn confirm(self: &Arc<Self>, wait: Duration) -> bool {
         if !holds!("session-writes-are-confirmed") {
             return true;
@@ -81,13 +86,21 @@ impl Majority {
         };
         let confirmed = || self.store.confirmed(consistency);
         let is_confirmed = !self.is_cut_off() && self.wait(confirmed, wait).await;
-        let connected = 1 + self.store.by_bytes().connected_members();
         let left = wait.saturating_sub(began_at.elapsed());
-        match self.store.confirmed_by(connected, left).await {
-            // A member that stays silent this long reads from a majority before it trusts its copy.
-            Ok(()) | Err(BarrierError::TimedOut { .. }) => is_confirmed,
-            Err(_) => false,
+        let is_awaited = |member: &NodeId| {
+            !self.silent.lock().contains(member) || !holds!("silent-member-is-not-awaited")
+        };
+        let Ok(missing) = self.store.received_by_connected(is_awaited, left).await else {
+            return false;
+        };
+        // These members serve an outdated session for at most `wait`, because they then read from
+        // a majority before they trust their copy.
+        for member in missing {
+            if self.silent.lock().insert(member.clone()) {
+                tokio::spawn(host::inherit(await_answer(Arc::downgrade(self), member)));
+            }
         }
+        is_confirmed
     }
 
     fn is_cut_off(&self) -> bool {
@@ -115,6 +128,21 @@ impl Majority {
             tokio::spawn(host::inherit(reconnect(Arc::downgrade(self))));
         }
         false
+    }
+}
+
+/// Removes `member` from the silent ones once it has caught up, or has disconnected.
+async fn await_answer(majority: Weak<Majority>, member: NodeId) {
+    while let Some(majority) = majority.upgrade() {
+        let missing = majority
+            .store
+            .received_by_connected(|node| *node == member, MAX_DEADLINE)
+            .await;
+        // After an error we can't tell, so requests wait for the member again.
+        if !missing.is_ok_and(|missing| missing.contains(&member)) {
+            majority.silent.lock().remove(&member);
+            return;
+        }
     }
 }
 

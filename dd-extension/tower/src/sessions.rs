@@ -13,6 +13,7 @@ use async_trait::async_trait;
 use crdt_core::{EwFlag, LwwRegister, holds, record};
 use dd_store::types::Json;
 use dd_store::{Key, Keys, MAX_DEADLINE, Store, host};
+use parking_lot::Mutex;
 use serde_json::Value;
 use tower_sessions_core::session::{Id, Record};
 use tower_sessions_core::session_store::{Error, Result, SessionStore};
@@ -45,8 +46,17 @@ const SESSIONS: Keys<Session> = Keys::with_prefix("session/");
 pub struct Sessions {
     store: Store,
     majority: Arc<Majority>,
+    deletes: Arc<Mutex<Deletes>>,
     wait: Duration,
+    keeps_cookies: bool,
     is_strict: bool,
+}
+
+/// Counts this node's deletes, to tell whether a majority has all of them.
+#[derive(Debug)]
+struct Deletes {
+    made: u64,
+    confirmed: u64,
 }
 
 impl Sessions {
@@ -55,7 +65,13 @@ impl Sessions {
         Self {
             store: store.clone(),
             majority: Majority::new(store.clone()),
+            // An earlier process may have left an unconfirmed delete on disk.
+            deletes: Arc::new(Mutex::new(Deletes {
+                made: 1,
+                confirmed: 0,
+            })),
             wait: DEFAULT_WAIT,
+            keeps_cookies: false,
             is_strict: false,
         }
     }
@@ -68,8 +84,20 @@ impl Sessions {
         self
     }
 
-    /// Makes a call fail if no majority confirms its change, or that a session is unknown. A logout
-    /// that succeeds is then always confirmed. A change that fails still replicates later.
+    /// Makes loading or saving a session fail if this node neither has it nor reaches a majority.
+    /// Logins and logouts still succeed there. Recommended for most services.
+    ///
+    /// By default, such a session counts as logged out. `tower-sessions` then deletes the cookie,
+    /// which logs the user out on the other nodes too.
+    #[must_use]
+    pub fn keep_cookies(mut self) -> Self {
+        self.keeps_cookies = holds!("cut-off-node-keeps-cookies");
+        self
+    }
+
+    /// Like [`keep_cookies`](Self::keep_cookies), but also makes a change fail if no majority
+    /// confirms it. A logout that succeeds is then always confirmed. A change that fails still
+    /// replicates later.
     #[must_use]
     pub fn strict(mut self) -> Self {
         self.is_strict = true;
@@ -89,22 +117,30 @@ impl Sessions {
     }
 
     /// Like [`get`](Self::get), but asks a majority before it concludes that there is no session.
-    async fn find(&self, key: &Key<Session>) -> Result<Option<Data>> {
+    /// If none answers, it fails if `needs_majority` is set.
+    async fn find(&self, key: &Key<Session>, needs_majority: bool) -> Result<Option<Data>> {
         if let Some(data) = self.get(key)? {
             return Ok(Some(data));
         }
         let is_read = self.majority.read(Duration::ZERO, self.wait).await;
         let data = self.get(key)?;
-        self.check(is_read || data.is_some())?;
+        self.check(is_read || data.is_some(), needs_majority)?;
         Ok(data)
     }
 
     async fn confirm(&self) -> Result<()> {
-        self.check(self.majority.confirm(self.wait).await)
+        let made = self.deletes.lock().made;
+        let is_confirmed = self.majority.confirm(self.wait).await;
+        if is_confirmed {
+            let mut deletes = self.deletes.lock();
+            deletes.confirmed = deletes.confirmed.max(made);
+        }
+        self.check(is_confirmed, false)
     }
 
-    fn check(&self, has_majority: bool) -> Result<()> {
-        match has_majority || !self.is_strict {
+    /// Fails without a majority, if this store is strict or the call `needs_majority`.
+    fn check(&self, has_majority: bool, needs_majority: bool) -> Result<()> {
+        match has_majority || !(needs_majority || self.is_strict) {
             true => Ok(()),
             false => Err(backend(
                 "no majority of the nodes answered: retry on another node, or later",
@@ -131,7 +167,7 @@ impl SessionStore for Sessions {
 
     async fn save(&self, record: &Record) -> Result<()> {
         let (key, data) = (SESSIONS.key(record.id), data_of(record));
-        let Some(stored) = self.find(&key).await? else {
+        let Some(stored) = self.find(&key, self.keeps_cookies).await? else {
             return Ok(());
         };
         // A save that only extends the session need not wait.
@@ -159,25 +195,39 @@ impl SessionStore for Sessions {
         if holds!("session-copy-is-recent") {
             self.majority.read(self.wait, self.wait).await;
         }
-        let Some(Json(data)) = self.find(&key).await? else {
+        let Some(Json(data)) = self.find(&key, self.keeps_cookies).await? else {
             return Ok(None);
         };
         let deadline = self.store.deadline(&key).map_err(backend)?;
+        let (system_now, store_now) = host::system_and_store_time();
         Ok(deadline.map(|deadline| Record {
             id: *id,
             data: data.into_iter().collect(),
-            expiry_date: deadline.min(UNIX_EPOCH + MAX_EXPIRY).into(),
+            expiry_date: shift(deadline, store_now, system_now)
+                .min(UNIX_EPOCH + MAX_EXPIRY)
+                .into(),
         }))
     }
 
     async fn delete(&self, id: &Id) -> Result<()> {
         let key = SESSIONS.key(id);
         // The delete must see the session's creation to remove it.
-        if self.find(&key).await?.is_some() {
-            self.store.delete(&key).map_err(backend)?;
+        let is_found = self.find(&key, false).await?.is_some();
+        let is_confirmed = {
+            // Holding the lock makes a call that finds the session deleted see the new count too.
+            let mut deletes = self.deletes.lock();
+            if is_found {
+                self.store.delete(&key).map_err(backend)?;
+                deletes.made += 1;
+            }
+            deletes.confirmed == deletes.made
+        };
+        // Each login deletes an unknown session in `cycle_id`, and need not wait for that. But
+        // while any delete is unconfirmed, this call may be its retry.
+        match is_confirmed || !is_found && !holds!("retried-logout-is-confirmed") {
+            true => Ok(()),
+            false => self.confirm().await,
         }
-        // Wait in any case, because this may be the retry of a delete that was not confirmed.
-        self.confirm().await
     }
 }
 
@@ -185,8 +235,22 @@ fn data_of(record: &Record) -> Data {
     Json(record.data.clone().into_iter().collect())
 }
 
+/// Returns the expiry of `record` on the store's clock. `tower-sessions` computes it from the
+/// system clock, which does not follow a test's paused clock.
 fn expiry_of(record: &Record) -> SystemTime {
-    record.expiry_date.into()
+    let (system_now, store_now) = host::system_and_store_time();
+    shift(record.expiry_date.into(), system_now, store_now)
+}
+
+/// Converts `time` from a clock that shows `from` to one that shows `to`.
+fn shift(time: SystemTime, from: SystemTime, to: SystemTime) -> SystemTime {
+    let shifted = match to.duration_since(from) {
+        Ok(ahead) => time.checked_add(ahead),
+        Err(behind) => time.checked_sub(behind.duration()),
+    };
+    shifted
+        .filter(|_| holds!("session-dates-follow-the-store-clock"))
+        .unwrap_or(time)
 }
 
 fn backend(error: impl Display) -> Error {

@@ -1,5 +1,6 @@
 //! Budgets: cluster-wide quotas that are never overspent.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dd_gossip::{Budget, Consistency, Lease, Supply};
@@ -8,7 +9,7 @@ use crate::api::Store;
 use crate::api::permit::{Permit, Refund, ReserveError};
 use crate::error::{SpendError, StoreError};
 use crate::state::departure::OpenPermit;
-use crate::state::leases::{SharedLease, SpendStep, Take};
+use crate::state::leases::{Quota, SharedLease, SpendStep, Take, Waiter};
 use crate::wall_clock::wall;
 
 /// A group of budgets that share a key prefix. Open it with [`Store::budgets`].
@@ -291,6 +292,34 @@ impl OpenBudgets {
         Ok(())
     }
 
+    /// Returns the current window of the forgiving rate limit `name`, or `None` for a stock. This
+    /// is internal and has no stable API.
+    #[doc(hidden)]
+    pub fn quota(&self, name: &str) -> Option<Quota> {
+        let Supply::Every { millis, limit, .. } = self.family.supply else {
+            return None;
+        };
+        // A node that starts without its peers does not know the cluster clock, so it uses its own.
+        let known = self.store.inner.quota(&self.budget(name));
+        Some(known.unwrap_or_else(|| {
+            let now = wall();
+            Quota {
+                limit,
+                left: limit,
+                window: now / millis,
+                ends_in: Duration::from_millis(millis - now % millis),
+            }
+        }))
+    }
+
+    /// Increments [`StoreStatus::rate_limit_fallbacks`](crate::StoreStatus::rate_limit_fallbacks).
+    /// This is internal and has no stable API.
+    #[doc(hidden)]
+    pub fn record_fallback(&self) {
+        let fallbacks = &self.store.inner.diagnostics.rate_limit_fallbacks;
+        fallbacks.fetch_add(1, Ordering::Relaxed);
+    }
+
     pub(super) fn budget(&self, name: &str) -> Budget {
         Budget {
             key: [self.family.prefix, name].concat().into_bytes(),
@@ -322,6 +351,7 @@ impl Store {
         {
             return Ok(taken);
         }
+        let _waiter = Waiter::new(lease, units);
         let (mut claim, mut has_refreshed) = (None, false);
         loop {
             let mut progress = std::pin::pin!(store.progress.notified());

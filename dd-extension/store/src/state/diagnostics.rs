@@ -19,6 +19,8 @@ pub(crate) struct Diagnostics {
     pub(crate) refusals: Mutex<VecDeque<((String, String), SystemTime)>>,
     /// Total number of refusals.
     pub(crate) refusal_count: AtomicU64,
+    /// Number of requests that rate-limit layers have counted on this node alone.
+    pub(crate) rate_limit_fallbacks: AtomicU64,
     /// Number of budget keys that restores and reverts have skipped.
     pub(crate) skipped_budget_keys: AtomicU64,
     /// Keys that were found with values of several types. Lock this before the replica.

@@ -114,6 +114,38 @@ impl BudgetLeases {
     }
 }
 
+/// The current window of a rate limit, as one node sees it. This is internal and has no stable API.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Quota {
+    /// The number of units per window.
+    pub limit: u64,
+    /// The number of units that are leased to this node or to no node.
+    pub left: u64,
+    /// The number of the window.
+    pub window: u64,
+    /// The time until the window ends.
+    pub ends_in: Duration,
+}
+
+/// Registers a waiting `spend` call with its lease, until this is dropped.
+pub(crate) struct Waiter<'l> {
+    lease: &'l Mutex<Lease>,
+    units: u64,
+}
+
+impl<'l> Waiter<'l> {
+    pub(crate) fn new(lease: &'l Mutex<Lease>, units: u64) -> Self {
+        lease.lock().add_waiter(units);
+        Self { lease, units }
+    }
+}
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        self.lease.lock().remove_waiter(self.units);
+    }
+}
+
 /// The next step of a `spend` call.
 pub(crate) enum SpendStep<T> {
     Done(T),
@@ -246,15 +278,24 @@ impl Inner {
         lease.map_or(0, units)
     }
 
-    /// Returns the number of units that are leased to this node or to no node, and the time left in
-    /// the current window.
-    pub(crate) fn left(&self, budget: &Budget) -> Option<(u64, Duration)> {
+    /// Returns the state of the current window, if `budget` is a rate limit that can be spent.
+    pub(crate) fn quota(&self, budget: &Budget) -> Option<Quota> {
+        let Supply::Every { millis, limit, .. } = budget.supply else {
+            return None;
+        };
         let lease = self.existing_lease(budget);
         let lease = lease.as_deref().map(Mutex::lock);
         let (now, replica) = (self.now(), self.replica.read());
-        let leased = lease.map_or(0, |lease| lease.units(&replica, now));
-        let left = budget.left(&replica, now)?.saturating_add(leased);
-        Some((left, budget.ends_in(&replica, now)?))
+        let left = match lease {
+            Some(lease) => lease.left(&replica, now)?,
+            None => budget.left(&replica, now)?,
+        };
+        Some(Quota {
+            limit,
+            left: left.min(limit),
+            window: replica.cluster_time(now)? / millis.max(1),
+            ends_in: budget.ends_in(&replica, now)?,
+        })
     }
 
     /// Takes `units` from the lease if it has enough. Schedules a refill when it runs low, so that

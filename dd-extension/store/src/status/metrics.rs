@@ -430,6 +430,11 @@ impl Families {
             [([], barriers.waited.as_secs_f64())],
         );
         self.counter(
+            "dd_rate_limit_fallbacks",
+            "Requests that a rate-limit layer served or refused by this node's own count",
+            [([], status.rate_limit_fallbacks)],
+        );
+        self.counter(
             "dd_write_wait_seconds",
             "Total time that writers spent waiting for replication to catch up",
             [([], status.write_wait.as_secs_f64())],

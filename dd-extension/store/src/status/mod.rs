@@ -147,6 +147,9 @@ pub struct StoreStatus {
     pub stocks: StockStatus,
     /// Statistics for calls that wait for other nodes.
     pub barriers: BarrierCounts,
+    /// Number of requests that a `RateLimitLayer` has served or refused by this node's own count
+    /// since startup, instead of by the cluster's.
+    pub rate_limit_fallbacks: u64,
     /// Total time that writers have [waited for room](Store::wait_for_room) since startup.
     pub write_wait: Duration,
     /// The process's resident memory in bytes, if the operating system reports it.
@@ -352,6 +355,10 @@ impl StoreStatus {
             refusal_count: store.diagnostics.refusal_count.load(Ordering::Relaxed),
             write_wait: store.backpressure.waited(),
             barriers: *store.barriers.counts.lock(),
+            rate_limit_fallbacks: store
+                .diagnostics
+                .rate_limit_fallbacks
+                .load(Ordering::Relaxed),
             round_trips: store.diagnostics.round_trips.lock().clone(),
             records_awaited,
             diverged: store.diagnostics.diverged.lock().clone(),

@@ -4,11 +4,12 @@ use std::cell::RefCell;
 use std::time::Duration;
 
 use dd_store::Store;
+use dd_tower::Sessions;
 use tower_sessions_core::session::{Id, Record};
 use tower_sessions_core::{SessionStore, session_store};
 
 use super::Workload;
-use super::web_sessions::SessionStores;
+use super::web_sessions::PerProcess;
 use crate::checks::Excuse;
 use crate::client::{Client, Step};
 use crate::health::DELIVERY_TIME;
@@ -79,7 +80,7 @@ impl Login {
 #[derive(Default)]
 pub(super) struct SlidingSessions {
     logins: RefCell<Vec<Login>>,
-    stores: SessionStores,
+    stores: PerProcess<Sessions>,
 }
 
 /// Awaits `request`, which must succeed with or without a majority.
@@ -95,17 +96,21 @@ async fn served<T>(
 }
 
 impl SlidingSessions {
+    fn sessions(&self, client: &Client, store: &Store) -> Sessions {
+        self.stores.of(client, store, || Sessions::new(store))
+    }
+
+    /// Logs in as a handler does: deletes the session of an unknown cookie, and creates a new one.
     async fn log_in(&self, client: &Client, store: &Store) {
+        let sessions = self.sessions(client, store).keep_cookies();
+        served(client, sessions.delete(&Id(0))).await;
         let created_at = client.world().now();
         let mut record = Record {
             id: Id(0),
             data: [("user".to_owned(), "ann".into())].into(),
             expiry_date: (store.now() + TTL).into(),
         };
-        if served(client, self.stores.of(client, store).create(&mut record))
-            .await
-            .is_some()
-        {
+        if served(client, sessions.create(&mut record)).await.is_some() {
             self.logins.borrow_mut().push(Login {
                 id: record.id,
                 created_at,
@@ -116,7 +121,7 @@ impl SlidingSessions {
 
     /// Loads a session, and saves it unchanged with a later expiry if its user is still active.
     async fn visit(&self, client: &Client, store: &Store, index: usize) {
-        let (world, sessions) = (client.world(), self.stores.of(client, store));
+        let (world, sessions) = (client.world(), self.sessions(client, store));
         let Login { id, created_at, .. } = self.logins.borrow()[index];
         let start = world.now();
         let Some(loaded) = served(client, sessions.load(&id)).await else {

@@ -29,6 +29,8 @@ const MISSED: &str = "a connected node missed a login";
 const ACCEPTED: &str = "a connected node accepted a session after its logout";
 const UNDONE: &str = "a confirmed logout was undone";
 const LOST: &str = "a confirmed login was lost";
+const COOKIE_DELETED: &str = "a valid cookie was treated as logged out";
+const WAITED_AGAIN: &str = "a change waited for a member that had missed a login";
 
 /// A session whose creation a majority has confirmed.
 #[derive(Clone, Debug)]
@@ -43,22 +45,32 @@ struct Login {
 #[derive(Default)]
 pub(super) struct WebSessions {
     logins: RefCell<Vec<Login>>,
-    stores: SessionStores,
+    stores: PerProcess<Sessions>,
+    /// When the latest finished login of each process began.
+    latest_logins: RefCell<BTreeMap<ReplicaId, Duration>>,
 }
 
-/// The session store of each node's current process.
-#[derive(Default)]
-pub(super) struct SessionStores(RefCell<BTreeMap<usize, (ReplicaId, Sessions)>>);
+/// A value for each node's current process, such as its session store.
+pub(super) struct PerProcess<T>(RefCell<BTreeMap<usize, (ReplicaId, T)>>);
 
-impl SessionStores {
-    pub(super) fn of(&self, client: &Client, store: &Store) -> Sessions {
-        let open = || (store.replica_id(), Sessions::new(store));
-        let mut stores = self.0.borrow_mut();
-        let known = stores.entry(client.node).or_insert_with(open);
-        if known.0 != store.replica_id() {
-            *known = open();
+impl<T> Default for PerProcess<T> {
+    fn default() -> Self {
+        Self(RefCell::default())
+    }
+}
+
+impl<T: Clone> PerProcess<T> {
+    /// Returns the value for the process of `store`, which `open` creates on first use.
+    pub(super) fn of(&self, client: &Client, store: &Store, open: impl FnOnce() -> T) -> T {
+        let mut values = self.0.borrow_mut();
+        match values.get(&client.node) {
+            Some((process, value)) if *process == store.replica_id() => value.clone(),
+            _ => {
+                let value = open();
+                values.insert(client.node, (store.replica_id(), value.clone()));
+                value
+            }
         }
-        known.1.clone()
     }
 }
 
@@ -86,7 +98,43 @@ async fn served<T, E: Debug>(
 
 impl WebSessions {
     fn sessions(&self, client: &Client, store: &Store) -> Sessions {
-        self.stores.of(client, store).strict()
+        self.stores
+            .of(client, store, || Sessions::new(store))
+            .strict()
+    }
+
+    /// Checks the duration of a change that began at `start` and has just finished.
+    fn check_wait(&self, client: &Client, store: &Store, start: Duration) {
+        let (world, node) = (client.world(), client.node);
+        let previous = self
+            .latest_logins
+            .borrow()
+            .get(&store.replica_id())
+            .copied();
+        let may_delay = |other| {
+            let has_missed_one = previous.is_some_and(|at| world.stayed_apart(node, other, at));
+            let is_unused_spare =
+                other >= world.size && world.stayed_apart(node, other, Duration::ZERO);
+            world
+                .separation(node, other, start)
+                .filter(|_| !has_missed_one && !is_unused_spare)
+        };
+        let excuse = world
+            .lack_of_voters(node, start)
+            .or_else(|| (0..world.machines.len()).find_map(may_delay));
+        client.expect_unless(excuse, world.now() < start + STALENESS, WAITED_AGAIN, start);
+    }
+
+    /// Loads a session with `keep_cookies`, which may fail but must not deny a live session.
+    async fn present_cookie(&self, client: &Client, store: &Store, index: usize) {
+        let sessions = self.stores.of(client, store, || Sessions::new(store));
+        let id = self.logins.borrow()[index].id;
+        let is_denied = matches!(sessions.keep_cookies().load(&id).await, Ok(None));
+        let login = &self.logins.borrow()[index];
+        if !login.may_have_ended {
+            let excuse = power_loss(client, &login.during);
+            client.expect_unless(excuse, !is_denied, COOKIE_DELETED, login);
+        }
     }
 
     async fn log_in(&self, client: &Client, store: &Store) {
@@ -97,7 +145,12 @@ impl WebSessions {
             expiry_date: (store.now() + LIFETIME).into(),
         };
         let sessions = self.sessions(client, store);
-        if served(client, sessions.create(&mut record)).await.is_some() {
+        let is_created = served(client, sessions.create(&mut record)).await.is_some();
+        self.check_wait(client, store, start);
+        self.latest_logins
+            .borrow_mut()
+            .insert(store.replica_id(), start);
+        if is_created {
             self.logins.borrow_mut().push(Login {
                 id: record.id,
                 during: start..=client.world().now(),
@@ -138,9 +191,12 @@ impl WebSessions {
         }
         if let Some(mut record) = loaded {
             sleep(delay).await;
-            let now = world.now().as_secs_f64();
-            record.data.insert("seen".to_owned(), now.into());
+            let now = world.now();
+            record
+                .data
+                .insert("seen".to_owned(), now.as_secs_f64().into());
             let is_saved = served(client, sessions.save(&record)).await.is_some();
+            self.check_wait(client, store, now);
             world.count("session saves", u64::from(is_saved));
         }
     }
@@ -149,7 +205,15 @@ impl WebSessions {
 impl Workload for WebSessions {
     type Session = ();
 
-    const CHECKS: &[&str] = &[FAILED, MISSED, ACCEPTED, UNDONE, LOST];
+    const CHECKS: &[&str] = &[
+        FAILED,
+        MISSED,
+        ACCEPTED,
+        UNDONE,
+        LOST,
+        COOKIE_DELETED,
+        WAITED_AGAIN,
+    ];
 
     async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
         let count = self.logins.borrow().len();
@@ -160,7 +224,10 @@ impl Workload for WebSessions {
         let request = async |store: &Store| match index {
             None => self.log_in(client, store).await,
             Some(index) if logs_out => self.log_out(client, store, index).await,
-            Some(index) => self.visit(client, store, index, delay).await,
+            Some(index) => {
+                self.present_cookie(client, store, index).await;
+                self.visit(client, store, index, delay).await;
+            }
         };
         client.with_store(request).await
     }
