@@ -116,7 +116,7 @@ async fn terminated() {
 impl App {
     fn new(store: Store) -> Result<Self, StoreError> {
         let limit = |limit, key: fn(&Parts) -> String| {
-            RateLimitLayer::new(&store, limit, WithoutMajority::Allow, key)
+            RateLimitLayer::new(&store, limit, WithoutMajority::Refuse, key)
                 .map(|layer| layer.count_locally_after(MAX_WAIT))
         };
         Ok(Self {
@@ -154,13 +154,14 @@ async fn authenticate(session: Session, mut request: Request) -> Result<Request,
     let user = session.get("user").await?;
     let user = user.ok_or_else(|| Problem(StatusCode::UNAUTHORIZED, "not logged in".to_owned()))?;
     request.extensions_mut().insert(User(user));
+    // Mark the session as modified, so that it is extended.
+    session.set_expiry(session.expiry());
     Ok(request)
 }
 
 fn router(app: App) -> Router {
     let sessions = SessionManagerLayer::new(app.sessions.clone())
         .with_expiry(Expiry::OnInactivity(IDLE_TIMEOUT))
-        .with_always_save(true)
         // Remove this once you serve HTTPS.
         .with_secure(false);
     // Each layer only applies to the routes above it.
@@ -399,6 +400,21 @@ mod tests {
             assert_eq!(visit(&there, &ann).await?, 200);
         }
         assert_eq!(visit(&there, &bob).await?, 401);
+        Ok(())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_unknown_cookie_creates_no_session() -> TestResult {
+        let network = MemoryNetwork::new();
+        let ((_a, app), _b) = (node(&network, "a").await?, node(&network, "b").await?);
+        app.store.ready().await?;
+        for (path, status) in [("/carts/ann", 200), ("/me", 401), ("/nothing", 404)] {
+            let request = Request::get(path).header("cookie", "id=AQAAAAAAAAAAAAAAAAAAAA");
+            let response = router(app.clone()).oneshot(request.body(Body::empty())?);
+            assert_eq!(response.await?.status(), status);
+        }
+        let view = app.store.by_bytes().view();
+        assert_eq!(view.values(0).page(b"session/", None, 9).len(), 0);
         Ok(())
     }
 

@@ -153,13 +153,12 @@ impl RateLimitLayer {
     /// Counts a request on this node alone. Returns `None` if that is not possible either.
     async fn count_locally(&self, key: &str) -> Option<Verdict> {
         self.with_quota(key, |counts, quota| {
-            let verdict = match quota.left {
+            self.budgets.record_fallback();
+            Some(match quota.left {
                 // Leave the count as it is, because other nodes may still return their leases.
                 0 => Verdict::Refuse(Some(quota), quota.ends_in),
                 _ => Verdict::by_count(counts.get_or_start(key, quota)?, quota),
-            };
-            self.budgets.record_fallback();
-            Some(verdict)
+            })
         })
         .await
     }
