@@ -122,16 +122,6 @@ impl DotStore {
         self.missing_paths_under(path, peer)
     }
 
-    #[deprecated(note = "renamed to `collect_overwrites`")]
-    pub fn forget_overwrites(
-        &mut self,
-        from: &[Name],
-        budget: usize,
-        is_stable: impl Fn(Dot) -> bool,
-    ) -> (usize, Option<Path>) {
-        self.collect_overwrites(from, budget, is_stable)
-    }
-
     #[deprecated(note = "renamed to `collect_some_tombstones`")]
     pub fn forget_some(
         &mut self,

@@ -34,6 +34,9 @@ pub struct MemoryPolicy {
     /// A write that replaces a value records that it never expires, so that it does not inherit a
     /// concurrent deadline. These records can't be collected while a member is down. Beyond this
     /// size, only keys that already have an expiry record get one.
+    ///
+    /// Clearing a record costs more than the write did, so they stay until they take half of this
+    /// size or the replica needs the room. With `None`, they are cleared after a few seconds.
     pub max_never_bytes: Option<u64>,
     /// The percentage of the limit above which keys are evicted. The default is 90, and more than
     /// 100 counts as 100.

@@ -6,7 +6,7 @@ use crate::encoding::name::{Name, Path};
 use crate::kernel::edit_error::EditError;
 use crate::kernel::tombstone::{Cut, CutKey, Tombstone};
 use crate::kernel::transaction::Transaction;
-use crate::kernel::tree::event::any_live;
+use crate::kernel::tree::event::{EventHeaders, any_live};
 use crate::kernel::tree::node::NodeRef;
 use crate::kernel::value::{MAX_TOTAL, Run, Value, ValueRef};
 use crate::{Dot, ReplicaId, Timestamp};
@@ -172,11 +172,16 @@ impl Cursor<'_> {
     /// is live. Returns `true` if an event was created.
     pub fn remove(&mut self) -> bool {
         // Don't check the limits: the path may have been written by a replica with higher ones.
-        let is_live = self.node().is_some_and(|node| !node.is_empty());
-        if !is_live || self.tx.state.error.is_some() {
+        let live = self.node().filter(|node| !node.is_empty());
+        let Some(node) = live.filter(|_| self.tx.state.error.is_none()) else {
             return false;
-        }
-        if !self.tx.remove_in_parts(&self.path) {
+        };
+        let is_plain_leaf =
+            !node.has_any_children() && !EventHeaders(node.events).any(|event| event.has_run());
+        let is_removed = is_plain_leaf && self.try_remove_leaf().is_some()
+            || self.tx.remove_key(&self.path)
+            || self.tx.remove_in_parts(&self.path);
+        if !is_removed {
             self.tx.supersede(&self.path, None);
         }
         true
@@ -184,9 +189,11 @@ impl Cursor<'_> {
 
     /// Like [`remove`](Self::remove), but optimized for a path that usually has no descendants.
     pub(crate) fn remove_leaf(&mut self) -> bool {
-        if self.tx.state.error.is_some() {
-            return false;
-        }
+        self.tx.state.error.is_none() && self.try_remove_leaf().unwrap_or_else(|| self.remove())
+    }
+
+    /// Like [`remove`](Self::remove), but returns `None` unless one descent is enough.
+    fn try_remove_leaf(&mut self) -> Option<bool> {
         let mut is_live = false;
         let is_leaf = self.tx.write_leaf(&self.path, |live, create| {
             is_live = live.is_some();
@@ -194,7 +201,7 @@ impl Cursor<'_> {
                 create(None);
             }
         });
-        if is_leaf { is_live } else { self.remove() }
+        is_leaf.then_some(is_live)
     }
 
     /// Creates an event that adds `n` to this replica's counter run (its share of the counter). The

@@ -1,19 +1,48 @@
 //! Garbage collection of tombstones and atomic groups.
 //!
 //! The caller decides which of them every replica has seen. This module drops those and raises the
-//! floor, which records the newest collected event of each origin.
+//! floor, which is an upper bound on the collected events of each origin.
 
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
 
+use smallvec::SmallVec;
+
 use crate::encoding::name::{Name, Path};
 use crate::kernel::delta::atomic_group::AtomicGroup;
+use crate::kernel::list_tombstones::Which;
 use crate::kernel::store::DotStore;
 use crate::kernel::tombstone::Tombstone;
-use crate::kernel::tree::event::{Event, EventHeader, Events};
-use crate::kernel::tree::node::Node;
-use crate::kernel::tree::sweep::Sweep;
-use crate::{Context, Dot, Seqs, holds};
+use crate::kernel::tree::event::{Event, Events};
+use crate::{Context, Dot, ReplicaId, Seqs, holds};
+
+/// The newest overwrite of each origin whose overwrites have not all been collected, sorted by
+/// origin. That event may since have been removed or rolled back, and so may its origin's index.
+#[derive(Clone, Debug, Default)]
+pub(super) struct NewestOverwrites(SmallVec<[(ReplicaId, u64); 3]>);
+
+impl NewestOverwrites {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn has(&self, origin: ReplicaId) -> bool {
+        self.search(origin).is_ok()
+    }
+
+    #[inline]
+    pub(super) fn raise(&mut self, origin: ReplicaId, seq: u64) {
+        match self.search(origin) {
+            Ok(at) => self.0[at].1 = seq.max(self.0[at].1),
+            Err(at) => self.0.insert(at, (origin, seq)),
+        }
+    }
+
+    #[inline]
+    fn search(&self, origin: ReplicaId) -> Result<usize, usize> {
+        self.0.binary_search_by_key(&origin, |(other, _)| *other)
+    }
+}
 
 impl DotStore {
     /// Drops the tombstones of the events `dots` at `path`. `dots` must be sorted.
@@ -52,21 +81,32 @@ impl DotStore {
         budget: usize,
         stable: impl FnMut(&Context, &Path, &Tombstone) -> bool,
     ) -> (usize, Option<Path>) {
-        self.collect_crowded_tombstones(from, budget, 0, stable)
+        self.collect(from, budget, Which::All, stable)
     }
 
     /// Like [`collect_some_tombstones`](Self::collect_some_tombstones), but examines only the paths
-    /// with more than `ignored` tombstones. Branches of the tree without that many are skipped.
+    /// with more than `ignored` tombstones. Branches of the tree without that many are skipped, and
+    /// so are [overwrites](Self::collect_overwrites).
     pub fn collect_crowded_tombstones(
         &mut self,
         from: &[Name],
         budget: usize,
         ignored: usize,
+        stable: impl FnMut(&Context, &Path, &Tombstone) -> bool,
+    ) -> (usize, Option<Path>) {
+        self.collect(from, budget, Which::CountedAbove(ignored), stable)
+    }
+
+    fn collect(
+        &mut self,
+        from: &[Name],
+        budget: usize,
+        which: Which,
         mut stable: impl FnMut(&Context, &Path, &Tombstone) -> bool,
     ) -> (usize, Option<Path>) {
         let (mut dropped, mut spent, mut next) = (Vec::new(), 0, None);
         let mut last: Option<Path> = None;
-        self.each_tombstone(from, ignored + 1, &mut |path, tombstone| {
+        self.each_tombstone(from, None, which, &mut |path, tombstone| {
             let path = match last.take().filter(|last| **last == *path) {
                 Some(last) => last,
                 None if spent >= budget => {
@@ -99,48 +139,40 @@ impl DotStore {
     /// Clears the index of recently changed paths once no tombstones remain. All other replicas
     /// have seen the removals by then, so no replica will ask for these paths again.
     fn release_recent_paths(&mut self) {
-        if self.tombstone_count() == 0 {
+        if !self.has_tombstones() {
             self.clear_recent_paths();
         }
     }
 
-    /// Collects, in place, the tombstones of live events that removed only earlier events from
-    /// their own origin.
+    /// Collects the tombstones of live events that removed only earlier events from their own
+    /// origin, and raises the floor. `stable` must return the sequence number up to which every
+    /// other replica has all events of an origin.
     ///
-    /// Most tombstones are of this kind, and collecting them here costs a fraction of what it does
-    /// in [`collect_some_tombstones`](Self::collect_some_tombstones). `is_stable` must return
-    /// whether every other replica has the given event.
-    ///
-    /// Starts at the path `from` and examines whole blocks in path order, about `budget` subtrees
-    /// in total. Returns the number collected and, if more remain, the path to resume from.
-    pub fn collect_overwrites(
-        &mut self,
-        from: &[Name],
-        budget: usize,
-        mut is_stable: impl FnMut(Dot) -> bool,
-    ) -> (usize, Option<Path>) {
-        let (Node { tables, subtree }, context) = (&mut self.root, &self.context);
-        let mut should_drop = |event: &EventHeader| {
-            let dot = event.dot(tables);
-            let seen = context.get(dot.replica).map_or(0, Seqs::prefix);
-            (dot.seq <= seen + 1 || !holds!("collect-needs-remover-context")) && is_stable(dot)
-        };
-        let mut sweep = Sweep::new(&mut should_drop, budget);
-        subtree.sweep(from, &mut sweep);
-        let Sweep {
-            stopped_at,
-            dropped,
-            ..
-        } = sweep;
-        for (origin, seq) in dropped.newest() {
-            if holds!("collection-raises-floor") {
-                self.floor.raise(tables.origin((*origin).into()), *seq);
+    /// Most tombstones are of this kind. Each is one bit of its event, so there is nothing to free,
+    /// and we only record up to where the bits no longer count. That takes O(origins).
+    pub fn collect_overwrites(&mut self, mut stable: impl FnMut(ReplicaId) -> u64) {
+        let (tables, context, floor) = (&mut self.root.tables, &self.context, &mut self.floor);
+        self.overwrites.0.retain(|&mut (origin, newest)| {
+            let Some(index) = tables.origin_index(origin) else {
+                return false;
+            };
+            let seen = context.get(origin).unwrap_or(Seqs::none());
+            // The newest overwrite may have been rolled back.
+            let newest = seen.max().min(newest);
+            let mut up_to = stable(origin).min(newest);
+            if holds!("collect-needs-remover-context") {
+                up_to = up_to.min(seen.prefix());
             }
-        }
+            if up_to > tables.collected(index) {
+                tables.set_collected(index, up_to);
+                if holds!("collection-raises-floor") {
+                    floor.raise(origin, up_to);
+                }
+            }
+            tables.collected(index) < newest
+        });
         self.floor.drop_sealed(&self.context);
         self.release_recent_paths();
-        let next = stopped_at.map(|names| names.into_iter().rev().collect());
-        (dropped.tombstones as usize, next)
     }
 
     /// Garbage-collects the atomic groups (records of which events must be delivered together) that
@@ -224,31 +256,34 @@ mod tests {
     }
 
     #[test]
-    fn collecting_overwrites_in_place_matches_collecting_them_individually() {
-        let (store, is_stable) = (store(), |dot: Dot| !dot.seq.is_multiple_of(3));
+    fn collecting_overwrites_at_once_matches_collecting_them_individually() {
+        let (store, stable) = (store(), |origin: ReplicaId| 12_000 / origin.node().pow(4));
         let previous: Vec<_> = store.tombstones().collect();
         let mut one_by_one = store.clone();
         let count = one_by_one.forget(|_, path, tombstone| {
             let is_live = |node: NodeRef<'_>| node.entry(tombstone.dot).is_some();
             let is_overwrite =
                 tombstone.saw_all_before() && store.get_any(path).is_some_and(is_live);
-            is_overwrite && is_stable(tombstone.dot)
+            is_overwrite && tombstone.dot.seq <= stable(tombstone.dot.replica)
         });
-        assert!(count > 500 && previous.len() > count + 500);
-        for (budget, min_steps) in [(1, 30), (200, 5), (usize::MAX, 1)] {
-            let (mut swept, mut from, mut dropped, mut steps) = (store.clone(), None, 0, 0);
-            while steps == 0 || from.is_some() {
-                let at: Path = from.unwrap_or_default();
-                let (more, next) = swept.collect_overwrites(&at, budget, is_stable);
-                assert!(next.as_ref().is_none_or(|next| *next > at));
-                (from, dropped, steps) = (next, dropped + more, steps + 1);
-            }
-            assert_eq!(dropped, count);
-            assert!(swept == one_by_one, "{budget}");
-            assert_eq!(swept.tombstone_count(), swept.tombstones().count());
-            assert!(steps >= min_steps, "{steps} steps");
-        }
-        // The original store shares blocks with its clones, and must be unaffected.
+        assert!(count > 100 && previous.len() > count + 500, "{count}");
+        let mut at_once = store.clone();
+        at_once.collect_overwrites(stable);
+        assert!(at_once.tombstones().eq(one_by_one.tombstones()));
+        assert!(one_by_one.floor().beyond(at_once.floor()).is_empty());
+        // The original store shares its tables with its clones, and must be unaffected.
         assert!(store.tombstones().eq(previous));
+
+        // A collected tombstone does not return when its event loses its value.
+        let mut live = Vec::new();
+        store.root().visit(&mut Vec::new(), &mut |path, entry| {
+            live.push((Path::from(path), entry.dot));
+        });
+        for (path, dot) in &live {
+            at_once.remove_value(path, *dot, &mut ());
+            one_by_one.remove_value(path, *dot, &mut ());
+        }
+        assert!(at_once.tombstones().eq(one_by_one.tombstones()));
+        assert_eq!(at_once.tombstone_count(), at_once.tombstones().count());
     }
 }

@@ -33,6 +33,12 @@ impl DotStore {
             .iter()
             .for_each(|group| self.insert_atomic_group(group));
         self.root = Merge::new(self, other).run();
+        let mut summary = self.root.subtree.below.summary.clone();
+        summary.add_events(&self.root.subtree.events);
+        for (origin, seq) in summary.newest().iter().filter(|_| summary.overwrites > 0) {
+            let origin = self.root.tables.origin((*origin).into());
+            self.overwrites.raise(origin, *seq);
+        }
         self.clear_recent_paths();
         self.merge_context(&other.context, &other.floor);
     }
@@ -52,7 +58,7 @@ impl<'a> Side<'a> {
     }
 
     fn next(&self, events: &mut Events<'a>) -> Option<Event<'a>> {
-        let mut event = events.next()?;
+        let mut event = events.next()?.without_collected(self.root.tables);
         event.origin = self.origin_map[event.origin as usize];
         Some(event)
     }

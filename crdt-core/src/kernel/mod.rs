@@ -20,13 +20,17 @@
 //! * An *heir* is a run that takes over the runs of its node's earlier incarnations.
 //! * A [`Unit`] is a delta that the receiver applies atomically. It consists of *pieces*, each of
 //!   which holds the receiver's missing events at one path.
-//! * The *floor* is, for each origin, the newest event whose tombstone has been garbage collected.
+//! * An [`EventLog`] holds the newest events of one replica in order, and is cheaper to send.
+//! * The *floor* is, for each origin, an upper bound on the events whose tombstones have been
+//!   garbage collected.
 
 mod cursor;
 mod delta;
 mod drop_tombstones;
 mod edit_error;
+mod event_log;
 mod leaf;
+mod list_tombstones;
 mod merge;
 mod missing_events;
 mod observer;
@@ -44,12 +48,14 @@ mod tree;
 mod undo;
 mod unit_builder;
 mod value;
+mod whole_key;
 
 pub use cursor::Cursor;
 pub use delta::atomic_group::{AtomicGroup, MAX_ATOMIC_GROUP_PATHS};
 pub use delta::codec::MAX_ITEMS;
 pub use delta::unit::Unit;
 pub use edit_error::EditError;
+pub use event_log::{EventLog, LoggedEvent};
 pub use observer::ChangeObserver;
 pub use reconciliation::{Comparison, ComparisonPart};
 pub use store::DotStore;
@@ -61,9 +67,11 @@ pub use tree::differences::Differences;
 pub use tree::finger::Finger;
 pub use tree::node::{EntryIter, Node, NodeRef};
 pub use tree::node_buffer::NodeBuffer;
+pub use tree::prefetch::PREFETCH_BATCH;
 pub use tree::walk::LazyPath;
 pub use unit_builder::UnitBuilder;
 pub use value::{Entry, EntryRef, MAX_TOTAL, Run, Value, ValueRef};
+pub use whole_key::EncodeKey;
 
 #[doc(hidden)]
 #[allow(deprecated)]

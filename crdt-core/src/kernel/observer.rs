@@ -2,7 +2,8 @@
 //! incrementally.
 
 use crate::encoding::name::Name;
-use crate::kernel::value::EntryRef;
+use crate::kernel::event_log::EventLog;
+use crate::kernel::value::{EntryRef, ValueRef};
 
 /// An observer that is notified of changes to a store's live entries.
 pub trait ChangeObserver {
@@ -25,6 +26,15 @@ pub trait ChangeObserver {
         new: Option<EntryRef<'_>>,
     ) -> u128 {
         self.follow(path, old, new)
+    }
+
+    /// Called after the two changes that have left their key with nothing but these `leaves`. This
+    /// can save the observer a lookup of the key.
+    fn follow_whole_key(&mut self, _leaves: [(&Name, ValueRef<'_>); 2]) {}
+
+    /// Returns the log to which the store adds the new events of that log's origin, if there is one.
+    fn event_log(&mut self) -> Option<&mut EventLog> {
+        None
     }
 }
 

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use smallvec::SmallVec;
 
 use crate::encoding::name::Path;
-use crate::{Context, Dot, ReplicaId};
+use crate::{Context, Dot, ReplicaId, VersionVector};
 
 /// Number of paths at which a generation of the index is full. The older of the two generations is
 /// dropped when the newer one fills up. For more paths than this, a tree walk is just as fast.
@@ -30,6 +30,8 @@ const MAX_GAPS: usize = 256;
 pub(super) struct RecentPaths {
     newer: List,
     older: List,
+    /// For each origin, the newest event that was left out of the index.
+    skipped: VersionVector,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -112,6 +114,11 @@ impl RecentPaths {
         }
     }
 
+    /// Records that events up to `last` have arrived, and that their paths were not recorded.
+    pub(super) fn skip(&mut self, last: Dot) {
+        self.skipped.raise(last.replica, last.seq);
+    }
+
     /// Clears the index. Used when events arrive whose paths are unknown, or too many arrive at
     /// once.
     pub(super) fn clear(&mut self) {
@@ -127,7 +134,8 @@ impl RecentPaths {
         events: impl Iterator<Item = (ReplicaId, u64, u64)>,
     ) -> Option<Vec<&(Dot, Path)>> {
         let events: SmallVec<[_; 4]> = events.take(MAX_RANGES + 1).collect();
-        if events.len() > MAX_RANGES {
+        let is_skipped = |(origin, first, _): &(_, u64, _)| *first <= self.skipped.get(*origin);
+        if events.len() > MAX_RANGES || events.iter().any(is_skipped) {
             return None;
         }
         let (events, mut paths) = (&events[..], Vec::new());

@@ -130,7 +130,7 @@ impl DotStore {
         let adds = || comparison.units.iter().flat_map(|unit| &unit.adds);
         for (path, entry) in adds().flat_map(|(p, entries)| entries.iter().map(move |e| (p, e))) {
             if !self.context.contains(entry.dot) {
-                self.add_entry(path, entry, observer);
+                self.add_entry(path, entry.into(), observer);
             } else if let Value::Run(run) = entry.value {
                 let key = CutKey {
                     path: path.clone(),

@@ -247,7 +247,19 @@ impl DotStore {
     /// it.
     pub(super) fn apply_removal(
         &mut self,
-        path: &Path,
+        path: &[Name],
+        pending: &PendingRemoval<'_>,
+        observer: &mut dyn ChangeObserver,
+    ) {
+        if pending.value.is_some() || !self.remove_key(path, pending.tombstone, observer) {
+            self.apply_any_removal(path, pending, observer);
+        }
+    }
+
+    /// The general path of [`apply_removal`](Self::apply_removal).
+    pub(super) fn apply_any_removal(
+        &mut self,
+        path: &[Name],
         pending: &PendingRemoval<'_>,
         observer: &mut dyn ChangeObserver,
     ) {
@@ -402,11 +414,11 @@ impl DotStore {
                 0
             }
         }
-        let (mut unchanged, before) = (Unchanged(true), self.tombstone_count());
+        let (mut unchanged, before) = (Unchanged(true), self.removal_count());
         if self.context.contains(tombstone.dot) {
             self.apply_removal(path, &PendingRemoval::new(tombstone), &mut unchanged);
         }
-        if unchanged.0 && self.tombstone_count() == before + 1 {
+        if unchanged.0 && self.removal_count() == before + 1 {
             Ok(())
         } else {
             Err(DecodeError::NotCanonical)
@@ -426,7 +438,8 @@ pub(super) fn any_descendant_survives(
             return ControlFlow::Continue(());
         }
         let at = to.names();
-        let survives = Events(node.events).any(|mut event| {
+        let survives = Events(node.events).any(|event| {
+            let mut event = event.without_collected(node.tables);
             if pending.saw_all {
                 event.value = None;
             }
@@ -451,7 +464,8 @@ pub(super) fn any_descendant_survives(
     };
     let filter = |summary: &Summary| {
         let is_seen = || summary.has_only_dots() && summary.newest().iter().all(has_seen);
-        summary.tombstones > 0 || !pending.saw_all && !is_seen()
+        // Even a local removal leaves the tombstone of an overwrite whose past it has not all seen.
+        summary.tombstones > 0 || (!pending.saw_all || summary.overwrites > 0) && !is_seen()
     };
     lookup.walk_below(path, &filter, &mut each).is_break()
 }
@@ -466,6 +480,7 @@ pub(super) fn changed_below(
     let mut each = |to: &mut LazyPath<'_, '_>, node: NodeRef<'_>| {
         let at = to.names();
         let changes = |event: Event<'_>| {
+            let event = event.without_collected(node.tables);
             let remaining = event_after_removal(removal, node.tables, at, event);
             (remaining.value, remaining.removal) != (event.value, event.removal)
         };
@@ -484,8 +499,9 @@ pub(super) fn event_after_removal<'a>(
     removal: &Tombstone,
     tables: &Tables,
     at: &[Name],
-    mut event: Event<'a>,
+    event: Event<'a>,
 ) -> Event<'a> {
+    let mut event = event.without_collected(tables);
     event.value = match event.value {
         Some(ValueRef::Run(run)) if holds!("removal-cuts-counter-runs") => {
             let origin = tables.origin(event.origin);

@@ -17,36 +17,21 @@ use crate::encoding::name::{Name, Path};
 use crate::kernel::delta::atomic_group::AtomicGroup;
 use crate::kernel::delta::atomic_groups::AtomicGroups;
 use crate::kernel::delta::unit::Unit;
+use crate::kernel::drop_tombstones::NewestOverwrites;
 use crate::kernel::observer::ChangeObserver;
 use crate::kernel::recent_paths::RecentPaths;
 use crate::kernel::removal::{PendingRemoval, apply_cuts};
-use crate::kernel::tombstone::Tombstone;
-use crate::kernel::tree::block::Block;
 use crate::kernel::tree::edit::Scratch;
 use crate::kernel::tree::event::{Event, EventHeader, EventHeaders, Events, Removal};
 use crate::kernel::tree::finger::Finger;
-use crate::kernel::tree::hint::Hint;
 use crate::kernel::tree::node::{EntryIter, Node, NodeRef};
 use crate::kernel::tree::packed_tombstone::PackedTombstone;
 use crate::kernel::tree::rewrite::Rewrite;
 use crate::kernel::tree::summary::Summary;
-use crate::kernel::tree::walk::{LazyPath, WalkFilter};
+use crate::kernel::tree::walk::LazyPath;
 use crate::kernel::undo::Undo;
-use crate::kernel::value::{Entry, EntryRef, Run, Value};
+use crate::kernel::value::{EntryRef, Run, ValueRef};
 use crate::{Context, Dot, ReplicaId, holds};
-
-/// A walk filter that skips the parts of the tree with fewer tombstones than this.
-struct MinTombstones(usize);
-
-impl WalkFilter for MinTombstones {
-    fn should_descend(&self, summary: &Summary) -> bool {
-        summary.tombstones as usize >= self.0
-    }
-
-    fn next_subtree(&self, block: &Block, from: usize) -> usize {
-        block.find(from..block.len(), Hint::has_tombstones, |_| true)
-    }
-}
 
 /// A tree of live dots and tombstones, the atomic groups that have not been collected yet, and the
 /// causal context of the events that produced them. Cloning is O(1).
@@ -56,6 +41,7 @@ pub struct DotStore {
     pub(super) root: Node,
     pub(super) atomic_groups: AtomicGroups,
     pub(super) floor: VersionVector,
+    pub(super) overwrites: NewestOverwrites,
     pub(super) sum: u128,
     pub(super) scratch: Scratch,
     pub(super) finger: Finger,
@@ -184,82 +170,6 @@ impl DotStore {
         self.root.as_ref().get_any(path)
     }
 
-    /// Returns the tombstones at `path`, in dot order.
-    pub fn tombstones_at(&self, path: &[Name]) -> Vec<Tombstone> {
-        self.matching_tombstones_at(path, |_| true).collect()
-    }
-
-    /// Iterates over the tombstones at `path` whose dot satisfies `matches`, in dot order. The
-    /// others are not decoded.
-    pub fn matching_tombstones_at<'a>(
-        &'a self,
-        path: &'a [Name],
-        matches: impl Fn(Dot) -> bool,
-    ) -> impl Iterator<Item = Tombstone> {
-        let node = self.get_any(path).into_iter();
-        node.flat_map(|node| node.tombstones(path))
-            .filter(move |tombstone| matches(tombstone.dot))
-            .map(PackedTombstone::decode)
-    }
-
-    /// Iterates over all tombstones and their paths, in path order.
-    pub fn tombstones(&self) -> impl Iterator<Item = (Path, Tombstone)> {
-        let mut all = Vec::new();
-        self.for_each_tombstone(|path, tombstone| all.push((path.into(), tombstone)));
-        all.into_iter()
-    }
-
-    /// Calls `visit` for each tombstone in path order. Unlike [`tombstones`](Self::tombstones),
-    /// this decodes only one at a time.
-    pub fn for_each_tombstone(&self, mut visit: impl FnMut(&[Name], Tombstone)) {
-        self.each_tombstone(&[], 1, &mut |path, tombstone| {
-            visit(path, tombstone);
-            ControlFlow::Continue(())
-        });
-    }
-
-    /// Calls `visit` for each tombstone in path order, starting at the path `from`. Skips the paths
-    /// with fewer than `min_at_path` tombstones, which must be at least 1.
-    pub(super) fn each_tombstone(
-        &self,
-        from: &[Name],
-        min_at_path: usize,
-        visit: &mut dyn FnMut(&[Name], Tombstone) -> ControlFlow<()>,
-    ) {
-        let mut each = |to: &mut LazyPath<'_, '_>, node: NodeRef<'_>| {
-            let mut removals = EventHeaders(node.events).filter(EventHeader::removes);
-            if removals.nth(min_at_path - 1).is_none() {
-                return ControlFlow::Continue(());
-            }
-            let path = to.names();
-            let mut tombstones = node.tombstones(path);
-            tombstones.try_for_each(|tombstone| visit(path, tombstone.decode()))
-        };
-        let root = self.root.as_ref();
-        let from = Bound::Included(from);
-        let _ = root.walk(
-            &mut Vec::new(),
-            from,
-            &MinTombstones(min_at_path),
-            &mut each,
-        );
-    }
-
-    /// Returns the first path that has tombstones, starting at the lower bound `from`.
-    pub fn next_tombstone(&self, from: Bound<&[Name]>) -> Option<Path> {
-        let mut next = None;
-        let mut each = |to: &mut LazyPath<'_, '_>, node: NodeRef<'_>| {
-            if EventHeaders(node.events).any(|event| event.removes()) {
-                next = Some(to.names().into());
-                return ControlFlow::Break(());
-            }
-            ControlFlow::Continue(())
-        };
-        let root = self.root.as_ref();
-        let _ = root.walk(&mut Vec::new(), from, &MinTombstones(1), &mut each);
-        next
-    }
-
     /// Estimates the heap size of the values, tombstones and atomic groups, in O(1). Memory that is
     /// shared with a clone counts in full.
     pub fn heap_bytes(&self) -> usize {
@@ -272,13 +182,6 @@ impl DotStore {
         let subtree = &self.root.subtree;
         let here = EventHeaders(&subtree.events).filter(EventHeader::is_live);
         subtree.below.summary.dots as usize + here.count()
-    }
-
-    /// Returns the number of tombstones, in O(1).
-    pub fn tombstone_count(&self) -> usize {
-        let subtree = &self.root.subtree;
-        let here = EventHeaders(&subtree.events).filter(EventHeader::removes);
-        subtree.below.summary.tombstones as usize + here.count()
     }
 
     pub(super) fn has_heirs(&self) -> bool {
@@ -389,7 +292,16 @@ impl DotStore {
         let more = self
             .root
             .change(path, clears, &self.finger, with, &mut change);
-        self.sum = self.sum.wrapping_add(more);
+        self.finish_change(more);
+    }
+
+    /// Accounts for the change that has just been made, which adds `sum` to the checksum.
+    pub(super) fn finish_change(&mut self, sum: u128) {
+        self.sum = self.sum.wrapping_add(sum);
+        for (origin, seq) in &self.scratch.new_overwrites {
+            self.overwrites
+                .raise(self.root.tables.origin(*origin), *seq);
+        }
     }
 
     /// Takes a snapshot of the tree and its checksum, for `restore`.
@@ -437,7 +349,7 @@ impl DotStore {
                 continue;
             }
             if let Some(entry) = entry.filter(|_| tombstone.saw_all_before())
-                && self.write_over(path, entry, observer)
+                && self.write_over(path, entry.dot, Some(entry.value.as_ref()), observer)
             {
                 written.push(entry.dot);
             } else {
@@ -449,7 +361,7 @@ impl DotStore {
             for entry in entries {
                 let is_written = written.next_if_eq(&entry.dot).is_some();
                 if !is_written && !self.context.contains(entry.dot) {
-                    self.add_entry(path, entry, observer);
+                    self.add_entry(path, entry.into(), observer);
                 }
             }
         }
@@ -491,22 +403,23 @@ impl DotStore {
         adopted
     }
 
-    /// The fast path for an incoming overwrite, which wrote `entry` and removed all earlier events
-    /// from its origin at `path`.
+    /// The fast path for an incoming event `dot`, which removed all earlier events from its origin
+    /// at `path`, and may have written a `value`.
     ///
     /// Returns `false` without doing anything if the path has events above it, descendants, or any
     /// events other than earlier plain ones from the same origin. A plain event is not a counter
     /// run and removed no events from other origins.
-    fn write_over(
+    pub(super) fn write_over(
         &mut self,
-        path: &Path,
-        entry: &Entry,
+        path: &[Name],
+        dot: Dot,
+        value: Option<ValueRef<'_>>,
         observer: &mut dyn ChangeObserver,
     ) -> bool {
         let event = Event {
-            origin: self.root.tables.intern_origin(entry.dot.replica),
-            seq: entry.dot.seq,
-            value: Some(EntryRef::from(entry).value),
+            origin: self.root.tables.intern_origin(dot.replica),
+            seq: dot.seq,
+            value,
             removal: Some(Removal::OwnOrigin),
         };
         let mut is_done = false;
@@ -527,17 +440,17 @@ impl DotStore {
     /// Adds an incoming `entry` whose dot is not in the context yet, unless a tombstone covers it.
     pub(super) fn add_entry(
         &mut self,
-        path: &Path,
-        entry: &Entry,
+        path: &[Name],
+        entry: EntryRef<'_>,
         observer: &mut dyn ChangeObserver,
     ) {
-        if let Value::Run(run) = entry.value {
+        if let ValueRef::Run(run) = entry.value {
             return self.join_run(path, entry.dot, run, observer);
         }
         let dot = entry.dot;
         let is_dead = |other: PackedTombstone<'_>| other.has_seen(dot);
         // Usually all tombstones have been collected, so we can skip the lookup.
-        if self.tombstone_count() > 0
+        if self.has_tombstones()
             && holds!("incoming-dots-respect-tombstones")
             && self.lookup(path).above().any(is_dead)
         {
@@ -546,7 +459,7 @@ impl DotStore {
         let event = Event {
             origin: self.root.tables.intern_origin(dot.replica),
             seq: dot.seq,
-            value: Some(EntryRef::from(entry).value),
+            value: Some(entry.value),
             removal: None,
         };
         self.change(path, observer, |rewrite, previous| {
@@ -565,7 +478,7 @@ impl DotStore {
     /// replica.
     pub(super) fn join_run(
         &mut self,
-        path: &Path,
+        path: &[Name],
         dot: Dot,
         run: Run,
         observer: &mut dyn ChangeObserver,

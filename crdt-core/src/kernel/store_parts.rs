@@ -15,6 +15,7 @@ use crate::kernel::delta::reader::{LeafSink, UnitReader};
 use crate::kernel::delta::sibling_codec::Group;
 use crate::kernel::delta::unit::Unit;
 use crate::kernel::delta::writer::{LeafEncoder, Origins, Removals};
+use crate::kernel::list_tombstones::Which;
 use crate::kernel::removal::PendingRemoval;
 use crate::kernel::store::DotStore;
 use crate::kernel::store_codec::LiveTreeBuilder;
@@ -99,14 +100,8 @@ impl DotStore {
         };
         let start = from.map_or(&[][..], core::slice::from_ref);
         let (mut tombstones, mut early_end) = (Vec::<(Path, Tombstone)>::new(), None);
-        self.each_tombstone(start, 1, &mut |path, tombstone| {
+        self.each_tombstone(start, last.as_ref(), Which::All, &mut |path, tombstone| {
             let key = path.first();
-            if last
-                .as_ref()
-                .is_some_and(|last| key.is_some_and(|key| key > last))
-            {
-                return ControlFlow::Break(());
-            }
             // End the part early if its tombstones alone reach the target size. There can be any
             // number of deleted keys between two live ones.
             let previous = tombstones.last().and_then(|(path, _)| path.first());
@@ -190,7 +185,7 @@ impl DotStore {
         for (path, entries) in &unit.adds {
             for entry in entries {
                 if !self.context.contains(entry.dot) {
-                    self.add_entry(path, entry, &mut ());
+                    self.add_entry(path, entry.into(), &mut ());
                 }
             }
         }

@@ -176,6 +176,9 @@ impl Drop for Guard<'_> {
         let (store, state) = (&mut *self.store, &mut self.state);
         if !self.finished {
             store.undo(&mut state.undo, 0, self.observer);
+            if let Some(log) = self.observer.event_log() {
+                log.roll_back(state.first_seq);
+            }
             store
                 .context
                 .set(state.replica, core::mem::take(&mut state.local_seqs));
@@ -391,6 +394,9 @@ impl Transaction<'_> {
     pub fn go_back(&mut self, to: &Savepoint) {
         let (store, state) = (&mut *self.store, &mut *self.state);
         store.undo(&mut state.undo, to.steps, self.observer);
+        if let Some(log) = self.observer.event_log() {
+            log.roll_back(to.next);
+        }
         store.context.set(state.replica, state.local_seqs.clone());
         state.first = state.first_seq;
         state.next = to.next;

@@ -12,6 +12,7 @@ use crate::kernel::store::DotStore;
 use crate::kernel::tree::event::Events;
 use crate::kernel::tree::node::{Node, NodeRef};
 use crate::kernel::tree::walk::{LazyPath, visit_all};
+use crate::kernel::value::EntryRef;
 
 /// Capacity of the undo log that is retained between transactions, in steps.
 pub(super) const RETAINED_STEPS: usize = 16;
@@ -132,7 +133,11 @@ impl DotStore {
     pub(super) fn undo(&mut self, undo: &mut Undo, keep: usize, observer: &mut dyn ChangeObserver) {
         for step in undo.steps.drain(keep..).rev() {
             match step {
-                Step::All(_, state) => self.restore(*state),
+                Step::All(path, state) => {
+                    self.report_entries(&path, |path, old| observer.follow(path, Some(old), None));
+                    self.restore(*state);
+                    self.report_entries(&path, |path, new| observer.follow(path, None, Some(new)));
+                }
                 Step::Split(_) => {}
                 Step::Events(path, start) | Step::Below(path, start) => {
                     let previous = &undo.events[start..];
@@ -144,6 +149,16 @@ impl DotStore {
                     undo.events.truncate(start);
                 }
             }
+        }
+    }
+
+    /// Passes each live entry at and below `path` to `follow`. A snapshot has its own checksum, so
+    /// the results are not needed.
+    fn report_entries(&self, path: &[Name], mut follow: impl FnMut(&[Name], EntryRef<'_>) -> u128) {
+        if let Some(node) = self.get(path) {
+            node.visit(&mut path.to_vec(), &mut |path, entry| {
+                _ = follow(path, entry)
+            });
         }
     }
 }

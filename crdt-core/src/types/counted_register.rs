@@ -8,12 +8,16 @@ use core::marker::PhantomData;
 use serde::ser::{Error as _, SerializeTuple};
 use serde::{Serialize, Serializer};
 
+use crate::Timestamp;
+use crate::encoding::codec::Writer;
 use crate::encoding::payload::{Payload, PayloadError, WrittenFrom};
 use crate::kernel::{Cursor, NodeRef};
 use crate::types::Crdt;
 use crate::types::counter::sum;
 use crate::types::iter::{impl_copy, impl_debug_as_view};
-use crate::types::register::{LwwRegister, LwwRegisterView, lww_get, lww_set, lww_set_parts};
+use crate::types::register::{
+    LwwRegister, LwwRegisterView, lww_encode_parts, lww_get, lww_set, lww_set_parts,
+};
 
 /// A last-writer-wins value combined with a counter.
 ///
@@ -121,6 +125,20 @@ impl<'a, V: Payload> CountedRegisterView<'a, V> {
     /// Returns `true` if there is no value and there are no increments.
     pub fn is_empty(&self) -> bool {
         self.node.is_none_or(NodeRef::is_empty)
+    }
+}
+
+impl CountedRegister<Vec<u8>> {
+    /// Encodes the payload that [`CountedRegisterEdit::set_parts`] writes over the register
+    /// `replaced`. This is internal and has no stable API.
+    #[doc(hidden)]
+    pub fn encode_parts(
+        replaced: Option<NodeRef<'_>>,
+        clock: Timestamp,
+        parts: &[&[u8]],
+        w: &mut Writer,
+    ) {
+        lww_encode_parts(replaced, clock, parts, w);
     }
 }
 

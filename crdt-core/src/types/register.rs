@@ -258,14 +258,24 @@ pub(super) fn lww_get<V: Payload>(node: Option<NodeRef<'_>>) -> Result<Option<V>
 pub(super) fn lww_set_parts(cursor: &mut Cursor<'_>, parts: &[&[u8]]) {
     let clock = cursor.clock();
     cursor.write_bytes_over(|replaced| {
-        let len = parts.iter().map(|part| part.len()).sum();
+        let len: usize = parts.iter().map(|part| part.len()).sum();
         let mut bytes = Writer::from(Vec::with_capacity(TIMESTAMP_LEN + 10 + len));
-        bytes.raw(&timestamp_after(replaced, clock));
-        // Postcard uses the same length prefix as our codec.
-        bytes.count(len);
-        parts.iter().for_each(|part| bytes.raw(part));
+        lww_encode_parts(replaced, clock, parts, &mut bytes);
         Ok(bytes.finish())
     });
+}
+
+/// Encodes the payload that [`lww_set_parts`] writes over the register `replaced`.
+pub(super) fn lww_encode_parts(
+    replaced: Option<NodeRef<'_>>,
+    clock: Timestamp,
+    parts: &[&[u8]],
+    w: &mut Writer,
+) {
+    w.raw(&timestamp_after(replaced, clock));
+    // Postcard uses the same length prefix as our codec.
+    w.count(parts.iter().map(|part| part.len()).sum());
+    parts.iter().for_each(|part| w.raw(part));
 }
 
 /// Writes `value` with a timestamp, replacing all writes seen at the cursor.

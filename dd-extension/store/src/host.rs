@@ -16,8 +16,6 @@ use std::time::SystemTime;
 
 use dd_gossip::Storage;
 
-use crate::wall_clock;
-
 /// The environment of one simulated process.
 pub trait Host: Send + Sync {
     /// Reads the wall clock.
@@ -39,6 +37,11 @@ pub trait Host: Send + Sync {
     /// Returns the resident memory of the process, in bytes.
     fn resident_memory(&self) -> u64 {
         0
+    }
+
+    /// Returns whether the process acts as a version whose pushes have no event logs.
+    fn lacks_event_logs(&self) -> bool {
+        false
     }
 
     /// Returns `Pending` while the process is paused or dead.
@@ -85,16 +88,6 @@ pub fn inherit<F: Future>(future: F) -> impl Future<Output = F::Output> {
 /// Fails if the operating system has no source of randomness.
 pub fn random() -> Result<u64, getrandom::Error> {
     current().map_or_else(getrandom::u64, |host| Ok(host.random()))
-}
-
-/// Reads the system clock and the store's clock, in that order. The two are equal, unless a test
-/// has paused tokio's clock. A simulated host has only one clock.
-pub fn system_and_store_time() -> (SystemTime, SystemTime) {
-    let now = wall_clock::now();
-    match wall_clock::follows_tokio() {
-        true => (SystemTime::now(), now),
-        false => (now, now),
-    }
 }
 
 /// Returns the simulated host that the caller runs on, if any.

@@ -69,6 +69,8 @@ pub use state::leases::Quota;
 #[cfg(feature = "status-page")]
 #[doc(hidden)]
 pub use status::show;
+#[doc(hidden)]
+pub use wall_clock::system_and_store_time;
 
 pub use api::budgets::{Budgets, OpenBudgets};
 pub use api::cached::{Cached, SharedCached};

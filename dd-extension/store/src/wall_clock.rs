@@ -21,7 +21,7 @@ pub fn wall() -> u64 {
 }
 
 /// Returns whether [`now`] follows tokio's clock.
-pub(crate) fn follows_tokio() -> bool {
+fn follows_tokio() -> bool {
     PAUSED.get().is_some() && host::current().is_none()
 }
 
@@ -58,4 +58,14 @@ pub(crate) fn is_paused() -> bool {
         spin_loop();
     }
     TokioInstant::now() == before
+}
+
+/// Reads the system clock and the store's clock, in that order. The two are equal, unless a test
+/// has paused tokio's clock. A simulated host has only one clock.
+pub fn system_and_store_time() -> (SystemTime, SystemTime) {
+    let now = now();
+    match follows_tokio() {
+        true => (SystemTime::now(), now),
+        false => (now, now),
+    }
 }

@@ -58,6 +58,26 @@ fn a_peer_that_has_stalled_holds_no_writer() {
 }
 
 #[test]
+fn other_tasks_run_while_a_backlog_is_applied() {
+    simulate(async |machine| {
+        let [a, b] = paced_pair(machine, StoreConfig::default()).await;
+        let stalled = b.store.by_bytes().exclusive_permit().await;
+        for n in 1..=20 {
+            write(&a.store, n, 30 * KB);
+            sleep(10 * MILLISECOND).await;
+        }
+        drop(stalled);
+        let mut turns = 0;
+        while !has(&b.store, 20) {
+            tokio::task::yield_now().await;
+            turns += 1;
+        }
+        // The driver yields after every 64 KiB, rounded up to whole frames.
+        assert!(turns >= 5, "{turns}");
+    });
+}
+
+#[test]
 fn a_node_without_peers_holds_no_writer() {
     simulate(async |machine| {
         let [a] = machine.listed(["a"], StoreConfig::default()).await;

@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use async_trait::async_trait;
 use crdt_core::{EwFlag, LwwRegister, holds, record};
 use dd_store::types::Json;
-use dd_store::{Key, Keys, MAX_DEADLINE, Store, host};
+use dd_store::{Key, Keys, MAX_DEADLINE, Store, host, system_and_store_time};
 use parking_lot::Mutex;
 use serde_json::Value;
 use tower_sessions_core::session::{Id, Record};
@@ -37,7 +37,7 @@ const SESSIONS: Keys<Session> = Keys::with_prefix("session/");
 
 /// A [`SessionStore`] that keeps sessions on all nodes, under the key prefix `session/`.
 ///
-/// A change is seen by the next request on any connected node, and a concurrent request never
+/// A change is seen by the next request on any responsive node, and a concurrent request never
 /// undoes a logout with `Session::flush`. A node without a majority keeps serving the sessions that
 /// it has. The page "Sessions and rate limits" of the manual has the exact guarantees.
 ///
@@ -199,7 +199,7 @@ impl SessionStore for Sessions {
             return Ok(None);
         };
         let deadline = self.store.deadline(&key).map_err(backend)?;
-        let (system_now, store_now) = host::system_and_store_time();
+        let (system_now, store_now) = system_and_store_time();
         Ok(deadline.map(|deadline| Record {
             id: *id,
             data: data.into_iter().collect(),
@@ -238,7 +238,7 @@ fn data_of(record: &Record) -> Data {
 /// Returns the expiry of `record` on the store's clock. `tower-sessions` computes it from the
 /// system clock, which does not follow a test's paused clock.
 fn expiry_of(record: &Record) -> SystemTime {
-    let (system_now, store_now) = host::system_and_store_time();
+    let (system_now, store_now) = system_and_store_time();
     shift(record.expiry_date.into(), system_now, store_now)
 }
 

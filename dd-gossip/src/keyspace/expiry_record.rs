@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crdt_core::codec::{Reader, Writer};
 use crdt_core::kernel::{ChildrenRef, EntryRef, NodeRef, Transaction, Value, ValueRef};
-use crdt_core::{Crdt, LwwRegister, Name, holds};
+use crdt_core::{Crdt, Dot, LwwRegister, Name, Timestamp, holds};
 
 use crate::keyspace::key_names::DEADLINE;
 
@@ -61,16 +61,19 @@ impl<'a> KeyContents<'a> {
     /// Returns the expiry record if there is exactly one, in its shortest encoding. This usual case
     /// needs no comparison of timestamps and no deserializer.
     pub(crate) fn only_expiry(self) -> Option<u64> {
-        let mut entries = self.records?.entries();
-        let mut reader = Reader::new(encoded_record(entries.next()?)?);
-        let record = reader.varint().ok()?;
-        (reader.remaining() == 0 && entries.next().is_none()).then_some(record)
+        only_record(self.records?)
     }
 
     /// Returns the deadline, or `None` if the key does not expire.
     #[inline]
     pub(crate) fn deadline(self) -> Option<u64> {
         self.expiry().filter(|at| *at < NEVER)
+    }
+
+    /// Iterates over the events that wrote the expiry records.
+    pub(crate) fn record_dots(self) -> impl Iterator<Item = Dot> + use<'a> {
+        let entries = self.records.into_iter().flat_map(NodeRef::entries);
+        entries.map(|entry| entry.dot)
     }
 
     /// Iterates over the deadlines in all expiry records, including the records that lost to a
@@ -81,17 +84,29 @@ impl<'a> KeyContents<'a> {
     }
 }
 
+/// Returns the record in a key's expiry `register` if there is exactly one, in its shortest encoding.
+pub(crate) fn only_record(register: NodeRef<'_>) -> Option<u64> {
+    let mut entries = register.entries();
+    record_in(entries.next()?.value).filter(|_| entries.next().is_none())
+}
+
+/// Decodes one `value` of a key's expiry register, if it has the shortest encoding.
+pub(crate) fn record_in(value: ValueRef<'_>) -> Option<u64> {
+    let mut reader = Reader::new(encoded_record(value)?);
+    reader.varint().ok().filter(|_| reader.remaining() == 0)
+}
+
 /// Returns the deadline in one `entry` of a key's expiry register. The result is meaningless if the
 /// entry is malformed.
 pub(crate) fn deadline_in(entry: EntryRef<'_>) -> Option<u64> {
-    let varint = encoded_record(entry)?.iter().rev();
+    let varint = encoded_record(entry.value)?.iter().rev();
     let at = varint.fold(0, |at, byte| (at << 7) | u64::from(byte & 0x7f));
     (at < NEVER).then_some(at)
 }
 
-/// Returns the varint that follows the timestamp in an `entry` of a key's expiry register.
-fn encoded_record(entry: EntryRef<'_>) -> Option<&[u8]> {
-    match entry.value {
+/// Returns the varint that follows the timestamp in a `value` of a key's expiry register.
+fn encoded_record(value: ValueRef<'_>) -> Option<&[u8]> {
+    match value {
         ValueRef::Bytes(bytes) => bytes.get(size_of::<u64>()..),
         _ => None,
     }
@@ -126,9 +141,21 @@ pub(crate) fn has_value(children: ChildrenRef<'_>) -> bool {
 
 /// Sets the expiry record of `key` to `record`.
 pub(crate) fn write_expiry(tx: &mut Transaction<'_>, key: &[u8], record: u64) {
-    replace_record(tx, key, record, |previous, clock| {
-        clock.max(previous.saturating_add(CORRECTION_ROOM))
-    });
+    replace_record(tx, key, record, next_timestamp);
+}
+
+/// Encodes the payload that [`write_expiry`] writes over the register `replaced`.
+pub(crate) fn encode_expiry(
+    replaced: Option<NodeRef<'_>>,
+    clock: Timestamp,
+    record: u64,
+    w: &mut Writer,
+) {
+    encode_record(replaced, clock, record, next_timestamp, w);
+}
+
+fn next_timestamp(previous: u64, clock: u64) -> u64 {
+    clock.max(previous.saturating_add(CORRECTION_ROOM))
 }
 
 /// Changes the deadline of `key` to `at`, because the existing deadline was computed from a wrong
@@ -148,15 +175,25 @@ fn replace_record(
     timestamp: impl FnOnce(u64, u64) -> u64,
 ) {
     let mut register = tx.at(&[Name::new(key), Name::new(DEADLINE)]);
-    let clock = register.clock().to_bits();
+    let clock = register.clock();
     register.write_over(|replaced| {
-        let previous = newest_record(replaced).and_then(<[u8]>::first_chunk);
-        let previous = previous.map_or(0, |bytes| u64::from_be_bytes(*bytes));
         let mut w = Writer::with_room(MAX_RECORD_SIZE);
-        w.raw(&timestamp(previous, clock).to_be_bytes());
-        w.varint(record);
+        encode_record(replaced, clock, record, timestamp, &mut w);
         Ok(Value::Bytes(w.written().into()))
     });
+}
+
+fn encode_record(
+    replaced: Option<NodeRef<'_>>,
+    clock: Timestamp,
+    record: u64,
+    timestamp: impl FnOnce(u64, u64) -> u64,
+    w: &mut Writer,
+) {
+    let previous = newest_record(replaced).and_then(<[u8]>::first_chunk);
+    let previous = previous.map_or(0, |bytes| u64::from_be_bytes(*bytes));
+    w.raw(&timestamp(previous, clock.to_bits()).to_be_bytes());
+    w.varint(record);
 }
 
 /// Returns the newest encoded expiry record in `register`.

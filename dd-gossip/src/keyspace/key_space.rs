@@ -8,8 +8,8 @@
 use std::collections::BTreeSet;
 
 use crdt_core::kernel::{
-    AtomicGroup, Comparison, ComparisonPart, DotStore, EditError, EntryRef, NodeRef, Tombstone,
-    Transaction, Unit,
+    AtomicGroup, Comparison, ComparisonPart, DotStore, EditError, EntryRef, EventLog, LoggedEvent,
+    NodeRef, Tombstone, Transaction, Unit,
 };
 use crdt_core::{Context, Dot, Limits, Name, Path, ReplicaId, Shape, Timestamp, VersionVector};
 
@@ -19,7 +19,7 @@ use crate::keyspace::fingerprint::Hashes;
 use crate::keyspace::key_names::{DEADLINE, keys_of};
 use crate::keyspace::key_range::KeyRanges;
 use crate::keyspace::key_versions::KeyVersions;
-use crate::keyspace::observer::{FingerprintObserver, KeyObserver, ReplacedDeadlines};
+use crate::keyspace::observer::{FingerprintObserver, KeyChange, KeyObserver, RETAINED_CAPACITY};
 use crate::keyspace::paths::Paths;
 use crate::keyspace::snapshot::Snapshot;
 use crate::keyspace::stale_view::{LONG_STEP_EVENTS, StaleViewGuard, StaleViews, is_large};
@@ -45,7 +45,7 @@ pub(crate) struct KeySpace {
     watched_prefixes: Vec<Name>,
     /// So are those in these ranges.
     watched_ranges: KeyRanges,
-    watched_changes: ReplacedDeadlines,
+    watched_changes: Vec<KeyChange>,
     stale_views: StaleViews,
     /// The time that stale views (the snapshots that readers see during a long write) use to hide
     /// expired keys. Once any key has had a deadline, changes to keys with an expiry record are
@@ -62,16 +62,19 @@ pub(crate) struct KeySpace {
 impl KeySpace {
     /// Builds a key space from a saved `store` and computes its fingerprint.
     pub(crate) fn restore(mut store: DotStore, hashes: Hashes) -> Self {
-        store.recompute_sum(&mut FingerprintObserver::new(hashes));
+        let (mut totals, mut observer) =
+            (FingerprintObserver::new(hashes), KeyObserver::new(hashes));
+        store.recompute_sum(&mut totals);
+        observer.never_records = totals.never_records;
         Self {
             store,
-            observer: KeyObserver::new(hashes),
+            observer,
             context_hash: None,
             changes: Changes::default(),
             conflicts: BTreeSet::new(),
             watched_prefixes: Vec::new(),
             watched_ranges: KeyRanges::default(),
-            watched_changes: ReplacedDeadlines::new(),
+            watched_changes: Vec::new(),
             stale_views: StaleViews::default(),
             read_time: ReadTime::default(),
             paths: Paths::default(),
@@ -162,6 +165,12 @@ impl KeySpace {
         self.store.track_recent_paths();
     }
 
+    /// Starts logging the new events of the local `replica`, unless it already does.
+    pub(crate) fn start_log(&mut self, replica: ReplicaId) {
+        let next = Dot::new(replica, self.context().max(replica) + 1);
+        self.observer.log.get_or_insert_with(|| EventLog::new(next));
+    }
+
     pub(crate) fn snapshot(&self) -> Snapshot {
         Snapshot::of(self.store.clone())
     }
@@ -221,8 +230,8 @@ impl KeySpace {
         !self.watched_changes.is_empty()
     }
 
-    /// Returns the watched keys that changed since the last call.
-    pub(crate) fn take_watched(&mut self) -> ReplacedDeadlines {
+    /// Returns the changes of watched keys since the last call. Those of one key are in order.
+    pub(crate) fn take_watched(&mut self) -> Vec<KeyChange> {
         std::mem::take(&mut self.watched_changes)
     }
 
@@ -242,12 +251,11 @@ impl KeySpace {
         if done.is_err() {
             self.observer.roll_back(self.store.context());
         } else if events == 0 {
-            // The transaction undid all of its changes. Discard the replaced deadlines that it
-            // recorded: no caller collects them after an empty transaction, so they would pile up.
-            self.observer
-                .expiry_changes
-                .values_mut()
-                .for_each(Vec::clear);
+            // The transaction undid all of its changes. No caller takes the watched ones after an
+            // empty transaction, so they would pile up.
+            for change in self.observer.changes.drain(..) {
+                self.changes.record(change.key);
+            }
         } else {
             self.bytes_written += self.observer.payload_bytes;
         }
@@ -267,6 +275,20 @@ impl KeySpace {
         let _view_guard = long.then(|| self.publish_stale_view());
         self.store.apply_events(unit, events, &mut self.observer);
         self.record_changes();
+    }
+
+    /// Applies a peer's `log`; see [`DotStore::apply_log`].
+    pub(crate) fn apply_log(&mut self, log: &EventLog, will_forward: bool) {
+        let root = self.store().root().as_ref();
+        let removes_many = |event: LoggedEvent<'_>| {
+            let mut path = event.path();
+            !event.has_value() && is_large(path.try_fold(root, |at, name| at.children().get(name)))
+        };
+        let long = log.len() > 4 * LONG_STEP_EVENTS || log.iter().any(removes_many);
+        let _view_guard = long.then(|| self.publish_stale_view());
+        self.store.apply_log(log, will_forward, &mut self.observer);
+        // Each event was an update of its own, so there is nothing to merge.
+        self.record_each_change();
     }
 
     pub(crate) fn merge_context(&mut self, context: &Context, floor: &VersionVector) {
@@ -357,13 +379,8 @@ impl KeySpace {
     }
 
     /// Garbage-collects the tombstones of overwrites; see [`DotStore::collect_overwrites`].
-    pub(crate) fn collect_overwrites(
-        &mut self,
-        from: &[Name],
-        effort: usize,
-        may_collect: impl FnMut(Dot) -> bool,
-    ) -> (usize, Option<Path>) {
-        self.store.collect_overwrites(from, effort, may_collect)
+    pub(crate) fn collect_overwrites(&mut self, stable: impl FnMut(ReplicaId) -> u64) {
+        self.store.collect_overwrites(stable);
     }
 
     /// Garbage-collects a batch of atomic groups; see [`DotStore::collect_some_atomic_groups`].
@@ -413,45 +430,44 @@ impl KeySpace {
         keys_of(self.store().root(), prefix, after, limit)
     }
 
-    /// Drains the keys that the observer collected and records one change for each.
+    /// Drains the changes that the observer collected, and records one for each key.
+    #[inline]
     fn record_changes(&mut self) {
+        self.observer.merge_changes();
+        self.record_each_change();
+    }
+
+    fn record_each_change(&mut self) {
         self.context_hash = None;
-        if !self.observer.expiry_changes.is_empty() {
-            let changes = std::mem::take(&mut self.observer.expiry_changes);
-            if self.watched_changes.is_empty() {
-                self.watched_changes = changes;
-            } else {
-                for (key, replaced) in changes {
-                    self.watched_changes
-                        .entry(key)
-                        .or_default()
-                        .extend(replaced);
-                }
-            }
-        }
-        self.observer.dedup_keys();
-        while let Some((key, change)) = self.observer.keys.pop() {
+        for mut change in self.observer.changes.drain(..) {
+            let key = &change.key;
             let has_prefix =
                 |prefix: &Name| key.first() == prefix.first() && key.starts_with(prefix);
             let has_expiry = || {
-                let node = self.store.key(&key);
+                let node = self.store.key(key);
                 node.is_some_and(|node| node.children().contains(DEADLINE))
             };
-            if !change.is_expiry_changed
-                && (self.watched_prefixes.iter().any(has_prefix)
-                    || self.watched_ranges.contains(&key)
-                    || change.may_have_expiry && self.read_time.wall > 0 && has_expiry())
-            {
-                self.watched_changes.entry(key.clone()).or_default();
-            }
+            let has_deadlines = self.read_time.wall > 0;
             if change.may_conflict
                 && self.conflicts.len() < MAX_CONFLICTS
-                && self.store.key(&key).is_some_and(has_several_shapes)
+                && self.store.key(key).is_some_and(has_several_shapes)
             {
                 self.conflicts.insert(key.clone());
             }
-            self.changes.record(key);
+            if change.is_expiry_changed
+                || self.watched_prefixes.iter().any(has_prefix)
+                || self.watched_ranges.contains(key)
+                || change.may_have_expiry && has_deadlines && has_expiry()
+            {
+                self.changes.record(key.clone());
+                // Before the first deadline, a later change of the value would not be watched.
+                change.record = change.record.filter(|_| has_deadlines);
+                self.watched_changes.push(change);
+            } else {
+                self.changes.record(change.key);
+            }
         }
+        self.observer.changes.shrink_to(RETAINED_CAPACITY);
     }
 
     /// Reports `key` as changed when its visible value changed without a write.

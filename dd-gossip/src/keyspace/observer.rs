@@ -3,41 +3,60 @@
 use std::collections::BTreeMap;
 
 use crdt_core::codec::Writer;
-use crdt_core::kernel::{ChangeObserver, EntryRef, ValueRef};
+use crdt_core::kernel::{ChangeObserver, EntryRef, EventLog, ValueRef};
 use crdt_core::{Context, Dot, Name, ReplicaId};
+use smallvec::SmallVec;
 
-use crate::keyspace::expiry_record::deadline_in;
+#[cfg(doc)]
+use crate::keyspace::expiry_record::NEVER;
+use crate::keyspace::expiry_record::{deadline_in, record_in};
 use crate::keyspace::fingerprint::{Hashes, write_path};
 use crate::keyspace::key_names::DEADLINE;
 
 /// Capacity, in keys, that the key buffer retains.
-const RETAINED_CAPACITY: usize = 64;
+pub(super) const RETAINED_CAPACITY: usize = 64;
 
 /// Maximum number of overwritten or removed writes to track between two disk commits. Further ones
 /// are not recorded.
 const MAX_REPLACED: usize = 65_536;
 
-/// Maps each changed key to the deadlines that were overwritten or removed. The deadline index
-/// needs the old deadlines to find the key's outdated entry.
-pub(crate) type ReplacedDeadlines = BTreeMap<Name, Vec<u64>>;
-
-/// Facts about a key that were observed while it was changed, recorded to avoid looking the key up
-/// again.
-#[derive(Clone, Copy, Debug)]
+/// A changed key, and the facts about it that were observed while it changed.
+#[derive(Clone, Debug)]
 pub(crate) struct KeyChange {
+    pub(crate) key: Name,
     /// Whether the key may have gained a value next to one of another shape (type).
     pub(crate) may_conflict: bool,
     /// Whether the key may have an expiry record.
     pub(crate) may_have_expiry: bool,
-    /// Whether the key is in [`KeyObserver::expiry_changes`].
     pub(crate) is_expiry_changed: bool,
+    /// The deadlines that were overwritten or removed. The deadline index needs them to find the
+    /// key's outdated entry.
+    pub(crate) replaced_deadlines: SmallVec<[u64; 1]>,
+    /// Set if the change is known to have left the key with one value and this expiry record.
+    pub(crate) record: Option<u64>,
 }
 
 impl KeyChange {
-    fn merge(&mut self, other: Self) {
+    /// Describes a change of `key` that did not involve its expiry record.
+    pub(crate) fn new(key: Name) -> Self {
+        Self {
+            key,
+            may_conflict: false,
+            may_have_expiry: false,
+            is_expiry_changed: false,
+            replaced_deadlines: SmallVec::new(),
+            record: None,
+        }
+    }
+
+    /// Adds an earlier or later change of the same key.
+    fn merge(&mut self, other: &Self) {
         self.may_conflict |= other.may_conflict;
         self.may_have_expiry |= other.may_have_expiry;
         self.is_expiry_changed |= other.is_expiry_changed;
+        self.replaced_deadlines
+            .extend_from_slice(&other.replaced_deadlines);
+        self.record = None;
     }
 }
 
@@ -47,11 +66,13 @@ pub(crate) struct KeyObserver {
     pub(crate) hashes: Hashes,
     /// Scratch buffer for hash input.
     scratch: Writer,
-    /// The keys of the changes that have not been taken yet. Changes to one key are usually
-    /// consecutive.
-    pub(crate) keys: Vec<(Name, KeyChange)>,
-    /// The changed keys whose expiry record changed.
-    pub(crate) expiry_changes: ReplacedDeadlines,
+    /// The changes that have not been taken yet, in order. Consecutive changes of one key are
+    /// merged.
+    pub(crate) changes: Vec<KeyChange>,
+    /// The number of stored [`NEVER`] records.
+    pub(crate) never_records: usize,
+    /// This replica's newest events, once a peer has said that it accepts a log.
+    pub(crate) log: Option<EventLog>,
     /// The size of the payloads that were added since this was last reset, in bytes.
     pub(crate) payload_bytes: u64,
     /// Writes that were removed, or overwritten by another replica. Maps the key and the writer to
@@ -64,8 +85,9 @@ impl KeyObserver {
         Self {
             hashes,
             scratch: Writer::new(),
-            keys: Vec::new(),
-            expiry_changes: BTreeMap::new(),
+            changes: Vec::new(),
+            never_records: 0,
+            log: None,
             payload_bytes: 0,
             replaced: None,
         }
@@ -94,43 +116,45 @@ impl KeyObserver {
         }
     }
 
-    /// Deduplicates `keys` and releases excess capacity.
-    pub(crate) fn dedup_keys(&mut self) {
-        if self.keys.len() > 1 {
-            self.keys.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
-            self.keys.dedup_by(|(key, change), (before, merged)| {
-                let is_same = key == before;
+    /// Merges all changes of the same key.
+    pub(crate) fn merge_changes(&mut self) {
+        if self.changes.len() > 1 {
+            self.changes.sort_unstable_by(|a, b| a.key.cmp(&b.key));
+            self.changes.dedup_by(|change, merged| {
+                let is_same = change.key == merged.key;
                 if is_same {
-                    merged.merge(*change);
+                    merged.merge(change);
                 }
                 is_same
             });
-            self.keys.shrink_to(RETAINED_CAPACITY);
         }
     }
 
     /// Discards the changes of a transaction that was rolled back. `events` is the context after
     /// the rollback.
     pub(crate) fn roll_back(&mut self, events: &Context) {
-        self.keys.clear();
-        self.expiry_changes.clear();
+        self.changes.clear();
         if let Some(replaced) = &mut self.replaced {
             replaced.retain(|(_, by), seq| events.contains(Dot::new(*by, *seq)));
         }
     }
 }
 
-/// An observer that only computes the fingerprint. Unlike [`KeyObserver`], it needs no memory per
-/// key.
+/// An observer of a pass over all entries. It computes the fingerprint and counts the [`NEVER`]
+/// records. Unlike [`KeyObserver`], it needs no memory per key.
 pub(crate) struct FingerprintObserver {
     hashes: Hashes,
     scratch: Writer,
+    pub(crate) never_records: usize,
 }
 
 impl FingerprintObserver {
     pub(crate) fn new(hashes: Hashes) -> Self {
-        let scratch = Writer::new();
-        Self { hashes, scratch }
+        Self {
+            hashes,
+            scratch: Writer::new(),
+            never_records: 0,
+        }
     }
 }
 
@@ -141,6 +165,7 @@ impl ChangeObserver for FingerprintObserver {
         removed: Option<EntryRef<'_>>,
         new: Option<EntryRef<'_>>,
     ) -> u128 {
+        self.never_records += usize::from(is_expiry(path) && is_never(new));
         let mut contribution = |entry| self.hashes.entry(path, entry, &mut self.scratch);
         let sum = new.map_or(0, &mut contribution);
         sum.wrapping_sub(removed.map_or(0, contribution))
@@ -164,6 +189,20 @@ impl ChangeObserver for KeyObserver {
         new: Option<EntryRef<'_>>,
     ) -> u128 {
         self.record(path, removed, new, true)
+    }
+
+    fn follow_whole_key(&mut self, [(shape, _), (name, record)]: [(&Name, ValueRef<'_>); 2]) {
+        if let Some(change) = self.changes.last_mut()
+            && **name == *DEADLINE
+            && **shape != *DEADLINE
+        {
+            change.may_conflict = false;
+            change.record = record_in(record);
+        }
+    }
+
+    fn event_log(&mut self) -> Option<&mut EventLog> {
+        self.log.as_mut()
     }
 }
 
@@ -195,21 +234,44 @@ impl KeyObserver {
             }
         }
         if let Some(key) = path.first() {
-            let is_expiry = path.get(1).is_some_and(|shape| **shape == *DEADLINE);
-            let change = KeyChange {
-                may_conflict: removed.is_none() && !is_only_shape && !is_expiry,
-                may_have_expiry: !is_only_shape,
-                is_expiry_changed: is_expiry,
-            };
-            match self.keys.last_mut() {
-                Some((last, merged)) if last == key => merged.merge(change),
-                _ => self.keys.push((key.clone(), change)),
-            }
-            if is_expiry {
-                let replaced = self.expiry_changes.entry(key.clone()).or_default();
-                replaced.extend(removed.and_then(deadline_in));
-            }
+            self.record_change(key, is_expiry(path), (removed, new), is_only_shape);
         }
         sum
     }
+
+    #[inline(always)]
+    fn record_change(
+        &mut self,
+        key: &Name,
+        is_expiry: bool,
+        (removed, new): (Option<EntryRef<'_>>, Option<EntryRef<'_>>),
+        is_only_shape: bool,
+    ) {
+        let change = match self.changes.last_mut() {
+            Some(last) if last.key == *key => last,
+            _ => self.changes.push_mut(KeyChange::new(key.clone())),
+        };
+        change.may_conflict |= removed.is_none() && !is_only_shape && !is_expiry;
+        change.may_have_expiry |= !is_only_shape;
+        change.record = None;
+        if is_expiry {
+            change.is_expiry_changed = true;
+            match removed.and_then(deadline_in) {
+                Some(at) => change.replaced_deadlines.push(at),
+                None => self.never_records -= usize::from(removed.is_some()),
+            }
+            self.never_records += usize::from(is_never(new));
+        }
+    }
+}
+
+/// Returns whether `path` is in the expiry register of a key.
+#[inline]
+fn is_expiry(path: &[Name]) -> bool {
+    path.get(1).is_some_and(|shape| **shape == *DEADLINE)
+}
+
+/// Returns whether there is an `entry` of an expiry register, and it has no deadline.
+fn is_never(entry: Option<EntryRef<'_>>) -> bool {
+    entry.is_some_and(|entry| deadline_in(entry).is_none())
 }

@@ -116,6 +116,14 @@ impl<'a> Values<'a> {
         (!is_expired && contents.has_value).then_some(KeyValues { children, deadline })
     }
 
+    /// Loads the first few of `keys` into the CPU cache, which is faster than looking them up one
+    /// after another. This is internal and has no stable API.
+    #[doc(hidden)]
+    pub fn prefetch(self, keys: &[&[u8]]) {
+        self.keys
+            .prefetch(keys.iter().map(|key| std::iter::once(*key)));
+    }
+
     /// Returns the tree of `shape` under `key`.
     pub fn value(self, key: &[u8], shape: &Shape) -> Option<NodeRef<'a>> {
         self.key(key)?.value(shape)

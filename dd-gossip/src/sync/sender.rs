@@ -12,7 +12,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
-use crdt_core::kernel::{ComparisonPart, DotStore, Unit};
+use crdt_core::kernel::{ComparisonPart, DotStore, Unit, UnitBuilder};
 use crdt_core::{Context, Dot, ReplicaId, VersionVector, holds};
 
 use crate::Time;
@@ -44,7 +44,7 @@ const MAX_SHARED: usize = 2 * PUSH_WEIGHT;
 
 /// Target size in bytes of a push's first delta. That delta usually holds the whole push, so that
 /// one message serves all peers. Later deltas are built under the replica lock and are kept small.
-const PUSH_WEIGHT: usize = 512 * 1024;
+pub(crate) const PUSH_WEIGHT: usize = 512 * 1024;
 
 /// A push with at least this many events is built outside the replica lock, and is sent even if
 /// newer events have been written since.
@@ -138,6 +138,8 @@ pub struct DuePush {
     pub(crate) origins: PushOrigins,
     pub(crate) sizes: Sizes,
     pub(crate) hashes: Hashes,
+    /// The encoded events, if the log had them.
+    pub(crate) log: Option<Vec<u8>>,
 }
 
 /// The result of [`DuePush::make`], to pass to [`Replica::begin_push`](crate::Replica::begin_push).
@@ -199,6 +201,8 @@ pub(crate) struct Base {
     /// Whether the peer supports context hashes that cover one digest of all seals (the entries for
     /// departed incarnations) instead of each seal.
     pub(crate) sums_seals: bool,
+    /// Whether the peer accepts the events as a log.
+    pub(crate) accepts_logs: bool,
 }
 
 impl SharedPush {
@@ -266,6 +270,7 @@ impl OutgoingSync {
             origins,
             sizes,
             hashes,
+            log,
         } = due;
         let before = &base.context;
         let context = snapshot.store.context();
@@ -285,8 +290,15 @@ impl OutgoingSync {
         let atomic_groups = atomic_groups.filter(|group| {
             holds!("push-sends-transactions-first") && group.is_news(context, &peer_context)
         });
-        let atomic_groups = atomic_groups.cloned().collect();
-        let walk = MissingEvents::for_newest(atomic_groups, &snapshot.store, &peer_context);
+        let mut unit = UnitBuilder::new(&snapshot.store, &peer_context);
+        let walk = if log.is_some() {
+            atomic_groups.for_each(|group| unit.group(group));
+            MissingEvents::atomic(VecDeque::new())
+        } else {
+            let atomic_groups = atomic_groups.cloned().collect();
+            MissingEvents::for_newest(atomic_groups, &snapshot.store, &peer_context)
+        };
+        let unit = unit.finish();
         let last_end = base.last_end.as_ref();
         let moved = last_end.and_then(|end| {
             let news = context.difference(end);
@@ -310,7 +322,11 @@ impl OutgoingSync {
             floor: raised,
         });
         let mut push = Self::new(0, plan, snapshot, peer_context, walk);
-        push.message = push.next_of_push(sizes)?.encode();
+        let message = match log {
+            Some(log) => push.end_of_push(unit, Some(log)),
+            None => push.next_of_push(sizes),
+        };
+        push.message = message?.encode();
         Some(SharedPush {
             base,
             origins,
@@ -537,9 +553,9 @@ impl OutgoingSync {
             Some(Message::Unit(unit))
                 if !self.walk.find_pieces(&self.snapshot, &self.peer_context) =>
             {
-                self.end_of_push(unit)
+                self.end_of_push(unit, None)
             }
-            None => self.end_of_push(Unit::default()),
+            None => self.end_of_push(Unit::default(), None),
             unit => unit,
         }
     }
@@ -712,7 +728,7 @@ impl OutgoingSync {
         })
     }
 
-    fn end_of_push(&mut self, unit: Unit) -> Option<Message> {
+    fn end_of_push(&mut self, unit: Unit, log: Option<Vec<u8>>) -> Option<Message> {
         let Plan::Push(end) = &self.plan else {
             return None;
         };
@@ -721,7 +737,7 @@ impl OutgoingSync {
         // Release the values. Otherwise writers would have to copy every block that they share with
         // the snapshot while its frames are queued.
         self.snapshot = self.snapshot.without_values();
-        Some(Message::Push { end, unit })
+        Some(Message::Push { end, unit, log })
     }
 }
 

@@ -15,6 +15,8 @@
 //!          | 10 context hash floor unit
 //! regional = 11 moved origins hash floor unit
 //!          | 12 context origins hash floor unit
+//! logged   = 13 moved hash floor unit log
+//!          | 14 context hash floor unit log
 //! ```
 //!
 //! * `begin` precedes the pieces of a sync if tombstones have been collected.
@@ -33,6 +35,8 @@
 //! * `feed` is a push to a read replica, and carries the events of all origins.
 //! * `regional` is a push that carries the events of some origins. `origins` has one bit per origin
 //!   with new events, which indicates whether they are carried or only listed.
+//! * `logged` is a whole push, for peers that support it. It carries the sender's events as an
+//!   [`EventLog`](crdt_core::kernel::EventLog), and its unit only has their atomic groups.
 
 use bytes::Bytes;
 use crdt_core::codec::{DecodeError, Reader, Writer};
@@ -67,6 +71,8 @@ const FEED: u8 = 9;
 const LISTED_FEED: u8 = 10;
 const REGIONAL: u8 = 11;
 const LISTED_REGIONAL: u8 = 12;
+const LOGGED: u8 = 13;
+const LISTED_LOGGED: u8 = 14;
 
 /// A sync message. See the module documentation for the variants.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -89,6 +95,8 @@ pub(crate) enum Message {
     Push {
         end: PushEnd,
         unit: Unit,
+        /// An encoded event log. Only a push of the sender's own events can have one.
+        log: Option<Vec<u8>>,
     },
 }
 
@@ -156,8 +164,10 @@ impl Message {
                 floor.encode(&mut w);
                 context.encode(&mut w);
             }
-            Message::Push { end, unit } => {
+            Message::Push { end, unit, log } => {
                 w.byte(match (&end.news, &end.carried) {
+                    (SeenEvents::Listed(_), _) if log.is_some() => LISTED_LOGGED,
+                    (SeenEvents::Delta(_), _) if log.is_some() => LOGGED,
                     (SeenEvents::Listed(_), CarriedOrigins::Own) => PUSH,
                     (SeenEvents::Delta(_), CarriedOrigins::Own) => COMPACT_PUSH,
                     (SeenEvents::Listed(_), CarriedOrigins::All) => LISTED_FEED,
@@ -175,6 +185,7 @@ impl Message {
                 w.raw(&end.hash.to_be_bytes());
                 end.floor.encode(&mut w);
                 unit.encode(&mut w);
+                w.raw(log.as_deref().unwrap_or_default());
             }
         }
         w.finish().into()
@@ -203,16 +214,16 @@ impl Message {
                 floor: VersionVector::decode(&mut r)?,
                 context: Context::decode(&mut r)?,
             },
-            kind @ (PUSH | COMPACT_PUSH | FEED | LISTED_FEED | REGIONAL | LISTED_REGIONAL) => {
+            kind @ (PUSH | COMPACT_PUSH..=LISTED_LOGGED) => {
                 let end = PushEnd {
                     news: match kind {
-                        PUSH | LISTED_FEED | LISTED_REGIONAL => {
+                        PUSH | LISTED_FEED | LISTED_REGIONAL | LISTED_LOGGED => {
                             SeenEvents::Listed(Context::decode(&mut r)?)
                         }
                         _ => SeenEvents::Delta(ContextDelta::decode(&mut r)?),
                     },
                     carried: match kind {
-                        PUSH | COMPACT_PUSH => CarriedOrigins::Own,
+                        PUSH | COMPACT_PUSH | LOGGED | LISTED_LOGGED => CarriedOrigins::Own,
                         FEED | LISTED_FEED => CarriedOrigins::All,
                         _ => match r.count()? {
                             count @ ..=MAX_STEPS => CarriedOrigins::Some(read_bits(count, &mut r)?),
@@ -227,7 +238,11 @@ impl Message {
                     floor: VersionVector::decode(&mut r)?,
                 };
                 let unit = Unit::decode(&mut r, limits)?;
-                Message::Push { end, unit }
+                let log = match kind {
+                    LOGGED | LISTED_LOGGED => Some(r.raw(r.remaining())?.to_vec()),
+                    _ => None,
+                };
+                Message::Push { end, unit, log }
             }
             _ => return Err(DecodeError::Invalid("message kind").into()),
         };

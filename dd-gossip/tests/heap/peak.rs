@@ -141,6 +141,8 @@ fn writes_during_an_incoming_reconciliation_do_not_copy_the_store() {
         assert!(carry(now, &mut a, &mut b) | carry(now, &mut b, &mut a));
     }
     assert!(b.memory_readings().staged.is_some() && !b.memory_readings().is_sending);
+    // The state that `b` was restored from shares its blocks with `a`.
+    drop(a);
     let ((), peak) = peak_during(|| fill(&mut b, 11));
     assert_below(peak, 50, &b);
 }
@@ -175,7 +177,7 @@ fn data_file(is_in_log: bool) -> (Replica, Vec<u8>) {
     }
     fill(&mut replica, 1);
     fill(&mut replica, 1);
-    assert!(replica.status().records >= KEYS);
+    assert!(replica.state().tombstones().count() >= KEYS);
     assert!(log.commit(&replica.disk_snapshot()).is_ok());
     let (_, file) = disk.files().pop_first().expect("there is a data file");
     (replica, file)

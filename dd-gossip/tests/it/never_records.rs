@@ -1,8 +1,12 @@
-//! The cap on "never" records that are only written in case of a deadline that we have not seen.
+//! "Never" records: the cap on those that are only written in case of a deadline that we have not
+//! seen, and when they are cleared.
 
-use crdt_core::LwwRegister;
+use crdt_core::{LwwRegister, OrSet};
+use dd_gossip::UpdateError;
 
-use crate::memory_pressure::{SECOND, THREE, adjust, cluster, isolate, run, set};
+use crate::memory_pressure::{
+    SECOND, THREE, adjust, cluster, isolate, press, run, set, stores, wall,
+};
 use crate::support::net::Net;
 
 const LIMIT: u64 = 500_000;
@@ -75,5 +79,104 @@ fn a_write_that_clears_a_record_writes_never_beyond_the_cap() {
     // The records have been collected, so that there is room for new ones.
     let before = net["a"].data_bytes();
     replace(&mut net, "a", "user:0");
-    assert!(net["a"].data_bytes() > before + 50);
+    assert!(net["a"].data_bytes() > before + 20);
+}
+
+/// Starts a cluster that has had a TTL, and in which 200 records are half of the quota.
+fn with_quota() -> Net {
+    let mut net = cluster(&THREE);
+    for name in THREE {
+        adjust(&mut net, name, |it| it.max_never_bytes = Some(400 * 32));
+    }
+    set(&mut net, "a", "lock", 1, Some(SECOND));
+    net.run_millis(20 * SECOND);
+    net
+}
+
+/// Counts the expiry records on c, apart from the one that marks the first use of a TTL.
+fn records(net: &mut Net) -> usize {
+    let state = net["c"].state();
+    let keys = state.root().children().iter();
+    keys.filter(|(_, key)| key.children().contains(b"deadline"))
+        .count()
+        - 1
+}
+
+#[test]
+fn records_are_only_cleared_beyond_half_of_their_quota() {
+    let mut net = with_quota();
+    for round in 0..2 {
+        let before = net["a"].state().context().len();
+        (0..200).for_each(|n| replace(&mut net, "a", &format!("{round}:{n}")));
+        net.run_millis(30 * SECOND);
+        assert_eq!(records(&mut net), 200);
+        assert_eq!(net["a"].state().context().len(), before + 400);
+
+        replace(&mut net, "b", "one more");
+        net.run_millis(30 * SECOND);
+        assert_eq!(records(&mut net), 0);
+        // Only one member has cleared them.
+        assert_eq!(net["a"].state().context().len(), before + 3 * 201);
+    }
+}
+
+#[test]
+fn a_node_that_needs_the_room_clears_all_records() {
+    let mut net = with_quota();
+    (0..50).for_each(|n| replace(&mut net, "a", &format!("user:{n}")));
+    net.run_millis(30 * SECOND);
+    press(&mut net, "b");
+    net.run_millis(3 * SECOND);
+    assert_eq!(records(&mut net), 0);
+    assert_eq!(net["c"].keys(b"", None, 99).len(), 50);
+}
+
+#[test]
+fn a_record_that_is_newer_than_the_barrier_stays() {
+    let mut net = cluster(&["a", "c"]);
+    set(&mut net, "a", "lock", 1, Some(SECOND));
+    net.run_millis(20 * SECOND);
+    replace(&mut net, "a", "first");
+    // Hold up the barrier's request and then the response, after which c sets a deadline.
+    net.run_millis(SECOND);
+    net.pause_link("c", "a");
+    net.run_millis(2 * SECOND);
+    let response: Vec<_> = std::iter::from_fn(|| net.poll("c", "a")).collect();
+    set(&mut net, "c", "key", 1, Some(5 * SECOND));
+    net.run_millis(10);
+    replace(&mut net, "a", "key");
+    response
+        .iter()
+        .for_each(|frame| net.deliver("c", "a", frame));
+    net.run_millis(SECOND + SECOND / 2);
+    assert_eq!(
+        records(&mut net),
+        1,
+        "the pass has cleared the first record"
+    );
+    net.release("c", "a");
+    net.run_millis(30 * SECOND);
+    assert!(stores(&net, "c", "key"));
+    assert_eq!(records(&mut net), 0);
+}
+
+#[test]
+fn a_delete_of_a_large_value_that_is_rolled_back_leaves_its_record_counted() {
+    let mut net = with_quota();
+    run(&mut net, "a", |tx, _| {
+        (0..500).for_each(|n| _ = tx.edit::<OrSet<u32>>(b"large").insert(&n));
+        tx.begin_endless_life(b"large");
+    });
+    for _ in 0..5 {
+        let (now, wall) = (net.now, wall(&net));
+        let failed = net["a"].update_keys(now, wall, |tx| {
+            assert!(tx.delete(b"large"));
+            Err::<(), _>(UpdateError::ReadOnly)
+        });
+        assert!(failed.is_err());
+    }
+    (0..200).for_each(|n| replace(&mut net, "a", &format!("user:{n}")));
+    // The other members would wait for longer than this.
+    net.run_millis(5 * SECOND);
+    assert_eq!(records(&mut net), 0);
 }

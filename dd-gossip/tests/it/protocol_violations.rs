@@ -93,6 +93,48 @@ fn assert_unit_rejected(unit: &Unit, error: &FrameError) {
 }
 
 #[test]
+fn rejects_invalid_logs() {
+    let rejects = |unit: &Unit, log: &[u8], error: FrameError| {
+        let (mut b, mut scripted) = setup();
+        let (news, after) = (craft::dots(&[theirs(1)]), craft::dots(&[own(1), theirs(1)]));
+        let frames = scripted.sync(PUSH, &[craft::logged_push(&news, &after, unit, log)]);
+        assert_rejected(&mut b, &scripted, &frames, &error);
+    };
+    let (nothing, untrue) = (Unit::default(), FrameError::Untrue);
+    // No origins, and one event that adds a unit value at the path that follows.
+    let add = |path: &[u8]| [&[0, 1, 1, 0], path].concat();
+    rejects(
+        &nothing,
+        &add(&[1, 3, b'k']),
+        untrue("a path with an invalid key"),
+    );
+    rejects(
+        &nothing,
+        &add(&[2, 2, 3, b's']),
+        untrue("a path with an invalid key"),
+    );
+    rejects(
+        &nothing,
+        &add(&[2, 3, b'k', 3, b'<']),
+        untrue("a path with an invalid shape"),
+    );
+    let beside = craft::add(&element(), theirs(1));
+    rejects(
+        &beside,
+        &[0, 0],
+        untrue("a push with events outside of its log"),
+    );
+    // One removal of the key "k", which has seen the first nine events of the receiver.
+    let removal = [1, 4, 0, 1, 3, b'k', 1, 0, 9, 0, 0];
+    let log = [&[1], &own(1).replica.to_bytes()[..], &removal].concat();
+    rejects(
+        &nothing,
+        &log,
+        untrue("an event that this replica never created"),
+    );
+}
+
+#[test]
 fn rejects_local_events_that_were_never_created() {
     let error = FrameError::Untrue("an event that this replica never created");
     let never = FrameError::Untrue("a context with events that this replica never created");

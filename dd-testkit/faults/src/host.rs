@@ -21,6 +21,8 @@ pub(crate) struct SimHost {
     /// The start of the run.
     epoch: Instant,
     disk: FaultyDisk,
+    /// Set for a quarter of the processes, so that clusters have both kinds of push.
+    lacks_event_logs: bool,
     state: Mutex<State>,
 }
 
@@ -48,6 +50,7 @@ impl SimHost {
         Arc::new(Self {
             epoch,
             disk,
+            lacks_event_logs: seed.is_multiple_of(4),
             state: Mutex::new(state),
         })
     }
@@ -103,6 +106,10 @@ impl Host for SimHost {
 
     fn resident_memory(&self) -> u64 {
         self.state.lock().resident_memory
+    }
+
+    fn lacks_event_logs(&self) -> bool {
+        self.lacks_event_logs
     }
 
     fn poll_running(&self, cx: &mut Context<'_>) -> Poll<()> {

@@ -97,6 +97,8 @@ impl Pair {
         pair.nodes[0].handle_kept(pair.now, &kept);
         let others = [1, 0].map(|at| config(at).node);
         for (node, other) in pair.nodes.iter_mut().zip(&others) {
+            // As a store does. The replicas then exchange their features.
+            node.advertise_app_feature();
             node.handle_connected(pair.now, other);
         }
         pair.replicate();

@@ -32,7 +32,7 @@ pub const MAX_ITEMS: usize = 1 << 20;
 const MAX_PREALLOCATED_ENTRIES: usize = 8;
 
 pub(in crate::kernel) struct UnitReader<'r, 'a> {
-    r: &'r mut Reader<'a>,
+    pub(in crate::kernel) r: &'r mut Reader<'a>,
     limits: &'r Limits,
     origins: SmallVec<[ReplicaId; 4]>,
     last: SmallVec<[u64; 4]>,
@@ -381,7 +381,12 @@ impl<'r, 'a> UnitReader<'r, 'a> {
         self.removal(path, dot)
     }
 
-    fn removal(&mut self, path: &Path, dot: Dot) -> Result<Tombstone, DecodeError> {
+    /// Reads what the event `dot` removed at `path`.
+    pub(in crate::kernel) fn removal(
+        &mut self,
+        path: &Path,
+        dot: Dot,
+    ) -> Result<Tombstone, DecodeError> {
         let mut seen = Context::new();
         for _ in 0..self.r.count()? {
             let origin = self.origin()?;
@@ -449,33 +454,38 @@ impl<'r, 'a> UnitReader<'r, 'a> {
         }
         let value = match kind & !(WITH_REMOVAL | WITH_OWN) {
             KIND_UNIT => Value::Unit,
-            KIND_BYTES => {
-                let bytes = self.r.bytes()?;
-                if bytes.len() > self.limits.payload {
-                    return Err(DecodeError::Limit("length of a payload"));
-                }
-                Value::Bytes(bytes.into())
-            }
-            KIND_RUN => {
-                let start = self.seq()?;
-                let total = self.total()?;
-                let cut_seq = self.seq()?;
-                let cut_total = self.total()?;
-                let uncut = cut_seq == 0 && cut_total == 0;
-                if start == 0 || start > dot.seq || !(uncut || (start..dot.seq).contains(&cut_seq))
-                {
-                    return Err(DecodeError::Invalid("run of a counter"));
-                }
-                Value::Run(Run {
-                    start,
-                    total,
-                    cut_seq,
-                    cut_total,
-                })
-            }
+            KIND_BYTES => Value::Bytes(self.payload()?.into()),
+            KIND_RUN => Value::Run(self.run(dot.seq)?),
             _ => return Err(DecodeError::Invalid("kind of an entry")),
         };
         Ok(Entry { dot, value })
+    }
+
+    #[inline]
+    pub(in crate::kernel) fn payload(&mut self) -> Result<&'a [u8], DecodeError> {
+        let bytes = self.r.bytes()?;
+        if bytes.len() > self.limits.payload {
+            return Err(DecodeError::Limit("length of a payload"));
+        }
+        Ok(bytes)
+    }
+
+    /// Reads a counter run whose newest increment has the sequence number `newest`.
+    pub(in crate::kernel) fn run(&mut self, newest: u64) -> Result<Run, DecodeError> {
+        let start = self.seq()?;
+        let total = self.total()?;
+        let cut_seq = self.seq()?;
+        let cut_total = self.total()?;
+        let uncut = cut_seq == 0 && cut_total == 0;
+        if start == 0 || start > newest || !(uncut || (start..newest).contains(&cut_seq)) {
+            return Err(DecodeError::Invalid("run of a counter"));
+        }
+        Ok(Run {
+            start,
+            total,
+            cut_seq,
+            cut_total,
+        })
     }
 
     fn seq(&mut self) -> Result<u64, DecodeError> {

@@ -31,6 +31,18 @@ impl Origins {
         self.0.binary_search_by_key(&origin, |(other, _)| *other)
     }
 
+    /// Returns the index of `origin`, which must have been added.
+    fn index(&self, origin: ReplicaId) -> usize {
+        self.find(origin).unwrap_or(0)
+    }
+
+    pub(in crate::kernel) fn encode(&self, w: &mut Writer) {
+        w.count(self.0.len());
+        for (origin, _) in &self.0 {
+            w.raw(&origin.to_bytes());
+        }
+    }
+
     fn insert(&mut self, origin: ReplicaId) {
         if let Err(at) = self.find(origin) {
             self.0.insert(at, (origin, 0));
@@ -49,9 +61,13 @@ impl Origins {
 
     pub(in crate::kernel) fn add_tombstone(&mut self, tombstone: &Tombstone) {
         self.insert(tombstone.dot.replica);
-        if tombstone.saw_all_before() {
-            return;
+        if !tombstone.saw_all_before() {
+            self.add_removal(tombstone);
         }
+    }
+
+    /// Adds the origins that [`write_removal`] refers to.
+    pub(in crate::kernel) fn add_removal(&mut self, tombstone: &Tombstone) {
         self.extend(tombstone.seen.iter().map(|(origin, _)| origin));
         self.extend(tombstone.seen.seals().iter().map(|(last, _)| last));
         self.extend(tombstone.cuts.keys().map(|key| key.replica));
@@ -147,10 +163,7 @@ impl<'a> LeafEncoder<'a> {
             previous: SmallVec::new(),
             removals: tombstones.with_leaves,
         };
-        w.count(encoder.origins.0.len());
-        for (origin, _) in &encoder.origins.0 {
-            w.raw(&origin.to_bytes());
-        }
+        encoder.origins.encode(w);
         w.count(2 * tombstones.standalone.len() + usize::from(!atomic_groups.is_empty()));
         for (path, tombstone) in tombstones.standalone {
             encoder.tombstone(w, path, tombstone);
@@ -329,7 +342,7 @@ impl<'a> LeafEncoder<'a> {
     ) {
         self.write_sibling_path(first);
         self.out.count(0);
-        let origin = |replica| self.encoder.origin_index(replica);
+        let origin = |replica| self.encoder.origins.index(replica);
         encode_group(members, origin, &mut self.out, drain);
         // The next path is encoded relative to the group's last member.
         self.encoder.previous.truncate(self.above.len());
@@ -365,14 +378,6 @@ impl<'a> Encoder<'a> {
         Some(self.removals[at.ok()?])
     }
 
-    fn origin_index(&self, origin: ReplicaId) -> usize {
-        self.origins.find(origin).unwrap_or(0)
-    }
-
-    fn origin(&self, w: &mut Writer, origin: ReplicaId) {
-        w.count(self.origin_index(origin));
-    }
-
     fn dot(&mut self, w: &mut Writer, dot: Dot) {
         if let Ok(at) = self.origins.find(dot.replica) {
             let (_, last) = &mut self.origins.0[at];
@@ -405,23 +410,7 @@ impl<'a> Encoder<'a> {
     fn tombstone(&mut self, w: &mut Writer, path: &Path, tombstone: &Tombstone) {
         self.path(w, path);
         self.dot(w, tombstone.dot);
-        self.removal(w, path.len(), tombstone);
-    }
-
-    fn removal(&self, w: &mut Writer, depth: usize, tombstone: &Tombstone) {
-        w.count(tombstone.seen.entries());
-        tombstone.seen.for_each_entry(|origin, entry| {
-            self.origin(w, origin);
-            entry.encode(w);
-        });
-        w.count(tombstone.cuts.len());
-        for (key, cut) in tombstone.cuts.iter() {
-            relative_path(w, key.path.get(depth..).unwrap_or_default());
-            self.origin(w, key.replica);
-            w.varint(key.start);
-            w.varint(cut.newest);
-            w.signed(cut.total);
-        }
+        write_removal(w, &self.origins, path.len(), tombstone);
     }
 
     fn group(&mut self, w: &mut Writer, group: &AtomicGroup) {
@@ -446,18 +435,46 @@ impl<'a> Encoder<'a> {
             Some(tombstone) if tombstone.saw_all_before() => w.byte(kind | WITH_OWN),
             Some(tombstone) => {
                 w.byte(kind | WITH_REMOVAL);
-                self.removal(w, self.previous.len(), tombstone);
+                write_removal(w, &self.origins, self.previous.len(), tombstone);
             }
         }
-        match entry.value {
-            ValueRef::Unit => {}
-            ValueRef::Bytes(bytes) => w.bytes(bytes),
-            ValueRef::Run(run) => {
-                w.varint(run.start);
-                w.signed(run.total);
-                w.varint(run.cut_seq);
-                w.signed(run.cut_total);
-            }
+        write_value(w, entry.value);
+    }
+}
+
+/// Writes what `tombstone` removed. Its path has `depth` names.
+pub(in crate::kernel) fn write_removal(
+    w: &mut Writer,
+    origins: &Origins,
+    depth: usize,
+    tombstone: &Tombstone,
+) {
+    w.count(tombstone.seen.entries());
+    tombstone.seen.for_each_entry(|origin, entry| {
+        w.count(origins.index(origin));
+        entry.encode(w);
+    });
+    w.count(tombstone.cuts.len());
+    for (key, cut) in tombstone.cuts.iter() {
+        relative_path(w, key.path.get(depth..).unwrap_or_default());
+        w.count(origins.index(key.replica));
+        w.varint(key.start);
+        w.varint(cut.newest);
+        w.signed(cut.total);
+    }
+}
+
+/// Writes the payload of `value`, without its kind.
+#[inline]
+pub(in crate::kernel) fn write_value(w: &mut Writer, value: ValueRef<'_>) {
+    match value {
+        ValueRef::Unit => {}
+        ValueRef::Bytes(bytes) => w.bytes(bytes),
+        ValueRef::Run(run) => {
+            w.varint(run.start);
+            w.signed(run.total);
+            w.varint(run.cut_seq);
+            w.signed(run.cut_total);
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::encoding::name::Name;
 use crate::kernel::tree::edit::Edit;
 use crate::kernel::tree::event::any_live;
 use crate::kernel::tree::hint::Hint;
-use crate::kernel::tree::names::{self, Names, growth_step};
+use crate::kernel::tree::names::{self, CACHE_LINE, Names, growth_step};
 use crate::kernel::tree::packed::{
     self, Found, MAX_PACKED, Packed, PackedChildren, find, fits, repack, summarize_children,
     write_unit,
@@ -18,7 +18,6 @@ use crate::kernel::tree::packed::{
 use crate::kernel::tree::separate::Separate;
 use crate::kernel::tree::subtree::Subtree;
 use crate::kernel::tree::summary::Summary;
-use crate::kernel::tree::sweep::Sweep;
 use crate::kernel::tree::tables::Tables;
 
 /// Maximum number of subtrees in a block.
@@ -104,35 +103,18 @@ impl Block {
         usize::from(start)..usize::from(self.ends[at].at)
     }
 
-    /// Garbage-collects overwrite tombstones in this block's subtrees, in place, starting at the
-    /// path `from`. See [`Sweep`].
-    pub(in crate::kernel) fn sweep(&mut self, from: &[Name], sweep: &mut Sweep<'_>) {
-        for at in self.start_index(from)..self.len() {
-            if !self.ends[at].hint.has_tombstones() {
-                continue;
-            }
-            let is_start = from.first().is_some_and(|name| **name == *self.name(at));
-            let range = self.range(at);
-            let separate = self.find_separate(at).ok();
-            match separate.map(|index| &mut self.separate[index].1) {
-                None => sweep.sweep_packed(&mut self.packed[range]),
-                Some(Separate::Packed(subtree)) => {
-                    // Avoid copying a shared value that has nothing to drop.
-                    if Arc::strong_count(subtree) == 1 || sweep.finds_in(subtree) {
-                        sweep.sweep_packed(Arc::make_mut(subtree));
-                    }
-                }
-                Some(Separate::OutOfLine(subtree)) => {
-                    let from = if is_start { &from[1..] } else { &[] };
-                    Arc::make_mut(subtree).sweep(from, sweep);
-                }
-            }
-            self.ends[at].hint = self.cell(at).hint();
-            if let Some(stopped_at) = &mut sweep.stopped_at {
-                stopped_at.push(Name::new(self.name(at)));
-                return;
-            }
-        }
+    /// Loads the arrays that a search reads into the CPU cache. Returns a meaningless number.
+    #[inline]
+    pub(in crate::kernel) fn load_index(&self) -> usize {
+        let ends = self.ends.iter().step_by(CACHE_LINE / size_of::<End>());
+        let ends = ends.chain(self.ends.last()).map(|end| usize::from(end.at));
+        self.names.load_index() + ends.sum::<usize>()
+    }
+
+    /// Returns the index at which `name` probably is, without reading any name.
+    #[inline]
+    pub(in crate::kernel) fn guess(&self, name: &[u8]) -> Option<usize> {
+        Some(self.names.guess(name)).filter(|at| *at < self.len())
     }
 
     /// Counts the subtrees at `indices` whose hint satisfies `is`.
@@ -149,12 +131,6 @@ impl Block {
     pub(in crate::kernel) fn nth_live(&self, n: usize) -> Option<usize> {
         let mut live = (0..).zip(&self.ends).filter(|(_, end)| end.hint.is_live());
         live.nth(n).map(|(at, _)| at)
-    }
-
-    /// Returns the index of the first subtree whose name is not less than the first name in `from`.
-    pub(in crate::kernel) fn start_index(&self, from: &[Name]) -> usize {
-        let first = from.first().map(|name| self.search(name));
-        first.map_or(0, |found| found.unwrap_or_else(|at| at))
     }
 
     /// Returns the first index in `indices` whose hint satisfies `hints`, and whose subtree is
@@ -274,6 +250,16 @@ impl Block {
             Err(_) => Cell::Packed(&[]),
         };
         let was_live = previous.is_live();
+        if let Some(subtree) = edit.replacement {
+            edit.resizes = !matches!(previous, Cell::Packed(old) if old.len() == subtree.len());
+            if edit.resizes {
+                self.put(found, name, Cell::Packed(subtree));
+            } else {
+                self.packed_mut(at).copy_from_slice(subtree);
+                self.ends[at].hint = Hint::from_packed(subtree);
+            }
+            return i32::from(packed::is_live(subtree)) - i32::from(was_live);
+        }
         let Cell::Packed(subtree) = previous else {
             return self.change_out_of_line(at, path, edit);
         };

@@ -81,6 +81,12 @@ impl Inner {
         }
     }
 
+    /// Loads the arrays that a search reads into the CPU cache. Returns a meaningless number.
+    #[inline]
+    pub(in crate::kernel) fn load_index(&self) -> usize {
+        self.separators.load_index()
+    }
+
     /// Returns whether the range of the child at `at`, which must exist, includes `name`.
     pub(in crate::kernel) fn is_child_index(&self, at: usize, name: &[u8]) -> bool {
         let is_before = |separator| compare(name, self.separators.get(separator)).is_lt();

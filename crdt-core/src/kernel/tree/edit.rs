@@ -21,6 +21,10 @@ pub(in crate::kernel) struct Scratch {
     /// The `(origin index, seq)` of each newly written event.
     pub(in crate::kernel) new_dots: Vec<(u64, u64)>,
     pub(in crate::kernel) subtree: Writer,
+    /// The same as `new_dots`, for the overwrites that have not been collected.
+    pub(in crate::kernel) new_overwrites: Vec<(u64, u64)>,
+    /// The payloads of a write to a whole key.
+    pub(in crate::kernel) payloads: Writer,
 }
 
 /// A clone starts with its own empty buffers.
@@ -37,6 +41,8 @@ pub(in crate::kernel) struct Edit<'e> {
     /// The remaining B+tree steps to the block that holds the path's first name. `None` once that
     /// block has been reached.
     pub(in crate::kernel) route: Option<Route>,
+    /// A packed subtree that replaces the whole top-level key, instead of running the change.
+    pub(in crate::kernel) replacement: Option<&'e [u8]>,
     /// Whether to drop all descendants of the path.
     pub(in crate::kernel) clears: bool,
     /// The byte range of the old events that the new ones replace. `None` until the change has run.
@@ -61,6 +67,7 @@ impl<'e> Edit<'e> {
             rewrite,
             change,
             route: None,
+            replacement: None,
             clears,
             replaced: None,
             resizes: true,

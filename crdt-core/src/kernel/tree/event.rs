@@ -4,6 +4,10 @@
 //! removal share one record, so an overwritten register takes no more space than a new one. Events
 //! are concatenated in dot order.
 //!
+//! An *overwrite* is a live event that removed the earlier events of its own origin and nothing
+//! else. Its tombstone is a single bit, which stays set after it has been
+//! [collected](crate::kernel::DotStore::collect_overwrites).
+//!
 //! ```text
 //! event   = kind origin seq [removal] [value]
 //! kind    = the sum of
@@ -73,6 +77,22 @@ impl<'a> Event<'a> {
     pub(in crate::kernel) fn is_plain(&self) -> bool {
         !matches!(self.value, Some(ValueRef::Run(_)))
             && matches!(self.removal, None | Some(Removal::OwnOrigin))
+    }
+
+    /// Returns `true` if the event is live and removed exactly the earlier events of its origin.
+    #[inline]
+    pub(in crate::kernel) fn is_overwrite(&self) -> bool {
+        self.value.is_some() && matches!(self.removal, Some(Removal::OwnOrigin))
+    }
+
+    /// Drops the removal of an overwrite that has been collected. Call this before dropping the
+    /// value, or the removal would become a tombstone again.
+    #[inline]
+    pub(in crate::kernel) fn without_collected(mut self, tables: &Tables) -> Self {
+        if self.is_overwrite() && self.seq <= tables.collected(self.origin) {
+            self.removal = None;
+        }
+        self
     }
 
     /// Returns the event's entry, if its value is live.
@@ -146,14 +166,15 @@ impl<'a> Event<'a> {
         tables.dot(self.origin, self.seq)
     }
 
-    /// Returns the event's tombstone, if it has a removal. `path` is the path of this event.
+    /// Returns the event's tombstone, unless it has none or that has been collected. `path` is
+    /// the path of this event.
     pub(in crate::kernel) fn tombstone(
         &self,
         tables: &'a Tables,
         path: &'a [Name],
     ) -> Option<PackedTombstone<'a>> {
         Some(PackedTombstone {
-            removal: self.removal?,
+            removal: self.without_collected(tables).removal?,
             dot: self.dot(tables),
             tables,
             path,
@@ -243,6 +264,11 @@ impl EventHeader {
         self.is_live() && self.kind & REMOVES_OWN != 0
     }
 
+    /// Returns `true` if the event has a tombstone that takes space, unlike that of an overwrite.
+    pub(in crate::kernel) fn has_counted_tombstone(&self) -> bool {
+        self.removes() && !self.is_overwrite()
+    }
+
     /// Returns `true` if the event inherited the counter runs of earlier incarnations.
     pub(in crate::kernel) fn starts_heir_run(&self) -> bool {
         self.kind & HEIR != 0
@@ -294,24 +320,6 @@ impl Iterator for EventHeaders<'_> {
         }
         self.0 = rest;
         Some(head)
-    }
-}
-
-/// Clears the removal bit of each [overwrite](EventHeader::is_overwrite) for which `should_drop`
-/// returns `true`. No bytes move.
-pub(in crate::kernel) fn drop_removals(
-    events: &mut [u8],
-    mut should_drop: impl FnMut(&EventHeader) -> bool,
-) {
-    let mut at = 0;
-    loop {
-        let mut rest = EventHeaders(&events[at..]);
-        let Some(head) = rest.next() else { return };
-        let next = events.len() - rest.0.len();
-        if head.is_overwrite() && should_drop(&head) {
-            events[at] &= !REMOVES_OWN;
-        }
-        at = next;
     }
 }
 

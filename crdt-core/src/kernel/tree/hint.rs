@@ -5,8 +5,8 @@ use crate::kernel::tree::packed::for_each_header;
 use crate::kernel::tree::subtree::Subtree;
 
 /// A two-byte summary of a subtree. It records whether anything in it is live, and whether it has
-/// tombstones. If all its events have about the same sequence number, as a value and its deadline
-/// usually do, it also holds that number.
+/// tombstones other than those of overwrites. If all its events have about the same sequence number,
+/// as a value and its deadline usually do, it also holds that number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::kernel) struct Hint(u16);
 
@@ -53,7 +53,8 @@ impl Hint {
             Some(Self(others)) if others & SEQ_MASK == seq => others,
             Some(Self(others)) => others | ANY_SEQ,
         };
-        Some(Self(bits | Self::flags(event.is_live(), event.removes())))
+        let flags = Self::flags(event.is_live(), event.has_counted_tombstone());
+        Some(Self(bits | flags))
     }
 
     fn flags(is_live: bool, has_tombstones: bool) -> u16 {

@@ -7,6 +7,8 @@ use crate::collections::capacity::{shrink_if_sparse, shrink_to_fit};
 
 /// Maximum number of bytes to reserve in advance for future entries.
 pub(in crate::kernel) const MAX_RESERVED_BYTES: usize = 4096;
+/// Size of a line of the CPU cache, in bytes.
+pub(in crate::kernel) const CACHE_LINE: usize = 64;
 /// Maximum number of entries by which a vector grows at once. Smaller vectors double instead,
 /// because most hold only one or a few entries.
 const MAX_GROWTH: usize = 16;
@@ -176,6 +178,21 @@ impl Names {
             return Err(if name < first { 0 } else { self.len() });
         }
         Err(at)
+    }
+
+    /// Loads what [`guess`](Self::guess) reads into the CPU cache. Returns a meaningless number.
+    #[inline]
+    pub(in crate::kernel) fn load_index(&self) -> usize {
+        let heads = self.heads.iter().step_by(CACHE_LINE / size_of::<u32>());
+        let heads = heads.chain(self.heads.last()).map(|head| *head as u8);
+        heads.map(usize::from).sum()
+    }
+
+    /// Returns the index at which `name` probably is or belongs, without reading any name.
+    #[inline]
+    pub(in crate::kernel) fn guess(&self, name: &[u8]) -> usize {
+        let rest = name.get(self.shared as usize..).unwrap_or_default();
+        count_smaller(&self.heads, head(rest))
     }
 
     /// Updates `shared` and `heads` before `name` is inserted at `at`. Only an insertion at either

@@ -231,7 +231,7 @@ pub(in crate::kernel) fn write_child(tables: &Tables, name: &[u8], subtree: &[u8
     w.bytes(subtree);
 }
 
-fn write_name(tables: &Tables, name: &[u8], w: &mut Writer) {
+pub(in crate::kernel) fn write_name(tables: &Tables, name: &[u8], w: &mut Writer) {
     if let Some(index) = tables.name_index(name) {
         w.varint(2 * index + 1);
     } else {

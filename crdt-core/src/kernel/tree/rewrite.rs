@@ -27,14 +27,16 @@ pub(in crate::kernel) struct Rewrite<'r> {
     pub(in crate::kernel) is_only: bool,
     /// Whether the top-level key is known to hold only a value of the type that this path names.
     pub(in crate::kernel) is_only_shape: bool,
-    observer: &'r mut dyn ChangeObserver,
+    pub(in crate::kernel) observer: &'r mut dyn ChangeObserver,
     /// The amount to add to the store's checksum, as reported by the observer.
     pub(in crate::kernel) sum: u128,
     pub(in crate::kernel) scratch: &'r mut Scratch,
     /// Change in the number of live dots.
     dots: i32,
-    /// Change in the number of tombstones.
+    /// Change in the number of tombstones, apart from those of overwrites.
     tombstones: i32,
+    /// Change in the number of overwrites.
+    overwrites: i32,
     /// Change in the number of tombstones whose event took over the counter totals of earlier
     /// incarnations.
     heirs: i32,
@@ -49,6 +51,7 @@ impl<'r> Rewrite<'r> {
     ) -> Self {
         scratch.events.clear();
         scratch.new_dots.clear();
+        scratch.new_overwrites.clear();
         Self {
             tables,
             context,
@@ -61,6 +64,7 @@ impl<'r> Rewrite<'r> {
             scratch,
             dots: 0,
             tombstones: 0,
+            overwrites: 0,
             heirs: 0,
             has_runs: false,
         }
@@ -80,8 +84,19 @@ impl<'r> Rewrite<'r> {
 
     /// Replaces the event `previous` with `new`. Either may be `None`. A new event with neither a
     /// value nor a removal is not written.
+    #[inline]
     pub(in crate::kernel) fn replace(
         &mut self,
+        previous: Option<&Event<'_>>,
+        new: Option<&Event<'_>>,
+    ) {
+        self.replace_at(self.path, previous, new);
+    }
+
+    /// Like [`replace`](Self::replace), at another `path` of the same top-level key.
+    pub(in crate::kernel) fn replace_at(
+        &mut self,
+        path: &[Name],
         previous: Option<&Event<'_>>,
         new: Option<&Event<'_>>,
     ) {
@@ -90,16 +105,17 @@ impl<'r> Rewrite<'r> {
         let new_entry = new.and_then(|event| event.entry(self.tables));
         if old_entry != new_entry {
             let more = if self.is_only_shape {
-                self.observer
-                    .follow_only_shape(self.path, old_entry, new_entry)
+                self.observer.follow_only_shape(path, old_entry, new_entry)
             } else {
-                self.observer.follow(self.path, old_entry, new_entry)
+                self.observer.follow(path, old_entry, new_entry)
             };
             self.sum = self.sum.wrapping_add(more);
         }
         self.dots += i32::from(new_entry.is_some()) - i32::from(old_entry.is_some());
         for (event, by) in [(previous, -1), (new, 1)] {
-            if let Some(removal) = event.and_then(|event| event.removal) {
+            if event.is_some_and(Event::is_overwrite) {
+                self.overwrites += by;
+            } else if let Some(removal) = event.and_then(|event| event.removal) {
                 self.tombstones += by;
                 self.heirs += by * i32::from(removal.starts_heir_run());
             }
@@ -108,6 +124,12 @@ impl<'r> Rewrite<'r> {
             self.has_runs |= matches!(event.value, Some(ValueRef::Run(_)));
             event.write(&mut self.scratch.events);
             self.scratch.new_dots.push((event.origin, event.seq));
+            if event.is_overwrite() && event.seq > self.tables.collected(event.origin) {
+                self.scratch.new_overwrites.push((event.origin, event.seq));
+            }
+            if let Some(log) = self.observer.event_log() {
+                log.append_if_new(self.tables, path, previous, event);
+            }
         }
     }
 
@@ -163,7 +185,7 @@ impl<'r> Rewrite<'r> {
             if head.dot(self.tables) == dot
                 && let Some(event) = Events(&previous[start..]).next()
             {
-                let mut changed = event;
+                let mut changed = event.without_collected(self.tables);
                 change(&mut changed);
                 self.replace(Some(&event), Some(&changed));
                 return start..previous.len() - rest.0.len();
@@ -217,6 +239,7 @@ impl<'r> Rewrite<'r> {
     pub(in crate::kernel) fn clear_below(&mut self, below: &Summary) {
         self.dots -= below.dots as i32;
         self.tombstones -= below.tombstones as i32;
+        self.overwrites -= below.overwrites as i32;
         self.heirs -= below.heirs as i32;
     }
 
@@ -228,6 +251,7 @@ impl<'r> Rewrite<'r> {
     pub(in crate::kernel) fn add_to(&self, summary: &mut Summary) {
         summary.dots = summary.dots.wrapping_add_signed(self.dots);
         summary.tombstones = summary.tombstones.wrapping_add_signed(self.tombstones);
+        summary.overwrites = summary.overwrites.wrapping_add_signed(self.overwrites);
         summary.heirs = summary.heirs.wrapping_add_signed(self.heirs);
         summary.has_runs |= self.has_runs;
         for (origin, seq) in &self.scratch.new_dots {

@@ -14,8 +14,10 @@ pub(in crate::kernel) struct Summary {
     pub(in crate::kernel) live: u32,
     /// Number of live dots.
     pub(in crate::kernel) dots: u32,
-    /// Number of tombstones.
+    /// Number of tombstones, apart from those of overwrites.
     pub(in crate::kernel) tombstones: u32,
+    /// Number of overwrites, whether or not they have been collected.
+    pub(in crate::kernel) overwrites: u32,
     /// Number of tombstones from events that inherited the counter runs of earlier incarnations.
     pub(in crate::kernel) heirs: u32,
     /// Whether there may be a counter run. Stays set after the run is removed.
@@ -23,7 +25,7 @@ pub(in crate::kernel) struct Summary {
     /// An upper bound on the sequence numbers from each origin, including since-removed events.
     newest: Newest,
     /// Number of origins in `newest` when the summary was last recomputed.
-    origins: u32,
+    origins: u16,
 }
 
 /// `(origin index, sequence number)` pairs, optimized for the common case of a single writer.
@@ -50,21 +52,21 @@ impl Summary {
         }
     }
 
-    /// Returns `true` if there are no tombstones and no counter runs. The effect of a removal then
-    /// depends only on which dots it has seen.
+    /// Returns `true` if there are no counter runs, and no tombstones but those of overwrites. The
+    /// effect of a removal then depends only on which dots it has seen.
     pub(in crate::kernel) fn has_only_dots(&self) -> bool {
         self.tombstones == 0 && !self.has_runs
     }
 
     /// Marks the summary as freshly recomputed.
     pub(in crate::kernel) fn into_exact(mut self) -> Self {
-        self.origins = self.newest().len() as u32;
+        self.origins = u16::try_from(self.newest().len()).unwrap_or(u16::MAX);
         self
     }
 
     /// Returns `true` if many of the listed origins may no longer have any events here.
     pub(in crate::kernel) fn is_stale(&self) -> bool {
-        self.newest().len() > 2 * self.origins as usize + STALE_ORIGIN_SLACK
+        self.newest().len() > 2 * usize::from(self.origins) + STALE_ORIGIN_SLACK
     }
 
     #[inline]
@@ -123,7 +125,8 @@ impl Summary {
         }
         for event in EventHeaders(units.0) {
             self.dots += u32::from(event.is_live());
-            self.tombstones += u32::from(event.removes());
+            self.tombstones += u32::from(event.has_counted_tombstone());
+            self.overwrites += u32::from(event.is_overwrite());
             self.heirs += u32::from(event.starts_heir_run());
             self.has_runs |= event.has_run();
             self.raise(event.origin, event.seq);
@@ -135,6 +138,7 @@ impl Summary {
         self.live -= other.live;
         self.dots -= other.dots;
         self.tombstones -= other.tombstones;
+        self.overwrites -= other.overwrites;
         self.heirs -= other.heirs;
     }
 
@@ -143,6 +147,7 @@ impl Summary {
     pub(in crate::kernel) fn add(&mut self, other: &Self) {
         self.dots += other.dots;
         self.tombstones += other.tombstones;
+        self.overwrites += other.overwrites;
         self.heirs += other.heirs;
         self.has_runs |= other.has_runs;
         for (origin, seq) in other.newest() {

@@ -20,12 +20,16 @@ struct Lists {
     origins: Vec<ReplicaId>,
     /// Indices into `origins`, sorted by replica id.
     sorted: Vec<u32>,
+    /// For each of `origins`, the sequence number up to which its overwrites are collected. May be
+    /// shorter than `origins`.
+    collected: Vec<u64>,
     names: Vec<Name>,
 }
 
 static NONE: Lists = Lists {
     origins: Vec::new(),
     sorted: Vec::new(),
+    collected: Vec::new(),
     names: Vec::new(),
 };
 
@@ -81,6 +85,20 @@ impl Tables {
             lists.origins.push(origin);
         }
         index as u64
+    }
+
+    /// Returns the sequence number up to which the overwrites of `origin` are
+    /// [collected](crate::kernel::DotStore::collect_overwrites).
+    #[inline]
+    pub(in crate::kernel) fn collected(&self, origin: u64) -> u64 {
+        let collected = self.lists().collected.get(origin as usize);
+        collected.copied().unwrap_or(0)
+    }
+
+    pub(in crate::kernel) fn set_collected(&mut self, origin: u64, seq: u64) {
+        let lists = self.lists_mut();
+        lists.collected.resize(lists.origins.len(), 0);
+        lists.collected[origin as usize] = seq;
     }
 
     #[inline]

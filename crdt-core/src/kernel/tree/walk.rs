@@ -52,6 +52,11 @@ impl LazyPath<'_, '_> {
         self.path
     }
 
+    /// Returns the first name below the root of the walk.
+    pub(in crate::kernel) fn first_below(&self) -> Option<&[u8]> {
+        self.below.first().copied()
+    }
+
     /// Returns `true` if the current node is the root of the walk.
     pub(in crate::kernel) fn is_start(&self) -> bool {
         self.below.is_empty()

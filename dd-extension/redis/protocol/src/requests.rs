@@ -113,6 +113,24 @@ impl Requests {
         }
     }
 
+    /// Iterates over the first argument of each buffered command, without parsing the commands in
+    /// full. Ends early at anything unusual, and may be wrong if the input is malformed.
+    pub fn first_arguments(&self) -> impl Iterator<Item = &[u8]> {
+        let mut rest = &self.bytes[self.start..];
+        std::iter::from_fn(move || {
+            let count = skip_header(&mut rest, b'*')?;
+            let mut first = None;
+            for at in 0..count {
+                let len = skip_header(&mut rest, b'$')?;
+                if at == 1 {
+                    first = rest.get(..len);
+                }
+                rest = rest.get(len + 2..)?;
+            }
+            first
+        })
+    }
+
     /// Parses the next command without consuming it. Returns `true` if it is complete.
     #[inline]
     pub fn parse_next(&mut self, is_authenticated: bool) -> Result<bool, Malformed> {
@@ -335,6 +353,21 @@ fn escaped(rest: &[u8]) -> (u8, usize) {
         other => other,
     };
     (byte, 1)
+}
+
+/// Reads a line that consists of `mark` and a number of up to seven digits from the front of `rest`.
+#[inline]
+fn skip_header(rest: &mut &[u8], mark: u8) -> Option<usize> {
+    let digits = rest.strip_prefix(&[mark])?;
+    let mut number = 0;
+    for (at, byte) in digits.iter().enumerate().take(8) {
+        if !byte.is_ascii_digit() {
+            *rest = digits.get(at + 2..)?;
+            return Some(number);
+        }
+        number = 10 * number + usize::from(byte - b'0');
+    }
+    None
 }
 
 #[cfg(test)]

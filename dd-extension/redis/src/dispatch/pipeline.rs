@@ -1,6 +1,10 @@
 //! A fast path that runs pipelined commands in batches.
 
+use std::borrow::Cow;
+
+use crdt_core::kernel::PREFETCH_BATCH;
 use dd_redis_protocol::{Reply, Requests};
+use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use crate::arguments::{Arguments, is};
@@ -9,7 +13,7 @@ use crate::deferral::Deferrable;
 use crate::dispatch::FLUSH_SIZE;
 use crate::dispatch::run::{conclude, run_on};
 use crate::dispatch::table::COMMANDS;
-use crate::keyspace::{Keys, Writer};
+use crate::keyspace::{Keys, Reader, Writer};
 use crate::state::session::{ReplyMode, Session};
 use crate::state::stats::CommandStats;
 
@@ -106,6 +110,7 @@ impl Pipeline<'_> {
         }
         let view = shared.view();
         let reader = self.session.reader(&view);
+        self.prefetch(reader);
         self.run_while(is_read, |command, args, reply| {
             run_on(command, session, Keys::Read(reader), args, reply)
         });
@@ -132,6 +137,7 @@ impl Pipeline<'_> {
             return;
         }
         let written = session.write(false, |w| {
+            self.prefetch(w.read());
             let is_alone = w.is_alone;
             let is_batchable =
                 |command: &Command, argc| can_batch(command, argc, has_memory, is_alone);
@@ -148,6 +154,22 @@ impl Pipeline<'_> {
             // Report that nothing ran, because a read replica rejects the transaction before its
             // first command.
             self.executed = 0;
+        }
+    }
+
+    /// Loads the keys of the next few commands into the CPU cache. A command's first argument is
+    /// usually its key, and a wrong guess does no harm.
+    fn prefetch(&self, reader: Reader<'_>) {
+        let mut keys = SmallVec::<[Cow<'_, [u8]>; PREFETCH_BATCH]>::new();
+        for name in self.requests.first_arguments().take(PREFETCH_BATCH) {
+            let key = reader.key(name);
+            if keys.last() != Some(&key) {
+                keys.push(key);
+            }
+        }
+        if keys.len() > 1 {
+            let keys: SmallVec<[&[u8]; PREFETCH_BATCH]> = keys.iter().map(|key| &**key).collect();
+            reader.values.prefetch(&keys);
         }
     }
 

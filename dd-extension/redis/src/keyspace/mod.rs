@@ -440,6 +440,14 @@ impl Writer<'_, '_> {
     /// Like [`set`](Self::set), but the value is the concatenation of `parts`.
     pub(crate) fn set_parts(&mut self, name: &[u8], parts: &[&[u8]], ttl: Ttl) {
         let key = key_of(self.database, name);
+        if let Ttl::At(deadline) = ttl
+            && !Database::is_long_key(&key)
+            && self
+                .tx
+                .try_replace_string(&key, parts, deadline, !self.is_alone)
+        {
+            return;
+        }
         stored::edit::<RedisString>(self.tx, &key, name).set_parts(parts);
         // Look for values of other types under this key. Usually there are none, and the lookup can
         // be skipped.

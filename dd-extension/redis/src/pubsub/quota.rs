@@ -85,8 +85,9 @@ impl MessageQuota {
 
 /// Returns the heap size of the unexpired keys that start with `prefix`.
 fn stored_bytes(r: Reader<'_>, prefix: &str) -> usize {
-    let keys = r.values.keys(Bound::Included(prefix.as_bytes()));
-    keys.take_while(|key| key.starts_with(prefix.as_bytes()))
+    let prefix = prefix.as_bytes();
+    r.values
+        .keys_while(Bound::Included(prefix), |key| key.starts_with(prefix))
         .filter_map(|key| r.values.key(key))
         .flat_map(|values| values.shapes().filter_map(move |shape| values.place(shape)))
         .map(|tree| tree.heap_bytes())

@@ -72,8 +72,10 @@ fn remote_counts<'a>(
     };
     let prefix = COUNT_KEYS.prefix().as_bytes();
     let local = format!("{}{}/", COUNT_KEYS.prefix(), node);
-    let keys = r.values.keys(std::ops::Bound::Included(prefix));
-    let keys = keys.take_while(move |key| key.starts_with(prefix));
+    let from = std::ops::Bound::Included(prefix);
+    let keys = r
+        .values
+        .keys_while(from, move |key| key.starts_with(prefix));
     let keys = keys
         .filter(move |key| !key.starts_with(local.as_bytes()) && key.ends_with(suffix.as_bytes()));
     keys.map(move |key| r.values.view::<Counts>(key))

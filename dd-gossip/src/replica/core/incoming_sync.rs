@@ -560,6 +560,12 @@ impl Core {
                     .count_events(events.iter().copied(), self.keys.context());
                 self.keys.apply(unit, &events);
             }
+            if let Some(log) = &held.log {
+                let events: Vec<Dot> = log.dots().collect();
+                self.regions.record_forwarded(node, &events);
+                self.counts.count_events(log.dots(), self.keys.context());
+                self.keys.apply_log(log, self.push_cache.has_forwarded);
+            }
         }
         for (node, held) in pushes {
             self.keys.merge_context(&held.context, &held.floor);

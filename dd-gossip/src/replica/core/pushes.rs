@@ -1,26 +1,34 @@
 //! Schedules and builds the pushes that deliver new events to peers.
 
-use crdt_core::Context;
+use crdt_core::{Context, holds};
 
 use crate::config::Config;
 use crate::keyspace::key_space::KeySpace;
 use crate::replica::core::Core;
 use crate::replica::core::outbound::frame_sizes;
-use crate::replica::core::peer::{COUNTS_FROM_LAST, Peer, Process, PushScope, SUMS_SEALS};
+use crate::replica::core::peer::{
+    ACCEPTS_LOGS, COUNTS_FROM_LAST, Peer, Process, PushScope, SUMS_SEALS,
+};
 use crate::replica::core::peers::Peers;
 use crate::sync::sender::{
-    Base, DuePush, LARGE_PUSH, MadePush, OutgoingSync, PushOrigins, SharedPush,
+    Base, DuePush, LARGE_PUSH, MadePush, OutgoingSync, PUSH_WEIGHT, PushOrigins, SharedPush,
 };
 use crate::{NodeId, Time};
 
 /// Maximum number of new local events in one push. Larger backlogs are sent as a chunked sync.
 pub const MAX_PUSH_EVENTS: u64 = 4096;
 
+/// Size in bytes above which the event log is cleared once every peer has been sent its events.
+/// Finding that out takes O(peers), which is too much for every small push.
+const MIN_CLEARED_LOG: usize = 16 * 1024;
+
 /// Caches recently built pushes, so that they can be reused for other peers. There is one slot for
 /// ordinary peers, and one for peers to which we also forward other nodes' events.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PushCache {
     slots: [Option<SharedPush>; 2],
+    /// Whether we have ever had to push events of other origins.
+    pub(crate) has_forwarded: bool,
 }
 
 impl Peers {
@@ -65,6 +73,7 @@ impl PushCache {
     ) -> Option<SharedPush> {
         let process = peers.process(node)?;
         let (base, slot) = (base_of(process)?, slot_of(process));
+        self.has_forwarded |= !matches!(origins, PushOrigins::Own(_));
         let push = match made.filter(|made| made.fits(&origins, &base)) {
             Some(made) => made,
             None if missing > MAX_PUSH_EVENTS => return None,
@@ -169,6 +178,22 @@ impl Core {
         })
     }
 
+    /// Clears the event log if it has grown large, and no peer is still to be sent any of it.
+    pub(crate) fn clear_sent_log(&mut self) {
+        let own = self.config.replica;
+        let newest = self.keys.context().max(own);
+        let is_sent = |process: &Process| {
+            let base = process.outgoing.base.as_ref();
+            !process.is_pushed_to() || base.is_none_or(|base| base.max(own) >= newest)
+        };
+        if let Some(log) = &mut self.keys.observer_mut().log
+            && log.heap_bytes() > MIN_CLEARED_LOG
+            && self.peers.processes().all(is_sent)
+        {
+            log.clear();
+        }
+    }
+
     /// Makes the pushes of all local events due now.
     pub(crate) fn push_now(&mut self, now: Time) {
         self.schedule_pushes(now);
@@ -246,6 +271,7 @@ fn base_of(process: &Process) -> Option<Base> {
         floor: outgoing.floor.clone(),
         last_end: outgoing.last_end.clone().filter(|_| counts),
         sums_seals: process.features & SUMS_SEALS != 0,
+        accepts_logs: process.features & ACCEPTS_LOGS != 0 || !holds!("logs-need-peer-support"),
     })
 }
 
@@ -256,11 +282,23 @@ fn slot_of(process: &Process) -> usize {
 
 /// Captures everything that is needed to build a push.
 fn due_push(base: Base, origins: PushOrigins, config: &Config, keys: &KeySpace) -> DuePush {
+    let sizes = frame_sizes(config);
     DuePush {
+        log: encode_log(&base, &origins, PUSH_WEIGHT.min(sizes.part), keys),
         snapshot: keys.snapshot(),
         base,
         origins,
-        sizes: frame_sizes(config),
+        sizes,
         hashes: keys.hashes(),
     }
+}
+
+/// Encodes the events of a push from the log. Returns `None` if they have to be found in the tree.
+fn encode_log(base: &Base, origins: &PushOrigins, max: usize, keys: &KeySpace) -> Option<Vec<u8>> {
+    let (PushOrigins::Own(own), true) = (origins, base.accepts_logs) else {
+        return None;
+    };
+    let seen = base.context.get(*own).map_or(0, |seqs| seqs.prefix());
+    let log = keys.observer().log.as_ref()?;
+    Some(log.encode_after(seen, max)?.finish())
 }

@@ -20,7 +20,9 @@ use crdt_core::{Context, holds};
 use crate::replica::core::Core;
 use crate::replica::core::health::Damage;
 use crate::replica::core::peer::control_queue::ControlFrame;
-use crate::replica::core::peer::{APP_FEATURE, FEATURES, FED, KNOWS_TERM, Peer, Process, READS};
+use crate::replica::core::peer::{
+    ACCEPTS_LOGS, APP_FEATURE, FEATURES, FED, KNOWS_TERM, Peer, Process, READS,
+};
 use crate::replica::core::peers::{Mark, Peers};
 use crate::replica::core::regions::Regions;
 use crate::wire::frame::{Body, WantKind};
@@ -69,6 +71,10 @@ impl Role {
             (false, true) => FEATURES | FED,
             (true, false) => FEATURES | READS,
             (true, true) => FEATURES | READS | FED,
+        };
+        let features = match peers.lacks_logs {
+            true => features & !ACCEPTS_LOGS,
+            false => features,
         };
         match peers.advertises_app_feature {
             true => features | APP_FEATURE | KNOWS_TERM,

@@ -1,10 +1,11 @@
 //! Validates data from peers before any of it is applied.
 
-use crdt_core::kernel::Unit;
-use crdt_core::{Context, Dot, Name, Path, ReplicaId, Shape, VersionVector};
+use crdt_core::kernel::{EventLog, Tombstone, Unit};
+use crdt_core::{Context, Dot, Path, ReplicaId, Shape, VersionVector, holds};
 
 use crate::FrameError;
 use crate::config::{MAX_KEY, MAX_TRANSACTIONS};
+use crate::keyspace::key_names::DEADLINE;
 use crate::keyspace::key_space::KeySpace;
 use crate::replica::core::Core;
 use crate::sync::receiver::BufferedPush;
@@ -44,22 +45,11 @@ impl Validator<'_> {
     /// Validates `unit` and returns its events, sorted.
     pub(crate) fn check_unit(&self, unit: &Unit) -> Result<Vec<Dot>, FrameError> {
         let events = events_of(unit)?;
-        let own = self.replica;
-        let minted = self.keys.context().max(own);
-        let is_uncreated = |replica, seq| replica == own && seq > minted;
-        let is = events.iter().any(|dot| is_uncreated(dot.replica, dot.seq));
-        // Reject a tombstone that covers an event we have not created yet. It would delete that
-        // future write on other nodes.
-        let saw = unit.tombstones.iter().any(|(_, tombstone)| {
-            let mut cuts = tombstone.cuts.iter();
-            tombstone.seen.max(own) > minted
-                || cuts.any(|(key, cut)| is_uncreated(key.replica, cut.newest))
-        });
-        if is || saw {
-            return Err(unknown_local::EVENT);
-        }
+        let tombstones = unit.tombstones.iter().map(|(_, tombstone)| tombstone);
+        self.check_events(events.iter().copied(), tombstones)?;
+        let minted = self.keys.context().max(self.replica);
         let mut groups = unit.atomic_groups.iter();
-        if groups.any(|group| is_uncreated(group.replica, group.last)) {
+        if groups.any(|group| group.replica == self.replica && group.last > minted) {
             return Err(unknown_local::TRANSACTION);
         }
         self.check_atomic_groups(unit.atomic_groups.len())?;
@@ -70,9 +60,43 @@ impl Validator<'_> {
         // Cache the last valid shape, because many paths share one.
         let mut shape = None;
         for (path, depth) in adds.chain(tombstones).chain(groups) {
-            check_path(path, depth, &mut shape)?;
+            check_path(path.iter().map(|name| name.as_bytes()), depth, &mut shape)?;
         }
         Ok(events)
+    }
+
+    /// Validates `log`. Its format already rules out the same event at two paths.
+    fn check_log(&self, log: &EventLog) -> Result<(), FrameError> {
+        let tombstones = log.iter().filter_map(|event| event.explicit_tombstone());
+        self.check_events(log.dots(), tombstones)?;
+        let mut shape = None;
+        for event in log.iter() {
+            check_path(event.path(), 1 + usize::from(event.has_value()), &mut shape)?;
+        }
+        Ok(())
+    }
+
+    /// Checks that neither `events` nor `tombstones` refer to a local event that does not exist.
+    fn check_events<'t>(
+        &self,
+        mut events: impl Iterator<Item = Dot>,
+        mut tombstones: impl Iterator<Item = &'t Tombstone>,
+    ) -> Result<(), FrameError> {
+        let own = self.replica;
+        let minted = self.keys.context().max(own);
+        let is_uncreated = |replica, seq| replica == own && seq > minted;
+        // A tombstone that covers an event we have not created yet would delete that future write
+        // on other nodes.
+        let covers_uncreated = |tombstone: &Tombstone| {
+            let mut cuts = tombstone.cuts.iter();
+            tombstone.seen.max(own) > minted
+                || cuts.any(|(key, cut)| is_uncreated(key.replica, cut.newest))
+        };
+        if events.any(|dot| is_uncreated(dot.replica, dot.seq)) || tombstones.any(covers_uncreated)
+        {
+            return Err(unknown_local::EVENT);
+        }
+        Ok(())
     }
 
     /// Limits the number of atomic groups. A group is kept until its events arrive, so a malicious
@@ -122,7 +146,8 @@ impl Validator<'_> {
         for unit in &push.units {
             self.check_unit(unit)?;
         }
-        Ok(())
+        let log = push.log.as_ref().filter(|_| holds!("logs-are-validated"));
+        log.map_or(Ok(()), |log| self.check_log(log))
     }
 
     pub(crate) fn check_floor(&self, floor: &VersionVector) -> Result<(), FrameError> {
@@ -166,17 +191,16 @@ fn check_places(unit: &Unit) -> Result<(), FrameError> {
 /// Checks that `path` has at least `depth` components, and a valid key and shape. Does not parse
 /// the shape again if it equals `last_valid_shape`.
 fn check_path<'a>(
-    path: &'a Path,
+    mut path: impl ExactSizeIterator<Item = &'a [u8]>,
     depth: usize,
-    last_valid_shape: &mut Option<&'a Name>,
+    last_valid_shape: &mut Option<&'a [u8]>,
 ) -> Result<(), FrameError> {
-    let key = path.first().map_or(0, |key| key.len());
-    if path.len() < depth || !(1..=MAX_KEY).contains(&key) {
+    if path.len() < depth || !(1..=MAX_KEY).contains(&path.next().map_or(0, <[u8]>::len)) {
         return Err(FrameError::Untrue("a path with an invalid key"));
     }
     let shape = path
-        .get(1)
-        .filter(|shape| Some(*shape) != *last_valid_shape);
+        .next()
+        .filter(|shape| Some(*shape) != *last_valid_shape && *shape != DEADLINE);
     let Some(shape) = shape else { return Ok(()) };
     if Shape::parse(shape).is_none() {
         return Err(FrameError::Untrue("a path with an invalid shape"));

@@ -3,6 +3,7 @@
 //! The nodes of a `BTreeMap` are little more than half full. This map keeps its entries in sorted
 //! vectors that have almost no spare capacity, and uses a `BTreeMap` only to find the right vector.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
@@ -138,8 +139,20 @@ impl<K: Ord + Clone, V> ChunkedMap<K, V> {
     }
 }
 
+/// Finds `key` in `chunk`, which is usually not in the CPU cache. The CPU can load the last entries
+/// of all groups in parallel, whereas each load in a binary search depends on the previous one.
 fn search<K: Ord, V>(chunk: &[(K, V)], key: &K) -> Result<usize, usize> {
-    chunk.binary_search_by(|(other, _)| other.cmp(key))
+    const GROUP: usize = 8;
+    let groups = chunk.as_chunks::<GROUP>().0.iter();
+    let start = GROUP * groups.take_while(|group| group[GROUP - 1].0 < *key).count();
+    for (at, (other, _)) in chunk.iter().enumerate().skip(start) {
+        match other.cmp(key) {
+            Ordering::Less => {}
+            Ordering::Equal => return Ok(at),
+            Ordering::Greater => return Err(at),
+        }
+    }
+    Err(chunk.len())
 }
 
 /// Splits off the upper half of `chunk` if it exceeds [`MAX_CHUNK`]. Returns it with its bound.

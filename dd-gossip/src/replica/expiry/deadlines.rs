@@ -3,26 +3,24 @@
 //! A visible key with a deadline has a single entry, ordered by that deadline. There is no second
 //! entry to find it by name. Instead we rely on this rule: the deadline under which a key is
 //! indexed is either still in one of its expiry records, or the key space reports it as
-//! [replaced](crate::keyspace::observer::ReplacedDeadlines).
+//! [replaced](crate::keyspace::observer::KeyChange::replaced_deadlines).
 
 use std::time::Duration;
 
-use crdt_core::{Name, holds};
+use crdt_core::Name;
 
 use crate::Time;
 use crate::keyspace::expiry_record::{KeyContents, NEVER};
 use crate::keyspace::key_names::DEADLINES;
 use crate::keyspace::key_space::KeySpace;
 use crate::keyspace::namespaces::{NamespaceCounts, Namespaces};
+use crate::keyspace::observer::KeyChange;
 use crate::keyspace::values::ReadTime;
 use crate::replica::core::peers::Peers;
 use crate::replica::expiry::chunked_map::ChunkedMap;
 use crate::replica::expiry::cluster_clock::ClusterClock;
 use crate::replica::expiry::context::ExpiryContext;
 use crate::replica::expiry::local_deadlines::LocalDeadlines;
-
-/// Approximate size in bytes of a [`NEVER`] record in the tree.
-const NEVER_RECORD_BYTES: usize = 32;
 
 /// Keys ordered by a deadline or another point in time.
 pub(super) type KeysByTime = ChunkedMap<(u64, Name)>;
@@ -45,19 +43,16 @@ fn to_nanos(time: Time) -> u64 {
     u64::try_from(time.since_start().as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// An index of all keys that have an expiry record. Each key is either in `by_deadline` or in
-/// `waiting`.
+/// An index of the keys that have an expiry record, apart from visible keys that
+/// [never expire](super::never_records). Each key is either in `by_deadline` or in `waiting`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Deadlines {
     /// Visible keys, ordered by their deadline.
     by_deadline: KeysByTime,
-    /// Keys with data to delete, ordered by the time of their last change. Each is also in either
-    /// `hidden` or `persistent`.
+    /// The keys from `hidden`, which have data to delete, ordered by the time of their last change.
     waiting: KeysByTime,
     /// Keys that have an expiry record but no visible value.
     hidden: ChangeTimes,
-    /// Visible keys whose expiry record is [`NEVER`].
-    persistent: ChangeTimes,
     namespaces: Namespaces,
     /// The number of keys from `hidden` in each namespace.
     hidden_by_namespace: NamespaceCounts,
@@ -69,10 +64,16 @@ pub(crate) struct Deadlines {
     heap_bytes: usize,
     /// The part of `heap_bytes` that belongs to keys without a visible value.
     hidden_bytes: usize,
-    /// The size of the records and index entries of the keys in `persistent`.
-    never_bytes: usize,
-    /// The value of `never_bytes` from which precautionary records are no longer written.
-    max_never_bytes: Option<u64>,
+}
+
+/// What [`Deadlines::reindex`] found out about a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reindexed {
+    /// The key's value was visible with a deadline, and is now hidden.
+    Expired,
+    /// The key is visible, and its expiry record is [`NEVER`].
+    NeverExpires,
+    Other,
 }
 
 impl Deadlines {
@@ -108,18 +109,6 @@ impl Deadlines {
         self.hidden_bytes
     }
 
-    /// Limits precautionary [`NEVER`] records to `max` bytes.
-    pub(crate) fn set_max_never_bytes(&mut self, max: Option<u64>) {
-        self.max_never_bytes = max;
-    }
-
-    /// Returns whether a key without an expiry record may be given a [`NEVER`] record, in case
-    /// another node has written a deadline that we have not seen.
-    fn has_room_for_never(&self) -> bool {
-        let max = self.max_never_bytes;
-        max.is_none_or(|max| (self.never_bytes as u64) < max) || !holds!("never-records-are-capped")
-    }
-
     /// Returns the number of visible keys that have a deadline.
     pub(crate) fn expiring_count(&self) -> usize {
         self.by_deadline.len()
@@ -141,7 +130,7 @@ impl Deadlines {
         waiting.map(|(since, key)| (Time::from_start(Duration::from_nanos(*since)), key))
     }
 
-    /// Returns all keys that have an expiry record.
+    /// Returns all indexed keys.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Name> {
         let entries = self.by_deadline.keys().chain(self.waiting.keys());
         entries.map(|(_, key)| key)
@@ -176,35 +165,23 @@ impl Deadlines {
     }
 
     /// Marks `key` as awaiting deletion of its value or its expiry record, starting `now`.
-    fn start_waiting(&mut self, now: Time, key: &Name, is_visible: bool) {
+    fn start_waiting(&mut self, now: Time, key: &Name) {
         let since = to_nanos(now);
         self.waiting.insert((since, key.clone()), ());
+        self.hidden.insert(key.clone(), since);
+        self.hidden_by_namespace.add(self.namespaces.of(key), 1);
+        self.hidden_bytes += waiting_bytes(key);
         self.heap_bytes += waiting_bytes(key);
-        if is_visible {
-            self.persistent.insert(key.clone(), since);
-            self.never_bytes += NEVER_RECORD_BYTES + waiting_bytes(key);
-        } else {
-            self.hidden.insert(key.clone(), since);
-            self.hidden_by_namespace.add(self.namespaces.of(key), 1);
-            self.hidden_bytes += waiting_bytes(key);
-        }
     }
 
-    /// Removes `key` from the keys that await deletion. Returns true if it was there and visible.
-    fn stop_waiting(&mut self, key: &Name) -> bool {
-        let (since, was_visible) = if let Some(since) = self.hidden.remove(key) {
+    /// Removes `key` from the keys that await deletion, if it is there.
+    fn stop_waiting(&mut self, key: &Name) {
+        if let Some(since) = self.hidden.remove(key) {
+            self.waiting.remove(&(since, key.clone()));
             self.hidden_by_namespace.add(self.namespaces.of(key), -1);
             self.hidden_bytes -= waiting_bytes(key);
-            (since, false)
-        } else if let Some(since) = self.persistent.remove(key) {
-            self.never_bytes -= NEVER_RECORD_BYTES + waiting_bytes(key);
-            (since, true)
-        } else {
-            return false;
-        };
-        self.waiting.remove(&(since, key.clone()));
-        self.heap_bytes -= waiting_bytes(key);
-        was_visible
+            self.heap_bytes -= waiting_bytes(key);
+        }
     }
 
     /// Returns the cluster time and key counts that reads need to hide expired keys, given the
@@ -271,6 +248,7 @@ impl Deadlines {
         wall: u64,
         clock: &ClusterClock,
         peers: &Peers,
+        has_room_for_never: bool,
     ) -> ExpiryContext {
         ExpiryContext {
             wall: clock.offset().to_cluster_time(wall),
@@ -282,41 +260,43 @@ impl Deadlines {
             hidden_by_namespace: self.hidden_by_namespace,
             is_used: self.is_used,
             any_member_absent: self.is_used && peers.any_member_absent(),
-            has_room_for_never: self.has_room_for_never(),
+            has_room_for_never,
         }
     }
 
-    /// Updates the index entry of `key` from its stored expiry record. `replaced` lists the key's
-    /// deadlines that were overwritten or removed since it was last indexed. Returns true if a
-    /// value that was visible is now hidden.
+    /// Updates the index entry of a key after `change`, which must list the key's deadlines that
+    /// were overwritten or removed since it was last indexed.
     pub(crate) fn reindex(
         &mut self,
         now: Time,
-        key: &Name,
-        replaced: &[u64],
+        change: &KeyChange,
         clock: &ClusterClock,
         keys: &KeySpace,
         peers: &Peers,
-    ) -> bool {
+    ) -> Reindexed {
+        let key = &change.key;
         if key.as_bytes() == DEADLINES {
             self.is_used = true;
-            return false;
+            return Reindexed::Other;
         }
-        let place = keys.store().key(key);
-        let contents = place.map_or_else(KeyContents::default, |place| {
+        // Skip the lookup if the change has told us what the key holds.
+        let place = change.record.is_none().then(|| keys.store().key(key));
+        let contents = place.flatten().map_or_else(KeyContents::default, |place| {
             KeyContents::of(place.children())
         });
-        let only = contents.only_expiry();
+        let has_value = change.record.is_some() || contents.has_value;
+        let only = change.record.or_else(|| contents.only_expiry());
         let stored = only.or_else(|| contents.expiry());
-        let is_visible = contents.has_value
-            && stored.is_some_and(|at| !self.has_passed(now, key, at, clock, peers));
+        let is_visible =
+            has_value && stored.is_some_and(|at| !self.has_passed(now, key, at, clock, peers));
         let visible_deadline = stored.filter(|at| *at < NEVER && is_visible);
         self.is_used |= stored.is_some();
         self.local.compare(key, stored);
 
         // If the key awaits deletion, any change restarts the wait, because the other members must
         // receive that change first.
-        let mut was_visible = self.stop_waiting(key);
+        self.stop_waiting(key);
+        let mut was_visible = false;
         let namespace = self.namespaces.of(key);
         let mut remove_if_outdated = |at: u64| {
             if Some(at) != visible_deadline && self.by_deadline.remove(&(at, key.clone())).is_some()
@@ -331,15 +311,21 @@ impl Deadlines {
             Some(at) => remove_if_outdated(at),
             None => contents.all_deadlines().for_each(&mut remove_if_outdated),
         }
-        replaced.iter().copied().for_each(remove_if_outdated);
+        let replaced = change.replaced_deadlines.iter();
+        replaced.copied().for_each(remove_if_outdated);
         if let Some(at) = visible_deadline {
             if self.by_deadline.insert((at, key.clone()), ()) {
                 self.expiring_by_namespace.add(namespace, 1);
                 self.heap_bytes += expiring_bytes(key);
             }
+        } else if is_visible {
+            return Reindexed::NeverExpires;
         } else if stored.is_some() {
-            self.start_waiting(now, key, is_visible);
+            self.start_waiting(now, key);
+            if was_visible && has_value {
+                return Reindexed::Expired;
+            }
         }
-        was_visible && stored.is_some() && contents.has_value && !is_visible
+        Reindexed::Other
     }
 }

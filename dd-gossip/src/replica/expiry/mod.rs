@@ -41,6 +41,7 @@ pub(super) mod eviction;
 pub(super) mod expired_keys;
 pub(super) mod idle_timeouts;
 pub(super) mod local_deadlines;
+mod never_records;
 pub(super) mod owned;
 pub(super) mod pressure;
 mod slow_members;
@@ -53,18 +54,20 @@ use crdt_core::{Name, Timestamp, holds};
 use crate::keyspace::expiry_record::{NEVER, correct_expiry, expiry_of};
 use crate::keyspace::key_names::{DEADLINE, IDLE};
 use crate::keyspace::namespaces::Namespaces;
+use crate::keyspace::observer::KeyChange;
 use crate::keyspace::values::ReadTime;
 use crate::replica::core::Core;
 use crate::replica::core::intake::REMOVAL_RETRY_INTERVAL;
 use crate::replica::core::update_error::UpdateError;
 use crate::replica::expiry::cluster_clock::ClusterClock;
 use crate::replica::expiry::context::ExpiryContext;
-use crate::replica::expiry::deadlines::Deadlines;
+use crate::replica::expiry::deadlines::{Deadlines, Reindexed};
 use crate::replica::expiry::delete_barrier::DeleteBarrier;
 use crate::replica::expiry::eviction::Eviction;
 use crate::replica::expiry::expired_keys::ExpiredKeys;
 use crate::replica::expiry::idle_timeouts::IdleTimeouts;
 use crate::replica::expiry::local_deadlines::{ByKey, LocalDeadlines};
+use crate::replica::expiry::never_records::{NeverRecords, has_room_for_never};
 use crate::replica::expiry::owned::Owned;
 use crate::replica::expiry::pressure::Pressure;
 use crate::replica::quorum::Quorum;
@@ -80,6 +83,7 @@ pub(crate) struct Expiry {
     deadlines: Deadlines,
     idle: IdleTimeouts,
     expired_keys: ExpiredKeys,
+    never_records: NeverRecords,
     delete_barrier: DeleteBarrier,
     owned: Owned,
     pressure: Pressure,
@@ -153,8 +157,9 @@ impl Expiry {
     /// Returns the expiry state that a transaction needs, given the local wall clock `wall`.
     #[inline]
     pub(crate) fn context(&self, core: &Core, now: Time, wall: u64) -> ExpiryContext {
+        let has_room = has_room_for_never(core);
         self.deadlines
-            .expiry_context(now, wall, &self.cluster_clock, &core.peers)
+            .expiry_context(now, wall, &self.cluster_clock, &core.peers, has_room)
     }
 
     /// Returns what reads need to hide expired keys, given the local wall clock `wall`.
@@ -193,7 +198,12 @@ impl Expiry {
     /// Returns the state that [`Replica::write_state`](crate::Replica::write_state) prints.
     pub(crate) fn state(&self) -> impl fmt::Debug {
         let indexes = (&self.deadlines, &self.idle, &self.expired_keys);
-        (indexes, &self.delete_barrier, &self.owned)
+        (
+            indexes,
+            &self.never_records,
+            &self.delete_barrier,
+            &self.owned,
+        )
     }
 }
 
@@ -277,23 +287,17 @@ impl Expiry {
         expires_at.is_some_and(|at| at <= self.cluster_clock.offset().to_cluster_time(wall))
     }
 
-    /// Updates the expiry indexes after a change to `key`. `replaced` lists the deadlines that the
-    /// change overwrote or removed. Returns `true` if `key` is the internal key that stores the
-    /// idle timeouts, so that the caller need not check whether it is an owned key.
-    pub(crate) fn update_expiry(
-        &mut self,
-        core: &mut Core,
-        now: Time,
-        key: &Name,
-        replaced: &[u64],
-    ) -> bool {
+    /// Updates the expiry indexes after `change`. Returns `true` if its key is the internal one that
+    /// stores the idle timeouts, so that the caller need not check whether it is an owned key.
+    pub(crate) fn update_expiry(&mut self, core: &mut Core, now: Time, change: &KeyChange) -> bool {
+        let key = &change.key;
         if key.as_bytes() == IDLE {
             self.expired_keys.rescan_idle();
             self.idle.load(now, &core.keys);
             self.update_watched_prefixes(core);
             return true;
         }
-        self.reindex_changed_expiry(core, now, key, replaced);
+        self.reindex_changed_expiry(core, now, change);
         self.idle.handle_change(now, key, &core.keys);
         self.eviction.handle_change(core, &self.owned, key);
         false
@@ -351,24 +355,25 @@ impl Expiry {
             else {
                 break;
             };
-            self.reindex_changed_expiry(core, now, &key, &[at]);
-            core.keys.record_change(key);
+            let mut change = KeyChange::new(key);
+            change.replaced_deadlines.push(at);
+            self.reindex_changed_expiry(core, now, &change);
+            core.keys.record_change(change.key);
         }
     }
 
     /// Updates the deadline index for `key`, whose expiry record has not changed since it was
     /// indexed.
     pub(crate) fn reindex_expiry(&mut self, core: &mut Core, now: Time, key: &Name) {
-        self.reindex_changed_expiry(core, now, key, &[]);
+        self.reindex_changed_expiry(core, now, &KeyChange::new(key.clone()));
     }
 
-    /// Updates the deadline index for `key`, which may be indexed under the `replaced` deadlines.
-    fn reindex_changed_expiry(&mut self, core: &mut Core, now: Time, key: &Name, replaced: &[u64]) {
+    /// Updates the deadline index after `change`.
+    fn reindex_changed_expiry(&mut self, core: &mut Core, now: Time, change: &KeyChange) {
         let (clock, keys, peers) = (&self.cluster_clock, &core.keys, &core.peers);
-        let has_expired = self
-            .deadlines
-            .reindex(now, key, replaced, clock, keys, peers);
-        core.counts.keys_expired += u64::from(has_expired);
+        let outcome = self.deadlines.reindex(now, change, clock, keys, peers);
+        core.counts.keys_expired += u64::from(outcome == Reindexed::Expired);
+        self.update_never_records(core, now, outcome == Reindexed::NeverExpires);
         core.keys.set_read_time(self.latest_read_time());
     }
 }

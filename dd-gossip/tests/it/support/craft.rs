@@ -171,6 +171,11 @@ pub(crate) fn push(news: &Context, context: &Context, unit: &Unit) -> Vec<u8> {
     w.finish()
 }
 
+/// Builds a push whose events are in the encoded `log`.
+pub(crate) fn logged_push(news: &Context, context: &Context, unit: &Unit, log: &[u8]) -> Vec<u8> {
+    [&[14], &push(news, context, unit)[1..], log].concat()
+}
+
 pub(crate) fn begin(floor: &VersionVector) -> Vec<u8> {
     let mut w = Writer::new();
     w.byte(4);

@@ -8,6 +8,8 @@
 //!
 //! New message kinds within a sync, new flags, extra bytes in known frames and new leaf kinds would
 //! be rejected, so the simulated processes do not send them.
+//!
+//! In every run, a quarter of the processes also act as a version without event logs.
 
 use std::sync::Arc;
 

@@ -620,6 +620,12 @@ impl World {
             }
             restored => Replica::start(config, membership.unwrap_or(&listed), restored, self.now),
         };
+        match nonce / 9 % 4 {
+            0 => replica.disable_event_logs(),
+            // Like a custom driver, which only sends its features once it has a reason to.
+            1 => {}
+            _ => replica.advertise_app_feature(),
+        }
         if let Some(disks) = &mut self.disks {
             disks.adopt(self.now, at, &mut replica);
         }

@@ -32,6 +32,9 @@ const UNIQUE_ITEMS: usize = 1_000_000_000;
 /// Number of elements that set nearly all 16 384 registers of a HyperLogLog.
 const FULL_HYPER_LOG_LOG: usize = 100_000;
 
+/// A plain `SET` of keys that never get a TTL.
+const OTHER_SET: &str = "SET other:__rand_int__ 0123456789abcdef";
+
 /// A command to measure.
 struct Call {
     name: &'static str,
@@ -50,7 +53,7 @@ const fn call(name: &'static str, command: &'static str, fill: Option<&'static s
 
 /// The commands to measure. Those that set a TTL come last, because once a store has had a TTL,
 /// writes to other keys may cost more too.
-const CALLS: [Call; 12] = [
+const CALLS: [Call; 13] = [
     call("set", SET, Some(SET)),
     call(GET, "GET key:__rand_int__", Some(SET)),
     call("incr", INCR, Some(INCR)),
@@ -71,6 +74,7 @@ const CALLS: [Call; 12] = [
         Some(SET),
     ),
     call("incr-after-ttl", INCR, Some(INCR)),
+    call("set-after-ttl", OTHER_SET, Some(OTHER_SET)),
 ];
 
 const COLUMNS: [Column; 10] = [
@@ -287,7 +291,7 @@ impl RedisServer {
 
     /// Runs `call` once with `redis-benchmark`.
     fn measure(&self, setup: &Setup, call: &Call, depth: usize) -> Result<Sample> {
-        if call.name == "incr-after-ttl" {
+        if call.name.ends_with("-after-ttl") {
             ask(setup.address(), &["SET", "session", "1", "EX", "9000"])?;
         }
         let digest = ask(setup.address(), &["SCRIPT", "LOAD", SCRIPT])?;

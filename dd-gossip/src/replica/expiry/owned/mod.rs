@@ -26,6 +26,7 @@ use crdt_core::{GSet, GSetEdit, Name, Path, Timestamp, holds};
 use crate::config::Config;
 use crate::keyspace::expiry_record::{DELETED_BY_PEER, expiry_of};
 use crate::keyspace::key_names::{DEADLINE, OWNED_PREFIXES};
+use crate::keyspace::observer::KeyChange;
 use crate::replica::core::Core;
 use crate::replica::core::update_error::{MAX_FAMILY, UpdateError, check_prefix};
 use crate::replica::expiry::Expiry;
@@ -150,16 +151,17 @@ impl Expiry {
         if !core.keys.has_watched() {
             return;
         }
-        for (key, replaced) in core.keys.take_watched() {
-            if key.as_bytes() == OWNED_PREFIXES {
+        for change in core.keys.take_watched() {
+            if change.key.as_bytes() == OWNED_PREFIXES {
                 self.load_owned_prefixes(core);
                 continue;
             }
-            if self.update_expiry(core, now, &key, &replaced)
-                || !self.owned.is_local(&key, &core.config)
+            if self.update_expiry(core, now, &change)
+                || !self.owned.is_local(&change.key, &core.config)
             {
                 continue;
             }
+            let key = change.key;
             match core.keys.store().root().get(std::slice::from_ref(&key)) {
                 Some(node) => self.owned.local_values.insert(key, node.to_node()),
                 None => self.owned.local_values.remove(&key),
@@ -170,11 +172,11 @@ impl Expiry {
     /// Restores our owned keys to their intended state after applying remote events.
     pub(crate) fn handle_remote_changes(&mut self, core: &mut Core, now: Time) {
         let mut marked = core.keys.take_watched();
-        if marked.contains_key(OWNED_PREFIXES) {
+        if marked.iter().any(|it| it.key.as_bytes() == OWNED_PREFIXES) {
             self.load_owned_prefixes(core);
             self.owned
                 .schedule_orphan_check(now, &core.config, &core.peers);
-            let mut mark = |key| _ = marked.entry(key).or_default();
+            let mut mark = |key| marked.push(KeyChange::new(key));
             for prefix in self.owned.prefixes.clone() {
                 let begin = keys_of(&prefix, &core.config.node);
                 let keys = core.keys.keys(&begin, None, usize::MAX);
@@ -184,12 +186,13 @@ impl Expiry {
             // learned that its prefix is owned.
             self.owned.local_values.keys().cloned().for_each(mark);
         }
-        for (key, replaced) in marked {
-            if !self.update_expiry(core, now, &key, &replaced)
-                && self.owned.is_local(&key, &core.config)
-            {
-                self.repair_owned_key(core, now, &key);
-            }
+        // A repair is a later change of its key, so index all the received ones first.
+        marked.retain(|change| {
+            !self.update_expiry(core, now, change) && self.owned.is_local(&change.key, &core.config)
+        });
+        let owned: BTreeSet<Name> = marked.into_iter().map(|change| change.key).collect();
+        for key in &owned {
+            self.repair_owned_key(core, now, key);
         }
     }
 

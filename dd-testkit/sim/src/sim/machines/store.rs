@@ -66,6 +66,10 @@ impl World {
             )
         };
         let mut replica = Replica::start(config, &*process.membership, opened.restored, time);
+        replica.advertise_app_feature();
+        if nonce.is_multiple_of(4) {
+            replica.disable_event_logs();
+        }
         let mut log = opened.log;
         replica.attach_log(time, &mut log);
         replica.handle_membership(time, &*process.membership);
