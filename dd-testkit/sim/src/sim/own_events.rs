@@ -2,7 +2,7 @@
 //! actions, and for calls whose effects are easiest to read from the state. Also handles replica
 //! resets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crdt_core::kernel::{DotStore, ValueRef};
 use crdt_core::{Context, Dot, Path, ReplicaId, Seqs};
@@ -65,6 +65,15 @@ impl World {
             };
             made.insert(entry.dot.seq, (path.into(), kind));
         });
+        if state.tombstones().next().is_none() {
+            // A node without peers collects a tombstone in the step that creates it, so only the
+            // missing key shows that there was a delete.
+            let new = known + 1..=state.context().max(id);
+            let missing: Vec<u64> = new.filter(|seq| !made.contains_key(seq)).collect();
+            for (seq, key) in missing.into_iter().zip(vanished_keys(before, &state)) {
+                made.insert(seq, (key, Kind::Remove));
+            }
+        }
         self.record_seals(at, state.context())?;
         let full = self.unsealed(state.context())?;
         for (seq, (path, kind)) in &made {
@@ -121,4 +130,15 @@ impl World {
         self.assign_regions(at, &[]);
         self.pump(at, "a reset")
     }
+}
+
+/// Returns the keys that exist in `before`, but not in `after`.
+fn vanished_keys(before: &DotStore, after: &DotStore) -> BTreeSet<Path> {
+    let mut keys = BTreeSet::new();
+    before.root().visit(&mut Vec::new(), &mut |path, _| {
+        if let Some(key) = path.get(..1).filter(|key| after.get(key).is_none()) {
+            keys.insert(key.into());
+        }
+    });
+    keys
 }
