@@ -11,12 +11,7 @@ use dd_testkit::redis::{Client, Redis, request};
 use xtask::cargo::{Profile, build};
 use xtask::cluster::{Cluster, Settings};
 
-/// Starts a Redis server with `options` and without persistence.
-pub(super) fn start(options: &[&str]) -> Result<Redis> {
-    Redis::start(options).map_err(not_installed)
-}
-
-/// Like [`start`], for `program`, which may be Valkey.
+/// Starts `program`, which is Redis or Valkey, with `options`.
 pub(super) fn start_program(program: &Path, options: &[&str]) -> Result<Redis> {
     Redis::start_program(program.as_os_str(), options).map_err(not_installed)
 }
@@ -29,20 +24,6 @@ fn not_installed(error: io::Error) -> anyhow::Error {
         ),
         _ => anyhow!("starting Redis: {error}"),
     }
-}
-
-/// Returns the server's name and version, for reports.
-pub(super) fn version(redis: &Redis) -> Result<String> {
-    Ok(format!("Redis {}", info(redis, "redis_version")?))
-}
-
-/// Returns the field `name` from the server's `INFO` reply.
-pub(super) fn info(redis: &Redis, name: &str) -> Result<String> {
-    let all = ask(redis.address(), &["INFO"])?;
-    let mut lines = all.split("\\r\\n");
-    let value = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-    let value = value.with_context(|| format!("Redis did not report its {name}"))?;
-    Ok(value.to_owned())
 }
 
 /// Sends one command to the server at `address` and returns the reply without protocol markers.

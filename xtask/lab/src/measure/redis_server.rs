@@ -1,17 +1,16 @@
 //! Compares the Redis-compatible server with Redis: CPU time per call, throughput and memory.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
 use clap::{Args, ValueEnum};
 use xtask::cluster::Settings;
 
 use super::redis_cache::Comparison;
-use super::redis_client::{Programs, ask, calls_per_second, start, version};
+use super::redis_client::{Programs, ask, calls_per_second};
 use super::redis_setup::Setup;
 use super::report::{About, Cell, Column, Output, Report, cells, median, number, text};
 
-const REDIS: &str = "redis-server";
 /// The placeholder that `redis-benchmark` replaces with a random number of 12 digits.
 const RANDOM: &str = "__rand_int__";
 const SET: &str = "SET key:__rand_int__ 0123456789abcdef";
@@ -118,8 +117,8 @@ pub(crate) struct RedisServer {
     /// `memory`
     #[arg(long, value_delimiter = ',', value_name = "CALLS")]
     only: Vec<String>,
-    /// The server that `ordinary` and `hit-ratio` compare with, such as `valkey-server`
-    #[arg(long, default_value = REDIS, value_name = "PATH")]
+    /// The server to compare with, such as `valkey-server`
+    #[arg(long, default_value = "redis-server", value_name = "PATH")]
     peer: PathBuf,
     /// Skip the three-node cluster and the unpipelined runs
     #[arg(long)]
@@ -195,7 +194,7 @@ impl RedisServer {
                  Three processes are a primary with two replicas, or three nodes of which one \
                  takes the calls. CPU time is the user and system time of all of them until they \
                  are idle again, and is only measured on Linux.",
-                version(&start(&[])?)?,
+                self.peer.display(),
                 self.items(),
                 self.rounds()
             ),
@@ -251,7 +250,7 @@ impl RedisServer {
         if calls.is_empty() {
             return Ok(());
         }
-        let setups = start_all(programs, processes)?;
+        let setups = start_all(&self.peer, programs, processes)?;
         for setup in &setups {
             self.fill(setup, &calls)?;
         }
@@ -333,7 +332,7 @@ impl RedisServer {
                            prepare: &dyn Fn(&Setup) -> Result<()>,
                            command: fn(usize) -> String| {
             let mut cells = cells![name, count];
-            for setup in start_all(programs, 1)? {
+            for setup in start_all(&self.peer, programs, 1)? {
                 prepare(&setup)?;
                 setup.settle()?;
                 let before = setup.resident();
@@ -357,12 +356,12 @@ impl RedisServer {
     }
 }
 
-/// Starts Redis and each of `programs`, with `processes` processes each.
-fn start_all(programs: &[PathBuf], processes: usize) -> Result<Vec<Setup>> {
+/// Starts `peer` and each of `programs`, with `processes` processes each.
+fn start_all(peer: &Path, programs: &[PathBuf], processes: usize) -> Result<Vec<Setup>> {
     let nodes = programs
         .iter()
         .map(|path| Setup::nodes(path, processes, &Settings::default()));
-    [Setup::redis(REDIS.as_ref(), processes, &[])]
+    [Setup::redis(peer, processes, &[])]
         .into_iter()
         .chain(nodes)
         .collect()
