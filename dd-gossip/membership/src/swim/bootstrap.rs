@@ -95,7 +95,8 @@ impl Swim {
     /// Restores the member list from an earlier run. This node counts as joined, and the other
     /// `members` count as down until they respond.
     ///
-    /// Call it immediately after [`new`](Self::new).
+    /// Call it immediately after [`new`](Self::new), and only with the list of a run that had
+    /// joined. Otherwise this node forms a cluster of its own.
     #[must_use]
     pub fn resume(mut self, members: &[Member]) -> Self {
         for member in members.iter().filter(|member| member.node != self.local) {
