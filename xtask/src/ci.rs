@@ -6,12 +6,11 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use clap::{Args, ValueEnum};
+use dd_processes::cargo::{self, Profile, build, root};
+use dd_processes::skip::skip;
 use serde_json::Value;
 
-use xtask::cargo::{self, Profile, build, root};
-use xtask::skip::skip;
-
-use crate::{browser, failover, play};
+use crate::play;
 
 /// Check formatting, lints and docs, and smoke-test the long-running checks and experiments
 #[derive(Debug, Args)]
@@ -51,19 +50,24 @@ impl Ci {
 
     fn lints(&self) -> Result<()> {
         cargo(&["fmt", "--all", "--check"])?;
-        failover::lint()?;
+        tool("process-checks", &["lint-clients"])?;
         let lint = |features: &[&str]| {
             let what = ["clippy", "--workspace", "--all-targets"];
             cargo(&[&what, features, &["--", "--deny", "warnings"]].concat())
         };
-        lint(&cargo::FEATURES)?;
+        lint(&["--features=dd-extension/node"])?;
         if self.comparisons {
             lint(&["--all-features"])?;
         }
         with_env(
             "RUSTDOCFLAGS",
             "-D warnings",
-            &[&["doc", "--workspace", "--no-deps"], &cargo::FEATURES[..]].concat(),
+            &[
+                "doc",
+                "--workspace",
+                "--no-deps",
+                "--features=dd-extension/node",
+            ],
         )?;
         // Lint with the default features, which most applications use.
         let plain = ["clippy", "--package", "dd-extension"];
@@ -100,12 +104,15 @@ fn simulators() -> Result<()> {
     xtask(&["sabotage", "--no-simulators"])?;
     lab(&["exhaust", "--events", "1"])?;
     lab(&["conformance", "dd-testkit/tests/data/vectors.jsonl"])?;
-    lab(&["experiment", "scale", "--nodes", "20", "--hours", "1"])
+    tool(
+        "experiments",
+        &["experiment", "scale", "--nodes", "20", "--hours", "1"],
+    )
 }
 
 fn programs() -> Result<()> {
-    let lab_program = build("lab", Profile::current())?;
-    let lab = |args: &[&str]| run(Command::new(&lab_program).args(args), args);
+    let experiments = build("experiments", Profile::current())?;
+    let measure = |args: &[&str]| run(Command::new(&experiments).args(args), args);
     xtask(&["demo"])?;
     play()?;
     xtask(&["crash", "--rounds", "20"])?;
@@ -125,7 +132,7 @@ fn programs() -> Result<()> {
         skip("the memory scenarios and failovers", "they need Linux")?;
     }
     xtask(&["redis-clients"])?;
-    if browser::find(None).is_ok() {
+    if tool("process-checks", &["find-browser"]).is_ok() {
         xtask(&["status-page"])?;
         if cargo::has_target("wasm32-unknown-unknown") {
             xtask(&["offline-list"])?;
@@ -138,9 +145,9 @@ fn programs() -> Result<()> {
     } else {
         skip("the browser tests", "Chromium was not found")?;
     }
-    report(&lab_program)?;
-    lab(&["experiment", "original", "--keys", "200", "--changes", "5"])?;
-    lab(&[
+    report(&experiments)?;
+    measure(&["experiment", "original", "--keys", "200", "--changes", "5"])?;
+    measure(&[
         "experiment",
         "partition",
         "--keys",
@@ -148,11 +155,11 @@ fn programs() -> Result<()> {
         "--changed",
         "1,100",
     ])?;
-    lab(&["experiment", "latency", "--rates", "200", "--seconds", "1"])?;
-    lab(&["experiment", "budget", "--tickets", "1000"])?;
+    measure(&["experiment", "latency", "--rates", "200", "--seconds", "1"])?;
+    measure(&["experiment", "budget", "--tickets", "1000"])?;
     let large = ["experiment", "large", "--keys", "20", "--value", "100000"];
-    lab(&[&large[..], &["--wire", "1250000"]].concat())?;
-    lab(&[
+    measure(&[&large[..], &["--wire", "1250000"]].concat())?;
+    measure(&[
         "experiment",
         "bootstrap",
         "--keys",
@@ -176,6 +183,14 @@ fn with_env(name: &str, value: &str, args: &[&str]) -> Result<()> {
     )
 }
 
+/// Builds the workspace's `program` like this binary, and runs it with `args`.
+fn tool(program: &str, args: &[&str]) -> Result<()> {
+    run(
+        Command::new(build(program, Profile::current())?).args(args),
+        args,
+    )
+}
+
 /// Runs this binary with `args` in a subprocess, as a user would.
 fn xtask(args: &[&str]) -> Result<()> {
     let this = std::env::current_exe().context("locating the xtask binary")?;
@@ -184,11 +199,11 @@ fn xtask(args: &[&str]) -> Result<()> {
 
 /// Checks the machine-readable output of a short experiment: stdout must contain only JSON, and the
 /// CSV file must be written.
-fn report(lab: &Path) -> Result<()> {
+fn report(experiments: &Path) -> Result<()> {
     let folder = tempfile::tempdir().context("creating a directory for the report")?;
     let args = ["idle", "--keys", "10", "--nodes", "2", "--seconds", "10"];
     println!("\n$ experiment {} --json", args.join(" "));
-    let output = Command::new(lab)
+    let output = Command::new(experiments)
         .arg("experiment")
         .args(args)
         .args(["--changes", "3", "--json", "--out"])

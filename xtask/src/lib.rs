@@ -1,10 +1,3 @@
-//! Shared helpers for the workspace's tools: building binaries with cargo, and running clusters of
-//! node processes.
+//! Finds and builds test suites, for `cargo xtask test` and `cargo xtask sabotage`.
 
-pub mod cargo;
-pub mod cluster;
-mod memory;
-pub mod skip;
 pub mod suites;
-
-pub use memory::resident;

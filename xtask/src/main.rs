@@ -1,38 +1,28 @@
 //! `cargo xtask`: the demo, the tests, and other project tasks.
 //!
-//! This binary contains the commands that newcomers need. Long-running checks and benchmarks are in
-//! the `lab` binary, which is built on first use so that it does not delay the demo.
+//! This binary has the demo, the test runner, packaging and CI. It forwards the other commands to
+//! the programs in [`tools`], which are built on first use so that they do not delay the demo.
 
-mod browser;
 mod check_packages;
 mod ci;
-mod crash;
 mod demo;
-#[cfg(target_os = "linux")]
-mod deployments;
-mod failover;
-mod ledger;
-mod memory_limits;
-mod offline_list;
 mod package;
 mod play;
-mod redis_clients;
 mod semver;
 mod soak;
-mod status_page;
 mod test;
-mod upgrade;
+mod tools;
 
 use std::ffi::OsString;
 use std::process::{ExitCode, Stdio};
 
 use anyhow::{Context, Result};
 use clap::{Parser, Subcommand};
-use xtask::cargo::{Profile, build};
+use dd_processes::cargo::{Profile, build};
 
 /// Development tasks for this project
 #[derive(Debug, Parser)]
-#[command(name = "cargo xtask", after_help = LAB)]
+#[command(name = "cargo xtask", after_help = tools::help())]
 struct Args {
     #[command(subcommand)]
     command: Command,
@@ -43,16 +33,7 @@ enum Command {
     Demo(demo::Demo),
     Test(test::Test),
     Play(play::Play),
-    StatusPage(status_page::StatusPage),
-    OfflineList(offline_list::OfflineList),
-    Crash(crash::Crash),
-    Failover(failover::Failover),
-    Upgrade(upgrade::Upgrade),
-    Memory(memory_limits::MemoryLimits),
-    #[cfg(target_os = "linux")]
-    Deployments(deployments::Deployments),
     Soak(soak::Soak),
-    RedisClients(redis_clients::RedisClients),
     /// Create certificates. Runs `dd-node certs` without requiring `dd-node` to be installed
     #[command(disable_help_flag = true)]
     Certs {
@@ -65,28 +46,15 @@ enum Command {
     Semver(semver::Semver),
     Ci(ci::Ci),
     #[command(external_subcommand)]
-    Lab(Vec<OsString>),
+    Other(Vec<OsString>),
 }
-
-const LAB: &str = "\
-Long-running checks and benchmarks, built on first use (see `cargo xtask lab --help`):
-  sim, faults, sabotage, exhaust, laws, mutants, conformance, no-std, experiment, bench";
 
 fn main() -> ExitCode {
     let result = match Args::parse().command {
         Command::Demo(demo) => demo.run(),
         Command::Test(test) => test.run(),
         Command::Play(play) => play.run(),
-        Command::StatusPage(page) => page.run(),
-        Command::OfflineList(list) => list.run(),
-        Command::Crash(crash) => crash.run(),
-        Command::Failover(failover) => failover.run(),
-        Command::Upgrade(upgrade) => upgrade.run(),
-        Command::Memory(memory) => memory.run(),
-        #[cfg(target_os = "linux")]
-        Command::Deployments(deployments) => deployments.run(),
         Command::Soak(soak) => soak.run(),
-        Command::RedisClients(clients) => clients.run(),
         Command::Certs { mut args } => {
             args.insert(0, "certs".into());
             return run("dd-node", Profile::current(), &args).unwrap_or_else(failed);
@@ -95,21 +63,26 @@ fn main() -> ExitCode {
         Command::CheckPackages(check) => check.run(),
         Command::Semver(semver) => semver.run(),
         Command::Ci(ci) => ci.run(),
-        Command::Lab(args) => return lab(args).unwrap_or_else(failed),
+        Command::Other(args) => return forward(args).unwrap_or_else(failed),
     };
     result.map_or_else(failed, |()| ExitCode::SUCCESS)
 }
 
-/// Forwards `args` to the `lab` binary, which reports unknown subcommands itself.
-fn lab(mut args: Vec<OsString>) -> Result<ExitCode> {
+/// Runs the command `args` in the program that implements it.
+fn forward(mut args: Vec<OsString>) -> Result<ExitCode> {
+    // `cargo xtask lab sim` is the same as `cargo xtask sim`.
     if args.first().is_some_and(|first| first == "lab") {
         args.remove(0);
     }
-    let profile = match args.first().is_some_and(|first| first == "sabotage") {
-        true => Profile::Rules,
-        false => Profile::Release,
-    };
-    run("lab", profile, &args)
+    let command = args
+        .first()
+        .map_or("--help".into(), |first| first.to_string_lossy());
+    if ["--help", "-h", "help"].contains(&&*command) {
+        println!("{}", tools::help());
+        return Ok(ExitCode::SUCCESS);
+    }
+    let (program, profile) = tools::find(&command)?;
+    run(program, profile, &args)
 }
 
 /// Builds and runs the workspace binary `program`, and returns its exit code.

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use xtask::cargo::{Profile, STATIC_TARGET, build, is_installed, root};
+use dd_processes::cargo::{Profile, STATIC_TARGET, build, is_installed, root};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// Files shipped with the binary, as (path in the repository, path in the Debian package).
@@ -40,19 +40,16 @@ pub(crate) struct Package {
     /// Output directory
     #[arg(long, default_value = "target/package")]
     out: PathBuf,
+    /// Package this `dd-node` instead of building a static one
+    #[arg(long, value_name = "PATH")]
+    node: Option<PathBuf>,
 }
 
 impl Package {
     pub(crate) fn run(&self) -> Result<()> {
-        let missing = missing();
-        ensure!(
-            missing.is_empty(),
-            "missing prerequisites:\n{}",
-            missing.join("\n")
-        );
         create_dir_all(&self.out).with_context(|| format!("making {}", self.out.display()))?;
-        let program = build("dd-node", Profile::Static)?;
-        for made in [self.archive(&program)?, debian(&program, &self.out, &[])?] {
+        let program = self.node.clone().map_or_else(build_static, Ok)?;
+        for made in [self.archive(&program)?, debian(&program, &self.out)?] {
             let bytes = metadata(&made).context("reading the package's size")?.len();
             println!("{} ({:.1} MB)", made.display(), bytes as f64 / 1e6);
         }
@@ -82,8 +79,8 @@ impl Package {
     }
 }
 
-/// Creates the Debian package of `program` in the directory `out`. `options` are for `dpkg-deb`.
-pub(crate) fn debian(program: &Path, out: &Path, options: &[&str]) -> Result<PathBuf> {
+/// Creates the Debian package of `program` in the directory `out`.
+fn debian(program: &Path, out: &Path) -> Result<PathBuf> {
     let place = tempfile::tempdir().context("creating a directory for the package")?;
     let tree = place.path().join("tree");
     install(program, &tree.join("usr/bin/dd-node"), EXECUTABLE_MODE)?;
@@ -107,9 +104,19 @@ pub(crate) fn debian(program: &Path, out: &Path, options: &[&str]) -> Result<Pat
     }
     let package = out.join(format!("dd-node_{VERSION}_amd64.deb"));
     let mut make = Command::new("dpkg-deb");
-    make.args(options).args(["--root-owner-group", "--build"]);
+    make.args(["--root-owner-group", "--build"]);
     run(make.arg(tree).arg(&package).stdout(Stdio::null()))?;
     Ok(package)
+}
+
+fn build_static() -> Result<PathBuf> {
+    let missing = missing();
+    ensure!(
+        missing.is_empty(),
+        "missing prerequisites:\n{}",
+        missing.join("\n")
+    );
+    build("dd-node", Profile::Static)
 }
 
 /// Lists the missing build prerequisites, each with the command that installs it.

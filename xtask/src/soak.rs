@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use xtask::cargo::Profile;
+use dd_processes::cargo::Profile;
 
 /// Repeat common Redis patterns, and check that work and memory stay flat
 #[derive(Debug, Args)]

@@ -6,9 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result};
+use dd_processes::cargo::{self, Profile};
 use serde_json::Value;
-
-use crate::cargo::{self, Profile};
 
 /// A Cargo target that has tests.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,9 +30,8 @@ impl Suite {
         let suite = match self.kind.as_str() {
             "test" => format!("cargo suite {}", self.name),
             _ => format!(
-                "cargo test -p {} -p xtask {} {}",
+                "cargo test -p {} -p xtask {}",
                 self.package,
-                cargo::FEATURES.join(" "),
                 self.target_option()
             ),
         };

@@ -3,7 +3,7 @@
 //!
 //! `cargo xtask sabotage` builds with `--cfg dd_rules`, disables the rule named by the
 //! `DD_LEFT_OUT` environment variable, and expects a test to fail. The rules are described in
-//! `xtask/lab/src/check/sabotage/mutants.rs`.
+//! `xtask/lab/src/sabotage/mutants.rs`.
 
 /// Returns `true`: all replication rules are enabled in normal builds.
 #[doc(hidden)]

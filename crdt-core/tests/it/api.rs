@@ -65,57 +65,6 @@ fn after<T: Crdt, R: std::fmt::Debug>(change: impl FnOnce(&mut T::Edit<'_>) -> R
 }
 
 #[test]
-fn ranges_match_std() {
-    let numbers = prop::collection::btree_set(any::<i8>(), 0..60);
-    property(256, (numbers, any::<i8>(), any::<i8>()), |(std, a, b)| {
-        let (a, b) = (a.min(b), a.max(b));
-        let set = after::<OrSet<i8>, _>(|s| {
-            std.iter().for_each(|n| {
-                s.insert(n);
-            })
-        });
-        let rw = after::<RemoveWinsSet<i8>, _>(|s| {
-            (i8::MIN..=i8::MAX).for_each(|n| {
-                s.remove(&n);
-            });
-            std.iter().for_each(|n| {
-                s.insert(n);
-            });
-        });
-        let map = after::<GCounterMap<i8>, _>(|m| std.iter().for_each(|n| m.entry(n).add(1)));
-        let lww = after::<LwwMap<i8, i8>, _>(|m| std.iter().for_each(|n| m.insert(n, n)));
-        macro_rules! alike {
-            ($($range:expr),+) => {$(
-                let expected: Vec<i8> = std.range($range).copied().collect();
-                prop_assert_eq!(set.view().range($range).collect::<Vec<_>>(), &expected[..]);
-                prop_assert_eq!(rw.view().range($range).collect::<Vec<_>>(), &expected[..]);
-                prop_assert!(map.view().range($range).map(|(k, _)| k).eq(expected.clone()));
-                prop_assert!(lww.view().range($range).map(|(k, _)| k).eq(expected.clone()));
-            )+};
-        }
-        alike!(a..b, a..=b, a.., ..b, ..=b);
-        let ends = (std.first().copied(), std.last().copied());
-        prop_assert_eq!((set.view().first(), set.view().last()), ends);
-        prop_assert_eq!((rw.view().first(), rw.view().last()), ends);
-        let (first, last) = (map.view().first_key_value(), map.view().last_key_value());
-        prop_assert_eq!((first.map(|e| e.0), last.map(|e| e.0)), ends);
-        let (first, last) = (lww.view().first_key_value(), lww.view().last_key_value());
-        prop_assert_eq!(first, ends.0.map(|n| (n, Ok(n))));
-        prop_assert_eq!(last, ends.1.map(|n| (n, Ok(n))));
-        prop_assert_eq!(set.view(), std.clone());
-        prop_assert_eq!(rw.view(), std.clone());
-        prop_assert_eq!(
-            lww.view(),
-            std.iter().map(|n| (*n, *n)).collect::<BTreeMap<_, _>>()
-        );
-        prop_assert!(map.view().keys().eq(std.iter().copied()));
-        prop_assert!(map.view().values().all(|count| count.value() == 1));
-        prop_assert!(lww.view().values().eq(std.iter().map(|n| Ok(*n))));
-        Ok(())
-    });
-}
-
-#[test]
 #[expect(
     clippy::reversed_empty_ranges,
     reason = "reversed ranges are under test"
@@ -286,4 +235,59 @@ fn an_element_needs_neither_serde_nor_debug() {
     assert!(set.view().contains(&Bare(1)));
     let record = after::<OfBare, _>(|r| r.all().insert(&Bare(1)));
     assert_eq!(record.view().all().len(), 1);
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn ranges_match_std() {
+        let numbers = prop::collection::btree_set(any::<i8>(), 0..60);
+        property(256, (numbers, any::<i8>(), any::<i8>()), |(std, a, b)| {
+            let (a, b) = (a.min(b), a.max(b));
+            let set = after::<OrSet<i8>, _>(|s| {
+                std.iter().for_each(|n| {
+                    s.insert(n);
+                })
+            });
+            let rw = after::<RemoveWinsSet<i8>, _>(|s| {
+                (i8::MIN..=i8::MAX).for_each(|n| {
+                    s.remove(&n);
+                });
+                std.iter().for_each(|n| {
+                    s.insert(n);
+                });
+            });
+            let map = after::<GCounterMap<i8>, _>(|m| std.iter().for_each(|n| m.entry(n).add(1)));
+            let lww = after::<LwwMap<i8, i8>, _>(|m| std.iter().for_each(|n| m.insert(n, n)));
+            macro_rules! alike {
+                ($($range:expr),+) => {$(
+                    let expected: Vec<i8> = std.range($range).copied().collect();
+                    prop_assert_eq!(set.view().range($range).collect::<Vec<_>>(), &expected[..]);
+                    prop_assert_eq!(rw.view().range($range).collect::<Vec<_>>(), &expected[..]);
+                    prop_assert!(map.view().range($range).map(|(k, _)| k).eq(expected.clone()));
+                    prop_assert!(lww.view().range($range).map(|(k, _)| k).eq(expected.clone()));
+                )+};
+            }
+            alike!(a..b, a..=b, a.., ..b, ..=b);
+            let ends = (std.first().copied(), std.last().copied());
+            prop_assert_eq!((set.view().first(), set.view().last()), ends);
+            prop_assert_eq!((rw.view().first(), rw.view().last()), ends);
+            let (first, last) = (map.view().first_key_value(), map.view().last_key_value());
+            prop_assert_eq!((first.map(|e| e.0), last.map(|e| e.0)), ends);
+            let (first, last) = (lww.view().first_key_value(), lww.view().last_key_value());
+            prop_assert_eq!(first, ends.0.map(|n| (n, Ok(n))));
+            prop_assert_eq!(last, ends.1.map(|n| (n, Ok(n))));
+            prop_assert_eq!(set.view(), std.clone());
+            prop_assert_eq!(rw.view(), std.clone());
+            prop_assert_eq!(
+                lww.view(),
+                std.iter().map(|n| (*n, *n)).collect::<BTreeMap<_, _>>()
+            );
+            prop_assert!(map.view().keys().eq(std.iter().copied()));
+            prop_assert!(map.view().values().all(|count| count.value() == 1));
+            prop_assert!(lww.view().values().eq(std.iter().map(|n| Ok(*n))));
+            Ok(())
+        });
+    }
 }

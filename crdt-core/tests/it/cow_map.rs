@@ -70,57 +70,6 @@ fn same(map: &Map, model: &Model) -> Result<(), TestCaseError> {
 }
 
 #[test]
-fn matches_btree_map_and_leaves_clones_unchanged() {
-    property(64, ops(), |ops| {
-        let (mut map, mut model) = (Map::new(), Model::new());
-        let mut plain: CowMap<u16, u32> = CowMap::new();
-        let mut clones: Vec<(Map, Model)> = Vec::new();
-        for op in ops {
-            match op {
-                Op::Insert(k, v) => {
-                    prop_assert_eq!(plain.insert(k, v), model.get(&k).copied());
-                    prop_assert_eq!(map.insert(k, v), model.insert(k, v));
-                }
-                Op::Remove(k) => {
-                    prop_assert_eq!(plain.remove(&k), model.get(&k).copied());
-                    prop_assert_eq!(map.remove(&k), model.remove(&k));
-                }
-                Op::Change(k, v) => {
-                    let changed = map.change_floor(
-                        |key| *key <= k,
-                        |key, value| (*key, core::mem::replace(value, v)),
-                    );
-                    let floor = model.range_mut(..=k).next_back();
-                    let expected = floor.map(|(key, value)| (*key, core::mem::replace(value, v)));
-                    prop_assert_eq!(changed, expected);
-                    if let Some((key, former)) = changed {
-                        let value = plain.get_mut(&key);
-                        prop_assert_eq!(value.as_deref(), Some(&former));
-                        value.into_iter().for_each(|value| *value = v);
-                    }
-                    prop_assert_eq!(plain.get_mut(&k).is_some(), model.contains_key(&k));
-                }
-                Op::Clone => {
-                    let clone = map.clone();
-                    prop_assert!(clone.same(&map));
-                    clones.push((clone, model.clone()));
-                }
-            }
-        }
-        same(&map, &model)?;
-        prop_assert!(plain.iter().eq(model.iter()));
-        for (clone, model) in &clones {
-            same(clone, model)?;
-        }
-        let entries: Vec<_> = model.clone().into_iter().collect();
-        let rebuilt: Map = model.clone().into_iter().collect();
-        prop_assert_eq!(&rebuilt, &map);
-        same(&Map::from_sorted(entries), &model)?;
-        Ok(())
-    });
-}
-
-#[test]
 fn joins_two_versions_of_a_map_in_lockstep() {
     let changes = || prop::collection::vec((0..400u16, any::<u32>()), 0..40);
     let maps = (0..400u16, changes(), changes());
@@ -218,4 +167,60 @@ fn equality_does_not_depend_on_how_a_map_was_built() {
         down.remove(&k);
     }
     assert!(up == down && !up.same(&down));
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn matches_btree_map_and_leaves_clones_unchanged() {
+        property(64, ops(), |ops| {
+            let (mut map, mut model) = (Map::new(), Model::new());
+            let mut plain: CowMap<u16, u32> = CowMap::new();
+            let mut clones: Vec<(Map, Model)> = Vec::new();
+            for op in ops {
+                match op {
+                    Op::Insert(k, v) => {
+                        prop_assert_eq!(plain.insert(k, v), model.get(&k).copied());
+                        prop_assert_eq!(map.insert(k, v), model.insert(k, v));
+                    }
+                    Op::Remove(k) => {
+                        prop_assert_eq!(plain.remove(&k), model.get(&k).copied());
+                        prop_assert_eq!(map.remove(&k), model.remove(&k));
+                    }
+                    Op::Change(k, v) => {
+                        let changed = map.change_floor(
+                            |key| *key <= k,
+                            |key, value| (*key, core::mem::replace(value, v)),
+                        );
+                        let floor = model.range_mut(..=k).next_back();
+                        let expected =
+                            floor.map(|(key, value)| (*key, core::mem::replace(value, v)));
+                        prop_assert_eq!(changed, expected);
+                        if let Some((key, former)) = changed {
+                            let value = plain.get_mut(&key);
+                            prop_assert_eq!(value.as_deref(), Some(&former));
+                            value.into_iter().for_each(|value| *value = v);
+                        }
+                        prop_assert_eq!(plain.get_mut(&k).is_some(), model.contains_key(&k));
+                    }
+                    Op::Clone => {
+                        let clone = map.clone();
+                        prop_assert!(clone.same(&map));
+                        clones.push((clone, model.clone()));
+                    }
+                }
+            }
+            same(&map, &model)?;
+            prop_assert!(plain.iter().eq(model.iter()));
+            for (clone, model) in &clones {
+                same(clone, model)?;
+            }
+            let entries: Vec<_> = model.clone().into_iter().collect();
+            let rebuilt: Map = model.clone().into_iter().collect();
+            prop_assert_eq!(&rebuilt, &map);
+            same(&Map::from_sorted(entries), &model)?;
+            Ok(())
+        });
+    }
 }

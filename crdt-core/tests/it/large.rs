@@ -87,97 +87,6 @@ fn check(set: &Causal<Set>, model: &BTreeSet<Vec<u8>>) -> Result<(), TestCaseErr
 }
 
 #[test]
-fn a_large_set_matches_the_model() {
-    property(60, ops(), |ops| {
-        let (mut set, mut model) = (empty::<Set>(1), BTreeSet::new());
-        for op in &ops {
-            let (before, was) = (copy(&set), model.clone());
-            run(&mut set, &mut model, op);
-            // The update must not affect an earlier copy.
-            prop_assert!(before.view().iter().eq(was.iter().cloned()));
-            let (added, removed) = (set.view(), before.view());
-            prop_assert!(
-                added
-                    .difference(&removed)
-                    .eq(model.difference(&was).cloned())
-            );
-            prop_assert!(
-                removed
-                    .difference(&added)
-                    .eq(was.difference(&model).cloned())
-            );
-        }
-        check(&set, &model)
-    });
-}
-
-#[test]
-fn merging_forks_equals_applying_their_deltas() {
-    property(60, (ops(), ops(), ops()), |(common, ours, theirs)| {
-        let (mut a, mut model) = (empty::<Set>(1), BTreeSet::new());
-        common.iter().for_each(|op| run(&mut a, &mut model, op));
-        let mut b = a.fork(replica(2)).expect("the replica ids are distinct");
-        let (mut model_b, base) = (model.clone(), a.context().clone());
-        ours.iter().for_each(|op| run(&mut a, &mut model, op));
-        theirs.iter().for_each(|op| run(&mut b, &mut model_b, op));
-        let (mut ab, mut ba) = (copy(&a), copy(&b));
-        ab.merge(&b).expect("the replica ids are distinct");
-        ba.merge(&a).expect("the replica ids are distinct");
-        prop_assert_eq!(kernel_state(&ab), kernel_state(&ba));
-        if let Ok(delta) = b.delta_since(&base) {
-            let mut by_delta = copy(&a);
-            by_delta
-                .apply(&delta)
-                .expect("the receiver has the base state");
-            prop_assert_eq!(kernel_state(&by_delta), kernel_state(&ab));
-        }
-        // The merge contains every element that both sides have, and none that neither has.
-        let both: BTreeSet<_> = model.intersection(&model_b).cloned().collect();
-        let all: BTreeSet<_> = model.union(&model_b).cloned().collect();
-        let merged: BTreeSet<_> = ab.view().iter().collect();
-        prop_assert!(merged.is_subset(&all), "no removed element is resurrected");
-        let untouched = both.iter().filter(|name| !merged.contains(*name)).count();
-        prop_assert_eq!(untouched, 0, "nothing is lost");
-        check(&ab, &merged)
-    });
-}
-
-/// Checks a set that 700 replicas write to, which is more than a one-byte origin index could
-/// distinguish.
-#[test]
-fn more_replicas_than_a_block_has_room_for() {
-    let mut all = empty::<OrSet<u64>>(0);
-    for n in 1..=700u64 {
-        let mut one = all.fork(replica(n)).expect("the replica ids are distinct");
-        // Each new replica overwrites one of five elements, so the same storage block keeps gaining
-        // and losing writers.
-        update(&mut one, |set| set.insert(&(n % 5)));
-        all.merge(&one).expect("the replica ids are distinct");
-        assert_eq!(all.view().len(), n.min(5) as usize);
-    }
-    let mut concurrent = empty::<OrSet<u64>>(0);
-    for n in 1..=700u64 {
-        let mut one = empty::<OrSet<u64>>(n);
-        update(&mut one, |set| {
-            set.insert(&1);
-            set.insert(&n);
-        });
-        concurrent
-            .merge(&one)
-            .expect("the replica ids are distinct");
-    }
-    assert_eq!(concurrent.view().len(), 700);
-    let loaded = Causal::<OrSet<u64>>::load(&concurrent.encode(), replica(9999)).expect("bytes");
-    assert_eq!(kernel_state(&loaded), kernel_state(&concurrent));
-    update(&mut concurrent, |set| set.remove(&1));
-    assert!(
-        !concurrent.view().contains(&1),
-        "all seven hundred dots of it are gone"
-    );
-    assert_eq!(concurrent.view().len(), 699);
-}
-
-#[test]
 fn a_large_counter_map_syncs_in_both_directions() {
     type Map = OrMap<u64, PnCounter>;
     let mut a = empty::<Map>(1);
@@ -209,62 +118,6 @@ fn a_large_counter_map_syncs_in_both_directions() {
             _ => Some(1),
         };
         assert_eq!(a.view().get(&k).map(|c| c.value()), expected, "{k}");
-    }
-}
-
-/// Checks that two storage blocks with different writers can be merged when one of them becomes
-/// sparse, after about 256 replicas have written to the first block.
-#[test]
-fn blocks_with_different_origins_can_be_merged() {
-    for gone in 248..260u64 {
-        let mut set = empty::<OrSet<u64>>(0);
-        update(&mut set, |set| {
-            for n in 0..80u64 {
-                set.insert(&n);
-            }
-        });
-        // Two new replicas concurrently insert the elements at the start of the second storage
-        // block.
-        let (mut one, mut other) = (
-            set.fork(replica(1001))
-                .expect("the replica ids are distinct"),
-            set.fork(replica(1002))
-                .expect("the replica ids are distinct"),
-        );
-        for n in 60..80u64 {
-            update(&mut one, |set| set.insert(&n));
-            update(&mut other, |set| set.insert(&n));
-        }
-        set.merge(&one).expect("the replica ids are distinct");
-        set.merge(&other).expect("the replica ids are distinct");
-        // A series of new replicas each overwrite the same element in the first storage block.
-        for n in 1..=gone {
-            let mut next = set.fork(replica(n)).expect("the replica ids are distinct");
-            update(&mut next, |set| set.insert(&5));
-            set = next;
-        }
-        let mut set = set
-            .fork(replica(1003))
-            .expect("the replica ids are distinct");
-        update(&mut set, |set| {
-            for n in 0..58u64 {
-                set.remove(&n);
-            }
-        });
-        let expected: Vec<u64> = (58..80).collect();
-        assert!(
-            set.view().iter().eq(expected.iter().copied()),
-            "after {gone}"
-        );
-        let loaded =
-            Causal::<OrSet<u64>>::load(&set.encode(), replica(9999)).expect("a valid encoding");
-        assert_eq!(kernel_state(&loaded), kernel_state(&set));
-        update(&mut set, |set| {
-            for n in 58..80u64 {
-                assert!(set.remove(&n));
-            }
-        });
-        assert!(set.view().is_empty());
     }
 }
 
@@ -383,18 +236,170 @@ fn encoding_in_parts_of_weight_zero_keeps_every_key() {
     assert_eq!(parts.finish(), Ok(store));
 }
 
-#[test]
-fn earlier_tombstones_count_towards_the_limit_of_a_standalone_removal() {
-    let len = Limits::default().element;
-    let mut views = Causal::<OrMap<String, PnCounter>>::new(replica(0));
-    let mut fill_and_clear = || {
-        for n in 0..=MAX_CUT_NAMES / 2 / len {
-            let name = format!("{n:0>3}{}", "x".repeat(len - 3));
-            assert!(views.update(|views| views.entry(&name).add(1)).is_ok());
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_large_set_matches_the_model() {
+        property(60, ops(), |ops| {
+            let (mut set, mut model) = (empty::<Set>(1), BTreeSet::new());
+            for op in &ops {
+                let (before, was) = (copy(&set), model.clone());
+                run(&mut set, &mut model, op);
+                // The update must not affect an earlier copy.
+                prop_assert!(before.view().iter().eq(was.iter().cloned()));
+                let (added, removed) = (set.view(), before.view());
+                prop_assert!(
+                    added
+                        .difference(&removed)
+                        .eq(model.difference(&was).cloned())
+                );
+                prop_assert!(
+                    removed
+                        .difference(&added)
+                        .eq(was.difference(&model).cloned())
+                );
+            }
+            check(&set, &model)
+        });
+    }
+
+    #[test]
+    fn merging_forks_equals_applying_their_deltas() {
+        property(60, (ops(), ops(), ops()), |(common, ours, theirs)| {
+            let (mut a, mut model) = (empty::<Set>(1), BTreeSet::new());
+            common.iter().for_each(|op| run(&mut a, &mut model, op));
+            let mut b = a.fork(replica(2)).expect("the replica ids are distinct");
+            let (mut model_b, base) = (model.clone(), a.context().clone());
+            ours.iter().for_each(|op| run(&mut a, &mut model, op));
+            theirs.iter().for_each(|op| run(&mut b, &mut model_b, op));
+            let (mut ab, mut ba) = (copy(&a), copy(&b));
+            ab.merge(&b).expect("the replica ids are distinct");
+            ba.merge(&a).expect("the replica ids are distinct");
+            prop_assert_eq!(kernel_state(&ab), kernel_state(&ba));
+            if let Ok(delta) = b.delta_since(&base) {
+                let mut by_delta = copy(&a);
+                by_delta
+                    .apply(&delta)
+                    .expect("the receiver has the base state");
+                prop_assert_eq!(kernel_state(&by_delta), kernel_state(&ab));
+            }
+            // The merge contains every element that both sides have, and none that neither has.
+            let both: BTreeSet<_> = model.intersection(&model_b).cloned().collect();
+            let all: BTreeSet<_> = model.union(&model_b).cloned().collect();
+            let merged: BTreeSet<_> = ab.view().iter().collect();
+            prop_assert!(merged.is_subset(&all), "no removed element is resurrected");
+            let untouched = both.iter().filter(|name| !merged.contains(*name)).count();
+            prop_assert_eq!(untouched, 0, "nothing is lost");
+            check(&ab, &merged)
+        });
+    }
+
+    /// Checks a set that 700 replicas write to, which is more than a one-byte origin index could
+    /// distinguish.
+    #[test]
+    fn more_replicas_than_a_block_has_room_for() {
+        let mut all = empty::<OrSet<u64>>(0);
+        for n in 1..=700u64 {
+            let mut one = all.fork(replica(n)).expect("the replica ids are distinct");
+            // Each new replica overwrites one of five elements, so the same storage block keeps gaining
+            // and losing writers.
+            update(&mut one, |set| set.insert(&(n % 5)));
+            all.merge(&one).expect("the replica ids are distinct");
+            assert_eq!(all.view().len(), n.min(5) as usize);
         }
-        views.update(|views| views.clear()).err()
-    };
-    assert_eq!(fill_and_clear(), None);
-    let error = fill_and_clear();
-    assert!(matches!(error, Some(EditError::CounterNamesTooLong { .. })));
+        let mut concurrent = empty::<OrSet<u64>>(0);
+        for n in 1..=700u64 {
+            let mut one = empty::<OrSet<u64>>(n);
+            update(&mut one, |set| {
+                set.insert(&1);
+                set.insert(&n);
+            });
+            concurrent
+                .merge(&one)
+                .expect("the replica ids are distinct");
+        }
+        assert_eq!(concurrent.view().len(), 700);
+        let loaded =
+            Causal::<OrSet<u64>>::load(&concurrent.encode(), replica(9999)).expect("bytes");
+        assert_eq!(kernel_state(&loaded), kernel_state(&concurrent));
+        update(&mut concurrent, |set| set.remove(&1));
+        assert!(
+            !concurrent.view().contains(&1),
+            "all seven hundred dots of it are gone"
+        );
+        assert_eq!(concurrent.view().len(), 699);
+    }
+
+    /// Checks that two storage blocks with different writers can be merged when one of them becomes
+    /// sparse, after about 256 replicas have written to the first block.
+    #[test]
+    fn blocks_with_different_origins_can_be_merged() {
+        for gone in 248..260u64 {
+            let mut set = empty::<OrSet<u64>>(0);
+            update(&mut set, |set| {
+                for n in 0..80u64 {
+                    set.insert(&n);
+                }
+            });
+            // Two new replicas concurrently insert the elements at the start of the second storage
+            // block.
+            let (mut one, mut other) = (
+                set.fork(replica(1001))
+                    .expect("the replica ids are distinct"),
+                set.fork(replica(1002))
+                    .expect("the replica ids are distinct"),
+            );
+            for n in 60..80u64 {
+                update(&mut one, |set| set.insert(&n));
+                update(&mut other, |set| set.insert(&n));
+            }
+            set.merge(&one).expect("the replica ids are distinct");
+            set.merge(&other).expect("the replica ids are distinct");
+            // A series of new replicas each overwrite the same element in the first storage block.
+            for n in 1..=gone {
+                let mut next = set.fork(replica(n)).expect("the replica ids are distinct");
+                update(&mut next, |set| set.insert(&5));
+                set = next;
+            }
+            let mut set = set
+                .fork(replica(1003))
+                .expect("the replica ids are distinct");
+            update(&mut set, |set| {
+                for n in 0..58u64 {
+                    set.remove(&n);
+                }
+            });
+            let expected: Vec<u64> = (58..80).collect();
+            assert!(
+                set.view().iter().eq(expected.iter().copied()),
+                "after {gone}"
+            );
+            let loaded =
+                Causal::<OrSet<u64>>::load(&set.encode(), replica(9999)).expect("a valid encoding");
+            assert_eq!(kernel_state(&loaded), kernel_state(&set));
+            update(&mut set, |set| {
+                for n in 58..80u64 {
+                    assert!(set.remove(&n));
+                }
+            });
+            assert!(set.view().is_empty());
+        }
+    }
+
+    #[test]
+    fn earlier_tombstones_count_towards_the_limit_of_a_standalone_removal() {
+        let len = Limits::default().element;
+        let mut views = Causal::<OrMap<String, PnCounter>>::new(replica(0));
+        let mut fill_and_clear = || {
+            for n in 0..=MAX_CUT_NAMES / 2 / len {
+                let name = format!("{n:0>3}{}", "x".repeat(len - 3));
+                assert!(views.update(|views| views.entry(&name).add(1)).is_ok());
+            }
+            views.update(|views| views.clear()).err()
+        };
+        assert_eq!(fill_and_clear(), None);
+        let error = fill_and_clear();
+        assert!(matches!(error, Some(EditError::CounterNamesTooLong { .. })));
+    }
 }

@@ -78,32 +78,6 @@ fn after(steps: &[(u8, Step)]) -> Replicas {
     replicas
 }
 
-/// The state depends only on the context, not on how the events arrived.
-#[test]
-fn mixed_dots_converge_by_merge_and_by_delta() {
-    property(512, steps(), |steps| {
-        let replicas = after(&steps);
-        for a in &replicas {
-            for b in &replicas {
-                let joined = merged(a, b);
-                prop_assert_eq!(kernel_state(&joined), kernel_state(&merged(b, a)));
-                let compared = caught_up(&store_of(b), &store_of(a));
-                let whole = store_of(&joined);
-                prop_assert_eq!(compared.root(), whole.root());
-                let mut by_delta = copy(a);
-                let delta = b
-                    .delta_since(a.context())
-                    .expect("no tombstones were collected");
-                by_delta
-                    .apply(&delta)
-                    .expect("the delta was created for this replica");
-                prop_assert_eq!(kernel_state(&by_delta), kernel_state(&joined));
-            }
-        }
-        Ok(())
-    });
-}
-
 /// Checks that a replica's increments add up to a single total, even if its other events are
 /// interleaved with them.
 #[test]
@@ -137,4 +111,34 @@ fn an_element_with_descendants_round_trips() {
     let children = loaded.view().map(|place| place.children().len());
     assert_eq!(children, Some(4));
     assert_eq!(loaded.encode(), whole.encode());
+}
+
+mod slow {
+    use super::*;
+
+    /// The state depends only on the context, not on how the events arrived.
+    #[test]
+    fn mixed_dots_converge_by_merge_and_by_delta() {
+        property(512, steps(), |steps| {
+            let replicas = after(&steps);
+            for a in &replicas {
+                for b in &replicas {
+                    let joined = merged(a, b);
+                    prop_assert_eq!(kernel_state(&joined), kernel_state(&merged(b, a)));
+                    let compared = caught_up(&store_of(b), &store_of(a));
+                    let whole = store_of(&joined);
+                    prop_assert_eq!(compared.root(), whole.root());
+                    let mut by_delta = copy(a);
+                    let delta = b
+                        .delta_since(a.context())
+                        .expect("no tombstones were collected");
+                    by_delta
+                        .apply(&delta)
+                        .expect("the delta was created for this replica");
+                    prop_assert_eq!(kernel_state(&by_delta), kernel_state(&joined));
+                }
+            }
+            Ok(())
+        });
+    }
 }

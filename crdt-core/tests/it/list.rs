@@ -225,34 +225,6 @@ impl World {
     }
 }
 
-#[test]
-fn lists_match_the_specification_in_any_history() {
-    property(256, (2..5u64, steps()), |(replicas, history)| {
-        let mut world = World {
-            replicas: (1..=replicas).map(empty).collect(),
-            deltas: Vec::new(),
-            oracle: Oracle::default(),
-            next: 0,
-            ordered: BTreeSet::new(),
-        };
-        for step in &history {
-            let changed = world.step(step)?;
-            let changed = copy(&world.replicas[changed]);
-            world.check(&changed)?;
-        }
-        let mut all = copy(&world.replicas[0]);
-        let mut in_turn = copy(&world.replicas[replicas as usize - 1]);
-        for other in &world.replicas {
-            all.merge(other).expect("the replica ids are distinct");
-        }
-        for other in world.replicas.iter().rev() {
-            in_turn.merge(other).expect("the replica ids are distinct");
-        }
-        prop_assert_eq!(kernel_state(&all), kernel_state(&in_turn));
-        world.check(&all)
-    });
-}
-
 /// Three replicas push repeatedly without syncing. Their elements must not interleave.
 #[test]
 fn consecutive_insertions_are_not_interleaved() {
@@ -374,4 +346,36 @@ fn differences_skip_elements_rewritten_with_an_equal_value() {
         differences,
         [(Some(0), None), (Some(20), Some(2)), (None, Some(3))]
     );
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn lists_match_the_specification_in_any_history() {
+        property(256, (2..5u64, steps()), |(replicas, history)| {
+            let mut world = World {
+                replicas: (1..=replicas).map(empty).collect(),
+                deltas: Vec::new(),
+                oracle: Oracle::default(),
+                next: 0,
+                ordered: BTreeSet::new(),
+            };
+            for step in &history {
+                let changed = world.step(step)?;
+                let changed = copy(&world.replicas[changed]);
+                world.check(&changed)?;
+            }
+            let mut all = copy(&world.replicas[0]);
+            let mut in_turn = copy(&world.replicas[replicas as usize - 1]);
+            for other in &world.replicas {
+                all.merge(other).expect("the replica ids are distinct");
+            }
+            for other in world.replicas.iter().rev() {
+                in_turn.merge(other).expect("the replica ids are distinct");
+            }
+            prop_assert_eq!(kernel_state(&all), kernel_state(&in_turn));
+            world.check(&all)
+        });
+    }
 }

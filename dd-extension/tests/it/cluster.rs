@@ -38,21 +38,6 @@ async fn two_nodes_catch_up_with_each_other() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn ready_waits_for_a_peer_and_is_cancel_safe() {
-    let network = MemoryNetwork::new();
-    let a = Node::in_memory(&network, "a", &["a", "b"]).await;
-    let day = std::time::Duration::from_secs(24 * 60 * 60);
-    let waited = tokio::time::timeout(day, a.store.ready()).await;
-    assert!(waited.is_err(), "there was nobody to catch up with");
-    // The store is usable before it is ready.
-    a.store.update(&HITS, |hits| hits.add(1)).unwrap();
-    let _b = Node::in_memory(&network, "b", &["a", "b"]).await;
-    soon(a.store.ready()).await.unwrap();
-    // A node without peers is ready immediately.
-    soon(Node::alone().await.store.ready()).await.unwrap();
-}
-
-#[tokio::test(start_paused = true)]
 async fn remote_subscriber_sees_an_update_atomically() {
     let network = MemoryNetwork::new();
     let [a, b] = mesh(&network, ["a", "b"]).await;
@@ -256,4 +241,23 @@ async fn large_value_replicates_under_backpressure() {
     let received = b.store.read(&blob, |blob| blob.get()).unwrap();
     assert_eq!(received.unwrap(), Some(bytes));
     until(|| agree(&[&a, &b])).await;
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn ready_waits_for_a_peer_and_is_cancel_safe() {
+        let network = MemoryNetwork::new();
+        let a = Node::in_memory(&network, "a", &["a", "b"]).await;
+        let day = std::time::Duration::from_secs(24 * 60 * 60);
+        let waited = tokio::time::timeout(day, a.store.ready()).await;
+        assert!(waited.is_err(), "there was nobody to catch up with");
+        // The store is usable before it is ready.
+        a.store.update(&HITS, |hits| hits.add(1)).unwrap();
+        let _b = Node::in_memory(&network, "b", &["a", "b"]).await;
+        soon(a.store.ready()).await.unwrap();
+        // A node without peers is ready immediately.
+        soon(Node::alone().await.store.ready()).await.unwrap();
+    }
 }

@@ -62,73 +62,6 @@ async fn expired_key_is_hidden_and_then_deleted() {
     assert_eq!(b.store.deadline(&token), Ok(None));
 }
 
-#[tokio::test(start_paused = true)]
-async fn idle_keys_under_a_prefix_expire() {
-    let network = MemoryNetwork::new();
-    let [a, b] = mesh(&network, ["a", "b"]).await;
-    soon(b.store.ready()).await.unwrap();
-    let carts: Keys<OrSet<String>> = Keys::with_prefix("cart/");
-    let hour = Duration::from_secs(3600);
-    a.store.expire_idle(&carts, Some(hour)).unwrap();
-    let (ann, bob) = (carts.key("ann"), carts.key("bob"));
-    for cart in [&ann, &bob] {
-        a.store.update(cart, |cart| cart.insert("apple")).unwrap();
-    }
-    a.store.update(&HITS, |hits| hits.add(1)).unwrap();
-    let mut changes = b.store.subscribe(&ann).unwrap();
-    while soon(changes.next()).await.unwrap().after().is_empty() {}
-    tokio::time::sleep(hour / 2).await;
-    b.store.update(&bob, |cart| cart.insert("pear")).unwrap();
-    tokio::time::sleep(hour / 2 + Duration::from_secs(10)).await;
-    let keys = |node: &Node| node.store.keys("", None, 9).unwrap();
-    until(|| keys(&a) == ["cart/bob", "hits"] && keys(&b) == ["cart/bob", "hits"]).await;
-    assert!(soon(changes.next()).await.unwrap().is_gone());
-    a.store.expire_idle(&carts, None).unwrap();
-    tokio::time::sleep(2 * hour).await;
-    assert_eq!(keys(&b), ["cart/bob", "hits"]);
-    let refused = a
-        .store
-        .expire_idle(&carts, Some(Duration::ZERO))
-        .unwrap_err();
-    assert_eq!(
-        refused,
-        StoreError::Update(UpdateError::Idle(Duration::ZERO))
-    );
-    let wrong: Keys<PnCounter> = Keys::with_prefix("");
-    let refused = a.store.expire_idle(&wrong, Some(hour)).unwrap_err();
-    assert!(
-        matches!(refused, StoreError::Update(UpdateError::Family(0))),
-        "{refused}"
-    );
-}
-
-#[tokio::test(start_paused = true)]
-async fn deadlines_follow_the_paused_test_clock() {
-    let hour = Duration::from_secs(3600);
-    // Make the test clock differ from the system clock before the stores start.
-    tokio::time::sleep(hour).await;
-    let network = MemoryNetwork::new();
-    let [a, b] = mesh(&network, ["a", "b"]).await;
-    soon(b.store.ready()).await.unwrap();
-    let sessions: Keys<PnCounter> = Keys::with_prefix("session/");
-    a.store.expire_idle(&sessions, Some(2 * hour)).unwrap();
-    let session = sessions.key("ann");
-    for key in [&HITS, &session] {
-        a.store.update(key, |n| n.add(1)).unwrap();
-    }
-    // Use a deadline that, unlike the runtime's timers, is not a whole number of milliseconds.
-    let end = a.store.now() + hour + Duration::from_nanos(50_001);
-    a.store.expire_at(&HITS, Some(end)).unwrap();
-    let has = |node: &Node, key: &Key<PnCounter>| node.store.read(key, |n| n.value() == 1).unwrap();
-    tokio::time::sleep(hour - Duration::from_secs(1)).await;
-    assert!(has(&a, &HITS) && has(&b, &HITS));
-    tokio::time::sleep(Duration::from_secs(2)).await;
-    assert!(!has(&a, &HITS) && !has(&b, &HITS));
-    assert!(has(&b, &session));
-    tokio::time::sleep(hour + Duration::from_secs(20)).await;
-    assert!(!has(&a, &session) && !has(&b, &session));
-}
-
 /// Checks expiry against the real clock instead of tokio's paused clock.
 #[tokio::test]
 async fn key_expires_at_its_deadline() {
@@ -179,4 +112,76 @@ async fn transaction_sets_a_deadline_and_recreates_the_expired_key() {
     assert_eq!(write(&b, "new", None), Ok(None), "the key had expired");
     assert_eq!(b.store.deadline(&token), Ok(None));
     until(|| agree(&[&a, &b]) && get(&a).as_deref() == Some("new")).await;
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn idle_keys_under_a_prefix_expire() {
+        let network = MemoryNetwork::new();
+        let [a, b] = mesh(&network, ["a", "b"]).await;
+        soon(b.store.ready()).await.unwrap();
+        let carts: Keys<OrSet<String>> = Keys::with_prefix("cart/");
+        let hour = Duration::from_secs(3600);
+        a.store.expire_idle(&carts, Some(hour)).unwrap();
+        let (ann, bob) = (carts.key("ann"), carts.key("bob"));
+        for cart in [&ann, &bob] {
+            a.store.update(cart, |cart| cart.insert("apple")).unwrap();
+        }
+        a.store.update(&HITS, |hits| hits.add(1)).unwrap();
+        let mut changes = b.store.subscribe(&ann).unwrap();
+        while soon(changes.next()).await.unwrap().after().is_empty() {}
+        tokio::time::sleep(hour / 2).await;
+        b.store.update(&bob, |cart| cart.insert("pear")).unwrap();
+        tokio::time::sleep(hour / 2 + Duration::from_secs(10)).await;
+        let keys = |node: &Node| node.store.keys("", None, 9).unwrap();
+        until(|| keys(&a) == ["cart/bob", "hits"] && keys(&b) == ["cart/bob", "hits"]).await;
+        assert!(soon(changes.next()).await.unwrap().is_gone());
+        a.store.expire_idle(&carts, None).unwrap();
+        tokio::time::sleep(2 * hour).await;
+        assert_eq!(keys(&b), ["cart/bob", "hits"]);
+        let refused = a
+            .store
+            .expire_idle(&carts, Some(Duration::ZERO))
+            .unwrap_err();
+        assert_eq!(
+            refused,
+            StoreError::Update(UpdateError::Idle(Duration::ZERO))
+        );
+        let wrong: Keys<PnCounter> = Keys::with_prefix("");
+        let refused = a.store.expire_idle(&wrong, Some(hour)).unwrap_err();
+        assert!(
+            matches!(refused, StoreError::Update(UpdateError::Family(0))),
+            "{refused}"
+        );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn deadlines_follow_the_paused_test_clock() {
+        let hour = Duration::from_secs(3600);
+        // Make the test clock differ from the system clock before the stores start.
+        tokio::time::sleep(hour).await;
+        let network = MemoryNetwork::new();
+        let [a, b] = mesh(&network, ["a", "b"]).await;
+        soon(b.store.ready()).await.unwrap();
+        let sessions: Keys<PnCounter> = Keys::with_prefix("session/");
+        a.store.expire_idle(&sessions, Some(2 * hour)).unwrap();
+        let session = sessions.key("ann");
+        for key in [&HITS, &session] {
+            a.store.update(key, |n| n.add(1)).unwrap();
+        }
+        // Use a deadline that, unlike the runtime's timers, is not a whole number of milliseconds.
+        let end = a.store.now() + hour + Duration::from_nanos(50_001);
+        a.store.expire_at(&HITS, Some(end)).unwrap();
+        let has =
+            |node: &Node, key: &Key<PnCounter>| node.store.read(key, |n| n.value() == 1).unwrap();
+        tokio::time::sleep(hour - Duration::from_secs(1)).await;
+        assert!(has(&a, &HITS) && has(&b, &HITS));
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        assert!(!has(&a, &HITS) && !has(&b, &HITS));
+        assert!(has(&b, &session));
+        tokio::time::sleep(hour + Duration::from_secs(20)).await;
+        assert!(!has(&a, &session) && !has(&b, &session));
+    }
 }

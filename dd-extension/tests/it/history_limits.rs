@@ -67,29 +67,6 @@ fn backdate_commits(history: &Path) {
 }
 
 #[tokio::test]
-async fn history_is_pruned_by_running_time_and_not_by_a_clock_that_is_ahead() {
-    let (place, all) = (tempfile::tempdir().unwrap(), [free()]);
-    let history = place.path().join("a/history");
-    let start = |keep| start_with("a", all[0], &all, place.path(), keeping(keep));
-    let is_kept = |number: u32| history.join(format!("{number:08}.dd")).exists();
-    let a = start(7 * DAY).await;
-    write_until(&a, || is_kept(2)).await;
-    a.dd.stop().await.unwrap();
-    drop(a);
-
-    backdate_commits(&history);
-    let a = start(7 * DAY).await;
-    write_until(&a, || is_kept(3)).await;
-    a.dd.stop().await.unwrap();
-    drop(a);
-    assert!(is_kept(1));
-
-    let a = start(Duration::from_millis(1)).await;
-    write_until(&a, || !is_kept(1)).await;
-    a.dd.stop().await.unwrap();
-}
-
-#[tokio::test]
 async fn a_time_at_which_the_node_was_down_is_refused() {
     let (place, all) = (tempfile::tempdir().unwrap(), [free(), free()]);
     let start_a = || start_with("a", all[0], &all, place.path(), keeping(DAY));
@@ -152,4 +129,31 @@ async fn a_history_without_an_uptime_file_stays_usable() {
             .restore_key(RestoreSource::At(then), "text/0")
             .unwrap()
     );
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn history_is_pruned_by_running_time_and_not_by_a_clock_that_is_ahead() {
+        let (place, all) = (tempfile::tempdir().unwrap(), [free()]);
+        let history = place.path().join("a/history");
+        let start = |keep| start_with("a", all[0], &all, place.path(), keeping(keep));
+        let is_kept = |number: u32| history.join(format!("{number:08}.dd")).exists();
+        let a = start(7 * DAY).await;
+        write_until(&a, || is_kept(2)).await;
+        a.dd.stop().await.unwrap();
+        drop(a);
+
+        backdate_commits(&history);
+        let a = start(7 * DAY).await;
+        write_until(&a, || is_kept(3)).await;
+        a.dd.stop().await.unwrap();
+        drop(a);
+        assert!(is_kept(1));
+
+        let a = start(Duration::from_millis(1)).await;
+        write_until(&a, || !is_kept(1)).await;
+        a.dd.stop().await.unwrap();
+    }
 }

@@ -40,42 +40,6 @@ fn fill(node: &Node, keys: usize, word: &str) {
     (0..keys).for_each(|n| set(node, n, word).unwrap());
 }
 
-#[tokio::test]
-async fn the_backup_of_a_full_store_fits_into_a_node_of_the_same_size() {
-    let place = tempfile::tempdir().unwrap();
-    let source = Node::alone().await;
-    // Fill the store to slightly above the memory limit. This happens in a real cluster, because
-    // nodes learn with a delay that the limit has been reached.
-    let mut keys = 0;
-    while source.store.status().unwrap().memory_in_use < Some(ROOMY.bytes() * 105 / 100) {
-        (keys..keys + 10).for_each(|n| set(&source, n, "x").unwrap());
-        keys += 10;
-    }
-    source.store.backup(place.path()).await.unwrap();
-
-    let node = Node::alone_with(within(ROOMY)).await;
-    let listed = node.store.keys_to_restore(place.path(), "").unwrap();
-    assert!(listed.len() == keys && listed.is_sorted());
-    let some = node.store.keys_to_restore(place.path(), "text/2").unwrap();
-    assert!(
-        some.iter()
-            .eq(listed.iter().filter(|key| key.starts_with("text/2")))
-    );
-    assert_eq!(node.store.restore_keys(place.path(), "").unwrap(), listed);
-    assert!(!node.store.restore_key(place.path(), "text/999").unwrap());
-    assert!(matches!(
-        set(&node, keys, "x"),
-        Err(StoreError::OutOfMemory { .. })
-    ));
-
-    let smaller = MaxMemory::new(3_000_000).with_ceiling(1 << 40);
-    let node = Node::alone_with(within(smaller)).await;
-    assert!(matches!(
-        node.store.restore_keys(place.path(), ""),
-        Err(RestoreKeysError::Store(StoreError::OutOfMemory { .. }))
-    ));
-}
-
 /// A backup destination that reports its first write, and then blocks until it is released.
 struct Stalled {
     started: tokio::sync::mpsc::UnboundedSender<()>,
@@ -180,4 +144,44 @@ async fn deleting_most_of_the_data_removes_it_from_the_disk() {
     until(|| !holds(data.path(), "secret")).await;
     assert!(holds(data.path(), "stays"));
     until(|| node.store.status().unwrap().disk.unwrap().bytes < 100_000).await;
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_backup_of_a_full_store_fits_into_a_node_of_the_same_size() {
+        let place = tempfile::tempdir().unwrap();
+        let source = Node::alone().await;
+        // Fill the store to slightly above the memory limit. This happens in a real cluster, because
+        // nodes learn with a delay that the limit has been reached.
+        let mut keys = 0;
+        while source.store.status().unwrap().memory_in_use < Some(ROOMY.bytes() * 105 / 100) {
+            (keys..keys + 10).for_each(|n| set(&source, n, "x").unwrap());
+            keys += 10;
+        }
+        source.store.backup(place.path()).await.unwrap();
+
+        let node = Node::alone_with(within(ROOMY)).await;
+        let listed = node.store.keys_to_restore(place.path(), "").unwrap();
+        assert!(listed.len() == keys && listed.is_sorted());
+        let some = node.store.keys_to_restore(place.path(), "text/2").unwrap();
+        assert!(
+            some.iter()
+                .eq(listed.iter().filter(|key| key.starts_with("text/2")))
+        );
+        assert_eq!(node.store.restore_keys(place.path(), "").unwrap(), listed);
+        assert!(!node.store.restore_key(place.path(), "text/999").unwrap());
+        assert!(matches!(
+            set(&node, keys, "x"),
+            Err(StoreError::OutOfMemory { .. })
+        ));
+
+        let smaller = MaxMemory::new(3_000_000).with_ceiling(1 << 40);
+        let node = Node::alone_with(within(smaller)).await;
+        assert!(matches!(
+            node.store.restore_keys(place.path(), ""),
+            Err(RestoreKeysError::Store(StoreError::OutOfMemory { .. }))
+        ));
+    }
 }

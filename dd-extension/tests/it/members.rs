@@ -189,22 +189,6 @@ async fn node_partitioned_for_ten_days_loses_no_write() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_was_removed_by_mistake_loses_no_write_if_it_returns_within_a_day() {
-    let (words, anew) = after_long_partition(SwimTiming::default().remove_after, true).await;
-    assert_eq!(
-        (words, anew),
-        (vec!["banana".into(), "cherry".into()], None)
-    );
-}
-
-#[tokio::test(start_paused = true)]
-async fn removed_node_that_returns_too_late_reports_its_lost_writes() {
-    let (words, anew) = after_long_partition(Duration::from_secs(60), true).await;
-    assert_eq!(words, ["banana", "pear"]);
-    assert_eq!(anew, Some((Damage::Sealed, 2)));
-}
-
-#[tokio::test(start_paused = true)]
 async fn node_that_left_holds_up_neither_quorums_nor_tombstones() {
     let network = MemoryNetwork::new();
     let [a, b, c] = three(&network).await;
@@ -319,37 +303,6 @@ async fn leave_returns_when_the_store_stops() {
     soon(c.cluster.leave()).await;
 }
 
-/// Checks that `leave` first hands over all data. A node is disconnected once it has left, even if
-/// it still has unsent data.
-#[tokio::test]
-async fn peers_have_all_data_before_leave_returns() {
-    const TEXT: Key<LwwRegister<String>> = Key::new("text");
-    let long = "x".repeat(16 * 1024 * 1024);
-    // However long the transfer takes, neither node may give up on the other.
-    let timing = SwimTiming {
-        suspect: Duration::from_secs(3600),
-        ..SwimTiming::default()
-    };
-    let mut config = StoreConfig::default();
-    config.stop_timeout = Duration::from_secs(3600);
-    let a = Cluster::bootstrap(quic("a").membership(timing))
-        .await
-        .unwrap();
-    let a = Node::start(a, config).await;
-    let seed = a.cluster.local_addr().unwrap().to_string();
-    let b = Cluster::join(quic("b").membership(timing).seed(seed))
-        .await
-        .unwrap();
-    let b = Node::start(b, config).await;
-    soon(b.store.ready()).await.unwrap();
-    b.store.update(&TEXT, |text| text.set(&long)).unwrap();
-    soon(b.cluster.leave()).await;
-    let length = |text: &Option<String>| text.as_ref().map(String::len);
-    let there = a.store.read(&TEXT, |text| length(&text.get().unwrap()));
-    assert_eq!(there, Ok(Some(long.len())));
-    b.dd.stop().await.unwrap();
-}
-
 fn quic(name: &str) -> ClusterConfig {
     at_address(name, ([127, 0, 0, 1], 0).into())
 }
@@ -371,45 +324,6 @@ fn at_address(name: &str, listen: SocketAddr) -> ClusterConfig {
             quic.backoff_max = Duration::from_millis(50);
             quic.handshake_timeout = Duration::from_secs(1);
         })
-}
-
-#[tokio::test]
-async fn quic_nodes_discover_each_other_from_one_seed() {
-    let a = Cluster::bootstrap(quic("a")).await.unwrap();
-    let address = a.local_addr().unwrap().to_string();
-    // All nodes can share one seed list, even if some seeds are dead.
-    let join = |name: &str| {
-        let config = quic(name).seed("127.0.0.1:9").seed(&address);
-        Cluster::join(config)
-    };
-    let b = join("b").await.unwrap();
-    let c = join("c").await.unwrap();
-    let config = StoreConfig::local();
-    let a = Node::start(a, config).await;
-    let b = Node::start(b, config).await;
-    let c = Node::start(c, config).await;
-    until(|| [&a, &b, &c].iter().all(|node| up(node) == 3)).await;
-    b.store.update(&HITS, |hits| hits.add(3)).unwrap();
-    b.store.confirmed(MAJORITY).await.unwrap();
-    c.store.refreshed(MAJORITY).await.unwrap();
-    assert_eq!(c.store.read(&HITS, |hits| hits.value()), Ok(3));
-
-    // The bootstrap node goes down and rejoins through another node.
-    let before = a.cluster.local_addr().unwrap();
-    drop(a);
-    until(|| state(&b, "a") == Some(MemberState::Down)).await;
-    let seed = c.cluster.local_addr().unwrap().to_string();
-    let again = Cluster::join(quic("a").seed(seed)).await.unwrap();
-    assert_ne!(
-        again.local_addr(),
-        Some(before),
-        "the others learn of its new address"
-    );
-    let a = Node::start(again, config).await;
-    soon(a.store.ready()).await.unwrap();
-    until(|| [&a, &b, &c].iter().all(|node| up(node) == 3)).await;
-    until(|| a.store.read(&HITS, |hits| hits.value()) == Ok(3)).await;
-    a.store.refreshed(Consistency::All).await.unwrap();
 }
 
 #[tokio::test]
@@ -588,4 +502,94 @@ async fn a_certificate_is_renewed_without_a_stop() {
     let network = MemoryNetwork::new();
     let own = swim(&network, "a", 1, None).renew(issued(&new, "a"));
     assert!(own.unwrap_err().to_string().contains("custom transport"));
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_that_was_removed_by_mistake_loses_no_write_if_it_returns_within_a_day() {
+        let (words, anew) = after_long_partition(SwimTiming::default().remove_after, true).await;
+        assert_eq!(
+            (words, anew),
+            (vec!["banana".into(), "cherry".into()], None)
+        );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn removed_node_that_returns_too_late_reports_its_lost_writes() {
+        let (words, anew) = after_long_partition(Duration::from_secs(60), true).await;
+        assert_eq!(words, ["banana", "pear"]);
+        assert_eq!(anew, Some((Damage::Sealed, 2)));
+    }
+
+    /// Checks that `leave` first hands over all data. A node is disconnected once it has left, even if
+    /// it still has unsent data.
+    #[tokio::test]
+    async fn peers_have_all_data_before_leave_returns() {
+        const TEXT: Key<LwwRegister<String>> = Key::new("text");
+        let long = "x".repeat(16 * 1024 * 1024);
+        // However long the transfer takes, neither node may give up on the other.
+        let timing = SwimTiming {
+            suspect: Duration::from_secs(3600),
+            ..SwimTiming::default()
+        };
+        let mut config = StoreConfig::default();
+        config.stop_timeout = Duration::from_secs(3600);
+        let a = Cluster::bootstrap(quic("a").membership(timing))
+            .await
+            .unwrap();
+        let a = Node::start(a, config).await;
+        let seed = a.cluster.local_addr().unwrap().to_string();
+        let b = Cluster::join(quic("b").membership(timing).seed(seed))
+            .await
+            .unwrap();
+        let b = Node::start(b, config).await;
+        soon(b.store.ready()).await.unwrap();
+        b.store.update(&TEXT, |text| text.set(&long)).unwrap();
+        soon(b.cluster.leave()).await;
+        let length = |text: &Option<String>| text.as_ref().map(String::len);
+        let there = a.store.read(&TEXT, |text| length(&text.get().unwrap()));
+        assert_eq!(there, Ok(Some(long.len())));
+        b.dd.stop().await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn quic_nodes_discover_each_other_from_one_seed() {
+        let a = Cluster::bootstrap(quic("a")).await.unwrap();
+        let address = a.local_addr().unwrap().to_string();
+        // All nodes can share one seed list, even if some seeds are dead.
+        let join = |name: &str| {
+            let config = quic(name).seed("127.0.0.1:9").seed(&address);
+            Cluster::join(config)
+        };
+        let b = join("b").await.unwrap();
+        let c = join("c").await.unwrap();
+        let config = StoreConfig::local();
+        let a = Node::start(a, config).await;
+        let b = Node::start(b, config).await;
+        let c = Node::start(c, config).await;
+        until(|| [&a, &b, &c].iter().all(|node| up(node) == 3)).await;
+        b.store.update(&HITS, |hits| hits.add(3)).unwrap();
+        b.store.confirmed(MAJORITY).await.unwrap();
+        c.store.refreshed(MAJORITY).await.unwrap();
+        assert_eq!(c.store.read(&HITS, |hits| hits.value()), Ok(3));
+
+        // The bootstrap node goes down and rejoins through another node.
+        let before = a.cluster.local_addr().unwrap();
+        drop(a);
+        until(|| state(&b, "a") == Some(MemberState::Down)).await;
+        let seed = c.cluster.local_addr().unwrap().to_string();
+        let again = Cluster::join(quic("a").seed(seed)).await.unwrap();
+        assert_ne!(
+            again.local_addr(),
+            Some(before),
+            "the others learn of its new address"
+        );
+        let a = Node::start(again, config).await;
+        soon(a.store.ready()).await.unwrap();
+        until(|| [&a, &b, &c].iter().all(|node| up(node) == 3)).await;
+        until(|| a.store.read(&HITS, |hits| hits.value()) == Ok(3)).await;
+        a.store.refreshed(Consistency::All).await.unwrap();
+    }
 }

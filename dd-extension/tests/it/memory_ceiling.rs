@@ -315,32 +315,36 @@ async fn a_running_node_keeps_its_data_when_a_reconciliation_does_not_fit() {
     .await;
 }
 
-/// Runs in a real process with the system allocator, whose other allocations exceed the ceiling.
-#[tokio::test(start_paused = true)]
-#[cfg(target_os = "linux")]
-async fn the_heap_of_the_application_does_not_stop_a_small_store() {
-    let max = MaxMemory::new(32 * MB);
-    let heap = std::hint::black_box(vec![1_u8; 80 * MB as usize]);
-    let value = "x".repeat(MB as usize / 2);
-    let set = |node: &Node, n| node.store.update(&key(n), |register| register.set(&value));
-    let fill = |node: &Node| (0..100).take_while(|n| set(node, *n).is_ok()).count();
+mod slow {
+    use super::*;
 
-    let [a, b] = pair(max).await;
-    let mut accepted = 0;
-    while set(&a, accepted).is_ok() {
-        accepted += 1;
-        sleep(NEXT_READING).await;
+    /// Runs in a real process with the system allocator, whose other allocations exceed the ceiling.
+    #[tokio::test(start_paused = true)]
+    #[cfg(target_os = "linux")]
+    async fn the_heap_of_the_application_does_not_stop_a_small_store() {
+        let max = MaxMemory::new(32 * MB);
+        let heap = std::hint::black_box(vec![1_u8; 80 * MB as usize]);
+        let value = "x".repeat(MB as usize / 2);
+        let set = |node: &Node, n| node.store.update(&key(n), |register| register.set(&value));
+        let fill = |node: &Node| (0..100).take_while(|n| set(node, *n).is_ok()).count();
+
+        let [a, b] = pair(max).await;
+        let mut accepted = 0;
+        while set(&a, accepted).is_ok() {
+            accepted += 1;
+            sleep(NEXT_READING).await;
+        }
+        assert!((37..=40).contains(&accepted), "{accepted}");
+        let remedy = problem(&a, ProblemKind::MemoryCeiling).unwrap().remedy;
+        assert!(remedy.contains("without_ceiling"), "{remedy}");
+        set(&b, 99).unwrap();
+        until(|| agree(&[&a, &b])).await;
+        (0..accepted).for_each(|n| _ = a.store.delete(&key(n)).unwrap());
+        until(|| set(&a, 0).is_ok()).await;
+
+        let [a, _b] = pair(max.without_ceiling()).await;
+        assert!((62..=64).contains(&fill(&a)));
+        assert_eq!(a.store.status().unwrap().memory_ceiling, None);
+        drop(heap);
     }
-    assert!((37..=40).contains(&accepted), "{accepted}");
-    let remedy = problem(&a, ProblemKind::MemoryCeiling).unwrap().remedy;
-    assert!(remedy.contains("without_ceiling"), "{remedy}");
-    set(&b, 99).unwrap();
-    until(|| agree(&[&a, &b])).await;
-    (0..accepted).for_each(|n| _ = a.store.delete(&key(n)).unwrap());
-    until(|| set(&a, 0).is_ok()).await;
-
-    let [a, _b] = pair(max.without_ceiling()).await;
-    assert!((62..=64).contains(&fill(&a)));
-    assert_eq!(a.store.status().unwrap().memory_ceiling, None);
-    drop(heap);
 }

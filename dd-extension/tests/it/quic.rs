@@ -220,37 +220,6 @@ impl tracing::Subscriber for Warnings {
 }
 
 #[tokio::test]
-async fn certificate_expiry_is_reported_and_logged() {
-    let warnings = Warnings::default();
-    let _here = tracing::subscriber::set_default(warnings.clone());
-    let said = || warnings.0.lock().unwrap().clone();
-    let authority = Authority::new(&cluster_id()).unwrap();
-    let of = |seconds| {
-        let valid = Duration::from_secs(seconds);
-        let issued = authority.issue_for(&id("a"), valid).unwrap();
-        let ca = authority.certificate_pem();
-        Identity::from_pem(ca, issued.certificate_pem(), issued.key_pem()).unwrap()
-    };
-    let (short, long) = (of(3), of(3600));
-    let until = short.valid_until();
-    let a = join(short, &[]).await;
-    assert_eq!(a.cluster.valid_until(), Some(until));
-    assert_eq!(a.store.status().unwrap().valid_until, Some(until));
-    until_real(|| said().len() == 2).await;
-    assert!(SystemTime::now() >= until);
-    assert!(said()[0].contains("expires soon"), "{:?}", said());
-    assert!(said()[1].contains("has expired"), "{:?}", said());
-    assert!(said()[1].contains("node=a"), "{:?}", said());
-
-    let until = long.valid_until();
-    a.cluster.renew(long).unwrap();
-    assert_eq!(a.cluster.valid_until(), Some(until));
-    assert_eq!(a.store.status().unwrap().valid_until, Some(until));
-    a.dd.stop().await.unwrap();
-    assert_eq!(a.cluster.valid_until(), Some(until));
-}
-
-#[tokio::test]
 async fn address_in_use_is_an_error() {
     let a = join(dev("a"), &[]).await;
     let taken = a.cluster.local_addr().unwrap();
@@ -327,4 +296,39 @@ async fn the_default_tls_provider_belongs_to_the_application() {
     let b = join(dev("b"), &[("a", &a)]).await;
     a.store.update(&HITS, |hits| hits.add(3)).unwrap();
     until_real(|| b.store.read(&HITS, |hits| hits.value()).unwrap() == 3).await;
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn certificate_expiry_is_reported_and_logged() {
+        let warnings = Warnings::default();
+        let _here = tracing::subscriber::set_default(warnings.clone());
+        let said = || warnings.0.lock().unwrap().clone();
+        let authority = Authority::new(&cluster_id()).unwrap();
+        let of = |seconds| {
+            let valid = Duration::from_secs(seconds);
+            let issued = authority.issue_for(&id("a"), valid).unwrap();
+            let ca = authority.certificate_pem();
+            Identity::from_pem(ca, issued.certificate_pem(), issued.key_pem()).unwrap()
+        };
+        let (short, long) = (of(3), of(3600));
+        let until = short.valid_until();
+        let a = join(short, &[]).await;
+        assert_eq!(a.cluster.valid_until(), Some(until));
+        assert_eq!(a.store.status().unwrap().valid_until, Some(until));
+        until_real(|| said().len() == 2).await;
+        assert!(SystemTime::now() >= until);
+        assert!(said()[0].contains("expires soon"), "{:?}", said());
+        assert!(said()[1].contains("has expired"), "{:?}", said());
+        assert!(said()[1].contains("node=a"), "{:?}", said());
+
+        let until = long.valid_until();
+        a.cluster.renew(long).unwrap();
+        assert_eq!(a.cluster.valid_until(), Some(until));
+        assert_eq!(a.store.status().unwrap().valid_until, Some(until));
+        a.dd.stop().await.unwrap();
+        assert_eq!(a.cluster.valid_until(), Some(until));
+    }
 }

@@ -41,33 +41,6 @@ fn stored_keys(node: &Node) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn oversized_orders_never_fail_small_ones() {
-    let network = MemoryNetwork::new();
-    let (_nodes, tickets) = three(&network).await;
-    soon(tickets[0].create("gala", 300)).await.unwrap();
-    let is_done = Cell::new(false);
-    let large = async |at: usize| {
-        while !is_done.get() {
-            let refused = soon(tickets[at].spend("gala", 301)).await;
-            assert_eq!(refused, Err(SpendError::Spent { until: None }));
-            sleep(Duration::from_millis(3)).await;
-        }
-    };
-    let small = async {
-        for sale in 0..300 {
-            assert_eq!(
-                soon(tickets[sale % 3].spend("gala", 1)).await,
-                Ok(()),
-                "{sale}"
-            );
-            sleep(Duration::from_millis(5)).await;
-        }
-        is_done.set(true);
-    };
-    tokio::join!(large(0), large(1), small);
-}
-
-#[tokio::test(start_paused = true)]
 async fn large_order_collects_the_leases_of_other_nodes() {
     let network = MemoryNetwork::new();
     let (_nodes, tickets) = three(&network).await;
@@ -200,30 +173,6 @@ async fn failed_count_reopens_the_stock_with_the_units_that_it_had() {
     assert_eq!(late, Err(CountBudgetError::Permits { nodes }));
     permit.commit();
     assert_eq!(sell(&tickets[1], 200).await, 150);
-}
-
-#[tokio::test(start_paused = true)]
-async fn count_that_is_cancelled_at_any_point_reopens_the_stock() {
-    for polls in 1..8 {
-        let network = MemoryNetwork::new();
-        let (_nodes, tickets) = three(&network).await;
-        soon(tickets[0].create("gala", 200)).await.unwrap();
-        assert_eq!(sell(&tickets[2], 20).await, 20);
-        assert!(tickets[2].leased("gala").unwrap() > 0);
-
-        let mut count = Box::pin(tickets[0].count("gala", std::future::pending));
-        for _ in 0..polls {
-            sleep(Duration::from_millis(50)).await;
-            assert!(count.as_mut().now_or_never().is_none());
-        }
-        // Briefly partition the node that has leased tickets.
-        network.cut(&id("a"), &id("c"));
-        drop(count);
-        sleep(Duration::from_millis(300)).await;
-        network.heal(&id("a"), &id("c"));
-        sleep(Duration::from_secs(5)).await;
-        assert_eq!(sell(&tickets[1], 200).await, 180, "after {polls} polls");
-    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -362,4 +311,59 @@ async fn repeated_denials_are_answered_locally() {
         assert_eq!(began.elapsed(), Duration::ZERO);
     }
     assert_eq!(events(), before);
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn oversized_orders_never_fail_small_ones() {
+        let network = MemoryNetwork::new();
+        let (_nodes, tickets) = three(&network).await;
+        soon(tickets[0].create("gala", 300)).await.unwrap();
+        let is_done = Cell::new(false);
+        let large = async |at: usize| {
+            while !is_done.get() {
+                let refused = soon(tickets[at].spend("gala", 301)).await;
+                assert_eq!(refused, Err(SpendError::Spent { until: None }));
+                sleep(Duration::from_millis(3)).await;
+            }
+        };
+        let small = async {
+            for sale in 0..300 {
+                assert_eq!(
+                    soon(tickets[sale % 3].spend("gala", 1)).await,
+                    Ok(()),
+                    "{sale}"
+                );
+                sleep(Duration::from_millis(5)).await;
+            }
+            is_done.set(true);
+        };
+        tokio::join!(large(0), large(1), small);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn count_that_is_cancelled_at_any_point_reopens_the_stock() {
+        for polls in 1..8 {
+            let network = MemoryNetwork::new();
+            let (_nodes, tickets) = three(&network).await;
+            soon(tickets[0].create("gala", 200)).await.unwrap();
+            assert_eq!(sell(&tickets[2], 20).await, 20);
+            assert!(tickets[2].leased("gala").unwrap() > 0);
+
+            let mut count = Box::pin(tickets[0].count("gala", std::future::pending));
+            for _ in 0..polls {
+                sleep(Duration::from_millis(50)).await;
+                assert!(count.as_mut().now_or_never().is_none());
+            }
+            // Briefly partition the node that has leased tickets.
+            network.cut(&id("a"), &id("c"));
+            drop(count);
+            sleep(Duration::from_millis(300)).await;
+            network.heal(&id("a"), &id("c"));
+            sleep(Duration::from_secs(5)).await;
+            assert_eq!(sell(&tickets[1], 200).await, 180, "after {polls} polls");
+        }
+    }
 }

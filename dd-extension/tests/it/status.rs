@@ -68,35 +68,6 @@ async fn status_json_field_names_are_stable() {
     assert_eq!(described.collect::<Vec<_>>(), expected);
 }
 
-#[tokio::test(start_paused = true)]
-async fn each_node_shows_the_profiles_of_the_others() {
-    let network = MemoryNetwork::new();
-    let nodes = mesh(&network, ["a", "b"]).await;
-    let publisher = nodes[0].store.clone();
-    tokio::spawn(async move { publisher.publish_profile().await });
-    let profile = |at: usize| {
-        let status = nodes[at].store.status().unwrap();
-        status.profiles.get(&id("a")).cloned()
-    };
-    until(|| profile(1).is_some()).await;
-    let (own, shown) = (profile(0).unwrap(), profile(1).unwrap());
-    assert_eq!(shown.version, own.version);
-    assert_eq!(shown.memory.is_some(), own.memory.is_some());
-    assert_eq!((shown.redis_clients, shown.history_since), (None, None));
-    assert_eq!(nodes[1].store.status().unwrap().replica.keys, 0);
-    assert!(nodes[1].store.keys("", None, 9).unwrap().is_empty());
-    // A node checks its profile 60 times per hour, but only publishes it when it has changed. The
-    // profile includes this process's memory usage, which parallel tests affect, so allow a few
-    // updates.
-    let events = || nodes[1].store.status().unwrap().replica.context.len();
-    let before = events();
-    tokio::time::sleep(std::time::Duration::from_secs(3600)).await;
-    assert!(
-        events() <= before + 10,
-        "an unchanged profile was published again"
-    );
-}
-
 /// Checks the key counts per prefix. The status lists at most 32 prefixes, and omits keys that
 /// share their prefix with no other key.
 #[tokio::test(start_paused = true)]
@@ -129,4 +100,37 @@ async fn keys_are_counted_by_prefix() {
     let prefixes = store.status().unwrap().prefixes;
     assert_eq!(prefixes.len(), 32);
     assert_eq!(prefixes[31], ("a41/".to_owned(), 2));
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn each_node_shows_the_profiles_of_the_others() {
+        let network = MemoryNetwork::new();
+        let nodes = mesh(&network, ["a", "b"]).await;
+        let publisher = nodes[0].store.clone();
+        tokio::spawn(async move { publisher.publish_profile().await });
+        let profile = |at: usize| {
+            let status = nodes[at].store.status().unwrap();
+            status.profiles.get(&id("a")).cloned()
+        };
+        until(|| profile(1).is_some()).await;
+        let (own, shown) = (profile(0).unwrap(), profile(1).unwrap());
+        assert_eq!(shown.version, own.version);
+        assert_eq!(shown.memory.is_some(), own.memory.is_some());
+        assert_eq!((shown.redis_clients, shown.history_since), (None, None));
+        assert_eq!(nodes[1].store.status().unwrap().replica.keys, 0);
+        assert!(nodes[1].store.keys("", None, 9).unwrap().is_empty());
+        // A node checks its profile 60 times per hour, but only publishes it when it has changed. The
+        // profile includes this process's memory usage, which parallel tests affect, so allow a few
+        // updates.
+        let events = || nodes[1].store.status().unwrap().replica.context.len();
+        let before = events();
+        tokio::time::sleep(std::time::Duration::from_secs(3600)).await;
+        assert!(
+            events() <= before + 10,
+            "an unchanged profile was published again"
+        );
+    }
 }

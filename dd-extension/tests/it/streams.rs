@@ -49,45 +49,6 @@ async fn other_task_polls(work: impl Future<Output = ()>) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
-async fn busy_subscription_yields_to_other_tasks() {
-    const MANY: usize = 10_000;
-    let node = Node::alone().await;
-    for n in 0..MANY {
-        let count = COUNTS.key(n);
-        node.store.update(&count, |count| count.add(1)).unwrap();
-    }
-    let mut counts = node.store.subscribe_all(&COUNTS).unwrap();
-    let all = async {
-        for _ in 0..MANY {
-            counts.next().await.unwrap();
-        }
-    };
-    assert!(other_task_polls(all).await >= MANY / 100);
-
-    let marker = COUNTS.key("marker");
-    let mut is_initial = true;
-    while is_initial {
-        node.store.update(&marker, |count| count.add(1)).unwrap();
-        let (key, change) = soon(counts.next()).await.unwrap();
-        assert_eq!(key, marker);
-        is_initial = change.is_initial();
-    }
-
-    // Create and delete many keys, so that the subscription has much to scan but nothing to report.
-    for n in 0..MANY {
-        let flicker = COUNTS.key(format_args!("flicker/{n}"));
-        node.store.update(&flicker, |count| count.add(1)).unwrap();
-        node.store.delete(&flicker).unwrap();
-    }
-    let last = COUNTS.key("z");
-    node.store.update(&last, |count| count.add(1)).unwrap();
-    let next = async {
-        assert_eq!(counts.next().await.unwrap().0, last);
-    };
-    assert!(other_task_polls(next).await >= MANY / 100);
-}
-
-#[tokio::test(start_paused = true)]
 async fn closing_a_subscription_leaves_the_store_running() {
     let node = Node::alone().await;
     let mut closed = node.store.subscribe(&HITS).unwrap();
@@ -169,4 +130,47 @@ async fn map_changes_report_each_field_before_and_after() {
     assert_eq!(changed.collect::<Vec<_>>(), [raised]);
     assert_eq!(told.added().collect::<Vec<_>>(), ["new"]);
     assert_eq!(told.removed().collect::<Vec<_>>(), ["gone"]);
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn busy_subscription_yields_to_other_tasks() {
+        const MANY: usize = 10_000;
+        let node = Node::alone().await;
+        for n in 0..MANY {
+            let count = COUNTS.key(n);
+            node.store.update(&count, |count| count.add(1)).unwrap();
+        }
+        let mut counts = node.store.subscribe_all(&COUNTS).unwrap();
+        let all = async {
+            for _ in 0..MANY {
+                counts.next().await.unwrap();
+            }
+        };
+        assert!(other_task_polls(all).await >= MANY / 100);
+
+        let marker = COUNTS.key("marker");
+        let mut is_initial = true;
+        while is_initial {
+            node.store.update(&marker, |count| count.add(1)).unwrap();
+            let (key, change) = soon(counts.next()).await.unwrap();
+            assert_eq!(key, marker);
+            is_initial = change.is_initial();
+        }
+
+        // Create and delete many keys, so that the subscription has much to scan but nothing to report.
+        for n in 0..MANY {
+            let flicker = COUNTS.key(format_args!("flicker/{n}"));
+            node.store.update(&flicker, |count| count.add(1)).unwrap();
+            node.store.delete(&flicker).unwrap();
+        }
+        let last = COUNTS.key("z");
+        node.store.update(&last, |count| count.add(1)).unwrap();
+        let next = async {
+            assert_eq!(counts.next().await.unwrap().0, last);
+        };
+        assert!(other_task_polls(next).await >= MANY / 100);
+    }
 }

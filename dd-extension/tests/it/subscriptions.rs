@@ -205,43 +205,6 @@ async fn slow_subscriber_gets_the_newest_value_and_a_missed_count() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn pending_key_overflow_delivers_all_keys() {
-    let node = Node::alone().await;
-    let store = &node.store;
-    let numbers = Keys::<PnCounter>::with_prefix("n/");
-    let gone = numbers.key("gone");
-    store.update(&gone, |n| n.add(1)).unwrap();
-    store.update(&numbers.key("stays"), |n| n.add(1)).unwrap();
-    let mut all = store.subscribe_all(&numbers).unwrap();
-    for _ in 0..2 {
-        soon(all.next()).await.unwrap();
-    }
-
-    store.delete(&gone).unwrap();
-    let many = MAX_PENDING_KEYS + 1;
-    for half in [0..many / 2, many / 2..many] {
-        for n in half {
-            let key = numbers.key(format_args!("{n:05}"));
-            store.update(&key, |count| count.add(1)).unwrap();
-        }
-        // Let the store pass the changed keys on to the subscriber, so that the subscriber's queue
-        // overflows instead of the replica's.
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
-    for n in 0..many {
-        let (key, change) = soon(all.next()).await.unwrap();
-        assert_eq!(key.as_str(), format!("n/{n:05}"));
-        assert!(!change.is_initial());
-    }
-    let (key, change) = soon(all.next()).await.unwrap();
-    assert_eq!((key, change.is_gone()), (gone, true));
-    // Nothing is delivered twice: the next item is a new change.
-    store.update(&numbers.key("stays"), |n| n.add(1)).unwrap();
-    let (key, change) = soon(all.next()).await.unwrap();
-    assert_eq!((key.as_str(), change.after().value()), ("n/stays", 2));
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_stop_ends_subscriptions() {
     let node = Node::alone().await;
     let mut idle = node.store.subscribe(&HITS).unwrap();
@@ -371,4 +334,45 @@ async fn dropped_subscription_is_not_counted_in_the_status() {
     assert_eq!(subscriptions(), 2);
     drop((one, all));
     assert_eq!(subscriptions(), 0);
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn pending_key_overflow_delivers_all_keys() {
+        let node = Node::alone().await;
+        let store = &node.store;
+        let numbers = Keys::<PnCounter>::with_prefix("n/");
+        let gone = numbers.key("gone");
+        store.update(&gone, |n| n.add(1)).unwrap();
+        store.update(&numbers.key("stays"), |n| n.add(1)).unwrap();
+        let mut all = store.subscribe_all(&numbers).unwrap();
+        for _ in 0..2 {
+            soon(all.next()).await.unwrap();
+        }
+
+        store.delete(&gone).unwrap();
+        let many = MAX_PENDING_KEYS + 1;
+        for half in [0..many / 2, many / 2..many] {
+            for n in half {
+                let key = numbers.key(format_args!("{n:05}"));
+                store.update(&key, |count| count.add(1)).unwrap();
+            }
+            // Let the store pass the changed keys on to the subscriber, so that the subscriber's queue
+            // overflows instead of the replica's.
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        for n in 0..many {
+            let (key, change) = soon(all.next()).await.unwrap();
+            assert_eq!(key.as_str(), format!("n/{n:05}"));
+            assert!(!change.is_initial());
+        }
+        let (key, change) = soon(all.next()).await.unwrap();
+        assert_eq!((key, change.is_gone()), (gone, true));
+        // Nothing is delivered twice: the next item is a new change.
+        store.update(&numbers.key("stays"), |n| n.add(1)).unwrap();
+        let (key, change) = soon(all.next()).await.unwrap();
+        assert_eq!((key.as_str(), change.after().value()), ("n/stays", 2));
+    }
 }

@@ -1,4 +1,4 @@
-//! Checks that options, settings, public methods and the steps of the store's driver have an effect.
+//! Checks that settings, public methods and the steps of the store's driver have an effect.
 //!
 //! Policies and rules have their own tests. The tests here fail if the code that applies one is
 //! removed, so each uses a value other than the default and observes the result from outside.
@@ -14,10 +14,6 @@ mod methods;
 #[path = "../it/node.rs"]
 #[expect(dead_code, reason = "shared with another suite")]
 mod node;
-mod options;
-#[path = "../node_program/program.rs"]
-#[expect(dead_code, reason = "shared with another suite")]
-mod program;
 mod reads;
 mod repair;
 mod servers;

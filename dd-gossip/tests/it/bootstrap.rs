@@ -23,39 +23,6 @@ fn begun(members: &mut Members, count: usize) -> (Vec<usize>, bool) {
 }
 
 #[test]
-fn identically_configured_nodes_bootstrap_one_cluster() {
-    // Try every start order, with various delays between the starts and before connecting.
-    let times = [0, 900, 1_100, 9_800, 10_100];
-    for at in 0..5 * 5 * 5 {
-        for slow in [0, 1, 2] {
-            let starts = [times[at % 5], times[at / 5 % 5], times[at / 25]];
-            let mut steps: Vec<(u64, Option<usize>, usize)> = Vec::new();
-            steps.extend((0..3).map(|node| (starts[node], None, node)));
-            for (pair, (a, b)) in [(0, 1), (0, 2), (1, 2)].into_iter().enumerate() {
-                let later = if pair == slow { 700 } else { 3 };
-                steps.push((starts[a].max(starts[b]) + later, Some(a), b));
-            }
-            steps.sort_unstable();
-            let mut members = Members::new(3, SwimTiming::default(), 1);
-            members.of_nodes = Some(3);
-            let mut before = 0;
-            for (at, with, node) in steps {
-                members.pass(Duration::from_millis(at - before));
-                before = at;
-                match with {
-                    None => members.start(node, false),
-                    Some(with) => members.connect(with, node),
-                }
-            }
-            members.pass(15 * SECOND);
-            let (begun, joined) = begun(&mut members, 3);
-            assert_eq!(begun.len(), 1, "{starts:?} {slow}: {begun:?}");
-            assert!(joined, "{starts:?} {slow}");
-        }
-    }
-}
-
-#[test]
 fn majority_of_expected_nodes_bootstraps_a_cluster() {
     let mut members = Members::new(3, SwimTiming::default(), 1);
     members.of_nodes = Some(3);
@@ -239,4 +206,41 @@ fn new_nodes_on_one_side_of_a_partition_do_not_remove_the_other_side() {
         assert_eq!(members.state(2, lost), Some(MemberState::Down));
     }
     assert_eq!(members.state(0, 2), Some(MemberState::Down));
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn identically_configured_nodes_bootstrap_one_cluster() {
+        // Try every start order, with various delays between the starts and before connecting.
+        let times = [0, 900, 1_100, 9_800, 10_100];
+        for at in 0..5 * 5 * 5 {
+            for slow in [0, 1, 2] {
+                let starts = [times[at % 5], times[at / 5 % 5], times[at / 25]];
+                let mut steps: Vec<(u64, Option<usize>, usize)> = Vec::new();
+                steps.extend((0..3).map(|node| (starts[node], None, node)));
+                for (pair, (a, b)) in [(0, 1), (0, 2), (1, 2)].into_iter().enumerate() {
+                    let later = if pair == slow { 700 } else { 3 };
+                    steps.push((starts[a].max(starts[b]) + later, Some(a), b));
+                }
+                steps.sort_unstable();
+                let mut members = Members::new(3, SwimTiming::default(), 1);
+                members.of_nodes = Some(3);
+                let mut before = 0;
+                for (at, with, node) in steps {
+                    members.pass(Duration::from_millis(at - before));
+                    before = at;
+                    match with {
+                        None => members.start(node, false),
+                        Some(with) => members.connect(with, node),
+                    }
+                }
+                members.pass(15 * SECOND);
+                let (begun, joined) = begun(&mut members, 3);
+                assert_eq!(begun.len(), 1, "{starts:?} {slow}: {begun:?}");
+                assert!(joined, "{starts:?} {slow}");
+            }
+        }
+    }
 }

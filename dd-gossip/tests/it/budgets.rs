@@ -152,26 +152,6 @@ fn a_count_voids_the_leases_of_other_nodes() {
 }
 
 #[test]
-fn each_window_replenishes_the_limit() {
-    let calls = Budget {
-        key: b"calls/ann".to_vec(),
-        supply: Supply::Every {
-            millis: 60_000,
-            limit: 30,
-            forgives: false,
-        },
-    };
-    let mut shop = Shop::new(&calls);
-    for _ in 0..3 {
-        let sold: u64 = NAMES.map(|name| shop.buy(name, 12)).iter().sum();
-        assert_eq!(sold, 30);
-        shop.run(Duration::from_secs(60));
-    }
-    shop.run(Duration::from_secs(180));
-    assert!(shop.net["a"].keys(b"calls", None, 9).is_empty());
-}
-
-#[test]
 fn only_one_of_two_indirectly_connected_nodes_gets_the_last_ticket() {
     let mut shop = Shop::new(&tickets());
     shop.count("a", 1);
@@ -424,5 +404,29 @@ fn nodes_of_the_first_release_sell_from_the_same_stock() {
             sold += shop.buy("a", 7) + old.buy(&mut shop, 5) + shop.buy("b", 3);
         }
         assert_eq!(sold, 100);
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn each_window_replenishes_the_limit() {
+        let calls = Budget {
+            key: b"calls/ann".to_vec(),
+            supply: Supply::Every {
+                millis: 60_000,
+                limit: 30,
+                forgives: false,
+            },
+        };
+        let mut shop = Shop::new(&calls);
+        for _ in 0..3 {
+            let sold: u64 = NAMES.map(|name| shop.buy(name, 12)).iter().sum();
+            assert_eq!(sold, 30);
+            shop.run(Duration::from_secs(60));
+        }
+        shop.run(Duration::from_secs(180));
+        assert!(shop.net["a"].keys(b"calls", None, 9).is_empty());
     }
 }

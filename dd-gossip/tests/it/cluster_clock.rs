@@ -144,33 +144,6 @@ fn expired_keys_are_hidden_but_not_deleted_during_a_dispute() {
 }
 
 #[test]
-fn a_clock_that_was_not_compared_deletes_nothing_however_many_keys_wait() {
-    let names = ["a", "b", "c"];
-    let mut net = Net::of(&names);
-    let (now, start) = (net.now, wall(&net, 0));
-    let write = |tx: &mut Transaction<'_>| {
-        for key in (0..=MAX_WAITING as u32).map(|n| format!("{n:06}")) {
-            tx.edit::<PnCounter>(key.as_bytes()).add(1);
-            tx.expire_at(key.as_bytes(), Some(start + DAY));
-        }
-        Ok::<_, UpdateError>(())
-    };
-    net["a"].update_keys(now, start, write).unwrap();
-    let written = net["a"].context().clone();
-    restart(&mut net, "a", &names, 2 * DAY as i64);
-    // Fire the timers by hand, because `Net::run` limits how often they may fire at one instant.
-    for _ in 0..MINUTE / SECOND {
-        net.now = net.now + Duration::from_secs(1);
-        let now = net.now;
-        while net["a"].poll_timeout() <= now {
-            net["a"].handle_timeout(now);
-            assert_eq!(net["a"].context(), &written, "nothing is deleted");
-        }
-    }
-    assert_eq!(net["a"].expiring_key_count(), 0, "all keys are hidden");
-}
-
-#[test]
 fn a_minority_with_wrong_clocks_deletes_nothing() {
     let names = ["a", "b", "c", "d", "e"];
     let mut net = cluster(&names);
@@ -443,4 +416,35 @@ fn a_suspension_does_not_extend_the_deadlines_of_a_node_with_a_wrong_clock() {
     net.run_millis(20 * SECOND);
     assert_eq!(error(&net, "a"), Some(slept));
     assert_eq!(net["a"].deadline(b"session"), deadline);
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_clock_that_was_not_compared_deletes_nothing_however_many_keys_wait() {
+        let names = ["a", "b", "c"];
+        let mut net = Net::of(&names);
+        let (now, start) = (net.now, wall(&net, 0));
+        let write = |tx: &mut Transaction<'_>| {
+            for key in (0..=MAX_WAITING as u32).map(|n| format!("{n:06}")) {
+                tx.edit::<PnCounter>(key.as_bytes()).add(1);
+                tx.expire_at(key.as_bytes(), Some(start + DAY));
+            }
+            Ok::<_, UpdateError>(())
+        };
+        net["a"].update_keys(now, start, write).unwrap();
+        let written = net["a"].context().clone();
+        restart(&mut net, "a", &names, 2 * DAY as i64);
+        // Fire the timers by hand, because `Net::run` limits how often they may fire at one instant.
+        for _ in 0..MINUTE / SECOND {
+            net.now = net.now + Duration::from_secs(1);
+            let now = net.now;
+            while net["a"].poll_timeout() <= now {
+                net["a"].handle_timeout(now);
+                assert_eq!(net["a"].context(), &written, "nothing is deleted");
+            }
+        }
+        assert_eq!(net["a"].expiring_key_count(), 0, "all keys are hidden");
+    }
 }

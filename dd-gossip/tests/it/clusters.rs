@@ -55,44 +55,6 @@ fn assert_large_values(net: &Net, name: &str) {
 }
 
 #[test]
-fn large_values_reach_a_new_node_without_delaying_small_ones() {
-    let mut net = Net::of(&NAMES);
-    net.connect("a", "b");
-    net.settle();
-    with_large_values(&mut net, "a");
-    net.run_millis(5_000);
-    assert_large_values(&net, "b");
-    net.connect("a", "c");
-    carry(&mut net, 40);
-    assert_eq!(large(&net, "c"), None);
-    insert(&mut net, "a", "small", "x");
-    carry(&mut net, 8);
-    assert!(
-        has(&net, "b", "small", "x"),
-        "while c is brought up to date"
-    );
-    net.connect("b", "c");
-    net.converge();
-    assert_large_values(&net, "c");
-    assert!(has(&net, "c", "small", "x"));
-}
-
-#[test]
-fn sync_source_of_a_new_node_is_killed() {
-    let mut net = Net::of(&NAMES);
-    net.connect("a", "b");
-    net.settle();
-    with_large_values(&mut net, "a");
-    net.run_millis(5_000);
-    net.connect("a", "c");
-    carry(&mut net, 40);
-    drop(net.take("a"));
-    net.connect("b", "c");
-    net.converge();
-    assert_large_values(&net, "c");
-}
-
-#[test]
 fn owned_keys_of_a_dead_node_are_deleted_while_a_member_is_absent() {
     let names = ["a", "b", "c", "d"];
     let mut net = Net::mesh(&names);
@@ -178,4 +140,46 @@ fn five_nodes_split_and_heal() {
     }
     assert_eq!(confirmed.len(), 40);
     assert_eq!(net["a"].view::<OrSet<String>>(b"set").len(), 59);
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn large_values_reach_a_new_node_without_delaying_small_ones() {
+        let mut net = Net::of(&NAMES);
+        net.connect("a", "b");
+        net.settle();
+        with_large_values(&mut net, "a");
+        net.run_millis(5_000);
+        assert_large_values(&net, "b");
+        net.connect("a", "c");
+        carry(&mut net, 40);
+        assert_eq!(large(&net, "c"), None);
+        insert(&mut net, "a", "small", "x");
+        carry(&mut net, 8);
+        assert!(
+            has(&net, "b", "small", "x"),
+            "while c is brought up to date"
+        );
+        net.connect("b", "c");
+        net.converge();
+        assert_large_values(&net, "c");
+        assert!(has(&net, "c", "small", "x"));
+    }
+
+    #[test]
+    fn sync_source_of_a_new_node_is_killed() {
+        let mut net = Net::of(&NAMES);
+        net.connect("a", "b");
+        net.settle();
+        with_large_values(&mut net, "a");
+        net.run_millis(5_000);
+        net.connect("a", "c");
+        carry(&mut net, 40);
+        drop(net.take("a"));
+        net.connect("b", "c");
+        net.converge();
+        assert_large_values(&net, "c");
+    }
 }

@@ -15,31 +15,6 @@ fn gaps(replica: &Replica) -> usize {
 }
 
 #[test]
-fn interrupted_syncs_of_overwritten_keys_leave_few_gaps() {
-    let keys = MAX_RANGES + 5_000;
-    let mut net = Net::of(&["a", "b"]);
-    for n in 0..2 * keys {
-        let key = format!("user:{}", n / 2);
-        net.write::<LwwRegister<u64>>("b", &key, |value| value.set(&(n as u64)));
-    }
-    // The third attempt begins with the gaps of the first two.
-    for frames in [10, 30, 10, usize::MAX] {
-        net.disconnect("a", "b");
-        net.connect("a", "b");
-        for _ in 0..frames {
-            if net.deliver_one().is_none() {
-                break;
-            }
-            assert!(gaps(&net["a"]) < MAX_RANGES * 3 / 4, "{}", gaps(&net["a"]));
-        }
-    }
-    assert!(net["a"].is_caught_up());
-    assert_eq!(net["a"].counts().comparisons_received, 0);
-    assert_eq!(net["a"].status().keys, keys);
-    assert_eq!(net["a"].status().fingerprint, net["b"].status().fingerprint);
-}
-
-#[test]
 fn removals_during_an_interrupted_sync_stay_small_and_replicate() {
     let (keys, removed) = (20_000, 100);
     let mut net = Net::of(&["a", "b", "c"]);
@@ -116,4 +91,33 @@ fn data_file_with_too_many_gaps_opens_and_its_node_catches_up() {
     assert_eq!(gaps(&net["a"]), 0);
     net.converge();
     assert_eq!(net["a"].status().keys, 2);
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn interrupted_syncs_of_overwritten_keys_leave_few_gaps() {
+        let keys = MAX_RANGES + 5_000;
+        let mut net = Net::of(&["a", "b"]);
+        for n in 0..2 * keys {
+            let key = format!("user:{}", n / 2);
+            net.write::<LwwRegister<u64>>("b", &key, |value| value.set(&(n as u64)));
+        }
+        // The third attempt begins with the gaps of the first two.
+        for frames in [10, 30, 10, usize::MAX] {
+            net.disconnect("a", "b");
+            net.connect("a", "b");
+            for _ in 0..frames {
+                if net.deliver_one().is_none() {
+                    break;
+                }
+                assert!(gaps(&net["a"]) < MAX_RANGES * 3 / 4, "{}", gaps(&net["a"]));
+            }
+        }
+        assert!(net["a"].is_caught_up());
+        assert_eq!(net["a"].counts().comparisons_received, 0);
+        assert_eq!(net["a"].status().keys, keys);
+        assert_eq!(net["a"].status().fingerprint, net["b"].status().fingerprint);
+    }
 }

@@ -53,32 +53,6 @@ fn with_inheritance() -> Net {
 }
 
 #[test]
-fn counter_keeps_one_run_per_node_across_restarts() {
-    let mut net = Net::mesh(&NAMES);
-    for n in 2..=12 {
-        for name in NAMES {
-            count(&mut net, name, 1);
-        }
-        net.run_millis(1_000);
-        // Increment the counter both before and after the cluster seals (finalizes) c's previous
-        // incarnation.
-        restart(&mut net, "c", n);
-        count(&mut net, "c", 1);
-        net.run_millis(SEALED);
-        assert!(runs(&net, "a") <= 4, "{} runs after {n}", runs(&net, "a"));
-    }
-    count(&mut net, "c", 1);
-    net.converge();
-    for name in NAMES {
-        assert_eq!(value(&net, name), 11 * 4 + 1, "{name}");
-        assert_eq!(runs(&net, name), 3, "{name}");
-    }
-    net.run(Duration::from_secs(3 * 60 * 60));
-    let tombstones = NAMES.map(|name| net[name].status().records);
-    assert_eq!(tombstones, [0, 0, 0], "no other state remains");
-}
-
-#[test]
 fn single_node_inherits_its_counts() {
     let alone = &NAMES[..1];
     let mut net = Net::mesh(alone);
@@ -234,19 +208,6 @@ fn tombstone_is_kept_until_a_concurrent_inheritance_arrives() {
     assert_eq!(NAMES.map(|name| value(&net, name)), [3; 3]);
 }
 
-#[test]
-fn removal_by_a_long_absent_node_subtracts_the_observed_amount() {
-    let mut net = with_inheritance();
-    net.disconnect("a", "b");
-    net.disconnect("b", "c");
-    count(&mut net, "c", 3);
-    assert!(net.delete("b", "hits"));
-    net.run(Duration::from_secs(26 * 60 * 60));
-    net.connect_all();
-    net.converge();
-    assert_eq!(NAMES.map(|name| value(&net, name)), [3; 3]);
-}
-
 /// Checks that a node restored from an old disk deletes only the increments that it has seen. That
 /// disk has the original per-incarnation totals, but not the tombstone that refers to them.
 #[test]
@@ -276,4 +237,47 @@ fn deliver_control_frames(net: &mut Net) -> Vec<(&'static str, Bytes)> {
         }
     }
     held
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn counter_keeps_one_run_per_node_across_restarts() {
+        let mut net = Net::mesh(&NAMES);
+        for n in 2..=12 {
+            for name in NAMES {
+                count(&mut net, name, 1);
+            }
+            net.run_millis(1_000);
+            // Increment the counter both before and after the cluster seals (finalizes) c's previous
+            // incarnation.
+            restart(&mut net, "c", n);
+            count(&mut net, "c", 1);
+            net.run_millis(SEALED);
+            assert!(runs(&net, "a") <= 4, "{} runs after {n}", runs(&net, "a"));
+        }
+        count(&mut net, "c", 1);
+        net.converge();
+        for name in NAMES {
+            assert_eq!(value(&net, name), 11 * 4 + 1, "{name}");
+            assert_eq!(runs(&net, name), 3, "{name}");
+        }
+        net.run(Duration::from_secs(3 * 60 * 60));
+        let tombstones = NAMES.map(|name| net[name].status().records);
+        assert_eq!(tombstones, [0, 0, 0], "no other state remains");
+    }
+
+    #[test]
+    fn removal_by_a_long_absent_node_subtracts_the_observed_amount() {
+        let mut net = with_inheritance();
+        net.disconnect("a", "b");
+        net.disconnect("b", "c");
+        count(&mut net, "c", 3);
+        assert!(net.delete("b", "hits"));
+        net.run(Duration::from_secs(26 * 60 * 60));
+        net.connect_all();
+        net.converge();
+        assert_eq!(NAMES.map(|name| value(&net, name)), [3; 3]);
+    }
 }

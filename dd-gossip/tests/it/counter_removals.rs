@@ -69,31 +69,6 @@ fn increment_concurrent_with_two_resets_keeps_only_its_own_amount() {
 }
 
 #[test]
-fn resets_do_not_pile_up_while_a_member_is_down() {
-    let mut net = Net::mesh(&NAMES);
-    net.write::<PnCounter>("c", "busy", |busy| busy.add(100));
-    net.write::<PnCounter>("a", "other", |other| other.add(1));
-    net.run_millis(1_000);
-    let c = net.take("c");
-    net.delete("a", "other");
-    for round in 0..700 {
-        reset(&mut net, NAMES[round % 2]);
-        net.run_millis(50);
-        let kept = net["a"].status().records;
-        assert!(kept < 300, "{kept} tombstones after {round} resets");
-    }
-    let state = net["a"].state();
-    assert_eq!(state.tombstones_at(&["other".into()]).len(), 1);
-
-    // The tombstone that cut the absent member's run is still there for its late increment.
-    net.put(c);
-    net.write::<PnCounter>("c", "busy", |busy| busy.add(7));
-    net.connect_all();
-    net.converge();
-    assert_eq!(net["b"].view::<PnCounter>(b"busy").value(), 7);
-}
-
-#[test]
 fn removal_of_many_counters_leaves_small_tombstones() {
     for (count, expected) in [
         (UNSPLIT, vec![UNSPLIT]),
@@ -118,20 +93,6 @@ fn earlier_tombstones_count_towards_a_split() {
     (0..101).for_each(|n| add(&mut net, "a", &format!("user:{n}"), 1));
     net.delete("a", "board");
     assert_eq!(cuts(&net["a"])[..2], [UNSPLIT - 100, 1]);
-}
-
-#[test]
-fn split_removal_becomes_visible_in_one_step() {
-    // Large enough for a sync that is applied frame by frame.
-    const MEMBERS: usize = 20_000;
-    let mut net = with_board(MEMBERS);
-    net.write::<Board>("a", "board", |board| assert!(board.clear()));
-    net.now = net.now + std::time::Duration::from_millis(100);
-    while net.deliver_one().is_some() {
-        let left = members(&net["b"]);
-        assert!(left == 0 || left == MEMBERS, "{left} members are visible");
-    }
-    assert_eq!(members(&net["b"]), 0);
 }
 
 #[test]
@@ -170,4 +131,47 @@ fn split_removal_is_rolled_back_with_its_transaction() {
     });
     assert_eq!(done, Ok(()));
     assert_eq!(visible(&mut net["a"]), before);
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn resets_do_not_pile_up_while_a_member_is_down() {
+        let mut net = Net::mesh(&NAMES);
+        net.write::<PnCounter>("c", "busy", |busy| busy.add(100));
+        net.write::<PnCounter>("a", "other", |other| other.add(1));
+        net.run_millis(1_000);
+        let c = net.take("c");
+        net.delete("a", "other");
+        for round in 0..700 {
+            reset(&mut net, NAMES[round % 2]);
+            net.run_millis(50);
+            let kept = net["a"].status().records;
+            assert!(kept < 300, "{kept} tombstones after {round} resets");
+        }
+        let state = net["a"].state();
+        assert_eq!(state.tombstones_at(&["other".into()]).len(), 1);
+
+        // The tombstone that cut the absent member's run is still there for its late increment.
+        net.put(c);
+        net.write::<PnCounter>("c", "busy", |busy| busy.add(7));
+        net.connect_all();
+        net.converge();
+        assert_eq!(net["b"].view::<PnCounter>(b"busy").value(), 7);
+    }
+
+    #[test]
+    fn split_removal_becomes_visible_in_one_step() {
+        // Large enough for a sync that is applied frame by frame.
+        const MEMBERS: usize = 20_000;
+        let mut net = with_board(MEMBERS);
+        net.write::<Board>("a", "board", |board| assert!(board.clear()));
+        net.now = net.now + std::time::Duration::from_millis(100);
+        while net.deliver_one().is_some() {
+            let left = members(&net["b"]);
+            assert!(left == 0 || left == MEMBERS, "{left} members are visible");
+        }
+        assert_eq!(members(&net["b"]), 0);
+    }
 }

@@ -72,55 +72,59 @@ fn assert_index_matches(replica: &Replica, wall: u64, case: &str) {
     assert!(replica.can_evict() || expiring == 0, "{case}");
 }
 
-#[test]
-fn the_index_follows_concurrent_and_rolled_back_changes() {
-    for seed in 0..4 {
-        let (mut net, mut rng) = (cluster(&THREE), Rng(seed));
-        set(&mut net, "a", "first", 1, Some(SECOND));
-        net.run_millis(30 * SECOND);
-        let empty = net["a"].data_bytes();
-        for name in THREE {
-            let now = net.now;
-            net[name].set_eviction(now, vec![Name::from("")], 10_000_000);
-        }
-        for step in 0..200 {
-            let name = THREE[rng.below(THREE.len())];
-            match rng.below(20) {
-                0 => isolate(&mut net, name),
-                1 => {
-                    THREE.iter().for_each(|name| isolate(&mut net, name));
-                    net.connect_all();
-                }
-                2..6 => net.run_millis(100 * rng.below(10) as u64),
-                _ => run(&mut net, name, |tx, wall| {
-                    (0..=rng.below(3)).for_each(|_| change(tx, wall, &mut rng));
-                    let values = tx.values();
-                    assert_eq!(values.len(), values.keys(Bound::Unbounded).count());
-                }),
-            }
+mod slow {
+    use super::*;
+
+    #[test]
+    fn the_index_follows_concurrent_and_rolled_back_changes() {
+        for seed in 0..4 {
+            let (mut net, mut rng) = (cluster(&THREE), Rng(seed));
+            set(&mut net, "a", "first", 1, Some(SECOND));
+            net.run_millis(30 * SECOND);
+            let empty = net["a"].data_bytes();
             for name in THREE {
-                let case = format!("seed {seed}, step {step}, node {name}");
-                assert_index_matches(&net[name], wall(&net), &case);
+                let now = net.now;
+                net[name].set_eviction(now, vec![Name::from("")], 10_000_000);
             }
-        }
-        THREE.iter().for_each(|name| isolate(&mut net, name));
-        net.connect_all();
-        net.converge();
-        // Give each key a distant deadline and delete it, so that a leaked index entry would still
-        // be there at the end.
-        run(&mut net, "a", |tx, wall| {
-            for key in KEYS.map(str::as_bytes) {
-                tx.expire_at(key, Some(wall + DAY));
-                tx.delete(key);
+            for step in 0..200 {
+                let name = THREE[rng.below(THREE.len())];
+                match rng.below(20) {
+                    0 => isolate(&mut net, name),
+                    1 => {
+                        THREE.iter().for_each(|name| isolate(&mut net, name));
+                        net.connect_all();
+                    }
+                    2..6 => net.run_millis(100 * rng.below(10) as u64),
+                    _ => run(&mut net, name, |tx, wall| {
+                        (0..=rng.below(3)).for_each(|_| change(tx, wall, &mut rng));
+                        let values = tx.values();
+                        assert_eq!(values.len(), values.keys(Bound::Unbounded).count());
+                    }),
+                }
+                for name in THREE {
+                    let case = format!("seed {seed}, step {step}, node {name}");
+                    assert_index_matches(&net[name], wall(&net), &case);
+                }
             }
-        });
-        net.run_millis(120 * SECOND);
-        for name in THREE {
-            assert_index_matches(&net[name], wall(&net), name);
-            assert_eq!(net[name].ended_keys().count(), 0, "{seed} {name}");
-            assert!(!net[name].can_evict(), "{seed} {name}");
-            let bytes = net[name].data_bytes();
-            assert!(bytes < empty + 30, "{seed} {name}: {bytes} after {empty}");
+            THREE.iter().for_each(|name| isolate(&mut net, name));
+            net.connect_all();
+            net.converge();
+            // Give each key a distant deadline and delete it, so that a leaked index entry would still
+            // be there at the end.
+            run(&mut net, "a", |tx, wall| {
+                for key in KEYS.map(str::as_bytes) {
+                    tx.expire_at(key, Some(wall + DAY));
+                    tx.delete(key);
+                }
+            });
+            net.run_millis(120 * SECOND);
+            for name in THREE {
+                assert_index_matches(&net[name], wall(&net), name);
+                assert_eq!(net[name].ended_keys().count(), 0, "{seed} {name}");
+                assert!(!net[name].can_evict(), "{seed} {name}");
+                let bytes = net[name].data_bytes();
+                assert!(bytes < empty + 30, "{seed} {name}: {bytes} after {empty}");
+            }
         }
     }
 }

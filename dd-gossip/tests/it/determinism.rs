@@ -59,21 +59,25 @@ fn run(choices: u64, seed: u64) -> (Vec<Sent>, Vec<u128>) {
 }
 
 #[test]
-fn two_runs_of_the_same_inputs_send_the_same_frames() {
-    for choices in 0..5 {
-        let (first, second) = (run(choices, 1), run(choices, 1));
-        assert!(first.0.len() > 500, "{} frames", first.0.len());
-        for (at, (one, other)) in first.0.iter().zip(&second.0).enumerate() {
-            assert_eq!(one, other, "frame {at} of run {choices}");
-        }
-        assert_eq!(first, second);
-    }
-}
-
-#[test]
 fn a_different_seed_changes_the_timer_jitter() {
     let (first, second) = (run(1, 1), run(1, 3));
     let times = |run: &[Sent]| run.iter().map(|sent| sent.at).collect::<Vec<_>>();
     assert_ne!(times(&first.0), times(&second.0));
     assert_eq!(first.1, second.1, "the final state is the same");
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn two_runs_of_the_same_inputs_send_the_same_frames() {
+        for choices in 0..5 {
+            let (first, second) = (run(choices, 1), run(choices, 1));
+            assert!(first.0.len() > 500, "{} frames", first.0.len());
+            for (at, (one, other)) in first.0.iter().zip(&second.0).enumerate() {
+                assert_eq!(one, other, "frame {at} of run {choices}");
+            }
+            assert_eq!(first, second);
+        }
+    }
 }

@@ -70,40 +70,6 @@ fn work(net: &mut Net, rng: &mut Rng) {
 }
 
 #[test]
-fn recovery_after_power_loss_yields_a_committed_state() {
-    for seed in 0..60 {
-        let (mut rng, mut net) = (Rng::new(seed), Net::mesh(&["a", "b"]));
-        let disk = FaultyDisk::new();
-        let mut log = open(&disk).log;
-        let mut written = vec![DotStore::new()];
-        for _ in 0..12 {
-            work(&mut net, &mut rng);
-            written.push(net["a"].state());
-            let kept = log.commit(&net["a"].disk_snapshot()).unwrap();
-            let now = net.now;
-            net["a"].handle_kept(now, &kept);
-            assert_same(&on_disk(&disk).unwrap(), &written[written.len() - 1]);
-        }
-        // Interrupt the last commit.
-        work(&mut net, &mut rng);
-        disk.fail_at(disk.calls() + 2 + rng.below(2) as u64);
-        let last = net["a"].state();
-        let result = log.commit(&net["a"].disk_snapshot());
-        disk.crash(&mut rng);
-        let read = on_disk(&disk).unwrap();
-        let expected = match read.context() == last.context() {
-            true => &last,
-            false => &written[written.len() - 1],
-        };
-        assert!(
-            result.is_err() || read.context() == last.context(),
-            "{seed}"
-        );
-        assert_same(&read, expected);
-    }
-}
-
-#[test]
 fn next_commit_recovers_from_any_failed_io_call() {
     let mut calls = 1;
     loop {
@@ -392,54 +358,6 @@ fn a_postponed_compaction_runs_later() {
     );
 }
 
-/// Once a commit returns, its state is durable, even if writing the snapshot fails. The new file
-/// also includes removals made while the snapshot was being written.
-#[test]
-fn commits_continue_during_compaction() {
-    let (mut between, mut bases) = (0, 0);
-    for seed in 0..80 {
-        let (mut net, mut rng) = (Net::mesh(&["a", "b"]), Rng::new(seed));
-        let disk = FaultyDisk::new();
-        let mut log = open(&disk).log;
-        log.compact_from(200);
-        let now = net.now;
-        net["a"].handle_kept(now, &log.kept());
-        // The states that may be on disk, starting with the last confirmed one.
-        let mut states = vec![DotStore::new()];
-        for _ in 0..25 {
-            work(&mut net, &mut rng);
-            let snapshot = net["a"].disk_snapshot();
-            states.push(net["a"].state());
-            if rng.below(6) == 0 {
-                disk.fail_at(disk.calls() + 1 + rng.below(8) as u64);
-            }
-            let size = log.size();
-            let committed = log.commit_with(&snapshot, &mut |commit| {
-                work(&mut net, &mut rng);
-                states.push(net["a"].state());
-                if commit(&net["a"].disk_snapshot()).is_some() {
-                    states.drain(..states.len() - 1);
-                    between += 1;
-                    assert_same(&on_disk(&disk).unwrap(), &states[0]);
-                }
-            });
-            if let Ok(kept) = committed {
-                states.retain(|state| state.context() == kept.context());
-                bases += u64::from(log.size() < size);
-                let now = net.now;
-                net["a"].handle_kept(now, &kept);
-            }
-            disk.repair();
-            let found = on_disk(&disk).unwrap_or_default();
-            let is_same = |state: &DotStore| {
-                (state.context(), state.root()) == (found.context(), found.root())
-            };
-            assert!(states.iter().any(is_same), "seed {seed}");
-        }
-    }
-    assert!(between > 200 && bases > 50, "{between} {bases}");
-}
-
 /// Checks that collecting tombstones is persisted even if there is nothing else to write and the
 /// file is already due for compaction.
 #[test]
@@ -676,4 +594,90 @@ fn a_commit_with_many_transactions_is_written_in_small_deltas() {
     }
     log.commit(&net["a"].disk_snapshot()).unwrap();
     assert_same(&on_disk(&disk).unwrap(), &net["a"].state());
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn recovery_after_power_loss_yields_a_committed_state() {
+        for seed in 0..60 {
+            let (mut rng, mut net) = (Rng::new(seed), Net::mesh(&["a", "b"]));
+            let disk = FaultyDisk::new();
+            let mut log = open(&disk).log;
+            let mut written = vec![DotStore::new()];
+            for _ in 0..12 {
+                work(&mut net, &mut rng);
+                written.push(net["a"].state());
+                let kept = log.commit(&net["a"].disk_snapshot()).unwrap();
+                let now = net.now;
+                net["a"].handle_kept(now, &kept);
+                assert_same(&on_disk(&disk).unwrap(), &written[written.len() - 1]);
+            }
+            // Interrupt the last commit.
+            work(&mut net, &mut rng);
+            disk.fail_at(disk.calls() + 2 + rng.below(2) as u64);
+            let last = net["a"].state();
+            let result = log.commit(&net["a"].disk_snapshot());
+            disk.crash(&mut rng);
+            let read = on_disk(&disk).unwrap();
+            let expected = match read.context() == last.context() {
+                true => &last,
+                false => &written[written.len() - 1],
+            };
+            assert!(
+                result.is_err() || read.context() == last.context(),
+                "{seed}"
+            );
+            assert_same(&read, expected);
+        }
+    }
+
+    /// Once a commit returns, its state is durable, even if writing the snapshot fails. The new file
+    /// also includes removals made while the snapshot was being written.
+    #[test]
+    fn commits_continue_during_compaction() {
+        let (mut between, mut bases) = (0, 0);
+        for seed in 0..80 {
+            let (mut net, mut rng) = (Net::mesh(&["a", "b"]), Rng::new(seed));
+            let disk = FaultyDisk::new();
+            let mut log = open(&disk).log;
+            log.compact_from(200);
+            let now = net.now;
+            net["a"].handle_kept(now, &log.kept());
+            // The states that may be on disk, starting with the last confirmed one.
+            let mut states = vec![DotStore::new()];
+            for _ in 0..25 {
+                work(&mut net, &mut rng);
+                let snapshot = net["a"].disk_snapshot();
+                states.push(net["a"].state());
+                if rng.below(6) == 0 {
+                    disk.fail_at(disk.calls() + 1 + rng.below(8) as u64);
+                }
+                let size = log.size();
+                let committed = log.commit_with(&snapshot, &mut |commit| {
+                    work(&mut net, &mut rng);
+                    states.push(net["a"].state());
+                    if commit(&net["a"].disk_snapshot()).is_some() {
+                        states.drain(..states.len() - 1);
+                        between += 1;
+                        assert_same(&on_disk(&disk).unwrap(), &states[0]);
+                    }
+                });
+                if let Ok(kept) = committed {
+                    states.retain(|state| state.context() == kept.context());
+                    bases += u64::from(log.size() < size);
+                    let now = net.now;
+                    net["a"].handle_kept(now, &kept);
+                }
+                disk.repair();
+                let found = on_disk(&disk).unwrap_or_default();
+                let is_same = |state: &DotStore| {
+                    (state.context(), state.root()) == (found.context(), found.root())
+                };
+                assert!(states.iter().any(is_same), "seed {seed}");
+            }
+        }
+        assert!(between > 200 && bases > 50, "{between} {bases}");
+    }
 }

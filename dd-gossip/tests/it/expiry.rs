@@ -429,38 +429,6 @@ const MINUTE: u64 = 60 * SECOND;
 const DAY: u64 = 24 * 60 * MINUTE;
 
 #[test]
-fn node_starting_with_a_fast_clock_expires_nothing() {
-    for (ahead, lasts) in [(2 * DAY, DAY), (50 * MINUTE, 30 * MINUTE)] {
-        let mut net = with_clocks([0, 0, 0]);
-        let ends = wall(&net) + lasts;
-        for n in 0..10 {
-            let key = format!("session {n}");
-            net.write::<PnCounter>("b", &key, |hits| hits.add(1));
-            expire(&mut net, "b", &key, Some(ends));
-        }
-        net.settle();
-        restart(&mut net, "a", ahead as i64);
-        // Node a has not heard from any peer yet. Its write must not remove a value that has
-        // expired only by its own clock.
-        let (now, late) = (net.now, wall(&net) + ahead);
-        net["a"]
-            .update::<PnCounter, _, UpdateError>(now, late, b"session 0", |hits| {
-                hits.add(1);
-                Ok(())
-            })
-            .unwrap();
-        net.connect_all();
-        net.run_millis(MINUTE);
-        for name in NAMES {
-            assert_eq!(net[name].keys(b"session", None, 20).len(), 10, "{name}");
-            assert_eq!(net[name].view::<PnCounter>(b"session 0").value(), 2);
-        }
-        net.run_millis(lasts);
-        assert!(NAMES.iter().all(|name| !has(&net, name, "session")));
-    }
-}
-
-#[test]
 fn sessions_of_a_node_starting_with_a_slow_clock_survive() {
     let mut net = with_clocks([0, 0, 0]);
     let behind = 50 * MINUTE;
@@ -1046,4 +1014,40 @@ fn shortening_the_idle_timeout_expires_keys_earlier() {
     set(&mut net, 5);
     net.run_millis(10 * SECOND);
     assert!(!has(&net, "a", "cart"));
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn node_starting_with_a_fast_clock_expires_nothing() {
+        for (ahead, lasts) in [(2 * DAY, DAY), (50 * MINUTE, 30 * MINUTE)] {
+            let mut net = with_clocks([0, 0, 0]);
+            let ends = wall(&net) + lasts;
+            for n in 0..10 {
+                let key = format!("session {n}");
+                net.write::<PnCounter>("b", &key, |hits| hits.add(1));
+                expire(&mut net, "b", &key, Some(ends));
+            }
+            net.settle();
+            restart(&mut net, "a", ahead as i64);
+            // Node a has not heard from any peer yet. Its write must not remove a value that has
+            // expired only by its own clock.
+            let (now, late) = (net.now, wall(&net) + ahead);
+            net["a"]
+                .update::<PnCounter, _, UpdateError>(now, late, b"session 0", |hits| {
+                    hits.add(1);
+                    Ok(())
+                })
+                .unwrap();
+            net.connect_all();
+            net.run_millis(MINUTE);
+            for name in NAMES {
+                assert_eq!(net[name].keys(b"session", None, 20).len(), 10, "{name}");
+                assert_eq!(net[name].view::<PnCounter>(b"session 0").value(), 2);
+            }
+            net.run_millis(lasts);
+            assert!(NAMES.iter().all(|name| !has(&net, name, "session")));
+        }
+    }
 }

@@ -92,49 +92,6 @@ fn trailing_bytes_are_rejected() {
 }
 
 #[test]
-fn corrupting_any_single_byte_is_harmless() {
-    let (refused, accepted) = (AtomicUsize::new(0), AtomicUsize::new(0));
-    let recordings = recordings();
-    let frames = recordings.iter().flat_map(|recording| {
-        let frames = recording.frames.iter().enumerate();
-        frames.map(move |(at, (_, frame))| (recording, at, frame))
-    });
-    let places = frames.flat_map(|(recording, at, frame)| {
-        (0..frame.len()).map(move |position| (recording, at, frame, position))
-    });
-    let places: Vec<_> = places.collect();
-    let next = AtomicUsize::new(0);
-    let damage = || {
-        while let Some((recording, at, frame, position)) =
-            places.get(next.fetch_add(1, Ordering::Relaxed))
-        {
-            // Try a fifth of all masks, varying the subset by position.
-            for mask in (1..=255).skip(position % 5).step_by(5) {
-                let mut damaged = frame.to_vec();
-                damaged[*position] ^= mask;
-                let count = match deliver_damaged(recording, *at, &damaged.into()) {
-                    Ok(()) => &accepted,
-                    Err(_) => &refused,
-                };
-                count.fetch_add(1, Ordering::Relaxed);
-            }
-        }
-    };
-    // Use all cores, or this slow test would keep running on one after the others finish.
-    thread::scope(|scope| {
-        let others = thread::available_parallelism().map_or(0, |cores| cores.get() - 1);
-        (0..others).for_each(|_| drop(scope.spawn(damage)));
-        damage();
-    });
-    let (refused, accepted) = (refused.into_inner(), accepted.into_inner());
-    // Some changes are accepted: payloads are opaque, and frames for another process are ignored.
-    assert!(
-        refused > 10_000 && accepted > 10_000,
-        "{refused}, {accepted}"
-    );
-}
-
-#[test]
 fn random_bytes_change_nothing() {
     let recording = sync_and_push();
     let mut replica = recording.played(4);
@@ -170,29 +127,6 @@ fn random_bodies_of_every_kind_change_nothing() {
         assert_eq!(visible(&mut b), before);
         assert!(b.counts().frames_refused > 500);
     }
-}
-
-#[test]
-fn random_messages_preserve_invariants() {
-    let mut rng = Rng(3);
-    let (mut refused, mut changed) = (0, 0);
-    for _ in 0..10_000 {
-        let mut b = Replica::new(config("b", &["a"]), Time::ZERO);
-        let mut scripted = ScriptedPeer::connect("a", &mut b, config("b", &[]).nonce);
-        for _ in 0..4 {
-            // Use small byte values so that some messages decode.
-            let len = rng.below(60);
-            let mut message: Vec<u8> = (0..len).map(|_| rng.below(4) as u8).collect();
-            message.insert(0, rng.below(4) as u8);
-            for frame in scripted.sync(rng.below(3) as u8, &[message]) {
-                let _ = scripted.send(&mut b, &frame);
-            }
-        }
-        assert_invariants(&mut b);
-        refused += b.counts().frames_refused;
-        changed += u64::from(!b.state().context().is_empty());
-    }
-    assert!(refused > 10_000 && changed > 10, "{refused}, {changed}");
 }
 
 #[test]
@@ -444,5 +378,75 @@ fn end_without_a_sync_is_not_adopted() {
         }
         assert_eq!(b.counts().exchanges_received, 1);
         assert_eq!(b.state().context().len(), 5);
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn corrupting_any_single_byte_is_harmless() {
+        let (refused, accepted) = (AtomicUsize::new(0), AtomicUsize::new(0));
+        let recordings = recordings();
+        let frames = recordings.iter().flat_map(|recording| {
+            let frames = recording.frames.iter().enumerate();
+            frames.map(move |(at, (_, frame))| (recording, at, frame))
+        });
+        let places = frames.flat_map(|(recording, at, frame)| {
+            (0..frame.len()).map(move |position| (recording, at, frame, position))
+        });
+        let places: Vec<_> = places.collect();
+        let next = AtomicUsize::new(0);
+        let damage = || {
+            while let Some((recording, at, frame, position)) =
+                places.get(next.fetch_add(1, Ordering::Relaxed))
+            {
+                // Try a fifth of all masks, varying the subset by position.
+                for mask in (1..=255).skip(position % 5).step_by(5) {
+                    let mut damaged = frame.to_vec();
+                    damaged[*position] ^= mask;
+                    let count = match deliver_damaged(recording, *at, &damaged.into()) {
+                        Ok(()) => &accepted,
+                        Err(_) => &refused,
+                    };
+                    count.fetch_add(1, Ordering::Relaxed);
+                }
+            }
+        };
+        // Use all cores, or this slow test would keep running on one after the others finish.
+        thread::scope(|scope| {
+            let others = thread::available_parallelism().map_or(0, |cores| cores.get() - 1);
+            (0..others).for_each(|_| drop(scope.spawn(damage)));
+            damage();
+        });
+        let (refused, accepted) = (refused.into_inner(), accepted.into_inner());
+        // Some changes are accepted: payloads are opaque, and frames for another process are ignored.
+        assert!(
+            refused > 10_000 && accepted > 10_000,
+            "{refused}, {accepted}"
+        );
+    }
+
+    #[test]
+    fn random_messages_preserve_invariants() {
+        let mut rng = Rng(3);
+        let (mut refused, mut changed) = (0, 0);
+        for _ in 0..10_000 {
+            let mut b = Replica::new(config("b", &["a"]), Time::ZERO);
+            let mut scripted = ScriptedPeer::connect("a", &mut b, config("b", &[]).nonce);
+            for _ in 0..4 {
+                // Use small byte values so that some messages decode.
+                let len = rng.below(60);
+                let mut message: Vec<u8> = (0..len).map(|_| rng.below(4) as u8).collect();
+                message.insert(0, rng.below(4) as u8);
+                for frame in scripted.sync(rng.below(3) as u8, &[message]) {
+                    let _ = scripted.send(&mut b, &frame);
+                }
+            }
+            assert_invariants(&mut b);
+            refused += b.counts().frames_refused;
+            changed += u64::from(!b.state().context().is_empty());
+        }
+        assert!(refused > 10_000 && changed > 10, "{refused}, {changed}");
     }
 }

@@ -250,61 +250,6 @@ fn writes_made_while_joining_are_preserved() {
 }
 
 #[test]
-fn another_member_restarts_a_reconciliation_when_the_source_fails() {
-    for frames in [1, 40, 150] {
-        let mut net = full(KEYS, Duration::ZERO);
-        let since = join(&mut net, &FULL);
-        while all_data(&net, since).0 < frames && net.deliver_one().is_some() {}
-        let sent = |name: &&str| data(&net, since, name).0;
-        let source = FULL
-            .into_iter()
-            .max_by_key(sent)
-            .expect("at least one exists");
-        net.disconnect(source, "d");
-        net.settle();
-        assert!(net["d"].is_caught_up(), "without a wait");
-        net.run_millis(10_000);
-        net.assert_equal();
-        assert_eq!(net["d"].counts().comparisons_received, 1, "{frames}");
-        let max = alone(KEYS).1 * 2;
-        let all = all_data(&net, since).1;
-        assert!(all <= max, "{all}, at most {max}, after {frames}");
-    }
-}
-
-/// Checks that two empty joining nodes don't consider themselves caught up just because their
-/// states are equal.
-#[test]
-fn two_joining_nodes_do_not_count_as_caught_up() {
-    let names = ["a", "b", "c", "d", "e"];
-    let joiner = |name: &str| Config {
-        peers: names.map(|name| name.parse().unwrap()).to_vec(),
-        ..small_frames(name, FOREVER)
-    };
-    for met in [1, 60, 140] {
-        let mut net = full(KEYS, Duration::ZERO);
-        let since = net.sent.len();
-        for name in ["d", "e"] {
-            net.put(Replica::new(joiner(name), net.now));
-        }
-        FULL.iter().for_each(|name| net.connect(name, "d"));
-        while all_data(&net, since).0 < met {
-            assert!(net.deliver_one().is_some());
-        }
-        assert!(!net["d"].is_caught_up());
-        net.connect("d", "e");
-        while !net["d"].is_caught_up() {
-            assert!(net.deliver_one().is_some());
-        }
-        assert!(is_here(&mut net), "{met}");
-        let max = alone(KEYS).1 * 11 / 10;
-        assert!(all_data(&net, since).1 <= max);
-        net.run_millis(10_000);
-        net.assert_equal();
-    }
-}
-
-#[test]
 fn caught_up_node_requests_from_one_peer() {
     let mut net = full(300, FOREVER);
     join(&mut net, &["a"]);
@@ -391,5 +336,64 @@ fn two_empty_nodes_do_not_mistake_each_other_for_the_cluster() {
     for name in ["a", "b"] {
         assert!(net[name].is_caught_up());
         assert!(!net[name].context().is_empty());
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn another_member_restarts_a_reconciliation_when_the_source_fails() {
+        for frames in [1, 40, 150] {
+            let mut net = full(KEYS, Duration::ZERO);
+            let since = join(&mut net, &FULL);
+            while all_data(&net, since).0 < frames && net.deliver_one().is_some() {}
+            let sent = |name: &&str| data(&net, since, name).0;
+            let source = FULL
+                .into_iter()
+                .max_by_key(sent)
+                .expect("at least one exists");
+            net.disconnect(source, "d");
+            net.settle();
+            assert!(net["d"].is_caught_up(), "without a wait");
+            net.run_millis(10_000);
+            net.assert_equal();
+            assert_eq!(net["d"].counts().comparisons_received, 1, "{frames}");
+            let max = alone(KEYS).1 * 2;
+            let all = all_data(&net, since).1;
+            assert!(all <= max, "{all}, at most {max}, after {frames}");
+        }
+    }
+
+    /// Checks that two empty joining nodes don't consider themselves caught up just because their
+    /// states are equal.
+    #[test]
+    fn two_joining_nodes_do_not_count_as_caught_up() {
+        let names = ["a", "b", "c", "d", "e"];
+        let joiner = |name: &str| Config {
+            peers: names.map(|name| name.parse().unwrap()).to_vec(),
+            ..small_frames(name, FOREVER)
+        };
+        for met in [1, 60, 140] {
+            let mut net = full(KEYS, Duration::ZERO);
+            let since = net.sent.len();
+            for name in ["d", "e"] {
+                net.put(Replica::new(joiner(name), net.now));
+            }
+            FULL.iter().for_each(|name| net.connect(name, "d"));
+            while all_data(&net, since).0 < met {
+                assert!(net.deliver_one().is_some());
+            }
+            assert!(!net["d"].is_caught_up());
+            net.connect("d", "e");
+            while !net["d"].is_caught_up() {
+                assert!(net.deliver_one().is_some());
+            }
+            assert!(is_here(&mut net), "{met}");
+            let max = alone(KEYS).1 * 11 / 10;
+            assert!(all_data(&net, since).1 <= max);
+            net.run_millis(10_000);
+            net.assert_equal();
+        }
     }
 }

@@ -23,64 +23,6 @@ fn messages_to(net: &Net, to: &str) -> Vec<usize> {
     sizes
 }
 
-#[test]
-fn concurrent_writes_larger_than_a_message_apply_atomically() {
-    let names = ["a", "b", "c", "d"];
-    let mut net = Net::of(&names);
-    for (at, name) in names[..3].iter().enumerate() {
-        net.write::<MvRegister<String>>(name, "large", |register| {
-            register.set(&at.to_string().repeat(5 * MIB));
-        });
-    }
-    for (a, b) in [("a", "b"), ("b", "c"), ("a", "c")] {
-        net.connect(a, b);
-    }
-    net.settle();
-    let since = net.sent.len();
-    net.connect("c", "d");
-    let mut seen = Vec::new();
-    while net.deliver_one().is_some() {
-        let register = net["d"].view::<MvRegister<String>>(b"large");
-        let now = (register.is_empty(), register.conflicts());
-        if seen.last() != Some(&now) {
-            seen.push(now);
-        }
-    }
-    assert_eq!(
-        seen,
-        [(true, 0), (false, 2)],
-        "the unit is applied atomically"
-    );
-    net.sent.drain(..since);
-    let large: Vec<usize> = messages_to(&net, "d");
-    let large: Vec<usize> = large.into_iter().filter(|size| *size > MIB).collect();
-    assert_eq!(large.len(), 3, "{large:?}");
-    assert!(large.iter().all(|size| *size < 6 * MIB), "{large:?}");
-    assert_invariants(&mut net["d"]);
-}
-
-#[test]
-fn payload_may_reach_the_configured_limit() {
-    let limits = Limits {
-        payload: 150 * MIB,
-        ..Limits::default()
-    };
-    let names = ["a", "b"];
-    let config = |name| Config {
-        limits,
-        ..config(name, &names)
-    };
-    let mut net = Net::with(names.map(config).into());
-    net.connect_all();
-    net.write::<MvRegister<String>>("a", "large", |register| {
-        register.set(&"7".repeat(140 * MIB));
-    });
-    net.settle();
-    let values = net["b"].view::<MvRegister<String>>(b"large").values();
-    let sizes: Vec<usize> = values.unwrap().iter().map(String::len).collect();
-    assert_eq!(sizes, [140 * MIB]);
-}
-
 /// Creates a replica with a low payload limit, and a scripted peer that agrees with it on the empty
 /// context.
 fn setup() -> (Replica, ScriptedPeer, Limits) {
@@ -107,33 +49,6 @@ fn payload(seq: u64) -> Unit {
     Unit {
         adds: vec![(path, vec![Entry { dot, value }])],
         ..Unit::default()
-    }
-}
-
-#[test]
-fn split_unit_size_is_bounded() {
-    let (mut b, scripted, limits) = setup();
-    assert_eq!(max_message(&limits), 65 * MIB);
-    let most = max_staged_bytes(&limits);
-    assert_eq!(most, 32 * 9 * MIB);
-    let (mut number, mut bytes) = (0, 0);
-    for seq in 1.. {
-        let message = craft::staged(&payload(seq));
-        let chunks = message.chunks(MAX_FRAME - 64);
-        let last = chunks.len() - 1;
-        for (at, chunk) in chunks.enumerate() {
-            bytes += chunk.len();
-            let ends = if at == last { ENDS_MESSAGE } else { 0 };
-            let frame = scripted.data(1, number, SYNC | ends, chunk);
-            number += 1;
-            let said = scripted.send(&mut b, &frame);
-            if bytes > most {
-                assert_eq!(said, Err(FrameError::Limit("unit size")));
-                assert!(b.state().context().is_empty());
-                return;
-            }
-            assert_eq!(said, Ok(()), "after {bytes} bytes");
-        }
     }
 }
 
@@ -184,4 +99,93 @@ fn frame_of(scripted: &ScriptedPeer, kind: u8, message: &[u8]) -> bytes::Bytes {
 
 fn path_of(element: &str) -> crdt_core::Path {
     craft::path(&[b"key", b"or_set<str>", element.as_bytes()])
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn concurrent_writes_larger_than_a_message_apply_atomically() {
+        let names = ["a", "b", "c", "d"];
+        let mut net = Net::of(&names);
+        for (at, name) in names[..3].iter().enumerate() {
+            net.write::<MvRegister<String>>(name, "large", |register| {
+                register.set(&at.to_string().repeat(5 * MIB));
+            });
+        }
+        for (a, b) in [("a", "b"), ("b", "c"), ("a", "c")] {
+            net.connect(a, b);
+        }
+        net.settle();
+        let since = net.sent.len();
+        net.connect("c", "d");
+        let mut seen = Vec::new();
+        while net.deliver_one().is_some() {
+            let register = net["d"].view::<MvRegister<String>>(b"large");
+            let now = (register.is_empty(), register.conflicts());
+            if seen.last() != Some(&now) {
+                seen.push(now);
+            }
+        }
+        assert_eq!(
+            seen,
+            [(true, 0), (false, 2)],
+            "the unit is applied atomically"
+        );
+        net.sent.drain(..since);
+        let large: Vec<usize> = messages_to(&net, "d");
+        let large: Vec<usize> = large.into_iter().filter(|size| *size > MIB).collect();
+        assert_eq!(large.len(), 3, "{large:?}");
+        assert!(large.iter().all(|size| *size < 6 * MIB), "{large:?}");
+        assert_invariants(&mut net["d"]);
+    }
+
+    #[test]
+    fn payload_may_reach_the_configured_limit() {
+        let limits = Limits {
+            payload: 150 * MIB,
+            ..Limits::default()
+        };
+        let names = ["a", "b"];
+        let config = |name| Config {
+            limits,
+            ..config(name, &names)
+        };
+        let mut net = Net::with(names.map(config).into());
+        net.connect_all();
+        net.write::<MvRegister<String>>("a", "large", |register| {
+            register.set(&"7".repeat(140 * MIB));
+        });
+        net.settle();
+        let values = net["b"].view::<MvRegister<String>>(b"large").values();
+        let sizes: Vec<usize> = values.unwrap().iter().map(String::len).collect();
+        assert_eq!(sizes, [140 * MIB]);
+    }
+
+    #[test]
+    fn split_unit_size_is_bounded() {
+        let (mut b, scripted, limits) = setup();
+        assert_eq!(max_message(&limits), 65 * MIB);
+        let most = max_staged_bytes(&limits);
+        assert_eq!(most, 32 * 9 * MIB);
+        let (mut number, mut bytes) = (0, 0);
+        for seq in 1.. {
+            let message = craft::staged(&payload(seq));
+            let chunks = message.chunks(MAX_FRAME - 64);
+            let last = chunks.len() - 1;
+            for (at, chunk) in chunks.enumerate() {
+                bytes += chunk.len();
+                let ends = if at == last { ENDS_MESSAGE } else { 0 };
+                let frame = scripted.data(1, number, SYNC | ends, chunk);
+                number += 1;
+                let said = scripted.send(&mut b, &frame);
+                if bytes > most {
+                    assert_eq!(said, Err(FrameError::Limit("unit size")));
+                    assert!(b.state().context().is_empty());
+                    return;
+                }
+                assert_eq!(said, Ok(()), "after {bytes} bytes");
+            }
+        }
+    }
 }

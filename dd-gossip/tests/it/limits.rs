@@ -184,54 +184,6 @@ fn at_most_256_pushes_are_buffered() {
 }
 
 #[test]
-fn at_most_256_mib_of_pushes_are_buffered() {
-    let (mut b, scripted) = setup();
-    // Send a push that never ends, with a large payload in each unit.
-    let payload = 60 * 1024 * 1024;
-    let most = max_held_bytes(&Limits::default());
-    let units = (most / payload) as u64;
-    let mut number = 0;
-    let mut bytes = 0;
-    for seq in 1..=units + 1 {
-        let value = Value::Bytes(vec![0; payload].into());
-        let entry = Entry {
-            dot: theirs(seq),
-            value,
-        };
-        let path = craft::path(&[b"key", b"lww_register"]);
-        let message = craft::unit(&Unit {
-            adds: vec![(path, vec![entry])],
-            ..Unit::default()
-        });
-        let chunks = message.chunks(MAX_FRAME - 64);
-        let last = chunks.len() - 1;
-        for (at, chunk) in chunks.enumerate() {
-            bytes += chunk.len();
-            let flags = if at == last {
-                PUSH | ENDS_MESSAGE
-            } else {
-                PUSH
-            };
-            let frame = scripted.data(1, number, flags, chunk);
-            assert_eq!(scripted.send(&mut b, &frame), Ok(()));
-            number += 1;
-            let broken = u64::from(bytes > most);
-            assert_eq!(b.counts().sessions_broken, broken, "after {bytes} bytes");
-            if broken > 0 {
-                let kinds: Vec<u8> = scripted
-                    .receive(&mut b)
-                    .iter()
-                    .map(|f| craft::kind(f))
-                    .collect();
-                assert_eq!(kinds, [craft::WANT], "the receiver requests a sync instead");
-                return;
-            }
-        }
-    }
-    panic!("more than the limit was buffered");
-}
-
-#[test]
 fn at_most_64_pushes_are_unacknowledged() {
     let mut net = Net::mesh(&["a", "b"]);
     net.run_millis(5_000);
@@ -317,26 +269,6 @@ fn unpolled_events_are_dropped_and_counted() {
     assert_eq!(b.counts().events_dropped, 2, "there is room again");
 }
 
-#[test]
-fn too_many_changed_keys_are_reported_as_all() {
-    let mut b = Replica::new(config("b", &[]), Time::ZERO);
-    let change = |b: &mut Replica, n: u32| {
-        write::<PnCounter>(b, Time::ZERO, &n.to_string(), |count| count.add(1));
-    };
-    for n in 0..65_536 {
-        change(&mut b, n);
-    }
-    match b.poll_event() {
-        Some(Event::Changed(Changed::Keys(keys))) => assert_eq!(keys.len(), 65_536),
-        other => panic!("{other:?}"),
-    }
-    for n in 0..65_537 {
-        change(&mut b, n);
-    }
-    assert_eq!(b.poll_event(), Some(Event::Changed(Changed::All)));
-    assert_eq!(b.poll_event(), None);
-}
-
 /// The time by which eligible tombstones are collected.
 const GC_DELAY: Time = Time::from_start(Duration::from_millis(250));
 
@@ -350,46 +282,6 @@ fn with_tombstones(count: usize) -> DotStore {
     }
     store.apply(&unit, &mut ());
     store
-}
-
-#[test]
-fn tombstones_beyond_the_limit_are_collected_despite_absent_peers() {
-    // Node c is absent and a has acknowledged nothing, so collection would normally wait for both.
-    let store = with_tombstones(MAX_TOMBSTONES - 1);
-    let context = store.context().clone();
-    let config = config("b", &["a", "c"]);
-    let nonce = config.nonce;
-    let mut b = Replica::restore(config, store, Time::ZERO);
-    let scripted = ScriptedPeer::connect_as("a", incarnation("a", 2), &mut b, nonce);
-    scripted.agree_on(&mut b, &context);
-    scripted.receive(&mut b);
-    let key = "key-of-its-own";
-    write::<OrSet<String>>(&mut b, Time::ZERO, key, |set| {
-        set.insert("x");
-    });
-    assert_eq!(b.delete(Time::ZERO, key.as_bytes()), Ok(true));
-    b.handle_timeout(GC_DELAY);
-    assert_eq!(b.state().tombstones().count(), MAX_TOMBSTONES);
-    // Later removals are still in flight to the peers, so their tombstones are kept.
-    write::<OrSet<String>>(&mut b, GC_DELAY, "zz", |set| {
-        set.insert("x");
-    });
-    assert_eq!(b.delete(GC_DELAY, b"zz"), Ok(true));
-    let mut now = GC_DELAY + Duration::from_secs(2);
-    while b.state().tombstone_count() > 1 {
-        let before = b.state().tombstone_count();
-        b.handle_timeout(now);
-        let gone = before - b.state().tombstone_count();
-        assert!((1..=1024).contains(&gone), "{gone} collected in one step");
-        now = now + Duration::from_millis(1);
-    }
-    assert_eq!(b.counts().records_forgotten, MAX_TOMBSTONES as u64);
-    // Node a is missing tombstones that were already collected, so it gets a reconciliation (a
-    // comparison of live events) instead of a push.
-    let heard = scripted.receive(&mut b);
-    let data = heard.iter().find_map(|frame| craft::data_frame(frame));
-    let kind = data.expect("own events are due").flags & 3;
-    assert_eq!(kind, craft::COMPARISON);
 }
 
 #[test]
@@ -427,4 +319,116 @@ fn tombstones_are_collected_in_batches_using_new_acknowledgements() {
         0,
         "collection continues without new input"
     );
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn at_most_256_mib_of_pushes_are_buffered() {
+        let (mut b, scripted) = setup();
+        // Send a push that never ends, with a large payload in each unit.
+        let payload = 60 * 1024 * 1024;
+        let most = max_held_bytes(&Limits::default());
+        let units = (most / payload) as u64;
+        let mut number = 0;
+        let mut bytes = 0;
+        for seq in 1..=units + 1 {
+            let value = Value::Bytes(vec![0; payload].into());
+            let entry = Entry {
+                dot: theirs(seq),
+                value,
+            };
+            let path = craft::path(&[b"key", b"lww_register"]);
+            let message = craft::unit(&Unit {
+                adds: vec![(path, vec![entry])],
+                ..Unit::default()
+            });
+            let chunks = message.chunks(MAX_FRAME - 64);
+            let last = chunks.len() - 1;
+            for (at, chunk) in chunks.enumerate() {
+                bytes += chunk.len();
+                let flags = if at == last {
+                    PUSH | ENDS_MESSAGE
+                } else {
+                    PUSH
+                };
+                let frame = scripted.data(1, number, flags, chunk);
+                assert_eq!(scripted.send(&mut b, &frame), Ok(()));
+                number += 1;
+                let broken = u64::from(bytes > most);
+                assert_eq!(b.counts().sessions_broken, broken, "after {bytes} bytes");
+                if broken > 0 {
+                    let kinds: Vec<u8> = scripted
+                        .receive(&mut b)
+                        .iter()
+                        .map(|f| craft::kind(f))
+                        .collect();
+                    assert_eq!(kinds, [craft::WANT], "the receiver requests a sync instead");
+                    return;
+                }
+            }
+        }
+        panic!("more than the limit was buffered");
+    }
+
+    #[test]
+    fn too_many_changed_keys_are_reported_as_all() {
+        let mut b = Replica::new(config("b", &[]), Time::ZERO);
+        let change = |b: &mut Replica, n: u32| {
+            write::<PnCounter>(b, Time::ZERO, &n.to_string(), |count| count.add(1));
+        };
+        for n in 0..65_536 {
+            change(&mut b, n);
+        }
+        match b.poll_event() {
+            Some(Event::Changed(Changed::Keys(keys))) => assert_eq!(keys.len(), 65_536),
+            other => panic!("{other:?}"),
+        }
+        for n in 0..65_537 {
+            change(&mut b, n);
+        }
+        assert_eq!(b.poll_event(), Some(Event::Changed(Changed::All)));
+        assert_eq!(b.poll_event(), None);
+    }
+
+    #[test]
+    fn tombstones_beyond_the_limit_are_collected_despite_absent_peers() {
+        // Node c is absent and a has acknowledged nothing, so collection would normally wait for both.
+        let store = with_tombstones(MAX_TOMBSTONES - 1);
+        let context = store.context().clone();
+        let config = config("b", &["a", "c"]);
+        let nonce = config.nonce;
+        let mut b = Replica::restore(config, store, Time::ZERO);
+        let scripted = ScriptedPeer::connect_as("a", incarnation("a", 2), &mut b, nonce);
+        scripted.agree_on(&mut b, &context);
+        scripted.receive(&mut b);
+        let key = "key-of-its-own";
+        write::<OrSet<String>>(&mut b, Time::ZERO, key, |set| {
+            set.insert("x");
+        });
+        assert_eq!(b.delete(Time::ZERO, key.as_bytes()), Ok(true));
+        b.handle_timeout(GC_DELAY);
+        assert_eq!(b.state().tombstones().count(), MAX_TOMBSTONES);
+        // Later removals are still in flight to the peers, so their tombstones are kept.
+        write::<OrSet<String>>(&mut b, GC_DELAY, "zz", |set| {
+            set.insert("x");
+        });
+        assert_eq!(b.delete(GC_DELAY, b"zz"), Ok(true));
+        let mut now = GC_DELAY + Duration::from_secs(2);
+        while b.state().tombstone_count() > 1 {
+            let before = b.state().tombstone_count();
+            b.handle_timeout(now);
+            let gone = before - b.state().tombstone_count();
+            assert!((1..=1024).contains(&gone), "{gone} collected in one step");
+            now = now + Duration::from_millis(1);
+        }
+        assert_eq!(b.counts().records_forgotten, MAX_TOMBSTONES as u64);
+        // Node a is missing tombstones that were already collected, so it gets a reconciliation (a
+        // comparison of live events) instead of a push.
+        let heard = scripted.receive(&mut b);
+        let data = heard.iter().find_map(|frame| craft::data_frame(frame));
+        let kind = data.expect("own events are due").flags & 3;
+        assert_eq!(kind, craft::COMPARISON);
+    }
 }

@@ -342,98 +342,6 @@ fn slow_cluster(count: usize) -> Members {
     members
 }
 
-/// Checks that unreachable members are never removed automatically, whether they are a single node
-/// or half of the cluster. They may just be partitioned and still accepting writes.
-#[test]
-fn silence_alone_never_removes_a_member() {
-    let day = SwimTiming::default().remove_after;
-    for (count, cut) in [(2, 1), (5, 3), (4, 2), (5, 4)] {
-        let mut members = slow_cluster(count);
-        let before: Vec<u64> = members.members(0).iter().map(|m| m.generation).collect();
-        for a in 0..cut {
-            (cut..count).for_each(|b| members.disconnect(a, b));
-        }
-        members.pass(3 * day);
-        for at in 0..count {
-            for other in 0..count {
-                let expected = match (at < cut) == (other < cut) {
-                    true => MemberState::Up,
-                    false => MemberState::Down,
-                };
-                let state = members.state(at, other);
-                assert_eq!(state, Some(expected), "{at} of {other}, {count} at {cut}");
-            }
-        }
-        for a in 0..cut {
-            (cut..count).for_each(|b| members.connect(a, b));
-        }
-        members.pass(600 * SECOND);
-        for at in 0..count {
-            let all = vec![MemberState::Up; count];
-            assert_eq!(states(&members, at), all, "at {at}, {count} at {cut}");
-        }
-        let after: Vec<u64> = members.members(0).iter().map(|m| m.generation).collect();
-        assert!(
-            after
-                .iter()
-                .zip(&before)
-                .all(|(after, before)| after >= before)
-        );
-    }
-}
-
-#[test]
-fn removed_member_may_return_for_a_day_and_is_forgotten_after_two() {
-    let day = SwimTiming::default().remove_after;
-    let mut members = slow_cluster(3);
-    members.kill(2);
-    members.pass(600 * SECOND);
-    members.with(0, |swim, now| swim.remove(now, &Members::name(2)));
-    let seen = |members: &Members, at: usize| {
-        let all = members.members(at);
-        let third = all.iter().find(|member| member.node == Members::name(2));
-        third.map(|member| (member.state, member.may_return))
-    };
-    members.pass(day - 60 * SECOND);
-    for at in [0, 1] {
-        assert_eq!(seen(&members, at), Some((MemberState::Removed, true)));
-    }
-    // A process that restarts from its persisted member list learns from its peers that the removed
-    // node may still return.
-    let mut known = members.members(1);
-    known
-        .iter_mut()
-        .for_each(|member| member.may_return = false);
-    members.kill(1);
-    members.start(1, false);
-    members.with(1, |swim, _| {
-        let timing = SwimTiming::default();
-        *swim = Swim::new(
-            Members::name(1),
-            "host1:7400".to_owned(),
-            99,
-            false,
-            timing,
-            1,
-        )
-        .resume(&known);
-    });
-    assert_eq!(seen(&members, 1), Some((MemberState::Left, false)));
-    members.connect(0, 1);
-    members.pass(SECOND);
-    assert_eq!(seen(&members, 1), Some((MemberState::Removed, true)));
-
-    members.pass(50 * SECOND);
-    let version = members.with(0, |swim, _| swim.version());
-    members.pass(20 * SECOND);
-    assert_ne!(members.with(0, |swim, _| swim.version()), version);
-    for at in [0, 1] {
-        assert_eq!(seen(&members, at), Some((MemberState::Removed, false)));
-    }
-    members.pass(day + 60 * SECOND);
-    assert_eq!([seen(&members, 0), seen(&members, 1)], [None, None]);
-}
-
 #[test]
 fn a_clock_that_was_set_back_does_not_keep_a_node_out() {
     let mut members = Members::new(3, SwimTiming::default(), 8);
@@ -703,4 +611,100 @@ fn read_replica_with_a_member_name_is_rejected() {
     // A removed node can return as a read replica.
     members.with(0, |swim, now| swim.remove(now, &Members::name(1)));
     assert_eq!(looks(&mut members, Members::name(1)), Ok(()));
+}
+
+mod slow {
+    use super::*;
+
+    /// Checks that unreachable members are never removed automatically, whether they are a single node
+    /// or half of the cluster. They may just be partitioned and still accepting writes.
+    #[test]
+    fn silence_alone_never_removes_a_member() {
+        let day = SwimTiming::default().remove_after;
+        for (count, cut) in [(2, 1), (5, 3), (4, 2), (5, 4)] {
+            let mut members = slow_cluster(count);
+            let before: Vec<u64> = members.members(0).iter().map(|m| m.generation).collect();
+            for a in 0..cut {
+                (cut..count).for_each(|b| members.disconnect(a, b));
+            }
+            members.pass(3 * day);
+            for at in 0..count {
+                for other in 0..count {
+                    let expected = match (at < cut) == (other < cut) {
+                        true => MemberState::Up,
+                        false => MemberState::Down,
+                    };
+                    let state = members.state(at, other);
+                    assert_eq!(state, Some(expected), "{at} of {other}, {count} at {cut}");
+                }
+            }
+            for a in 0..cut {
+                (cut..count).for_each(|b| members.connect(a, b));
+            }
+            members.pass(600 * SECOND);
+            for at in 0..count {
+                let all = vec![MemberState::Up; count];
+                assert_eq!(states(&members, at), all, "at {at}, {count} at {cut}");
+            }
+            let after: Vec<u64> = members.members(0).iter().map(|m| m.generation).collect();
+            assert!(
+                after
+                    .iter()
+                    .zip(&before)
+                    .all(|(after, before)| after >= before)
+            );
+        }
+    }
+
+    #[test]
+    fn removed_member_may_return_for_a_day_and_is_forgotten_after_two() {
+        let day = SwimTiming::default().remove_after;
+        let mut members = slow_cluster(3);
+        members.kill(2);
+        members.pass(600 * SECOND);
+        members.with(0, |swim, now| swim.remove(now, &Members::name(2)));
+        let seen = |members: &Members, at: usize| {
+            let all = members.members(at);
+            let third = all.iter().find(|member| member.node == Members::name(2));
+            third.map(|member| (member.state, member.may_return))
+        };
+        members.pass(day - 60 * SECOND);
+        for at in [0, 1] {
+            assert_eq!(seen(&members, at), Some((MemberState::Removed, true)));
+        }
+        // A process that restarts from its persisted member list learns from its peers that the removed
+        // node may still return.
+        let mut known = members.members(1);
+        known
+            .iter_mut()
+            .for_each(|member| member.may_return = false);
+        members.kill(1);
+        members.start(1, false);
+        members.with(1, |swim, _| {
+            let timing = SwimTiming::default();
+            *swim = Swim::new(
+                Members::name(1),
+                "host1:7400".to_owned(),
+                99,
+                false,
+                timing,
+                1,
+            )
+            .resume(&known);
+        });
+        assert_eq!(seen(&members, 1), Some((MemberState::Left, false)));
+        members.connect(0, 1);
+        members.pass(SECOND);
+        assert_eq!(seen(&members, 1), Some((MemberState::Removed, true)));
+
+        members.pass(50 * SECOND);
+        let version = members.with(0, |swim, _| swim.version());
+        members.pass(20 * SECOND);
+        assert_ne!(members.with(0, |swim, _| swim.version()), version);
+        for at in [0, 1] {
+            assert_eq!(seen(&members, at), Some((MemberState::Removed, false)));
+        }
+        members.pass(day + 60 * SECOND);
+        assert_eq!([seen(&members, 0), seen(&members, 1)], [None, None]);
+    }
 }

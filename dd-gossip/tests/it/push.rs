@@ -263,42 +263,6 @@ fn buffered_pushes_apply_in_order() {
 }
 
 #[test]
-fn no_node_sees_an_effect_without_its_cause() {
-    // Build a causal chain across keys: each replica writes the next link once it sees the previous
-    // one.
-    let names = ["a", "b", "c"];
-    for held in [None, Some(("a", "b")), Some(("b", "c")), Some(("c", "a"))] {
-        let mut net = Net::mesh(&names);
-        net.run_millis(5_000);
-        if let Some((from, to)) = held {
-            net.pause_link(from, to);
-        }
-        insert(&mut net, "a", "link-00", "x");
-        for link in 1..30 {
-            let name = names[link % 3];
-            let (cause, effect) = (format!("link-{:02}", link - 1), format!("link-{link:02}"));
-            while !has(&net, name, &cause) {
-                if net.deliver_one().is_none() {
-                    net.run_millis(1);
-                }
-                for seen in names {
-                    let keys = net[seen].keys(b"link-", None, 99);
-                    let expected = (0..keys.len()).map(|n| format!("link-{n:02}"));
-                    let found = keys.iter().map(|key| String::from_utf8_lossy(key));
-                    assert!(found.eq(expected), "{seen} sees {keys:?}");
-                }
-            }
-            insert(&mut net, name, &effect, "x");
-        }
-        if let Some((from, to)) = held {
-            net.release(from, to);
-        }
-        net.converge();
-        assert_eq!(net["a"].keys(b"link-", None, 99).len(), 30);
-    }
-}
-
-#[test]
 fn events_are_relayed_along_a_line() {
     let mut net = Net::of(&["a", "b", "c"]);
     net.connect("a", "b");
@@ -336,28 +300,6 @@ fn change_in_a_large_mesh_triggers_few_comparisons() {
     // Without the limit there would be 105 digests.
     assert!((1..=15 * 4 + 16).contains(&digests), "{digests}");
     net.assert_equal();
-}
-
-#[test]
-fn change_entering_through_one_node_spreads_to_all() {
-    let mut net = Net::of(&MANY);
-    // Two fully connected groups that have only "a" in common.
-    for group in [&MANY[..8], &[&MANY[..1], &MANY[8..]].concat()] {
-        for (at, one) in group.iter().enumerate() {
-            group[at + 1..]
-                .iter()
-                .for_each(|other| net.connect(one, other));
-        }
-    }
-    net.run_millis(60_000);
-    for n in 0..20 {
-        let key = n.to_string();
-        insert(&mut net, MANY[1 + n % 7], &key, "x");
-        net.run_millis(10_000);
-        for name in MANY {
-            assert!(has(&net, name, &key), "{name} lacks {key}");
-        }
-    }
 }
 
 #[test]
@@ -476,39 +418,6 @@ fn frames_are_counted_by_kind() {
     assert_eq!(net["b"].counts().received, b.received);
 }
 
-/// Checks that a push lists every node that has written, using one byte for each instead of its
-/// full ID.
-#[test]
-fn push_lists_each_writer_in_one_byte() {
-    let names: Vec<String> = ('a'..='t').map(String::from).collect();
-    let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    let mut net = Net::mesh(&names);
-    let all_write = |net: &mut Net, round: usize| {
-        for name in &names {
-            insert(net, name, name, &round.to_string());
-        }
-        net.run_millis(20);
-    };
-    (0..3).for_each(|round| all_write(&mut net, round));
-    let since = net.sent.len();
-    all_write(&mut net, 3);
-    let frames = net.frames(since, "a", "b");
-    let pushes: Vec<&Bytes> = frames.iter().filter(|frame| is_push(frame)).collect();
-    assert_eq!(pushes.len(), 1);
-    assert!(pushes[0].len() < 180, "{} bytes", pushes[0].len());
-
-    // Losing a push makes the next one unusable, so the receiver requests a sync.
-    insert(&mut net, "a", "a", "lost");
-    let lost = net.poll("a", "b").expect("a push");
-    assert!(is_push(&lost));
-    net.settle();
-    let asked = net["a"].counts().exchanges_sent;
-    all_write(&mut net, 4);
-    net.converge();
-    net.assert_equal();
-    assert!(net["a"].counts().exchanges_sent > asked);
-}
-
 fn is_push(frame: &Bytes) -> bool {
     craft::data_frame(frame).is_some_and(|data| data.flags & 3 == craft::PUSH)
 }
@@ -611,42 +520,6 @@ fn large_push_is_built_once_outside_the_replica_during_writes() {
 }
 
 #[test]
-fn outdated_prebuilt_push_is_harmless() {
-    for seed in 1..=60 {
-        let (mut net, mut rng) = (Net::mesh(&["a", "b", "c"]), Rng(seed));
-        let (mut made, mut begun) = (Vec::new(), 0);
-        for step in 0..60 {
-            let peer = ["b", "c"][rng.below(2)];
-            match rng.below(8) {
-                0 | 1 => {
-                    burst(&mut net, rng.below(200), 64 + rng.below(9));
-                    net["a"].push_now(Time::ZERO);
-                    made.extend(made_for(&net, peer));
-                }
-                2 | 3 if !made.is_empty() => {
-                    begin_push(&mut net, peer, made.swap_remove(rng.below(made.len())));
-                    begun += 1;
-                }
-                4 => _ = net.delete(["a", "b"][rng.below(2)], &format!("key-{}", rng.below(200))),
-                5 => {
-                    net.settle();
-                    net.take("c");
-                    net.put(Replica::new(restarted("c", step + 2, &["a", "b"]), net.now));
-                    net.connect("a", "c");
-                    net.connect("b", "c");
-                }
-                6 => net.run_millis(300),
-                _ => _ = net.deliver_one(),
-            }
-        }
-        assert!(begun > 0, "{seed}");
-        net.converge();
-        // A push based on the wrong state would have made b request a new sync.
-        assert_eq!(net["b"].counts().sessions_broken, 0, "{seed}");
-    }
-}
-
-#[test]
 fn push_carries_only_the_latest_overwrite() {
     let mut net = Net::mesh(&["a", "b"]);
     let (since, large) = (net.sent.len(), "x".repeat(300_000));
@@ -677,4 +550,137 @@ fn concurrent_deletes_leave_the_same_tombstone_everywhere() {
     net.connect_all();
     net.converge();
     assert!(!has(&net, "c", "key"));
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn no_node_sees_an_effect_without_its_cause() {
+        // Build a causal chain across keys: each replica writes the next link once it sees the previous
+        // one.
+        let names = ["a", "b", "c"];
+        for held in [None, Some(("a", "b")), Some(("b", "c")), Some(("c", "a"))] {
+            let mut net = Net::mesh(&names);
+            net.run_millis(5_000);
+            if let Some((from, to)) = held {
+                net.pause_link(from, to);
+            }
+            insert(&mut net, "a", "link-00", "x");
+            for link in 1..30 {
+                let name = names[link % 3];
+                let (cause, effect) = (format!("link-{:02}", link - 1), format!("link-{link:02}"));
+                while !has(&net, name, &cause) {
+                    if net.deliver_one().is_none() {
+                        net.run_millis(1);
+                    }
+                    for seen in names {
+                        let keys = net[seen].keys(b"link-", None, 99);
+                        let expected = (0..keys.len()).map(|n| format!("link-{n:02}"));
+                        let found = keys.iter().map(|key| String::from_utf8_lossy(key));
+                        assert!(found.eq(expected), "{seen} sees {keys:?}");
+                    }
+                }
+                insert(&mut net, name, &effect, "x");
+            }
+            if let Some((from, to)) = held {
+                net.release(from, to);
+            }
+            net.converge();
+            assert_eq!(net["a"].keys(b"link-", None, 99).len(), 30);
+        }
+    }
+
+    #[test]
+    fn change_entering_through_one_node_spreads_to_all() {
+        let mut net = Net::of(&MANY);
+        // Two fully connected groups that have only "a" in common.
+        for group in [&MANY[..8], &[&MANY[..1], &MANY[8..]].concat()] {
+            for (at, one) in group.iter().enumerate() {
+                group[at + 1..]
+                    .iter()
+                    .for_each(|other| net.connect(one, other));
+            }
+        }
+        net.run_millis(60_000);
+        for n in 0..20 {
+            let key = n.to_string();
+            insert(&mut net, MANY[1 + n % 7], &key, "x");
+            net.run_millis(10_000);
+            for name in MANY {
+                assert!(has(&net, name, &key), "{name} lacks {key}");
+            }
+        }
+    }
+
+    /// Checks that a push lists every node that has written, using one byte for each instead of its
+    /// full ID.
+    #[test]
+    fn push_lists_each_writer_in_one_byte() {
+        let names: Vec<String> = ('a'..='t').map(String::from).collect();
+        let names: Vec<&str> = names.iter().map(String::as_str).collect();
+        let mut net = Net::mesh(&names);
+        let all_write = |net: &mut Net, round: usize| {
+            for name in &names {
+                insert(net, name, name, &round.to_string());
+            }
+            net.run_millis(20);
+        };
+        (0..3).for_each(|round| all_write(&mut net, round));
+        let since = net.sent.len();
+        all_write(&mut net, 3);
+        let frames = net.frames(since, "a", "b");
+        let pushes: Vec<&Bytes> = frames.iter().filter(|frame| is_push(frame)).collect();
+        assert_eq!(pushes.len(), 1);
+        assert!(pushes[0].len() < 180, "{} bytes", pushes[0].len());
+
+        // Losing a push makes the next one unusable, so the receiver requests a sync.
+        insert(&mut net, "a", "a", "lost");
+        let lost = net.poll("a", "b").expect("a push");
+        assert!(is_push(&lost));
+        net.settle();
+        let asked = net["a"].counts().exchanges_sent;
+        all_write(&mut net, 4);
+        net.converge();
+        net.assert_equal();
+        assert!(net["a"].counts().exchanges_sent > asked);
+    }
+
+    #[test]
+    fn outdated_prebuilt_push_is_harmless() {
+        for seed in 1..=60 {
+            let (mut net, mut rng) = (Net::mesh(&["a", "b", "c"]), Rng(seed));
+            let (mut made, mut begun) = (Vec::new(), 0);
+            for step in 0..60 {
+                let peer = ["b", "c"][rng.below(2)];
+                match rng.below(8) {
+                    0 | 1 => {
+                        burst(&mut net, rng.below(200), 64 + rng.below(9));
+                        net["a"].push_now(Time::ZERO);
+                        made.extend(made_for(&net, peer));
+                    }
+                    2 | 3 if !made.is_empty() => {
+                        begin_push(&mut net, peer, made.swap_remove(rng.below(made.len())));
+                        begun += 1;
+                    }
+                    4 => {
+                        _ = net.delete(["a", "b"][rng.below(2)], &format!("key-{}", rng.below(200)))
+                    }
+                    5 => {
+                        net.settle();
+                        net.take("c");
+                        net.put(Replica::new(restarted("c", step + 2, &["a", "b"]), net.now));
+                        net.connect("a", "c");
+                        net.connect("b", "c");
+                    }
+                    6 => net.run_millis(300),
+                    _ => _ = net.deliver_one(),
+                }
+            }
+            assert!(begun > 0, "{seed}");
+            net.converge();
+            // A push based on the wrong state would have made b request a new sync.
+            assert_eq!(net["b"].counts().sessions_broken, 0, "{seed}");
+        }
+    }
 }

@@ -148,43 +148,6 @@ fn small_update_overtakes_a_large_value_in_flight() {
 }
 
 #[test]
-fn writes_of_other_nodes_overtake_the_backlog() {
-    let mut net = catching_up_in(&["a", "b", "c"]);
-    net.now = net.now + Duration::from_millis(1);
-    net.write::<PnCounter>("c", "hits", |hits| hits.add(1));
-    // The write reaches `b` through `a`, while `c` is also catching up with `a`.
-    let frames = deliver_until(&mut net, 1);
-    assert_eq!(large(&net), None, "after {frames} frames");
-    net.settle();
-    net.assert_equal();
-}
-
-#[test]
-fn value_in_flight_can_be_overwritten_and_deleted() {
-    for deleted in [false, true] {
-        let mut net = catching_up();
-        for round in 0..600 {
-            if round == 300 && deleted {
-                net.delete("a", "large");
-                net.delete("a", "many");
-            } else if round % 100 == 50 {
-                set_large(&mut net, "y");
-                count(&mut net);
-            }
-            net.now = net.now + Duration::from_millis(1);
-            net.deliver_one();
-        }
-        net.settle();
-        net.assert_equal();
-        assert_eq!(large(&net), Some('y'));
-        let many = net["b"].view::<OrSet<u64>>(b"many").len();
-        assert_eq!(many, if deleted { 0 } else { 20_000 });
-        assert!(net["a"].counts().exchanges_renewed > 0);
-        assert_invariants(&mut net["b"]);
-    }
-}
-
-#[test]
 fn new_events_leave_half_of_the_frames_to_the_backlog() {
     let mut net = catching_up();
     let mut frames = 0;
@@ -280,4 +243,45 @@ fn new_transactions_arrive_atomically() {
     assert_eq!(large(&net), Some('z'), "both at once");
     net.settle();
     net.assert_equal();
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn writes_of_other_nodes_overtake_the_backlog() {
+        let mut net = catching_up_in(&["a", "b", "c"]);
+        net.now = net.now + Duration::from_millis(1);
+        net.write::<PnCounter>("c", "hits", |hits| hits.add(1));
+        // The write reaches `b` through `a`, while `c` is also catching up with `a`.
+        let frames = deliver_until(&mut net, 1);
+        assert_eq!(large(&net), None, "after {frames} frames");
+        net.settle();
+        net.assert_equal();
+    }
+
+    #[test]
+    fn value_in_flight_can_be_overwritten_and_deleted() {
+        for deleted in [false, true] {
+            let mut net = catching_up();
+            for round in 0..600 {
+                if round == 300 && deleted {
+                    net.delete("a", "large");
+                    net.delete("a", "many");
+                } else if round % 100 == 50 {
+                    set_large(&mut net, "y");
+                    count(&mut net);
+                }
+                net.now = net.now + Duration::from_millis(1);
+                net.deliver_one();
+            }
+            net.settle();
+            net.assert_equal();
+            assert_eq!(large(&net), Some('y'));
+            let many = net["b"].view::<OrSet<u64>>(b"many").len();
+            assert_eq!(many, if deleted { 0 } else { 20_000 });
+            assert!(net["a"].counts().exchanges_renewed > 0);
+            assert_invariants(&mut net["b"]);
+        }
+    }
 }

@@ -192,36 +192,6 @@ fn a_majority_of_two_regions_confirms_a_write_as_soon_as_it_has_it() {
     assert_eq!(net["b"].confirmed_by(confirm).len(), 6);
 }
 
-#[test]
-fn backlog_crosses_once_per_region() {
-    let mut net = two_regions();
-    let (near, far) = ALL.split_at(3);
-    let between = pairs(near, far);
-    cut(&mut net, &between);
-    for hour in 0..25 {
-        for name in ["a", "b", "x"] {
-            insert(&mut net, name, "key", &format!("{name}{hour:0990}"));
-            count(&mut net, name, 1);
-        }
-        net.run_millis(3_600_000);
-    }
-    let since = net.sent.len();
-    heal(&mut net, &between);
-    net.run_millis(500);
-    net.assert_equal();
-    net.run_millis(30_000);
-    let crossing = |from: &[&'static str], to: &[&'static str]| -> usize {
-        let sent = sent(&net, since).into_iter();
-        let sent = sent.filter(|(a, b, _)| from.contains(a) && to.contains(b));
-        sent.map(|(.., bytes)| bytes).sum()
-    };
-    // The two directions carry 50 and 25 elements of 1 kB each.
-    let (east, west) = (crossing(near, far), crossing(far, near));
-    assert!((49_000..60_000).contains(&east), "{east}");
-    assert!((24_000..35_000).contains(&west), "{west}");
-    assert_eq!(net["z"].view::<PnCounter>(b"counter").value(), 75);
-}
-
 fn count(net: &mut Net, name: &str, by: i64) {
     net.write::<PnCounter>(name, "counter", |counter| {
         counter.add(by);
@@ -249,44 +219,6 @@ fn write_on(net: &mut Net, seconds: u64) {
         count(net, "a", 1);
         net.run_millis(1_000);
     }
-}
-
-#[test]
-fn tombstones_do_not_wait_for_each_member_of_another_region() {
-    let (mut net, all) = two_and_twelve(Duration::from_secs(3_600));
-    insert(&mut net, "a", "key", "x");
-    write_on(&mut net, 1);
-    net.delete("b", "key");
-    write_on(&mut net, 10);
-    let tombstones = |net: &mut Net| net["a"].status().records;
-    assert!(
-        tombstones(&mut net) > 0,
-        "the remote region has a minimum delay"
-    );
-    // The tombstone is kept while a node of the remote region is absent.
-    let others = || all.iter().filter(|other| **other != "n");
-    others().for_each(|other| net.disconnect("n", other));
-    write_on(&mut net, 150);
-    assert!(tombstones(&mut net) > 0);
-    others().for_each(|other| net.connect("n", other));
-    write_on(&mut net, 130);
-    assert_eq!(tombstones(&mut net), 0);
-    net.converge();
-}
-
-#[test]
-fn contributor_to_a_removed_counter_is_queried_promptly() {
-    let (mut net, _) = two_and_twelve(Duration::from_secs(8));
-    REMOTE.iter().for_each(|name| count(&mut net, name, 1));
-    net.run_millis(1_000);
-    let since = net.sent.len();
-    net.delete("a", "counter");
-    net.run_millis(12_000);
-    let is_digest = |frame: &Bytes| craft::kind(frame) == craft::DIGEST;
-    let asked = REMOTE.map(|name| net.frames(since, "a", name).iter().any(is_digest));
-    assert_eq!(asked, [true; 12]);
-    net.converge();
-    assert_eq!(net["a"].status().records, 0);
 }
 
 /// Checks that a stopping node waits until another region has its writes. Its whole region may shut
@@ -367,31 +299,6 @@ fn region_lag_grows_while_the_region_is_unreachable() {
     assert_eq!(net["a"].regions(now), []);
 }
 
-/// Checks that a reconnecting region fetches its backlog only once, although every remote region
-/// has all the events and each has a different local gateway.
-#[test]
-fn backlog_from_several_regions_crosses_once() {
-    let (away, others) = (["a", "b", "c", "d"], ["g", "h", "i", "x", "y", "z"]);
-    let all = [&away[..], &others].concat();
-    let mut net = in_regions(&all, Timing::default());
-    let between = pairs(&away, &others);
-    cut(&mut net, &between);
-    for number in 0..300 {
-        for name in ["g", "x"] {
-            insert(&mut net, name, "key", &format!("{name}{number:0100}"));
-        }
-        net.run_millis(10);
-    }
-    let since = net.sent.len();
-    heal(&mut net, &between);
-    net.run_millis(5_000);
-    net.assert_equal();
-    let bytes = between.iter();
-    let bytes = bytes.map(|(a, b)| craft::data_bytes(&net.frames(since, b, a)));
-    let bytes: usize = bytes.sum();
-    assert!((60_000..90_000).contains(&bytes), "{bytes}");
-}
-
 #[test]
 fn anti_entropy_continues_within_an_isolated_region() {
     let mut net = two_regions();
@@ -431,81 +338,6 @@ fn writes_are_confirmed_under_continuous_writes() {
     let now = net.now;
     let lag = net["a"].regions(now)[0].lag;
     assert!(lag.unwrap() < Duration::from_millis(50), "{lag:?}");
-}
-
-/// Checks that only the region's gateway fetches a backlog that arrives slowly from another region.
-/// The other nodes must not consider the events overdue, or they would fetch them too.
-#[test]
-fn only_the_gateway_fetches_a_slow_backlog() {
-    let mut net = two_regions();
-    let (_, gateway) = gateways(&mut net)[0];
-    let (near, far) = match region(gateway) {
-        "east" => ALL.split_at(3),
-        _ => (&ALL[3..], &ALL[..3]),
-    };
-    let between = pairs(near, far);
-    cut(&mut net, &between);
-    for number in 0..300 {
-        insert(&mut net, far[0], "key", &format!("{number:010000}"));
-    }
-    net.run_millis(10_000);
-    let since = net.sent.len();
-    heal(&mut net, &between);
-    far.iter().for_each(|far| net.pause_link(far, gateway));
-    for _ in 0..60 {
-        net.run_millis(2_000);
-        for far in far {
-            while let Some(frame) = net.poll(far, gateway) {
-                net.deliver(far, gateway, &frame);
-                // A standing shares its packet with the frame that it precedes.
-                if craft::kind(&frame) != craft::STANDING {
-                    break;
-                }
-            }
-        }
-    }
-    far.iter().for_each(|far| net.release(far, gateway));
-    net.run_millis(30_000);
-    net.assert_equal();
-    for near in near.iter().filter(|near| **near != gateway) {
-        let bytes = far
-            .iter()
-            .map(|far| craft::data_bytes(&net.frames(since, far, near)));
-        assert_eq!(bytes.sum::<usize>(), 0, "{near} fetches it too");
-    }
-}
-
-#[test]
-fn one_member_substitutes_for_a_partitioned_gateway() {
-    let all = ["a", "b", "c", "d", "e", "f", "x", "y", "z"];
-    let mut net = in_regions(&all, Timing::default());
-    // Writes `element` on node `x`, and returns the nodes of the other region (`a` to `f`) that
-    // received it directly from `x`'s region.
-    let crossing = |net: &mut Net, element: &str| {
-        let since = net.sent.len();
-        insert(net, "x", "key", &element.repeat(1_000));
-        net.run_millis(5);
-        net.assert_equal();
-        let pairs = pairs(&all[6..], &all[..6]).into_iter();
-        let got = pairs.filter(|(x, a)| craft::data_bytes(&net.frames(since, x, a)) > 200);
-        got.map(|(_, a)| a).collect::<Vec<_>>()
-    };
-    let gateway = crossing(&mut net, "1");
-    assert_eq!(gateway.len(), 1);
-    let links = pairs(&gateway, &all[6..]);
-    cut(&mut net, &links);
-    for number in 0..90 {
-        insert(&mut net, "x", "key", &number.to_string());
-        net.run_millis(1_000);
-    }
-    let others = crossing(&mut net, "2");
-    assert!(others.len() == 1 && others != gateway, "{others:?}");
-    heal(&mut net, &links);
-    for number in 0..60 {
-        insert(&mut net, "x", "key", &number.to_string());
-        net.run_millis(1_000);
-    }
-    assert_eq!(crossing(&mut net, "3"), gateway);
 }
 
 #[test]
@@ -621,4 +453,176 @@ fn reset_replica_falls_back_to_other_nodes_if_its_source_leaves() {
     net.disconnect("a", "x");
     net.run_millis(100);
     assert!(net["x"].view::<OrSet<String>>(b"set").contains("kept"));
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn backlog_crosses_once_per_region() {
+        let mut net = two_regions();
+        let (near, far) = ALL.split_at(3);
+        let between = pairs(near, far);
+        cut(&mut net, &between);
+        for hour in 0..25 {
+            for name in ["a", "b", "x"] {
+                insert(&mut net, name, "key", &format!("{name}{hour:0990}"));
+                count(&mut net, name, 1);
+            }
+            net.run_millis(3_600_000);
+        }
+        let since = net.sent.len();
+        heal(&mut net, &between);
+        net.run_millis(500);
+        net.assert_equal();
+        net.run_millis(30_000);
+        let crossing = |from: &[&'static str], to: &[&'static str]| -> usize {
+            let sent = sent(&net, since).into_iter();
+            let sent = sent.filter(|(a, b, _)| from.contains(a) && to.contains(b));
+            sent.map(|(.., bytes)| bytes).sum()
+        };
+        // The two directions carry 50 and 25 elements of 1 kB each.
+        let (east, west) = (crossing(near, far), crossing(far, near));
+        assert!((49_000..60_000).contains(&east), "{east}");
+        assert!((24_000..35_000).contains(&west), "{west}");
+        assert_eq!(net["z"].view::<PnCounter>(b"counter").value(), 75);
+    }
+
+    #[test]
+    fn tombstones_do_not_wait_for_each_member_of_another_region() {
+        let (mut net, all) = two_and_twelve(Duration::from_secs(3_600));
+        insert(&mut net, "a", "key", "x");
+        write_on(&mut net, 1);
+        net.delete("b", "key");
+        write_on(&mut net, 10);
+        let tombstones = |net: &mut Net| net["a"].status().records;
+        assert!(
+            tombstones(&mut net) > 0,
+            "the remote region has a minimum delay"
+        );
+        // The tombstone is kept while a node of the remote region is absent.
+        let others = || all.iter().filter(|other| **other != "n");
+        others().for_each(|other| net.disconnect("n", other));
+        write_on(&mut net, 150);
+        assert!(tombstones(&mut net) > 0);
+        others().for_each(|other| net.connect("n", other));
+        write_on(&mut net, 130);
+        assert_eq!(tombstones(&mut net), 0);
+        net.converge();
+    }
+
+    #[test]
+    fn contributor_to_a_removed_counter_is_queried_promptly() {
+        let (mut net, _) = two_and_twelve(Duration::from_secs(8));
+        REMOTE.iter().for_each(|name| count(&mut net, name, 1));
+        net.run_millis(1_000);
+        let since = net.sent.len();
+        net.delete("a", "counter");
+        net.run_millis(12_000);
+        let is_digest = |frame: &Bytes| craft::kind(frame) == craft::DIGEST;
+        let asked = REMOTE.map(|name| net.frames(since, "a", name).iter().any(is_digest));
+        assert_eq!(asked, [true; 12]);
+        net.converge();
+        assert_eq!(net["a"].status().records, 0);
+    }
+
+    /// Checks that a reconnecting region fetches its backlog only once, although every remote region
+    /// has all the events and each has a different local gateway.
+    #[test]
+    fn backlog_from_several_regions_crosses_once() {
+        let (away, others) = (["a", "b", "c", "d"], ["g", "h", "i", "x", "y", "z"]);
+        let all = [&away[..], &others].concat();
+        let mut net = in_regions(&all, Timing::default());
+        let between = pairs(&away, &others);
+        cut(&mut net, &between);
+        for number in 0..300 {
+            for name in ["g", "x"] {
+                insert(&mut net, name, "key", &format!("{name}{number:0100}"));
+            }
+            net.run_millis(10);
+        }
+        let since = net.sent.len();
+        heal(&mut net, &between);
+        net.run_millis(5_000);
+        net.assert_equal();
+        let bytes = between.iter();
+        let bytes = bytes.map(|(a, b)| craft::data_bytes(&net.frames(since, b, a)));
+        let bytes: usize = bytes.sum();
+        assert!((60_000..90_000).contains(&bytes), "{bytes}");
+    }
+
+    /// Checks that only the region's gateway fetches a backlog that arrives slowly from another region.
+    /// The other nodes must not consider the events overdue, or they would fetch them too.
+    #[test]
+    fn only_the_gateway_fetches_a_slow_backlog() {
+        let mut net = two_regions();
+        let (_, gateway) = gateways(&mut net)[0];
+        let (near, far) = match region(gateway) {
+            "east" => ALL.split_at(3),
+            _ => (&ALL[3..], &ALL[..3]),
+        };
+        let between = pairs(near, far);
+        cut(&mut net, &between);
+        for number in 0..300 {
+            insert(&mut net, far[0], "key", &format!("{number:010000}"));
+        }
+        net.run_millis(10_000);
+        let since = net.sent.len();
+        heal(&mut net, &between);
+        far.iter().for_each(|far| net.pause_link(far, gateway));
+        for _ in 0..60 {
+            net.run_millis(2_000);
+            for far in far {
+                while let Some(frame) = net.poll(far, gateway) {
+                    net.deliver(far, gateway, &frame);
+                    // A standing shares its packet with the frame that it precedes.
+                    if craft::kind(&frame) != craft::STANDING {
+                        break;
+                    }
+                }
+            }
+        }
+        far.iter().for_each(|far| net.release(far, gateway));
+        net.run_millis(30_000);
+        net.assert_equal();
+        for near in near.iter().filter(|near| **near != gateway) {
+            let bytes = far
+                .iter()
+                .map(|far| craft::data_bytes(&net.frames(since, far, near)));
+            assert_eq!(bytes.sum::<usize>(), 0, "{near} fetches it too");
+        }
+    }
+
+    #[test]
+    fn one_member_substitutes_for_a_partitioned_gateway() {
+        let all = ["a", "b", "c", "d", "e", "f", "x", "y", "z"];
+        let mut net = in_regions(&all, Timing::default());
+        // Writes `element` on node `x`, and returns the nodes of the other region (`a` to `f`) that
+        // received it directly from `x`'s region.
+        let crossing = |net: &mut Net, element: &str| {
+            let since = net.sent.len();
+            insert(net, "x", "key", &element.repeat(1_000));
+            net.run_millis(5);
+            net.assert_equal();
+            let pairs = pairs(&all[6..], &all[..6]).into_iter();
+            let got = pairs.filter(|(x, a)| craft::data_bytes(&net.frames(since, x, a)) > 200);
+            got.map(|(_, a)| a).collect::<Vec<_>>()
+        };
+        let gateway = crossing(&mut net, "1");
+        assert_eq!(gateway.len(), 1);
+        let links = pairs(&gateway, &all[6..]);
+        cut(&mut net, &links);
+        for number in 0..90 {
+            insert(&mut net, "x", "key", &number.to_string());
+            net.run_millis(1_000);
+        }
+        let others = crossing(&mut net, "2");
+        assert!(others.len() == 1 && others != gateway, "{others:?}");
+        heal(&mut net, &links);
+        for number in 0..60 {
+            insert(&mut net, "x", "key", &number.to_string());
+            net.run_millis(1_000);
+        }
+        assert_eq!(crossing(&mut net, "3"), gateway);
+    }
 }

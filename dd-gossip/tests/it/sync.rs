@@ -152,51 +152,6 @@ fn apart() -> Net {
     net
 }
 
-#[test]
-fn sync_interrupted_at_any_frame_resumes() {
-    let mut whole = apart();
-    whole.connect("a", "b");
-    whole.settle();
-    whole.assert_equal();
-    let (all, state) = (whole.sent.len(), whole["a"].state());
-    let bytes_whole = craft::data_bytes(&whole.frames(0, "a", "b"));
-    assert!(all > 40, "{all} frames");
-    let (mut cut, mut resumed) = (0, 0);
-    for after in 1..all {
-        let mut net = apart();
-        net.connect("a", "b");
-        for _ in 0..after {
-            net.deliver_one().expect("frames are left");
-        }
-        net.disconnect("a", "b");
-        assert_invariants(&mut net["a"]);
-        assert_invariants(&mut net["b"]);
-        cut += net["a"].counts().exchanges_cut + net["b"].counts().exchanges_cut;
-        // The receiver buffers the first frames of a sync. If the sync is interrupted that early,
-        // those frames are discarded and sent again.
-        let mut sent = net.frames(0, "a", "b");
-        sent.retain(|frame| craft::kind(frame) == craft::DATA);
-        let discarded = match sent.len() < craft::SHORT_SYNC_FRAMES {
-            true => craft::data_bytes(&sent),
-            false => 0,
-        };
-        resumed += usize::from(discarded == 0 && net["b"].syncing().0);
-        net.connect("a", "b");
-        net.settle();
-        net.assert_equal();
-        assert_eq!(net["a"].state().root(), state.root(), "cut after {after}");
-        // Events that were already applied are not sent again. The allowance covers one repeated
-        // unit of data, which is about a frame, and the end marker.
-        let bytes = craft::data_bytes(&net.frames(0, "a", "b"));
-        assert!(
-            bytes < bytes_whole + discarded + 1_200,
-            "{bytes} bytes, {bytes_whole} in one go"
-        );
-    }
-    assert!(cut > 20, "{cut} of {all} were cut midway");
-    assert!(resumed > 20, "{resumed} of {all} were applied in part");
-}
-
 /// Returns a network in which `c` synced with `a` and was then partitioned. Since then, `a` has
 /// changed and removed keys and garbage-collected the tombstones.
 fn behind() -> Net {
@@ -462,4 +417,53 @@ fn replica_whose_floor_is_ahead_of_its_context_can_still_send() {
         assert_eq!(net["c"].shapes(key.as_bytes()).len(), 1, "{key}");
     }
     assert_eq!(net["c"].counts().frames_refused, 0);
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn sync_interrupted_at_any_frame_resumes() {
+        let mut whole = apart();
+        whole.connect("a", "b");
+        whole.settle();
+        whole.assert_equal();
+        let (all, state) = (whole.sent.len(), whole["a"].state());
+        let bytes_whole = craft::data_bytes(&whole.frames(0, "a", "b"));
+        assert!(all > 40, "{all} frames");
+        let (mut cut, mut resumed) = (0, 0);
+        for after in 1..all {
+            let mut net = apart();
+            net.connect("a", "b");
+            for _ in 0..after {
+                net.deliver_one().expect("frames are left");
+            }
+            net.disconnect("a", "b");
+            assert_invariants(&mut net["a"]);
+            assert_invariants(&mut net["b"]);
+            cut += net["a"].counts().exchanges_cut + net["b"].counts().exchanges_cut;
+            // The receiver buffers the first frames of a sync. If the sync is interrupted that early,
+            // those frames are discarded and sent again.
+            let mut sent = net.frames(0, "a", "b");
+            sent.retain(|frame| craft::kind(frame) == craft::DATA);
+            let discarded = match sent.len() < craft::SHORT_SYNC_FRAMES {
+                true => craft::data_bytes(&sent),
+                false => 0,
+            };
+            resumed += usize::from(discarded == 0 && net["b"].syncing().0);
+            net.connect("a", "b");
+            net.settle();
+            net.assert_equal();
+            assert_eq!(net["a"].state().root(), state.root(), "cut after {after}");
+            // Events that were already applied are not sent again. The allowance covers one repeated
+            // unit of data, which is about a frame, and the end marker.
+            let bytes = craft::data_bytes(&net.frames(0, "a", "b"));
+            assert!(
+                bytes < bytes_whole + discarded + 1_200,
+                "{bytes} bytes, {bytes_whole} in one go"
+            );
+        }
+        assert!(cut > 20, "{cut} of {all} were cut midway");
+        assert!(resumed > 20, "{resumed} of {all} were applied in part");
+    }
 }

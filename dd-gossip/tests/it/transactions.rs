@@ -411,41 +411,6 @@ fn burst(a: &mut Replica, count: usize) -> usize {
 }
 
 #[test]
-fn atomic_groups_beyond_the_limit_are_collected_without_waiting() {
-    let mut a = Replica::new(config("a", &["b"]), Time::ZERO);
-    assert_eq!(burst(&mut a, MAX_TRANSACTIONS), 0);
-    assert_eq!(a.status().transactions, MAX_TRANSACTIONS);
-    assert_eq!(a.state().floor().get(replica_id("a")), 0);
-    assert_eq!(burst(&mut a, 1), 1, "the oldest group was collected");
-    assert_eq!(a.status().transactions, MAX_TRANSACTIONS);
-    assert_eq!(a.state().floor().get(replica_id("a")), 2);
-    // Each new transaction evicts one old one, so no call evicts many at once.
-    assert_eq!(burst(&mut a, 3 * MAX_TRANSACTIONS), 1);
-    assert_eq!(a.status().transactions, MAX_TRANSACTIONS);
-}
-
-#[test]
-fn groups_that_overflow_for_an_absent_member_force_no_reconciliation_on_the_others() {
-    let mut net = Net::of(&["a", "b", "c"]);
-    net.connect("a", "b");
-    net.run_millis(100);
-    for round in 0..2 * MAX_TRANSACTIONS / 512 {
-        for name in ["a", "b"] {
-            for n in 0..256 {
-                let keys = ["k", "l"].map(|key| format!("{name}{key}{round}:{n}"));
-                at(&mut net, name, |tx| set_all(tx, &[&keys[0], &keys[1]], "x"));
-            }
-        }
-        net.run_millis(10);
-    }
-    net.run_millis(1_000);
-    for name in ["a", "b"] {
-        assert_eq!(net[name].status().transactions, MAX_TRANSACTIONS);
-        assert_eq!(net[name].counts().comparisons_received, 0, "{name}");
-    }
-}
-
-#[test]
 fn replicated_atomic_groups_are_collected_in_batches() {
     let mut net = Net::mesh(&["a", "b"]);
     let before = net.now;
@@ -627,4 +592,43 @@ fn golden_bytes_of_a_transaction() {
         hex(&chunk),
         "00010000000000000061000000000000000101010004010200030566726f6d0c6f725f7365743c7374723e0278000303746f0002790200030566726f6d0c6f725f7365743c7374723e027801000100000303746f00027901000200"
     );
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn atomic_groups_beyond_the_limit_are_collected_without_waiting() {
+        let mut a = Replica::new(config("a", &["b"]), Time::ZERO);
+        assert_eq!(burst(&mut a, MAX_TRANSACTIONS), 0);
+        assert_eq!(a.status().transactions, MAX_TRANSACTIONS);
+        assert_eq!(a.state().floor().get(replica_id("a")), 0);
+        assert_eq!(burst(&mut a, 1), 1, "the oldest group was collected");
+        assert_eq!(a.status().transactions, MAX_TRANSACTIONS);
+        assert_eq!(a.state().floor().get(replica_id("a")), 2);
+        // Each new transaction evicts one old one, so no call evicts many at once.
+        assert_eq!(burst(&mut a, 3 * MAX_TRANSACTIONS), 1);
+        assert_eq!(a.status().transactions, MAX_TRANSACTIONS);
+    }
+
+    #[test]
+    fn groups_that_overflow_for_an_absent_member_force_no_reconciliation_on_the_others() {
+        let mut net = Net::of(&["a", "b", "c"]);
+        net.connect("a", "b");
+        net.run_millis(100);
+        for round in 0..2 * MAX_TRANSACTIONS / 512 {
+            for name in ["a", "b"] {
+                for n in 0..256 {
+                    let keys = ["k", "l"].map(|key| format!("{name}{key}{round}:{n}"));
+                    at(&mut net, name, |tx| set_all(tx, &[&keys[0], &keys[1]], "x"));
+                }
+            }
+            net.run_millis(10);
+        }
+        net.run_millis(1_000);
+        for name in ["a", "b"] {
+            assert_eq!(net[name].status().transactions, MAX_TRANSACTIONS);
+            assert_eq!(net[name].counts().comparisons_received, 0, "{name}");
+        }
+    }
 }

@@ -44,7 +44,11 @@ async fn passes_the_transport_suite_on_one_thread() {
     transport_suite::check_all(&mut OverQuic).await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn passes_the_transport_suite_on_two_threads() {
-    transport_suite::check_all(&mut OverQuic).await.unwrap();
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn passes_the_transport_suite_on_two_threads() {
+        transport_suite::check_all(&mut OverQuic).await.unwrap();
+    }
 }

@@ -1,18 +1,24 @@
-//! Long-running checks and benchmarks, such as `cargo xtask sim` and `cargo xtask experiment`.
+//! Long-running checks, such as `cargo xtask sim` and `cargo xtask faults`.
 
-mod bench;
-mod check;
-mod measure;
+mod conformance;
+mod exhaust;
+mod faults;
+mod laws;
+mod mutants;
+mod no_std;
+mod sabotage;
+mod seeds;
+mod sim;
 
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
-/// The same allocator as in `dd-node`, so that in-process experiments are representative.
+/// The same allocator as in `dd-node`, which also speeds up the simulators.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Long-running checks and benchmarks
+/// Long-running checks
 #[derive(Debug, Parser)]
 #[command(name = "cargo xtask")]
 struct Args {
@@ -22,19 +28,16 @@ struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    Sim(check::sim::Sim),
-    Faults(check::faults::Faults),
-    Exhaust(check::exhaust::Exhaust),
-    Sabotage(check::sabotage::Sabotage),
+    Sim(sim::Sim),
+    Faults(faults::Faults),
+    Exhaust(exhaust::Exhaust),
+    Sabotage(sabotage::Sabotage),
     #[command(hide = true)]
-    SabotageSearch(check::sabotage::Search),
-    Conformance(check::conformance::Conformance),
-    Laws(check::laws::Laws),
-    Mutants(check::mutants::Mutants),
-    NoStd(check::no_std::NoStd),
-    Experiment(measure::Experiment),
-    #[command(subcommand)]
-    Bench(bench::Bench),
+    SabotageSearch(sabotage::Search),
+    Conformance(conformance::Conformance),
+    Laws(laws::Laws),
+    Mutants(mutants::Mutants),
+    NoStd(no_std::NoStd),
 }
 
 fn main() -> ExitCode {
@@ -48,8 +51,6 @@ fn main() -> ExitCode {
         Command::Laws(laws) => laws.run(),
         Command::Mutants(mutants) => mutants.run(),
         Command::NoStd(no_std) => no_std.run(),
-        Command::Experiment(experiment) => experiment.run(),
-        Command::Bench(bench) => bench.run(),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,

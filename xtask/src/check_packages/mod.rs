@@ -11,7 +11,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use xtask::cargo::{self, root};
+use dd_processes::cargo::{self, root};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const SERVICE: &str = include_str!("service.rs");

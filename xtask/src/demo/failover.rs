@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
+use dd_processes::cluster::{Cluster, NODES, PollTimeout, Settings};
 use dd_testkit::redis::Client;
-use xtask::cluster::{Cluster, NODES, PollTimeout, Settings};
 
 use super::claim;
 

@@ -16,9 +16,9 @@ use clap::Args;
 use dd_lines::read_text;
 use dd_lines::words::as_word;
 
+use dd_processes::cluster::{Cluster, NODES, POLL_INTERVAL, Settings, clipped};
 use implied::ExpectedState;
 use script::Step;
-use xtask::cluster::{Cluster, NODES, POLL_INTERVAL, Settings, clipped};
 
 pub(crate) const DEFAULT: &str = include_str!("default.ops");
 

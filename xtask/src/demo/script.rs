@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, bail, ensure};
 
 use super::implied::check;
-use xtask::cluster::node_named;
+use dd_processes::cluster::node_named;
 
 /// One line of a script.
 #[derive(Clone, Debug, PartialEq, Eq)]

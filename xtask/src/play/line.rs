@@ -3,7 +3,7 @@
 use anyhow::{Result, bail, ensure};
 use dd_lines::words::first_word;
 
-use xtask::cluster::{NODES, node_named};
+use dd_processes::cluster::{NODES, node_named};
 
 /// Help entries, as (example, description).
 pub(super) const USAGE: [(&str, &str); 13] = [

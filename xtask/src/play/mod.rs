@@ -13,10 +13,10 @@ use anyhow::{Result, bail, ensure};
 use clap::Args;
 use dd_lines::words::as_word;
 
+use dd_processes::cluster::{Cluster, NODES, Settings};
 use line::{Line, USAGE, parse};
 use prompt::{Printer, Prompt};
 use watch::Watch;
-use xtask::cluster::{Cluster, NODES, Settings};
 
 pub(crate) use smoke::{SMOKE, check, run_script};
 

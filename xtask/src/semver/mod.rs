@@ -13,10 +13,9 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
+use dd_processes::LAST_RELEASE;
+use dd_processes::cargo::{WRAPPER, cargo, root};
 use serde_json::Value;
-use xtask::cargo::{WRAPPER, cargo, root};
-
-use crate::upgrade::LAST_RELEASE;
 
 /// The crates that applications depend on. The others have no stable API of their own.
 const PUBLIC: [&str; 5] = [

@@ -1,0 +1,239 @@
+//! Measures the primary port of three nodes, their `--redis` port, and Valkey with `WAIT 1`.
+
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{scope, sleep};
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, anyhow, ensure};
+use clap::Args;
+use dd_processes::cargo::{Profile, build};
+use dd_processes::cluster::{Cluster, NODES, Settings};
+use dd_testkit::redis::request;
+
+use super::redis_client::{connect, send};
+use super::redis_setup::Setup;
+use super::report::{About, Column, Output, Report, cells, median, number, processors, text};
+use super::times::Times;
+
+/// Number of keys, used round-robin.
+const KEYS: usize = 1000;
+const VALUE: [u8; 100] = [b'x'; 100];
+/// Number of connections in a throughput measurement.
+const WRITERS: usize = 50;
+/// Delay between two background writes to a node's `--redis` port.
+const BACKGROUND_INTERVAL: Duration = Duration::from_millis(1);
+
+const COLUMNS: [Column; 6] = [
+    text("", 38),
+    number("write p50", "us", 0),
+    number("write p99", "us", 0),
+    number("read p50", "us", 0),
+    number("writes a second", "", 0),
+    number("share of --redis", "", 2),
+];
+
+/// Measure the latency and throughput of the primary port, and of Valkey with WAIT 1
+#[derive(Debug, Args)]
+pub(crate) struct Primary {
+    /// Measure this dd-node binary instead of building one
+    #[arg(long, value_name = "PATH")]
+    node: Option<PathBuf>,
+    /// The valkey-server or redis-server to compare with
+    #[arg(long, value_name = "PATH", default_value = "redis-server")]
+    peer: PathBuf,
+    /// Number of rounds, of which the medians are reported
+    #[arg(long, default_value_t = 5)]
+    rounds: usize,
+    /// Duration of each measurement
+    #[arg(long, value_name = "MS", default_value_t = 700)]
+    duration: u64,
+}
+
+/// One row of the report.
+struct Target {
+    name: &'static str,
+    address: String,
+    /// Whether `WAIT 1 0` follows each write, in the same packet.
+    waits: bool,
+    /// The ports to which other clients write meanwhile.
+    background: Vec<String>,
+}
+
+impl Primary {
+    pub(crate) fn run<'a>(&self, output: &'a Output) -> Result<Report<'a>> {
+        let program = match &self.node {
+            Some(program) => program.clone(),
+            None => build("dd-node", Profile::current())?,
+        };
+        let mut plain = start(&program, false)?;
+        let mut cluster = start(&program, true)?;
+        let peer = Setup::redis(&self.peer, NODES.len(), &[])?;
+        let primary = cluster.await_primary()?;
+        let others = [1, 2].map(|offset| (primary + offset) % NODES.len());
+        let mut background = Vec::new();
+        for at in others {
+            background.push(cluster.node(at)?.redis()?.to_owned());
+        }
+        let port = cluster.node(primary)?.primary_port()?.to_owned();
+        let targets = [
+            Target::new("--redis", cluster.node(primary)?.redis()?),
+            Target::new("--redis, without --redis-primary", plain.node(0)?.redis()?),
+            Target::new("primary port", &port),
+            Target::new(
+                "primary port, forwarded",
+                cluster.node(others[0])?.primary_port()?,
+            ),
+            Target {
+                background,
+                ..Target::new("primary port, with --redis writers", &port)
+            },
+            Target::new("peer", peer.address()),
+            Target {
+                waits: true,
+                ..Target::new("peer with WAIT 1", peer.address())
+            },
+        ];
+
+        let mut report = output.begin(About {
+            title: "The primary port of three nodes".to_owned(),
+            counted: format!(
+                "Three processes on loopback, without persistence ({} processors). SET and GET of \
+                 {} bytes on {KEYS} keys. Latencies are of one connection, and throughput of \
+                 {WRITERS}, without pipelining. --redis writers: one on each other node, which \
+                 pauses for {BACKGROUND_INTERVAL:?} after each write. Peer: {} with two replicas. \
+                 Medians of {} rounds.",
+                processors(),
+                VALUE.len(),
+                self.peer.display(),
+                self.rounds
+            ),
+            columns: &COLUMNS,
+        });
+        // Alternate between the targets, so that a change in the machine's speed affects them all.
+        let mut samples = vec![Vec::new(); targets.len()];
+        for _ in 0..self.rounds {
+            for (target, samples) in targets.iter().zip(&mut samples) {
+                samples.push(target.measure(Duration::from_millis(self.duration))?);
+                plain.await_converged(&plain.all())?;
+                cluster.await_converged(&cluster.all())?;
+            }
+        }
+        ensure!(
+            cluster.await_primary()? == primary,
+            "the primary changed during the measurement"
+        );
+        let medians = |samples: &[[f64; 4]]| {
+            [0, 1, 2, 3].map(|column| median(samples.iter().map(|row| row[column]).collect()))
+        };
+        let [.., baseline] = medians(&samples[0]);
+        for (target, samples) in targets.iter().zip(&samples) {
+            let [p50, p99, read, rate] = medians(samples);
+            report.row(cells![target.name, p50, p99, read, rate, rate / baseline])?;
+        }
+        Ok(report)
+    }
+}
+
+impl Target {
+    fn new(name: &'static str, address: &str) -> Self {
+        Self {
+            name,
+            address: address.to_owned(),
+            waits: false,
+            background: Vec::new(),
+        }
+    }
+
+    /// Returns the median and 99th percentile of writes, the median of reads, and the throughput.
+    fn measure(&self, duration: Duration) -> Result<[f64; 4]> {
+        let is_done = AtomicBool::new(false);
+        scope(|scope| {
+            let mut writers = Vec::new();
+            for address in &self.background {
+                writers.push(scope.spawn(|| write_until(address, &is_done)));
+            }
+            let figures = self.figures(duration);
+            is_done.store(true, Ordering::Relaxed);
+            for writer in writers {
+                writer.join().map_err(|_| anyhow!("a writer panicked"))??;
+            }
+            figures
+        })
+    }
+
+    fn figures(&self, duration: Duration) -> Result<[f64; 4]> {
+        let set = |key: &[u8]| {
+            let mut commands = vec![request(&[b"SET", key, &VALUE])];
+            commands.extend(self.waits.then(|| request(&[b"WAIT", b"1", b"0"])));
+            commands
+        };
+        let throughput = self.load(WRITERS, duration, set)?.per_second();
+        let writes = self.load(1, duration, set)?;
+        let reads = self.load(1, duration, |key| vec![request(&[b"GET", key])])?;
+        let [p50, p99] = [50.0, 99.0].map(|percent| writes.micros(percent));
+        Ok([p50, p99, reads.micros(50.0), throughput])
+    }
+
+    /// Keeps the `commands` for one key outstanding on each of `connections`, and returns their
+    /// latencies. One thread serves the connections in turn, which leaves the servers the most CPU
+    /// time.
+    fn load(
+        &self,
+        connections: usize,
+        duration: Duration,
+        commands: impl Fn(&[u8]) -> Vec<Vec<u8>>,
+    ) -> Result<Times> {
+        let replies = commands(b"").len();
+        let packet = |key| commands(format!("key:{key}").as_bytes()).concat();
+        let packets: Vec<_> = (0..KEYS).map(packet).collect();
+        let mut clients = Vec::new();
+        for _ in 0..connections {
+            clients.push((connect(&self.address)?, None::<Instant>));
+        }
+        let mut times = Vec::new();
+        let began = Instant::now();
+        for turn in 0.. {
+            let (client, sent) = &mut clients[turn % connections];
+            if let Some(sent) = sent.take() {
+                for _ in 0..replies {
+                    let reply = client.reply()?;
+                    ensure!(!reply.starts_with('-'), "error reply: {reply}");
+                }
+                times.push(sent.elapsed());
+            } else if turn >= connections {
+                // This connection stopped first, so all replies have arrived.
+                break;
+            }
+            if began.elapsed() < duration {
+                *sent = Some(Instant::now());
+                client.send(&packets[turn % KEYS])?;
+            }
+        }
+        Ok(Times::of(times, began.elapsed()))
+    }
+}
+
+fn write_until(address: &str, is_done: &AtomicBool) -> Result<()> {
+    let mut client = connect(address)?;
+    let command = request(&[b"SET", address.as_bytes(), &VALUE]);
+    while !is_done.load(Ordering::Relaxed) {
+        send(&mut client, &command)?;
+        sleep(BACKGROUND_INTERVAL);
+    }
+    Ok(())
+}
+
+fn start(program: &Path, primary: bool) -> Result<Cluster> {
+    let mut cluster = Cluster::prepare(Settings {
+        program: Some(program.to_owned()),
+        size: Some(NODES.len()),
+        redis: true,
+        primary,
+        relays: false,
+        fast_probes: false,
+        ..Settings::default()
+    })?;
+    cluster.spawn_all()?;
+    Ok(cluster)
+}

@@ -1,0 +1,252 @@
+//! Checks the Compose file, the Helm chart and the configuration in `docs/deploying.md`, as far as
+//! that is possible without a container engine.
+
+use std::collections::BTreeMap;
+use std::process::{Command, Output, Stdio};
+
+use crate::packages::{code_block, read, variables};
+use crate::program::command;
+
+const COMPOSE: &str = "dd-extension/packaging/compose/compose.yaml";
+const COMPOSE_PRIMARY: &str = "dd-extension/packaging/compose/primary.yaml";
+const CHART: &str = "dd-extension/packaging/helm/dd-redis";
+const ONE_POD: &str = "statefulset.kubernetes.io/pod-name: ";
+/// A nonexistent directory to use for the secret files, so that the node fails before it opens any
+/// port.
+const MISSING: &str = "/no/such/folder/";
+
+/// Asserts that `node` accepts all of its options, and then fails on the missing cluster secret.
+fn assert_valid(node: &mut Command) {
+    let output = node.stdin(Stdio::null()).output().unwrap();
+    let errors = String::from_utf8_lossy(&output.stderr);
+    let expected = format!("error: {MISSING}cluster-secret can't be read");
+    assert!(errors.starts_with(&expected), "{errors}");
+}
+
+/// Returns the command of a container that runs the image.
+fn container() -> Command {
+    let mut node = command(&[]);
+    node.envs(variables(&read("dd-extension/packaging/Dockerfile")));
+    node
+}
+
+/// Asserts that the arguments in the StatefulSet `manifest` are valid and require a password.
+fn assert_valid_pod(manifest: &str) {
+    let manifest = manifest
+        .replace("$(POD_NAME)", "dd-redis-0")
+        .replace("=/secrets/", &format!("={MISSING}"));
+    let arguments: Vec<&str> = (manifest.lines())
+        .filter_map(|line| line.trim().strip_prefix("- "))
+        .map(|item| item.trim_matches('"'))
+        .filter(|item| item.starts_with("--"))
+        .collect();
+    let password = format!("--redis-password-file={MISSING}redis-password");
+    let users = format!("--redis-users={MISSING}redis-users");
+    let is_protected = arguments.iter().any(|it| *it == password || *it == users);
+    assert!(is_protected, "{arguments:?}");
+    assert_valid(container().args(arguments));
+}
+
+/// Returns the `DD_NODE_*` variables that the Compose file `compose` sets.
+fn compose_options(compose: &str) -> BTreeMap<&str, &str> {
+    (compose.lines())
+        .filter_map(|line| line.trim().split_once(": "))
+        .filter(|(name, _)| name.starts_with("DD_NODE_"))
+        .map(|(name, value)| (name, value.trim_matches('"')))
+        .collect()
+}
+
+fn run_in_repository(program: &str, arguments: &[&str]) -> std::io::Result<Output> {
+    let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+    let mut command = Command::new(program);
+    command.args(arguments).current_dir(root).output()
+}
+
+/// Returns the manifests of the chart with `values`, or `None` if Helm rejects them.
+fn render(values: &str) -> Option<String> {
+    // The release name must not determine the names of the Services.
+    let arguments = ["template", "redis", CHART, "--set", values];
+    let output = run_in_repository("helm", &arguments).unwrap();
+    let text = String::from_utf8(output.stdout).unwrap();
+    output.status.success().then_some(text)
+}
+
+/// Returns the project that Docker Compose builds from `files`.
+fn compose_project(files: &[&str]) -> serde_json::Value {
+    let mut config = vec!["compose"];
+    config.extend(files.iter().flat_map(|file| ["--file", file]));
+    config.extend(["config", "--format", "json"]);
+    let output = run_in_repository("docker-compose", &config[1..])
+        .or_else(|_| run_in_repository("docker", &config))
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    serde_json::from_slice(&output.stdout).unwrap()
+}
+
+#[test]
+fn the_documented_configuration_is_valid() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let config = code_block("docs/deploying.md", "toml").replace("/etc/dd-node/", MISSING);
+    std::fs::write(file.path(), config).unwrap();
+    assert_valid(command(&["--config"]).arg(file.path()));
+}
+
+#[test]
+fn the_compose_file_has_valid_options_and_one_node_for_queues() {
+    let compose = read(COMPOSE).replace("/run/secrets/", MISSING);
+    let options = compose_options(&compose);
+    assert!(options.contains_key("DD_NODE_REDIS_PASSWORD_FILE"));
+    assert_valid(container().envs(&options));
+    let seeds: Vec<&str> = options["DD_NODE_SEED"].split(',').collect();
+    assert_eq!(seeds.len().to_string(), options["DD_NODE_NODES"]);
+    for seed in seeds {
+        let service = seed.strip_suffix(":7400").unwrap();
+        assert!(compose.contains(&format!("\n  {service}:\n")), "{service}");
+        assert!(compose.contains(&format!("DD_NODE_NODE: {service}\n")));
+    }
+    assert_eq!(compose.matches("aliases: [dd-redis]").count(), 1);
+    assert!(compose.contains(concat!("image: dd-node:", env!("CARGO_PKG_VERSION"))));
+}
+
+#[test]
+fn the_compose_files_have_valid_options_for_the_primary_port() {
+    let compose = read(COMPOSE).replace("/run/secrets/", MISSING) + &read(COMPOSE_PRIMARY);
+    let options = compose_options(&compose);
+    assert_valid(container().envs(&options));
+    let (_, port) = options["DD_NODE_REDIS_PRIMARY"].rsplit_once(':').unwrap();
+    let published = (compose.lines())
+        .filter(|line| line.contains("ports: ") && line.ends_with(&format!(":{port}\"]")))
+        .count();
+    assert_eq!(published.to_string(), options["DD_NODE_NODES"]);
+}
+
+#[test]
+fn the_chart_has_valid_options_and_one_pod_for_queues() {
+    let nodes = read(&format!("{CHART}/templates/nodes.yaml"))
+        .replace("{{ .Values.cluster }}", "shop")
+        .replace("{{ .Values.name }}", "dd-redis")
+        .replace("{{ int .Values.nodes }}", "3");
+    assert_valid_pod(&nodes);
+    let services = read(&format!("{CHART}/templates/services.yaml"));
+    let mut services = services.split("\n---\n");
+    let main = services.find(|service| service.contains("\n  name: {{ .Values.name }}\n"));
+    assert!(main.unwrap().contains(ONE_POD));
+    let alerts = read("dd-extension/packaging/prometheus/alerts.yml");
+    assert_eq!(read(&format!("{CHART}/alerts.yml")), alerts);
+    let version = concat!("appVersion: \"", env!("CARGO_PKG_VERSION"), "\"");
+    assert!(read(&format!("{CHART}/Chart.yaml")).contains(version));
+}
+
+#[test]
+fn both_services_of_the_manifests_select_the_same_pod() {
+    let [new, old] = ["dd-redis", "redis"].map(|name| {
+        let service = read(&format!("dd-extension/packaging/kubernetes/{name}.yaml"));
+        let (_, spec) = service.split_once(&format!("\n  name: {name}\n")).unwrap();
+        spec.to_owned()
+    });
+    assert!(new == old && new.contains(ONE_POD), "{new}");
+}
+
+#[test]
+#[ignore = "needs helm"]
+fn helm_renders_the_chart() {
+    let lint = run_in_repository("helm", &["lint", "--strict", CHART]).unwrap();
+    assert!(lint.status.success(), "{lint:?}");
+    let default = render("").unwrap();
+    assert_valid_pod(&default);
+    let mut names = (default.lines()).filter_map(|line| line.strip_prefix("  name: "));
+    assert!(names.clone().count() == 5 && names.all(|name| name.starts_with("dd-redis")));
+
+    // Switching the Service to another pod must change nothing else, so that no pod restarts.
+    let [first, second] = [0, 1].map(|pod| format!("{ONE_POD}dd-redis-{pod}\n"));
+    assert!(default.contains(&first));
+    assert_eq!(render("redisPod=1"), Some(default.replace(&first, &second)));
+
+    let growing = render("nodes=5,replicas=3,extraArgs={--evict=cache:}").unwrap();
+    for line in ["replicas: 3\n", "--nodes=5\n", "\"--evict=cache:\"\n"] {
+        assert!(growing.contains(line), "{line}");
+    }
+    assert_valid_pod(&growing);
+    for invalid in ["name=redis", "redisPod=3", "nodes=0"] {
+        assert_eq!(render(invalid), None, "{invalid}");
+    }
+}
+
+#[test]
+#[ignore = "needs helm"]
+fn helm_replaces_the_password_with_users_on_request() {
+    for (values, has_users) in [("", false), ("redisUsers=true", true)] {
+        let manifests = render(values).unwrap();
+        assert_valid_pod(&manifests);
+        assert_eq!(manifests.contains("--redis-users="), has_users);
+        assert_eq!(manifests.contains("--redis-password-file="), !has_users);
+    }
+}
+
+#[test]
+#[ignore = "needs helm"]
+fn helm_opens_the_primary_port_only_on_request() {
+    // `primary` is null when `--reuse-values` upgrades a release from a chart without that value.
+    for values in ["", "primary=null"] {
+        let manifests = render(&format!("networkPolicy.enabled=true,{values}")).unwrap();
+        assert!(!manifests.contains("6380"), "{manifests}");
+    }
+    assert_eq!(render("primary.enabled=yes"), None);
+
+    let manifests = render("networkPolicy.enabled=true,primary.enabled=true").unwrap();
+    assert!(!manifests.contains("WARNING"), "{manifests}");
+    assert_valid_pod(&manifests);
+    let object = |line: &str| {
+        let mut objects = manifests.split("\n---\n");
+        objects.find(|object| object.contains(line)).unwrap()
+    };
+    let pods = object("kind: StatefulSet\n");
+    assert!(pods.contains("- --redis-primary=[::]:6380\n"));
+    assert!(pods.contains("{name: redis-primary, containerPort: 6380}"));
+    let service = object("  name: dd-redis-primary\n");
+    assert!(service.contains("port: 6380, targetPort: redis-primary}"));
+    assert!(!service.contains(ONE_POD) && !service.contains("sessionAffinity"));
+    // The first rule admits the other pods, and the second the clients.
+    let policy = object("kind: NetworkPolicy\n");
+    assert!(policy.contains("[{port: 7400, protocol: UDP}, {port: 6380}]"));
+    assert!(policy.contains("[{port: 6379}, {port: 6380}]"));
+}
+
+#[test]
+#[ignore = "needs Docker Compose"]
+fn compose_accepts_the_file() {
+    let project = compose_project(&[COMPOSE]);
+    let services = project["services"].as_object().unwrap();
+    assert_eq!(services.len(), 3);
+    for (name, service) in services {
+        let options = &service["environment"];
+        assert_eq!(options["DD_NODE_NODE"], name.as_str());
+        assert_eq!(service["ports"][0]["host_ip"], "127.0.0.1");
+        let secrets = service["secrets"].as_array().unwrap();
+        for option in ["DD_NODE_SECRET_FILE", "DD_NODE_REDIS_PASSWORD_FILE"] {
+            let file = options[option].as_str().unwrap();
+            let source = file.strip_prefix("/run/secrets/").unwrap();
+            assert!(secrets.iter().any(|secret| secret["source"] == source));
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs Docker Compose"]
+fn compose_adds_the_primary_port_to_every_node() {
+    let project = compose_project(&[COMPOSE, COMPOSE_PRIMARY]);
+    let services = project["services"].as_object().unwrap();
+    assert_eq!(services.len(), 3);
+    for (name, service) in services {
+        assert_eq!(service["environment"]["DD_NODE_REDIS_PRIMARY"], "[::]:6380");
+        let ports = service["ports"].as_array().unwrap();
+        let targets: Vec<_> = ports.iter().map(|port| &port["target"]).collect();
+        assert_eq!(targets, [6379, 6380], "{name}");
+        assert!(ports.iter().all(|port| port["host_ip"] == "127.0.0.1"));
+        let aliases = service["networks"]["default"]["aliases"]
+            .as_array()
+            .unwrap();
+        assert!(aliases.contains(&"dd-redis-primary".into()), "{name}");
+        assert_eq!(aliases.contains(&"dd-redis".into()), name == "dd-redis-1");
+    }
+}

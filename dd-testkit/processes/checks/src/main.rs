@@ -1,0 +1,59 @@
+//! Checks that run real `dd-node` processes, such as `cargo xtask crash` and `cargo xtask upgrade`.
+
+mod browser;
+mod crash;
+#[cfg(target_os = "linux")]
+mod deployments;
+mod failover;
+mod ledger;
+mod memory_limits;
+mod offline_list;
+mod redis_clients;
+mod status_page;
+mod upgrade;
+
+use std::process::ExitCode;
+
+use clap::Parser;
+
+/// Checks on real processes
+#[derive(Debug, Parser)]
+#[command(name = "cargo xtask", bin_name = "cargo xtask")]
+enum Command {
+    Crash(crash::Crash),
+    Failover(failover::Failover),
+    Upgrade(upgrade::Upgrade),
+    Memory(memory_limits::MemoryLimits),
+    #[cfg(target_os = "linux")]
+    Deployments(deployments::Deployments),
+    RedisClients(redis_clients::RedisClients),
+    StatusPage(status_page::StatusPage),
+    OfflineList(offline_list::OfflineList),
+    /// Lint the client programs of `failover`
+    LintClients,
+    /// Print the browser that the web page checks use, or fail if there is none
+    FindBrowser,
+}
+
+fn main() -> ExitCode {
+    let result = match Command::parse() {
+        Command::Crash(crash) => crash.run(),
+        Command::Failover(failover) => failover.run(),
+        Command::Upgrade(upgrade) => upgrade.run(),
+        Command::Memory(memory) => memory.run(),
+        #[cfg(target_os = "linux")]
+        Command::Deployments(deployments) => deployments.run(),
+        Command::RedisClients(clients) => clients.run(),
+        Command::StatusPage(page) => page.run(),
+        Command::OfflineList(list) => list.run(),
+        Command::LintClients => failover::lint(),
+        Command::FindBrowser => browser::find(None).map(|path| println!("{}", path.display())),
+    };
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("error: {error:#}");
+            ExitCode::FAILURE
+        }
+    }
+}

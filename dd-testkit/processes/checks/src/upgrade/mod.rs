@@ -1,0 +1,303 @@
+//! `cargo xtask upgrade`: a rolling upgrade from an earlier commit and a rollback, under load.
+//!
+//! Each of the six steps restarts one node with the other version, while a client on every node
+//! keeps writing. After the step, the nodes must converge and every node must hold exactly what the
+//! clients wrote. The clients then move on to the next node, so that each version overwrites and
+//! deletes what the other one wrote.
+
+mod load;
+mod release;
+mod workload;
+
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{scope, sleep};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, anyhow, ensure};
+use clap::{Args, ValueEnum};
+use dd_processes::LAST_RELEASE;
+use dd_processes::cargo::{Profile, build};
+use dd_processes::cluster::{Cluster, NODES, Settings, info};
+
+use load::{Load, Ready, Tally, send};
+use workload::{CACHE_PREFIX, Kind, SHARED_COUNTER, SHORT_TTL_MS, Workload, Write};
+
+const MB: u64 = 1_000_000;
+/// How long the clients write before a node stops, and again after it is ready.
+const LOAD_TIME: Duration = Duration::from_secs(1);
+/// Time for the last tokens to expire, with a margin for differences between the nodes' clocks.
+const EXPIRY_TIME: Duration = Duration::from_millis(SHORT_TTL_MS + 500);
+/// Number of keys that are written between two checks of how full the store is.
+const FILL_BATCH: usize = 50;
+
+/// Upgrade three nodes from an earlier commit one at a time under load, and roll them back
+///
+/// Checks that no confirmed write is lost, no deleted key returns, counters and TTLs are right,
+/// ready nodes answer every command, and the nodes converge.
+#[derive(Debug, Args)]
+pub(crate) struct Upgrade {
+    /// The Git revision to upgrade from. Its dd-node is built once, and kept in target/upgrade
+    #[arg(default_value = LAST_RELEASE)]
+    commit: String,
+    /// Upgrade from this dd-node binary instead
+    #[arg(long, value_name = "PATH", conflicts_with = "commit")]
+    old: Option<PathBuf>,
+    /// Build the nodes like the tests, instead of for release
+    #[arg(long)]
+    debug: bool,
+    /// What the store holds when the upgrade begins
+    #[arg(long, value_enum, default_value_t = Store::Small)]
+    store: Store,
+    /// The memory limit of a half-full store or a full cache, in MB
+    #[arg(long, value_name = "MB", default_value_t = 64)]
+    max_memory: u64,
+    /// How long each node stays down, in seconds
+    #[arg(long, value_name = "SECONDS", default_value_t = 5)]
+    down: u64,
+    /// Writes per second on each node
+    #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..))]
+    rate: u32,
+    /// Seed for the writes. Timing varies, so a seed does not reproduce a run exactly
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// Break a promise on purpose in the first step, to verify that the check fails
+    #[arg(long = "break", value_name = "PROMISE", value_enum)]
+    broken: Option<Promise>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Store {
+    /// About a thousand keys, far from any memory limit
+    Small,
+    /// Sessions that take half of the memory limit
+    HalfFull,
+    /// Sessions that take a quarter of the limit, beside a cache that is being evicted
+    FullCache,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Promise {
+    /// Delete a key that a client wrote
+    Writes,
+    /// Write a key that a client deleted
+    Deletes,
+    /// Add to the shared counter
+    Counters,
+    /// Remove the TTL of a session
+    Ttls,
+    /// Give the restarted node too little memory for the data
+    Availability,
+    /// Keep the restarted node from connecting to the others
+    Convergence,
+}
+
+impl Upgrade {
+    pub(crate) fn run(&self) -> Result<()> {
+        let profile = if self.debug {
+            Profile::Tests
+        } else {
+            Profile::Release
+        };
+        let old = match &self.old {
+            Some(old) => old.clone(),
+            None => release::dd_node(&self.commit, profile)?,
+        };
+        let new = build("dd-node", profile)?;
+        let mut cluster = Cluster::prepare(Settings {
+            program: Some(old.clone()),
+            options: self.options(),
+            size: Some(NODES.len()),
+            secret: Some("upgrade"),
+            disks: true,
+            redis: true,
+            relays: false,
+            fast_probes: false,
+            ..Settings::default()
+        })?;
+        self.up_and_down(&mut cluster, &old, &new)
+            .inspect_err(|_| cluster.settings.transcript.print())
+    }
+
+    fn up_and_down(&self, cluster: &mut Cluster, old: &Path, new: &Path) -> Result<()> {
+        cluster.spawn_all()?;
+        for at in cluster.all() {
+            cluster.ready_client(at)?;
+        }
+        let mut workloads = Vec::from_iter((0..NODES.len()).map(|n| Workload::new(n, self.seed)));
+        self.fill(cluster, &mut workloads)
+            .context("filling the store")?;
+        for (verb, program) in [("upgrade", new), ("roll back", old)] {
+            cluster.settings.program = Some(program.to_owned());
+            for (at, name) in NODES.iter().enumerate() {
+                let step = self.step(cluster, &mut workloads, at);
+                let summary = step.with_context(|| format!("{verb} {name}"))?;
+                println!("{verb} {name}: {summary}");
+                // This direction gives every client a turn on a node that restarts.
+                workloads.rotate_left(1);
+            }
+        }
+        (0..NODES.len()).try_for_each(|at| cluster.terminate(at))?;
+        println!("The upgrade and the rollback passed.");
+        Ok(())
+    }
+
+    fn options(&self) -> Vec<String> {
+        let limit = format!("--max-memory={}", self.max_memory * MB);
+        match self.store {
+            Store::Small => Vec::new(),
+            Store::HalfFull => vec![limit],
+            Store::FullCache => vec![limit, format!("--evict={CACHE_PREFIX}")],
+        }
+    }
+
+    fn fill(&self, cluster: &mut Cluster, workloads: &mut [Workload]) -> Result<()> {
+        let mut fill_to = |percent: u64, next: fn(&mut Workload) -> Write| -> Result<()> {
+            let mut client = cluster.node(0)?.client()?;
+            // An evicting node may never be seen above the threshold, so also stop once it evicts.
+            while info(&mut client, "memory", "used_memory")? < self.max_memory * MB * percent / 100
+                && info(&mut client, "stats", "evicted_keys")? == 0
+            {
+                for n in 0..FILL_BATCH {
+                    let workload = &mut workloads[n % NODES.len()];
+                    let write = next(workload);
+                    send(&mut client, &write.commands)?;
+                    workload.confirm(write);
+                }
+            }
+            Ok(())
+        };
+        match self.store {
+            Store::Small => {}
+            Store::HalfFull => fill_to(50, Workload::new_session)?,
+            Store::FullCache => {
+                fill_to(25, Workload::new_session)?;
+                fill_to(90, Workload::new_cache_entry)?;
+            }
+        }
+        cluster.await_converged(&cluster.all())
+    }
+
+    /// Restarts node `at` under load, and checks the result. Returns a summary.
+    fn step(&self, cluster: &mut Cluster, workloads: &mut [Workload], at: usize) -> Result<String> {
+        let load = Load {
+            interval: Duration::from_secs(1) / self.rate,
+            fills_cache: self.store == Store::FullCache,
+            is_done: AtomicBool::new(false),
+        };
+        let ready = cluster
+            .nodes()
+            .map(|node| Ok(Ready::new(node.redis()?.to_owned())));
+        let ready = ready.collect::<Result<Vec<_>>>()?;
+        let (restart, tallies) = scope(|scope| {
+            let clients = workloads.iter_mut().zip(&ready);
+            let clients = clients.map(|(workload, node)| scope.spawn(|| load.run(workload, node)));
+            let clients: Vec<_> = clients.collect();
+            let restart = self.restart(cluster, at, &ready[at]);
+            load.is_done.store(true, Ordering::SeqCst);
+            let tallies = clients.into_iter().zip(NODES).map(|(client, name)| {
+                let tally = client.join().map_err(|_| anyhow!("panicked"));
+                tally
+                    .flatten()
+                    .with_context(|| format!("the client of {name}"))
+            });
+            (restart, tallies.collect::<Vec<_>>())
+        });
+        let tallies = tallies.into_iter().collect::<Result<Vec<Tally>>>()?;
+        let restart = restart?;
+        ensure!(
+            tallies.iter().all(|tally| tally.writes > 0),
+            "a client wrote nothing"
+        );
+        self.tamper(cluster, &workloads[0])?;
+        sleep(EXPIRY_TIME);
+        cluster.await_connected()?;
+        cluster.await_converged(&cluster.all())?;
+        for (at, name) in NODES.iter().enumerate() {
+            self.check(cluster, at, workloads)
+                .with_context(|| format!("on {name}"))?;
+        }
+        Ok(format!(
+            "ready in {restart:.1?}, {} writes, the slowest in {:.0?}, {} keys checked, {} MB stored",
+            tallies.iter().map(|tally| tally.writes).sum::<u64>(),
+            tallies
+                .iter()
+                .map(|tally| tally.slowest)
+                .max()
+                .unwrap_or_default(),
+            workloads
+                .iter()
+                .map(|workload| workload.ledger.keys().count())
+                .sum::<usize>(),
+            info(&mut cluster.node(at)?.client()?, "memory", "used_memory")? / MB,
+        ))
+    }
+
+    /// Restarts node `at`, and returns how long it took from its start until it was ready.
+    fn restart(&self, cluster: &mut Cluster, at: usize, ready: &Ready) -> Result<Duration> {
+        sleep(LOAD_TIME);
+        ready.set(None);
+        cluster.terminate(at)?;
+        sleep(Duration::from_secs(self.down));
+        match self.broken {
+            Some(Promise::Availability) => {
+                let mut peer = cluster.node((at + 1) % NODES.len())?.client()?;
+                send(&mut peer, &[format!("SETRANGE filler {} x", 2 * MB)])?;
+                cluster.settings.options = vec![format!("--max-memory={MB}")];
+            }
+            Some(Promise::Convergence) => cluster.settings.secret = Some("wrong"),
+            _ => {}
+        }
+        let began = Instant::now();
+        cluster.spawn(at)?;
+        cluster.ready_client(at)?;
+        ready.set(Some(cluster.node(at)?.redis()?.to_owned()));
+        let took = began.elapsed();
+        sleep(LOAD_TIME);
+        Ok(took)
+    }
+
+    /// Checks that node `at` holds exactly what the clients wrote.
+    fn check(&self, cluster: &mut Cluster, at: usize, workloads: &[Workload]) -> Result<()> {
+        let mut client = cluster.node(at)?.client()?;
+        workloads
+            .iter()
+            .try_for_each(|workload| workload.check_all(&mut client))?;
+        let expected: u64 = workloads.iter().map(Workload::counted).sum();
+        let found = client.ask(&format!("GET {SHARED_COUNTER}"))?;
+        ensure!(
+            found == format!("\"{expected}\""),
+            "a counter is wrong: {SHARED_COUNTER} is {found}, not {expected}"
+        );
+        if self.store == Store::FullCache {
+            // Eviction starts at 90 %, so a store that is much emptier has dropped too much.
+            let percent =
+                info(&mut client, "memory", "used_memory")? * 100 / (self.max_memory * MB);
+            ensure!(
+                percent >= 70,
+                "the cache is lost: the store is only {percent} % full"
+            );
+        }
+        Ok(())
+    }
+
+    /// Changes a key behind the clients' backs, if `--break` asks for it.
+    fn tamper(&self, cluster: &mut Cluster, workload: &Workload) -> Result<()> {
+        let session = |is_deleted: bool| {
+            let ledger = &workload.ledger;
+            ledger
+                .keys()
+                .filter(|key| key.kind == Kind::Session)
+                .find(|key| ledger.confirmed(*key).is_empty() == is_deleted)
+                .context("no suitable key: raise --rate")
+        };
+        let command = match self.broken {
+            Some(Promise::Writes) => format!("DEL {}", session(false)?),
+            Some(Promise::Deletes) => format!("SET {} value", session(true)?),
+            Some(Promise::Counters) => format!("INCR {SHARED_COUNTER}"),
+            Some(Promise::Ttls) => format!("PERSIST {}", session(false)?),
+            Some(Promise::Availability | Promise::Convergence) | None => return Ok(()),
+        };
+        send(&mut cluster.node(0)?.client()?, &[command]).map(drop)
+    }
+}

@@ -1,0 +1,73 @@
+//! Builds the `dd-node` of an earlier commit.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, Result, ensure};
+use dd_processes::cargo::{self, Profile, root};
+
+/// Returns the `dd-node` of `revision`, which is built once and then kept in `target/upgrade`.
+pub(super) fn dd_node(revision: &str, profile: Profile) -> Result<PathBuf> {
+    let commit = format!("{revision}^{{commit}}");
+    let commit = output(Command::new("git").args(["rev-parse", "--verify", &commit]));
+    let commit = commit.with_context(|| format!("finding {revision} in the Git history"))?;
+    let cache = root().join("target/upgrade");
+    let program = cache.join(format!("dd-node-{commit}-{profile:?}").to_lowercase());
+    if program.exists() {
+        return Ok(program);
+    }
+
+    eprintln!("Building the dd-node of {revision}.");
+    fs::create_dir_all(&cache).context("creating the cache directory")?;
+    let source = tempfile::tempdir_in(&cache).context("creating a build directory")?;
+    let (source, archive) = (source.path(), source.path().join("source.tar"));
+    output(
+        Command::new("git")
+            .args(["archive", &commit, "--output"])
+            .arg(&archive),
+    )?;
+    // `-m` dates the files now. Otherwise cargo could take the crates of another commit as fresh.
+    output(
+        Command::new("tar")
+            .arg("-xmf")
+            .arg(&archive)
+            .arg("-C")
+            .arg(source),
+    )?;
+    let mut build = profile.cargo(&["build", "--quiet", "--locked", "--bin", "dd-node"]);
+    // Every release has this binary in `dd-extension`, but not all have the `dd-node` package.
+    build.args([
+        "--workspace",
+        "--exclude=dd-node",
+        "--features=dd-extension/node",
+    ]);
+    build.current_dir(source).env("CARGO_INCREMENTAL", "0");
+    // Share the compiled dependencies, but not the directory that holds the current `dd-node`.
+    let metadata = cargo::metadata()?;
+    let shared = metadata["build_directory"].as_str();
+    build.env(
+        "CARGO_BUILD_BUILD_DIR",
+        shared.context("cargo reported no build directory")?,
+    );
+    build.env("CARGO_TARGET_DIR", source.join("target"));
+    // Cargo keeps a workspace's crates apart by their wrapper, not by the workspace's path. This
+    // wrapper does nothing, except to keep the old crates from replacing the current ones.
+    build.env(cargo::WRAPPER, "env");
+    let built = cargo::artifacts(&mut build).with_context(|| format!("building {revision}"))?;
+    let path = built.iter().rev().find_map(|of| of["executable"].as_str());
+    let path = path.context("cargo did not report the path of dd-node")?;
+    fs::rename(path, &program).context("moving dd-node to the cache")?;
+    Ok(program)
+}
+
+/// Runs `command` in the workspace root, and returns its output.
+fn output(command: &mut Command) -> Result<String> {
+    let output = command
+        .current_dir(root())
+        .stderr(Stdio::inherit())
+        .output();
+    let output = output.with_context(|| format!("starting {command:?}"))?;
+    ensure!(output.status.success(), "{command:?} failed");
+    Ok(String::from_utf8(output.stdout)?.trim().to_owned())
+}

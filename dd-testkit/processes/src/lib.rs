@@ -1,0 +1,15 @@
+//! Builds `dd-node` and runs clusters of real processes, for the demo, checks and experiments.
+//!
+//! This crate is internal. It only works in a clone of the repository, and its API can change in
+//! any release.
+
+pub mod cargo;
+pub mod cluster;
+mod memory;
+pub mod skip;
+
+pub use memory::resident;
+
+/// The commit of the last release, which `cargo xtask upgrade` and `cargo xtask semver` compare
+/// with.
+pub const LAST_RELEASE: &str = "fb49c7d3";

@@ -1,0 +1,53 @@
+//! The commands that other programs in the workspace implement.
+
+use anyhow::{Result, bail};
+use dd_processes::cargo::Profile;
+
+/// The commands of `dd-testkit/processes/checks`.
+const PROCESS_CHECKS: &[&str] = &[
+    "crash",
+    "failover",
+    "upgrade",
+    "memory",
+    "deployments",
+    "redis-clients",
+    "status-page",
+    "offline-list",
+];
+/// The commands of `xtask/lab`.
+const LAB: &[&str] = &[
+    "sim",
+    "faults",
+    "sabotage",
+    "exhaust",
+    "laws",
+    "mutants",
+    "conformance",
+    "no-std",
+];
+/// The commands of `benches/experiments`.
+const EXPERIMENTS: &[&str] = &["experiment", "bench"];
+
+/// Returns the program that implements `command`, and the profile to build it with.
+pub(crate) fn find(command: &str) -> Result<(&'static str, Profile)> {
+    Ok(match command {
+        "sabotage" => ("lab", Profile::Rules),
+        _ if LAB.contains(&command) => ("lab", Profile::Release),
+        _ if EXPERIMENTS.contains(&command) => ("experiments", Profile::Release),
+        _ if PROCESS_CHECKS.contains(&command) => ("process-checks", Profile::current()),
+        _ => bail!("unknown command {command:?}: see `cargo xtask --help`"),
+    })
+}
+
+/// Lists the commands, for the end of `cargo xtask --help`.
+pub(crate) fn help() -> String {
+    format!(
+        "These commands are built on first use. See `cargo xtask COMMAND --help`.\n\n\
+         Checks on real processes:\n  {}\n\
+         Simulators and other long-running checks:\n  {}\n\
+         Measurements:\n  {}",
+        PROCESS_CHECKS.join(", "),
+        LAB.join(", "),
+        EXPERIMENTS.join(", "),
+    )
+}
