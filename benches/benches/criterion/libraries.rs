@@ -1,10 +1,8 @@
-//! Compares our sets and counters with those of the `crdts` and `lattices` crates.
+//! Compares our sets and counters with those of the `crdts` crate.
 //!
 //! Each group measures one operation for every library. The `compare-memory` binary compares their
 //! memory usage.
 
-use std::collections::HashSet;
-use std::ops::Range;
 use std::time::Duration;
 
 use benches::others::crdts::{CrdtsCounter, CrdtsSet};
@@ -13,8 +11,6 @@ use benches::subject::{Counter, Element, Set, counters, set};
 use crdt_core::{OrSet, PnCounter};
 use criterion::measurement::WallTime;
 use criterion::{BatchSize, Bencher, BenchmarkGroup, Criterion, SamplingMode, Throughput};
-use lattices::Merge;
-use lattices::set_union::SetUnionHashSet;
 
 /// The set sizes. `cargo test` runs each benchmark unoptimized, so it skips the large size.
 const SIZES: &[usize] = if cfg!(debug_assertions) {
@@ -63,9 +59,6 @@ where
         let mut group = group(c, &format!("set of {size} {}/{name}", E::NAME), elements);
         group.bench_function("crdt-core", |b| ours(b, size));
         group.bench_function("crdts", |b| theirs(b, size));
-        if name == "merge overlapping" {
-            group.bench_function("lattices", |b| union::<E>(b, size));
-        }
         group.finish();
     }
 }
@@ -172,22 +165,6 @@ fn encode<E: Element, S: Set<E>>(b: &mut Bencher<'_>, size: usize) {
 fn decode<E: Element, S: Set<E>>(b: &mut Bencher<'_>, size: usize) {
     let bytes = set::<E, S>(1, 0..size).encode();
     b.iter_batched(|| bytes.as_slice(), S::decode, BatchSize::PerIteration);
-}
-
-/// Computes the union of two half-overlapping plain hash sets, as a lower bound for a merge.
-fn union<E: Element>(b: &mut Bencher<'_>, size: usize) {
-    let plain =
-        |range: Range<usize>| SetUnionHashSet::new(range.map(E::nth).collect::<HashSet<E>>());
-    let left = plain(0..size);
-    let right = plain(size / 2..size / 2 * 3);
-    b.iter_batched(
-        || (left.clone(), right.clone()),
-        |(mut left, right)| {
-            left.merge(right);
-            left
-        },
-        BatchSize::PerIteration,
-    );
 }
 
 fn bench_counters(c: &mut Criterion) {

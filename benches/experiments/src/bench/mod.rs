@@ -12,7 +12,7 @@ use crate::measure::RedisBench;
 /// Benchmark against other libraries, side by side in one run
 #[derive(Debug, Subcommand)]
 pub(crate) enum Bench {
-    /// Compare the data types with `crdts` and `lattices`: time, heap usage and encoded size
+    /// Compare the data types with `crdts`: time, heap usage and encoded size
     Types,
     Instructions(instructions::Instructions),
     Redis(RedisBench),
