@@ -84,9 +84,6 @@ async fn documented_metrics_match_the_served_ones() {
     let mut written = names(&page);
     // These need a primary port, so the tests of `dd-node` check them.
     written.retain(|name| !name.contains("_primary"));
-    if cfg!(not(feature = "redis")) {
-        written.retain(|name| !name.starts_with("dd_redis_"));
-    }
     assert_eq!(written, served, "in the docs, and served");
     let alerts = read("dd-extension/packaging/prometheus/alerts.yml");
     let dashboard = read("dd-extension/packaging/grafana/dashboard.json");
