@@ -1,15 +1,16 @@
 //! Runs the same workload on `chitchat` and on this store, side by side.
 
-use std::time::Duration;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use clap::Args;
 use dd_extension::types::LwwRegister;
 use dd_extension::{Keys, Store, StoreConfig};
-use tokio::time::{Instant, sleep};
 
-use super::cluster::Nodes;
 use super::report::{About, Cell, Column, Output, Report, cells, number, text};
+use super::threads::{self, Node};
+use super::traffic;
 use dd_processes::cargo::cargo;
 
 const VALUES: Keys<LwwRegister<String>> = Keys::with_prefix("value/");
@@ -75,7 +76,7 @@ impl Chitchat {
             let mut steady = defaults;
             steady.timing.exchange_idle = steady.timing.exchange;
             for (what, config) in [("this store", defaults), ("this store, every 1 s", steady)] {
-                report.row(super::block_on(self.measure(what, *nodes, config))?)?;
+                report.row(self.measure(what, *nodes, config)?)?;
             }
             for version in [0, 1] {
                 let (nodes, keys, changes) = (*nodes as u64, self.keys as u64, self.changes as u64);
@@ -99,32 +100,31 @@ impl Chitchat {
         Ok(report)
     }
 
-    async fn measure(&self, what: &str, count: usize, config: StoreConfig) -> Result<Vec<Cell>> {
+    fn measure(&self, what: &str, count: usize, config: StoreConfig) -> Result<Vec<Cell>> {
         let began = Instant::now();
-        let nodes = Nodes::members(count, config).await?;
+        let nodes = threads::start_members(count, config)?;
         let met = began.elapsed().as_secs_f64();
 
-        let (before, began) = (nodes.sent().await?, Instant::now());
+        let (before, began) = (traffic::sent(&nodes)?, Instant::now());
         let set = |store: &Store, key: usize, value: usize| -> Result<()> {
             let (key, value) = (spread(key), spread(value));
             Ok(store.update(&VALUES.key(key), |register| register.set(&value))?)
         };
         for at in 0..self.keys {
-            set(&nodes.stores[0], at, at + self.keys)?;
+            set(&nodes[0].store, at, at + self.keys)?;
         }
-        nodes.equal().await?;
+        threads::equal(&nodes)?;
         let (filled, fill) = (
             began.elapsed().as_secs_f64(),
-            nodes.sent().await?.since(before),
+            traffic::sent(&nodes)?.since(before),
         );
 
-        sleep(SETTLE_TIME).await;
-        let idle = nodes.idle(Duration::from_secs(self.seconds)).await?;
+        sleep(SETTLE_TIME);
+        let idle = traffic::idle(&nodes, Duration::from_secs(self.seconds))?;
         let change = |store: &Store, at: usize| set(store, at * 7919 % self.keys, at);
-        let [time, frames, udp] = nodes
-            .changes(4 * self.changes, ACK_DELAY, &idle, change)
-            .await?;
-        nodes.stop().await?;
+        let [time, frames, udp] =
+            traffic::changes(&nodes, 4 * self.changes, ACK_DELAY, &idle, change)?;
+        nodes.into_iter().try_for_each(Node::stop)?;
         let (each, receivers) = (count as f64, count as f64 - 1.0);
         let keys = self.keys as f64 * receivers;
         Ok(cells![

@@ -1,15 +1,16 @@
 //! Measures the traffic between converged nodes, while idle and for a single change.
 
+use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use clap::Args;
 use dd_extension::types::PnCounter;
 use dd_extension::{Keys, Store, StoreConfig};
-use tokio::time::sleep;
 
-use super::cluster::Nodes;
 use super::report::{About, Cell, Column, Output, Report, cells, number};
+use super::threads::{self, Node};
+use super::traffic;
 
 const COUNTERS: Keys<PnCounter> = Keys::with_prefix("counter/");
 /// Time after convergence for the last acknowledgements to arrive and for the anti-entropy interval
@@ -67,7 +68,7 @@ impl Idle {
         });
         for nodes in &self.nodes {
             for keys in &self.keys {
-                report.row(super::block_on(self.measure(*keys, *nodes))?)?;
+                report.row(self.measure(*keys, *nodes)?)?;
             }
         }
         Ok(report)
@@ -85,19 +86,17 @@ impl Idle {
         Ok(())
     }
 
-    async fn measure(&self, keys: usize, count: usize) -> Result<Vec<Cell>> {
-        let nodes = filled(keys, count).await?;
-        sleep(SETTLE_TIME).await;
-        let idle = nodes.idle(Duration::from_secs(self.seconds)).await?;
+    fn measure(&self, keys: usize, count: usize) -> Result<Vec<Cell>> {
+        let nodes = filled(keys, count)?;
+        sleep(SETTLE_TIME);
+        let idle = traffic::idle(&nodes, Duration::from_secs(self.seconds))?;
         let change = |store: &Store, at: usize| {
             let key = COUNTERS.key(format!("{:08}", at * 7919 % keys.max(1)));
             Ok(store.update(&key, |c| c.add(1))?)
         };
-        let [_, frames, udp] = nodes
-            .changes(self.changes, ACK_DELAY, &idle, change)
-            .await?;
-        let known = nodes.stores[0].status()?.replica.context.origins();
-        nodes.stop().await?;
+        let [_, frames, udp] = traffic::changes(&nodes, self.changes, ACK_DELAY, &idle, change)?;
+        let known = nodes[0].store.status()?.replica.context.origins();
+        nodes.into_iter().try_for_each(Node::stop)?;
         let (each, receivers) = (count as f64, count as f64 - 1.0);
         Ok(cells![
             keys,
@@ -116,12 +115,14 @@ impl Idle {
 
 /// Starts a cluster of `count` members, writes `keys` counters on the first, and waits for
 /// convergence.
-pub(super) async fn filled(keys: usize, count: usize) -> Result<Nodes> {
-    let nodes = Nodes::members(count, StoreConfig::default()).await?;
+pub(super) fn filled(keys: usize, count: usize) -> Result<Vec<Node>> {
+    let nodes = threads::start_members(count, StoreConfig::default())?;
     for at in 0..keys {
-        nodes.stores[0].update(&COUNTERS.key(format!("{at:08}")), |c| c.add(1))?;
+        nodes[0]
+            .store
+            .update(&COUNTERS.key(format!("{at:08}")), |c| c.add(1))?;
     }
-    nodes.equal().await?;
+    threads::equal(&nodes)?;
     Ok(nodes)
 }
 

@@ -3,7 +3,6 @@
 mod bootstrap;
 mod budget;
 mod chitchat;
-mod cluster;
 mod disk;
 mod feeds;
 mod hosts;
@@ -26,6 +25,7 @@ mod small_writes;
 mod threads;
 mod throttle;
 mod times;
+mod traffic;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};

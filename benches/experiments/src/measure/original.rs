@@ -1,16 +1,16 @@
 //! The motivating workload from `actor-ts`: many sets, written on one of three nodes.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use clap::Args;
 use dd_extension::Keys;
 use dd_extension::types::OrSet;
-use tokio::time::Instant;
 
-use super::cluster::{Nodes, Sent};
 use super::report::{About, Column, Output, Report, cells, number};
+use super::threads::{self, Node};
 use super::times::Times;
+use super::traffic::{self, Sent};
 
 const SETS: Keys<OrSet<String>> = Keys::with_prefix("set/");
 
@@ -60,7 +60,7 @@ impl Original {
                 .to_owned(),
             columns: &COLUMNS,
         });
-        let measured = super::block_on(self.measure())?;
+        let measured = self.measure()?;
         let receivers = (self.keys * 2) as f64;
         report.row(cells![
             self.keys,
@@ -76,27 +76,25 @@ impl Original {
         Ok(report)
     }
 
-    pub(super) async fn measure(&self) -> Result<Measured> {
-        let nodes = Nodes::listed(3).await?;
-        let before = nodes.sent().await?;
+    pub(super) fn measure(&self) -> Result<Measured> {
+        let nodes = threads::start(3)?;
+        let before = traffic::sent(&nodes)?;
         let began = Instant::now();
         for at in 0..self.keys {
-            nodes.stores[0].update(&SETS.key(format!("{at:06}")), |set| {
-                for element in 0..self.elements {
-                    set.insert(&format!("element-{element}"));
-                }
-            })?;
-            // Let other tasks run.
-            if at % 64 == 63 {
-                tokio::task::yield_now().await;
-            }
+            nodes[0]
+                .store
+                .update(&SETS.key(format!("{at:06}")), |set| {
+                    for element in 0..self.elements {
+                        set.insert(&format!("element-{element}"));
+                    }
+                })?;
         }
         let written = began.elapsed();
-        nodes.equal().await?;
+        threads::equal(&nodes)?;
         let all = began.elapsed();
-        let sent = nodes.sent().await?.since(before);
-        let changes = self.changes(&nodes).await?;
-        nodes.stop().await?;
+        let sent = traffic::sent(&nodes)?.since(before);
+        let changes = super::block_on(self.changes(&nodes))?;
+        nodes.into_iter().try_for_each(Node::stop)?;
         Ok(Measured {
             written,
             all,
@@ -105,19 +103,19 @@ impl Original {
         })
     }
 
-    async fn changes(&self, nodes: &Nodes) -> Result<Times> {
+    async fn changes(&self, nodes: &[Node]) -> Result<Times> {
         let start = Instant::now();
         let mut times = Vec::new();
         for at in 0..self.changes {
             let key = SETS.key(format!("{:06}", at * 7919 % self.keys.max(1)));
             let mut watchers = Vec::new();
-            for store in &nodes.stores[1..] {
+            for Node { store, .. } in &nodes[1..] {
                 let mut watcher = store.subscribe(&key)?;
                 watcher.next().await.context("the store was stopped")?;
                 watchers.push(watcher);
             }
             let began = Instant::now();
-            nodes.stores[0].update(&key, |set| set.insert("one more"))?;
+            nodes[0].store.update(&key, |set| set.insert("one more"))?;
             for watcher in &mut watchers {
                 watcher.next().await.context("the store was stopped")?;
             }

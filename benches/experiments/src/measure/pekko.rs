@@ -87,12 +87,9 @@ impl Pekko {
             ),
             columns: &COLUMNS,
         });
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .enable_all()
-            .build()?;
         // Let the idle cluster settle during the other measurements. It sends too little to affect
         // them.
-        let resting = runtime.block_on(idle::filled(keys as usize, NODES))?;
+        let resting = idle::filled(keys as usize, NODES)?;
         let filled = Instant::now();
         let ours = self.ours()?;
 
@@ -112,8 +109,8 @@ impl Pekko {
         row("change", change, "ms", ours.change)?;
         // Measure both idle clusters concurrently.
         std::thread::sleep(idle::SETTLE_TIME.saturating_sub(filled.elapsed()));
-        let rates = runtime.block_on(resting.idle(Duration::from_secs(seconds.into())))?;
-        runtime.block_on(resting.stop())?;
+        let rates = super::traffic::idle(&resting, Duration::from_secs(seconds.into()))?;
+        resting.into_iter().try_for_each(Node::stop)?;
         let idle = format!("idle with {keys} keys, per node");
         row("idle", &idle, "B/s", rates.udp / NODES as f64)?;
         row("one", "majority writes, one at a time", "/s", ours.one)?;
@@ -138,7 +135,7 @@ impl Pekko {
         };
         let (mut sets, mut changes) = (Vec::new(), Vec::new());
         for _ in 0..self.rounds {
-            let measured = super::block_on(original.measure())?;
+            let measured = original.measure()?;
             sets.push(measured.all.as_secs_f64());
             changes.push(measured.changes.micros(50.0) / 1e3);
         }

@@ -15,6 +15,8 @@ use tokio::time::{Duration, Instant};
 
 /// Timeout for any wait.
 const TIMEOUT: Duration = Duration::from_secs(600);
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A node and the thread that runs it.
 pub(super) struct Node {
@@ -62,10 +64,32 @@ pub(super) fn start(count: usize) -> Result<Vec<Node>> {
     let nodes: Vec<Node> = (0..count)
         .map(|at| Node::start(at, &addresses))
         .collect::<Result<_>>()?;
+    connected(nodes)
+}
+
+/// Starts `count` nodes that join through the first one, as in a real deployment, and waits until
+/// all are connected.
+pub(super) fn start_members(count: usize, settings: StoreConfig) -> Result<Vec<Node>> {
+    let addresses = addresses(count)?;
+    let start = |at: usize| {
+        let config = ClusterConfig::new(addresses[at]).identity(identity(at)?);
+        match at {
+            0 => Node::start_as(Cluster::bootstrap(config), settings),
+            _ => Node::start_as(
+                Cluster::join(config.seed(addresses[0].to_string())),
+                settings,
+            ),
+        }
+    };
+    connected((0..count).map(start).collect::<Result<_>>()?)
+}
+
+fn connected(nodes: Vec<Node>) -> Result<Vec<Node>> {
     for node in &nodes {
         until("the nodes are connected", || {
             let replica = node.store.status()?.replica;
-            Ok(replica.votes && replica.peers.iter().all(|peer| peer.up))
+            let up = replica.peers.iter().filter(|peer| peer.up).count();
+            Ok(replica.votes && up + 1 == nodes.len())
         })?;
     }
     Ok(nodes)
@@ -73,12 +97,13 @@ pub(super) fn start(count: usize) -> Result<Vec<Node>> {
 
 /// Polls until `holds` returns `true`. `what` describes the condition in the timeout error.
 pub(super) fn until(what: &str, mut holds: impl FnMut() -> Result<bool>) -> Result<()> {
-    let deadline = Instant::now() + TIMEOUT;
+    let began = Instant::now();
     while !holds()? {
-        if Instant::now() > deadline {
+        if began.elapsed() > TIMEOUT {
             bail!("timed out after {TIMEOUT:?} waiting until {what}");
         }
-        std::thread::sleep(Duration::from_millis(20));
+        // Short waits are measured precisely, and long ones are disturbed little.
+        std::thread::sleep((began.elapsed() / 50).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL));
     }
     Ok(())
 }
@@ -92,7 +117,7 @@ pub(super) fn equal<'a>(nodes: impl IntoIterator<Item = &'a Node> + Clone) -> Re
 
 /// Returns whether all `stores` have seen the same events. Fails if they have, but their
 /// fingerprints differ.
-pub(super) fn are_equal<'a>(stores: impl IntoIterator<Item = &'a Store>) -> Result<bool> {
+fn are_equal<'a>(stores: impl IntoIterator<Item = &'a Store>) -> Result<bool> {
     let all = stores.into_iter().map(|store| Ok(store.status()?.replica));
     let all = all.collect::<Result<Vec<_>>>()?;
     let first = &all[0];
