@@ -1,5 +1,7 @@
 //! Tracks which nodes belong to the cluster.
 //!
+//! This crate is internal and has no stable API. Use it through `dd-gossip`.
+//!
 //! The [`Membership`] trait provides the member list. [`Swim`] discovers members over the
 //! transport, and [`StaticMembers`] is a fixed list. An application with its own orchestrator can
 //! implement the trait itself.
@@ -8,8 +10,6 @@
 //! still be accepting writes, so it keeps counting towards majorities, and no departed incarnation
 //! is sealed (has its events declared final) without its agreement. No matter how long it is
 //! unreachable, it remains a member until it leaves or is removed.
-//!
-//! This is an inner crate and has no stable API of its own. Use its types through `dd-gossip`.
 
 mod member;
 mod notes;

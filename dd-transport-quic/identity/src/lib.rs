@@ -1,12 +1,14 @@
 //! Certificates for cluster nodes.
 //!
+//! This crate is internal and has no stable API. Use it through `dd-transport-quic`.
+//!
 //! An [`Authority`] issues the certificates. A node loads its [`Identity`] from PEM files,
 //! obtains it from an [`Enrolment`] service with a [`JoinToken`], or derives it from a
 //! [`SharedSecret`].
 //!
 //! Each certificate identifies its node and cluster with the DNS name `<node>.<cluster>.dd`.
 //! `dd-transport-quic` uses them to authenticate peers, and re-exports everything from this crate
-//! that an application needs. This crate has no stable API of its own.
+//! that an application needs.
 
 mod enrolment;
 mod error;

@@ -1,9 +1,9 @@
 //! Runs Redis scripts in a Lua 5.1 sandbox, with limits on their time and memory.
 //!
+//! This crate is internal and has no stable API. Use it through `dd_extension::redis`.
+//!
 //! A [`Runtime`] runs a [`Script`] on the calling thread, and passes the commands that it issues to
 //! a callback. The caller is responsible for rolling back those commands if the script is aborted.
-//!
-//! This crate is part of `dd_extension::redis`, and has no stable API of its own.
 
 mod allowance;
 mod calls;

@@ -1,13 +1,13 @@
 //! The RDB format, in which Redis writes `DUMP` payloads and snapshot files.
 //!
+//! This crate is internal and has no stable API. Use it through `dd_extension::redis`.
+//!
 //! Redis 7.0 and later can read our output. We read the output of Redis 5.0 and later, and of
 //! Valkey. A value's type byte decides whether we can read it, because most new RDB versions only
 //! add types.
 //!
 //! The decoder reads from a stream and passes one element at a time to a [`Sink`], so that a value
 //! can be larger than the memory of the reader. It never allocates for an announced length.
-//!
-//! This crate is part of `dd_extension::redis`, and has no stable API of its own.
 
 mod decode;
 mod encode;
