@@ -1,10 +1,6 @@
 //! Deprecated names still work.
 #![expect(deprecated, reason = "these tests cover the deprecated names")]
 
-use std::ops::Bound;
-
-use crdt_core::Context;
-use crdt_core::kernel::{AtomicGroup, DotStore, Link, Record, Tombstone};
 use dd_gossip::{
     MemoryPolicy, RecordsAwaited, Replica, StaleViews, Standby, Time, TombstonesAwaited,
 };
@@ -20,8 +16,6 @@ fn deprecated_replica_names_are_aliases() {
     assert_eq!(reset.replica_id(), incarnation("a", 2));
     fn same<T>(_: fn(T), _: fn(T)) {}
     same::<StaleViews>(|_: StaleViews| {}, |_: Standby| {});
-    same::<Tombstone>(|_: Tombstone| {}, |_: Record| {});
-    same::<AtomicGroup>(|_: AtomicGroup| {}, |_: Link| {});
     same::<TombstonesAwaited>(|_: TombstonesAwaited| {}, |_: RecordsAwaited| {});
     replica.flush_now(Time::ZERO);
     assert_eq!(replica.records_awaited(Time::ZERO).of_counters, 0);
@@ -73,17 +67,6 @@ fn deprecated_lease_and_storage_names_are_aliases() {
     let hook: dd_gossip::Between<'_> = &mut |_| {};
     let _: dd_gossip::CompactionHook<'_> = hook;
     assert_eq!(dd_gossip::Ended::Took, dd_gossip::ClaimOutcome::Took);
-}
-
-#[test]
-fn deprecated_dot_store_names_are_aliases() {
-    let mut store = DotStore::new();
-    assert_eq!((store.record_count(), store.link_count()), (0, 0));
-    assert!(store.next_record(Bound::Unbounded).is_none());
-    assert_eq!(store.links().count(), 0);
-    assert_eq!(store.links_lacked_by(&Context::new()).count(), 0);
-    assert_eq!(store.forget_links(|_| true), 0);
-    assert_eq!(store.forget_some_links(None, 1, |_| true), (0, None));
 }
 
 /// Compares the separate memory getters with the readings. Call this during a transfer.
