@@ -9,13 +9,20 @@ use dd_processes::cargo::root;
 
 /// The files that are always mutated: causality, the kernel's joins and differences, and the code
 /// built on them.
-const FILES: [&str; 6] = [
-    "causal.rs",
-    "clock.rs",
-    "delta.rs",
-    "causality/*.rs",
-    "collections/*.rs",
-    "kernel/**/*.rs",
+const FILES: [&str; 5] = [
+    "src/causal.rs",
+    "src/delta.rs",
+    "causality/src/{clock,context,id,origins,seals,seqs,version_vector}.rs",
+    "causality/src/collections/*.rs",
+    "kernel/src/**/*.rs",
+];
+
+/// The packages whose files can be mutated.
+const PACKAGES: [&str; 4] = [
+    "crdt-core",
+    "dd-crdt-causality",
+    "dd-crdt-encoding",
+    "dd-crdt-kernel",
 ];
 
 /// The output directory of cargo-mutants, relative to the workspace root.
@@ -41,10 +48,9 @@ impl Mutants {
             is_installed(),
             "cargo-mutants is not installed: cargo install cargo-mutants --locked"
         );
-        let mut args: Vec<String> = ["mutants", "--package", "crdt-core", "--output", OUTPUT]
-            .map(String::from)
-            .to_vec();
-        let files = FILES.map(|files| format!("crdt-core/src/{files}"));
+        let mut args: Vec<String> = ["mutants", "--output", OUTPUT].map(String::from).to_vec();
+        args.extend(PACKAGES.map(|package| format!("--package={package}")));
+        let files = FILES.map(|files| format!("crdt-core/{files}"));
         for file in files.iter().chain(&self.files) {
             args.extend(["--file".into(), file.clone()]);
         }
