@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use dd_extension::Key;
-use dd_extension::redis::{MAX_WAITED, RedisList};
+use dd_extension::redis::{MAX_WAITED, RedisList, RedisServer};
 
 use crate::client::{Client, request};
-use crate::served::Served;
+use crate::served::{Served, patient};
 
 /// Waits until `count` clients are blocked on the server at `address`.
 pub(crate) fn wait_until_blocked(address: SocketAddr, count: usize) {
@@ -265,6 +265,44 @@ async fn a_blocked_client_takes_from_its_first_key_when_several_fill_at_once() {
                 worker.ask(&format!("DEL {second}"));
                 assert_eq!(worker.ask("WAIT 2 0"), ":2");
             }
+        }
+    }
+}
+
+#[test]
+fn a_blocked_client_prefers_a_key_whose_change_is_not_reported_yet() {
+    const HIGH: Key<RedisList> = Key::new("high");
+    // The store's task, which reports changes, only runs inside `block_on`.
+    let idle = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap();
+    let mut node = idle.block_on(Served::alone());
+    let running = tokio::runtime::Runtime::new().unwrap();
+    let server = RedisServer::serve(
+        node.store.clone(),
+        "127.0.0.1:0".parse().unwrap(),
+        patient(),
+    );
+    node.redis = running.block_on(server).unwrap();
+    for commands in [
+        // The next client gets the key that the first one passes over.
+        ["BLPOP high low 0", "BLPOP low 0"],
+        ["BLMPOP 0 3 none high low LEFT", "BRPOP high low 0"],
+        // A client does not overtake another to get its first key.
+        ["BLPOP high 0", "BLPOP high low 0"],
+    ] {
+        let workers = block_clients(&node, commands);
+        node.store
+            .update(&HIGH, |list| list.push_back(&b"job"[..]))
+            .unwrap();
+        assert_eq!(node.connect().ask("RPUSH low job"), ":1");
+        for (mut worker, key) in workers.into_iter().zip(["high", "low"]) {
+            let reply = worker.reply();
+            assert!(
+                reply.starts_with(&format!("*[\"{key}\"")),
+                "{commands:?}: {reply}"
+            );
         }
     }
 }

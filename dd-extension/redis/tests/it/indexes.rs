@@ -8,6 +8,7 @@ use dd_extension::MaxMemory;
 use dd_extension::redis::RedisConfig;
 use tokio::runtime::{Builder, Runtime};
 
+use crate::blocking::block_clients;
 use crate::client::{Client, request};
 use crate::growth::{add_backlog, add_pairs, index_bytes};
 use crate::served::Served;
@@ -150,6 +151,22 @@ mod slow {
         client.send(&request(&[b"EVAL", script, b"0", b"z"]));
         assert!(client.reply().starts_with("*[:4, *[\"m"));
         assert_eq!(client.ask("ZCARD z"), format!(":{}", LARGE - 1));
+    }
+
+    #[test]
+    fn a_blocked_client_waits_for_the_index_of_its_first_key() {
+        let runtime = runtime_with_one_blocking_thread();
+        let served = runtime.block_on(Served::alone());
+        let mut client = served.connect();
+        let [mut first, mut second] =
+            block_clients(&served, ["BZPOPMIN high low 0", "BZPOPMIN low 0"]);
+        let release = hold_blocking_thread(&runtime);
+        add_pairs(&mut client, "ZADD high", LARGE);
+        assert_eq!(client.ask("ZADD low 1 job"), ":1");
+        drop(release);
+        let reply = first.reply();
+        assert!(reply.starts_with(r#"*["high""#), "{reply}");
+        assert_eq!(second.reply(), r#"*["low", "job", "1"]"#);
     }
 
     #[test]

@@ -395,6 +395,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("forwarder-passes-on-last-replies", "a forwarder copies the replies in flight before it closes", Test("dd-testkit/faults", "a_stopping_forwarder_passes_on_a_job_that_is_in_flight")),
     rule("forwarder-discards-abandoned-commands", "a forwarder does not copy the input of a closed connection", Test("dd-testkit/faults", "a_forwarder_that_wakes_from_a_pause_discards_abandoned_commands")),
     rule("down-forwarder-loses-its-connections", "the primary closes the connections of a forwarder that is down", Test("dd-testkit/faults", "the_blocked_clients_of_a_forwarder_that_is_down_take_no_jobs")),
+    rule("blocked-client-prefers-earlier-keys", "a blocked client pops from the first of its keys that has data", Test("dd-extension/redis", "a_blocked_client_prefers_a_key_whose_change_is_not_reported_yet")),
     rule("blocked-clients-need-a-fresh-fence", "the primary serves a blocked client only while it may run commands", Test("dd-testkit/faults", "a_blocked_client_is_only_served_after_a_fresh_fence")),
     rule("primary-quorum-exceeds-half-of-nodes", "the primary's quorums exceed half of the configured cluster size", Test("dd-testkit/faults", "a_lone_member_of_three_is_no_majority")),
     rule("forwarder-resets-its-connection", "a forwarder discards the commands that it could not deliver", UnitTest("dd-extension/redis", "a_dropped_connection_to_the_primary_is_reset")),
