@@ -57,7 +57,7 @@ impl Memory {
 /// length of its name.
 pub(super) fn heap(items: usize) -> Result<Vec<(String, f64, u32)>> {
     let output = cargo()
-        .args(["run", "--release", "--quiet", "--package", "lab"])
+        .args(["run", "--release", "--quiet", "--package", "experiments"])
         .args(["--bin", "items-heap", "--", &items.to_string()])
         .stderr(Stdio::inherit())
         .output()
