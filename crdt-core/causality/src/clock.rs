@@ -30,6 +30,7 @@ impl Timestamp {
     /// Returns the first timestamp in the millisecond `millis` since the Unix epoch.
     ///
     /// `millis` saturates at 48 bits, which is in the year 10889.
+    #[inline]
     pub const fn from_millis(millis: u64) -> Self {
         const MAX: u64 = u64::MAX >> COUNTER_BITS;
         Self(if millis < MAX { millis } else { MAX } << COUNTER_BITS)
@@ -42,6 +43,7 @@ impl Timestamp {
 
     /// Returns the next timestamp, saturating at the maximum.
     #[must_use]
+    #[inline]
     pub const fn next(self) -> Self {
         Self(self.0.saturating_add(1))
     }

@@ -64,6 +64,7 @@ impl ReplicaId {
     /// let random: [u8; 16] = from_the_system();
     /// let cart = Causal::<OrSet<String>>::new(ReplicaId::from_bytes(random));
     /// ```
+    #[inline]
     pub fn from_bytes(bytes: [u8; Self::LEN]) -> Self {
         let both = u128::from_be_bytes(bytes);
         Self::new((both >> 64) as u64, both as u64)

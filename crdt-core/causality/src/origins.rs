@@ -72,6 +72,7 @@ impl PartialEq for Ids {
 impl Eq for Ids {}
 
 impl Ids {
+    #[inline]
     fn same(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Shared(a), Self::Shared(b)) => Arc::ptr_eq(a, b),
@@ -121,6 +122,7 @@ impl Origins {
 
     /// Returns `true` if both are unmodified clones of the same map. They may still be equal if
     /// this returns `false`.
+    #[inline]
     pub(super) fn same(&self, other: &Self) -> bool {
         match (&self.0, &other.0) {
             (None, None) => true,
@@ -129,11 +131,13 @@ impl Origins {
         }
     }
 
+    #[inline]
     pub(super) fn len(&self) -> usize {
         self.ids().len()
     }
 
     /// Iterates over the entries, starting at index `at`.
+    #[inline]
     pub(super) fn iter_from(&self, at: usize) -> impl Iterator<Item = (ReplicaId, &Seqs)> {
         let ids = self.ids()[at..].iter().copied();
         ids.zip(&self.seqs()[at..])
@@ -146,11 +150,13 @@ impl Origins {
         entries.take_while(move |(origin, _)| *origin <= last)
     }
 
+    #[inline]
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_none()
     }
 
     /// Returns the index of `origin`, or the index at which it would be inserted.
+    #[inline]
     pub(super) fn find(&self, origin: ReplicaId) -> Result<usize, usize> {
         let ids = self.ids();
         // Fast path: most lists are built in ascending order.
@@ -160,6 +166,7 @@ impl Origins {
         ids.binary_search(&origin)
     }
 
+    #[inline]
     pub(super) fn get(&self, origin: ReplicaId) -> Option<&Seqs> {
         let Lists { ids, seqs } = self.0.as_deref()?;
         let at = match &ids[..] {

@@ -55,11 +55,13 @@ impl Seals {
     pub(crate) const SIZE: usize = 28;
 
     /// Returns `true` if there are no seals.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.0.is_none()
     }
 
     /// Returns the number of nodes that have sealed incarnations.
+    #[inline]
     pub fn len(&self) -> usize {
         self.0.as_ref().map_or(0, |inner| inner.by_node.len())
     }
@@ -103,6 +105,7 @@ impl Seals {
         Some(ReplicaId::new(*node, seal.incarnation))
     }
 
+    #[inline]
     pub(crate) fn is_subset(&self, other: &Self) -> bool {
         self == other || self.iter().all(|(last, _)| other.covers(last))
     }

@@ -78,6 +78,7 @@ impl Seqs {
     }
 
     /// Returns the empty set.
+    #[inline]
     pub fn none() -> &'static Self {
         &NONE
     }
@@ -88,6 +89,7 @@ impl Seqs {
     }
 
     /// Returns the number of ranges after the contiguous prefix.
+    #[inline]
     pub fn gaps(&self) -> usize {
         self.ranges.len()
     }
@@ -105,11 +107,13 @@ impl Seqs {
     }
 
     /// Returns `true` if the set is empty.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.prefix == 0 && self.ranges.is_empty()
     }
 
     /// Returns the number of sequence numbers in the set.
+    #[inline]
     pub fn len(&self) -> u64 {
         self.ranges().map(|(a, b)| b - a + 1).sum()
     }
@@ -125,6 +129,7 @@ impl Seqs {
     }
 
     /// Returns the lowest number at or above `seq` that is not in the set.
+    #[inline]
     pub fn next_missing(&self, seq: u64) -> u64 {
         if seq <= self.prefix {
             return self.prefix + 1;
@@ -138,6 +143,7 @@ impl Seqs {
 
     /// Iterates over all inclusive ranges in ascending order, starting with the prefix if there is
     /// one.
+    #[inline]
     pub fn ranges(&self) -> impl Iterator<Item = (u64, u64)> + '_ {
         let prefix = (self.prefix > 0).then_some((1, self.prefix));
         prefix.into_iter().chain(self.ranges.iter().copied())
@@ -145,6 +151,7 @@ impl Seqs {
 
     /// Iterates over the ranges that end at or after `from`, in ascending order. Seeking is O(log
     /// n).
+    #[inline]
     pub fn ranges_from(&self, from: u64) -> impl Iterator<Item = (u64, u64)> + '_ {
         let prefix = (self.prefix > 0 && self.prefix >= from).then_some((1, self.prefix));
         let at = self.ranges.partition_point(|r| r.1 < from);
@@ -152,6 +159,7 @@ impl Seqs {
     }
 
     /// Adds `seq` to the set.
+    #[inline]
     pub fn insert(&mut self, seq: u64) {
         self.insert_range(seq, seq);
     }

@@ -18,16 +18,19 @@ pub struct VersionVector {
 
 impl VersionVector {
     /// Creates an empty version vector.
+    #[inline]
     pub fn new() -> Self {
         Self::default()
     }
 
     /// Returns `true` if every origin is at 0.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.origins.is_empty()
     }
 
     /// Returns the sequence number for `origin`, or 0 if it has no entry.
+    #[inline]
     pub fn get(&self, origin: ReplicaId) -> u64 {
         self.origins.get(&origin).copied().unwrap_or(0)
     }
@@ -70,6 +73,7 @@ impl VersionVector {
     }
 
     /// Iterates over the origins and their sequence numbers, ordered by origin.
+    #[inline]
     pub fn iter(&self) -> impl Iterator<Item = (ReplicaId, u64)> {
         self.origins.iter().map(|(origin, seq)| (*origin, *seq))
     }

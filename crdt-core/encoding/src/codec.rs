@@ -37,6 +37,7 @@ pub struct Writer {
 
 impl Writer {
     /// Creates an empty writer.
+    #[inline]
     pub fn new() -> Self {
         Self::default()
     }
@@ -49,16 +50,19 @@ impl Writer {
     }
 
     /// Returns the number of bytes written so far.
+    #[inline]
     pub fn len(&self) -> usize {
         self.out.len()
     }
 
     /// Returns `true` if nothing has been written.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.out.is_empty()
     }
 
     /// Returns the bytes written so far.
+    #[inline]
     pub fn written(&self) -> &[u8] {
         &self.out
     }
@@ -77,6 +81,7 @@ impl Writer {
     }
 
     /// Consumes the writer and returns its buffer.
+    #[inline]
     pub fn finish(self) -> Vec<u8> {
         self.out
     }
@@ -118,12 +123,14 @@ impl Writer {
 
     /// Overwrites the byte at offset `at`.
     #[doc(hidden)]
+    #[inline]
     pub fn set(&mut self, at: usize, byte: u8) {
         self.out[at] = byte;
     }
 
     /// Inserts `n` as a varint at offset `at`, shifting the following bytes.
     #[doc(hidden)]
+    #[inline]
     pub fn varint_before(&mut self, at: usize, n: u64) {
         if n < 0x80 {
             return self.out.insert(at, n as u8);
@@ -156,6 +163,7 @@ impl Writer {
 
 /// Creates a writer that appends to an existing buffer.
 impl From<Vec<u8>> for Writer {
+    #[inline]
     fn from(out: Vec<u8>) -> Self {
         Self { out }
     }
@@ -172,16 +180,19 @@ pub struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     /// Creates a reader positioned at the start of `bytes`.
+    #[inline]
     pub fn new(bytes: &'a [u8]) -> Self {
         Self { rest: bytes }
     }
 
     /// Returns the number of unread bytes.
+    #[inline]
     pub fn remaining(&self) -> usize {
         self.rest.len()
     }
 
     /// Consumes the reader and returns the unread bytes.
+    #[inline]
     pub fn rest(self) -> &'a [u8] {
         self.rest
     }
@@ -191,6 +202,7 @@ impl<'a> Reader<'a> {
     /// # Errors
     ///
     /// Returns [`DecodeError::TrailingBytes`] if any bytes remain.
+    #[inline]
     pub fn finish(self) -> Result<(), DecodeError> {
         if self.rest.is_empty() {
             Ok(())
@@ -204,6 +216,7 @@ impl<'a> Reader<'a> {
     /// # Errors
     ///
     /// Returns [`DecodeError::Truncated`] at the end of the input.
+    #[inline]
     pub fn byte(&mut self) -> Result<u8, DecodeError> {
         Ok(self.raw(1)?[0])
     }
@@ -213,6 +226,7 @@ impl<'a> Reader<'a> {
     /// # Errors
     ///
     /// Returns [`DecodeError::Truncated`] if fewer bytes remain.
+    #[inline]
     pub fn raw(&mut self, len: usize) -> Result<&'a [u8], DecodeError> {
         let (head, tail) = self
             .rest
@@ -242,6 +256,7 @@ impl<'a> Reader<'a> {
     ///
     /// Returns [`DecodeError`] if the length is not a canonical varint or exceeds the remaining
     /// input.
+    #[inline]
     pub fn bytes(&mut self) -> Result<&'a [u8], DecodeError> {
         let len = self.varint()?;
         let len = usize::try_from(len).map_err(|_| DecodeError::Truncated)?;
@@ -264,6 +279,7 @@ impl<'a> Reader<'a> {
     ///
     /// Returns [`DecodeError::Truncated`] if the count exceeds the number of remaining bytes, or
     /// any error from [`varint`](Self::varint).
+    #[inline]
     pub fn count(&mut self) -> Result<usize, DecodeError> {
         let n = self.varint()?;
         match usize::try_from(n) {
@@ -277,6 +293,7 @@ impl<'a> Reader<'a> {
     /// # Errors
     ///
     /// Returns [`DecodeError`] if the varint is truncated, overlong, or does not fit in 128 bits.
+    #[inline]
     pub fn signed(&mut self) -> Result<i128, DecodeError> {
         let n = self.wide()?;
         Ok((n >> 1) as i128 ^ -((n & 1) as i128))
@@ -291,6 +308,7 @@ impl<'a> Reader<'a> {
         self.short()
     }
 
+    #[inline]
     fn short(&mut self) -> Result<u128, DecodeError> {
         let mut n = 0;
         for (at, byte) in self.rest.iter().enumerate().take(MAX_U64_FAST_PATH_LEN) {

@@ -55,18 +55,21 @@ impl Name {
 }
 
 impl From<Vec<u8>> for Name {
+    #[inline]
     fn from(bytes: Vec<u8>) -> Self {
         Self::new(&bytes)
     }
 }
 
 impl From<&[u8]> for Name {
+    #[inline]
     fn from(bytes: &[u8]) -> Self {
         Self::new(bytes)
     }
 }
 
 impl From<&str> for Name {
+    #[inline]
     fn from(text: &str) -> Self {
         Self::new(text.as_bytes())
     }

@@ -23,6 +23,7 @@ pub struct Cursor<'a> {
 
 impl Cursor<'_> {
     /// Returns the live node at the cursor, including this transaction's changes.
+    #[inline]
     pub fn node(&self) -> Option<NodeRef<'_>> {
         self.tx.store.get(&self.path)
     }
@@ -38,11 +39,13 @@ impl Cursor<'_> {
     }
 
     /// Returns the globally unique dot that the next event will get.
+    #[inline]
     pub fn next_event(&self) -> Dot {
         self.tx.next_dot()
     }
 
     /// Reborrows the cursor with a shorter lifetime.
+    #[inline]
     pub fn reborrow(&mut self) -> Cursor<'_> {
         Cursor {
             tx: self.tx.reborrow(),
@@ -51,6 +54,7 @@ impl Cursor<'_> {
     }
 
     /// Returns a cursor at the child `name`.
+    #[inline]
     pub fn child(&mut self, name: Name) -> Cursor<'_> {
         let path = self.tx.state.undo.path_below(&self.path, &name);
         Cursor {
@@ -65,6 +69,7 @@ impl Cursor<'_> {
     }
 
     /// Creates an event that adds `value` and keeps the existing entries.
+    #[inline]
     pub fn add(&mut self, value: Value) {
         self.add_ref(value.as_ref());
     }

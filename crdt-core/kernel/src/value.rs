@@ -62,6 +62,7 @@ impl Run {
     }
 
     /// Returns the amount that this run contributes to the counter.
+    #[inline]
     pub fn amount(&self) -> i128 {
         self.total.saturating_sub(self.cut_total)
     }
@@ -105,6 +106,7 @@ pub enum ValueRef<'a> {
 
 impl Value {
     /// Borrows the value.
+    #[inline]
     pub fn as_ref(&self) -> ValueRef<'_> {
         match self {
             Self::Unit => ValueRef::Unit,
@@ -144,6 +146,7 @@ impl EntryRef<'_> {
     }
 
     /// Returns the dot and the run if this entry is a counter run from `replica`.
+    #[inline]
     pub fn run_of(self, replica: ReplicaId) -> Option<(Dot, Run)> {
         match self.value {
             ValueRef::Run(run) if self.dot.replica == replica => Some((self.dot, run)),

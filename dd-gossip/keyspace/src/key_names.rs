@@ -39,6 +39,7 @@ pub const SALVAGED: &[u8] = b"\0salvaged";
 pub(crate) const USER_KEYS_START: &[u8] = &[0, 0xff];
 
 /// Returns whether `key` is reserved for internal use and therefore not available to users.
+#[inline]
 pub fn is_reserved(key: &[u8]) -> bool {
     key.first() == Some(&0)
 }

@@ -10,6 +10,7 @@ use alloc::vec::Vec;
 const MIN_RELEASED_BYTES: usize = 512;
 
 /// Reduces the capacity of `items` to `capacity`, or to its length if that is greater.
+#[inline]
 pub fn shrink_to<T>(items: &mut Vec<T>, capacity: usize) {
     let capacity = capacity.max(items.len());
     if items.capacity() > capacity {
@@ -20,11 +21,13 @@ pub fn shrink_to<T>(items: &mut Vec<T>, capacity: usize) {
 }
 
 /// Reduces the capacity of `items` to its length.
+#[inline]
 pub fn shrink_to_fit<T>(items: &mut Vec<T>) {
     shrink_to(items, 0);
 }
 
 /// Shrinks `bytes` if it is more than a third empty, so that removals free memory.
+#[inline]
 pub fn shrink_if_sparse(bytes: &mut Vec<u8>) {
     if bytes.capacity() - bytes.len() > MIN_RELEASED_BYTES.max(bytes.len() / 2) {
         shrink_to_fit(bytes);

@@ -34,6 +34,7 @@ pub struct Unit {
 
 impl Unit {
     /// Returns `true` if the unit has no tombstones, atomic groups or entries.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.tombstones.is_empty() && self.atomic_groups.is_empty() && self.adds.is_empty()
     }

@@ -46,6 +46,7 @@ impl<'a> ChildrenRef<'a> {
     }
 
     /// Returns the number of live children, in O(1).
+    #[inline]
     pub fn len(self) -> usize {
         match self.below {
             ChildStorage::Packed(below) => self.packed(below).count(),
@@ -54,6 +55,7 @@ impl<'a> ChildrenRef<'a> {
     }
 
     /// Returns `true` if there are no live children.
+    #[inline]
     pub fn is_empty(self) -> bool {
         match self.below {
             ChildStorage::Packed(below) => self.packed(below).next().is_none(),
@@ -137,6 +139,7 @@ impl<'a> ChildrenRef<'a> {
     }
 
     /// Returns `true` if there is a live child called `name`. Takes O(log n).
+    #[inline]
     pub fn contains(self, name: &[u8]) -> bool {
         self.get(name).is_some()
     }
@@ -477,6 +480,7 @@ impl<'a> IntoIterator for ChildrenRef<'a> {
     type Item = (&'a [u8], NodeRef<'a>);
     type IntoIter = Iter<'a>;
 
+    #[inline]
     fn into_iter(self) -> Iter<'a> {
         self.iter()
     }

@@ -44,6 +44,7 @@ impl Node {
     }
 
     /// Returns `true` if neither this node nor any descendant has a live entry.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         !self.subtree.is_live()
     }
@@ -178,6 +179,7 @@ impl<'a> NodeRef<'a> {
     }
 
     /// Returns `true` if this node itself has live entries.
+    #[inline]
     pub fn has_entries(self) -> bool {
         any_live(self.events)
     }
@@ -245,6 +247,7 @@ impl<'a> NodeRef<'a> {
     }
 
     /// Returns the node's live children.
+    #[inline]
     pub fn children(self) -> ChildrenRef<'a> {
         ChildrenRef {
             tables: self.tables,
@@ -253,6 +256,7 @@ impl<'a> NodeRef<'a> {
     }
 
     /// Returns `true` if neither this node nor any descendant has a live entry.
+    #[inline]
     pub fn is_empty(self) -> bool {
         !self.has_entries() && self.children().is_empty()
     }
@@ -371,6 +375,7 @@ pub struct EntryIter<'a> {
 }
 
 impl<'a> EntryIter<'a> {
+    #[inline]
     pub(crate) fn new(tables: &'a Tables, events: &'a [u8]) -> Self {
         let events = Events(events);
         Self { tables, events }
@@ -380,6 +385,7 @@ impl<'a> EntryIter<'a> {
 impl<'a> Iterator for EntryIter<'a> {
     type Item = EntryRef<'a>;
 
+    #[inline]
     fn next(&mut self) -> Option<EntryRef<'a>> {
         self.events.find_map(|event| event.entry(self.tables))
     }

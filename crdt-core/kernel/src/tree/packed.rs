@@ -83,6 +83,7 @@ pub(crate) struct PackedChildren<'a> {
 }
 
 impl<'a> PackedChildren<'a> {
+    #[inline]
     pub(crate) fn new(tables: &'a Tables, below: &'a [u8]) -> Self {
         Self {
             tables,

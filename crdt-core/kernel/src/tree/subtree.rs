@@ -68,6 +68,7 @@ impl Subtree {
     }
 
     /// Returns `true` if anything in this subtree is live.
+    #[inline]
     pub(crate) fn is_live(&self) -> bool {
         self.below.summary.live > 0 || any_live(&self.events)
     }
