@@ -1,37 +1,22 @@
-//! Leases: the units that one process may spend locally, and the claim protocol that acquires them.
+//! Leases: the units that one process may spend locally. A [`claim`] acquires them.
+
+pub(crate) mod claim;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crdt_core::{ReplicaId, holds};
-use dd_gossip_replica::{Consistency, MAX_BARRIERS, Replica, UpdateError};
+use dd_gossip_replica::{Replica, UpdateError};
 use dd_gossip_types::Time;
-use dd_gossip_types::rng::mix;
 
-use crate::claim::{Check, Claim, ClaimOutcome, Stage, Step};
+use self::claim::{Claim, ClaimOutcome, RETRY_BACKOFF};
 use crate::holdings::Holding;
 use crate::reservation::{Reservation, Reserved};
 use crate::{Budget, MAX_UNITS, Period, Supply, signed};
 
-/// Delay before rechecking the budget after finding too few units to lease. This gives other nodes
-/// time to return theirs.
-const RECHECK_DELAY: Duration = Duration::from_millis(50);
-/// The base of the randomised backoff between claim attempts. The first delay is up to twice this
-/// long, and the bound doubles with each retry.
-const RETRY_BACKOFF: Duration = Duration::from_millis(100);
-/// Maximum number of times to retry a request to lease units from the budget.
-const MAX_RETRIES: u32 = 5;
 /// A lease that is unused for this long is returned to the budget.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// An attempt to lease units from the budget is withdrawn if a majority has not responded within
-/// this time.
-const CLAIM_TIMEOUT: Duration = Duration::from_secs(3);
-/// Claims wait for their turn while this many barriers are pending. That leaves room for the later
-/// stages of running claims, and for the application's own barriers.
-const QUEUE_THRESHOLD: usize = MAX_BARRIERS / 2;
-/// A claim fails if it has not had its turn within this time.
-const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A rate limit with a window of at least this many milliseconds has small leases, because a
 /// crashed process's lease is lost until the window ends.
 const LONG_WINDOW_MILLIS: u64 = 60_000;
@@ -360,11 +345,7 @@ impl Lease {
     /// Returns when [`poll`](Self::poll) must next be called if no responses arrive before then.
     pub fn poll_timeout(&self) -> Option<Time> {
         match &self.claim {
-            Some(Claim {
-                stage: Stage::Recheck(due) | Stage::Backoff(due),
-                ..
-            }) => Some(*due),
-            Some(claim) => Some(claim.started_at + CLAIM_TIMEOUT),
+            Some(claim) => Some(claim.timeout()),
             None => {
                 let last_used = self.rate.last_used.unwrap_or(Time::ZERO);
                 let is_outdated = self.recorded.is_some_and(|(_, (_, leased, reserved))| {
@@ -404,77 +385,6 @@ impl Lease {
         }
         self.poll(replica, now, wall)?;
         Ok(true)
-    }
-
-    fn start_claim(
-        &mut self,
-        replica: &mut Replica,
-        now: Time,
-        needed: u64,
-        wanted: u64,
-    ) -> Result<bool, UpdateError> {
-        let Some(period) = self.budget.period(replica, now) else {
-            return Ok(false);
-        };
-        if replica.is_reader() {
-            return Err(UpdateError::ReadOnly);
-        }
-        if self.refuses(replica, now, needed) {
-            return Ok(false);
-        }
-        replica.track_gaps(now)?;
-        self.claimed_under = Some((replica.replica_id(), period));
-        if self.units == 0 {
-            self.recalls = self.budget.recalls(replica, period);
-        }
-        self.keeps_spare |= self.budget.supply != Supply::Stock
-            && self.budget.has_counter(replica, period)
-            && holds!("slow-client-has-a-spare-unit");
-        let wanted = wanted.saturating_sub(self.units);
-        let fits = i128::from(wanted) <= self.budget.remaining(replica, period);
-        let wanted = if fits { wanted.max(needed) } else { needed };
-        let units = self.demand(replica, now, period).max(wanted);
-        self.begin(now, units, needed.max(1));
-        Ok(true)
-    }
-
-    /// Returns how many units to claim for the recent rate of spending, or for the waiting callers
-    /// if they need more.
-    fn demand(&self, replica: &Replica, now: Time, period: Period) -> u64 {
-        let ahead = self.rate.units(now).min(self.fair_share(replica, period));
-        if !holds!("claim-covers-waiting-callers") {
-            return ahead;
-        }
-        // A burst often reaches all nodes at once. Their claims all fit if each takes only its
-        // part, whereas claims that overdraw the counter have to back off and retry.
-        let part = self.budget.remaining(replica, period).max(0) / replica.nodes().max(1) as i128;
-        let part = u64::try_from(part).unwrap_or(MAX_UNITS);
-        let awaited = self
-            .waiters
-            .range(..=part)
-            .map(|(units, callers)| units.saturating_mul(*callers))
-            .fold(0, u64::saturating_add);
-        awaited.saturating_sub(self.units).min(part).max(ahead)
-    }
-
-    /// Returns this node's fair share: half of the remaining units, divided by the number of nodes,
-    /// and no more than the lease has room for.
-    fn fair_share(&self, replica: &Replica, period: Period) -> u64 {
-        let remaining = self.budget.remaining(replica, period).max(0) as u128;
-        let share = remaining / (2 * replica.nodes().max(1) as u128);
-        let room = self.max_units().saturating_sub(self.units);
-        u64::try_from(share).unwrap_or(MAX_UNITS).min(room)
-    }
-
-    fn begin(&mut self, now: Time, wanted: u64, needed: u64) {
-        self.claim = Some(Claim {
-            units: 0,
-            wanted: wanted.clamp(1, MAX_UNITS),
-            needed,
-            retries: 0,
-            started_at: now,
-            stage: Stage::Backoff(now),
-        });
     }
 
     /// Advances the current claim, starts a new one if the lease is running low, and returns units
@@ -539,26 +449,9 @@ impl Lease {
             if self.should_release(replica, now, period, is_recalled) {
                 return self.release(replica, now, wall);
             }
-            // Top up in advance only while our fair share is nonzero, to leave the last units for
-            // waiting callers. Otherwise, nodes that are only topping up would keep taking those
-            // units from each other.
-            if self.fair_share(replica, period) == 0 || !self.runs_low(now) {
-                return Ok(());
-            }
-            self.begin(now, self.demand(replica, now, period), 1);
+            self.top_up(replica, now, period);
         }
-        loop {
-            match self.step(replica, now, wall, period)? {
-                Step::Continue => {}
-                Step::Wait => return Ok(()),
-                Step::Finish => {
-                    return self.finish_claim(replica, now, wall, period, ClaimOutcome::Took);
-                }
-                Step::Retry => return self.retry_later(replica, now, wall, period),
-                Step::Recall => return self.recall(replica, now, wall, period),
-                Step::Abort(outcome) => return self.abort_claim(replica, now, wall, outcome),
-            }
-        }
+        self.run_claim(replica, now, wall, period)
     }
 
     /// Returns whether the leased units are idle or wanted by other nodes.
@@ -576,123 +469,6 @@ impl Lease {
                 && holds!("lease-is-returned-on-shortage")
         };
         self.units > 0 && (is_idle || is_wanted())
-    }
-
-    /// Moves the current claim out of its stage, if what the stage waits for has happened.
-    fn step(
-        &mut self,
-        replica: &mut Replica,
-        now: Time,
-        wall: u64,
-        period: Period,
-    ) -> Result<Step, UpdateError> {
-        let Some(claim) = &mut self.claim else {
-            return Ok(Step::Wait);
-        };
-        let majority = majority(replica);
-        let shortfall = i128::from(claim.needed.saturating_sub(self.units).max(1));
-        Ok(match claim.stage {
-            Stage::Backoff(due) if now < due => Step::Wait,
-            Stage::Backoff(_)
-                if replica.barrier_count() >= QUEUE_THRESHOLD && holds!("claims-queue") =>
-            {
-                claim.stage = Stage::Backoff(now + RECHECK_DELAY);
-                match now < claim.started_at + QUEUE_TIMEOUT {
-                    true => Step::Wait,
-                    false => Step::Abort(ClaimOutcome::CutOff),
-                }
-            }
-            Stage::Backoff(_) => {
-                let step = claim.attempt(&self.budget, replica, now, wall, period, shortfall);
-                step.inspect_err(|_| self.end(ClaimOutcome::Void))?
-            }
-            Stage::Survey(refresh) if replica.refreshed_by(refresh).len() >= majority => {
-                replica.end_refresh(refresh);
-                claim.stage = Stage::Backoff(now);
-                if self.budget.remaining(replica, period) >= shortfall {
-                    Step::Continue
-                } else if self.may_fit(replica, now, period) {
-                    Step::Recall
-                } else {
-                    Step::Abort(ClaimOutcome::Short)
-                }
-            }
-            Stage::Confirm(confirm) if replica.confirmed_by(confirm).len() >= majority => {
-                replica.end_confirm(confirm);
-                let refresh = replica.begin_refresh();
-                let next = refresh.map(|refresh| Stage::Refresh(refresh, Check::First));
-                claim.enter(next, ClaimOutcome::CutOff)
-            }
-            Stage::Refresh(refresh, check)
-                if replica.refreshed_by(refresh).len() >= majority
-                    || !holds!("claim-sums-majority-state") =>
-            {
-                replica.end_refresh(refresh);
-                self.units += claim.take_granted(self.budget.remaining(replica, period));
-                self.rate.last_used = Some(now);
-                // Other callers may have spent from the lease meanwhile, so even a claim that was
-                // granted in full can leave it below `needed`.
-                if self.units >= claim.needed || claim.units == 0 {
-                    Step::Finish
-                } else if check == Check::First && majority > 1 {
-                    claim.stage = Stage::Recheck(now + RECHECK_DELAY);
-                    Step::Continue
-                } else if claim.retries < MAX_RETRIES && majority > 1 {
-                    Step::Retry
-                } else {
-                    Step::Abort(ClaimOutcome::Short)
-                }
-            }
-            Stage::Recheck(due) if now >= due => {
-                let refresh = replica.begin_refresh();
-                let next = refresh.map(|refresh| Stage::Refresh(refresh, Check::Last));
-                claim.enter(next, ClaimOutcome::Short)
-            }
-            _ if now >= claim.started_at + CLAIM_TIMEOUT => Step::Abort(ClaimOutcome::CutOff),
-            _ => Step::Wait,
-        })
-    }
-
-    /// Returns whether the current request for units could succeed if other nodes returned their
-    /// leases.
-    fn may_fit(&self, replica: &Replica, now: Time, period: Period) -> bool {
-        let Some(claim) = self.claim.as_ref().filter(|_| replica.nodes() > 1) else {
-            return false;
-        };
-        match self.budget.supply {
-            Supply::Stock => {
-                let held = i128::from(self.budget.holdings(replica, now).reachable);
-                let total = self.budget.remaining(replica, period) + i128::from(self.units) + held;
-                claim.retries < MAX_RETRIES && held > 0 && total >= i128::from(claim.needed)
-            }
-            // The store does not record who leases a rate limit's units, so ask the other nodes
-            // once to return any that they hold.
-            Supply::Every { .. } => claim.retries == 0,
-        }
-    }
-
-    /// Asks all nodes to return their leases, and retries the claim afterwards.
-    fn recall(
-        &mut self,
-        replica: &mut Replica,
-        now: Time,
-        wall: u64,
-        period: Period,
-    ) -> Result<(), UpdateError> {
-        // Return our own lease too. If we kept it, two nodes that each need the other's leased
-        // units would both fail.
-        self.retry_later(replica, now, wall, period)?;
-        if let Some(Claim {
-            stage: Stage::Backoff(due),
-            ..
-        }) = &mut self.claim
-        {
-            *due = *due + RECHECK_DELAY;
-        }
-        let key = self.budget.recall_counter(period);
-        self.budget.add_at(replica, now, wall, period, &key, 1)?;
-        self.recalls = self.budget.recalls(replica, period);
-        Ok(())
     }
 
     /// Returns all units to the budget and cancels any claim in progress, for example before a
@@ -749,88 +525,6 @@ impl Lease {
         self.budget.add(replica, now, wall, period, signed(units))
     }
 
-    /// Ends the current attempt to lease units. Keeps the granted units and adds the rest back to
-    /// the counter, because they either don't exist or other nodes are competing for them.
-    fn finish_claim(
-        &mut self,
-        replica: &mut Replica,
-        now: Time,
-        wall: u64,
-        period: Period,
-        outcome: ClaimOutcome,
-    ) -> Result<(), UpdateError> {
-        let remaining = self.claim.as_ref().map_or(0, |claim| claim.units);
-        self.end(outcome);
-        if remaining > 0 && holds!("claim-returns-remainder") {
-            self.budget
-                .add(replica, now, wall, period, signed(remaining))?;
-        }
-        Ok(())
-    }
-
-    /// Returns all units and schedules a retry after a random delay, so that one of several
-    /// competing claims can get enough.
-    fn retry_later(
-        &mut self,
-        replica: &mut Replica,
-        now: Time,
-        wall: u64,
-        period: Period,
-    ) -> Result<(), UpdateError> {
-        let Some(claim) = &mut self.claim else {
-            return Ok(());
-        };
-        claim.retries += 1;
-        let max_delay = RETRY_BACKOFF * (1 << claim.retries.min(MAX_RETRIES));
-        let random = mix(now.since_start().as_nanos() as u64 ^ replica.replica_id().node());
-        let delay = max_delay.mul_f64((random >> 11) as f64 / (1u64 << 53) as f64);
-        claim.stage = Stage::Backoff(now + delay);
-        let remaining = if holds!("claim-returns-remainder") {
-            claim.units
-        } else {
-            0
-        };
-        claim.units = 0;
-        let units = std::mem::take(&mut self.units) + remaining;
-        if units > 0 {
-            self.budget.add(replica, now, wall, period, signed(units))?;
-        }
-        Ok(())
-    }
-
-    /// Aborts the current attempt to lease units, if any, and returns the units that it subtracted.
-    /// Units that are already leased are kept, because they can still serve smaller requests
-    /// without a majority.
-    fn abort_claim(
-        &mut self,
-        replica: &mut Replica,
-        now: Time,
-        wall: u64,
-        outcome: ClaimOutcome,
-    ) -> Result<(), UpdateError> {
-        let (Some(claim), Some((_, period))) = (&self.claim, self.claimed_under) else {
-            return Ok(());
-        };
-        let needed = claim.needed;
-        claim.stage.end(replica);
-        self.finish_claim(replica, now, wall, period, outcome)?;
-        if outcome == ClaimOutcome::Short {
-            self.shortage = Some(Shortage {
-                at: now,
-                period,
-                needed,
-                available: self.available(replica, now, period),
-                last_refusal: now,
-            });
-        }
-        Ok(())
-    }
-
-    fn end(&mut self, outcome: ClaimOutcome) {
-        self.claim = None;
-        self.finished = (self.finished.0 + 1, Some(outcome));
-    }
-
     /// Returns whether the lease is still valid: its period is current, and the replica has not
     /// been reset, which could have lost the record of the claim.
     fn is_valid(&self, replica: &Replica, now: Time) -> bool {
@@ -859,12 +553,7 @@ impl Lease {
         now: Time,
         wall: u64,
     ) -> Result<(), UpdateError> {
-        let mut units = std::mem::take(&mut self.units);
-        if let Some(claim) = self.claim.take() {
-            units = units.saturating_add(claim.units);
-            claim.stage.end(replica);
-            self.end(ClaimOutcome::Void);
-        }
+        let units = std::mem::take(&mut self.units).saturating_add(self.void_claim(replica));
         match self.claimed_under.take() {
             Some(under @ (_, Period::Stock(_))) => {
                 self.return_units(replica, now, wall, under, units)
@@ -872,8 +561,4 @@ impl Lease {
             _ => Ok(()),
         }
     }
-}
-
-fn majority(replica: &Replica) -> usize {
-    Consistency::majority().needed(replica.nodes())
 }
