@@ -1,0 +1,181 @@
+//! What the store tells a server about the node, and what a server adds to the store's status.
+
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::{Arc, Weak};
+
+use dd_gossip::{Database, Member, MemberState};
+
+use super::ByteStore;
+use crate::error::StoreError;
+use crate::state::diagnostics::{Contribution, Number, TwoSecrets};
+use crate::state::disk::DiskStatus;
+use crate::state::redis_stats::RedisStats;
+
+/// The state of the node and its cluster.
+impl ByteStore {
+    /// Returns whether this is the only node in the cluster.
+    pub fn is_alone(&self) -> bool {
+        self.0.inner.replica.read().is_alone()
+    }
+
+    /// Returns the number of other nodes in the cluster.
+    pub fn other_nodes(&self) -> usize {
+        self.0.inner.replica.read().nodes().saturating_sub(1)
+    }
+
+    /// Returns the number of other members that this node is connected to.
+    pub fn connected_members(&self) -> usize {
+        self.0.inner.replica.read().connected_members()
+    }
+
+    /// Returns whether this node is partway through a long sync with a peer, and how many such
+    /// syncs have started. During one, reads may see a write without the writes that it depends on.
+    pub fn syncing(&self) -> (bool, u64) {
+        self.0.inner.replica.read().syncing()
+    }
+
+    /// Returns the number of keys that this node has seen expire since it started.
+    pub fn expired_keys(&self) -> u64 {
+        self.0.inner.replica.read().counts().keys_expired
+    }
+
+    /// Returns the number of other live members. On a [read replica](crate::Cluster::read), returns
+    /// the number of read replicas that it feeds.
+    pub fn followers(&self) -> usize {
+        let store = &self.0.inner;
+        if store.replica.read().is_reader() {
+            let readers = store.membership.readers.lock();
+            return readers
+                .iter()
+                .filter(|reader| reader.source == store.node)
+                .count();
+        }
+        let members = store.membership.members.lock();
+        let is_there = |other: &&Member| other.node != store.node && other.state.is_alive();
+        members.iter().filter(is_there).count()
+    }
+
+    /// Returns whether this [read replica](crate::Cluster::read) currently has a node to replicate
+    /// from, or `None` if this node is a cluster member.
+    pub fn is_fed(&self) -> Option<bool> {
+        let store = &self.0.inner;
+        let is_source = |other: &Member| other.node != store.node && other.state == MemberState::Up;
+        let is_reader = store.replica.read().is_reader();
+        is_reader.then(|| store.membership.members.lock().iter().any(is_source))
+    }
+
+    /// Returns the number of other nodes known to have all local writes.
+    pub fn confirmed_now(&self) -> usize {
+        let mut replica = self.0.inner.replica.write();
+        let Ok(confirm) = replica.begin_confirm(1) else {
+            return 0;
+        };
+        let holders = replica.confirmed_by(confirm).len();
+        replica.end_confirm(confirm);
+        holders.saturating_sub(1)
+    }
+
+    /// Returns whether other nodes confirm a write only once it is on their disk, as they do with
+    /// [`Durability::Acknowledged`](crate::Durability::Acknowledged).
+    pub fn confirms_from_disk(&self) -> bool {
+        let disk = self.0.inner.disk.as_ref();
+        disk.is_some_and(|disk| disk.confirms_from_disk)
+    }
+
+    /// Returns the number of keys that have an expiry time.
+    pub fn ending_keys(&self) -> usize {
+        self.0.inner.replica.read().expiring_key_count()
+    }
+
+    /// Returns the number of keys that have an expiry time in each database. Keys without a
+    /// database's prefix count towards database 0.
+    pub fn expiring_keys_by_database(&self) -> Vec<usize> {
+        let replica = self.0.inner.replica.read();
+        let counts = Database::all().map(|database| replica.expiring_key_count_in(database));
+        let mut counts: Vec<usize> = counts.collect();
+        counts[0] += replica.expiring_key_count() - counts.iter().sum::<usize>();
+        counts
+    }
+
+    /// Returns only the disk part of [`Store::status`](crate::Store::status), for frequent polling.
+    /// Returns `None` if the node has no data directory.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`StoreError`] if the store is stopped.
+    pub fn disk(&self) -> Result<Option<DiskStatus>, StoreError> {
+        self.0.check()?;
+        let store = &self.0.inner;
+        Ok(DiskStatus::of(store, &store.replica.read()))
+    }
+
+    /// Returns whether the store is stopped.
+    pub fn is_stopped(&self) -> bool {
+        self.0.inner.is_stopped()
+    }
+
+    /// Waits until the store is stopped.
+    pub fn stopped(&self) -> impl Future<Output = ()> + use<> {
+        let store = self.0.clone();
+        async move {
+            // The `ready` channel is also notified when the store stops.
+            let mut ready = store.inner.lifecycle.ready.subscribe();
+            while !store.inner.is_stopped() && ready.changed().await.is_ok() {}
+        }
+    }
+}
+
+/// Additions to the status and metrics.
+impl ByteStore {
+    /// Includes the statistics of `server` in the status and metrics, until the caller drops it.
+    #[doc(hidden)]
+    pub fn report_redis(&self, server: &Arc<impl RedisStats + 'static>) {
+        *self.0.inner.diagnostics.redis.lock() = Some(Arc::downgrade(server) as _);
+    }
+
+    /// Reports `number` as the statistic `what` in the status and metrics, until the caller drops
+    /// `number`.
+    pub fn contribute(&self, what: Contribution, number: &Arc<impl Number>) {
+        let number: Weak<dyn Number> = Arc::downgrade(number) as _;
+        self.0
+            .inner
+            .diagnostics
+            .contributed
+            .lock()
+            .insert(what, number);
+    }
+
+    /// Reports `warning` as a problem with the password, token or secret file at `path`, replacing
+    /// any earlier warning for that file. `None` clears the problem. The warning must not quote the
+    /// file's contents.
+    pub fn set_secret_file_warning(&self, path: &Path, warning: Option<String>) {
+        let mut warnings = self.0.inner.diagnostics.secret_file_warnings.lock();
+        match warning {
+            Some(warning) => warnings.insert(path.to_owned(), warning),
+            None => warnings.remove(path),
+        };
+    }
+
+    /// Reports that the node accepts two secrets from the file at `path`. `None` clears the
+    /// problem.
+    pub fn set_two_secrets(&self, path: &Path, secrets: Option<TwoSecrets>) {
+        let mut files = self.0.inner.diagnostics.two_secrets.lock();
+        match secrets {
+            Some(secrets) => files.insert(path.to_owned(), secrets),
+            None => files.remove(path),
+        };
+    }
+
+    /// Publishes the expiry time of the Redis server's certificate in the metrics.
+    #[deprecated(note = "now `contribute(Contribution::RedisCertificateEnds, …)`")]
+    pub fn show_certificate_end(&self, ends: &Arc<AtomicU64>) {
+        self.contribute(Contribution::RedisCertificateEnds, ends);
+    }
+
+    /// Publishes the number of connected Redis clients in the status.
+    #[deprecated(note = "now `contribute(Contribution::RedisClients, …)`")]
+    pub fn show_clients(&self, clients: &Arc<AtomicUsize>) {
+        self.contribute(Contribution::RedisClients, clients);
+    }
+}
