@@ -55,6 +55,7 @@ const TARGET_OVERRIDES: &[(&str, &str)] = &[
         "dd_extension::driver::memory",
         "dd_extension::driver::intake",
     ),
+    ("dd_extension::driver::shutdown", "dd_extension::driver"),
     ("dd_extension::state", "dd_extension::store::shared"),
     ("dd_extension::state::leases", "dd_extension::store::hands"),
     (
