@@ -87,24 +87,26 @@ pub use api::{Store, by_bytes};
 pub use closer::Closer;
 pub use cluster::Cluster;
 pub use cluster::certificate::CertificateState;
+pub use cluster::error::{JoinError, RemoveError, RenewError};
 pub use cluster::members::{MemberChange, MemberChanges};
 #[cfg(feature = "quic")]
 pub use cluster::quic::config::ClusterConfig;
 pub use config::{CHUNK_SIZE, DEFAULT_ACCEPTED_LIMITS, Durability, StoreConfig};
+pub use data_dir::error::FolderError;
+pub use data_dir::read_error::{FileDamage, RestoreKeysError, VerifyError};
 pub use disk::merge_aside::{MergeAsideError, MergedAside};
-pub use disk::restore::{restore, restore_for_cluster};
+pub use disk::restore::{RestoreError, restore, restore_for_cluster};
 pub use disk::restore_keys::{RestoreSource, Reverted};
 pub use disk::verify::{DataReport, verify};
-pub use error::{
-    FileDamage, FolderError, JoinError, NotStarted, PersistError, RemoveError, RenewError,
-    RestoreError, RestoreKeysError, SpendError, StartError, StopError, StoreError, TryUpdateError,
-    VerifyError,
-};
+pub use driver::shutdown::StopError;
+pub use error::{StoreError, TryUpdateError};
 pub use key::{Key, Keys, OwnedKeys};
 pub use lifecycle::DistributedData;
+pub use lifecycle::error::{NotStarted, StartError};
 pub use state::backpressure::MAX_WRITE_WAIT;
 pub use state::diagnostics::{BarrierCounts, Repair};
-pub use state::disk::DiskStatus;
+pub use state::disk::{DiskStatus, PersistError};
+pub use state::leases::SpendError;
 pub use state::member_log::MemberEvent;
 pub use state::memory::limit::MaxMemory;
 pub use state::subscribers::MAX_PENDING_KEYS;

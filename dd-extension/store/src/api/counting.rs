@@ -19,8 +19,9 @@ use dd_gossip::{Budget, Consistency, Count, CountError, NodeId, Replica, StockSt
 use crate::api::Store;
 use crate::api::budgets::OpenBudgets;
 use crate::api::quorum::BarrierError;
-use crate::error::{PersistError, StoreError, listed};
+use crate::error::{StoreError, listed};
 use crate::host;
+use crate::state::disk::PersistError;
 use crate::wall_clock::wall;
 
 /// Interval at which a recount of a stock checks whether this node's permits (reservations for

@@ -6,9 +6,9 @@ use std::time::SystemTime;
 use dd_gossip::{Budget, NodeId, Reservation, StockState};
 
 use crate::api::Store;
-use crate::error::{SpendError, StoreError, listed};
+use crate::error::{StoreError, listed};
 use crate::state::departure::OpenPermit;
-use crate::state::leases::SharedLease;
+use crate::state::leases::{SharedLease, SpendError};
 
 /// Units that were [reserved](crate::OpenBudgets::reserve) for a sale.
 ///

@@ -2,6 +2,7 @@
 
 pub(crate) mod certificate;
 pub(crate) mod dial_failure;
+pub(crate) mod error;
 pub(crate) mod incarnation;
 pub(crate) mod members;
 pub(crate) mod network;
@@ -26,12 +27,13 @@ use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::certificate::Certificate;
+use crate::cluster::error::{JoinError, NetworkUnavailable, RemoveError};
 use crate::cluster::members::MemberChanges;
 use crate::cluster::network::{NetworkHandle, NetworkParts, Shared, Slot};
 #[cfg(feature = "quic")]
 use crate::cluster::quic::Rejoin;
 use crate::data_dir::DataDir;
-use crate::error::{FolderError, JoinError, RemoveError, StartError};
+use crate::data_dir::error::FolderError;
 use crate::host;
 
 /// Timeout for closing connections.
@@ -386,7 +388,7 @@ impl Cluster {
 
     /// Takes the network handle that was created on joining, or binds a new one to the same
     /// address.
-    pub(crate) fn take_network(&self) -> Result<NetworkHandle, StartError> {
+    pub(crate) fn take_network(&self) -> Result<NetworkHandle, NetworkUnavailable> {
         if let Some(idle) = self.0.idle.lock().take() {
             idle.abort();
         }
@@ -394,13 +396,19 @@ impl Cluster {
             return Ok(network);
         }
         if self.0.shared.has_network() {
-            return Err(StartError::InUse);
+            return Err(NetworkUnavailable::InUse);
         }
-        let rejoin = self.0.rejoin.as_ref().ok_or(StartError::TransportUsed)?;
+        let rejoin = self
+            .0
+            .rejoin
+            .as_ref()
+            .ok_or(NetworkUnavailable::TransportUsed)?;
         // The process is still a member. Until other nodes respond, it uses its previous member
         // list.
         let notes = self.0.shared.notes.lock().clone();
-        let parts = rejoin.rebind(self.node(), &self.members(), notes.as_deref())?;
+        let parts = rejoin
+            .rebind(self.node(), &self.members(), notes.as_deref())
+            .map_err(NetworkUnavailable::Rebind)?;
         // Drop requests that the previous network handle left unhandled.
         self.0.shared.clear_requests();
         Ok(NetworkHandle::new(parts, self.0.shared.clone()))

@@ -23,7 +23,7 @@ use tokio::time::{Duration, Instant, Sleep, sleep_until};
 
 use crate::cluster::certificate::Certificate;
 use crate::cluster::dial_failure::DialFailure;
-use crate::error::JoinError;
+use crate::cluster::error::JoinError;
 
 /// Maximum number of membership messages queued for a blocked peer. Beyond this we disconnect the
 /// peer, and send it the full state when it reconnects.

@@ -4,7 +4,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use crate::error::FolderError;
+use crate::data_dir::error::FolderError;
 
 /// Creates a directory and any missing parents, accessible only to their owner. `sync` is
 /// [`sync_dir`], except in tests.

@@ -22,11 +22,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use crdt_core::{Name, ReplicaId};
 
 use crate::data_dir::STORE_EXTENSION;
+use crate::data_dir::error::FolderError;
 use crate::data_dir::file_system::{
     create_private_dir, explain, explain_io, open_private, sync_dir,
 };
+use crate::data_dir::read_error::{RestoreKeysError, VerifyError};
 use crate::data_dir::uptime::{Coverage, Span, Uptime, as_millis};
-use crate::error::{FolderError, RestoreKeysError, VerifyError};
 use crate::wall_clock::wall;
 
 const HISTORY_DIR: &str = "history";

@@ -11,15 +11,17 @@ use crdt_core::{Name, ReplicaId};
 use dd_gossip::{Member, MemberState, Storage};
 use parking_lot::Mutex;
 
+use crate::data_dir::error::FolderError;
 use crate::data_dir::file_system::{
     create_private_dir, drop_cached, explain, explain_io, open_private, sync_dir,
 };
-use crate::error::FolderError;
 
 pub(crate) mod aside;
+pub(crate) mod error;
 pub(crate) mod file_system;
 pub(crate) mod history;
 mod notes;
+pub(crate) mod read_error;
 pub(crate) mod stamp;
 mod uptime;
 

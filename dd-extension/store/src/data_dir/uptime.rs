@@ -23,7 +23,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use tokio::time::Instant;
 
 use crate::data_dir::file_system::{create_private_dir, open_private, sync_dir};
-use crate::error::RestoreKeysError;
+use crate::data_dir::read_error::RestoreKeysError;
 
 const FILE: &str = "uptime";
 const PARTIAL: &str = "uptime.new";

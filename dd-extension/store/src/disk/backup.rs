@@ -16,10 +16,12 @@ use crdt_core::Context;
 use dd_gossip::{DiskLog, Replica, Storage};
 use tokio::sync::oneshot;
 
+use crate::data_dir::error::FolderError;
 use crate::data_dir::file_system::explain;
 use crate::data_dir::{DataDir, DataDirFiles, STORE_EXTENSION};
-use crate::error::{FolderError, PersistError, StoreError};
+use crate::error::StoreError;
 use crate::state::Inner;
+use crate::state::disk::PersistError;
 
 /// Interval at which a blocked backup checks the memory of the process.
 const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(10);

@@ -10,11 +10,12 @@ use dd_gossip::{Baseline, Salvage, UpdateError};
 
 use crate::api::Store;
 use crate::data_dir::aside;
+use crate::data_dir::read_error::VerifyError;
 use crate::disk::sliced::{SliceError, Slices};
-use crate::error::{PersistError, StoreError, VerifyError};
+use crate::error::StoreError;
 use crate::key::text::key_text;
 use crate::state::Inner;
-use crate::state::disk::Disk;
+use crate::state::disk::{Disk, PersistError};
 use crate::wall_clock::wall;
 
 /// Maximum number of keys merged under one hold of the replica lock.

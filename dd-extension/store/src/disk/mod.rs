@@ -21,7 +21,8 @@ use dd_gossip::{Replica, View};
 use crate::api::Store;
 use crate::data_dir::members_text;
 use crate::disk::backup::{BackupFolder, Chunks, Stream};
-use crate::error::{PersistError, StoreError};
+use crate::error::StoreError;
+use crate::state::disk::PersistError;
 
 impl Store {
     /// Waits until everything that this node wrote or received before the call is on its disk, and

@@ -5,8 +5,27 @@ use std::path::Path;
 use dd_gossip::{ClusterId, DiskLog, NodeId, OpenError};
 
 use crate::data_dir::DataDir;
+use crate::data_dir::error::FolderError;
+use crate::data_dir::read_error::VerifyError;
 use crate::disk::verify::read_undamaged;
-use crate::error::{FolderError, RestoreError};
+
+/// An error restoring a backup into a node's data directory.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RestoreError {
+    /// The backup cannot be used.
+    #[error(transparent)]
+    Backup(#[from] VerifyError),
+    /// The destination directory cannot be used.
+    #[error(transparent)]
+    Folder(#[from] FolderError),
+    /// The files could not be written.
+    #[error(transparent)]
+    Disk(#[from] OpenError),
+    /// The operating system's random number generator failed.
+    #[error("failed to get random numbers from the operating system: {0}")]
+    Random(String),
+}
 
 /// Copies the data from `backup` into the empty data directory `folder`, for use by `node`.
 ///

@@ -10,9 +10,10 @@ use dd_gossip::{NodeId, Restored, Time, UpdateError, Values, is_reserved};
 
 use crate::api::Store;
 use crate::data_dir::history::Past;
+use crate::data_dir::read_error::RestoreKeysError;
 use crate::disk::sliced::Slices;
 use crate::disk::verify::for_each_event;
-use crate::error::{RestoreKeysError, StoreError};
+use crate::error::StoreError;
 use crate::key::text::{key_of_text, key_text};
 use crate::state::memory::policy::RESTORE_ALLOWANCE;
 use crate::wall_clock::wall;

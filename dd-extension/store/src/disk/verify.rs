@@ -8,9 +8,10 @@ use std::time::SystemTime;
 use crdt_core::{Dot, Name};
 use dd_gossip::{ClusterId, DiskFile, Member, NodeId, ReadError, Restored};
 
+use crate::data_dir::error::FolderError;
 use crate::data_dir::file_system::{drop_cached, explain};
+use crate::data_dir::read_error::{FileDamage, VerifyError};
 use crate::data_dir::{read_at, read_members, store_files};
-use crate::error::{FileDamage, FolderError, VerifyError};
 
 /// Maximum number of read attempts. A running node may replace its file after we list the directory
 /// and before we open the file.

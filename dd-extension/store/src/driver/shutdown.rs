@@ -11,12 +11,39 @@ use dd_gossip::{NodeId, Replica, Time};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use crate::driver::Driver;
-use crate::error::StopError;
 use crate::state::DriverCommand;
 use crate::state::departure::LeaveAttempt;
 
 /// How long shutdown waits for silent peers once another peer has all our writes.
 const SILENCE_LIMIT: Duration = Duration::from_secs(1);
+
+/// The reason why a store did not stop cleanly.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum StopError {
+    /// The latest changes could not be written to disk. The cause is logged.
+    #[error(
+        "failed to write the latest changes to disk (see the log): they are lost unless another \
+         node has them"
+    )]
+    NotPersisted,
+    /// Peers did not receive all changes within the stop timeout.
+    #[error(
+        "peers did not receive all changes within the stop timeout: the remaining changes are \
+         lost unless another node has them"
+    )]
+    TimedOut,
+    /// The store's task had already ended, because it was aborted with its runtime.
+    #[error("the store's task had already ended: it was aborted when its runtime shut down")]
+    Aborted,
+    /// The store's task panicked. This is a bug in this crate or in code that runs on that task.
+    /// The panic message is logged.
+    #[error(
+        "the store's task panicked: changes that peers have not received are lost unless another \
+         node has them"
+    )]
+    Panicked,
+}
 
 impl Driver {
     /// Flushes the latest writes to peers and closes the transport.

@@ -11,7 +11,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 
 use crate::data_dir::HistoryStart;
-use crate::error::{PersistError, StoreError};
+use crate::error::StoreError;
 use crate::host;
 use crate::state::Inner;
 
@@ -20,6 +20,24 @@ const SPARE_BYTES: u64 = 16 * 1024 * 1024;
 
 /// Time without progress after which a commit counts as stalled.
 const STALL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// An error writing changes to disk. The store keeps running in memory.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum PersistError {
+    /// The node has no data directory.
+    #[error("this node has no data directory: set one with `ClusterConfig::data`")]
+    NoFolder,
+    /// A disk operation failed.
+    #[error("{reason}")]
+    Disk {
+        /// The cause of the failure, and how to fix it.
+        reason: String,
+    },
+    /// The store is not running.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
 
 /// The status of a node's persistence.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

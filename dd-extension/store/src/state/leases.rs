@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use crdt_core::Name;
 use dd_gossip::{
@@ -15,7 +15,7 @@ use dd_gossip::{
 use parking_lot::Mutex;
 use tokio::time::sleep_until;
 
-use crate::error::{SpendError, StoreError};
+use crate::error::StoreError;
 use crate::state::Inner;
 use crate::state::subscribers::DirtyKeys;
 use crate::wall_clock::{self, wall};
@@ -30,6 +30,42 @@ pub(crate) type SharedLease = Arc<Mutex<Lease>>;
 
 /// A way to take units from a lease, such as [`Lease::reserve`].
 pub(crate) type Take<T> = fn(&mut Lease, &Replica, Time, u64) -> Option<T>;
+
+/// The reason why a spend failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum SpendError {
+    /// Not enough units are left.
+    #[error("not enough units are left")]
+    Spent {
+        /// For [`Budgets::every`](crate::Budgets::every), when more units become available, on the
+        /// clock of [`Store::now`](crate::Store::now).
+        until: Option<SystemTime>,
+    },
+    /// This node has leased too few units and cannot reach a majority.
+    #[error(
+        "this node has no units left, and no majority of the nodes is reachable and has a vote: \
+         retry on another node, or later"
+    )]
+    CutOff,
+    /// The number of remaining units is unknown: the stock has not been created or must be
+    /// recounted, or a rate limit refuses all calls because a majority of the nodes lost their
+    /// state.
+    #[error(
+        "the number of remaining units is unknown: `create` or `count` the stock, or `reopen` the \
+         rate limit"
+    )]
+    Uncounted,
+    /// The store rejected the write or has stopped.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+impl From<UpdateError> for SpendError {
+    fn from(error: UpdateError) -> Self {
+        Self::Store(error.into())
+    }
+}
 
 /// This node's leases, by budget.
 #[derive(Debug, Default)]

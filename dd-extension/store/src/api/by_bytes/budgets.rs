@@ -5,7 +5,7 @@ use std::time::Duration;
 use dd_gossip::Budget;
 
 use super::ByteStore;
-use crate::error::SpendError;
+use crate::state::leases::SpendError;
 
 /// Budgets.
 impl ByteStore {

@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use crate::cluster::certificate::{Certificate, Validity};
+use crate::cluster::error::RenewError;
 use crate::cluster::network::Shared;
-use crate::error::RenewError;
 
 /// Age at which a certificate from a secret is replaced. It is valid for much longer, so a failed
 /// renewal can be retried for months.

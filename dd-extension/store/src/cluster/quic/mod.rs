@@ -20,12 +20,12 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use crate::cluster::Cluster;
+use crate::cluster::error::{JoinError, RenewError};
 use crate::cluster::incarnation;
 use crate::cluster::network::NetworkParts;
 use crate::cluster::quic::config::ClusterConfig;
 use crate::cluster::quic::credentials::{Credentials, keep_renewing};
 use crate::data_dir::DataDir;
-use crate::error::{JoinError, RenewError};
 use crate::host;
 
 /// How long [`Cluster::bootstrap`] waits for an existing cluster to respond at the seeds.

@@ -7,8 +7,8 @@ use dd_gossip::{ClusterId, Member, NodeId, SwimTiming, Transport};
 
 use super::{InitialMembers, Members, PROGRESS_INTERVAL, joins_within};
 use crate::cluster::Cluster;
+use crate::cluster::error::JoinError;
 use crate::data_dir::DataDir;
-use crate::error::JoinError;
 
 impl Cluster {
     /// Like [`join_or_bootstrap`](Self::join_or_bootstrap), over a transport whose addresses are

@@ -6,9 +6,10 @@ use dd_gossip::{ConfigError, NodeId};
 use dd_transport_quic::{BindError, QuicTransport};
 
 use crate::ClusterConfig;
+use crate::cluster::error::JoinError;
 use crate::cluster::quic::advertise;
+use crate::data_dir::error::FolderError;
 use crate::data_dir::{DataDir, read_members};
-use crate::error::{FolderError, JoinError};
 
 impl ClusterConfig {
     /// Checks everything that does not need an identity.

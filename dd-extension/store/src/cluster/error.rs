@@ -1,0 +1,202 @@
+//! The errors of joining a cluster and of managing its members.
+
+use dd_gossip::{AddressError, ConfigError, MemberState, NodeId};
+
+use crate::data_dir::error::FolderError;
+use crate::error::listed;
+
+/// An error joining or bootstrapping a cluster.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum JoinError {
+    /// The configuration has no identity.
+    #[error(
+        "the node has no identity: provide certificates with `identity(...)`, or use \
+         `Identity::dev(...)` for development on one machine"
+    )]
+    NoIdentity,
+    /// Neither seeds nor peers are configured.
+    #[error(
+        "no seeds are configured: set the address of another node with `seed(...)`, or, if there \
+         is no cluster yet, create one with `Cluster::bootstrap`"
+    )]
+    NoSeeds,
+    /// The cluster size is not configured. Nodes that bootstrap a cluster together need to know it.
+    #[error(
+        "the cluster size is not configured: set it with `nodes(...)`, using the same number on \
+         every node"
+    )]
+    Nodes,
+    /// The address to advertise to other nodes is invalid.
+    #[error("invalid address to advertise: {0}")]
+    Advertised(AddressError),
+    /// Both seeds and a list of peers are configured, but they are mutually exclusive.
+    #[error(
+        "both seeds and peers are configured: use seeds for dynamic membership, or peers for a \
+         fixed list"
+    )]
+    SeedsAndPeers,
+    /// A read replica was given a list of peers. It needs seeds, and finds its source by itself.
+    #[error(
+        "a read replica cannot use a fixed list of peers: set the addresses of some nodes with \
+         `seed(...)` instead"
+    )]
+    ReaderWithPeers,
+    /// A read replica was given the data directory of a member, which the cluster would then report
+    /// as missing.
+    #[error(
+        "the data directory belongs to cluster member {node}, which would be reported as missing: \
+         make that member leave first, and give the read replica an empty directory"
+    )]
+    WasMember {
+        /// The member that the directory belongs to.
+        node: NodeId,
+    },
+    /// A seed address is invalid.
+    #[error("invalid seed: {0}")]
+    Seed(AddressError),
+    /// No member answered before the join timeout.
+    #[error("no member answered within {waited:?} at {}{}{}; if there is no cluster yet, or all of \
+         its nodes were stopped, start it with `Cluster::bootstrap`",
+        .seeds.join(", "), waiting(.newcomers), format_attempts(.reasons))]
+    NoAnswer {
+        /// The seeds that were tried.
+        seeds: Vec<String>,
+        /// How long this node waited.
+        waited: std::time::Duration,
+        /// Nodes that answered but have not joined a cluster either.
+        newcomers: Vec<NodeId>,
+        /// The outcome of each attempt, as the address or node and the reason. Includes any seed
+        /// that is this node's own address.
+        reasons: Vec<(String, String)>,
+    },
+    /// No node agreed to serve this read replica.
+    #[error("no node agreed to serve this read replica within {waited:?} at {}{}. A cluster with a \
+         fixed list of peers does not serve read replicas",
+        .seeds.join(", "), format_attempts(.reasons))]
+    NoSource {
+        /// The seeds that were tried.
+        seeds: Vec<String>,
+        /// How long this node waited.
+        waited: std::time::Duration,
+        /// The outcome of each attempt, as the address or node and the reason.
+        reasons: Vec<(String, String)>,
+    },
+    /// A new cluster was to be bootstrapped, but one is already running at the seeds.
+    #[error("a cluster is already running ({}): join it instead", listed(.nodes))]
+    Exists {
+        /// The nodes that answered.
+        nodes: Vec<NodeId>,
+    },
+    /// The address at which other nodes can reach this node could not be determined.
+    #[error(
+        "the node listens on {listen}, which other nodes cannot dial, and no reachable address \
+         could be derived from the seeds: set one with `advertise(...)`"
+    )]
+    Advertise {
+        /// The address that this node listens on.
+        listen: std::net::SocketAddr,
+    },
+    /// The operating system's random number generator failed.
+    #[error("failed to get random numbers from the operating system: {0}")]
+    Random(String),
+    /// The node or cluster name is invalid.
+    #[error(transparent)]
+    Name(#[from] dd_gossip::NameError),
+    /// The identity is invalid.
+    #[cfg(feature = "quic")]
+    #[error(transparent)]
+    Identity(#[from] dd_transport_quic::IdentityError),
+    /// A membership setting is out of range.
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    /// The transport could not be bound.
+    #[cfg(feature = "quic")]
+    #[error(transparent)]
+    Bind(#[from] dd_transport_quic::BindError),
+    /// The node's data directory cannot be used.
+    #[error(transparent)]
+    Folder(#[from] FolderError),
+    /// A peer's address is invalid.
+    #[error("peer {node}: {source}")]
+    Peer {
+        /// The peer.
+        node: NodeId,
+        /// What is wrong with the address.
+        source: AddressError,
+    },
+}
+
+/// An error renewing a node's identity. The node keeps its current identity.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RenewError {
+    /// The cluster was joined over a custom transport.
+    #[error(
+        "cannot renew the identity because the cluster uses a custom transport: renew that \
+         transport's credentials instead"
+    )]
+    OwnTransport,
+    /// The identity is invalid or belongs to another node.
+    #[cfg(feature = "quic")]
+    #[error(transparent)]
+    Identity(#[from] dd_transport_quic::RenewError),
+    /// No identity could be derived from the secret.
+    #[cfg(feature = "quic")]
+    #[error(transparent)]
+    Secret(#[from] dd_transport_quic::IdentityError),
+}
+
+/// An error removing a member from the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum RemoveError {
+    /// No member has this name.
+    #[error("{node} is not a member: use `members` to list the members")]
+    Unknown {
+        /// The name that was given.
+        node: NodeId,
+    },
+    /// The node is no longer a member.
+    #[error("{node} is no longer a member (state: {state})")]
+    Gone {
+        /// The former member.
+        node: NodeId,
+        /// Whether it left or was removed.
+        state: MemberState,
+    },
+    /// A node cannot remove itself.
+    #[error("a node cannot remove itself: use `leave` instead")]
+    Own,
+    /// The cluster has a fixed list of peers, which cannot change at runtime.
+    #[error("cannot remove a member from a fixed list of peers: restart the nodes with a new list")]
+    Listed,
+}
+
+/// The reason why a cluster has no network for a store that is starting.
+#[derive(Debug)]
+pub(crate) enum NetworkUnavailable {
+    /// Another store has the network.
+    InUse,
+    /// An earlier store has closed the custom transport.
+    TransportUsed,
+    /// The address could not be bound again.
+    Rebind(JoinError),
+}
+
+/// Formats the outcome of each connection attempt, for appending to an error message.
+fn format_attempts(reasons: &[(String, String)]) -> String {
+    let one = |(whom, reason): &(String, String)| format!("; {whom}: {reason}");
+    reasons.iter().map(one).collect()
+}
+
+/// Describes the nodes that are also waiting to join, for appending to an error message.
+fn waiting(newcomers: &[NodeId]) -> String {
+    match newcomers {
+        [] => String::new(),
+        some => format!(
+            "; {} answered but had not joined a cluster either",
+            listed(some)
+        ),
+    }
+}
