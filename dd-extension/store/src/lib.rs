@@ -12,8 +12,6 @@
 //! * `cluster` joins a cluster and tracks its members.
 //! * `data_dir` manages the files in a node's data directory.
 
-// Needed for the large `json!` object that serializes the status.
-#![recursion_limit = "256"]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 #[macro_use]

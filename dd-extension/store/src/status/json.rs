@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use dd_gossip::{Counts, NodeId, Region};
 use serde::{Serialize, Serializer};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use crate::cluster::certificate::CertificateState;
 use crate::cluster::incarnation;
@@ -59,19 +59,46 @@ impl Serialize for Problem {
     }
 }
 
+/// Merges the fields of all sections into one object.
 fn as_json(status: &StoreStatus) -> Value {
-    let (replica, counts) = (&status.replica, &status.replica.counts);
-    let names = |nodes: &mut dyn Iterator<Item = &NodeId>| nodes.map(NodeId::as_str).collect();
-    let cache = |(database, prefix): &(u8, &str)| json!({"database": database, "prefix": prefix});
-    let eviction = json!({
-        "evict": status.evict,
-        "cache": status.cache.iter().map(cache).collect::<Value>(),
-        "evictable_bytes": status.memory_evictable,
-    });
-    let (out_of_memory, readers): (Value, Value) = (
-        names(&mut status.out_of_memory.iter()),
-        names(&mut status.readers()),
-    );
+    let sections = [
+        node_section,
+        membership_section,
+        data_section,
+        replication_section,
+        network_section,
+        memory_section,
+        disk_section,
+        certificate_section,
+        redis_section,
+    ];
+    let mut fields = Map::new();
+    for section in sections {
+        if let Value::Object(section) = section(status) {
+            fields.extend(section);
+        }
+    }
+    Value::Object(fields)
+}
+
+fn node_section(status: &StoreStatus) -> Value {
+    let replica = &status.replica;
+    json!({
+        "node": replica.node.as_str(),
+        "cluster": status.cluster.as_str(),
+        "version": env!("CARGO_PKG_VERSION"),
+        "replica": replica.replica.to_string(),
+        "role": if status.is_reader { "reader" } else { "member" },
+        "problems": status.problems(),
+        "standstill": status.standstill.map(|(ended, lasted)| {
+            json!({ "ended_ms": since_epoch(ended), "lasted_ms": millis(&lasted) })
+        }),
+        "subscriptions": status.subscriptions,
+        "subscriptions_behind": status.subscriptions_behind,
+    })
+}
+
+fn membership_section(status: &StoreStatus) -> Value {
     let all_readers = status.all_readers.iter().map(|reader| {
         json!({
             "node": reader.node.as_str(),
@@ -79,9 +106,6 @@ fn as_json(status: &StoreStatus) -> Value {
             "source": reader.source.as_str(),
         })
     });
-    let diverged = status.diverged.iter();
-    let diverged = diverged
-        .map(|(node, since)| json!({ "node": node.as_str(), "since_ms": since_epoch(*since) }));
     let events = status.member_events.iter().rev().map(|event| {
         json!({
             "node": event.node.as_str(),
@@ -89,46 +113,25 @@ fn as_json(status: &StoreStatus) -> Value {
             "at_ms": since_epoch(event.at),
         })
     });
-    let prefixes = status.prefixes.iter();
-    let prefixes = prefixes.map(|(prefix, keys)| json!({ "prefix": prefix, "keys": keys }));
-    let refusals = status.refusals.iter().zip(&status.refused_at).rev();
-    let refusals = refusals.map(
-        |((whom, reason), at)| json!({ "whom": whom, "reason": reason, "at_ms": since_epoch(*at) }),
-    );
-    let awaited = status.records_awaited.by_peer.iter();
-    let awaited: BTreeMap<_, _> = awaited.map(|(node, n)| (node.as_str(), n)).collect();
-    let transport = &status.transport;
-    let redis = status.redis;
-    let redis =
-        redis.map(|it| json!({ "commands": it.commands, "hits": it.hits, "misses": it.misses }));
     json!({
-        "node": replica.node.as_str(),
-        "cluster": status.cluster.as_str(),
-        "version": env!("CARGO_PKG_VERSION"),
-        "memory_bytes": status.memory,
-        "memory_ceiling_bytes": status.memory_ceiling,
-        "memory_in_use_bytes": status.memory_in_use,
-        "memory_limit_bytes": status.memory_limit,
-        "eviction": eviction,
-        "evicted_keys": replica.counts.keys_evicted,
-        "redis": redis,
-        "out_of_memory": out_of_memory,
-        "replica": replica.replica.to_string(),
-        "role": if status.is_reader { "reader" } else { "member" },
         "source": status.source().map(NodeId::as_str),
-        "readers": readers,
+        "readers": status.readers().map(NodeId::as_str).collect::<Value>(),
         "all_readers": all_readers.collect::<Value>(),
-        "agreement": status.agreement(),
-        "problems": status.problems(),
-        "diverged": diverged.collect::<Value>(),
         "members": members(status),
         "member_events": events.collect::<Value>(),
         "regions": regions(status),
         "expected_nodes": status.expected_nodes,
         "alone_since_ms": status.alone_since.map(since_epoch),
-        "standstill": status.standstill.map(|(ended, lasted)| {
-            json!({ "ended_ms": since_epoch(ended), "lasted_ms": millis(&lasted) })
-        }),
+    })
+}
+
+fn data_section(status: &StoreStatus) -> Value {
+    let replica = &status.replica;
+    let prefixes = status.prefixes.iter();
+    let prefixes = prefixes.map(|(prefix, keys)| json!({ "prefix": prefix, "keys": keys }));
+    let awaited = status.records_awaited.by_peer.iter();
+    let awaited: BTreeMap<_, _> = awaited.map(|(node, n)| (node.as_str(), n)).collect();
+    json!({
         "keys": replica.keys,
         "prefixes": prefixes.collect::<Value>(),
         "values": status.values(),
@@ -136,30 +139,31 @@ fn as_json(status: &StoreStatus) -> Value {
         "writers": replica.context.origins(),
         "context": format!("{:032x}", replica.context_hash),
         "fingerprint": format!("{:032x}", replica.fingerprint),
-        "caught_up": replica.caught_up,
-        "syncing": replica.syncing,
-        "syncs_started": replica.syncs_started,
-        "votes": replica.votes,
-        "subscriptions": status.subscriptions,
-        "subscriptions_behind": status.subscriptions_behind,
         "conflicts": status.conflicts,
         "stocks": status.stocks,
-        "primary": status.primary.as_ref().map(primary),
         "records": {
             "kept": replica.records,
             "awaited": awaited,
             "awaited_of_counters": status.records_awaited.of_counters,
-            "forgotten": counts.records_forgotten,
+            "forgotten": replica.counts.records_forgotten,
         },
-        "traffic": traffic(counts),
-        "transport": {
-            "frames_sent": transport.frames_sent,
-            "bytes_sent": transport.bytes_sent,
-            "frames_received": transport.frames_received,
-            "bytes_received": transport.bytes_received,
-            "wire_bytes_sent": transport.wire_bytes_sent,
-            "wire_bytes_received": transport.wire_bytes_received,
-        },
+        "sealed": replica.origins.1,
+    })
+}
+
+fn replication_section(status: &StoreStatus) -> Value {
+    let replica = &status.replica;
+    let counts = &status.replica.counts;
+    let diverged = status.diverged.iter();
+    let diverged = diverged
+        .map(|(node, since)| json!({ "node": node.as_str(), "since_ms": since_epoch(*since) }));
+    json!({
+        "agreement": status.agreement(),
+        "diverged": diverged.collect::<Value>(),
+        "caught_up": replica.caught_up,
+        "syncing": replica.syncing,
+        "syncs_started": replica.syncs_started,
+        "votes": replica.votes,
         "sessions": {
             "exchanges_sent": counts.exchanges_sent,
             "exchanges_renewed": counts.exchanges_renewed,
@@ -171,19 +175,59 @@ fn as_json(status: &StoreStatus) -> Value {
             "broken": counts.sessions_broken,
             "cut": counts.exchanges_cut + counts.comparisons_cut,
         },
-        "frames_refused": counts.frames_refused,
-        "refusals": refusals.collect::<Value>(),
-        "refusal_count": status.refusal_count,
         "barriers": {
             "reached": status.barriers.reached,
             "missed": status.barriers.missed,
             "waited_ms": millis(&status.barriers.waited),
         },
         "repairs": status.repairs,
-        "certificate_until_ms": status.valid_until.map(since_epoch),
-        "certificate": status.certificate,
-        "redis_certificate_until_ms": status.redis_certificate.map(|(until, _)| since_epoch(until)),
-        "redis_certificate": status.redis_certificate.map(|(_, state)| state),
+        "scrubs": counts.scrubs,
+    })
+}
+
+fn network_section(status: &StoreStatus) -> Value {
+    let counts = &status.replica.counts;
+    let transport = &status.transport;
+    let refusals = status.refusals.iter().zip(&status.refused_at).rev();
+    let refusals = refusals.map(
+        |((whom, reason), at)| json!({ "whom": whom, "reason": reason, "at_ms": since_epoch(*at) }),
+    );
+    json!({
+        "traffic": traffic(counts),
+        "transport": {
+            "frames_sent": transport.frames_sent,
+            "bytes_sent": transport.bytes_sent,
+            "frames_received": transport.frames_received,
+            "bytes_received": transport.bytes_received,
+            "wire_bytes_sent": transport.wire_bytes_sent,
+            "wire_bytes_received": transport.wire_bytes_received,
+        },
+        "frames_refused": counts.frames_refused,
+        "refusals": refusals.collect::<Value>(),
+        "refusal_count": status.refusal_count,
+    })
+}
+
+fn memory_section(status: &StoreStatus) -> Value {
+    let cache = |(database, prefix): &(u8, &str)| json!({"database": database, "prefix": prefix});
+    let eviction = json!({
+        "evict": status.evict,
+        "cache": status.cache.iter().map(cache).collect::<Value>(),
+        "evictable_bytes": status.memory_evictable,
+    });
+    json!({
+        "memory_bytes": status.memory,
+        "memory_ceiling_bytes": status.memory_ceiling,
+        "memory_in_use_bytes": status.memory_in_use,
+        "memory_limit_bytes": status.memory_limit,
+        "eviction": eviction,
+        "evicted_keys": status.replica.counts.keys_evicted,
+        "out_of_memory": status.out_of_memory.iter().map(NodeId::as_str).collect::<Value>(),
+    })
+}
+
+fn disk_section(status: &StoreStatus) -> Value {
+    json!({
         "disk": status.disk.as_ref().map(|disk| json!({
             "behind": disk.behind,
             "stalled_ms": disk.stalled.map(|stalled| stalled.as_millis() as u64),
@@ -194,8 +238,25 @@ fn as_json(status: &StoreStatus) -> Value {
             "written_ms": disk.written.map(since_epoch),
             "deleted_ms": disk.deleted.map(since_epoch),
         })),
-        "sealed": replica.origins.1,
-        "scrubs": counts.scrubs,
+    })
+}
+
+fn certificate_section(status: &StoreStatus) -> Value {
+    json!({
+        "certificate_until_ms": status.valid_until.map(since_epoch),
+        "certificate": status.certificate,
+        "redis_certificate_until_ms": status.redis_certificate.map(|(until, _)| since_epoch(until)),
+        "redis_certificate": status.redis_certificate.map(|(_, state)| state),
+    })
+}
+
+fn redis_section(status: &StoreStatus) -> Value {
+    let redis = status
+        .redis
+        .map(|it| json!({ "commands": it.commands, "hits": it.hits, "misses": it.misses }));
+    json!({
+        "redis": redis,
+        "primary": status.primary.as_ref().map(primary),
     })
 }
 

@@ -1,5 +1,6 @@
 //! Diagnostics: the status report of a store, and the problems, JSON and metrics derived from it.
 
+mod collect;
 mod json;
 #[cfg(feature = "metrics")]
 pub mod metrics;
@@ -13,36 +14,26 @@ pub(crate) mod stocks;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use dd_gossip::{
     ClusterId, ExpiredValuesKept, FedReader, Member, MemberState, NodeId, PeerStatus, RegionStatus,
-    Replica, Status, TombstonesAwaited, TransportStats, View,
+    Status, TombstonesAwaited, TransportStats,
 };
 
 use crate::api::Store;
-use crate::cluster::certificate::{CertificateState, Validity};
+use crate::cluster::certificate::CertificateState;
 use crate::error::StoreError;
-use crate::key::text::key_text;
-use crate::state::conflicts::has_type_conflict;
-use crate::state::diagnostics::TwoSecrets;
-use crate::state::diagnostics::{BarrierCounts, Contribution, PrimaryStatus, Repair};
+use crate::state::diagnostics::{BarrierCounts, PrimaryStatus, Repair, TwoSecrets};
 use crate::state::disk::DiskStatus;
 use crate::state::member_log::MemberEvent;
-use crate::state::memory::resident::resident;
-use crate::state::{Inner, MAX_CONFLICTS};
 use crate::status::problems::Problem;
 use crate::status::profile::NodeProfile;
 use crate::status::stocks::StockStatus;
-use crate::wall_clock::wall;
 
 /// Replication lag at which a region counts as late. A shorter lag may only mean that the member we
 /// queried there has just started.
 const REGION_LAG_THRESHOLD: Duration = Duration::from_secs(60);
-
-/// Maximum number of key prefixes in the status.
-const MAX_PREFIXES: usize = 32;
 
 /// A point-in-time status report of a store.
 ///
@@ -274,112 +265,6 @@ impl StoreStatus {
         replica.events_indexed.saturating_sub(replica.records)
     }
 
-    pub(crate) fn of(store: &Inner) -> Self {
-        let known = store.diagnostics.conflicts.lock();
-        let replica = store.replica.read();
-        let mut conflicts = known.clone();
-        drop(known);
-        conflicts.extend(replica.untold_with_several_shapes().cloned());
-        let still = conflicts
-            .iter()
-            .filter(|key| has_type_conflict(&replica, key));
-        let conflicts = still
-            .take(MAX_CONFLICTS)
-            .map(|key| key_text(key).into_owned())
-            .collect();
-        let count_awaited = replica.defer_tombstones_awaited(store.now());
-        let expired_values_kept = replica.expired_values_kept();
-        let can_reach_quorum = replica.can_reach_quorum(store.now());
-        let stocks = StockStatus::of(store, &replica);
-        let disk = DiskStatus::of(store, &replica);
-        let profiles = NodeProfile::all(store, &replica);
-        let out_of_memory = replica.out_of_memory().cloned().collect();
-        let (cluster, is_reader) = (replica.cluster().clone(), replica.is_reader());
-        let mut regions = replica.regions(store.now());
-        // Omit regions whose members have all left or been removed.
-        regions.retain(|region| region.members > 0);
-        drop(replica);
-        let records_awaited = count_awaited();
-        let now = SystemTime::now();
-        let certificate = store.membership.certificate.lock();
-        let ends = certificate
-            .as_ref()
-            .map(|valid| (valid.until, valid.state(now)));
-        drop(certificate);
-        let (valid_until, certificate) = ends.unzip();
-        let view = store.read_or_stale(Replica::freeze, View::clone);
-        let prefixes = view.values(wall()).prefixes(MAX_PREFIXES).into_iter();
-        let prefixes = prefixes.map(|(prefix, keys)| (key_text(&prefix).into_owned(), keys));
-        let log = store.membership.log.lock();
-        let (alone_since, member_events) = (log.alone_since(), log.events());
-        drop(log);
-        let refusals = store.diagnostics.refusals.lock().iter().cloned().unzip();
-        let (refusals, refused_at): (Vec<_>, Vec<_>) = refusals;
-        let primary = store.diagnostics.primary.lock().upgrade();
-        let (memory, memory_ceiling) = (resident(), store.memory.ceiling());
-        Self {
-            cluster,
-            is_reader,
-            replica: store.replica.write().status(),
-            members: store.membership.members.lock().clone(),
-            expected_nodes: store.membership.expected_nodes,
-            alone_since,
-            standstill: *store.diagnostics.last_stall.lock(),
-            prefixes: prefixes.collect(),
-            member_events,
-            all_readers: store.membership.readers.lock().clone(),
-            regions,
-            profiles,
-            transport: *store.diagnostics.transport_stats.lock(),
-            subscriptions: store.subscribers.len(),
-            subscriptions_behind: store.subscribers.behind(),
-            conflicts,
-            stocks,
-            refusals,
-            refused_at,
-            is_memory_critical: memory.is_some_and(|bytes| store.memory.is_near_ceiling(bytes)),
-            has_default_ceiling: store.memory.has_default_ceiling(),
-            memory,
-            memory_ceiling,
-            memory_in_use: Some(store.memory.in_use()),
-            memory_limit: store.memory.limit(),
-            memory_limit_raised_from: store.memory.limit_raised_from(),
-            out_of_memory,
-            out_of_memory_since: store.memory.out_since(),
-            can_evict: store.memory.can_evict(),
-            memory_evictable: store.memory.evictable(),
-            evict: store.memory.evict,
-            cache: store.memory.cache,
-            expired_values_kept,
-            can_reach_quorum,
-            refusal_count: store.diagnostics.refusal_count.load(Ordering::Relaxed),
-            write_wait: store.backpressure.waited(),
-            barriers: *store.barriers.counts.lock(),
-            rate_limit_fallbacks: store
-                .diagnostics
-                .rate_limit_fallbacks
-                .load(Ordering::Relaxed),
-            round_trips: store.diagnostics.round_trips.lock().clone(),
-            records_awaited,
-            diverged: store.diagnostics.diverged.lock().clone(),
-            secret_file_warnings: (store.diagnostics.secret_file_warnings.lock().values())
-                .cloned()
-                .collect(),
-            two_secrets: store.diagnostics.two_secrets.lock().clone(),
-            repairs: store.diagnostics.repairs.lock().iter().copied().collect(),
-            valid_until,
-            certificate,
-            redis_certificate: redis_certificate(store, now),
-            unprotected_redis_port: store
-                .contributed(Contribution::UnprotectedRedisPort)
-                .and_then(|port| u16::try_from(port).ok())
-                .filter(|port| *port != 0),
-            redis: store.redis_stats().map(|server| server.counts()),
-            primary: primary.map(|status| status.lock().clone()),
-            disk,
-        }
-    }
-
     /// Returns the member named `node`.
     pub fn member(&self, node: &NodeId) -> Option<&Member> {
         self.members.iter().find(|member| member.node == *node)
@@ -444,18 +329,6 @@ impl StoreStatus {
             Agreement::Equal
         }
     }
-}
-
-/// Returns the expiry time of the Redis server's certificate, and its state at `now`.
-fn redis_certificate(store: &Inner, now: SystemTime) -> Option<(SystemTime, CertificateState)> {
-    let contributed = store.diagnostics.contributed.lock();
-    let expiry = contributed.get(&Contribution::RedisCertificateEnds)?;
-    let expiry = expiry.upgrade()?;
-    let time = |seconds| SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(seconds));
-    let until = time(expiry.now()).filter(|until| *until != SystemTime::UNIX_EPOCH)?;
-    let renew_from = expiry.warn_from().and_then(time).unwrap_or(until);
-    let validity = Validity::new(store.node.clone(), renew_from, until);
-    Some((until, validity.state(now)))
 }
 
 /// Returns whether `region` has connected members but has lagged for at least
