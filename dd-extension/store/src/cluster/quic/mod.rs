@@ -317,82 +317,19 @@ impl Cluster {
     }
 
     /// Binds the transport and starts the membership protocol, without waiting for other nodes.
-    async fn start(config: ClusterConfig, mode: Mode) -> Result<Self, JoinError> {
-        let ClusterConfig {
-            mut quic,
-            identity,
-            secret,
-            seeds,
-            peers,
-            advertise,
-            join_timeout: _,
-            membership: timing,
-            nodes,
-            join_only: _,
-            region,
-            data,
-            waiting: _,
-        } = config;
-        timing.validate()?;
-        ConfigError::unless(nodes != Some(0), "nodes", "must be at least 1")?;
-        let identity = match &secret {
-            Some((secret, node)) => secret.identity(node)?,
-            None => identity.ok_or(JoinError::NoIdentity)?,
-        };
-        if mode != Mode::Bootstrap && seeds.is_empty() && peers.is_empty() {
-            return Err(JoinError::NoSeeds);
-        }
-        if !seeds.is_empty() && !peers.is_empty() {
-            return Err(JoinError::SeedsAndPeers);
-        }
-        if let Some(address) = &advertise {
-            advertise::check(address).map_err(JoinError::Advertised)?;
-        }
+    async fn start(mut config: ClusterConfig, mode: Mode) -> Result<Self, JoinError> {
+        let identity = check_start(&config, mode)?;
         let node = identity.node().clone();
-        let folder = data.map(|path| DataDir::open(&path)).transpose()?;
+        let folder = config.data.as_deref().map(DataDir::open).transpose()?;
         let saved_members = match &folder {
-            Some(folder) if mode == Mode::ReadReplica => folder.mark_as_read_replica()?,
-            Some(folder) => folder.members()?,
-            None => Vec::new(),
+            Some(folder) => members_to_resume(folder, &node, mode)?,
+            None => None,
         };
-        // A read replica must not use a member's data directory, even if that member has left. The
-        // member could not rejoin later from a read replica's data.
-        if mode == Mode::ReadReplica && !saved_members.is_empty() {
-            return Err(JoinError::WasMember { node });
-        }
-        // A node that left or was removed joins as a new member.
-        let was_member = |member: &Member| member.node == node && member.state.is_member();
-        let saved_members =
-            Some(saved_members).filter(|saved_members| saved_members.iter().any(was_member));
-        let transport = QuicTransport::bind(identity.clone(), quic.clone())?;
+        let transport = QuicTransport::bind(identity.clone(), config.quic.clone())?;
         let local = transport.local_addr();
         let renewal = transport.renewal();
-        quic.listen = local;
-        let members = if peers.is_empty() {
-            let advertise = match advertise {
-                Some(address) => address,
-                None => advertise::find(&transport, &seeds).await?,
-            };
-            match mode {
-                Mode::ReadReplica => Members::Read {
-                    seeds,
-                    advertise,
-                    region,
-                },
-                Mode::Bootstrap | Mode::Join | Mode::JoinOrBootstrap => Members::Found {
-                    seeds,
-                    advertise,
-                    timing,
-                    nodes,
-                    together: mode == Mode::JoinOrBootstrap,
-                    region,
-                },
-            }
-        } else {
-            let peer = |(node, address): (String, String)| Ok((node.parse::<NodeId>()?, address));
-            let peers = peers.into_iter().map(peer);
-            Members::Listed(peers.collect::<Result<_, JoinError>>()?)
-        };
+        config.quic.listen = local;
+        let members = Members::of(&config, mode, &transport).await?;
         let id = identity.cluster().clone();
         let notes = folder.as_ref().and_then(DataDir::notes);
         let initial = match (&saved_members, mode) {
@@ -405,10 +342,10 @@ impl Cluster {
         let credentials = Arc::new(Mutex::new(Credentials {
             identity,
             renewal,
-            secret: secret.map(|(secret, _)| (secret, SystemTime::now())),
+            secret: config.secret.map(|(secret, _)| (secret, SystemTime::now())),
         }));
         let rejoin = Rejoin {
-            quic,
+            quic: config.quic,
             credentials: Arc::clone(&credentials),
             members,
         };
@@ -514,6 +451,48 @@ impl Cluster {
     }
 }
 
+/// Checks that `config` is enough to start in `mode`, and returns the node's identity.
+fn check_start(config: &ClusterConfig, mode: Mode) -> Result<Identity, JoinError> {
+    config.membership.validate()?;
+    ConfigError::unless(config.nodes != Some(0), "nodes", "must be at least 1")?;
+    let identity = match &config.secret {
+        Some((secret, node)) => secret.identity(node)?,
+        None => config.identity.clone().ok_or(JoinError::NoIdentity)?,
+    };
+    if mode != Mode::Bootstrap && config.seeds.is_empty() && config.peers.is_empty() {
+        return Err(JoinError::NoSeeds);
+    }
+    if !config.seeds.is_empty() && !config.peers.is_empty() {
+        return Err(JoinError::SeedsAndPeers);
+    }
+    if let Some(address) = &config.advertise {
+        advertise::check(address).map_err(JoinError::Advertised)?;
+    }
+    Ok(identity)
+}
+
+/// Returns the member list in `folder`, if `node` is still a member according to it.
+fn members_to_resume(
+    folder: &DataDir,
+    node: &NodeId,
+    mode: Mode,
+) -> Result<Option<Vec<Member>>, JoinError> {
+    let saved = match mode {
+        Mode::ReadReplica => folder.mark_as_read_replica()?,
+        _ => folder.members()?,
+    };
+    // A read replica must not use a member's data directory, even if that member has left. The
+    // member could not rejoin later from a read replica's data.
+    if mode == Mode::ReadReplica && !saved.is_empty() {
+        return Err(JoinError::WasMember { node: node.clone() });
+    }
+    // A node that left or was removed joins as a new member.
+    let was_member = saved
+        .iter()
+        .any(|member| member.node == *node && member.state.is_member());
+    Ok(was_member.then_some(saved))
+}
+
 /// Formats a human-readable status for a node that is waiting for a cluster.
 fn describe_wait(
     met: usize,
@@ -550,6 +529,42 @@ enum InitialMembers<'m> {
 }
 
 impl Members {
+    /// Chooses how to discover the members, and finds the address to advertise if there is none.
+    async fn of(
+        config: &ClusterConfig,
+        mode: Mode,
+        transport: &QuicTransport,
+    ) -> Result<Self, JoinError> {
+        if !config.peers.is_empty() {
+            let peers = config
+                .peers
+                .iter()
+                .map(|(node, address)| Ok((node.parse::<NodeId>()?, address.clone())));
+            return Ok(Self::Listed(peers.collect::<Result<_, JoinError>>()?));
+        }
+        let seeds = config.seeds.clone();
+        let region = config.region.clone();
+        let advertise = match &config.advertise {
+            Some(address) => address.clone(),
+            None => advertise::find(transport, &seeds).await?,
+        };
+        Ok(match mode {
+            Mode::ReadReplica => Self::Read {
+                seeds,
+                advertise,
+                region,
+            },
+            Mode::Bootstrap | Mode::Join | Mode::JoinOrBootstrap => Self::Found {
+                seeds,
+                advertise,
+                timing: config.membership,
+                nodes: config.nodes,
+                together: mode == Mode::JoinOrBootstrap,
+                region,
+            },
+        })
+    }
+
     /// Starts dialling on `transport`, and creates the matching membership protocol.
     fn start(
         &self,
