@@ -3,8 +3,6 @@
 
 use std::fs::File;
 use std::io::BufReader;
-use std::net::SocketAddr;
-#[cfg(unix)]
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -43,30 +41,20 @@ static DD: DistributedData = DistributedData::new();
 /// The status reported before the node starts looking for its cluster.
 const STARTING_MESSAGE: &str = "this node is starting and has not joined a cluster yet";
 
+/// The line commands of `--file`.
+type CommandFile = TextLines<BufReader<File>>;
+
 /// Runs a node until it is told to stop.
 pub(crate) async fn run_node(args: Args, options: OptionsFile) -> Result<(), Failure> {
     open_files::raise_limit();
     tokio::spawn(allocator::release_periodically());
     let mut stop = Shutdown::listen()?;
-    let file = args.file.as_ref().map(|path| {
-        let file = File::open(path).map_err(|error| format!("{}: {error}", path.display()))?;
-        Ok::<_, Failure>(TextLines::new(BufReader::new(file)))
-    });
-    let file = file.transpose()?;
+    let file = args.file.as_deref().map(open_commands).transpose()?;
     // Check everything that can fail before other nodes learn of this one, and before a single-use
     // token is consumed.
     let files = (ReloadedFiles::of(&args), options);
-    let secret_file = args.identity.secret_file()?;
-    let identity = match &secret_file {
-        Some(_) => None,
-        None if args.identity.enrols() => None,
-        None => Some(args.identity.identity().await?),
-    };
-    let mut config = cluster_config(&args, args.listen)?;
-    if let Some(folder) = &args.data {
-        config = config.data(folder);
-    }
-    config.validate()?;
+    let credentials = Credentials::load(&args).await?;
+    let config = checked_cluster_config(&args)?;
     let ports = Ports::open(&args)?;
     let data = args.data.clone();
     let has_left = !args.rejoin && data.as_deref().is_some_and(leave_marker::exists);
@@ -80,10 +68,7 @@ pub(crate) async fn run_node(args: Args, options: OptionsFile) -> Result<(), Fai
     let control = open_control(&args, &wait_reason)?;
     // Serve enrolment before joining: other nodes may need certificates before the cluster can
     // bootstrap.
-    let enrolment = args.enrolment.zip(identity.as_ref());
-    let enrolment =
-        enrolment.map(|(listen, identity)| EnrolmentServer::start(&args, listen, identity));
-    let enrolment = enrolment.transpose()?;
+    let enrolment = EnrolmentServer::start(&args, &credentials)?;
     let ignores_eof = args.serve || !args.until_input_ends && input::is_null_device();
     let mut input = Input::read()?;
     // A node that has left, is a read replica or uses `--nodes` may wait indefinitely for its
@@ -99,7 +84,7 @@ pub(crate) async fn run_node(args: Args, options: OptionsFile) -> Result<(), Fai
         biased;
         // Nothing has been written yet, so there is nothing to hand over.
         () = stop.requested() => return Ok(()),
-        cluster = join(&args, config, identity, secret_file.as_ref(), waiting), if !has_left => cluster?,
+        cluster = join(&args, config, &credentials, waiting), if !has_left => cluster?,
         () = input.wait_for_quit(), if stops_on_quit => {
             print_line("ok bye".to_owned()).await;
             return Ok(());
@@ -108,17 +93,10 @@ pub(crate) async fn run_node(args: Args, options: OptionsFile) -> Result<(), Fai
         never = ports.reject_connections() => match never {},
     };
     let leave_on_stop = args.leave_on_stop;
-    let running = match start(args, files, &cluster, ports, enrolment, secret_file).await {
+    let running = match start(args, files, &cluster, ports, enrolment, credentials).await {
         Ok(running) => Arc::new(running),
         Err(error) => {
-            // Startup failed, so leave the cluster, or the other nodes would wait for a member that
-            // never ran. A returning member does not leave, because its data directory may hold
-            // writes that the others are missing.
-            if !cluster.resumes() {
-                cluster.leave().await;
-            }
-            // Report the original error, even if stopping fails too.
-            let _ = DD.stop().await;
+            abandon_start(&cluster).await;
             return Err(error);
         }
     };
@@ -130,21 +108,7 @@ pub(crate) async fn run_node(args: Args, options: OptionsFile) -> Result<(), Fai
         control.attach(&running);
     }
     tokio::spawn(startup::report_catch_up(running.store.clone(), starting));
-    let mut interpreter = Interpreter::new(Arc::clone(&running));
-    let (file, hangups) = (file.into_iter().flatten(), stop.hangups());
-    let mut failed_lines = FailedLines::default();
-    let served = tokio::select! {
-        biased;
-        served = async {
-            if run_file(&mut interpreter, file, &mut failed_lines, &mut stop).await? {
-                serve(&mut interpreter, input, ignores_eof, &mut stop).await?;
-            }
-            Ok::<_, Failure>(())
-        } => served,
-        () = running.exit_requested() => Ok(()),
-        never = running.renew_on_sighup(&hangups) => match never {},
-    };
-    drop(interpreter);
+    let served = run_commands(&running, file, input, ignores_eof, &mut stop).await;
     running.stop_redis().await;
     #[cfg(unix)]
     drop(control);
@@ -152,6 +116,80 @@ pub(crate) async fn run_node(args: Args, options: OptionsFile) -> Result<(), Fai
         cluster.leave().await;
     }
     DD.stop().await?;
+    served
+}
+
+fn open_commands(path: &Path) -> Result<CommandFile, Failure> {
+    let file = File::open(path).map_err(|error| format!("{}: {error}", path.display()))?;
+    Ok(TextLines::new(BufReader::new(file)))
+}
+
+/// What the node authenticates with. A node that has neither enrols when it joins.
+struct Credentials {
+    identity: Option<Identity>,
+    secret_file: Option<SecretFile>,
+}
+
+impl Credentials {
+    /// Loads the credentials without contacting another node.
+    async fn load(args: &Args) -> Result<Self, Failure> {
+        let secret_file = args.identity.secret_file()?;
+        let identity = match &secret_file {
+            Some(_) => None,
+            None if args.identity.enrols() => None,
+            None => Some(args.identity.identity().await?),
+        };
+        Ok(Self {
+            identity,
+            secret_file,
+        })
+    }
+}
+
+/// Returns the cluster configuration, after checking that its address and directory are usable.
+fn checked_cluster_config(args: &Args) -> Result<ClusterConfig, Failure> {
+    let mut config = cluster_config(args, args.listen)?;
+    if let Some(folder) = &args.data {
+        config = config.data(folder);
+    }
+    config.validate()?;
+    Ok(config)
+}
+
+/// Undoes a start that failed after the node had joined `cluster`.
+async fn abandon_start(cluster: &Cluster) {
+    // Leave, or the other nodes would wait for a member that never ran. A returning member does not
+    // leave, because its data directory may hold writes that the others are missing.
+    if !cluster.resumes() {
+        cluster.leave().await;
+    }
+    // The caller reports the original error, even if stopping fails too.
+    let _ = DD.stop().await;
+}
+
+/// Runs the commands of `file` and then those of `input`, until the node is told to stop.
+async fn run_commands(
+    running: &Arc<Running>,
+    file: Option<CommandFile>,
+    input: Input,
+    ignores_eof: bool,
+    stop: &mut Shutdown,
+) -> Result<(), Failure> {
+    let mut interpreter = Interpreter::new(Arc::clone(running));
+    let file = file.into_iter().flatten();
+    let hangups = stop.hangups();
+    let mut failed_lines = FailedLines::default();
+    let served = tokio::select! {
+        biased;
+        served = async {
+            if run_file(&mut interpreter, file, &mut failed_lines, stop).await? {
+                serve(&mut interpreter, input, ignores_eof, stop).await?;
+            }
+            Ok::<_, Failure>(())
+        } => served,
+        () = running.exit_requested() => Ok(()),
+        never = running.renew_on_sighup(&hangups) => match never {},
+    };
     served.and(failed_lines.into_result())
 }
 
@@ -162,7 +200,7 @@ async fn start(
     cluster: &Cluster,
     ports: Ports,
     enrolment: Option<EnrolmentServer>,
-    secret_file: Option<SecretFile>,
+    credentials: Credentials,
 ) -> Result<Running, Failure> {
     let mut config = match args.wan || args.region.is_some() {
         true => StoreConfig::wan(),
@@ -182,7 +220,7 @@ async fn start(
     let address = address.map_or_else(String::new, |address| address.to_string());
     let (node, id) = (cluster.node(), cluster.id());
     print_line(format!("ok {node} of {id} listens at {address}")).await;
-    if let Some(secret_file) = &secret_file {
+    if let Some(secret_file) = &credentials.secret_file {
         secret_file.report(&store);
     }
     let servers = ports.serve(&args, cluster, &store).await?;
@@ -202,7 +240,7 @@ async fn start(
         store,
         servers,
         enrolment,
-        secret_file,
+        credentials.secret_file,
     ))
 }
 
@@ -236,12 +274,11 @@ fn open_control(
 async fn join(
     args: &Args,
     config: ClusterConfig,
-    identity: Option<Identity>,
-    secret_file: Option<&SecretFile>,
+    credentials: &Credentials,
     waiting: watch::Sender<String>,
 ) -> Result<Cluster, Failure> {
-    let config = match (identity, secret_file) {
-        (Some(identity), _) => config.identity(identity),
+    let config = match (&credentials.identity, &credentials.secret_file) {
+        (Some(identity), _) => config.identity(identity.clone()),
         (None, Some(secret_file)) => secret_file.configure(config),
         (None, None) => config.identity(args.identity.identity().await?),
     };
@@ -389,7 +426,11 @@ struct EnrolmentServer {
 }
 
 impl EnrolmentServer {
-    fn start(args: &Args, listen: SocketAddr, own: &Identity) -> Result<Self, Failure> {
+    /// Starts the service, if the options ask for it.
+    fn start(args: &Args, credentials: &Credentials) -> Result<Option<Self>, Failure> {
+        let (Some(listen), Some(own)) = (args.enrolment, &credentials.identity) else {
+            return Ok(None);
+        };
         let authority = args.identity.authority()?;
         let authority = authority.ok_or("--enrolment requires --authority")?;
         if authority.cluster() != own.cluster() {
@@ -409,7 +450,7 @@ impl EnrolmentServer {
         let service = Enrolment::serve(authority, listen, options).map_err(|error| {
             format!("failed to start the enrolment service (--enrolment): {error}")
         })?;
-        Ok(Self { service, cluster })
+        Ok(Some(Self { service, cluster }))
     }
 
     /// Checks requested names against the members of `cluster` from now on.
