@@ -1,5 +1,6 @@
-//! The server's public handle and its TCP accept loop.
+//! The server's public handle.
 
+mod accept;
 mod backpressure;
 mod client_io;
 mod client_limit;
@@ -11,43 +12,26 @@ pub(crate) mod in_memory;
 pub(crate) mod primary_port;
 mod running;
 
-use std::future::pending;
 use std::io;
 use std::net::SocketAddr;
-use std::pin::pin;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use socket2::{SockRef, TcpKeepalive};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
-use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{interval, sleep, timeout};
-use tokio_rustls::TlsAcceptor;
+use dd_store::Store;
+use dd_store::by_bytes::{Contribution, Listeners};
+use tokio::net::TcpListener;
+use tokio::task::AbortHandle;
 
 use crate::config::RedisConfig;
 use crate::config::certificate::{TlsConfig, TlsError};
-use crate::server::client_limit::{MAX_CLIENTS_ERROR, MAX_REFUSED, refuse};
-use crate::server::connection::serve;
-use crate::server::gate::within_term;
+use crate::server::accept::accept;
 use crate::server::primary_port::PrimaryPort;
 use crate::state::exposure::Exposure;
-use crate::state::log_throttle::LogThrottle;
-use crate::state::session::Session;
 use crate::state::shared::Shared;
 use crate::users::UsersError;
-use dd_store::Store;
-use dd_store::by_bytes::{Contribution, Listeners, is_reserved};
 
-/// Delay after a failed `accept`, such as when the system is out of resources.
-const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Interval at which unused resources, such as sorted set indexes, are freed.
 pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
-/// Interval at which the certificate files are checked for changes.
-const CERTIFICATE_POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// Timeout for the TLS handshake.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A Redis-compatible server.
 ///
@@ -133,7 +117,7 @@ impl RedisServer {
         let shared = Arc::new(shared);
         shared.store.by_bytes().report_redis(&shared);
         let weak = Arc::downgrade(&shared);
-        let accept = accept(listener, primary_port, shared, config);
+        let accept = accept(listener, primary_port, shared, config.tls);
         Ok(Self {
             local,
             task: tokio::spawn(accept).abort_handle(),
@@ -203,222 +187,5 @@ impl RedisServer {
 impl Drop for RedisServer {
     fn drop(&mut self) {
         self.task.abort();
-    }
-}
-
-/// A guard that decrements the client count when dropped.
-struct ClientCountGuard(Arc<Shared>);
-
-impl Drop for ClientCountGuard {
-    fn drop(&mut self) {
-        self.0.client_count.fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
-async fn accept(
-    listener: Listeners,
-    primary_port: Option<PrimaryPort>,
-    shared: Arc<Shared>,
-    config: RedisConfig,
-) {
-    let stopped = shared.store.by_bytes().stopped();
-    let serving = Arc::clone(&shared).serve_changed();
-    tokio::pin!(stopped, serving);
-    // Dropping the set aborts its tasks, so all connections close together with the listener.
-    let mut connections = JoinSet::new();
-    if let Some((primary, port)) = shared.primary.clone().zip(primary_port.as_ref()) {
-        let cluster = port.cluster.clone();
-        connections.spawn(async move { primary.run(&cluster).await });
-    }
-    let accept_for_primary = || async {
-        match &primary_port {
-            Some(port) => port.listener.accept().await,
-            None => pending().await,
-        }
-    };
-    let refused = Arc::new(Semaphore::new(MAX_REFUSED));
-    let (accept_warnings, reload_warnings) = (LogThrottle::default(), LogThrottle::default());
-    let (mut sweep, mut reload) = (
-        interval(SWEEP_INTERVAL),
-        interval(CERTIFICATE_POLL_INTERVAL),
-    );
-    let mut last_id = 0;
-    loop {
-        let (accepted, is_for_primary) = tokio::select! {
-            accepted = listener.accept() => (accepted, false),
-            accepted = accept_for_primary() => (accepted, true),
-            _ = connections.join_next(), if !connections.is_empty() => continue,
-            _ = sweep.tick() => {
-                shared.sweep();
-                continue;
-            }
-            _ = reload.tick(), if config.tls.is_some() => {
-                config.tls.iter().for_each(|tls| reload_certificate(tls, &reload_warnings));
-                continue;
-            }
-            () = &mut stopped => return,
-            () = &mut serving => return,
-        };
-        let (stream, address) = match accepted {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                if accept_warnings.try_acquire() {
-                    log!(warn, %error, "failed to accept a Redis client connection");
-                }
-                sleep(ACCEPT_RETRY_DELAY).await;
-                continue;
-            }
-        };
-        let tls = config.tls.as_ref().map(TlsConfig::acceptor);
-        let client = ClientCountGuard(Arc::clone(&shared));
-        let clients = shared.client_count.fetch_add(1, Ordering::Relaxed);
-        let is_low_on_files = is_reserved(&stream);
-        if clients >= config.clients || is_low_on_files {
-            let counts = &shared.clients.counts;
-            counts.refused.fetch_add(1, Ordering::Relaxed);
-            drop(client);
-            if accept_warnings.try_acquire() && is_low_on_files {
-                log!(
-                    warn,
-                    clients,
-                    "refusing new Redis clients because the open file limit is too low: raise \
-                     it with LimitNOFILE in systemd or `ulimit -n` in a shell"
-                );
-            } else if accept_warnings.try_acquire() {
-                log!(
-                    warn,
-                    clients,
-                    "too many clients: refusing new Redis connections"
-                );
-            }
-            if let Ok(permit) = Arc::clone(&refused).try_acquire_owned() {
-                connections.spawn(async move {
-                    if let Err(error) = refuse(stream, tls).await {
-                        log!(debug, %address, %error, "failed to send the error reply to a refused client");
-                    }
-                    drop(permit);
-                });
-            } else if tls.is_none() {
-                // Best effort: we can't wait to see whether the client receives the error.
-                let _ = stream.try_write(MAX_CLIENTS_ERROR);
-            }
-            continue;
-        }
-        last_id += 1;
-        let accepted = Accepted {
-            id: last_id,
-            stream,
-            address,
-            tls,
-            is_for_primary,
-        };
-        connections.spawn(async move {
-            if let Err(error) = accepted.serve(&client.0).await {
-                log!(debug, %address, %error, "client connection closed with an error");
-            }
-            drop(client);
-        });
-    }
-}
-
-/// Reloads the certificate if its files have changed, and logs the outcome.
-fn reload_certificate(tls: &TlsConfig, reload_warnings: &LogThrottle) {
-    match tls.renew() {
-        Ok(true) => {
-            log!(
-                info,
-                "reloaded the Redis TLS certificate; new connections will use it"
-            )
-        }
-        Ok(false) => {}
-        // The error may be temporary, for example if the certificate file has been replaced but the
-        // key file has not yet.
-        Err(error) if reload_warnings.try_acquire() => {
-            log!(warn, %error, "failed to reload the Redis TLS certificate; keeping the previous one");
-        }
-        Err(_) => {}
-    }
-}
-
-/// Returns the TCP keepalive settings, which detect a dead client after ten minutes.
-fn keepalive() -> TcpKeepalive {
-    let keepalive = TcpKeepalive::new().with_time(Duration::from_secs(300));
-    let keepalive = keepalive.with_interval(Duration::from_secs(100));
-    keepalive.with_retries(3)
-}
-
-fn set_tcp_options(stream: &TcpStream) {
-    let socket = SockRef::from(stream);
-    if let Err(error) = stream
-        .set_nodelay(true)
-        .and(socket.set_tcp_keepalive(&keepalive()))
-    {
-        log!(debug, %error, "failed to set TCP options on a client connection; using the system defaults");
-    }
-}
-
-/// A connection that has been accepted on one of the ports.
-struct Accepted {
-    id: u64,
-    stream: TcpStream,
-    address: SocketAddr,
-    tls: Option<TlsAcceptor>,
-    is_for_primary: bool,
-}
-
-impl Accepted {
-    /// Serves the client, or forwards it to the primary, until the connection ends.
-    async fn serve(mut self, shared: &Arc<Shared>) -> io::Result<()> {
-        set_tcp_options(&self.stream);
-        let mut gate = None;
-        if let Some(primary) = shared.primary.as_ref().filter(|_| self.is_for_primary) {
-            let first = self.peek(shared).await?;
-            gate = primary.accept(&mut self.stream, first).await?;
-            if gate.is_none() {
-                return Ok(());
-            }
-        }
-        let client = shared.clients.connect(self.id, Some(&self.stream));
-        let session = Session::new(Arc::clone(shared), Arc::clone(&client), gate.clone());
-        let connection = async {
-            let Some(tls) = self.tls else {
-                return serve(self.stream, session, self.address).await;
-            };
-            let stream = timeout(HANDSHAKE_TIMEOUT, tls.accept(self.stream)).await??;
-            serve(stream, session, self.address).await
-        };
-        within_term(gate, &client, pin!(connection)).await
-    }
-
-    /// Waits for the client's first byte, for as long as the ordinary port would.
-    async fn peek(&self, shared: &Shared) -> io::Result<u8> {
-        let limit = match self.tls {
-            Some(_) => HANDSHAKE_TIMEOUT,
-            None => shared.idle.unwrap_or(Duration::MAX),
-        };
-        let mut first = [0];
-        match timeout(limit, self.stream.peek(&mut first)).await?? {
-            0 => Err(io::ErrorKind::UnexpectedEof.into()),
-            _ => Ok(first[0]),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn keepalive_detects_a_dead_client_after_ten_minutes() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let stream = TcpStream::connect(listener.local_addr().unwrap()).await;
-        let stream = stream.unwrap();
-        let socket = SockRef::from(&stream);
-        socket.set_tcp_keepalive(&keepalive()).unwrap();
-        assert!(socket.keepalive().unwrap());
-        let [first, then] = [socket.tcp_keepalive_time(), socket.tcp_keepalive_interval()];
-        let retries = socket.tcp_keepalive_retries().unwrap();
-        let all = first.unwrap() + then.unwrap() * retries;
-        assert_eq!(all, Duration::from_secs(600));
     }
 }

@@ -12,7 +12,7 @@ use dd_store::{Cluster, Store};
 use socket2::SockRef;
 use tokio::net::TcpStream;
 
-use crate::server::set_tcp_options;
+use crate::server::accept::set_tcp_options;
 
 /// The listener and the settings of the primary port. This is internal and has no stable API.
 #[derive(Debug)]

@@ -1,0 +1,290 @@
+//! The TCP accept loop, which also drives the server's periodic work.
+
+use std::future::pending;
+use std::io;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use dd_store::by_bytes::{Listeners, is_reserved};
+use socket2::{SockRef, TcpKeepalive};
+use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tokio::time::{interval, sleep, timeout};
+use tokio_rustls::TlsAcceptor;
+
+use crate::config::certificate::TlsConfig;
+use crate::server::SWEEP_INTERVAL;
+use crate::server::client_limit::{MAX_CLIENTS_ERROR, MAX_REFUSED, refuse};
+use crate::server::connection::serve;
+use crate::server::gate::within_term;
+use crate::server::primary_port::PrimaryPort;
+use crate::state::log_throttle::LogThrottle;
+use crate::state::session::Session;
+use crate::state::shared::Shared;
+
+/// Delay after a failed `accept`, such as when the system is out of resources.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// Interval at which the certificate files are checked for changes.
+const CERTIFICATE_POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// Timeout for the TLS handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Accepts and serves clients on both ports until the store stops.
+pub(super) async fn accept(
+    listener: Listeners,
+    primary_port: Option<PrimaryPort>,
+    shared: Arc<Shared>,
+    tls: Option<TlsConfig>,
+) {
+    let stopped = shared.store.by_bytes().stopped();
+    let serving = Arc::clone(&shared).serve_changed();
+    tokio::pin!(stopped, serving);
+    let mut connections = Connections::new(Arc::clone(&shared));
+    if let Some((primary, port)) = shared.primary.clone().zip(primary_port.as_ref()) {
+        let cluster = port.cluster.clone();
+        connections
+            .tasks
+            .spawn(async move { primary.run(&cluster).await });
+    }
+    let accept_for_primary = || async {
+        match &primary_port {
+            Some(port) => port.listener.accept().await,
+            None => pending().await,
+        }
+    };
+    let reload_warnings = LogThrottle::default();
+    let mut sweep = interval(SWEEP_INTERVAL);
+    let mut reload = interval(CERTIFICATE_POLL_INTERVAL);
+    loop {
+        let (accepted, is_for_primary) = tokio::select! {
+            accepted = listener.accept() => (accepted, false),
+            accepted = accept_for_primary() => (accepted, true),
+            _ = connections.tasks.join_next(), if !connections.tasks.is_empty() => continue,
+            _ = sweep.tick() => {
+                shared.sweep();
+                continue;
+            }
+            _ = reload.tick(), if tls.is_some() => {
+                tls.iter().for_each(|tls| reload_certificate(tls, &reload_warnings));
+                continue;
+            }
+            () = &mut stopped => return,
+            () = &mut serving => return,
+        };
+        match accepted {
+            Ok((stream, address)) => connections.admit(Accepted {
+                stream,
+                address,
+                tls: tls.as_ref().map(TlsConfig::acceptor),
+                is_for_primary,
+            }),
+            Err(error) => {
+                if connections.warnings.try_acquire() {
+                    log!(target: "server", warn, %error, "failed to accept a Redis client connection");
+                }
+                sleep(ACCEPT_RETRY_DELAY).await;
+            }
+        }
+    }
+}
+
+/// The open connections of a server.
+struct Connections {
+    shared: Arc<Shared>,
+    /// Dropping the set aborts its tasks, so all connections close together with the listener.
+    tasks: JoinSet<()>,
+    /// Limits the refusals in progress.
+    refusals: Arc<Semaphore>,
+    warnings: LogThrottle,
+    last_id: u64,
+}
+
+impl Connections {
+    fn new(shared: Arc<Shared>) -> Self {
+        Self {
+            shared,
+            tasks: JoinSet::new(),
+            refusals: Arc::new(Semaphore::new(MAX_REFUSED)),
+            warnings: LogThrottle::default(),
+            last_id: 0,
+        }
+    }
+
+    /// Serves a new connection, or refuses it if the server has no room for another client.
+    fn admit(&mut self, accepted: Accepted) {
+        let client = ClientCountGuard(Arc::clone(&self.shared));
+        let clients = self.shared.client_count.fetch_add(1, Ordering::Relaxed);
+        let is_low_on_files = is_reserved(&accepted.stream);
+        if clients >= self.shared.max_clients || is_low_on_files {
+            drop(client);
+            self.record_refusal(clients, is_low_on_files);
+            return self.refuse(accepted);
+        }
+        self.last_id += 1;
+        let id = self.last_id;
+        let address = accepted.address;
+        self.tasks.spawn(async move {
+            if let Err(error) = accepted.serve(id, &client.0).await {
+                log!(target: "server", debug, %address, %error, "client connection closed with an error");
+            }
+            drop(client);
+        });
+    }
+
+    /// Counts and logs a refusal that happened with `clients` connected.
+    fn record_refusal(&self, clients: usize, is_low_on_files: bool) {
+        let counts = &self.shared.clients.counts;
+        counts.refused.fetch_add(1, Ordering::Relaxed);
+        if self.warnings.try_acquire() && is_low_on_files {
+            log!(
+                target: "server", warn,
+                clients,
+                "refusing new Redis clients because the open file limit is too low: raise \
+                 it with LimitNOFILE in systemd or `ulimit -n` in a shell"
+            );
+        } else if self.warnings.try_acquire() {
+            log!(
+                target: "server", warn,
+                clients,
+                "too many clients: refusing new Redis connections"
+            );
+        }
+    }
+
+    /// Tells the client that there are too many, and closes its connection.
+    fn refuse(&mut self, accepted: Accepted) {
+        let Accepted {
+            stream,
+            address,
+            tls,
+            ..
+        } = accepted;
+        if let Ok(permit) = Arc::clone(&self.refusals).try_acquire_owned() {
+            self.tasks.spawn(async move {
+                if let Err(error) = refuse(stream, tls).await {
+                    log!(target: "server", debug, %address, %error, "failed to send the error reply to a refused client");
+                }
+                drop(permit);
+            });
+        } else if tls.is_none() {
+            // Best effort: we can't wait to see whether the client receives the error.
+            let _ = stream.try_write(MAX_CLIENTS_ERROR);
+        }
+    }
+}
+
+/// A guard that decrements the client count when dropped.
+struct ClientCountGuard(Arc<Shared>);
+
+impl Drop for ClientCountGuard {
+    fn drop(&mut self) {
+        self.0.client_count.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// Reloads the certificate if its files have changed, and logs the outcome.
+fn reload_certificate(tls: &TlsConfig, reload_warnings: &LogThrottle) {
+    match tls.renew() {
+        Ok(true) => {
+            log!(
+                target: "server", info,
+                "reloaded the Redis TLS certificate; new connections will use it"
+            )
+        }
+        Ok(false) => {}
+        // The error may be temporary, for example if the certificate file has been replaced but the
+        // key file has not yet.
+        Err(error) if reload_warnings.try_acquire() => {
+            log!(target: "server", warn, %error, "failed to reload the Redis TLS certificate; keeping the previous one");
+        }
+        Err(_) => {}
+    }
+}
+
+/// Returns the TCP keepalive settings, which detect a dead client after ten minutes.
+fn keepalive() -> TcpKeepalive {
+    let keepalive = TcpKeepalive::new().with_time(Duration::from_secs(300));
+    let keepalive = keepalive.with_interval(Duration::from_secs(100));
+    keepalive.with_retries(3)
+}
+
+pub(super) fn set_tcp_options(stream: &TcpStream) {
+    let socket = SockRef::from(stream);
+    if let Err(error) = stream
+        .set_nodelay(true)
+        .and(socket.set_tcp_keepalive(&keepalive()))
+    {
+        log!(target: "server", debug, %error, "failed to set TCP options on a client connection; using the system defaults");
+    }
+}
+
+/// A connection that has been accepted on one of the ports.
+struct Accepted {
+    stream: TcpStream,
+    address: SocketAddr,
+    tls: Option<TlsAcceptor>,
+    is_for_primary: bool,
+}
+
+impl Accepted {
+    /// Serves the client, or forwards it to the primary, until the connection ends.
+    async fn serve(mut self, id: u64, shared: &Arc<Shared>) -> io::Result<()> {
+        set_tcp_options(&self.stream);
+        let mut gate = None;
+        if let Some(primary) = shared.primary.as_ref().filter(|_| self.is_for_primary) {
+            let first = self.peek(shared).await?;
+            gate = primary.accept(&mut self.stream, first).await?;
+            if gate.is_none() {
+                return Ok(());
+            }
+        }
+        let client = shared.clients.connect(id, Some(&self.stream));
+        let session = Session::new(Arc::clone(shared), Arc::clone(&client), gate.clone());
+        let connection = async {
+            let Some(tls) = self.tls else {
+                return serve(self.stream, session, self.address).await;
+            };
+            let stream = timeout(HANDSHAKE_TIMEOUT, tls.accept(self.stream)).await??;
+            serve(stream, session, self.address).await
+        };
+        within_term(gate, &client, pin!(connection)).await
+    }
+
+    /// Waits for the client's first byte, for as long as the ordinary port would.
+    async fn peek(&self, shared: &Shared) -> io::Result<u8> {
+        let limit = match self.tls {
+            Some(_) => HANDSHAKE_TIMEOUT,
+            None => shared.idle.unwrap_or(Duration::MAX),
+        };
+        let mut first = [0];
+        match timeout(limit, self.stream.peek(&mut first)).await?? {
+            0 => Err(io::ErrorKind::UnexpectedEof.into()),
+            _ => Ok(first[0]),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn keepalive_detects_a_dead_client_after_ten_minutes() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let stream = TcpStream::connect(listener.local_addr().unwrap()).await;
+        let stream = stream.unwrap();
+        let socket = SockRef::from(&stream);
+        socket.set_tcp_keepalive(&keepalive()).unwrap();
+        assert!(socket.keepalive().unwrap());
+        let [first, then] = [socket.tcp_keepalive_time(), socket.tcp_keepalive_interval()];
+        let retries = socket.tcp_keepalive_retries().unwrap();
+        let all = first.unwrap() + then.unwrap() * retries;
+        assert_eq!(all, Duration::from_secs(600));
+    }
+}
