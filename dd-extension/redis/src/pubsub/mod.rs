@@ -4,6 +4,7 @@
 
 pub(crate) mod channels;
 mod expirations;
+pub(crate) mod hub;
 pub(crate) mod notifications;
 pub(crate) mod quota;
 pub(crate) mod relay;

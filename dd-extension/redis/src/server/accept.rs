@@ -117,9 +117,13 @@ impl Connections {
     /// Serves a new connection, or refuses it if the server has no room for another client.
     fn admit(&mut self, accepted: Accepted) {
         let client = ClientCountGuard(Arc::clone(&self.shared));
-        let clients = self.shared.client_count.fetch_add(1, Ordering::Relaxed);
+        let clients = self
+            .shared
+            .limits
+            .client_count
+            .fetch_add(1, Ordering::Relaxed);
         let is_low_on_files = is_reserved(&accepted.stream);
-        if clients >= self.shared.max_clients || is_low_on_files {
+        if clients >= self.shared.limits.max_clients || is_low_on_files {
             drop(client);
             self.record_refusal(clients, is_low_on_files);
             return self.refuse(accepted);
@@ -182,7 +186,7 @@ struct ClientCountGuard(Arc<Shared>);
 
 impl Drop for ClientCountGuard {
     fn drop(&mut self) {
-        self.0.client_count.fetch_sub(1, Ordering::Relaxed);
+        self.0.limits.client_count.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -258,7 +262,7 @@ impl Accepted {
     async fn peek(&self, shared: &Shared) -> io::Result<u8> {
         let limit = match self.tls {
             Some(_) => HANDSHAKE_TIMEOUT,
-            None => shared.idle.unwrap_or(Duration::MAX),
+            None => shared.limits.idle.unwrap_or(Duration::MAX),
         };
         let mut first = [0];
         match timeout(limit, self.stream.peek(&mut first)).await?? {

@@ -105,9 +105,9 @@ impl RedisServer {
         }
         let primary = primary_port.as_ref().map(|port| port.router(&store));
         let mut shared = Shared::new(store, &config, primary.transpose()?);
-        shared.exposure = Some(Exposure::new(most_exposed));
+        shared.access.exposure = Some(Exposure::new(most_exposed));
         shared.apply_users();
-        if !most_exposed.ip().is_loopback() && shared.users.is_open() {
+        if !most_exposed.ip().is_loopback() && shared.access.users.is_open() {
             log!(
                 warn,
                 address = %most_exposed,
@@ -166,7 +166,7 @@ impl RedisServer {
             return;
         };
         let passwords = passwords.into_iter().map(Into::into).collect();
-        match shared.users.set_passwords(passwords) {
+        match shared.access.users.set_passwords(passwords) {
             Ok(()) => shared.apply_users(),
             Err(error) => log!(error, %error, "ignoring the new Redis passwords"),
         }

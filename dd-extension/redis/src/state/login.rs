@@ -9,12 +9,12 @@ use crate::users::denials::{Denial, Entry};
 impl Session {
     /// Logs in as the user `name`. Returns `false`, and changes nothing, if that fails.
     pub(crate) fn log_in(&mut self, name: &[u8], password: Option<&[u8]>) -> bool {
-        let Some(login) = self.shared.users.log_in(name, password) else {
+        let Some(login) = self.shared.access.users.log_in(name, password) else {
             return false;
         };
         self.client.set_login(Some(login.clone()));
         // A reload may have looked at this client before it had the login.
-        if !self.shared.users.is_valid(&login) {
+        if !self.shared.access.users.is_valid(&login) {
             self.client.kill();
         }
         if *self.cursors.user != login.user.name {
@@ -53,13 +53,13 @@ impl Session {
     ) {
         let (shared, reason) = (&self.shared, denial.reason);
         if reason == "auth" {
-            if shared.login_warnings.try_acquire() {
+            if shared.access.login_warnings.try_acquire() {
                 log!(target: "users", warn, user, address = %self.client.address(), "a Redis client failed to log in; ACL LOG lists further failures");
             }
-        } else if shared.denial_warnings.try_acquire() {
+        } else if shared.access.denial_warnings.try_acquire() {
             log!(target: "users", warn, user, address = %self.client.address(), command, reason, "denied a Redis command; ACL LOG lists further denials");
         }
-        shared.denials.record(Entry {
+        shared.access.denials.record(Entry {
             denial,
             context,
             user: user.to_owned(),

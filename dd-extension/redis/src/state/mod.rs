@@ -3,12 +3,15 @@
 //! Each connection has a [`Session`](session::Session), and all connections of a server have one
 //! [`Shared`](shared::Shared), which owns the client registry and the queue of blocked clients.
 
+mod access;
 mod blocked_clients;
 pub(crate) mod buffer_limit;
+mod client_limits;
 pub(crate) mod clients;
 mod deferred_keys;
 pub(crate) mod exposure;
 mod heartbeat;
+mod key_caches;
 pub(crate) mod log_throttle;
 mod login;
 pub(crate) mod session;

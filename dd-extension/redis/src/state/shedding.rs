@@ -41,7 +41,7 @@ impl Shared {
         let warnings = LogThrottle::default();
         loop {
             sleep(SHED_INTERVAL).await;
-            self.indexes.trim(&self.memory);
+            self.caches.indexes.trim(&self.memory);
             if store.is_memory_critical() {
                 self.evict_largest(&warnings);
             }

@@ -43,7 +43,7 @@ impl Shared {
             // If no permit is available, a long script holds the replica lock, so skip this check.
             if let Ok(_permit) = store.try_write_permit() {
                 let nodes = store.other_nodes() + 1;
-                self.message_quota.set_nodes(nodes);
+                self.pubsub.message_quota.set_nodes(nodes);
                 let has_majority = store.is_fed().is_some() || 2 * (store.followers() + 1) > nodes;
                 if had_majority && !has_majority {
                     self.disconnect_blocked("this node cannot reach a majority");
