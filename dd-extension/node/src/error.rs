@@ -1,3 +1,3 @@
-//! The error type of `dd-node`. Errors are [reworded](crate::wording) when they are printed.
+//! The error type of `dd-node`.
 
 pub(crate) type Failure = Box<dyn std::error::Error + Send + Sync>;

@@ -19,7 +19,6 @@ mod error;
 mod node;
 mod process;
 mod subcommands;
-mod wording;
 
 use std::process::ExitCode;
 

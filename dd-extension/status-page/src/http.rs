@@ -89,7 +89,7 @@ impl StatusPage {
     }
 
     /// Like [`serve_on_all`](Self::serve_on_all), but lets `reword` edit each `/status.json`
-    /// response, whose messages are written for Rust programmers.
+    /// response, in which the commands of the problems are Rust calls.
     #[doc(hidden)]
     pub fn serve_reworded(
         store: Store,

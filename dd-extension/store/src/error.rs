@@ -9,8 +9,8 @@ use dd_gossip::{NodeId, UpdateError};
 pub enum StoreError {
     /// The store has been stopped, or its [`DistributedData`](crate::DistributedData) was dropped.
     #[error(
-        "the store was stopped by `stop`, or because its `DistributedData` was dropped (keep that \
-         in a `static`): start it again and use the new handle"
+        "the store was stopped: start it again. In Rust, `stop` was called or its \
+         `DistributedData` was dropped: keep that in a `static`, and use the new handle"
     )]
     Stopped,
     /// The call was made from inside the closure of an update or transaction, which holds a lock.
@@ -23,7 +23,7 @@ pub enum StoreError {
     /// all data, so all nodes reject updates. Deletes are still accepted.
     #[error(
         "node {node} has no memory left, and every node stores all data: delete data, or raise \
-         that node's limit with `StoreConfig::max_memory`"
+         that node's limit with --max-memory SIZE (`StoreConfig::max_memory` in Rust)"
     )]
     OutOfMemory {
         /// The member that is out of memory.

@@ -18,7 +18,6 @@ use crate::error::Failure;
 use crate::node::running::Running;
 use crate::node::value::{Counts, Fields, Tags, Text, Texts, describe};
 use crate::process::output::print_line;
-use crate::wording::reword;
 
 /// Maximum number of keys that the `keys` command prints.
 const MAX_LISTED_KEYS: usize = 10_000;
@@ -83,7 +82,7 @@ impl Interpreter {
     }
 
     async fn print_failure(&mut self, error: &Failure) {
-        self.reject(reword(error)).await;
+        self.reject(error.to_string()).await;
     }
 
     /// Runs `line` and prints the response. Returns false if the node should stop.

@@ -20,9 +20,9 @@ use super::restore::{KeyList, restore_keys};
 use super::upload::{self, Upload};
 use super::who::Writes;
 use crate::error::Failure;
+use crate::node::remedies::use_admin_commands;
 use crate::node::running::Running;
 use crate::node::value::describe;
-use crate::wording::{reword, reword_status};
 
 /// Timeout for reading a request, writing a reply, or waiting for catch-up.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -74,7 +74,7 @@ pub(super) async fn answer(
         Request::Members => Answer::Members(members(node)),
         Request::Status => {
             let mut status = serde_json::to_value(node.store.status()?)?;
-            reword_status(&mut status);
+            use_admin_commands(&mut status);
             Answer::Status(status)
         }
         Request::Backup => Answer::Backup(BackupHeader {
@@ -144,7 +144,7 @@ pub(super) async fn write_reply(
     write: &mut (impl AsyncWrite + Unpin),
     reply: &Reply<impl Serialize>,
 ) {
-    if let Ok(mut bytes) = serde_json::to_vec(&reply.as_ref().map_err(reword)) {
+    if let Ok(mut bytes) = serde_json::to_vec(reply) {
         bytes.push(b'\n');
         // Ignore errors, because the client may have disconnected.
         let _ = timeout(REQUEST_TIMEOUT, write.write_all(&bytes)).await;

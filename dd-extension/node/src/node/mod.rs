@@ -2,6 +2,7 @@
 
 pub(crate) mod leave_marker;
 pub(crate) mod ports;
+pub(crate) mod remedies;
 pub(crate) mod running;
 pub(crate) mod startup;
 pub(crate) mod value;

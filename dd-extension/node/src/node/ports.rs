@@ -22,8 +22,8 @@ use crate::config::address::TcpAddress;
 use crate::config::options::Args;
 use crate::config::secrets::{self, Findings};
 use crate::error::Failure;
+use crate::node::remedies::use_admin_commands;
 use crate::process::output::print_line;
-use crate::wording::reword_status;
 
 /// Limits the HTTP requests that are answered at once while the node joins, to the number for which
 /// a server has reserved file descriptors.
@@ -116,7 +116,7 @@ impl Ports {
         }
         let status = self
             .status
-            .map(|at| StatusPage::serve_reworded(store.clone(), at, reword_status));
+            .map(|at| StatusPage::serve_reworded(store.clone(), at, use_admin_commands));
         let status = status.transpose()?;
         if let Some(page) = &status {
             print_line(format!("page http://{}/", page.local_addr())).await;

@@ -16,7 +16,6 @@ use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
 use super::output::{IS_JSON, json_record, print_error};
-use crate::wording::reword;
 
 const VARIABLE: &str = "RUST_LOG";
 /// The log level used if `RUST_LOG` is empty or can't be parsed.
@@ -93,11 +92,11 @@ impl JsonFields {
 
 impl Visit for JsonFields {
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
-        self.insert(field, reword(format_args!("{value:?}")));
+        self.insert(field, format!("{value:?}"));
     }
 
     fn record_str(&mut self, field: &Field, value: &str) {
-        self.insert(field, reword(value));
+        self.insert(field, value);
     }
 
     fn record_u64(&mut self, field: &Field, value: u64) {
@@ -116,7 +115,7 @@ impl Visit for JsonFields {
 /// Writes one log field, escaping unprintable characters. Fields can contain key names and strings
 /// from other nodes or clients.
 fn field(line: &mut Writer<'_>, field: &Field, value: &dyn Debug) -> fmt::Result {
-    let value = reword(format_args!("{value:?}"));
+    let value = format!("{value:?}");
     match field.name() {
         "message" => write!(line, "{}", printable(&value)),
         name => write!(line, "{name}={}", printable(&value)),

@@ -11,8 +11,6 @@ use serde_json::{Map, Value, json};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-use crate::wording::reword;
-
 /// The log target. Users name it in their filters, so it does not follow the module path.
 const LOG_TARGET: &str = "dd_node::output";
 /// Maximum number of queued output lines. Kept small because lines can be long.
@@ -87,7 +85,7 @@ pub(crate) async fn finish() {
 
 /// Prints `line` to standard error. Ignores write errors.
 pub(crate) fn print_error(line: impl Display) {
-    let mut line = reword(line);
+    let mut line = line.to_string();
     if IS_JSON.load(Ordering::Relaxed) {
         let (level, message) = match line.strip_prefix("error: ") {
             Some(message) => ("ERROR", message),

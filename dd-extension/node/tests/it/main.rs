@@ -107,7 +107,8 @@ fn line_commands_print_their_responses() {
         ("refresh", "ok refreshed"),
         (
             "persist",
-            "error this node has no data directory: set one with --data DIR",
+            "error this node has no data directory: set one with --data DIR \
+             (`ClusterConfig::data` in Rust)",
         ),
     ];
     node.answers(&cases);

@@ -11,20 +11,22 @@ use crate::error::listed;
 pub enum JoinError {
     /// The configuration has no identity.
     #[error(
-        "the node has no identity: provide certificates with `identity(...)`, or use \
-         `Identity::dev(...)` for development on one machine"
+        "the node has no identity: provide certificates with --ca, --cert and --key \
+         (`identity(...)` in Rust), or use --dev SECRET (`Identity::dev(...)` in Rust) for \
+         development on one machine"
     )]
     NoIdentity,
     /// Neither seeds nor peers are configured.
     #[error(
-        "no seeds are configured: set the address of another node with `seed(...)`, or, if there \
-         is no cluster yet, create one with `Cluster::bootstrap`"
+        "no seeds are configured: set the address of another node with --seed HOST:PORT \
+         (`seed(...)` in Rust), or, if there is no cluster yet, create one with --bootstrap \
+         (`Cluster::bootstrap` in Rust)"
     )]
     NoSeeds,
     /// The cluster size is not configured. Nodes that bootstrap a cluster together need to know it.
     #[error(
-        "the cluster size is not configured: set it with `nodes(...)`, using the same number on \
-         every node"
+        "the cluster size is not configured: set it with --nodes COUNT (`nodes(...)` in Rust), \
+         using the same number on every node"
     )]
     Nodes,
     /// The address to advertise to other nodes is invalid.
@@ -39,7 +41,7 @@ pub enum JoinError {
     /// A read replica was given a list of peers. It needs seeds, and finds its source by itself.
     #[error(
         "a read replica cannot use a fixed list of peers: set the addresses of some nodes with \
-         `seed(...)` instead"
+         --seed HOST:PORT (`seed(...)` in Rust) instead"
     )]
     ReaderWithPeers,
     /// A read replica was given the data directory of a member, which the cluster would then report
@@ -56,8 +58,8 @@ pub enum JoinError {
     #[error("invalid seed: {0}")]
     Seed(AddressError),
     /// No member answered before the join timeout.
-    #[error("no member answered within {waited:?} at {}{}{}; if there is no cluster yet, or all of \
-         its nodes were stopped, start it with `Cluster::bootstrap`",
+    #[error("no member answered within {waited:?} at {}{}{}; if there is no cluster yet, or all \
+        of its nodes were stopped, start it with --bootstrap (`Cluster::bootstrap` in Rust)",
         .seeds.join(", "), waiting(.newcomers), format_attempts(.reasons))]
     NoAnswer {
         /// The seeds that were tried.
@@ -91,7 +93,8 @@ pub enum JoinError {
     /// The address at which other nodes can reach this node could not be determined.
     #[error(
         "the node listens on {listen}, which other nodes cannot dial, and no reachable address \
-         could be derived from the seeds: set one with `advertise(...)`"
+         could be derived from the seeds: set one with --advertise HOST:PORT (`advertise(...)` in \
+         Rust)"
     )]
     Advertise {
         /// The address that this node listens on.

@@ -7,9 +7,9 @@
 pub enum FolderError {
     /// The directory is in use by another process, or by another `Cluster` in this process.
     #[error(
-        "{path} is in use by another process, or by a `Cluster` in this process: stop that \
-         process, or stop the store and drop the `Cluster`, or give this node its own data \
-         directory"
+        "{path} is in use by another process: stop that process, or give this node its own data \
+         directory. In Rust, it can also be a `Cluster` in this process: stop the store and drop \
+         the `Cluster`"
     )]
     InUse {
         /// The data directory.

@@ -116,7 +116,8 @@ pub enum RestoreKeysError {
     /// The node is not configured to keep a history.
     #[error(
         "this node keeps no history: use a node that has a `history` directory in its data \
-         directory. To keep a history from now on, start this node with `StoreConfig::history`"
+         directory. To keep a history from now on, start this node with `dd-node --history 7d` \
+         (`StoreConfig::history` in Rust)"
     )]
     NoHistory,
     /// The requested time is before the start of the node's history.

@@ -192,6 +192,8 @@ fn other_file_type(path: &Path) -> Option<(&'static str, &'static str)> {
     const TAR_MAGIC_OFFSET: usize = 257;
     const TAR_HEADER_LEN: u64 = 512;
     const DECOMPRESS: &str = "decompress it first";
+    const GUNZIP: &str = "decompress it first, or pipe it to dd-node from `gunzip -c FILE` and \
+        specify - as the backup";
     const EXTRACT: &str = "extract it, and specify the directory or .dd file that it contains";
     let mut start = Vec::new();
     let mut header = File::open(path).ok()?.take(TAR_HEADER_LEN);
@@ -202,7 +204,7 @@ fn other_file_type(path: &Path) -> Option<(&'static str, &'static str)> {
     Some(match start[..] {
         _ if is_tar => ("a tar archive", EXTRACT),
         [b'P', b'K', 3, 4, ..] => ("a zip archive", EXTRACT),
-        [0x1f, 0x8b, ..] => ("compressed with gzip", "decompress it first"),
+        [0x1f, 0x8b, ..] => ("compressed with gzip", GUNZIP),
         [0x28, 0xb5, 0x2f, 0xfd, ..] => ("compressed with zstd", DECOMPRESS),
         [0xfd, b'7', b'z', b'X', b'Z', ..] => ("compressed with xz", DECOMPRESS),
         [b'B', b'Z', b'h', ..] => ("compressed with bzip2", DECOMPRESS),

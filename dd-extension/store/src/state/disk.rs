@@ -26,7 +26,10 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 #[non_exhaustive]
 pub enum PersistError {
     /// The node has no data directory.
-    #[error("this node has no data directory: set one with `ClusterConfig::data`")]
+    #[error(
+        "this node has no data directory: set one with --data DIR (`ClusterConfig::data` in \
+        Rust)"
+    )]
     NoFolder,
     /// A disk operation failed.
     #[error("{reason}")]

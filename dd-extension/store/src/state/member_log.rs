@@ -108,7 +108,8 @@ impl MemberLog {
     pub(crate) fn warn(&mut self, now: Time) {
         for (node, (_, due)) in &mut self.down {
             if due.take_if(|due| now >= *due).is_some() {
-                log!(warn, member = %node, "a member is down: see Store::problems for what to do");
+                log!(warn, member = %node, "a member is down: see dd-node status \
+                    (`Store::problems` in Rust) for what to do");
             }
         }
     }

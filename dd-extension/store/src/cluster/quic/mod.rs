@@ -507,8 +507,9 @@ fn describe_wait(
         ),
         false => String::from(
             "this node is waiting for a member of its cluster. If no member is left, as after \
-             restoring a backup, start all nodes once without `ClusterConfig::join_only`. The new \
-             cluster has the restored data, and is empty if there is none",
+             restoring a backup, start all nodes once without --join-only \
+             (`ClusterConfig::join_only` in Rust). The new cluster has the restored data, and is \
+             empty if there is none",
         ),
     };
     for (whom, reason) in reasons.iter().filter(|(_, reason)| reason != OWN_ADDRESS) {

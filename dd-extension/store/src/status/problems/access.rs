@@ -34,7 +34,8 @@ impl Diagnosis<'_> {
             "{local} has no Redis password: anyone who can reach port {port} can read and write \
              all data"
         );
-        let remedy = "Set `RedisConfig::password`, or listen on a loopback address";
+        let remedy = "Restart the node with --redis-password-file (`RedisConfig::password` in \
+            Rust), or with a loopback address for --redis";
         let problem = self.report(ProblemKind::RedisUnprotected, text, remedy);
         problem.node = Some(local.clone());
     }

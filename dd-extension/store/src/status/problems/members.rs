@@ -39,8 +39,8 @@ impl<'s> Diagnosis<'s> {
             let text = format!("the cluster has {all} of its {nodes} nodes");
             let remedy = format!(
                 "One more failure would lose the majority. Start the missing nodes or, if the \
-                 cluster should have only {all}, restart each node with `ClusterConfig::nodes` \
-                 set to {all}"
+                 cluster should have only {all}, restart each node with --nodes {all} \
+                 (`ClusterConfig::nodes` in Rust)"
             );
             self.report(ProblemKind::NodesMissing, text, remedy);
         }
@@ -52,10 +52,10 @@ impl<'s> Diagnosis<'s> {
             && answering > nodes
             && !status.is_reader
         {
-            let text = format!("{answering} members are up, but `ClusterConfig::nodes` is {nodes}");
+            let text = format!("{answering} members are up, but --nodes is {nodes}");
             let remedy = format!(
-                "Restart each node with `ClusterConfig::nodes` set to {all}, or call \
-                 `Cluster::leave` on the extra ones"
+                "Restart each node with --nodes {all} (`ClusterConfig::nodes` in Rust), or run \
+                 `dd-node leave` (`Cluster::leave` in Rust) on the extra ones"
             );
             self.report(ProblemKind::TooManyNodes, text, remedy);
         }
@@ -202,10 +202,10 @@ impl<'s> Diagnosis<'s> {
             let are_replaced = (self.status.expected_nodes).is_some_and(|nodes| up + 1 >= nodes);
             let remedy = if are_replaced {
                 format!(
-                    "The expected number of nodes is up. If these members were replaced under \
-                     new names, remove them with `Cluster::remove`, and in future make a node \
-                     leave if its name will not be reused. Otherwise fix the network, and do not \
-                     remove any node. {PARTITION_HEALS}"
+                    "The expected number of nodes is up. If these members were replaced under new \
+                     names, remove them with `dd-node remove` (`Cluster::remove` in Rust), and in \
+                     future make a node leave if its name will not be reused. Otherwise fix the \
+                     network, and do not remove any node. {PARTITION_HEALS}"
                 )
             } else {
                 format!(

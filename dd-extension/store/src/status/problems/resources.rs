@@ -145,8 +145,9 @@ impl Diagnosis<'_> {
         for node in &status.out_of_memory {
             let text = format!("{node} has no memory left");
             let remedy = format!(
-                "Delete data on any node, or restart {node} with a higher \
-                 `StoreConfig::max_memory`. Until then, all nodes reject writes that grow the store"
+                "Delete data on any node, or restart {node} with a higher --max-memory \
+                 (`StoreConfig::max_memory` in Rust). Until then, all nodes reject writes that \
+                 grow the store"
             );
             let problem = self.report(ProblemKind::OutOfMemory, text, remedy);
             problem.node = Some(node.clone());
@@ -211,8 +212,8 @@ impl Diagnosis<'_> {
             if node != local && profile.disk_fails && is_up {
                 let text = format!("{node} can't write to its disk");
                 let remedy = format!(
-                    "Call `Store::problems` on {node} to see the cause. Until that is fixed, \
-                     the node keeps its data in memory only"
+                    "Run `dd-node status` (`Store::problems` in Rust) on {node} to see the cause. \
+                     Until that is fixed, the node keeps its data in memory only"
                 );
                 self.report(ProblemKind::DiskFails, text, remedy).node = Some(node.clone());
             }

@@ -22,12 +22,13 @@ impl Diagnosis<'_> {
             (!nodes.is_empty()).then(|| listed(&nodes))
         };
         if let Some(others) = members_where(&|other| other.eviction != own.eviction) {
-            let options = "`StoreConfig::cache` and `StoreConfig::evict` settings";
+            let options = "--cache and --evict options";
             self.report(
                 ProblemKind::EvictionDiffers,
                 format!("the {options} of {local} differ from those of {others}"),
                 "A key that one member evicts is deleted on all of them. Compare the status of \
-                 these nodes, and restart those with the wrong settings",
+                 these nodes, and restart those with the wrong settings (`StoreConfig::cache` and \
+                 `StoreConfig::evict` in Rust)",
             );
         }
         let has_other_users =
