@@ -8,10 +8,8 @@
 //! | [`oracle`] | Computes a replica's expected state from the events it has seen |
 //! | [`sim`] | Runs random histories with faults, checking against the oracle after every step |
 //! | [`exhaust`] | Explores every interleaving of a few events |
-//! | [`deadlines`] | Checks the expiry of a single key against what clients intended |
 //! | [`partition`], [`readers`], [`regions`], [`wide`] | Workloads for experiments |
 
-pub mod deadlines;
 pub mod exhaust;
 mod measure;
 pub mod oracle;

@@ -3,9 +3,8 @@
 use std::ops::Range;
 use std::time::Instant;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, bail};
 use clap::Args;
-use dd_sim::deadlines;
 use dd_sim::sim::{self, Failure, Options, Tally};
 use serde_json::{Map, json};
 
@@ -24,16 +23,12 @@ pub(crate) struct Sim {
     /// Inject disk faults in every run instead of every seventh
     #[arg(long)]
     disks: bool,
-    /// Simulate the expiry of one key instead: deadlines, deletes, late writes and partitions that
-    /// last for days
-    #[arg(long, conflicts_with = "disks")]
-    deadlines: bool,
-    /// Simulate faulty machines instead: wrong clocks, stalled processes, and removed nodes that
-    /// return
-    #[arg(long, conflicts_with_all = ["disks", "deadlines"])]
+    /// Simulate faulty machines instead: wrong clocks, stalled processes, removed nodes that
+    /// return, and TTLs that change during partitions
+    #[arg(long, visible_alias = "deadlines", conflicts_with = "disks")]
     machines: bool,
     /// Simulate ticket sales from a budget on such machines
-    #[arg(long, conflicts_with_all = ["disks", "deadlines", "machines"])]
+    #[arg(long, conflicts_with_all = ["disks", "machines"])]
     budgets: bool,
     /// Print a JSON object instead of text
     #[arg(long)]
@@ -42,9 +37,6 @@ pub(crate) struct Sim {
 
 impl Sim {
     pub(crate) fn run(&self) -> Result<()> {
-        if self.deadlines {
-            return self.run_deadlines();
-        }
         let began = Instant::now();
         let run = |seed| match self {
             Self { machines: true, .. } => sim::machines::run(seed),
@@ -86,25 +78,6 @@ impl Sim {
                 first.seed + 1
             ),
         }
-    }
-}
-
-impl Sim {
-    fn run_deadlines(&self) -> Result<()> {
-        let (mut steps, mut failed) = (0, 0);
-        for (_, outcome) in seeds::run(self.seeds.clone(), MAX_FAILURES, deadlines::run) {
-            match outcome {
-                Ok(some) => steps += some,
-                Err(failure) => {
-                    println!("{failure}\n");
-                    failed += 1;
-                }
-            }
-        }
-        let runs = self.seeds.end - self.seeds.start;
-        println!("{runs} histories of {steps} steps, {failed} failures");
-        ensure!(failed == 0, "{failed} histories failed");
-        Ok(())
     }
 }
 

@@ -5,6 +5,7 @@
 )]
 
 mod exhaust;
+mod expiry;
 mod machines;
 mod oracle;
 mod readers;

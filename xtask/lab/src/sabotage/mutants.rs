@@ -6,7 +6,7 @@
 
 use std::fmt;
 
-use FoundBy::{Budgets, Deadlines, Disks, Faults, Machines, Simulator, Test, UnitTest};
+use FoundBy::{Budgets, Disks, Faults, Machines, Simulator, Test, UnitTest};
 
 /// A rule to disable.
 #[derive(Debug)]
@@ -24,8 +24,6 @@ pub(super) enum FoundBy {
     Simulator,
     /// The simulator, with disk faults in every run.
     Disks,
-    /// The key expiry simulator.
-    Deadlines,
     /// The simulator of faulty machines, starting with its scripted histories.
     Machines,
     /// The faulty-machine simulator, with clients that buy tickets.
@@ -41,7 +39,7 @@ pub(super) enum FoundBy {
 
 impl FoundBy {
     pub(super) fn is_simulator(self) -> bool {
-        matches!(self, Simulator | Disks | Deadlines | Machines | Budgets)
+        matches!(self, Simulator | Disks | Machines | Budgets)
     }
 
     /// Returns the directory and the name of a named test.
@@ -59,7 +57,6 @@ impl fmt::Display for FoundBy {
         f.write_str(match self {
             Simulator => "sim",
             Disks => "sim --disks",
-            Deadlines => "sim --deadlines",
             Machines => "sim --machines",
             Budgets => "sim --budgets",
             Faults => "faults",
@@ -146,7 +143,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("log-push-has-all-events", "a log that has dropped events is not pushed", Test("dd-gossip", "events_that_the_log_has_dropped_are_found_in_the_tree")),
     rule("log-push-skips-replaced-events", "a push of a log leaves out overwritten values", Test("dd-gossip", "a_push_leaves_out_what_was_overwritten")),
     rule("replaced-expired-value-writes-never", "replacing an expired value records \"never\", even beyond the cap", Test("dd-gossip", "a_write_that_clears_a_record_writes_never_beyond_the_cap")),
-    rule("new-value-clears-ttl-of-absent-member", "such a write also clears the TTL while a member is absent", Deadlines),
+    rule("new-value-clears-ttl-of-absent-member", "such a write also clears the TTL while a member is absent", Machines),
     rule("clearing-write-waits-for-horizon", "a Redis write clears an expired value only after hearing from a majority", Test("dd-extension/redis", "writes_after_a_pause_keep_an_extended_key")),
     rule("clearing-write-waits-for-horizon", "a Redis write clears an expired value only after hearing from a majority", Test("dd-testkit/faults", "a_node_that_is_paused_across_a_deadline_keeps_extended_keys")),
     rule("overwrite-skips-horizon", "a plain `SET` or `DEL` of an expired key does not wait for other nodes", Test("dd-extension/redis", "overwrites_do_not_wait_for_other_nodes")),
@@ -170,7 +167,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("delete-removes-persist-record", "a delete removes an expiry record that says the key never expires", Test("dd-gossip", "expiry_record_is_deleted_with_its_key")),
     rule("clearing-waits-for-all-members", "an expired key is cleared once every member has reported its context", Test("dd-gossip", "a_connected_member_must_still_answer_under_pressure")),
     rule("clearance-must-follow-expiry", "those reports must be from after the key expired", Test("dd-gossip", "key_that_expires_after_the_delete_barrier_waits_for_the_next")),
-    rule("absent-member-keeps-deadlines", "while a member is absent, expired values keep their deadline", Deadlines),
+    rule("absent-member-keeps-deadlines", "while a member is absent, expired values keep their deadline", Machines),
     rule("absent-member-keeps-its-expired-values", "expired values that an absent member has are kept", Machines),
     rule("pressure-skips-absent-members", "a node that is short of memory keeps no garbage for absent members", Test("dd-gossip", "expired_keys_stop_waiting_for_an_absent_member")),
     rule("unsealable-origin-settles", "`syncing` ends although the lost sender can't be sealed", Test("dd-gossip", "the_flag_clears_if_the_lost_sender_returns_as_a_lower_incarnation")),
@@ -219,7 +216,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("backlog-yields-to-clients", "a node serves clients while it applies a backlog", Test("dd-extension", "other_tasks_run_while_a_backlog_is_applied")),
     rule("backpressure-counts-bytes", "a large value counts as several events when writers are paced", Test("dd-extension", "a_writer_of_large_values_stays_close_to_its_peer")),
     rule("persist-writes-expiry-record", "removing a TTL writes an expiry record", Test("dd-gossip", "rewritten_deadline_does_not_override_other_expiry_records")),
-    rule("members-share-cluster-clock", "all members use one cluster clock", Deadlines),
+    rule("members-share-cluster-clock", "all members use one cluster clock", Machines),
     rule("expiry-needs-compared-clock", "nothing expires by a clock that has not been compared with most members' clocks", Machines),
     rule("isolated-node-trusts-own-clock", "a node that hears from no peer for a while after starting trusts its own clock", Test("dd-gossip", "isolated_node_falls_back_to_its_local_clock_after_startup")),
     rule("clock-tie-prefers-previous-time", "of two clocks, the one that agrees with the previous time wins", Test("dd-gossip", "session_survives_when_the_only_peer_has_a_wrong_clock")),

@@ -7,7 +7,6 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
-use dd_sim::deadlines;
 use dd_sim::sim::machines::{self, HISTORIES};
 use dd_sim::sim::{self, Options};
 
@@ -89,7 +88,6 @@ fn passes(check: FoundBy, case: &str) -> Result<bool> {
     Ok(match check {
         FoundBy::Simulator => sim::run(seed, Options::default()).is_ok(),
         FoundBy::Disks => sim::run_on_disks(seed, Options::default()).is_ok(),
-        FoundBy::Deadlines => deadlines::run(seed).is_ok(),
         FoundBy::Machines => machines::run(seed).is_ok(),
         FoundBy::Budgets => machines::run_sale(seed).is_ok(),
         FoundBy::Faults => dd_fault_test::run(seed).is_ok(),

@@ -73,6 +73,7 @@ impl World {
             }
             self.pass(Duration::from_secs(5))?;
         }
+        self.check_expiry()?;
         self.check_writes()
     }
 

@@ -136,6 +136,7 @@ impl World {
         let key = match command {
             Command::Buy(tickets) => return self.buy(at, tickets),
             Command::CountTickets => return self.count_tickets(at),
+            Command::Contended(command) => return self.key_command(at, command),
             Command::Open(_) => format!("session-{}", self.clients.writes),
             Command::Add(key) | Command::Set(key, _) | Command::Expire(key, _) => key.to_owned(),
             Command::Persist(key) | Command::Count(key) | Command::Delete(key) => key.to_owned(),
@@ -151,7 +152,7 @@ impl World {
         command: Command,
     ) -> Result<(), String> {
         use Command::{
-            Add, Buy, Count, CountTickets, Delete, Expire, Open, Persist, Set as Replace,
+            Add, Buy, Contended, Count, CountTickets, Delete, Expire, Open, Persist, Set as Replace,
         };
         let command = match command {
             Open(duration) => Replace("", Some(duration)),
@@ -200,7 +201,7 @@ impl World {
                 Persist(_) => drop(tx.expire_at(key, None)),
                 Count(_) => tx.edit::<PnCounter>(key).add(1_i64 << number),
                 Delete(_) => drop(tx.delete(key)),
-                Buy(_) | CountTickets => {}
+                Buy(_) | CountTickets | Contended(_) => {}
             }
             Ok(())
         };

@@ -7,6 +7,8 @@ use Step::{
     StartReader, Stop, Wipe,
 };
 
+use crate::sim::machines::expiry::KeyCommand;
+
 /// A machine and the node that runs on it. The first three form the initial cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[allow(missing_docs, reason = "the key is valid UTF-8")]
@@ -46,6 +48,8 @@ pub enum Command {
     Buy(u64),
     /// Recounts the unsold tickets and refills the budget with them. Also opens the sale.
     CountTickets,
+    /// Uses the key whose expiry is checked in detail.
+    Contended(KeyCommand),
 }
 
 /// One step of a history.

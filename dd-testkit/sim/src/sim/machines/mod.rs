@@ -12,6 +12,7 @@
 
 mod checks;
 mod clients;
+mod expiry;
 mod history;
 mod machine;
 mod random;
@@ -20,6 +21,7 @@ mod store;
 mod wires;
 mod world;
 
+pub use expiry::{KeyCommand, KeyState};
 pub use history::{Command, HISTORIES, History, Node, Step};
 
 use dd_testkit::Rng;
@@ -27,6 +29,10 @@ use dd_testkit::Rng;
 use crate::sim::{Failure, Tally};
 use random::Workload;
 use world::{RunConfig, World};
+
+/// Sets a TTL on an unrelated key, because a store takes no precautions against unseen deadlines
+/// until it has had one. Then lets the nodes compare their clocks.
+const ENABLE_EXPIRY: &[Step] = &[Step::At(Node::B, Command::Open(1)), Step::Pass(30)];
 
 /// Runs `history` and checks the final state.
 ///
@@ -41,13 +47,52 @@ pub fn play(history: &History) -> Result<Tally, String> {
     World::new(0, setting).play(history.steps)
 }
 
-/// Runs the random history for `seed`.
+/// Runs the two random histories for `seed`: one with all kinds of faults, and [`run_expiry`].
 ///
 /// # Errors
 ///
 /// Returns a [`Failure`] with a minimized failing history.
 pub fn run(seed: u64) -> Result<Tally, Failure> {
-    run_with(seed, Workload::Sessions)
+    let mut tally = run_with(seed, Workload::Sessions)?;
+    tally.add(&run_expiry(seed)?);
+    Ok(Tally { runs: 1, ..tally })
+}
+
+/// Runs a random history in which the clients of two or three nodes contend for the TTL of one key.
+///
+/// # Errors
+///
+/// Returns a [`Failure`] with a minimized failing history.
+pub fn run_expiry(seed: u64) -> Result<Tally, Failure> {
+    let mut rng = Rng::new(!seed);
+    let setting = RunConfig {
+        is_pair: rng.chance(50),
+        ..RunConfig::default()
+    };
+    let has_partitions = rng.chance(80);
+    // It takes two reachable nodes to outvote a wrong clock.
+    let clock_error = match has_partitions || setting.is_pair {
+        true => 0,
+        false => [0, -150, 150][rng.below(3)],
+    };
+    let steps = random::expiry_steps(&mut rng, setting.initial_nodes(), has_partitions);
+    play_or_shrink(seed, steps, |steps| {
+        let clock = [Step::Clock(Node::A, clock_error)];
+        World::new(seed, setting).play(&[&clock, ENABLE_EXPIRY, steps].concat())
+    })
+}
+
+/// Runs `steps`, which use the contended key, on the nodes A and B.
+///
+/// # Errors
+///
+/// Returns a description of the failure, with a log of the preceding steps.
+pub fn play_on_pair(steps: &[Step]) -> Result<Tally, String> {
+    let setting = RunConfig {
+        is_pair: true,
+        ..RunConfig::default()
+    };
+    World::new(0, setting).play(&[ENABLE_EXPIRY, steps].concat())
 }
 
 /// Runs a random history in which clients buy tickets from a [budget](dd_gossip::Budget).
@@ -68,10 +113,19 @@ fn run_with(seed: u64, clients: Workload) -> Result<Tally, Failure> {
         are_in_regions: rng.chance(20),
         reads_first: rng.chance(50),
         starts_early: seed % 2 == 1,
+        is_pair: false,
         is_random: true,
     };
-    let mut steps = random::steps(&mut rng, clients);
-    let play = |steps: &[Step]| World::new(seed, setting).play(steps);
+    let steps = random::steps(&mut rng, clients);
+    play_or_shrink(seed, steps, |steps| World::new(seed, setting).play(steps))
+}
+
+/// Plays `steps`. If that fails, removes the steps that the failure does not need.
+fn play_or_shrink(
+    seed: u64,
+    mut steps: Vec<Step>,
+    play: impl Fn(&[Step]) -> Result<Tally, String>,
+) -> Result<Tally, Failure> {
     let mut what = match play(&steps) {
         Ok(tally) => return Ok(tally),
         Err(what) => what,

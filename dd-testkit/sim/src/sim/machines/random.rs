@@ -3,8 +3,9 @@
 
 use dd_testkit::Rng;
 
+use crate::sim::machines::expiry::KeyCommand;
 use crate::sim::machines::history::{Command, Node, Step};
-use crate::sim::machines::world::SALE_SPEEDUP;
+use crate::sim::machines::world::{DAY, SALE_SPEEDUP};
 
 /// Fault durations in seconds. The longest exceeds the time within which a removed member may
 /// return.
@@ -44,6 +45,42 @@ pub(super) fn steps(rng: &mut Rng, clients: Workload) -> Vec<Step> {
         plan.add_fault();
     }
     plan.finish()
+}
+
+/// Generates commands on the [contended key](super::expiry) for `nodes` nodes. They run at even
+/// seconds and TTLs are odd, so that no command races with a deadline.
+pub(super) fn expiry_steps(rng: &mut Rng, nodes: usize, has_partitions: bool) -> Vec<Step> {
+    use KeyCommand::{Add, Del, Expire, Incr, Persist, Rem, Set};
+    let is_limiter = rng.chance(25);
+    // Use only a few kinds of step per history, so that rare combinations are covered too.
+    let kinds: Vec<usize> = (0..rng.range(4, 12)).map(|_| rng.below(15)).collect();
+    let mut steps = Vec::new();
+    for _ in 0..rng.range(4, 24) {
+        let node = Node::ALL[rng.below(nodes)];
+        let ttl = 2 * rng.range(3, 30) as u64 + 1;
+        let send = |command| Step::At(node, Command::Contended(command));
+        steps.push(match kinds[rng.below(kinds.len())] {
+            0 => send(Del),
+            1..=8 if is_limiter => send(Incr),
+            1..=2 => send(Add),
+            3 => send(Set(None)),
+            4 => send(Set(Some(ttl))),
+            5..=6 => send(Expire(ttl)),
+            7 => send(Persist),
+            8 => send(Rem),
+            9 if has_partitions => Step::Cut(node),
+            10 if has_partitions => Step::Heal,
+            _ if rng.chance(1) => Step::Pass(2 * DAY.as_secs()),
+            _ => Step::Pass(ttl + 1),
+        });
+    }
+    if has_partitions {
+        steps.insert(rng.below(4), Step::Cut(Node::ALL[rng.below(nodes)]));
+        if rng.chance(60) {
+            steps.truncate(10);
+        }
+    }
+    steps
 }
 
 /// A client workload.

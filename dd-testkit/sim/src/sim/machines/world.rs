@@ -8,6 +8,7 @@ use dd_testkit::Rng;
 
 use crate::sim::Tally;
 use crate::sim::machines::clients::{Clients, PeriodicCommand};
+use crate::sim::machines::expiry::ExpiryModel;
 use crate::sim::machines::history::{Node, Step};
 use crate::sim::machines::machine::{Machine, PauseState, StartRole};
 use crate::sim::machines::sales::Sales;
@@ -23,8 +24,6 @@ pub(super) const DAY: Duration = Duration::from_secs(5 * 60);
 pub(super) const SALE_SPEEDUP: u32 = 8;
 /// Interval between reachability checks.
 const REACHABILITY_INTERVAL: Duration = Duration::from_secs(1);
-/// Initial cluster size.
-const INITIAL_NODES: usize = 3;
 /// Time allowed for the initial cluster to form.
 const FORMATION_TIME: Duration = Duration::from_secs(20);
 
@@ -33,6 +32,8 @@ const FORMATION_TIME: Duration = Duration::from_secs(20);
 pub(super) struct RunConfig {
     /// The configured cluster size, if any.
     pub(super) nodes: Option<usize>,
+    /// Whether the cluster starts with two nodes instead of three.
+    pub(super) is_pair: bool,
     /// Whether machines alternate between two regions.
     pub(super) are_in_regions: bool,
     /// Whether a resumed process reads some frames before its timers fire. Usually the timers come
@@ -49,6 +50,10 @@ pub(super) struct RunConfig {
 }
 
 impl RunConfig {
+    pub(super) fn initial_nodes(&self) -> usize {
+        if self.is_pair { 2 } else { 3 }
+    }
+
     /// Returns `time`, divided by `SALE_SPEEDUP` if this run simulates a ticket sale.
     pub(super) fn shorten(&self, time: Duration) -> Duration {
         time / self.tickets.map_or(1, |_| SALE_SPEEDUP)
@@ -92,6 +97,7 @@ pub(super) struct World {
     pub(super) broken_links: BTreeSet<(usize, usize)>,
     pub(super) clients: Clients,
     pub(super) sales: Sales,
+    pub(super) expiry: ExpiryModel,
     /// Whether all nodes lost their data directories at once, so that a new cluster would have to
     /// be bootstrapped.
     pub(super) is_lost: bool,
@@ -123,6 +129,7 @@ impl World {
             broken_links: BTreeSet::new(),
             clients: Clients::default(),
             sales: Sales::default(),
+            expiry: ExpiryModel::default(),
             is_lost: false,
             has_gone_back: false,
             removed: BTreeMap::new(),
@@ -152,7 +159,7 @@ impl World {
     }
 
     fn play_on(&mut self, steps: &[Step]) -> Result<(), String> {
-        for at in 0..INITIAL_NODES {
+        for at in 0..self.setting.initial_nodes() {
             let begin = if at == 0 {
                 StartRole::Founder
             } else {
