@@ -40,6 +40,7 @@ struct Disk {
     files: BTreeMap<String, File>,
     faults: DiskFaults,
     calls: u64,
+    bytes_written: u64,
     /// Numbers of the calls that will fail.
     failing: BTreeSet<u64>,
     /// Capacity in bytes, if limited.
@@ -132,6 +133,22 @@ impl FaultyDisk {
     /// Returns the number of mutating calls so far.
     pub fn calls(&self) -> u64 {
         self.lock().calls
+    }
+
+    /// Returns the number of bytes appended so far.
+    #[doc(hidden)]
+    pub fn bytes_written(&self) -> u64 {
+        self.lock().bytes_written
+    }
+
+    /// Returns the heap memory that the contents of the files take.
+    #[doc(hidden)]
+    pub fn heap_bytes(&self) -> usize {
+        let size = |file: &File| {
+            let truncated = file.before_truncation.as_ref().map_or(0, Vec::capacity);
+            file.bytes.capacity() + file.disk.capacity() + truncated
+        };
+        self.lock().files.values().map(size).sum()
     }
 
     /// Makes mutating call number `call` fail, as counted by [`calls`](Self::calls).
@@ -296,6 +313,7 @@ impl Storage for FaultyDisk {
         let taken = if result.is_ok() { fits } else { fits / 2 };
         let to = disk.files.entry(file.to_owned()).or_default();
         to.bytes.extend_from_slice(&bytes[..taken]);
+        disk.bytes_written += taken as u64;
         result?;
         if fits < bytes.len() {
             disk.faults.full += 1;

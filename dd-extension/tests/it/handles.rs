@@ -4,18 +4,16 @@
 //! increments of a counter handle stay pending.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
-use std::sync::atomic::{AtomicI64, AtomicU64};
-use std::task::{Context, Poll};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use dd_extension::types::{LwwRegister, OrSet, PnCounter, PnCounterView};
 use dd_extension::{
     Cached, Consistency, CounterHandle, Key, Keys, MaxMemory, Store, StoreConfig, StoreError,
     UpdateError,
 };
-use dd_gossip::Storage;
-use dd_store::host::{Host, run_on};
+use dd_test_host::SimHost;
 use dd_testkit::MemoryNetwork;
 use tokio::time::{Instant, sleep};
 
@@ -36,49 +34,6 @@ fn cached(store: &Store) -> Cached<i128> {
 /// Increments `counter` three times. At least two of the increments stay buffered in the handle.
 fn add_three(counter: &CounterHandle) {
     (0..3).for_each(|_| counter.add(1).unwrap());
-}
-
-/// A host whose wall clock the test can step.
-struct Clock {
-    started: Instant,
-    offset_secs: AtomicI64,
-}
-
-impl Clock {
-    fn new() -> Arc<Self> {
-        Arc::new(Self {
-            started: Instant::now(),
-            offset_secs: AtomicI64::new(0),
-        })
-    }
-
-    fn step(&self, seconds: i64) {
-        self.offset_secs.fetch_add(seconds, Relaxed);
-    }
-
-    async fn run<T>(self: &Arc<Self>, future: impl Future<Output = T>) -> T {
-        run_on(Some(self.clone()), future).await
-    }
-}
-
-impl Host for Clock {
-    fn now(&self) -> SystemTime {
-        let start = 1_800_000_000_u64.saturating_add_signed(self.offset_secs.load(Relaxed));
-        SystemTime::UNIX_EPOCH + Duration::from_secs(start) + self.started.elapsed()
-    }
-
-    fn random(&self) -> u64 {
-        static NEXT: AtomicU64 = AtomicU64::new(1);
-        NEXT.fetch_add(1, Relaxed)
-    }
-
-    fn files(&self) -> Box<dyn Storage> {
-        unreachable!("these nodes have no data directory")
-    }
-
-    fn poll_running(&self, _: &mut Context<'_>) -> Poll<()> {
-        Poll::Ready(())
-    }
 }
 
 fn expire_in(store: &Store, seconds: u64) {
@@ -140,7 +95,7 @@ async fn cached_handle_decodes_only_after_its_value_has_changed() {
 
 #[tokio::test(start_paused = true)]
 async fn handles_honour_a_deadline_without_the_stores_task() {
-    let clock = Clock::new();
+    let clock = SimHost::new(1);
     let test = async {
         let a = Node::alone().await;
         let (counter, mut hits) = (a.store.counter(&HITS).unwrap(), cached(&a.store));
@@ -148,22 +103,22 @@ async fn handles_honour_a_deadline_without_the_stores_task() {
         expire_in(&a.store, 10);
         assert_eq!(hits.get(), Ok(&3));
         assert_eq!(hits.get(), Ok(&3));
-        clock.step(10);
+        clock.step_clock(10);
         assert_eq!(hits.get(), Ok(&0));
-        clock.step(-10);
+        clock.step_clock(-10);
         assert_eq!(hits.get(), Ok(&3));
 
         // Increments made before the deadline expire with the key, even though the handle only
         // writes them to the store after the deadline.
         add_three(&counter);
-        clock.step(10);
+        clock.step_clock(10);
         assert_eq!(hits.get(), Ok(&0));
-        clock.step(-10);
+        clock.step_clock(-10);
 
         // Increments made after the deadline survive. They must not be combined with the buffered
         // increments from before it.
         add_three(&counter);
-        clock.step(10);
+        clock.step_clock(10);
         add_three(&counter);
         assert_eq!(hits.get(), Ok(&3));
         assert_eq!(a.store.deadline(&HITS), Ok(None));
@@ -174,7 +129,7 @@ async fn handles_honour_a_deadline_without_the_stores_task() {
 #[tokio::test(start_paused = true)]
 async fn cached_handle_follows_the_cluster_clock() {
     let (network, all) = (MemoryNetwork::new(), ["a", "b", "c"]);
-    let (right, wrong) = (Clock::new(), Clock::new());
+    let (right, wrong) = (SimHost::new(1), SimHost::new(2));
     let a = right.run(Node::in_memory(&network, "a", &all)).await;
     let b = right.run(Node::in_memory(&network, "b", &all)).await;
     let c = wrong.run(Node::in_memory(&network, "c", &all)).await;
@@ -187,7 +142,7 @@ async fn cached_handle_follows_the_cluster_clock() {
     right.run(write).await;
     let read = async {
         let mut hits = cached(&c.store);
-        wrong.step(3600);
+        wrong.step_clock(3600);
         assert_eq!(hits.get(), Ok(&0));
         // Node c notices that its clock has jumped, and goes on using the time of the other two
         // nodes.

@@ -1,16 +1,14 @@
 //! The limit on stored data and the ceiling on resident memory, on hosts with simulated memory.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::task::{Context, Poll};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use dd_extension::types::LwwRegister;
 use dd_extension::{Key, MaxMemory, Problem, ProblemKind, StoreConfig, StoreError};
-use dd_gossip::Storage;
-use dd_store::host::{Host, run_on};
+use dd_store::host::Host;
+use dd_test_host::SimHost;
 use dd_testkit::MemoryNetwork;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use crate::node::{Node, agree, cluster_over, id, until};
 
@@ -21,39 +19,23 @@ const MAX: MaxMemory = MaxMemory::new(MB).with_ceiling(100 * MB);
 /// Long enough for the store to take a new reading of the resident memory.
 const NEXT_READING: Duration = Duration::from_millis(20);
 
-/// A host whose resident memory the test sets.
-struct Machine {
-    resident: &'static AtomicU64,
-    started: Instant,
+thread_local! {
+    /// The host of all nodes of a test. It is global, because `released_by` takes a plain function.
+    static HOST: Arc<SimHost> = SimHost::new(1);
 }
 
-impl Host for Machine {
-    fn now(&self) -> SystemTime {
-        SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000) + self.started.elapsed()
-    }
-
-    fn random(&self) -> u64 {
-        static NEXT: AtomicU64 = AtomicU64::new(1);
-        NEXT.fetch_add(1, Relaxed)
-    }
-
-    fn files(&self) -> Box<dyn Storage> {
-        unreachable!("these nodes have no data directory")
-    }
-
-    fn resident_memory(&self) -> u64 {
-        self.resident.load(Relaxed)
-    }
-
-    fn poll_running(&self, _: &mut Context<'_>) -> Poll<()> {
-        Poll::Ready(())
-    }
+fn set_resident(bytes: u64) {
+    HOST.with(|host| host.set_resident_memory(bytes));
 }
 
-/// Runs `test` with `resident` as the resident memory of all its nodes.
-async fn with_resident(resident: &'static AtomicU64, test: impl Future<Output = ()>) {
-    let started = Instant::now();
-    run_on(Some(Arc::new(Machine { resident, started })), test).await;
+fn resident() -> u64 {
+    HOST.with(|host| host.resident_memory())
+}
+
+/// Runs `test` on a host that starts with `bytes` of resident memory.
+async fn with_resident(bytes: u64, test: impl Future<Output = ()>) {
+    set_resident(bytes);
+    HOST.with(Arc::clone).run(test).await;
 }
 
 /// Starts the node `name` of a cluster of a and b.
@@ -97,8 +79,7 @@ fn problem(node: &Node, kind: ProblemKind) -> Option<Problem> {
 
 #[tokio::test(start_paused = true)]
 async fn stored_data_stops_writes_on_all_nodes_until_some_is_deleted() {
-    static RESIDENT: AtomicU64 = AtomicU64::new(50 * MB);
-    with_resident(&RESIDENT, async {
+    with_resident(50 * MB, async {
         let [a, b] = pair(MAX).await;
         let accepted = fill(&a, 0);
         assert!((85..=100).contains(&accepted), "{accepted}");
@@ -122,13 +103,12 @@ async fn stored_data_stops_writes_on_all_nodes_until_some_is_deleted() {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_near_its_ceiling_rejects_only_its_own_growing_writes() {
-    static RESIDENT: AtomicU64 = AtomicU64::new(90 * MB - 1);
-    with_resident(&RESIDENT, async {
+    with_resident(90 * MB - 1, async {
         let [a, b] = pair(MAX).await;
         write(&a, 0).unwrap();
         assert_eq!(problem(&a, ProblemKind::MemoryCeiling), None);
 
-        RESIDENT.store(90 * MB, Relaxed);
+        set_resident(90 * MB);
         sleep(NEXT_READING).await;
         assert_eq!(write(&a, 1), Err(StoreError::MemoryCeiling));
         assert_eq!(a.store.delete(&key(0)), Ok(true));
@@ -143,7 +123,7 @@ async fn a_node_near_its_ceiling_rejects_only_its_own_growing_writes() {
              buffers, snapshots or fragmentation"
         );
 
-        RESIDENT.store(80 * MB, Relaxed);
+        set_resident(80 * MB);
         sleep(NEXT_READING).await;
         write(&a, 2).unwrap();
         assert_eq!(problem(&a, ProblemKind::MemoryCeiling), None);
@@ -153,8 +133,7 @@ async fn a_node_near_its_ceiling_rejects_only_its_own_growing_writes() {
 
 #[tokio::test(start_paused = true)]
 async fn the_ceiling_problem_names_its_cause_and_never_advises_deleting() {
-    static RESIDENT: AtomicU64 = AtomicU64::new(95 * MB);
-    with_resident(&RESIDENT, async {
+    with_resident(95 * MB, async {
         let [a, _b] = pair(MAX).await;
         for (data, caught_up, cause) in [
             (50, true, "fragmentation"),
@@ -175,8 +154,7 @@ async fn the_ceiling_problem_names_its_cause_and_never_advises_deleting() {
 
 #[tokio::test(start_paused = true)]
 async fn reservations_end_at_80_percent_of_the_ceiling() {
-    static RESIDENT: AtomicU64 = AtomicU64::new(50 * MB);
-    with_resident(&RESIDENT, async {
+    with_resident(50 * MB, async {
         let [a, b] = pair(MAX).await;
         let (limited, refused) = (a.store.by_bytes(), Err(StoreError::MemoryCeiling));
         assert_eq!(limited.reserve(30 * MB + 1), refused);
@@ -184,7 +162,7 @@ async fn reservations_end_at_80_percent_of_the_ceiling() {
         assert_eq!(limited.reserve(20 * MB), Ok(()));
         // The clock is paused, so the store's cached reading of its resident memory does not
         // expire. Only the previous reservation makes the store measure again.
-        RESIDENT.store(70 * MB, Relaxed);
+        set_resident(70 * MB);
         assert_eq!(limited.reserve(20 * MB), refused);
         assert_eq!(limited.reserve(10 * MB), Ok(()));
         assert_eq!(b.store.by_bytes().reserve(u64::MAX), Ok(()));
@@ -195,25 +173,23 @@ async fn reservations_end_at_80_percent_of_the_ceiling() {
 
 #[tokio::test(start_paused = true)]
 async fn freed_memory_is_released_before_anything_is_rejected() {
-    static RESIDENT: AtomicU64 = AtomicU64::new(70 * MB);
-    with_resident(&RESIDENT, async {
-        let [a, _b] = pair(MAX.released_by(|| RESIDENT.store(10 * MB, Relaxed))).await;
+    with_resident(70 * MB, async {
+        let [a, _b] = pair(MAX.released_by(|| set_resident(10 * MB))).await;
         assert_eq!(a.store.by_bytes().reserve(MB), Ok(()));
-        assert_eq!(RESIDENT.load(Relaxed), 70 * MB, "there was no need yet");
+        assert_eq!(resident(), 70 * MB, "there was no need yet");
         assert_eq!(a.store.by_bytes().reserve(60 * MB), Ok(()));
 
-        RESIDENT.store(95 * MB, Relaxed);
+        set_resident(95 * MB);
         sleep(NEXT_READING).await;
         write(&a, 0).unwrap();
-        assert_eq!(RESIDENT.load(Relaxed), 10 * MB);
+        assert_eq!(resident(), 10 * MB);
     })
     .await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_starts_with_too_much_data_uses_its_fallback_limit() {
-    static RESIDENT: AtomicU64 = AtomicU64::new(0);
-    with_resident(&RESIDENT, async {
+    with_resident(0, async {
         let network = MemoryNetwork::new();
         let b = start(&network, "b", None).await;
         (0..120).for_each(|n| write(&b, n).unwrap());
@@ -233,8 +209,7 @@ async fn a_node_that_starts_with_too_much_data_uses_its_fallback_limit() {
 
 #[tokio::test(start_paused = true)]
 async fn data_written_after_the_start_does_not_raise_the_limit() {
-    static RESIDENT: AtomicU64 = AtomicU64::new(0);
-    with_resident(&RESIDENT, async {
+    with_resident(0, async {
         let [a, b] = pair(MAX.with_fallback(2 * MB)).await;
         (0..120).for_each(|n| write(&b, n).unwrap());
         until(|| problem(&b, ProblemKind::OutOfMemory).is_some()).await;
@@ -246,8 +221,7 @@ async fn data_written_after_the_start_does_not_raise_the_limit() {
 
 #[tokio::test(start_paused = true)]
 async fn a_cache_shrinks_and_keeps_accepting_writes_up_to_95_percent_of_its_ceiling() {
-    static RESIDENT: AtomicU64 = AtomicU64::new(10 * MB);
-    with_resident(&RESIDENT, async {
+    with_resident(10 * MB, async {
         let mut config = StoreConfig::default();
         (config.max_memory, config.evict) = (Some(MAX), &["k"]);
         let node = Node::alone_with(config).await;
@@ -260,7 +234,7 @@ async fn a_cache_shrinks_and_keeps_accepting_writes_up_to_95_percent_of_its_ceil
         (0..200).for_each(|n| _ = set(n).unwrap());
         assert!(percent_in_use() >= 85);
 
-        RESIDENT.store(94 * MB, Relaxed);
+        set_resident(94 * MB);
         sleep(NEXT_READING).await;
         set(200).unwrap();
         sleep(Duration::from_secs(6)).await;
@@ -269,11 +243,11 @@ async fn a_cache_shrinks_and_keeps_accepting_writes_up_to_95_percent_of_its_ceil
             "{}",
             percent_in_use()
         );
-        RESIDENT.store(95 * MB, Relaxed);
+        set_resident(95 * MB);
         sleep(NEXT_READING).await;
         assert_eq!(set(201), Err(StoreError::MemoryCeiling));
 
-        RESIDENT.store(10 * MB, Relaxed);
+        set_resident(10 * MB);
         sleep(Duration::from_secs(250)).await;
         (300..500).for_each(|n| _ = set(n).unwrap());
         assert!(percent_in_use() >= 85);
@@ -283,8 +257,7 @@ async fn a_cache_shrinks_and_keeps_accepting_writes_up_to_95_percent_of_its_ceil
 
 #[tokio::test(start_paused = true)]
 async fn a_running_node_keeps_its_data_when_a_reconciliation_does_not_fit() {
-    static RESIDENT: AtomicU64 = AtomicU64::new(0);
-    with_resident(&RESIDENT, async {
+    with_resident(0, async {
         let network = MemoryNetwork::new();
         let a = start(&network, "a", Some(MaxMemory::new(MB).with_ceiling(2 * MB))).await;
         let b = start(&network, "b", Some(MAX)).await;
@@ -298,7 +271,7 @@ async fn a_running_node_keeps_its_data_when_a_reconciliation_does_not_fit() {
             assert_eq!(b.store.delete(&key(n)), Ok(true));
         }
         sleep(Duration::from_secs(5)).await;
-        RESIDENT.store(2 * MB, Relaxed);
+        set_resident(2 * MB);
         network.heal(&id("a"), &id("b"));
         until(|| problem(&a, ProblemKind::CannotCatchUp).is_some()).await;
         sleep(Duration::from_secs(200)).await;
@@ -306,7 +279,7 @@ async fn a_running_node_keeps_its_data_when_a_reconciliation_does_not_fit() {
         assert_eq!(a.store.delete(&key(0)), Ok(true), "it has its old data");
         write(&b, 200).unwrap();
 
-        RESIDENT.store(0, Relaxed);
+        set_resident(0);
         sleep(Duration::from_secs(61)).await;
         assert!(agree(&[&a, &b]));
         assert_eq!(problem(&a, ProblemKind::CannotCatchUp), None);

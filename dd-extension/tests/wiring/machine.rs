@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use dd_extension::{Cluster, StoreConfig, Swim, SwimTiming, Transport};
-use dd_gossip::Storage;
-use dd_store::host::{Host, run_on};
-use dd_testkit::{FaultyDisk, MemoryNetwork, Rng};
+use dd_store::host::Host;
+use dd_test_host::SimHost;
+use dd_testkit::{FaultyDisk, MemoryNetwork};
 use parking_lot::Mutex;
 use tempfile::TempDir;
 use tokio::runtime::Builder;
@@ -27,17 +26,9 @@ pub(crate) struct Machine {
     /// Queues only a few frames, so that a sender notices a slow receiver.
     pub(crate) network: MemoryNetwork,
     disks: Mutex<BTreeMap<String, FaultyDisk>>,
-    /// The disk of the node that is starting.
-    next_disk: Mutex<Option<FaultyDisk>>,
-    /// Commits hang while this is locked.
-    pub(crate) disk_access: tokio::sync::Mutex<()>,
+    host: Arc<SimHost>,
     directory: TempDir,
     taps: Mutex<BTreeMap<String, Arc<Mutex<Tap>>>>,
-    resident: Mutex<u64>,
-    rng: Mutex<Rng>,
-    started: Instant,
-    /// The wall-clock time at `started`.
-    epoch: Mutex<SystemTime>,
 }
 
 /// Runs `test` in virtual time and with fixed random numbers. The wall clock starts at a full hour.
@@ -48,10 +39,10 @@ pub(crate) fn simulate(test: impl AsyncFnOnce(&Machine)) {
         .build()
         .unwrap();
     let _entered = runtime.enter();
-    let machine = Arc::new(Machine::new());
+    let machine = Machine::new();
     // Erase the type, or the runtime's code would be compiled again for each test.
     let test: Pin<Box<dyn Future<Output = ()> + '_>> = Box::pin(test(&machine));
-    runtime.block_on(run_on(Some(machine.clone()), test));
+    runtime.block_on(machine.host.run(test));
 }
 
 /// Returns the output of `future`, and the virtual time that it took.
@@ -65,24 +56,24 @@ impl Machine {
         Self {
             network: MemoryNetwork::with_queue(8, usize::MAX),
             disks: Mutex::default(),
-            next_disk: Mutex::default(),
-            disk_access: tokio::sync::Mutex::default(),
+            host: SimHost::new(1),
             directory: TempDir::new().unwrap(),
             taps: Mutex::default(),
-            resident: Mutex::default(),
-            rng: Mutex::new(Rng::new(1)),
-            started: Instant::now(),
-            epoch: Mutex::new(SystemTime::UNIX_EPOCH + 500_000 * HOUR),
         }
     }
 
     pub(crate) fn set_resident(&self, bytes: u64) {
-        *self.resident.lock() = bytes;
+        self.host.set_resident_memory(bytes);
+    }
+
+    /// Makes all commits hang.
+    pub(crate) fn hang_disks(&self) {
+        self.host.set_commit_time(Duration::MAX);
     }
 
     /// Advances the wall clock without letting any task run.
     pub(crate) fn skip(&self, time: Duration) {
-        *self.epoch.lock() += time;
+        self.host.set_time(self.host.now() + time);
     }
 
     pub(crate) fn disk(&self, name: &str) -> FaultyDisk {
@@ -118,7 +109,7 @@ impl Machine {
     ) -> Node {
         let cluster = cluster_over(self.transport(name), name, all);
         let cluster = cluster.data(self.directory.path().join(name)).unwrap();
-        *self.next_disk.lock() = Some(self.disk(name));
+        self.host.set_disk(self.disk(name));
         Node::start(cluster, config).await
     }
 
@@ -153,7 +144,7 @@ impl Machine {
                 1,
                 founds,
                 SwimTiming::default(),
-                self.random(),
+                self.host.random(),
             );
             let cluster =
                 Cluster::with_membership(cluster_id(), id(name), transport, Box::new(swim));
@@ -166,31 +157,5 @@ impl Machine {
             sleep(5 * SECOND).await;
         }
         nodes.try_into().ok().unwrap()
-    }
-}
-
-impl Host for Machine {
-    fn now(&self) -> SystemTime {
-        *self.epoch.lock() + self.started.elapsed()
-    }
-
-    fn random(&self) -> u64 {
-        self.rng.lock().next_u64()
-    }
-
-    fn files(&self) -> Box<dyn Storage> {
-        Box::new(self.next_disk.lock().take().unwrap())
-    }
-
-    fn wait_for_disk(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
-        Box::pin(async { drop(self.disk_access.lock().await) })
-    }
-
-    fn resident_memory(&self) -> u64 {
-        *self.resident.lock()
-    }
-
-    fn poll_running(&self, _: &mut Context<'_>) -> Poll<()> {
-        Poll::Ready(())
     }
 }

@@ -78,7 +78,7 @@ fn removals_and_writers_wait_for_a_commit_while_memory_is_short() {
         let a = machine
             .start_on_disk("a", &["a"], with_ceiling(100 * MB))
             .await;
-        let _hung = machine.disk_access.lock().await;
+        machine.hang_disks();
         machine.set_resident(80 * MB);
         write(&a.store, 0, 100 * KB);
         expire_in(&a.store, 0, 10 * SECOND);
@@ -107,7 +107,7 @@ fn the_writes_of_peers_wait_for_a_hung_disk_while_memory_is_short() {
             .await;
         let b = machine.start("b", &PAIR, StoreConfig::default()).await;
         soon(a.store.ready()).await.unwrap();
-        let _hung = machine.disk_access.lock().await;
+        machine.hang_disks();
         machine.set_resident(80 * MB);
         write(&a.store, 0, 1);
         sleep(10 * SECOND).await;
@@ -160,7 +160,7 @@ fn tombstones_do_not_wait_for_a_hung_disk_under_pressure() {
             .await;
         (0..85).for_each(|n| write(&a.store, n, 10 * KB));
         a.store.persisted().await.unwrap();
-        let _hung = machine.disk_access.lock().await;
+        machine.hang_disks();
         a.store.delete(&key(0)).unwrap();
         let tombstones = || a.store.status().unwrap().replica.records;
         sleep(3 * SECOND).await;

@@ -118,7 +118,7 @@ fn acknowledged_writes_wait_for_the_disk_and_for_no_interval() {
             result.unwrap();
             assert!(took < 50 * MILLISECOND, "{took:?}");
         }
-        let _hung = machine.disk_access.lock().await;
+        machine.hang_disks();
         write(&a.store, 3, 1);
         assert!(a.store.confirmed(Consistency::All).await.is_err());
     });

@@ -12,13 +12,13 @@ use dd_redis::serve_ports_in_memory;
 use dd_store::host::{inherit, run_on};
 use dd_store::types::ReplicaId;
 use dd_store::{Cluster, DistributedData, NodeId, Store, StoreConfig};
+use dd_test_host::SimHost;
 use tokio::io::{DuplexStream, duplex};
 use tokio::sync::mpsc::{Sender, channel};
 use tokio::time::sleep;
 
 use crate::checks::Excuse;
 use crate::health::Trouble;
-use crate::host::SimHost;
 
 /// Maximum number of connections that the server has not accepted yet.
 const LISTEN_BACKLOG: usize = 64;

@@ -70,12 +70,13 @@ fn argument(word: &str) -> Cow<'_, [u8]> {
 pub struct Connection(BufReader<DuplexStream>);
 
 impl Connection {
-    pub(crate) fn new(stream: DuplexStream) -> Self {
+    /// Wraps a stream that leads to a Redis server.
+    pub fn new(stream: DuplexStream) -> Self {
         Self(BufReader::new(stream))
     }
 
     /// Sends each line of `commands` as one command, in one pipeline, and reads the replies.
-    pub(crate) async fn pipeline(&mut self, commands: &str) -> io::Result<Vec<Value>> {
+    pub async fn pipeline(&mut self, commands: &str) -> io::Result<Vec<Value>> {
         self.send(commands).await?;
         let mut replies = Vec::new();
         for _ in commands.lines() {

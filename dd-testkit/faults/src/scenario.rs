@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use dd_store::{Store, StoreConfig};
-use dd_testkit::Rng;
+use dd_testkit::{FaultyDisk, Rng};
 use tokio::io::DuplexStream;
 
 use crate::client::{Client, Interrupted};
@@ -229,6 +229,11 @@ impl Script {
     pub fn resume(&self, node: usize) {
         self.log(node, "resumes");
         self.0.world.resume(node);
+    }
+
+    /// Returns the disk of `node`.
+    pub fn disk(&self, node: usize) -> &FaultyDisk {
+        &self.0.world.machines[node].disk
     }
 
     /// Blocks all commits of `node`.

@@ -24,7 +24,7 @@ use crate::checks::{Check, Excuse};
 use crate::forwarding::dialer;
 use crate::health::Trouble;
 use crate::history::Loss;
-use crate::host::SimHost;
+use crate::host::new_host;
 use crate::network::Network;
 use crate::process::Process;
 
@@ -311,7 +311,7 @@ impl World {
     pub(crate) fn start(self: &Rc<Self>, node: usize, clock_offset: i64) {
         let machine = &self.machines[node];
         let seed = self.rng.borrow_mut().next_u64();
-        let host = SimHost::new(self.epoch, seed, machine.disk.clone());
+        let host = new_host(self.now(), seed, machine.disk.clone());
         host.set_clock_offset(clock_offset);
         if clock_offset > 0 {
             machine.has_future_incarnation.set(true);

@@ -2,16 +2,14 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime};
 
 use dd_extension::redis::serve_in_memory;
 use dd_extension::{Cluster, DistributedData, MaxMemory, NodeId, Store, StoreConfig};
-use dd_gossip::Storage;
 use dd_store::by_bytes::Reclaimable;
-use dd_store::host::{Host, inherit, run_on};
-use dd_testkit::{FaultyDisk, MemoryNetwork};
+use dd_store::host::{Host, inherit};
+use dd_test_host::SimHost;
+use dd_testkit::MemoryNetwork;
 use tokio::io::{DuplexStream, copy_bidirectional, duplex};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc::{Sender, channel};
@@ -30,35 +28,8 @@ const NO_ROOM: &str = "-OOM this node has too little free memory";
 const TOO_MUCH_DATA: &str = "-OOM command not allowed when it would take used memory past";
 const MESSAGES_FULL: &str = "-OOM the messages of the last 15 seconds";
 
-/// A `Host` that behaves like the real machine, but reports a simulated resident memory size.
-#[derive(Default)]
-struct FakeMemory(AtomicU64);
-
-impl Host for FakeMemory {
-    fn now(&self) -> SystemTime {
-        SystemTime::now()
-    }
-
-    fn random(&self) -> u64 {
-        static NEXT: AtomicU64 = AtomicU64::new(1);
-        NEXT.fetch_add(0x9e37_79b9_7f4a_7c15, Relaxed)
-    }
-
-    fn files(&self) -> Box<dyn Storage> {
-        Box::new(FaultyDisk::new())
-    }
-
-    fn resident_memory(&self) -> u64 {
-        self.0.load(Relaxed)
-    }
-
-    fn poll_running(&self, _: &mut Context<'_>) -> Poll<()> {
-        Poll::Ready(())
-    }
-}
-
 struct Node {
-    host: Arc<FakeMemory>,
+    host: Arc<SimHost>,
     store: Store,
     incoming: Sender<DuplexStream>,
     address: SocketAddr,
@@ -83,7 +54,9 @@ impl Node {
         let ids: [NodeId; N] = names.map(|name| name.parse().unwrap());
         let mut nodes = Vec::new();
         for id in &ids {
-            let host = Arc::<FakeMemory>::default();
+            let host = SimHost::new(nodes.len() as u64);
+            // Threads that run long scripts read the real clock.
+            host.set_time(SystemTime::now());
             let start = async {
                 let peers = ids.iter().map(|id| (id.clone(), id.to_string())).collect();
                 let transport = Box::new(network.transport(id.clone()));
@@ -91,7 +64,7 @@ impl Node {
                 let cluster = Cluster::with_transport(name, id.clone(), peers, transport);
                 Self::start(cluster.unwrap(), Arc::clone(&host), limit).await
             };
-            nodes.push(run_on(Some(host.clone()), start).await);
+            nodes.push(host.run(start).await);
         }
         for node in &nodes {
             node.store.ready().await.unwrap();
@@ -99,7 +72,7 @@ impl Node {
         nodes.try_into().ok().unwrap()
     }
 
-    async fn start(cluster: Cluster, host: Arc<FakeMemory>, limit: usize) -> Self {
+    async fn start(cluster: Cluster, host: Arc<SimHost>, limit: usize) -> Self {
         let mut config = StoreConfig::default();
         config.max_memory = Some(MaxMemory::new(limit as u64).with_ceiling(CEILING));
         let dd = DistributedData::new();
@@ -142,7 +115,7 @@ impl Node {
     }
 
     async fn set_resident(&self, bytes: u64) {
-        self.host.0.store(bytes, Relaxed);
+        self.host.set_resident_memory(bytes);
         // Wait until the store's cached reading of the resident memory has expired.
         sleep(Duration::from_millis(20)).await;
     }
@@ -561,16 +534,21 @@ async fn a_large_sorted_set_can_be_drained_until_memory_is_critical() {
 }
 
 /// Acts as a cache that takes up all of the simulated resident memory, and frees it on demand.
-impl Reclaimable for FakeMemory {
+struct Cache(Arc<SimHost>);
+
+impl Reclaimable for Cache {
     fn reclaim(&self) -> bool {
-        self.0.swap(0, Relaxed) > 0
+        let freed = self.0.resident_memory();
+        self.0.set_resident_memory(0);
+        freed > 0
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn caches_are_cleared_before_anything_is_refused() {
     let node = Node::alone(100 * MB).await;
-    node.store.by_bytes().register_cache(&node.host);
+    let cache = Arc::new(Cache(Arc::clone(&node.host)));
+    node.store.by_bytes().register_cache(&cache);
     let mut client = node.connect();
     add_pairs(&mut client, "ZADD z", 100);
     let script = b"return #('x'):rep(5000000)";

@@ -3,16 +3,17 @@
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker, ready};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::task::{Context, Poll, ready};
+use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use dd_extension::redis::serve_in_memory;
 use dd_extension::{Cluster, DistributedData, NodeId, Store, StoreConfig};
-use dd_gossip::{AddressError, SendError, Storage, Transport, TransportEvent, TransportStats};
-use dd_store::host::{Host, inherit, run_on};
+use dd_gossip::{AddressError, SendError, Transport, TransportEvent, TransportStats};
+use dd_store::host::inherit;
 use dd_store::{ReaderMembership, Swim, SwimTiming};
-use dd_testkit::{FaultyDisk, MemoryNetwork, MemoryTransport, Rng};
+use dd_test_host::{START, SimHost};
+use dd_testkit::{MemoryNetwork, MemoryTransport};
 use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, DuplexStream, duplex};
 use tokio::sync::mpsc::{Sender, channel};
@@ -20,7 +21,8 @@ use tokio::time::{Instant, Sleep, sleep, timeout};
 
 pub(crate) struct Node {
     pub(crate) store: Store,
-    machine: Arc<Machine>,
+    host: Arc<SimHost>,
+    latency: Arc<Mutex<Duration>>,
     network: MemoryNetwork,
     listener: Sender<DuplexStream>,
     _running: (Cluster, DistributedData),
@@ -54,16 +56,12 @@ impl Node {
         config: StoreConfig,
         join: impl FnOnce(Delayed) -> Cluster,
     ) -> Self {
-        let machine = Arc::new(Machine {
-            epoch,
-            rng: Mutex::new(Rng::new(index as u64)),
-            clock_behind: Mutex::default(),
-            latency: Arc::default(),
-            paused: Mutex::default(),
-        });
+        let host = SimHost::new(index as u64);
+        host.set_time(UNIX_EPOCH + START + epoch.elapsed());
+        let latency = Arc::default();
         let transport = Delayed {
             inner: network.transport(id(index)),
-            latency: Arc::clone(&machine.latency),
+            latency: Arc::clone(&latency),
             queue: VecDeque::new(),
         };
         let boot = async {
@@ -73,13 +71,14 @@ impl Node {
             tokio::spawn(inherit(serve_in_memory(store.clone(), incoming)));
             Self {
                 store,
-                machine: Arc::clone(&machine),
+                host: Arc::clone(&host),
+                latency,
                 network: network.clone(),
                 listener,
                 _running: (cluster, data),
             }
         };
-        run_on(Some(machine.clone()), boot).await
+        host.run(boot).await
     }
 
     /// Starts a cluster of one member, and a read replica of it.
@@ -114,20 +113,19 @@ impl Node {
 
     /// Delays everything that this node receives.
     pub(crate) fn set_latency(&self, latency: Duration) {
-        *self.machine.latency.lock() = latency;
+        *self.latency.lock() = latency;
     }
 
     pub(crate) fn set_clock_back(&self, by: Duration) {
-        *self.machine.clock_behind.lock() += by;
+        self.host.step_clock(-by.as_secs().cast_signed());
     }
 
     pub(crate) fn pause(&self) {
-        *self.machine.paused.lock() = Some(Vec::new());
+        self.host.freeze();
     }
 
     pub(crate) fn resume(&self) {
-        let waiting = self.machine.paused.lock().take();
-        waiting.into_iter().flatten().for_each(Waker::wake);
+        self.host.resume();
     }
 
     pub(crate) fn cut(&self, others: &[&Self]) {
@@ -192,39 +190,6 @@ impl Connection {
             left -= 1;
         }
         elements.join(" ")
-    }
-}
-
-struct Machine {
-    epoch: Instant,
-    rng: Mutex<Rng>,
-    clock_behind: Mutex<Duration>,
-    latency: Arc<Mutex<Duration>>,
-    /// While the process is paused, the tasks to wake when it resumes.
-    paused: Mutex<Option<Vec<Waker>>>,
-}
-
-impl Host for Machine {
-    fn now(&self) -> SystemTime {
-        let start = UNIX_EPOCH + Duration::from_secs(1_800_000_000);
-        start + self.epoch.elapsed() - *self.clock_behind.lock()
-    }
-
-    fn random(&self) -> u64 {
-        self.rng.lock().next_u64()
-    }
-
-    fn files(&self) -> Box<dyn Storage> {
-        Box::new(FaultyDisk::new())
-    }
-
-    fn poll_running(&self, cx: &mut Context<'_>) -> Poll<()> {
-        let mut paused = self.paused.lock();
-        let Some(waiting) = paused.as_mut() else {
-            return Poll::Ready(());
-        };
-        waiting.push(cx.waker().clone());
-        Poll::Pending
     }
 }
 

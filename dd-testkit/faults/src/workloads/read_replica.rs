@@ -11,18 +11,19 @@ use dd_redis::serve_in_memory;
 use dd_store::host::{inherit, run_on};
 use dd_store::types::Context;
 use dd_store::{Cluster, DistributedData, NodeId, ReaderMembership, Repair, Store, StoreConfig};
+use dd_test_host::SimHost;
 use dd_testkit::{FaultyDisk, Rng};
 use tokio::io::{DuplexStream, duplex};
 use tokio::sync::mpsc::{Sender, channel};
 use tokio::task::{JoinHandle, spawn_local};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use super::Workload;
 use super::deliveries::{DELIVERY_TIME, Deliveries};
 use super::payload::payload;
 use crate::checks::Excuse;
 use crate::client::{Client, Step};
-use crate::host::SimHost;
+use crate::host::new_host;
 use crate::process::STOPPING;
 use crate::resp::{Connection, Value};
 use crate::world::{Phase, World};
@@ -77,7 +78,7 @@ fn hashes(store: &Store) -> Option<impl PartialEq + use<>> {
 impl Reader {
     async fn start(world: &World, seed: u64) -> Self {
         let name: NodeId = NAME.parse().expect("the name is valid");
-        let host = SimHost::new(Instant::now() - world.now(), seed, FaultyDisk::new());
+        let host = new_host(world.now(), seed, FaultyDisk::new());
         world.network.add_node(&name);
         let mut transport = world.network.transport(&name);
         for member in &world.machines[..world.size] {

@@ -8,8 +8,6 @@
 //! `SOAK_ROUNDS` raises the number of rounds, and `SOAK_PATTERN` selects the patterns whose name
 //! contains it. `cargo xtask soak` sets both.
 
-mod cluster;
-mod host;
 mod patterns;
 
 use std::alloc::System;
@@ -17,16 +15,16 @@ use std::env;
 use std::ops::Range;
 use std::time::Duration;
 
+use dd_fault_test::{Connection, Scenario, Script, Value};
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
-use tokio::runtime::Builder;
 use tokio::time::{interval, sleep};
 
-use crate::cluster::Nodes;
 use crate::patterns::{PATTERNS, Pattern};
 
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
+const NODES: usize = 3;
 /// The number of rounds in the short version with all members up. The first tenth is long enough
 /// for keys to expire.
 const SHORT_ROUNDS: u64 = 400;
@@ -75,16 +73,15 @@ fn common_patterns_do_not_get_more_expensive() {
             ("one down", true, SHORT_ROUNDS_ONE_DOWN),
         ] {
             let rounds = min_rounds.max(rounds);
-            let runtime = Builder::new_current_thread()
-                .enable_time()
-                .start_paused(true)
-                .build()
-                .expect("failed to create a runtime");
             let case = format!("{name}, {members}");
-            match runtime.block_on(soak(*pattern, rounds, is_one_down)) {
-                Ok([early, late]) => failures.extend(compare(&case, &early, &late, is_one_down)),
-                Err(error) => failures.push(format!("{case}: {error}")),
-            }
+            Scenario::new(NODES).run(async |cluster| {
+                match soak(cluster, *pattern, rounds, is_one_down).await {
+                    Ok([early, late]) => {
+                        failures.extend(compare(&case, &early, &late, is_one_down))
+                    }
+                    Err(error) => failures.push(format!("{case}: {error}")),
+                }
+            });
         }
     }
     assert!(failures.is_empty(), "\n{}", failures.join("\n"));
@@ -92,45 +89,68 @@ fn common_patterns_do_not_get_more_expensive() {
 
 /// Runs `pattern`, and returns the usage of the second to fourth tenth of the rounds, and that of
 /// the last three tenths.
-async fn soak(pattern: Pattern, rounds: u64, is_one_down: bool) -> Result<[Usage; 2], String> {
-    let mut nodes = Nodes::start().await;
+async fn soak(
+    cluster: &Script,
+    pattern: Pattern,
+    rounds: u64,
+    is_one_down: bool,
+) -> Result<[Usage; 2], String> {
+    let mut clients = Vec::from_iter((0..NODES).map(|node| Connection::new(cluster.connect(node))));
     let tenth = rounds / 10;
-    run(&mut nodes, pattern, 0..OUTAGE_ROUND).await?;
+    run(cluster, &mut clients, pattern, 0..OUTAGE_ROUND).await?;
     if is_one_down {
-        nodes.kill_one();
+        clients.pop();
+        cluster.crash(NODES - 1);
+        // Its connections time out after 10 s.
+        cluster.wait(10).await;
     }
-    let idle_heap = idle().await;
-    run(&mut nodes, pattern, OUTAGE_ROUND..tenth).await?;
-    let mut early = run(&mut nodes, pattern, tenth..4 * tenth).await?;
-    run(&mut nodes, pattern, 4 * tenth..7 * tenth).await?;
-    let mut late = run(&mut nodes, pattern, 7 * tenth..rounds).await?;
-    (early.idle_heap, late.idle_heap) = (idle_heap, idle().await);
+    let idle_heap = idle(cluster).await;
+    run(cluster, &mut clients, pattern, OUTAGE_ROUND..tenth).await?;
+    let mut early = run(cluster, &mut clients, pattern, tenth..4 * tenth).await?;
+    run(cluster, &mut clients, pattern, 4 * tenth..7 * tenth).await?;
+    let mut late = run(cluster, &mut clients, pattern, 7 * tenth..rounds).await?;
+    (early.idle_heap, late.idle_heap) = (idle_heap, idle(cluster).await);
     Ok([early, late])
 }
 
 /// Lets the nodes clean up, and returns the size of the heap.
-async fn idle() -> u64 {
+async fn idle(cluster: &Script) -> u64 {
     sleep(IDLE_TIME).await;
-    heap()
+    heap(cluster)
 }
 
-fn heap() -> u64 {
+/// Returns the size of the heap, without the simulated disks.
+fn heap(cluster: &Script) -> u64 {
     let stats = ALLOCATOR.stats();
-    (stats.bytes_allocated - stats.bytes_deallocated) as u64
+    let disks: usize = (0..NODES).map(|node| cluster.disk(node).heap_bytes()).sum();
+    (stats.bytes_allocated - stats.bytes_deallocated - disks) as u64
 }
 
 /// Sends each of `rounds` to the next running node.
-async fn run(nodes: &mut Nodes, pattern: Pattern, rounds: Range<u64>) -> Result<Usage, String> {
+async fn run(
+    cluster: &Script,
+    clients: &mut [Connection],
+    pattern: Pattern,
+    rounds: Range<u64>,
+) -> Result<Usage, String> {
     let count = rounds.end - rounds.start;
-    let (before, mut heap_sum) = (work(nodes), 0);
+    let (before, mut heap_sum) = (work(cluster, clients.len()).await, 0);
     let mut ticks = interval(ROUND_INTERVAL);
     ticks.tick().await;
     for round in rounds {
-        nodes.send(round as usize, &pattern(round)).await?;
+        let commands = Vec::from_iter(pattern(round).split(';').map(str::trim)).join("\n");
+        let client = &mut clients[round as usize % clients.len()];
+        let replies = client
+            .pipeline(&commands)
+            .await
+            .expect("the node is running");
+        if let Some(error) = first_error(&replies) {
+            return Err(format!("round {round} failed: {error}"));
+        }
         ticks.tick().await;
-        heap_sum += heap();
+        heap_sum += heap(cluster);
     }
-    let after = work(nodes);
+    let after = work(cluster, clients.len()).await;
     Ok(Usage {
         work: std::array::from_fn(|at| (after[at] - before[at]) / count),
         busy_heap: heap_sum / count,
@@ -138,13 +158,27 @@ async fn run(nodes: &mut Nodes, pattern: Pattern, rounds: Range<u64>) -> Result<
     })
 }
 
-fn work(nodes: &Nodes) -> [u64; WORK.len()] {
+fn first_error(replies: &[Value]) -> Option<&str> {
+    replies.iter().find_map(|reply| match reply {
+        Value::Error(error) => Some(error.as_str()),
+        Value::Array(elements) => first_error(elements),
+        _ => None,
+    })
+}
+
+async fn work(cluster: &Script, running: usize) -> [u64; WORK.len()] {
+    let (mut sent, mut written) = (0, 0);
+    for node in 0..running {
+        let status = cluster.with_store(node, async |store| store.status()).await;
+        sent += status.expect("the store is running").transport.bytes_sent;
+        written += cluster.disk(node).bytes_written();
+    }
     let stats = ALLOCATOR.stats();
     [
         (stats.allocations + stats.reallocations) as u64,
         stats.bytes_allocated as u64,
-        nodes.bytes_sent(),
-        nodes.bytes_written(),
+        sent,
+        written,
     ]
 }
 
