@@ -235,11 +235,7 @@ impl DotStore {
                 &mut each,
             );
         }
-        let mut seen = seen_by_removal(&self.context, origins.into_inner(), path, lookup.node);
-        if !holds!("tombstone-covers-only-seen-events") {
-            let tombstones = self.tombstones().filter(|(at, _)| at.starts_with(path));
-            tombstones.for_each(|(_, tombstone)| seen.union(&tombstone.seen));
-        }
+        let seen = seen_by_removal(&self.context, origins.into_inner(), path, lookup.node);
         (seen, cuts.into_iter().collect())
     }
 

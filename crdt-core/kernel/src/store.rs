@@ -364,10 +364,6 @@ impl DotStore {
             }
         }
         self.context.extend_sorted(events);
-        if !holds!("void-events-are-not-claimed-early") {
-            let mut claim = |dot: &Dot| self.context.insert_range(dot.replica, 1, dot.seq);
-            events.iter().for_each(&mut claim);
-        }
     }
 
     pub(super) fn clear_recent_paths(&mut self) {

@@ -80,11 +80,7 @@ impl Majority {
             return true;
         }
         let began_at = Instant::now();
-        let consistency = match holds!("session-writes-need-only-a-majority") {
-            true => Consistency::majority(),
-            false => Consistency::All,
-        };
-        let confirmed = || self.store.confirmed(consistency);
+        let confirmed = || self.store.confirmed(Consistency::majority());
         let is_confirmed = !self.is_cut_off() && self.wait(confirmed, wait).await;
         let left = wait.saturating_sub(began_at.elapsed());
         let is_awaited = |member: &NodeId| {

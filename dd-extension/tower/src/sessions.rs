@@ -172,9 +172,6 @@ impl SessionStore for Sessions {
         };
         // A save that only extends the session need not wait.
         let is_changed = stored != data;
-        if !is_changed && !holds!("unchanged-session-is-extended") {
-            return Ok(());
-        }
         let saved = self.store.update_together(|tx| {
             if is_changed {
                 tx.edit(&key).data().set(&data);
@@ -224,7 +221,7 @@ impl SessionStore for Sessions {
         };
         // Each login deletes an unknown session in `cycle_id`, and need not wait for that. But
         // while any delete is unconfirmed, this call may be its retry.
-        match is_confirmed || !is_found && !holds!("retried-logout-is-confirmed") {
+        match is_confirmed {
             true => Ok(()),
             false => self.confirm().await,
         }

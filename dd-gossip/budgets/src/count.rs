@@ -91,12 +91,7 @@ impl Count {
             },
         )?;
         budget.set_listed(replica, now, true)?;
-        let level = if holds!("recount-waits-for-all-members") {
-            Consistency::All
-        } else {
-            Consistency::Local
-        };
-        let confirm = replica.begin_confirm_at(level)?;
+        let confirm = replica.begin_confirm_at(Consistency::All)?;
         Ok(Self {
             budget,
             period,
@@ -115,16 +110,13 @@ impl Count {
     /// Returns whether every member knows about the new period and no removed node can still spend
     /// from the previous one. Only then do the application's records show how many units are left.
     pub fn is_known(&self, replica: &Replica) -> bool {
-        let needed = if holds!("recount-waits-for-all-members") {
-            replica.nodes()
-        } else {
-            1
-        };
+        let is_confirmed = replica.confirmed_by(self.confirm).len() >= replica.nodes()
+            || !holds!("recount-waits-for-all-members");
         let awaits_removed = !self.is_first
             && !self.ignores_removed
             && replica.may_anybody_return()
             && holds!("removed-node-may-spend-lease");
-        replica.confirmed_by(self.confirm).len() >= needed && !awaits_removed
+        is_confirmed && !awaits_removed
     }
 
     /// Returns the nodes that may still have a lease or an unfinished

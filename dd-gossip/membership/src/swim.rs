@@ -272,9 +272,6 @@ impl Membership for Swim {
         self.connected.remove(node);
         self.regions.pending.remove(node);
         self.sync.remove(node);
-        if !holds!("replacement-counts-known-peers") {
-            self.record_known_members(node);
-        }
         self.slots.release(node);
         self.messages.retain(|message| message.to != *node);
         self.report_readers();

@@ -3,7 +3,7 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use dd_crdt_causality::{Context, Dot, ReplicaId, Seqs, holds};
+use dd_crdt_causality::{Context, Dot, ReplicaId, Seqs};
 use dd_crdt_encoding::Path;
 
 /// Maximum number of paths in an atomic group. A transaction that touches more paths lists their
@@ -61,7 +61,6 @@ impl AtomicGroup {
             outermost(&mut paths);
         }
         let paths = paths.into();
-        let several = several && (keys > 1 || holds!("single-key-transaction-is-atomic"));
         Ok(several.then_some(Self {
             replica,
             first,

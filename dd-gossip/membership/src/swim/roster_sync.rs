@@ -137,9 +137,6 @@ impl Swim {
             .list
             .iter()
             .filter(|(node, ..)| due.contains(node))
-            .filter(|(.., state)| {
-                *state != MemberState::Down || holds!("joiner-learns-down-members")
-            })
             .filter_map(|(node, _, state)| {
                 Some(RosterUpdate {
                     node: node.clone(),

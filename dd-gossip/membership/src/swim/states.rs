@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crdt_core::holds;
 use dd_gossip_types::rng::mix;
 use dd_gossip_types::{NodeId, Time};
 
@@ -107,11 +106,6 @@ impl Swim {
                 (None, Some(foca::State::Suspect)) => MemberState::Suspect,
                 // A member that is down must stay a member. Otherwise, each side of a partition
                 // would have a majority of the nodes that it can see.
-                (None, Some(foca::State::Down) | None)
-                    if !holds!("down-member-stays-in-roster") =>
-                {
-                    MemberState::Removed
-                }
                 (None, Some(foca::State::Down) | None) => MemberState::Down,
             };
             (node.clone(), entry.generation, state)

@@ -172,7 +172,6 @@ impl Core {
         may_connect && (peer.is_alive() || may_be_up)
             || peer.is_alive() && is_missing(&peer.last_context)
             || self.may_have_lost_only_source(peer)
-            || !holds!("start-does-not-need-all-members")
     }
 
     /// Returns true if we started empty, lack much of what the disconnected `peer` had, and only

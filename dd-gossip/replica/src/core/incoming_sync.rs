@@ -287,9 +287,6 @@ impl Core {
     fn stage_unit(&mut self, node: &NodeId, unit: &Unit, message: &[u8]) -> Result<(), FrameError> {
         let events = self.validator().check_unit(unit);
         let incoming = &mut self.peers.process_mut(node)?.catch_up.incoming;
-        if !holds!("reconciliation-commits-atomically") {
-            incoming.defer(unit.clone(), unit.events());
-        }
         if let Some(staged) = incoming.staged_mut() {
             staged.stage(message, self.accepted, unit, events);
         }

@@ -98,8 +98,7 @@ impl Core {
         for peer in self.peers.values_mut() {
             let member = others.get(&peer.node).copied();
             // A removed member must stop counting towards majorities.
-            let is =
-                member.is_some_and(counts) || peer.member && !holds!("majority-follows-membership");
+            let is = member.is_some_and(counts);
             let is_new = is != peer.member;
             peer.member = is;
             // A read replica's new source may have events that the previous source was missing.

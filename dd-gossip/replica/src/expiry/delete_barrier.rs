@@ -294,15 +294,11 @@ impl BarrierRequest {
             .values()
             .filter(|peer| peer.must_answer() && !peer.is_absent() && !skipped.contains(peer))
             .map(|peer| quorum.reported_context(self.refresh, &peer.node))
-            .filter(|response| response.is_some() || holds!("clearing-waits-for-all-members"))
             .collect()
     }
 
     fn support(&self, core: &Core, quorum: &Quorum) -> Support {
-        let voters = match holds!("expiry-counts-voters") {
-            true => quorum.refreshed_by(core, self.refresh).len(),
-            false => 1 + core.peers.processes().count(),
-        };
+        let voters = quorum.refreshed_by(core, self.refresh).len();
         match (2 * voters).cmp(&core.peers.member_count()) {
             Ordering::Less => Support::Minority,
             Ordering::Equal => Support::Half,

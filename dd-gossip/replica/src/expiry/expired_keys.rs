@@ -275,10 +275,8 @@ impl Expiry {
             }
             // Keep the deadline, or a counter incremented by an absent member would come back
             // without a TTL.
-            let removed = match holds!("absent-member-keeps-deadlines") {
-                true => self.remove_key(core, now, key),
-                false => self.remove_at(core, now, std::slice::from_ref(key)),
-            };
+            let removed =
+                self.remove_value(core, now, key, holds!("absent-member-keeps-deadlines"));
             if let Err(error) = removed {
                 tracing::warn!(target: LOG_TARGET, %error, "failed to delete expired value");
             }

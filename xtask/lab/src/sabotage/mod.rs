@@ -1,7 +1,7 @@
 //! `cargo xtask sabotage`: disables rules in the real code, one at a time, and expects a named
 //! test, a simulator or the fault test to fail.
 //!
-//! The code guards each rule by name, as in `holds!("adopt-context-after-last-piece")`. A single
+//! The code guards each rule by name, as in `holds!("collect-needs-remover-context")`. A single
 //! special build covers all rules: at run time it disables the one that `DD_LEFT_OUT` names. Other
 //! builds always follow every rule, with no overhead.
 

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use crdt_core::holds;
 use dd_gossip::Database;
 use dd_redis_protocol::{ErrorReply, Reply};
 use dd_store::SpendError;
@@ -50,10 +49,7 @@ impl Throttle {
                 key: limit_key_of(database, args[0]).into_owned(),
                 supply: Supply::Every {
                     millis: u64::try_from(window).unwrap_or(u64::MAX),
-                    limit: match holds!("rate-limit-is-granted-in-full") {
-                        true => limit,
-                        false => limit.div_ceil(4),
-                    },
+                    limit,
                     forgives: true,
                 },
             },
