@@ -14,10 +14,12 @@ mod methods;
 #[path = "../it/node.rs"]
 #[expect(dead_code, reason = "shared with another suite")]
 mod node;
+mod primary;
 mod reads;
 mod repair;
 mod servers;
 mod settings;
 mod tap;
+mod tracking;
 mod values;
 mod web;

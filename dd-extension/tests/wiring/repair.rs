@@ -11,14 +11,14 @@ use crate::values::{KB, key, write};
 const ALL: [&str; 3] = ["a", "b", "c"];
 
 /// Writes key 0 on `writer`, and corrupts it on its way to `c`.
-async fn corrupt(machine: &Machine, writer: &Store) {
+pub(crate) async fn corrupt(machine: &Machine, writer: &Store) {
     let tap = machine.tap("c");
     tap.lock().corrupts = true;
     writer.update(&key(0), |value| value.set("right")).unwrap();
     until(|| !tap.lock().corrupts).await;
 }
 
-fn repairs(store: &Store) -> usize {
+pub(crate) fn repairs(store: &Store) -> usize {
     store.status().unwrap().repairs.len()
 }
 

@@ -11,6 +11,11 @@ use dd_testkit::MemoryTransport;
 use parking_lot::Mutex;
 use tokio::time::{Sleep, sleep};
 
+/// The kind of the frame in which a peer advertises its features.
+const FEATURES: u8 = 13;
+/// The byte and the bit of that frame that stand for the primary port.
+const KNOWS_TERM: (usize, u8) = (12, 0x20);
+
 /// The settings and observations of one node's transport.
 #[derive(Debug, Default)]
 pub(crate) struct Tap {
@@ -18,6 +23,8 @@ pub(crate) struct Tap {
     pub(crate) frame_time: Duration,
     /// Replaces the next incoming word `right` with `wrong`, which looks like memory corruption.
     pub(crate) corrupts: bool,
+    /// Makes the peers that connect from now on look like a version without the primary port.
+    pub(crate) hides_term_support: bool,
     /// The nodes that the store has stopped dialling.
     pub(crate) forgotten: Vec<NodeId>,
     /// The most frames that the store has sent without checking for input.
@@ -76,6 +83,11 @@ impl Transport for Tapped {
         let mut event = ready!(self.inner.poll_event(cx));
         if let TransportEvent::Frame { frame, .. } = &mut event {
             self.pause = (!tap.frame_time.is_zero()).then(|| Box::pin(sleep(tap.frame_time)));
+            if tap.hides_term_support && frame[1] == FEATURES {
+                let mut bytes = frame.to_vec();
+                bytes[KNOWS_TERM.0] &= !KNOWS_TERM.1;
+                *frame = bytes.into();
+            }
             if tap.corrupts
                 && let Some(at) = frame.windows(5).position(|word| word == b"right")
             {

@@ -219,3 +219,30 @@ fn a_client_that_obeys_retry_after_is_served() {
         assert_eq!(request(&node.store).await.status(), 200);
     });
 }
+
+#[test]
+fn only_client_keys_over_128_bytes_are_hashed() {
+    simulate(async |_| {
+        let node = Node::alone().await;
+        let calls = Budgets::every(60 * SECOND, 1, "calls/");
+        for (length, is_hashed) in [(128, false), (129, true)] {
+            let key = "x".repeat(length);
+            let limit =
+                RateLimitLayer::new(&node.store, calls, WithoutMajority::Refuse, move |_| {
+                    "x".repeat(length)
+                });
+            let service = limit.unwrap().layer(Handler::default());
+            assert_eq!(
+                service.oneshot(Request::new(())).await.unwrap().status(),
+                200
+            );
+            let spent = node
+                .store
+                .budgets(&calls.forgiving())
+                .unwrap()
+                .spend(&key, 1)
+                .await;
+            assert_eq!(spent.is_ok(), is_hashed);
+        }
+    });
+}

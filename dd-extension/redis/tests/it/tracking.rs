@@ -131,6 +131,11 @@ async fn invalidations_can_be_redirected_to_a_subscriber() {
     let message = r#"*["message", "__redis__:invalidate", *["a"]]"#;
     assert_eq!(subscriber.reply(), message);
 
+    assert!(
+        !reader
+            .ask("CLIENT TRACKINGINFO")
+            .contains("broken_redirect")
+    );
     subscriber.ask("QUIT");
     while writer.ask(&format!("CLIENT LIST ID {}", &id[1..])) != "\"\"" {
         std::thread::yield_now();
@@ -138,6 +143,11 @@ async fn invalidations_can_be_redirected_to_a_subscriber() {
     writer.ask("SET b v");
     let broken = format!(r#">["tracking-redir-broken", {id}]"#);
     assert_eq!(pushes(&mut reader), [broken]);
+    assert!(
+        reader
+            .ask("CLIENT TRACKINGINFO")
+            .contains("broken_redirect")
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -234,4 +244,51 @@ async fn a_client_with_noloop_is_told_what_its_writes_evict() {
             told.push(client.reply());
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_can_add_options_but_not_switch_its_mode() {
+    let node = Served::alone().await;
+    for (first, second) in [
+        ("OPTIN", "OPTOUT"),
+        ("OPTOUT", "OPTIN"),
+        ("BCAST", ""),
+        ("", "BCAST"),
+    ] {
+        let reply = tracking(&node, first).ask(&format!("CLIENT TRACKING ON {second}"));
+        assert!(reply.starts_with("-ERR You can't switch"), "{reply}");
+    }
+    let mut reader = tracking(&node, "BCAST PREFIX a");
+    let mut other = tracking(&node, "BCAST PREFIX a");
+    assert_eq!(reader.ask("CLIENT TRACKING ON BCAST PREFIX b"), "+OK");
+    node.connect().ask("MSET a 1 b 1 c 1");
+    assert_eq!(pushes(&mut reader), ["a", "b"].map(invalidation));
+    assert_eq!(pushes(&mut other), [invalidation("a")]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tracking_that_begins_in_a_transaction_empties_the_cache() {
+    let node = Served::alone().await;
+    for (options, command, expected) in [
+        ("", "CLIENT TRACKING ON", &[EVERYTHING][..]),
+        ("OPTIN", "CLIENT CACHING YES", &[EVERYTHING]),
+        ("OPTOUT", "CLIENT CACHING NO", &[]),
+    ] {
+        let mut reader = tracking(&node, options);
+        for command in ["MULTI", command, "GET k", "EXEC"] {
+            reader.ask(command);
+        }
+        assert_eq!(pushes(&mut reader), expected, "{command}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_prefixes_of_a_client_take_at_most_256_kib() {
+    let node = Served::alone().await;
+    let mut client = node.connect();
+    let mut add = |prefix: &[u8]| {
+        client.ask_bytes(&[b"CLIENT", b"TRACKING", b"ON", b"BCAST", b"PREFIX", prefix])
+    };
+    assert_eq!(add(&vec![b'a'; 256 * 1024]), "+OK");
+    assert!(add(b"b").contains("262144 bytes in total"));
 }

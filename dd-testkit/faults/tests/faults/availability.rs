@@ -136,3 +136,14 @@ fn a_sync_that_loses_its_sender_delays_read_replicas_and_leaves_syncing_on() {
         assert!(cluster.with_store(0, is_syncing).await);
     });
 }
+
+#[test]
+fn wait_counts_only_the_nodes_that_have_the_write() {
+    Scenario::new(3).run(async |cluster| {
+        for (isolated, confirmations) in [(2, 1), (0, 0)] {
+            cluster.isolate(&[isolated]);
+            cluster.call(0, "INCR count").await;
+            assert_eq!(cluster.call(0, "WAIT 2 1000").await.item(), confirmations);
+        }
+    });
+}

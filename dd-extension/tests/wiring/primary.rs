@@ -1,0 +1,146 @@
+//! The election and the gates of the primary port, without a server on top.
+
+use std::future::pending;
+use std::sync::Arc;
+
+use dd_extension::StoreConfig;
+use dd_primary::{Closed, Config, Gate, Primary};
+use dd_store::PrimaryOutage;
+use dd_store::host::inherit;
+use futures::FutureExt;
+use tokio::io::empty;
+use tokio::time::sleep;
+
+use crate::machine::{MILLISECOND, SECOND, simulate, timed};
+use crate::node::{Node, id, soon, until};
+use crate::repair::{corrupt, repairs};
+
+const ALL: [&str; 3] = ["a", "b", "c"];
+
+/// Lets `node` take part in the elections of a cluster of `nodes`. It can't forward connections.
+fn open_port(node: &Node, nodes: usize) -> Arc<Primary> {
+    let config = Config {
+        nodes,
+        port: 6380,
+        probe: SECOND / 2,
+    };
+    let port = Primary::new(
+        node.store.clone(),
+        config,
+        Box::new(|_, _| Box::pin(pending())),
+    );
+    let port = Arc::new(port);
+    let (running, cluster) = (Arc::clone(&port), node.cluster.clone());
+    tokio::spawn(inherit(async move { running.run(&cluster).await }));
+    port
+}
+
+/// Waits until `port` is the primary, and returns the open gate of a new connection.
+async fn connect(port: &Primary) -> Gate {
+    until(|| port.status().primary.is_some()).await;
+    let gate = port.accept(&mut empty(), b'*').await.unwrap().unwrap();
+    soon(gate.open()).await.unwrap();
+    gate
+}
+
+fn outage(port: &Primary) -> Option<PrimaryOutage> {
+    port.status().outage.map(|(outage, _)| outage)
+}
+
+/// A reset may lose writes whose replies are still held. The replica catches up within one poll
+/// here, so the primary never sees its term missing.
+#[test]
+fn a_reset_of_the_replica_ends_the_term() {
+    simulate(async |machine| {
+        let [a, _b, c] = machine.listed(ALL, StoreConfig::default()).await;
+        let port = open_port(&c, 3);
+        let gate = connect(&port).await;
+        corrupt(machine, &a.store).await;
+        until(|| repairs(&c.store) == 1 && c.store.is_ready()).await;
+        assert_eq!(soon(gate.fence()).await, Err(Closed));
+        drop(gate);
+        connect(&port).await;
+        assert_eq!(port.status().primary, Some((id("c"), 2)));
+    });
+}
+
+#[test]
+fn a_member_of_an_older_version_ends_the_term() {
+    simulate(async |machine| {
+        let a = machine.start("a", &ALL, StoreConfig::default()).await;
+        let _b = machine.start("b", &ALL, StoreConfig::default()).await;
+        let c = machine.start("c", &ALL, StoreConfig::default()).await;
+        let port = open_port(&a, 3);
+        let mut gate = connect(&port).await;
+        c.dd.stop().await.unwrap();
+        machine.tap("a").lock().hides_term_support = true;
+        let _c = machine.start("c", &ALL, StoreConfig::default()).await;
+        soon(gate.ended()).await;
+        drop(gate);
+        sleep(5 * SECOND).await;
+        assert!(matches!(
+            outage(&port),
+            Some(PrimaryOutage::OutdatedMember(_))
+        ));
+        assert_eq!(a.store.term().await.term.unwrap().number, 1);
+    });
+}
+
+#[test]
+fn an_election_needs_more_than_half_of_the_configured_nodes() {
+    for (nodes, expected) in [(5, None), (6, Some(PrimaryOutage::TooFewMembers))] {
+        simulate(async |machine| {
+            let [a, _b, _c] = machine.listed(ALL, StoreConfig::default()).await;
+            let port = open_port(&a, nodes);
+            sleep(5 * SECOND).await;
+            assert_eq!(outage(&port), expected);
+            assert_eq!(a.store.term().await.term.is_some(), expected.is_none());
+        });
+    }
+}
+
+#[test]
+fn a_cut_off_node_reports_that_it_has_no_majority() {
+    simulate(async |machine| {
+        let [a, _b, _c] = machine.listed(ALL, StoreConfig::default()).await;
+        machine.network.cut(&id("a"), &id("b"));
+        machine.network.cut(&id("a"), &id("c"));
+        let port = open_port(&a, 3);
+        sleep(20 * SECOND).await;
+        assert_eq!(outage(&port), Some(PrimaryOutage::NoMajority));
+        assert_eq!(a.store.term().await.term, None);
+    });
+}
+
+#[test]
+fn a_candidate_waits_for_each_live_member_before_it() {
+    for rank in 0..3 {
+        simulate(async |machine| {
+            let nodes = machine.listed(ALL, StoreConfig::default()).await;
+            sleep(10 * SECOND).await;
+            let (_, took) = timed(connect(&open_port(&nodes[rank], 3))).await;
+            assert_eq!(took.as_millis() / 500, rank as u128, "{took:?}");
+        });
+    }
+}
+
+#[test]
+fn a_stopping_primary_lets_its_connections_finish() {
+    simulate(async |machine| {
+        let [a, _b, _c] = machine.listed(ALL, StoreConfig::default()).await;
+        let port = open_port(&a, 3);
+        let mut gate = connect(&port).await;
+        assert!(port.stop().now_or_never().is_none());
+        soon(gate.closing()).await;
+        assert_eq!(gate.open().now_or_never(), Some(Err(Closed)));
+        assert_eq!(gate.fence().await, Ok(()));
+        let ((), took) = timed(gate.ended()).await;
+        assert!(
+            (200 * MILLISECOND..300 * MILLISECOND).contains(&took),
+            "{took:?}"
+        );
+        drop(gate);
+        soon(port.stop()).await;
+        assert!(a.store.term().await.term.unwrap().is_resigned);
+    });
+}
