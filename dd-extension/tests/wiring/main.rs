@@ -19,6 +19,7 @@ mod reads;
 mod repair;
 mod servers;
 mod settings;
+mod strays;
 mod tap;
 mod tracking;
 mod values;

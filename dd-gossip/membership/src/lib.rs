@@ -73,6 +73,12 @@ pub trait Membership: Send + Debug {
         None
     }
 
+    /// Returns the number of members that the cluster is meant to have, if that is known.
+    #[doc(hidden)]
+    fn configured_size(&self) -> Option<usize> {
+        None
+    }
+
     /// Called when a connection to a node is established.
     fn handle_connected(&mut self, _now: Time, _node: &NodeId) {}
 

@@ -245,6 +245,10 @@ impl Membership for Swim {
         Some(self.take_notes(now))
     }
 
+    fn configured_size(&self) -> Option<usize> {
+        self.nodes
+    }
+
     fn handle_connected(&mut self, now: Time, node: &NodeId) {
         self.connected.insert(node.clone(), now);
         self.send_region(node);

@@ -127,6 +127,9 @@ pub struct Timing {
     /// How long tombstones are kept for an absent peer. A peer that returns later catches up
     /// through a reconciliation. This is not a minimum: a tombstone is collected as soon as every
     /// member has it. Defaults to 24 h.
+    ///
+    /// A single node, or a cluster below its configured size, also waits this long for the missing
+    /// members before it [seals](Self::seal) anything.
     pub away: Duration,
     /// How often to look for dead incarnations whose events have reached every member. Sealing them
     /// shrinks the contexts. Defaults to 60 s.

@@ -46,6 +46,7 @@ mod situations;
 mod slices;
 mod snapshot_memory;
 mod standing;
+mod strays;
 mod strings;
 mod support;
 mod surplus;

@@ -20,6 +20,7 @@ pub(crate) mod aside;
 pub(crate) mod error;
 pub(crate) mod file_system;
 pub(crate) mod history;
+mod incomplete;
 mod notes;
 pub(crate) mod read_error;
 pub(crate) mod stamp;
@@ -49,6 +50,8 @@ pub(crate) struct DataDir {
     /// The contents that this process last wrote to the members file.
     written: Mutex<Option<String>>,
     notes: Mutex<SavedNotes>,
+    /// The number in the [`incomplete`] file.
+    incomplete_minutes: Mutex<u64>,
     /// Cloned into `DataDirFiles` to detect whether a store is using the files.
     in_use: Arc<()>,
     history_start: Arc<HistoryStart>,
@@ -68,6 +71,7 @@ impl DataDir {
             lock: Mutex::new(lock(path)?),
             written: Mutex::default(),
             notes: Mutex::default(),
+            incomplete_minutes: Mutex::default(),
             in_use: Arc::default(),
             history_start: Arc::default(),
         })
@@ -164,8 +168,8 @@ impl DataDir {
         self.replace(MEMBERS_FILE, text.as_bytes())
     }
 
-    /// Atomically replaces the file `name`, which is the member list or its notes. One thread
-    /// writes both, so they share a temporary file.
+    /// Atomically replaces the file `name`, which is one of the `members` files. One thread
+    /// writes them all, so they share a temporary file.
     fn replace(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
         let new = self.path.join(format!("{MEMBERS_FILE}.new"));
         let mut options = OpenOptions::new();

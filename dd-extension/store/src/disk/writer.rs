@@ -314,6 +314,10 @@ impl DiskWriter {
         if let Some(notes) = notes {
             self.folder.save_notes(notes, self.store.is_stopped());
         }
+        let waited = self.store.replica.read().incomplete_for(self.store.now());
+        if let Err(error) = self.folder.save_incomplete_for(waited.unwrap_or_default()) {
+            log!(warn, %error, "failed to save how long the cluster has been incomplete");
+        }
         Ok(())
     }
 

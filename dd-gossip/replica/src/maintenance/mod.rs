@@ -1,5 +1,6 @@
 //! Background work that keeps the state small and intact.
 
+mod completeness;
 mod counter_inheritance;
 mod scrub;
 mod sealing;
@@ -11,8 +12,8 @@ use crdt_core::ReplicaId;
 use dd_gossip_types::{NodeId, Time};
 use dd_membership::Member;
 
-use crate::config::Timing;
 use crate::core::Core;
+use crate::maintenance::completeness::Completeness;
 use crate::maintenance::counter_inheritance::Inheritance;
 use crate::maintenance::scrub::Scrub;
 use crate::maintenance::sealing::Sealing;
@@ -23,15 +24,18 @@ use crate::maintenance::tombstone_gc::TombstoneGc;
 pub(crate) struct Maintenance {
     tombstone_gc: TombstoneGc,
     sealing: Sealing,
+    pub(crate) completeness: Completeness,
     inheritance: Inheritance,
     scrub: Scrub,
 }
 
 impl Maintenance {
-    pub(crate) fn new(now: Time, timing: &Timing) -> Self {
+    pub(crate) fn new(now: Time, core: &Core) -> Self {
+        let timing = &core.config.timing;
         Self {
             tombstone_gc: TombstoneGc::default(),
             sealing: Sealing::new(now + timing.seal),
+            completeness: Completeness::new(now, core.peers.member_count()),
             inheritance: Inheritance::default(),
             scrub: Scrub::new(now + timing.scrub),
         }

@@ -23,7 +23,8 @@
 //!
 //! Nothing is sealed while a member is down, or while a removed member
 //! [may still return](dd_membership::Member::may_return). A partitioned node therefore keeps its writes,
-//! unless it is removed and then stays away for too long.
+//! unless it is removed and then stays away for too long. A cluster that has fewer members than
+//! expected [waits as well](super::completeness).
 //!
 //! The coordinator may not ask a node that has left, although that node's last frames are still on
 //! their way to a member. A member therefore abstains while it is connected to such a node. The
@@ -179,6 +180,9 @@ impl Maintenance {
         }
         self.sealing.next_check = now + core.rng.spread(core.config.timing.seal);
         self.sealing.round = None;
+        if !self.completeness.allows_sealing(core, now) {
+            return;
+        }
         let is_coordinator = core
             .peers
             .other_members()

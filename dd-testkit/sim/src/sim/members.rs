@@ -136,6 +136,12 @@ impl Members {
         Duration::from_millis([300, 2_000, 10_000][self.rng.below(3)])
     }
 
+    /// Limits `away` to the run's day if the cluster may end below its configured size, because it
+    /// then waits that long before it seals.
+    pub(super) fn limit_away(&self, away: Duration) -> Duration {
+        self.configured_size.map_or(away, |_| away.min(LONG_DAY))
+    }
+
     fn runs(&self, at: usize) -> bool {
         self.lives[at].swim.is_some()
     }

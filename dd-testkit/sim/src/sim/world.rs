@@ -674,7 +674,9 @@ impl World {
         let seal = Duration::from_millis([200, 500, 10_000, 60_000][self.rng.below(4)]);
         let (members, owned) = (&mut self.members, &mut self.owned);
         Timing {
-            away,
+            away: members
+                .as_ref()
+                .map_or(away, |members| members.limit_away(away)),
             seal: members.as_mut().map_or(seal, Members::seal),
             orphaned: owned.as_mut().map_or(standard.orphaned, Owned::orphaned),
             ..standard

@@ -47,3 +47,8 @@ fn a_wipe_may_lose_writes_that_no_other_member_was_awake_for() {
         assert!(run(seed).is_ok(), "{seed}");
     }
 }
+
+#[test]
+fn a_wiped_node_that_restarts_alone_does_not_reset_the_others() {
+    run(71_000_057).unwrap();
+}

@@ -258,6 +258,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("replacement-needs-uptime", "a node replaces another only after running for a minute", Machines),
     rule("read-replica-needs-distinct-name", "a read replica may not use a member's name", Machines),
     rule("removed-node-blocks-seal", "nothing is sealed while a removed node may return", Machines),
+    rule("unjoined-node-does-not-seal", "a node that has not joined seals nothing", Test("dd-gossip", "a_node_that_has_not_joined_never_seals")),
+    rule("incomplete-cluster-delays-seal", "a cluster that lacks members waits a day before it seals", Test("dd-gossip", "nodes_that_ran_apart_for_less_than_a_day_merge")),
     rule("seal-waits-after-leave", "nothing is sealed until the members have had time to learn that a node left", Test("dd-gossip", "sealing_waits_until_members_have_learned_that_a_node_left")),
     rule("leaver-blocks-seal-response", "a member abstains from a seal while it is connected to a node that left", Test("dd-gossip", "a_member_abstains_while_it_is_connected_to_a_node_that_left")),
     rule("removed-node-blocks-seal-response", "a node that knows that a removed node may return does not respond to seal requests", Test("dd-gossip", "writes_of_a_removed_node_are_merged_while_it_may_return")),

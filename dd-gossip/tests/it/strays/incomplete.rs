@@ -1,0 +1,41 @@
+//! A cluster that lacks members waits a day before it seals.
+
+use dd_gossip::Replica;
+
+use super::{DAY, MINUTE, Mistake, Phase, World};
+
+#[test]
+fn nodes_that_ran_apart_for_less_than_a_day_merge() {
+    for mistake in Mistake::ALL {
+        let mut world = World::new("abc", Phase::Bootstrapped);
+        mistake.make(&mut world, DAY - 5 * MINUTE);
+        let all = world.nodes(|_| true);
+        world.meet(&all);
+        for key in ["of a", "of b", "original", "stray"] {
+            assert_eq!(world.holders(key), all, "{mistake:?}: {key}");
+        }
+        world.assert_merged();
+    }
+}
+
+#[test]
+fn a_single_replica_seals_after_a_day_by_default() {
+    let mut world = World::new("a", Phase::Bootstrapped);
+    let past = world.net["a"].replica_id();
+    let replica = Replica::restore(world.config("a"), world.net["a"].state(), world.net.now);
+    world.net.put(replica);
+    world.net.run(DAY - MINUTE);
+    assert!(!world.net["a"].context().is_sealed(past));
+    world.net.run(3 * MINUTE);
+    assert!(world.net["a"].context().is_sealed(past));
+}
+
+#[test]
+fn a_node_that_has_not_joined_never_seals() {
+    let mut world = World::new("abc", Phase::Bootstrapped);
+    world.restart("a", "a", Phase::Searching);
+    world.net.run(2 * DAY);
+    assert_eq!(world.net["a"].status().origins, (3, 0));
+    world.meet("abc");
+    world.assert_merged();
+}
