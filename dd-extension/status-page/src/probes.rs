@@ -60,7 +60,9 @@ pub(super) fn ready(store: &Store, query: &str) -> Result<Reply, RequestError> {
     let peers = replica.peers.into_iter();
     let up = peers.filter(|peer| peer.up).map(|peer| peer.node);
     let up: Vec<_> = up.collect();
-    let why = if replica.refused {
+    let why = if replica.outvoted {
+        "most members refuse this node's data: see its status for the remedy".to_owned()
+    } else if replica.refused {
         "the other members refuse this node: check its secret or certificate, and see its status \
          for the reason"
             .to_owned()

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use dd_extension::types::PnCounter;
-use dd_extension::{Key, StoreConfig};
+use dd_extension::{Key, ProblemKind, StoreConfig};
 use tokio::time::sleep;
 
 use crate::machine::simulate;
+use crate::node::{Node, agree, id};
 
 const HITS: Key<PnCounter> = Key::new("hits");
 const MINUTE: Duration = Duration::from_secs(60);
@@ -31,4 +32,63 @@ fn a_single_node_adds_up_its_wait_for_members_over_restarts() {
         }
         assert_eq!(seals, [0, 0, 1]);
     });
+}
+
+fn refusals(node: &Node) -> usize {
+    let problems = node.store.problems().unwrap();
+    problems
+        .iter()
+        .filter(|problem| problem.kind == ProblemKind::ForeignData)
+        .count()
+}
+
+#[test]
+fn a_listed_node_that_ran_alone_is_not_ready_until_the_others_are_emptied() {
+    const ALL: [&str; 3] = ["a", "b", "c"];
+    for keeps_directory in [false, true] {
+        simulate(async |machine| {
+            let a = machine.start("a", &ALL, impatient()).await;
+            let b = machine.start("b", &ALL, impatient()).await;
+            let c = match keeps_directory {
+                true => machine.start_on_disk("c", &ALL, impatient()).await,
+                false => machine.start("c", &ALL, impatient()).await,
+            };
+            for node in [&a, &c] {
+                node.store.update(&HITS, |hits| hits.add(1)).unwrap();
+            }
+            sleep(MINUTE / 2).await;
+            stop(c).await;
+            for other in ["a", "b"] {
+                machine.network.cut(&id(other), &id("c"));
+            }
+            for _ in 0..2 {
+                let c = machine.start_on_disk("c", &["c"], impatient()).await;
+                c.store.update(&HITS, |hits| hits.add(10)).unwrap();
+                sleep(4 * MINUTE).await;
+                stop(c).await;
+            }
+            for other in ["a", "b"] {
+                machine.network.heal(&id(other), &id("c"));
+            }
+            let c = machine.start_on_disk("c", &ALL, impatient()).await;
+            sleep(MINUTE).await;
+            assert_eq!([&a, &b, &c].map(refusals), [1, 1, 2]);
+            assert_eq!(
+                [&a, &b, &c].map(|it| it.store.is_ready()),
+                [true, true, false]
+            );
+            assert_eq!(b.store.read(&HITS, |hits| hits.value()).unwrap(), 2);
+
+            stop(a).await;
+            stop(b).await;
+            let a = machine.start("a", &ALL, impatient()).await;
+            sleep(MINUTE / 2).await;
+            assert!(c.store.is_ready() && agree(&[&a, &c]));
+            assert!(a.store.read(&HITS, |hits| hits.value() >= 20).unwrap());
+        });
+    }
+}
+
+async fn stop(node: Node) {
+    node.dd.stop().await.unwrap();
 }

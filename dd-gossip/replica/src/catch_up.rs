@@ -27,10 +27,16 @@ impl Replica {
         self.core.require_for_catch_up(events);
     }
 
-    /// Returns `true` if a read replica can replicate from this replica: it has caught up and has
-    /// not stopped replicating.
+    /// Returns `true` if a read replica can replicate from this replica: it has caught up, has not
+    /// stopped replicating, and is not [outvoted](Self::is_outvoted).
     pub fn is_current(&self) -> bool {
-        self.is_caught_up() && !self.core.health.has_stopped()
+        self.is_caught_up() && !self.core.health.has_stopped() && !self.is_outvoted()
+    }
+
+    /// Returns `true` if most members refuse this replica's data as
+    /// [foreign](crate::PeerStatus::foreign). It keeps that data, but should not serve clients.
+    pub fn is_outvoted(&self) -> bool {
+        self.core.is_outvoted
     }
 
     /// Returns `true` if this replica could catch up after a [reset](Self::reset), because a member

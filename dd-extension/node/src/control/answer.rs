@@ -67,7 +67,9 @@ pub(super) async fn answer(
     read: &mut BufReader<ReadHalf<'_>>,
     write: &mut WriteHalf<'_>,
 ) -> Result<Answer, Failure> {
-    if request.needs_catch_up() && !node.store.is_ready() {
+    // An outvoted node may have the only copy of its data.
+    let has_data = node.store.is_ready() || node.store.by_bytes().is_outvoted();
+    if request.needs_catch_up() && !has_data {
         return Err(CATCHING_UP_MESSAGE.into());
     }
     Ok(match request {

@@ -40,7 +40,7 @@ pub(crate) async fn report_catch_up(store: Store, starting: Starting) {
             Err(_) => {}
         }
         let Ok(status) = store.status() else { return };
-        if status.replica.refused {
+        if status.replica.refused || status.replica.outvoted {
             // Let the start time out.
             drop(starting.take());
             report_status("Refused by the other members: see `dd-node status`");

@@ -374,6 +374,8 @@ impl Store {
     ///   [`Cluster::with_membership`](crate::Cluster::with_membership): it first waits until the
     ///   node has joined.
     ///
+    /// A node is not ready while most members [refuse its data](crate::ProblemKind::ForeignData).
+    ///
     /// After a replica is [reset](crate::Repair), this waits again. To also get all the data that a
     /// majority has, call [`refreshed`](Self::refreshed) afterwards.
     ///
@@ -395,7 +397,7 @@ impl Store {
         }
     }
 
-    /// Returns true if the catch-up that [`ready`](Self::ready) waits for is complete.
+    /// Returns true if [`ready`](Self::ready) would not wait.
     pub fn is_ready(&self) -> bool {
         *self.inner.lifecycle.ready.borrow()
     }

@@ -228,7 +228,7 @@ impl Families {
         self.gauge(
             "dd_ready",
             "1 when the store has caught up",
-            [([], i64::from(replica.caught_up))],
+            [([], i64::from(replica.caught_up && !replica.outvoted))],
         );
         self.gauge(
             "dd_syncing",

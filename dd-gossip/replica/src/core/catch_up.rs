@@ -19,6 +19,7 @@ use crate::config::Config;
 use crate::core::Core;
 use crate::core::events::Event;
 use crate::core::incoming_sync::SMALL_BACKLOG;
+use crate::core::marks::has_events;
 use crate::core::peer::control_queue::ControlFrame;
 use crate::core::peer::{Peer, Process};
 
@@ -30,6 +31,8 @@ pub(crate) struct Startup {
     is_caught_up: bool,
     /// Whether the process started with data from its disk.
     has_data: bool,
+    /// Whether it started without events, either from its disk or from its driver.
+    started_empty: bool,
     /// Events that the replica [needs in any case](crate::Replica::require_for_catch_up).
     required: Context,
     /// Whether the members [refuse this node](crate::Replica::set_refused).
@@ -42,11 +45,18 @@ pub(crate) struct Startup {
 
 impl Startup {
     /// Creates the initial state. `is_only_member` is whether the node knows no other member.
-    pub(crate) fn new(has_joined: bool, is_only_member: bool, now: Time, config: &Config) -> Self {
+    pub(crate) fn new(
+        has_joined: bool,
+        is_only_member: bool,
+        here: &Context,
+        now: Time,
+        config: &Config,
+    ) -> Self {
         Self {
             has_joined,
             is_caught_up: has_joined && is_only_member,
             has_data: false,
+            started_empty: !has_events(here),
             required: Context::new(),
             is_refused: false,
             has_waited: false,
@@ -72,6 +82,15 @@ impl Startup {
     /// Returns true if the replica has not caught up, and the members refuse its node.
     pub(crate) fn is_refused(&self) -> bool {
         self.is_refused && !self.is_caught_up
+    }
+
+    pub(crate) fn started_empty(&self) -> bool {
+        self.started_empty
+    }
+
+    /// Returns true if the replica started empty and has not caught up.
+    pub(crate) fn is_loading(&self) -> bool {
+        self.started_empty && !self.is_caught_up
     }
 
     /// Records whether the process started with data from its disk.
@@ -111,6 +130,7 @@ impl Core {
     pub(crate) fn update_caught_up(&mut self, now: Time) {
         if !self.startup.is_caught_up && self.has_caught_up() {
             self.startup.is_caught_up = true;
+            self.mark_new_list();
             self.emit(Event::CaughtUp);
             self.feed(now);
         }
@@ -168,7 +188,7 @@ impl Core {
             && !self.startup.has_waited
             && holds!("empty-replica-waits-for-live-members");
         // With a fixed list, a member counts as down until it has connected.
-        let may_be_up = self.has_fixed_members && self.keys.context().is_empty();
+        let may_be_up = self.has_fixed_members && !has_events(self.keys.context());
         may_connect && (peer.is_alive() || may_be_up)
             || peer.is_alive() && is_missing(&peer.last_context)
             || self.may_have_lost_only_source(peer)

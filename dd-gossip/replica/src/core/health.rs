@@ -41,8 +41,10 @@ pub enum Damage {
 }
 
 /// The reason why we must not accept a peer's data.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum Refusal {
+    /// The peer has this [foreign](super::foreign) context, so neither replica is reset.
+    Foreign(Context),
     /// This replica has stopped replicating.
     Stopped,
     /// The two contexts disagree about a sealed incarnation.
@@ -129,6 +131,13 @@ impl Core {
         if self.is_reader() {
             return if_stopped;
         }
+        if let Some(theirs) = self.foreign_context(node, context)
+            && let Some(process) = self.peers.process(node)
+            && self.conflicts_with(process.replica, &theirs)
+            && holds!("foreign-seal-resets-nobody")
+        {
+            return Some(Refusal::Foreign(theirs));
+        }
         let sealed = context.seals().digest_of(self.config.replica);
         let sealed = sealed.map(|(last, _)| last);
         let here = self.keys.context();
@@ -150,8 +159,13 @@ impl Core {
     /// Acts on a `refusal` of the data from `node`. Stops replicating if this replica must be
     /// reset.
     pub(crate) fn refuse(&mut self, node: &NodeId, refusal: Refusal) {
-        let Refusal::SealConflict { sealed, must_reset } = refusal else {
-            return;
+        let (sealed, must_reset) = match refusal {
+            Refusal::Stopped => return,
+            Refusal::Foreign(context) => {
+                self.refused_context = Some(context);
+                return self.abandon_incoming(node);
+            }
+            Refusal::SealConflict { sealed, must_reset } => (sealed, must_reset),
         };
         self.health.sealed = self.health.sealed.max(sealed);
         if must_reset {
@@ -213,6 +227,7 @@ impl Core {
         let source = previous.health.sealed_by.clone();
         let source = source.filter(|_| holds!("reset-syncs-from-reporting-peer"));
         self.health.resync_source = source.map(|node| (node, until));
+        self.added_marks = previous.added_marks;
         self.accepted = previous.accepted;
         self.has_fixed_members = previous.has_fixed_members;
         self.peers.advertises_app_feature = previous.peers.advertises_app_feature;

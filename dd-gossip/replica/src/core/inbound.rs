@@ -94,6 +94,9 @@ impl Core {
         if (was_asked || was_resync_source) && !self.is_caught_up() {
             self.peers.resume_deferred_requests();
         }
+        if self.is_outvoted {
+            self.update_outvoted();
+        }
         self.update_caught_up(now);
         was_up
     }
@@ -130,6 +133,13 @@ impl Core {
         } = frame
         {
             return self.handle_hello(now, node, nonce, replica, heard);
+        }
+        if peer.foreign.is_some() {
+            let ask = WantKind::Nothing;
+            return Ok(match self.reconsider(now, node, frame) {
+                Some(context) => Received::Body(Body::Want { ask, context }),
+                None => Received::Nothing,
+            });
         }
         let Some(process) = &mut peer.process else {
             peer.hello_due = true;
@@ -186,7 +196,7 @@ impl Core {
         let initiates = self.config.node < *node;
         let (own_nonce, hashes) = (self.config.nonce, self.keys.hashes());
         let is_caught_up = self.is_caught_up();
-        let advertises = self.peers.advertises_app_feature;
+        let advertises = self.peers.advertises_app_feature || self.is_outvoted;
         let Some(peer) = self.peers.get_mut(node) else {
             return Err(FrameError::NotConnected);
         };
@@ -195,13 +205,15 @@ impl Core {
         let is_previous = |process: &Process| {
             holds!("hello-survives-reset") && process.nonce != nonce && replica < process.replica
         };
-        if peer.process.as_ref().is_some_and(is_previous) {
+        let suspended = peer.foreign.as_ref().map(|foreign| &foreign.process);
+        let current = peer.process.as_ref().or(suspended);
+        if current.is_some_and(is_previous) {
             return Ok(Received::Nothing);
         }
         peer.hello_due |= !heard;
         let is_same =
             |process: &Process| process.nonce == nonce || !holds!("peer-state-dies-with-process");
-        if peer.process.as_ref().is_some_and(is_same) {
+        if current.is_some_and(is_same) {
             return Ok(Received::Nothing);
         }
         let mut process = Process::new(now, (nonce, replica), own_nonce, &hashes);
@@ -222,13 +234,19 @@ impl Core {
             process.push.relay_at = Some(now + self.config.timing.relay);
         }
         peer.process = Some(process);
+        peer.foreign = None;
         if compares {
             self.peers.mark(Mark::Relayed, node, true);
         }
+        self.handle_peer_up(now, node, must_answer);
+        Ok(Received::NewProcess)
+    }
+
+    /// Announces that `node` has a process, for which decisions have to wait if it `must_answer`.
+    pub(super) fn handle_peer_up(&mut self, now: Time, node: &NodeId, must_answer: bool) {
         self.peers.advance_membership_epoch(u64::from(must_answer));
         self.regions.choose_sources_soon(now);
         self.emit(Event::PeerUp(node.clone()));
-        Ok(Received::NewProcess)
     }
 
     /// Records the `features` and the `state` that a peer has announced.
@@ -437,7 +455,7 @@ impl Core {
             return Ok(());
         }
         self.validator().check_context(&context)?;
-        self.keys.adopt_seals(&context);
+        self.adopt_seals(node, &context);
         self.shorten_anti_entropy_interval(now);
         let snapshot = self.keys.snapshot();
         let process = self.peers.process_mut(node)?;

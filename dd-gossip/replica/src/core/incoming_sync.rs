@@ -14,7 +14,7 @@ use dd_gossip_types::{FrameError, NodeId, Time};
 use crate::config::Config;
 use crate::core::Core;
 use crate::core::events::Counts;
-use crate::core::health::Damage;
+use crate::core::health::{Damage, Refusal};
 use crate::core::peer::control_queue::ControlFrame;
 use crate::core::peer::{Peer, Process};
 use crate::core::peers::{Mark, Peers};
@@ -262,7 +262,16 @@ impl Core {
         let mut removals = unit.tombstones.iter().map(|(_, tombstone)| &tombstone.seen);
         let sealed = removals.find(|seen| seen.is_sealed(self.config.replica));
         if let Some(refusal) = sealed.and_then(|seen| self.refusal_of(node, seen)) {
-            self.refuse(node, refusal);
+            if matches!(refusal, Refusal::Foreign(_)) {
+                // A tombstone has no marks, so let the peer's context decide.
+                self.abandon_incoming(node);
+                self.peers
+                    .process_mut(node)?
+                    .control
+                    .add(ControlFrame::Digest);
+            } else {
+                self.refuse(node, refusal);
+            }
             return Ok(ControlFlow::Break(()));
         }
         let events = self.validator().check_unit(&unit)?;
@@ -337,7 +346,7 @@ impl Core {
             self.validator().check_push(push)?;
         }
         if !context.seals().is_empty() {
-            self.keys.adopt_seals(&context);
+            self.adopt_seals(node, &context);
         }
         Ok(ControlFlow::Continue(()))
     }

@@ -124,6 +124,7 @@ impl Core {
         self.peers.update_app_feature_support();
         self.regions
             .handle_members(now, members, &self.config, self.role, &mut self.peers);
+        self.update_outvoted();
         self.update_caught_up(now);
         has_recovered
     }

@@ -9,11 +9,13 @@ pub(super) mod anti_entropy;
 pub(super) mod catch_up;
 pub(super) mod disk;
 pub(super) mod events;
+mod foreign;
 pub(super) mod health;
 pub(super) mod inbound;
 pub(super) mod incoming_sync;
 pub(crate) mod intake;
 pub(super) mod lag;
+pub mod marks;
 pub(super) mod members;
 pub(super) mod outbound;
 pub(crate) mod peer;
@@ -44,6 +46,7 @@ use crate::core::catch_up::Startup;
 use crate::core::disk::Disk;
 use crate::core::events::{Counts, Event};
 use crate::core::health::Health;
+use crate::core::marks::AddedMarks;
 use crate::core::peer::Peer;
 use crate::core::peers::{Mark, Peers};
 use crate::core::pushes::PushCache;
@@ -65,6 +68,11 @@ pub(crate) struct Core {
     pub(super) peers: Peers,
     /// Whether the members are a fixed list, so that all nodes know all of them.
     pub(super) has_fixed_members: bool,
+    added_marks: AddedMarks,
+    /// The context of the peer whose frame is being handled, if it has turned out to be [`foreign`].
+    pub(super) refused_context: Option<Context>,
+    /// Whether most members refuse this replica's data as [`foreign`].
+    pub(super) is_outvoted: bool,
     pub(super) regions: Regions,
     pub(super) startup: Startup,
     pub(super) syncing: Syncing,
@@ -92,6 +100,7 @@ impl Core {
         let others = config.peers.iter().filter(|node| **node != config.node);
         let peers: Peers = others.map(peer).collect();
         let is_only_member = peers.is_empty() && !role.is_reader();
+        let startup = Startup::new(has_joined, is_only_member, keys.context(), now, &config);
         Self {
             accepted: config.limits,
             keys,
@@ -99,8 +108,11 @@ impl Core {
             role,
             peers,
             has_fixed_members: false,
+            added_marks: AddedMarks::default(),
+            refused_context: None,
+            is_outvoted: false,
             regions: Regions::default(),
-            startup: Startup::new(has_joined, is_only_member, now, &config),
+            startup,
             syncing: Syncing::default(),
             memory_policy: MemoryPolicy::default(),
             disk: Disk::default(),

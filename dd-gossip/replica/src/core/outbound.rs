@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use crdt_core::Context;
+use crdt_core::holds;
 use dd_gossip_keyspace::KeySpace;
 use dd_gossip_sync::Sizes;
 use dd_gossip_sync::wire::context_chunks;
@@ -15,9 +16,9 @@ use dd_gossip_types::{MAX_CHUNK, NodeId, Time};
 use crate::config::{Config, MIN_CHUNK};
 use crate::core::Core;
 use crate::core::events::Counts;
-use crate::core::peer::Process;
 use crate::core::peer::comparison::{ConfirmRequest, ContextRequest};
 use crate::core::peer::control_queue::ControlFrame;
+use crate::core::peer::{OUTVOTED, Process};
 
 /// Number of origins or peers above which we advertise our features, which allow shorter pushes and
 /// responses.
@@ -25,7 +26,7 @@ const FEATURES_THRESHOLD: usize = 8;
 
 /// The state of the handshake with a peer.
 pub(crate) enum Handshake {
-    /// This hello has to be sent first.
+    /// This frame has to be sent: a hello, or one for a [foreign](super::foreign) peer.
     Send(Frame),
     /// Frames can be sent, tied to the two processes by `bind`.
     Done { bind: u64 },
@@ -62,13 +63,19 @@ impl Core {
         let peer = self.peers.get_mut(node).filter(|peer| peer.connected)?;
         if std::mem::take(&mut peer.hello_due) {
             peer.hello_sent = Some(now);
-            let heard = peer.process.is_some();
+            let heard = peer.process.is_some() || peer.foreign.is_some();
+            if let Some(foreign) = &mut peer.foreign {
+                foreign.queue_report(self.keys.context());
+            }
             let (nonce, replica) = (self.config.nonce, self.config.replica);
             return Some(Handshake::Send(Frame::Hello {
                 nonce,
                 replica,
                 heard,
             }));
+        }
+        if peer.foreign.is_some() {
+            return self.poll_foreign(node).map(Handshake::Send);
         }
         let bind = peer.process.as_ref()?.bind_out;
         Some(Handshake::Done { bind })
@@ -121,7 +128,8 @@ impl Core {
             hand_over_to_disk: process.is_leaving && self.disk.decides_hand_over(),
         };
         let features = self.role.features_for(node, &self.peers, &self.regions);
-        Some(Body::Features(features, state))
+        let outvoted = if self.is_outvoted { OUTVOTED } else { 0 };
+        Some(Body::Features(features | outvoted, state))
     }
 
     /// Builds the report of which events are on our disk, unless `node` is a read replica.
@@ -249,7 +257,8 @@ impl Core {
     /// Returns `true` if this replica sends events to `node`.
     pub(crate) fn sends_to(&self, node: &NodeId) -> bool {
         let is_fed = || self.peers.process(node).is_some_and(Process::is_fed);
-        !self.health.has_stopped() && (!self.is_reader() || is_fed())
+        let is_outvoted = self.is_outvoted && holds!("outvoted-node-sends-no-data");
+        !is_outvoted && !self.health.has_stopped() && (!self.is_reader() || is_fed())
     }
 
     /// Builds the next frame of the push or sync to `node`.

@@ -160,7 +160,9 @@ impl Core {
 
     /// Implements [`Replica::can_catch_up`](crate::Replica::can_catch_up).
     pub(crate) fn can_catch_up(&self) -> bool {
-        let gives = |peer: &Peer| peer.connected && peer.member && !peer.is_reader();
+        let gives = |peer: &Peer| {
+            peer.connected && peer.member && !peer.is_reader() && peer.foreign.is_none()
+        };
         self.peers.values().any(gives)
     }
 

@@ -219,9 +219,13 @@ impl Expiry {
         };
         if record.is_some_and(|at| !is_visible || has_passed(at))
             && !self.is_owned_by_another(core, key)
-            && let Err(error) = self.remove_at(core, now, std::slice::from_ref(key))
         {
-            tracing::warn!(target: LOG_TARGET, %error, "failed to delete expired key");
+            if is_visible {
+                core.mark_deletion();
+            }
+            if let Err(error) = self.remove_at(core, now, std::slice::from_ref(key)) {
+                tracing::warn!(target: LOG_TARGET, %error, "failed to delete expired key");
+            }
         }
         // Reindex the key, so that any remaining data is checked again later.
         self.reindex_expiry(core, now, key);
@@ -273,6 +277,7 @@ impl Expiry {
             if !may_delete || self.is_owned_by_another(core, key) {
                 continue;
             }
+            core.mark_deletion();
             // Keep the deadline, or a counter incremented by an absent member would come back
             // without a TTL.
             let removed =
@@ -316,6 +321,7 @@ impl Expiry {
             {
                 continue;
             }
+            core.mark_deletion();
             if let Err(error) = self.remove_key(core, now, key) {
                 tracing::warn!(target: LOG_TARGET, %error, "failed to delete idle key");
             }

@@ -42,6 +42,8 @@
 //!
 //! If both sides of a partition removed and sealed each other, only one side is reset. The side
 //! that holds the greatest seal unknown to the other keeps its state.
+//!
+//! A replica whose data comes from another bootstrap is not reset, but refused (`core/foreign.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -180,6 +182,9 @@ impl Maintenance {
         }
         self.sealing.next_check = now + core.rng.spread(core.config.timing.seal);
         self.sealing.round = None;
+        if core.is_caught_up() {
+            core.establish_marks();
+        }
         if !self.completeness.allows_sealing(core, now) {
             return;
         }
@@ -319,6 +324,7 @@ impl Maintenance {
             return self.finish_seal_round(core, now);
         }
         tracing::debug!(target: LOG_TARGET, node = %core.config.node, sealed = agreed.len(), "sealed");
+        core.establish_marks();
         for (last, digest) in agreed {
             core.keys.seal(last, digest.unwrap_or_default());
         }

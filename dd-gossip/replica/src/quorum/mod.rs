@@ -470,7 +470,7 @@ impl Quorum {
                     return Ok(());
                 }
                 core.validator().check_context(&context)?;
-                core.keys.adopt_seals(&context);
+                core.adopt_seals(node, &context);
                 context
             }
             _ => {

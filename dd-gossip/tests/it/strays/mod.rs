@@ -2,6 +2,9 @@
 //!
 //! Node names are single letters, and a string such as `"abc"` lists several nodes.
 
+mod copies;
+mod foreign;
+mod healthy;
 mod incomplete;
 
 use std::time::Duration;
@@ -11,7 +14,7 @@ use dd_gossip::{Config, DiskLog, Member, MemberState, Membership, Replica, Resto
 use dd_testkit::FaultyDisk;
 
 use crate::support::net::Net;
-use crate::support::{cluster, node};
+use crate::support::{WALL, cluster, node};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -73,6 +76,7 @@ impl World {
             world.start(name, names, Phase::Joined, None);
         }
         world.meet(names);
+        world.net.run(MINUTE);
         for name in each(names) {
             world.write(name, &format!("of {name}"));
         }
@@ -106,6 +110,7 @@ impl World {
         let view = self.view(members, phase);
         let mut replica = Replica::start(self.config(name), &view, data, self.net.now);
         replica.handle_membership(self.net.now, &view);
+        replica.set_wall(self.net.now, self.wall());
         self.net.put(replica);
     }
 
@@ -151,6 +156,47 @@ impl World {
 
     fn holders(&self, key: &str) -> String {
         self.nodes(|replica| !replica.shapes(key.as_bytes()).is_empty())
+    }
+
+    /// Returns the peers whose data `name` refuses.
+    fn refused_by(&mut self, name: &str) -> String {
+        let peers = self.net[name].status().peers;
+        let refused = peers.iter().filter(|peer| peer.foreign);
+        refused.map(|peer| peer.node.as_str()).collect()
+    }
+
+    /// Sets the deadline of `key`, counted from the start of the test.
+    fn expire(&mut self, name: &str, key: &str, at: Duration) {
+        let (now, wall) = (self.net.now, self.wall());
+        let at = Some(WALL + at.as_millis() as u64);
+        assert!(
+            self.net[name]
+                .expire_at(now, wall, key.as_bytes(), at)
+                .unwrap()
+        );
+        self.net.run_millis(100);
+    }
+
+    /// Returns true if `name` has not deleted the value at `key`, although it may have expired.
+    fn stores_value(&self, name: &str, key: &str) -> bool {
+        let state = self.net[name].state();
+        let is_value = |shape: &[u8]| shape != b"deadline";
+        state
+            .key(key.as_bytes())
+            .is_some_and(|place| place.children().iter().any(|(shape, _)| is_value(shape)))
+    }
+
+    fn wall(&self) -> u64 {
+        WALL + self.net.now.since_start().as_millis() as u64
+    }
+
+    /// Resets `name`, which must be the only damaged replica.
+    #[track_caller]
+    fn reset(&mut self, name: &str) {
+        assert_eq!(self.nodes(Replica::is_damaged), name);
+        let config = self.config(name);
+        let replica = self.net[name].reset(config.replica, config.nonce, self.net.now);
+        self.net.reset_to(replica);
     }
 
     #[track_caller]

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crdt_core::Context;
 use crdt_core::kernel::DotStore;
 use dd_gossip::Replica;
+use dd_gossip::marks::is_mark;
 
 use crate::oracle::Oracle;
 use crate::sim::world::World;
@@ -67,6 +68,9 @@ impl World {
             if self.sealed.contains_key(&(last, digest)) {
                 continue;
             }
+            if is_mark((last, digest)) {
+                continue;
+            }
             self.tally.sealed += 1;
             if let Some(members) = &mut self.members {
                 members.record_seal(at);
@@ -102,7 +106,7 @@ impl World {
         for (origin, seqs) in context.iter() {
             full.set(origin, seqs.clone());
         }
-        for seal in context.seals().iter() {
+        for seal in context.seals().iter().filter(|seal| !is_mark(*seal)) {
             let sealed = self
                 .sealed
                 .get(&seal)

@@ -1,6 +1,7 @@
 //! What the store tells a server about the node, and what a server adds to the store's status.
 
 use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Weak};
 
@@ -113,6 +114,12 @@ impl ByteStore {
     /// Returns whether the store is stopped.
     pub fn is_stopped(&self) -> bool {
         self.0.inner.is_stopped()
+    }
+
+    /// Returns true if the store is not ready because most members refuse its data.
+    #[doc(hidden)]
+    pub fn is_outvoted(&self) -> bool {
+        self.0.inner.diagnostics.is_outvoted.load(Ordering::Relaxed)
     }
 
     /// Waits until the store is stopped.

@@ -1,9 +1,26 @@
-//! Problems with the stored data: damage and type conflicts.
+//! Problems with the stored data: damage, foreign data and type conflicts.
 
 use super::{Diagnosis, ProblemKind};
 use crate::key::text::{key_in_message, key_of_text};
 
 impl Diagnosis<'_> {
+    pub(super) fn check_foreign_data(&mut self) {
+        let replica = &self.status.replica;
+        let effect = match replica.outvoted {
+            true => ", so this node is not ready",
+            false => "",
+        };
+        for peer in replica.peers.iter().filter(|peer| peer.foreign) {
+            let node = &peer.node;
+            let text = format!(
+                "{node} and this node ran as separate clusters and can't merge their data{effect}"
+            );
+            let remedy = "Back up both sides, and decide whose data to keep. Stop all nodes of the \
+                other side together, and then start them with empty data directories";
+            self.report(ProblemKind::ForeignData, text, remedy).node = Some(node.clone());
+        }
+    }
+
     pub(super) fn check_data(&mut self) {
         let status = self.status;
         for (node, since) in &status.diverged {

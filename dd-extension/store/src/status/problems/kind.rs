@@ -122,12 +122,15 @@ pub enum ProblemKind {
     EvictionDiffers,
     /// Another member has different Redis users or permissions than this node.
     UsersDiffer,
+    /// A peer's data can't be merged with this node's, because one of them ran as a separate cluster.
+    ForeignData,
 }
 
 impl ProblemKind {
     /// All kinds, from most to least urgent.
-    pub(crate) const ALL: [Self; 45] = [
+    pub(crate) const ALL: [Self; 46] = [
         Self::Diverged,
+        Self::ForeignData,
         Self::NoSource,
         Self::CutOff,
         Self::RegionSilent,

@@ -68,7 +68,7 @@ impl<'s> Diagnosis<'s> {
             let kind = match member.state {
                 MemberState::Down => ProblemKind::MemberDown,
                 MemberState::Suspect => ProblemKind::Suspect,
-                _ if peer.is_some_and(|peer| peer.up) => continue,
+                _ if peer.is_some_and(|peer| peer.up || peer.foreign) => continue,
                 _ => ProblemKind::NotConnected,
             };
             let since = status.state_since(node);

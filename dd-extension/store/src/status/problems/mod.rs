@@ -81,6 +81,7 @@ impl StoreStatus {
             found: Vec::new(),
         };
         diagnosis.check_data();
+        diagnosis.check_foreign_data();
         diagnosis.check_stocks();
         diagnosis.check_members();
         diagnosis.check_votes();

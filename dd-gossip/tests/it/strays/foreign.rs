@@ -1,0 +1,163 @@
+//! After more than a day apart, both sides keep their data and exchange none.
+
+use crdt_core::kernel::DotStore;
+use crdt_core::{Context, ReplicaId, VersionVector};
+use dd_gossip::{Config, Replica};
+
+use super::{DAY, MINUTE, Mistake, Phase, World, each};
+
+/// A cluster of an earlier release has no mark, like one whose first node starts as joined.
+const WITH_AND_WITHOUT_MARK: [Phase; 2] = [Phase::Bootstrapped, Phase::Joined];
+
+fn after(mistake: Mistake, first: Phase) -> World {
+    let mut world = World::new("abc", first);
+    mistake.make(&mut world, 2 * DAY);
+    world
+}
+
+#[test]
+fn nodes_that_ran_apart_for_two_days_keep_their_data() {
+    let sides = [
+        ("bc", "a", "a"),
+        ("abc", "d", "d"),
+        ("c", "ab", "c"),
+        ("c", "ab", "c"),
+    ];
+    for (mistake, (original, stray, outvoted)) in Mistake::ALL.into_iter().zip(sides) {
+        for first in WITH_AND_WITHOUT_MARK {
+            let mut world = after(mistake, first);
+            world.meet(&world.nodes(|_| true));
+            world.net.run(3 * MINUTE);
+            let case = format!("{mistake:?}, {first:?}");
+            assert_eq!(world.nodes(Replica::is_damaged), "", "{case}");
+            assert_eq!(world.holders("original"), original, "{case}");
+            assert_eq!(world.holders("stray"), stray, "{case}");
+            assert_eq!(world.nodes(|it| !it.is_current()), outvoted, "{case}");
+            for (ours, theirs) in [(original, stray), (stray, original)] {
+                for name in each(ours) {
+                    assert_eq!(world.refused_by(name), theirs, "{case}");
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn quorums_and_expiry_do_not_wait_for_a_refused_member() {
+    let mut world = after(Mistake::EmptiedFounder, Phase::Bootstrapped);
+    world.meet("abc");
+    for (name, answers) in [("a", 1), ("b", 2)] {
+        let refresh = world.net[name].begin_refresh().unwrap();
+        world.net.run_millis(100);
+        assert_eq!(world.net[name].refreshed_by(refresh).len(), answers);
+    }
+    assert_eq!(world.nodes(|it| it.can_reach_quorum(world.net.now)), "bc");
+    // The first expiry records which values the absent member may have.
+    let [_, kept] = ["first", "second"].map(|key| {
+        world.write("b", key);
+        world.expire("b", key, world.net.now.since_start() + MINUTE / 6);
+        world.net.run(MINUTE);
+        world.stores_value("b", key)
+    });
+    assert!(!kept);
+}
+
+#[test]
+fn a_stray_that_starts_first_is_refused_by_a_cluster_that_was_off() {
+    let mut world = World::new("abc", Phase::Bootstrapped);
+    Mistake::OpenedBackup.make(&mut world, MINUTE);
+    let disks = ["a", "b", "c"].map(|name| (name, world.backup(name)));
+    each("abc").for_each(|name| drop(world.net.take(name)));
+    world.net.run(2 * DAY);
+    for (name, disk) in disks {
+        world.start(name, "abc", Phase::Joined, disk);
+        world.meet(&world.nodes(|_| true));
+        assert!(world.net[name].is_current(), "{name}");
+    }
+    assert_eq!(world.holders("original"), "abc");
+    assert_eq!(world.nodes(Replica::is_outvoted), "d");
+}
+
+#[test]
+fn a_restarted_member_of_an_idle_cluster_does_not_follow_a_stray() {
+    let mut world = World::new("abc", Phase::Bootstrapped);
+    world.start("d", "d", Phase::Bootstrapped, world.backup("a"));
+    world.write("d", "stray");
+    world.net.run(2 * DAY);
+    world.restart("c", "abc", Phase::Joined);
+    world.meet("abc");
+    world.net.connect("c", "d");
+    world.net.run(MINUTE);
+    world.meet("abcd");
+    assert_eq!(world.holders("stray"), "d");
+    assert_eq!(world.refused_by("a"), "d");
+}
+
+#[test]
+fn an_outvoted_node_feeds_no_emptied_member() {
+    for first in WITH_AND_WITHOUT_MARK {
+        let mut world = after(Mistake::EmptiedFounder, first);
+        world.meet("abc");
+        for name in each("bc") {
+            world.start(name, "abc", Phase::Joined, None);
+            world.net.connect("a", name);
+            world.net.run_millis(100);
+            world.connect("abc");
+            world.net.run_millis(100);
+            assert_eq!(world.holders("original"), "bc");
+            world.net.run(MINUTE / 4);
+            assert_eq!(world.nodes(Replica::is_current), "bc");
+            assert_eq!(world.holders("stray"), "a");
+        }
+    }
+}
+
+#[test]
+fn emptying_the_unwanted_side_together_ends_a_refusal() {
+    for (unwanted, kept, lost) in [("ab", "original", "stray"), ("c", "stray", "original")] {
+        let mut world = after(Mistake::EmptiedMajority, Phase::Bootstrapped);
+        world.meet("abc");
+        for name in each(unwanted) {
+            world.start(name, "abc", Phase::Joined, None);
+        }
+        world.meet("abc");
+        world.assert_merged();
+        assert_eq!([world.holders(kept), world.holders(lost)], ["abc", ""]);
+    }
+}
+
+#[test]
+fn regions_and_read_replicas_keep_replicating_beside_a_stray() {
+    let mut world = after(Mistake::OpenedBackup, Phase::Bootstrapped);
+    world.has_regions = true;
+    let mut reader = Replica::reader(world.config("r"), None, world.net.now);
+    reader.set_members(world.net.now, &world.view("b", Phase::Joined).0);
+    world.net.put(reader);
+    world.net.connect("b", "r");
+    world.meet("abcd");
+    world.write("a", "later");
+    assert_eq!(world.holders("later"), "abcr");
+    world.net.run(2 * MINUTE);
+    assert_eq!(world.holders("stray"), "d");
+    assert_eq!(world.nodes(Replica::is_current), "abcr");
+}
+
+/// The stray has a custom driver, which only sets `Config::bootstrap`.
+#[test]
+fn a_mark_in_an_earlier_frame_does_not_make_a_seal_binding() {
+    let mut world = World::new("abc", Phase::Joined);
+    let mut seen = Context::new();
+    (0..5_000).for_each(|n| seen.seal(ReplicaId::new((1 << 48) + n, 1), n));
+    seen.seal(world.net["a"].replica_id(), 1);
+    let config = Config {
+        bootstrap: true,
+        ..world.config("d")
+    };
+    let state = DotStore::with(seen, VersionVector::new());
+    world
+        .net
+        .put(Replica::restore(config, state, world.net.now));
+    world.net.run(2 * MINUTE);
+    world.meet("abcd");
+    assert_eq!(world.nodes(Replica::is_current), "abc");
+}
