@@ -2,13 +2,13 @@
 
 use std::fmt::Display;
 
-use crdt_core::kernel::Node;
+use crdt_core::kernel::{Node, NodeRef};
 use dd_lines::words::{as_field, as_item, as_text};
 use dd_store::by_bytes::key_of_text;
 use dd_store::show::tree_in_words;
 use dd_store::types::{Crdt, GCounter, GSet, LwwMap, LwwRegister, MvRegister, OrMap, OrSet};
 use dd_store::types::{PnCounter, Shape};
-use dd_store::{Key, Store, StoreError};
+use dd_store::{Store, StoreError};
 
 // Types that commands can write.
 pub(crate) type Tags = OrSet<String>;
@@ -19,16 +19,19 @@ pub(crate) type Counts = OrMap<String, PnCounter>;
 
 /// Formats the values stored under `key`, one string per shape.
 pub(crate) fn describe(store: &Store, key: &str) -> Result<Vec<String>, StoreError> {
+    let trees = trees(store, key)?;
+    let values = trees
+        .iter()
+        .map(|(shape, tree)| describe_tree(key, shape, tree));
+    Ok(values.collect())
+}
+
+/// Formats one value of `key`, preceded by its shape.
+pub(crate) fn describe_tree(key: &str, shape: &Shape, tree: &Node) -> String {
     let is_text = *key_of_text(key) == *key.as_bytes();
-    let mut values = Vec::new();
-    for (shape, tree) in trees(store, key)? {
-        let value = match is_text {
-            true => value(store, key, &shape)?,
-            false => tree_in_words(&shape, &tree),
-        };
-        values.push(format!("{shape} {value}"));
-    }
-    Ok(values)
+    let typed = is_text.then(|| typed_value(shape, tree.as_ref())).flatten();
+    let value = typed.unwrap_or_else(|| tree_in_words(shape, tree));
+    format!("{shape} {value}")
 }
 
 /// Returns the trees stored under `key`, which is given in its escaped text form.
@@ -41,52 +44,43 @@ pub(crate) fn trees(store: &Store, key: &str) -> Result<Vec<(Shape, Node)>, Stor
     }
 }
 
-fn value(store: &Store, key: &str, shape: &Shape) -> Result<String, StoreError> {
-    fn is<T: Crdt>(shape: &Shape) -> bool {
-        *shape == Shape::of::<T>()
+/// Formats `tree` in the syntax of the line commands, if they know its `shape`.
+fn typed_value(shape: &Shape, tree: NodeRef<'_>) -> Option<String> {
+    fn view<'a, T: Crdt>(shape: &Shape, tree: NodeRef<'a>) -> Option<T::View<'a>> {
+        (*shape == Shape::of::<T>()).then(|| T::view(Some(tree)))
     }
-    let key = key.to_owned();
-    Ok(match shape {
-        s if is::<PnCounter>(s) => {
-            store.read(&Key::<PnCounter>::of(key), |c| c.value().to_string())?
+    Some(if let Some(counter) = view::<PnCounter>(shape, tree) {
+        counter.value().to_string()
+    } else if let Some(counter) = view::<GCounter>(shape, tree) {
+        counter.value().to_string()
+    } else if let Some(set) = view::<Tags>(shape, tree) {
+        list(set.iter().map(item))
+    } else if let Some(set) = view::<GSet<String>>(shape, tree) {
+        list(set.iter().map(item))
+    } else if let Some(register) = view::<Text>(shape, tree) {
+        let lost = match register.conflicts() {
+            0 => String::new(),
+            n => format!(" ({n} concurrent writes lost)"),
+        };
+        match register.get() {
+            Ok(value) => format!("{}{lost}", as_text(&value.unwrap_or_default())),
+            Err(error) => not_text(error),
         }
-        s if is::<GCounter>(s) => {
-            store.read(&Key::<GCounter>::of(key), |c| c.value().to_string())?
-        }
-        s if is::<Tags>(s) => {
-            store.read(&Key::<Tags>::of(key), |set| list(set.iter().map(item)))?
-        }
-        s if is::<GSet<String>>(s) => store.read(&Key::<GSet<String>>::of(key), |set| {
-            list(set.iter().map(item))
-        })?,
-        s if is::<Text>(s) => store.read(&Key::<Text>::of(key), |register| {
-            let lost = match register.conflicts() {
-                0 => String::new(),
-                n => format!(" ({n} concurrent writes lost)"),
-            };
-            match register.get() {
-                Ok(value) => format!("{}{lost}", as_text(&value.unwrap_or_default())),
-                Err(error) => not_text(error),
-            }
-        })?,
-        s if is::<Texts>(s) => store.read(&Key::<Texts>::of(key), |register| {
-            register
-                .values()
-                .map_or_else(not_text, |all| list(all.into_iter().map(item)))
-        })?,
-        s if is::<Fields>(s) => store.read(&Key::<Fields>::of(key), |map| {
-            list(map.iter().map(|(field, value)| match value {
-                Ok(value) => format!("{}={}", as_field(&field), as_item(&value)),
-                Err(error) => format!("{}={}", as_field(&field), not_text(error)),
-            }))
-        })?,
-        s if is::<Counts>(s) => store.read(&Key::<Counts>::of(key), |map| {
-            list(
-                map.iter()
-                    .map(|(field, count)| format!("{}={}", as_field(&field), count.value())),
-            )
-        })?,
-        _ => store.in_words(&key, shape)?.unwrap_or_default(),
+    } else if let Some(register) = view::<Texts>(shape, tree) {
+        register
+            .values()
+            .map_or_else(not_text, |all| list(all.into_iter().map(item)))
+    } else if let Some(map) = view::<Fields>(shape, tree) {
+        list(map.iter().map(|(field, value)| match value {
+            Ok(value) => format!("{}={}", as_field(&field), as_item(&value)),
+            Err(error) => format!("{}={}", as_field(&field), not_text(error)),
+        }))
+    } else {
+        let map = view::<Counts>(shape, tree)?;
+        list(
+            map.iter()
+                .map(|(field, count)| format!("{}={}", as_field(&field), count.value())),
+        )
     })
 }
 

@@ -1,4 +1,4 @@
-//! The backup that `verify`, `restore` and `export` read: a path, or standard input.
+//! The backup that a subcommand reads without a node: a path, or standard input.
 
 use std::fmt::Display;
 use std::fs::File;

@@ -9,6 +9,8 @@ mod addresses;
 mod admin_input;
 #[cfg(unix)]
 mod admin_json;
+#[cfg(unix)]
+mod backup_reads;
 #[cfg(target_os = "linux")]
 mod backup_script;
 mod certs;

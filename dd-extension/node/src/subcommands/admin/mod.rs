@@ -1,5 +1,7 @@
-//! Admin subcommands, which talk to a running local node over its control socket.
+//! Admin subcommands, which talk to a running local node over its control socket. `get` and `keys`
+//! can read a backup instead.
 
+mod backup_reader;
 mod cluster;
 mod read;
 mod selectors;
@@ -65,6 +67,10 @@ pub(crate) enum AdminCommand {
     Get {
         /// The key to look up
         key: String,
+        /// Read this backup (a directory, a .dd file, or - for standard input) instead of a running
+        /// node
+        #[arg(long, value_name = "BACKUP")]
+        from: Option<PathBuf>,
         #[command(flatten)]
         db: DatabaseSelector,
         #[command(flatten)]
@@ -84,6 +90,10 @@ pub(crate) enum AdminCommand {
         /// The key prefix
         #[arg(default_value = "", hide_default_value = true)]
         prefix: String,
+        /// Read this backup (a directory, a .dd file, or - for standard input) instead of a running
+        /// node
+        #[arg(long, value_name = "BACKUP")]
+        from: Option<PathBuf>,
         #[command(flatten)]
         db: DatabaseSelector,
         #[command(flatten)]
@@ -144,9 +154,19 @@ impl AdminCommand {
             Self::Leave { force, node } => cluster::leave(node, *force),
             Self::Renew(node) => cluster::renew(node),
             Self::Backup { folder, node } => read::back_up(node, folder),
-            Self::Get { key, db, node } => read::get(node, db, key),
+            Self::Get {
+                key,
+                from,
+                db,
+                node,
+            } => read::get(node, from.as_deref(), db, key),
             Self::Who { key, db, node } => read::who(node, db, key),
-            Self::Keys { prefix, db, node } => read::keys(node, db, prefix),
+            Self::Keys {
+                prefix,
+                from,
+                db,
+                node,
+            } => read::keys(node, from.as_deref(), db, prefix),
             Self::RestoreKeys {
                 prefix,
                 db,

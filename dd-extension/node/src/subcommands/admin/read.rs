@@ -6,8 +6,8 @@ use std::path::Path;
 use crdt_core::printable;
 use dd_store::by_bytes::Database;
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 
+use super::backup_reader::BackupReader;
 use super::selectors::{DatabaseSelector, NodeSelector, ignore_broken_pipe};
 use crate::control::backup;
 use crate::control::client::send_request;
@@ -22,11 +22,17 @@ use crate::subcommands::key_words::{
 
 pub(super) fn get(
     node: &NodeSelector,
+    backup: Option<&Path>,
     db: &DatabaseSelector,
     argument: &str,
 ) -> Result<(), Failure> {
     let is_empty = |reply: &Values| reply.values.is_empty();
-    let (key, reply) = look_up(node, db, argument, Request::Get, is_empty)?;
+    let mut backup = backup.map(BackupReader::open).transpose()?;
+    let read = |key| match &mut backup {
+        Some(backup) => backup.get(key),
+        None => node.send(&Request::Get(key)),
+    };
+    let (key, reply) = look_up(db, argument, read, is_empty)?;
     node.print(&reply, |reply| {
         if is_empty(reply) {
             eprintln!("key {} not found", describe_key(&key));
@@ -41,7 +47,8 @@ pub(super) fn who(
     db: &DatabaseSelector,
     argument: &str,
 ) -> Result<(), Failure> {
-    let (key, writes) = look_up(node, db, argument, Request::Who, Writes::is_empty)?;
+    let read = |key| node.send(&Request::Who(key));
+    let (key, writes) = look_up(db, argument, read, Writes::is_empty)?;
     node.print(&writes, |writes| {
         if writes.is_empty() {
             eprintln!(
@@ -55,11 +62,26 @@ pub(super) fn who(
 
 pub(super) fn keys(
     node: &NodeSelector,
+    backup: Option<&Path>,
     db: &DatabaseSelector,
     prefix: &str,
 ) -> Result<(), Failure> {
     let prefix = parse_prefix(prefix);
-    ignore_broken_pipe(print_keys(&node.socket()?, db.get()?, &prefix, node.json))
+    let database = db.get()?;
+    ignore_broken_pipe(match backup {
+        Some(path) => {
+            let mut backup = BackupReader::open(path)?;
+            print_keys(database, node.json, |print| {
+                backup.for_each_key(database, &prefix, print)
+            })
+        }
+        None => {
+            let socket = node.socket()?;
+            print_keys(database, node.json, |print| {
+                for_each_key(&socket, database, &prefix, print)
+            })
+        }
+    })
 }
 
 pub(super) fn back_up(node: &NodeSelector, folder: &Path) -> Result<(), Failure> {
@@ -78,22 +100,20 @@ pub(super) fn back_up(node: &NodeSelector, folder: &Path) -> Result<(), Failure>
     })
 }
 
-/// Sends `request` for the key `argument`, and returns the store key with the reply. If that reply
+/// Calls `read` for the key `argument`, and returns the store key with the reply. If that reply
 /// is empty, prefers any other interpretation of `argument` whose reply is not.
-fn look_up<T: DeserializeOwned>(
-    node: &NodeSelector,
+fn look_up<T>(
     db: &DatabaseSelector,
     argument: &str,
-    request: fn(String) -> Request,
+    mut read: impl FnMut(String) -> Result<T, Failure>,
     is_empty: impl Fn(&T) -> bool,
 ) -> Result<(String, T), Failure> {
     let key = db.store_key(&parse_key(argument))?;
-    let socket = node.socket()?;
-    let reply = send_request(&socket, &request(key.clone()))?;
+    let reply = read(key.clone())?;
     if is_empty(&reply) {
         for other in other_readings(argument) {
             let other = db.store_key(&other)?;
-            let reply = send_request(&socket, &request(other.clone()))?;
+            let reply = read(other.clone())?;
             if !is_empty(&reply) {
                 return Ok((other, reply));
             }
@@ -102,41 +122,56 @@ fn look_up<T: DeserializeOwned>(
     Ok((key, reply))
 }
 
-/// Prints all keys, a page at a time.
+/// Receives one key of a list.
+type KeyVisitor<'a> = &'a mut dyn FnMut(&str) -> Result<(), Failure>;
+
+/// Prints the keys that `list` passes to its argument.
 fn print_keys(
-    socket: &Path,
     database: Option<Database>,
-    prefix: &str,
     json: bool,
+    list: impl FnOnce(KeyVisitor<'_>) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let (mut out, mut after, mut is_first) = (stdout().lock(), None, true);
+    let mut out = stdout().lock();
+    let mut is_first = true;
     let mut lister = KeyLister::new();
     if json {
         write!(out, "[")?;
     }
-    loop {
-        let page = request_page(socket, database, prefix.to_owned(), after.take())?;
-        for key in &page.names {
-            if json {
-                let comma = if is_first { "" } else { "," };
-                let key = serde_json::to_string(key)?;
-                write!(out, "{comma}{}", printable(&key))?;
-            } else if database.is_some() {
-                writeln!(out, "{}", key_as_word(key))?;
-            } else {
-                writeln!(out, "{}", lister.line(key))?;
-            }
-            is_first = false;
+    list(&mut |key| {
+        if json {
+            let comma = if is_first { "" } else { "," };
+            let key = serde_json::to_string(key)?;
+            write!(out, "{comma}{}", printable(&key))?;
+        } else if database.is_some() {
+            writeln!(out, "{}", key_as_word(key))?;
+        } else {
+            writeln!(out, "{}", lister.line(key))?;
         }
-        after = page.after;
-        if after.is_none() {
-            break;
-        }
-    }
+        is_first = false;
+        Ok(())
+    })?;
     if json {
         writeln!(out, "]")?;
     }
     Ok(())
+}
+
+/// Requests the keys of the node at `socket` a page at a time, and passes each to `visit`.
+fn for_each_key(
+    socket: &Path,
+    database: Option<Database>,
+    prefix: &str,
+    visit: KeyVisitor<'_>,
+) -> Result<(), Failure> {
+    let mut after = None;
+    loop {
+        let page = request_page(socket, database, prefix.to_owned(), after)?;
+        page.names.iter().try_for_each(|key| visit(key))?;
+        after = page.after;
+        if after.is_none() {
+            return Ok(());
+        }
+    }
 }
 
 /// Requests one page of the Redis keys in `database`, or of the store keys if `database` is `None`.
