@@ -269,25 +269,24 @@ impl Core {
         Ok(())
     }
 
-    /// Handles a peer's report that its context has the `hash` from our last digest. Returns
-    /// whether that digest is still the last one.
+    /// Handles a peer's report that its context has the `hash` from our last digest.
     pub(crate) fn handle_same(
         &mut self,
         now: Time,
         node: &NodeId,
         hash: u64,
-    ) -> Result<bool, FrameError> {
+    ) -> Result<(), FrameError> {
         let process = self.peers.process_mut(node)?;
         let digest = process.comparison.digest.take();
         let Some((_, context)) = digest.filter(|(of, _)| *of as u64 == hash) else {
-            return Ok(false);
+            return Ok(());
         };
         process.record_reported(&context);
         process.set_equal(&context);
         process.catch_up.asked = None;
         self.syncing.settle_reported(node, &context, &self.peers);
         self.record_progress(now);
-        Ok(true)
+        Ok(())
     }
 
     /// Handles the acknowledgement of all syncs up to `sync`. If a writer `is_waiting` for its

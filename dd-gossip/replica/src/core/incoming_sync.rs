@@ -470,9 +470,6 @@ impl Core {
         process.catch_up.does_not_fit = false;
         self.role
             .compare_with_source(now, node, self.keys.context(), &self.peers);
-        if upper.needs_context {
-            self.query_once(node);
-        }
         self.peers.resume_deferred_requests();
         self.enable_pushes(now, node, context);
         self.propagate_events(now, node);

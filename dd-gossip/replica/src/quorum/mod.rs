@@ -394,9 +394,13 @@ impl Quorum {
         !self.votes() && self.waits_for(node)
     }
 
-    /// Requests the context of `node` if we need it to gain our vote.
+    /// Queries `node` for our vote as soon as any frame has told us its context. The same frame may
+    /// complete the catch-up, so the vote follows one round trip after that.
     pub(crate) fn query_for_vote(&mut self, core: &mut Core, node: &NodeId) {
-        if self.needs_context_for_vote(node) {
+        if self.needs_context_for_vote(node)
+            && let Some(process) = core.peers.process(node)
+            && process.catch_up.first_context.is_some()
+        {
             core.query_once(node);
         }
     }
