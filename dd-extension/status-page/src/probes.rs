@@ -54,7 +54,13 @@ pub(super) fn ready(store: &Store, query: &str) -> Result<Reply, RequestError> {
         return Ok(Reply::line(status, &why));
     }
     if store.is_ready() {
-        return Ok(Reply::line(StatusCode::OK, "the store has caught up"));
+        return Ok(match store.awaits_first_vote() {
+            true => Reply::line(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "the store has caught up, and is waiting for its vote in majority reads",
+            ),
+            false => Reply::line(StatusCode::OK, "the store has caught up"),
+        });
     }
     let replica = store.status()?.replica;
     let peers = replica.peers.into_iter();

@@ -2,7 +2,8 @@
 //!
 //! A node has started when it serves clients, or when it only waits for other nodes. Otherwise
 //! starting the first machine of a cluster would block until the second one runs. A node that its
-//! peers refuse has not started, so that a rolling restart stops there.
+//! peers refuse has not started, so that a rolling restart stops there. For the same reason, a node
+//! that serves clients first waits up to 10 s for its vote.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -19,6 +20,8 @@ const JOIN_GRACE: Duration = Duration::from_secs(3);
 /// Interval at which a store that is not ready is examined. A node with data becomes ready after
 /// 10 s without peers, and this lets it.
 const CATCH_UP_CHECK_INTERVAL: Duration = Duration::from_secs(12);
+/// Interval at which a store that is ready is checked for its vote, which takes about a round trip.
+const VOTE_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 const WAITING: &str = "Waiting for other nodes: see `dd-node status`";
 
 /// Runs while the node looks for its cluster. `wait_reason` changes whenever an attempt has failed.
@@ -35,7 +38,7 @@ pub(crate) async fn report_catch_up(store: Store, starting: Starting) {
     let mut starting = Some(starting);
     loop {
         match timeout(CATCH_UP_CHECK_INTERVAL, store.ready()).await {
-            Ok(Ok(())) => return report_started("Serving"),
+            Ok(Ok(())) => break,
             Ok(Err(_)) => return,
             Err(_) => {}
         }
@@ -50,4 +53,11 @@ pub(crate) async fn report_catch_up(store: Store, starting: Starting) {
             report_started(WAITING);
         }
     }
+    if store.awaits_first_vote() {
+        report_status("Waiting for its vote");
+    }
+    while store.awaits_first_vote() {
+        sleep(VOTE_CHECK_INTERVAL).await;
+    }
+    report_started("Serving");
 }

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::os::unix::net::UnixDatagram;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use dd_testkit::free_address;
 use dd_testkit::process::Process;
@@ -60,6 +60,36 @@ mod slow {
         let _c = Program::start(&dev("c", &["--bootstrap", "--listen", &member]));
         while !next_start().unwrap().ends_with("STATUS=Serving") {}
         assert!(get(&probes, "/readyz").starts_with("HTTP/1.1 200 "));
+    }
+
+    #[test]
+    fn a_node_that_cannot_get_its_vote_reports_its_start_after_ten_seconds() {
+        let folder = tempfile::tempdir().unwrap();
+        let socket = folder.path().join("notify");
+        let systemd = UnixDatagram::bind(&socket).unwrap();
+        systemd.set_read_timeout(Some(TIMEOUT)).unwrap();
+        let mut a = Program::start(&dev("a", &["--bootstrap"]));
+        let mut b = Program::start(&dev("b", &["--seed", a.address()]));
+        a.ask_until("members", |members| members.contains("; b up "));
+        b.kill();
+        a.ask_until("members", |members| members.contains("; b down "));
+
+        let started = Instant::now();
+        let probes = free_address().unwrap().to_string();
+        let mut c = command(&dev("c", &["--seed", a.address(), "--metrics", &probes]));
+        let _c = Program::spawn(c.env("NOTIFY_SOCKET", &socket));
+        let notified = std::thread::spawn(move || {
+            let mut message = [0; 200];
+            while !message.starts_with(b"READY=1\nSTATUS=Serving") {
+                systemd.recv(&mut message).unwrap();
+            }
+            started.elapsed()
+        });
+        wait_until("c is ready", || {
+            get(&probes, "/readyz").starts_with("HTTP/1.1 200 ")
+        });
+        let delays = [started.elapsed(), notified.join().unwrap()];
+        assert!(delays.iter().all(|it| it.as_secs() >= 10), "{delays:?}");
     }
 
     #[test]

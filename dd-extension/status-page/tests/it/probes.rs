@@ -31,6 +31,9 @@ async fn a_store_is_ready_when_it_has_caught_up() {
 
     let _b = Served::of_two(&network, "b", "a").await;
     timeout(TIMEOUT, a.store.ready()).await.unwrap().unwrap();
+    while a.store.awaits_first_vote() {
+        sleep(Duration::from_millis(1)).await;
+    }
     let answer = a.get("/readyz").await;
     assert_eq!(answer.status, 200, "{}", answer.body);
     assert_eq!(a.metric("dd_ready").await, "1");

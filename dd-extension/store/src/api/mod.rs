@@ -13,6 +13,7 @@ pub(crate) mod cached;
 pub(crate) mod counter_handle;
 pub(crate) mod counting;
 pub(crate) mod expiry;
+mod health;
 mod heard;
 pub(crate) mod permit;
 pub(crate) mod presence;

@@ -150,6 +150,7 @@ impl Driver {
     /// Handles the end of the initial catch-up after a start or a repair.
     pub(crate) fn caught_up(&mut self) {
         log!(info, node = %self.store.node, "caught up");
+        self.store.lifecycle.first_vote.begin(self.store.now());
         self.store.lifecycle.ready.send_replace(true);
         if std::mem::take(&mut self.repairs.in_progress) {
             self.store.diagnostics.diverged.lock().clear();

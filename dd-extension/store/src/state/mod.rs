@@ -6,6 +6,7 @@ pub(crate) mod conflicts;
 pub(crate) mod departure;
 pub(crate) mod diagnostics;
 pub(crate) mod disk;
+mod first_vote;
 pub(crate) mod leases;
 pub(crate) mod member_log;
 pub(crate) mod memory;
@@ -33,6 +34,7 @@ use crate::state::barriers::{Barriers, Timer};
 use crate::state::departure::Departure;
 use crate::state::diagnostics::{Contribution, Diagnostics};
 use crate::state::disk::Disk;
+use crate::state::first_vote::FirstVote;
 use crate::state::leases::BudgetLeases;
 use crate::state::member_log::MemberLog;
 use crate::state::memory::Memory;
@@ -108,6 +110,7 @@ pub(crate) struct Inner {
 pub(crate) struct LifecycleFlags {
     /// Whether the replica has caught up. Receivers are also notified when the store stops.
     pub(crate) ready: watch::Sender<bool>,
+    pub(crate) first_vote: FirstVote,
     /// Whether any call has been made through a handle.
     used: AtomicBool,
     pub(crate) stopped: AtomicBool,
@@ -163,6 +166,7 @@ impl Inner {
             write_permits: Arc::default(),
             lifecycle: LifecycleFlags {
                 ready: watch::Sender::new(ready),
+                first_vote: FirstVote::default(),
                 used: AtomicBool::new(false),
                 stopped: AtomicBool::new(false),
             },

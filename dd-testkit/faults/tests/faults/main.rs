@@ -7,6 +7,7 @@ mod garbage;
 mod memory;
 mod primary;
 mod restarts;
+mod rolling_restart;
 mod stale_nodes;
 mod web;
 
