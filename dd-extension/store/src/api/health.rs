@@ -1,4 +1,4 @@
-//! What probes and error replies need to know about the store. None of it has a stable API.
+//! What readiness probes need to know about the store. None of it has a stable API.
 
 use crate::api::Store;
 

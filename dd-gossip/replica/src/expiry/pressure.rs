@@ -115,6 +115,9 @@ impl Expiry {
     pub(crate) fn expired_values_kept(&self, core: &Core) -> Option<ExpiredValuesKept> {
         let is_affected =
             self.is_under_pressure() && !core.is_reader() && self.deadlines.hidden_count() > 0;
+        if !is_affected {
+            return None;
+        }
         // With all members present, the usual rules delete expired values.
         let is_stuck = core
             .peers
@@ -125,7 +128,6 @@ impl Expiry {
         self.reason_to_keep_expired_values(core, self.delete_barrier.support())
             .filter(|_| is_stuck)
             .or(is_overdue.then_some(ExpiredValuesKept::SlowMember))
-            .filter(|_| is_affected)
     }
 
     pub(crate) fn is_under_pressure(&self) -> bool {

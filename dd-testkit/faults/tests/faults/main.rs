@@ -4,6 +4,7 @@
 mod availability;
 mod deadlines;
 mod garbage;
+mod kept_values;
 mod memory;
 mod primary;
 mod restarts;

@@ -14,7 +14,7 @@ use std::sync::{Arc, Weak};
 use std::time::SystemTime;
 
 use crdt_core::holds;
-use dd_gossip::{Database, MemoryReadings, NodeId, Replica, Time, UseCounts};
+use dd_gossip::{Database, ExpiredValuesKept, MemoryReadings, NodeId, Replica, Time, UseCounts};
 use parking_lot::Mutex;
 
 use crate::error::StoreError;
@@ -65,6 +65,8 @@ struct State {
     logged: Level,
     /// Another member that is out of memory, if any.
     other: Option<NodeId>,
+    /// Why expired values were not being freed at the last driver tick.
+    expired_values_kept: Option<ExpiredValuesKept>,
     /// When each member that is out of memory ran out.
     out_since: BTreeMap<NodeId, SystemTime>,
     /// When the next measurement is due.
@@ -301,6 +303,10 @@ impl Memory {
         self.state.lock().out_since.clone()
     }
 
+    pub(crate) fn expired_values_kept(&self) -> Option<ExpiredValuesKept> {
+        self.state.lock().expired_values_kept
+    }
+
     /// Returns when the driver must recheck memory even if nothing else wakes it.
     pub(crate) fn next_check(&self, now: Time) -> Option<Time> {
         Some(now + self.state.lock().policy.recheck_after?)
@@ -430,6 +436,7 @@ impl Inner {
         // These readings visit every peer, and only matter with a limit.
         if memory.max.is_some() {
             let may_start_over = memory.is_reader || !replica.is_caught_up();
+            state.expired_values_kept = replica.expired_values_kept();
             state.readings.has_peers = replica.can_catch_up();
             let readings = replica.memory_readings();
             state.readings.cannot_catch_up = readings.lacks_room_to_catch_up;

@@ -7,6 +7,7 @@ use dd_gossip::{ExpiredValuesKept, MemberState};
 
 use super::{Diagnosis, ProblemKind, format_duration};
 use crate::CertificateState;
+use crate::api::Store;
 use crate::state::memory::policy::{LOW_PERCENT, MAX_DATA_IN_CEILING};
 
 /// How long the deletion of data files by another program stays in the problem list. The cause may
@@ -250,25 +251,7 @@ impl Diagnosis<'_> {
         let Some(reason) = self.status.expired_values_kept else {
             return;
         };
-        let (cause, fix) = match reason {
-            ExpiredValuesKept::Minority => (
-                "fewer than half of the members respond and have a vote",
-                "Bring the other members back, or remove those that are gone \
-                 permanently",
-            ),
-            ExpiredValuesKept::ClockDisputed => {
-                ("the members' clocks disagree", "Correct the wrong clock")
-            }
-            ExpiredValuesKept::SlowMember => (
-                "a member that may have extended them takes too long to answer",
-                "Speed up the link of the member that lags, or stop that member",
-            ),
-            _ => (
-                "no majority of the members has agreed with its clock",
-                "Check the clocks. Then bring the other members back, or remove \
-                 those that are gone permanently",
-            ),
-        };
+        let (cause, fix) = cause_and_fix(reason);
         let local = self.local();
         let text = format!("{local} is short of memory but keeps expired values, because {cause}");
         let remedy = format!(
@@ -277,6 +260,40 @@ impl Diagnosis<'_> {
         );
         let problem = self.report(ProblemKind::ExpiredValuesKept, text, remedy);
         problem.node = Some(local.clone());
+    }
+}
+
+impl Store {
+    /// Explains why this node is short of memory and still keeps expired values, if it does. This
+    /// takes no replica lock, so it can be called inside a write. It has no stable API.
+    #[doc(hidden)]
+    pub fn explain_kept_values(&self) -> Option<String> {
+        let (cause, fix) = cause_and_fix(self.inner.memory.expired_values_kept()?);
+        Some(format!(
+            "Expired values can't be freed, because {cause}. {fix}"
+        ))
+    }
+}
+
+fn cause_and_fix(reason: ExpiredValuesKept) -> (&'static str, &'static str) {
+    match reason {
+        ExpiredValuesKept::Minority => (
+            "fewer than half of the members respond and have a vote",
+            "Bring the other members back, or remove those that are gone \
+             permanently",
+        ),
+        ExpiredValuesKept::ClockDisputed => {
+            ("the members' clocks disagree", "Correct the wrong clock")
+        }
+        ExpiredValuesKept::SlowMember => (
+            "a member that may have extended them takes too long to answer",
+            "Speed up the link of the member that lags, or stop that member",
+        ),
+        _ => (
+            "no majority of the members has agreed with its clock",
+            "Check the clocks. Then bring the other members back, or remove \
+             those that are gone permanently",
+        ),
     }
 }
 
