@@ -45,7 +45,8 @@ impl Member {
     ///
     /// A removed member that can no longer return is stored as having left, since the cluster waits
     /// for neither. The result holds no timestamp, because the clock may be wrong at startup, so
-    /// `resume` gives a member that may still return its full grace period again.
+    /// `resume` gives a member that may still return its full grace period again, until a peer
+    /// reports how much of it has passed.
     #[must_use]
     pub fn kept(&self) -> Self {
         let state = match self.state {

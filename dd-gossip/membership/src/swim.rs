@@ -10,6 +10,7 @@
 //! module keeps the nodes' rosters in sync.
 
 mod bootstrap;
+mod departure_ages;
 mod detector;
 mod down_members;
 mod generation;
@@ -29,6 +30,7 @@ use crdt_core::holds;
 use dd_gossip_types::{FrameError, NodeId, Time};
 
 use self::bootstrap::Phase;
+use self::departure_ages::AGES;
 use self::detector::{Detector, log_foca_error};
 use self::down_members::Replacement;
 use self::generation::GenerationRaise;
@@ -61,6 +63,8 @@ pub struct Swim {
     timing: SwimTiming,
     /// The configured cluster size.
     nodes: Option<usize>,
+    /// The time of the latest connection, message or timeout.
+    now: Time,
     phase: Phase,
     /// Whether this node has announced its departure, after which it ignores all messages.
     left: bool,
@@ -112,6 +116,7 @@ impl Swim {
             local,
             timing,
             nodes: None,
+            now: Time::ZERO,
             phase: if bootstraps {
                 Phase::Bootstrapped
             } else {
@@ -250,9 +255,11 @@ impl Membership for Swim {
     }
 
     fn handle_connected(&mut self, now: Time, node: &NodeId) {
+        self.now = now;
         self.connected.insert(node.clone(), now);
         self.send_region(node);
         self.greet(now, node);
+        self.send_grace_periods(node);
         let entry = self.roster.get(node).filter(|entry| entry.gone.is_none());
         if let Some(generation) = entry.map(|entry| entry.generation) {
             let mut states = self.states.list.iter().filter(|(other, ..)| other == node);
@@ -290,6 +297,7 @@ impl Membership for Swim {
         if self.left {
             return Ok(());
         }
+        self.now = now;
         self.check_region_announced(from, message);
         let result = match message.split_first() {
             Some((&PACKET, packet)) => self.handle_packet(from, packet),
@@ -303,6 +311,7 @@ impl Membership for Swim {
             Some((&SUMMARY, summary)) => self.handle_summary(now, from, summary),
             Some((&HASHES, hashes)) => self.handle_hashes(now, from, hashes),
             Some((&COMPLETE, bytes)) => self.handle_complete(from, bytes),
+            Some((&AGES, ages)) => self.handle_ages(now, ages),
             Some((&REGION, name)) => self.handle_region(from, name),
             Some((&READERS, report)) => self.slots.handle_report(from, report),
             Some(_) => Ok(()), // A message type from a newer version.
@@ -314,6 +323,7 @@ impl Membership for Swim {
     }
 
     fn handle_timeout(&mut self, now: Time) {
+        self.now = now;
         self.states.stable_since.get_or_insert(now);
         while let Some(entry) = self.detector.timers.first_entry() {
             if entry.key().0 > now {

@@ -187,6 +187,76 @@ fn a_second_removal_does_not_inherit_the_age_of_the_first() {
     assert!(run_for(&saved, 23 * HOUR).members[1].may_return);
 }
 
+/// Returns three nodes with a grace period of ten minutes, the last of which has just been removed.
+fn after_removal() -> Members {
+    let timing = SwimTiming {
+        remove_after: 10 * MINUTE,
+        ..SwimTiming::default()
+    };
+    let mut members = Members::new(3, timing, 1);
+    start(&mut members, 0..3);
+    remove_last(&mut members);
+    members
+}
+
+fn remove_last(members: &mut Members) {
+    members.kill(2);
+    let removed = members.with(0, |swim, now| swim.remove(now, &Members::name(2)));
+    assert_eq!(removed, Some(true));
+}
+
+/// Returns whether each of the first two nodes awaits the last, unless it has forgotten it.
+fn awaits_last(members: &Members) -> [Option<bool>; 2] {
+    [0, 1].map(|at| members.members(at).get(2).map(|last| last.may_return))
+}
+
+#[test]
+fn a_grace_period_is_handed_on_by_nodes_without_notes() {
+    let mut members = after_removal();
+    members.pass(MINUTE / 2);
+    for minute in 1..22 {
+        members.kill(minute % 2);
+        members.start(minute % 2, false);
+        members.connect(0, 1);
+        members.pass(MINUTE);
+        let expected = (minute < 20).then_some(minute < 10);
+        assert_eq!(awaits_last(&members), [expected; 2], "minute {minute}");
+    }
+}
+
+#[test]
+fn a_node_that_resumes_without_notes_learns_the_age_from_a_greeting() {
+    let saved = removed_for(23 * HOUR);
+    let mut old = saved.resume(new_swim(2));
+    let (name, timing) = (Members::name(2), SwimTiming::default());
+    let mut new =
+        Swim::new(name.clone(), String::new(), 1, false, timing, 1).resume(&saved.members);
+    old.handle_connected(Time::ZERO, &name);
+    while let Some(message) = old.poll_message() {
+        let mut handle = |bytes| new.handle_message(Time::ZERO, &Members::name(0), bytes);
+        assert!(handle(&message.bytes[..message.bytes.len() - 1]).is_err());
+        handle(&message.bytes).unwrap();
+    }
+    for (time, may_return) in [(HOUR - Duration::from_millis(1), true), (HOUR, false)] {
+        new.handle_timeout(Time::from_start(time));
+        assert_eq!(new.members()[1].may_return, may_return);
+    }
+}
+
+#[test]
+fn a_peer_reports_only_the_age_of_the_removal_that_it_knows() {
+    let mut members = after_removal();
+    members.pass(7 * MINUTE);
+    members.disconnect(0, 1);
+    members.start_as(2, false, 100);
+    members.connect(0, 2);
+    members.pass(MINUTE);
+    remove_last(&mut members);
+    members.connect(0, 1);
+    members.pass(9 * MINUTE);
+    assert_eq!(awaits_last(&members), [Some(true); 2]);
+}
+
 #[test]
 fn damaged_member_notes_are_rejected() {
     let notes = removed_for(HOUR).notes;

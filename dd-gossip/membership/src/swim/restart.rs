@@ -1,9 +1,9 @@
 //! Carries a node's observations of the members across a restart, as [`MemberNotes`].
 //!
-//! Without notes, a restarted node never replaces a member that it has not met since, and begins
-//! every grace period again. That is safe, so doubtful notes are ignored. Whom a member knew is
-//! what permits its replacement, and must only be restored together with everything that forbids
-//! it: the member's region, and its exemption as part of a surplus.
+//! Without notes, a restarted node never replaces a member that it has not met since, and relies on
+//! its peers for the age of each grace period. That is safe, so doubtful notes are ignored. Whom a
+//! member knew is what permits its replacement, and must only be restored together with everything
+//! that forbids it: the member's region, and its exemption as part of a surplus.
 
 use std::sync::Arc;
 

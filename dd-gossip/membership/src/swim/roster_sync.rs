@@ -30,7 +30,7 @@ use dd_gossip_types::{FrameError, NodeId, Time};
 use super::bootstrap::Phase;
 use super::{NEWCOMER, ROSTER, Swim};
 use crate::roster::{self, PARTS, RosterUpdate};
-use crate::{MemberState, Membership, Message};
+use crate::{Membership, Message};
 
 pub(super) const SUMMARY: u8 = 5;
 pub(super) const HASHES: u8 = 6;
@@ -95,7 +95,7 @@ impl RosterSync {
 }
 
 impl Swim {
-    fn send(&mut self, to: &NodeId, w: Writer) {
+    pub(super) fn send(&mut self, to: &NodeId, w: Writer) {
         self.messages.push_back(Message {
             to: to.clone(),
             bytes: Bytes::from(w.finish()),
@@ -149,12 +149,9 @@ impl Swim {
             let mut w = Writer::new();
             w.byte(if self.has_joined() { ROSTER } else { NEWCOMER });
             roster::encode(part, &mut w);
-            self.messages.push_back(Message {
-                to: peer.clone(),
-                bytes: Bytes::from(w.finish()),
-                lossy: false,
-            });
+            self.send(peer, w);
         }
+        self.send_ages(peer, updates);
     }
 
     fn send_complete(&mut self, to: &NodeId) {

@@ -98,6 +98,36 @@ fn a_removal_ends_although_no_process_outlasts_its_grace_period() {
 }
 
 #[test]
+fn a_removal_ends_although_every_node_restarts_empty() {
+    let scenario = Scenario::new(3).grace_period(Duration::from_secs(100));
+    scenario.run(async |cluster| {
+        let cart = CARTS.key("ann");
+        let write = cluster.with_store(0, async |store| {
+            store.expire_idle(&CARTS, Some(Duration::from_secs(15)))?;
+            store.update(&cart, |items| items.add(1))
+        });
+        write.await.unwrap();
+        cluster.settle().await;
+        cluster.crash(2);
+        cluster.start(3);
+        cluster.wait(12).await;
+        cluster.remove(0, 2);
+        cluster.wait(30).await;
+        for node in [0, 1, 3] {
+            cluster.wipe(node);
+            cluster.start(node);
+            cluster.wait(15).await;
+        }
+        for (seconds, expected) in [(20, (true, 1)), (15, (false, 0))] {
+            cluster.wait(seconds).await;
+            let read = cluster.with_store(0, async |store| store.read(&cart, |it| it.value()));
+            let items = read.await.unwrap();
+            assert_eq!((member(cluster, 2).await.may_return, items), expected);
+        }
+    });
+}
+
+#[test]
 fn full_disks_are_reported_and_a_rolling_restart_keeps_the_writes() {
     Scenario::new(3).run(async |cluster| {
         let is_reported = async |cluster: &Script, node| {
