@@ -25,6 +25,8 @@ pub(super) enum Which {
     All,
     /// The counted tombstones at the paths that have more of them than this.
     CountedAbove(usize),
+    /// The tombstones of the events that have no live value.
+    Standalone,
 }
 
 /// A walk filter that skips the parts of a store without the tombstones in question.
@@ -147,14 +149,16 @@ impl DotStore {
         let (ignored, has_overwrites) = match which {
             Which::All => (0, !self.overwrites.is_empty()),
             Which::CountedAbove(ignored) => (ignored, false),
+            Which::Standalone => (0, false),
         };
+        let has_live = !matches!(which, Which::Standalone);
         let mut each = |to: &mut LazyPath<'_, '_>, node: NodeRef<'_>| {
             if last.is_some_and(|last| to.first_below() > Some(last.as_bytes())) {
                 return ControlFlow::Break(());
             }
             let is_selected = |event: &EventHeader| match event.is_overwrite() {
                 true => has_overwrites && event.seq > node.tables.collected(event.origin),
-                false => event.removes(),
+                false => event.removes() && (has_live || !event.is_live()),
             };
             let mut selected = EventHeaders(node.events).filter(is_selected);
             if selected.nth(ignored).is_none() {
@@ -163,6 +167,7 @@ impl DotStore {
             let path = to.names();
             Events(node.events)
                 .filter(|event| has_overwrites || !event.is_overwrite())
+                .filter(|event| has_live || event.value.is_none())
                 .filter_map(|event| event.tombstone(node.tables, path))
                 .try_for_each(|tombstone| visit(path, tombstone.decode()))
         };

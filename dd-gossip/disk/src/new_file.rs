@@ -1,7 +1,6 @@
 //! Writes a new data file up to the end of its base snapshot.
 
-use crdt_core::codec::Writer;
-use crdt_core::kernel::{DotStore, NextPart};
+use crdt_core::kernel::{DotStore, EncodedPart, LargePart, NextPart};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::error::DiskError;
@@ -81,42 +80,25 @@ impl NewFile<'_> {
         store: &DotStore,
         part: &NextPart,
     ) -> Result<Option<NextPart>, DiskError> {
-        let (mut head, mut leaves, mut leaf_bytes) = (Writer::new(), Vec::new(), 0);
-        let next = store.stream_part(part, PART_SIZE, &mut head, &mut |chunk| {
-            leaf_bytes += chunk.len();
-            if leaf_bytes <= MAX_BUFFERED_PART {
-                leaves.extend_from_slice(chunk);
-            } else {
-                leaves = Vec::new();
-                self.step();
-            }
-        });
-        if leaf_bytes <= MAX_BUFFERED_PART {
-            head.raw(&std::mem::take(&mut leaves));
-            self.write(&Record::Part(head.written()))?;
-        } else {
-            self.write_large_part(store, part, head.written(), leaf_bytes)?;
+        let part = store.part(part, PART_SIZE);
+        match part.encode_within(MAX_BUFFERED_PART, &mut || self.step()) {
+            EncodedPart::Small(bytes) => self.write(&Record::Part(&bytes))?,
+            EncodedPart::Large(part) => self.write_large_part(&part)?,
         }
-        Ok(next)
+        Ok(part.following())
     }
 
-    /// Encodes the leaves of `part` once for the checksum, which precedes them, and once to write
-    /// them.
-    fn write_large_part(
-        &mut self,
-        store: &DotStore,
-        part: &NextPart,
-        head: &[u8],
-        leaf_bytes: usize,
-    ) -> Result<(), DiskError> {
-        let start = [&[PART], head].concat();
+    /// Encodes `part` once for the length and checksum, which precede it, and once to write it.
+    fn write_large_part(&mut self, part: &LargePart<'_>) -> Result<(), DiskError> {
+        let start = [PART];
         let mut checksum = Xxh3::with_seed(checksum_seed(self.mark, self.length));
         checksum.update(&start);
-        store.stream_part(part, PART_SIZE, &mut Writer::new(), &mut |chunk| {
+        let mut bytes = start.len();
+        part.stream(&mut |chunk| {
             checksum.update(chunk);
+            bytes += chunk.len();
             self.step();
         });
-        let bytes = start.len() + leaf_bytes;
         self.append(&encode_head(
             self.mark,
             bytes,
@@ -124,7 +106,7 @@ impl NewFile<'_> {
             self.max_record,
         )?)?;
         let mut result = self.append(&start);
-        store.stream_part(part, PART_SIZE, &mut Writer::new(), &mut |chunk| {
+        part.stream(&mut |chunk| {
             if result.is_ok() {
                 result = self.append(chunk);
                 self.step();

@@ -32,7 +32,7 @@ use dd_crdt_encoding::codec::{DecodeError, Reader, Writer};
 use crate::delta::atomic_group::AtomicGroup;
 use crate::delta::reader::UnitReader;
 use crate::delta::unit::Unit;
-use crate::delta::writer::{LeafEncoder, Origins, Removals};
+use crate::delta::writer::{HeadEncoder, Origins, Removals};
 use crate::size_limits::Limits;
 use crate::value::EntryRef;
 
@@ -62,9 +62,16 @@ impl Unit {
         let tombstones =
             tombstones.map(|(path, tombstone, entry)| (path, tombstone, entry.is_some()));
         let tombstones = Removals::split(tombstones);
-        let mut leaves = LeafEncoder::begin(w, origins, tombstones, &atomic_groups);
+        let mut head = HeadEncoder::begin(w, origins, tombstones.standalone.len(), &atomic_groups);
+        for (path, tombstone) in &tombstones.standalone {
+            head.push(w, path, tombstone);
+        }
+        let mut leaves = head.finish(w);
         for (path, entries) in &self.adds {
-            leaves.push(path, &mut entries.iter().map(EntryRef::from));
+            let entries = entries
+                .iter()
+                .map(|entry| (EntryRef::from(entry), tombstones.of(entry.dot)));
+            leaves.push(path, entries);
         }
         leaves.finish(w);
     }

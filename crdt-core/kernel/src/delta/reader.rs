@@ -89,6 +89,9 @@ pub(crate) trait LeafSink {
     /// Receives a group of children of `above` that each hold a single value without a payload, as
     /// set elements do.
     fn group(&mut self, above: &[Name], group: &Group<'_>) -> Result<(), DecodeError>;
+    /// Lets the sink take the tombstones that the reader has collected. Called before a leaf whose
+    /// `entries` have added some.
+    fn take_tombstones(&mut self, _entries: &[Entry], _tombstones: &mut Vec<(Path, Tombstone)>) {}
 }
 
 impl LeafSink for Vec<(Path, Vec<Entry>)> {
@@ -139,8 +142,25 @@ impl<'r, 'a> UnitReader<'r, 'a> {
     /// Reads the standalone tombstones and the atomic groups, which precede the leaves. Returns the
     /// groups.
     pub(crate) fn heads(&mut self) -> Result<Vec<AtomicGroup>, DecodeError> {
+        let mut tombstones = Vec::new();
+        let atomic_groups = self.stream_heads(|path, tombstone| {
+            tombstones.push((path, tombstone));
+            Ok(())
+        })?;
+        self.standalone
+            .extend(tombstones.iter().map(|(_, tombstone)| tombstone.dot));
+        self.tombstones = tombstones;
+        Ok(atomic_groups)
+    }
+
+    /// Like [`heads`](Self::heads), but passes each tombstone to `visit` instead of keeping it. The
+    /// caller has to check that their events have no entries.
+    pub(crate) fn stream_heads(
+        &mut self,
+        visit: impl FnMut(Path, Tombstone) -> Result<(), DecodeError>,
+    ) -> Result<Vec<AtomicGroup>, DecodeError> {
         let heads = self.r.varint()?;
-        self.read_tombstones(heads / 2)?;
+        self.read_tombstones(heads / 2, visit)?;
         let atomic_groups = if heads % 2 == 1 {
             self.atomic_groups()?
         } else {
@@ -158,7 +178,11 @@ impl<'r, 'a> UnitReader<'r, 'a> {
         Ok(tombstones)
     }
 
-    fn read_tombstones(&mut self, count: u64) -> Result<(), DecodeError> {
+    fn read_tombstones(
+        &mut self,
+        count: u64,
+        mut visit: impl FnMut(Path, Tombstone) -> Result<(), DecodeError>,
+    ) -> Result<(), DecodeError> {
         let mut previous: Option<(Path, Dot)> = None;
         for _ in 0..count {
             let path = self.path()?;
@@ -168,8 +192,7 @@ impl<'r, 'a> UnitReader<'r, 'a> {
                 return Err(DecodeError::NotCanonical);
             }
             previous = Some(key);
-            self.standalone.insert(tombstone.dot);
-            self.tombstones.push((path, tombstone));
+            visit(path, tombstone)?;
         }
         Ok(())
     }
@@ -243,6 +266,9 @@ impl<'r, 'a> UnitReader<'r, 'a> {
             let plain = entries.len() == 1 && entries[0].value == Value::Unit && !removes;
             siblings.leaf(&path, plain)?;
             previous = Some(path.clone());
+            if removes {
+                out.take_tombstones(&entries, &mut self.tombstones);
+            }
             out.leaf(path, entries)?;
         }
         if self.used.contains(&false) {
