@@ -14,6 +14,9 @@ use dd_redis_protocol::ErrorReply;
 use crate::memory::NoRoom;
 use crate::store_errors::update_error;
 
+/// Stands in for a deferral where only an error can be returned. Clients never see it.
+pub(crate) const DEFERRED: ErrorReply = ErrorReply::from_static("ERR the command was deferred");
+
 /// The result of work that may have to run again later.
 pub type Deferrable<T = ()> = Result<T, Interrupt>;
 
@@ -39,7 +42,7 @@ impl Interrupt {
     pub fn to_error(&self) -> ErrorReply {
         match self {
             Self::Failed(error) => error.clone(),
-            Self::Deferred(_) => ErrorReply::from_static("ERR the command was deferred"),
+            Self::Deferred(_) => DEFERRED,
         }
     }
 }

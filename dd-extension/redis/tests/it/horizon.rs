@@ -75,6 +75,31 @@ async fn writes_after_a_pause_keep_an_extended_key() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn every_kind_of_edit_after_a_pause_finds_the_extended_value() {
+    let [a, _b, c] = lan().await;
+    for (setup, commands, reply) in [
+        ("SET k 5", "INCR k", ":6"),
+        ("SET k 5", "INCRBYFLOAT k 1", "6"),
+        ("SET k 5", "APPEND k 5", ":2"),
+        ("SETBIT k 7 1", "SETBIT k 7 1", ":1"),
+        ("PFADD k a", "PFADD k a", ":0"),
+        ("XADD k 1 a 1", "XADD k 2 a 1\nXLEN k", ":2"),
+        ("HSET k a 1", "HSETEX k FIELDS 1 b 1\nHLEN k", ":2"),
+        ("HSET k a 1", "HDEL k a", ":1"),
+        ("SADD k a", "SREM k a", ":1"),
+        ("ZADD k 1 a", "ZREM k a", ":1"),
+        ("ZADD k 1 a", "ZADD k XX CH 2 a", ":1"),
+    ] {
+        write(&a, &format!("DEL k\n{setup}\nEXPIRE k 3")).await;
+        c.pause();
+        extend(&a).await;
+        c.resume();
+        assert_eq!(c.ask(commands).await, reply, "{commands}");
+        sleep(SECOND).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn deferred_script_publishes_once() {
     let [a, _b, _c] = lan().await;
     let mut subscriber = a.connect();
