@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use crdt_core::{List, LwwRegister};
+use crdt_core::{List, LwwMap, LwwRegister};
 use dd_gossip::{Config, DiskError, DiskFile, DiskLog, Replica, SlicedFile, Time, UpdateError};
 use dd_testkit::FaultyDisk;
 
@@ -240,4 +240,57 @@ fn one_large_key_is_written_without_a_second_copy() {
     // Reading verifies the checksums and the fingerprint.
     let loaded = DiskFile::read(reader(&file), file.len() as u64).unwrap();
     assert_eq!(loaded.restored.key_count(), 1);
+}
+
+/// Sets or removes all fields of one large map. Their names make up most of its size.
+fn write_fields(replica: &mut Replica, value: Option<u64>) {
+    for n in 0..2 * KEYS {
+        let field = format!("{n:x<200}");
+        let written = replica.update::<LwwMap<String, u64>, _, UpdateError>(
+            Time::ZERO,
+            WALL,
+            b"map",
+            |map| {
+                match value {
+                    Some(value) => map.insert(&field, &value),
+                    None => _ = map.remove(&field),
+                }
+                Ok(())
+            },
+        );
+        assert_eq!(written, Ok(()));
+    }
+    replica.forget_changes();
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn the_tombstones_of_one_large_key_are_not_decoded_at_once() {
+        let _turn = exclusive();
+        let mut first = Replica::new(config("a"), Time::ZERO);
+        write_fields(&mut first, Some(1));
+        let other = || Replica::restore(config("b"), first.state(), Time::ZERO);
+        // Each of these has its own kind of tombstone.
+        for (mut replica, value) in [(other(), None), (other(), Some(2)), (first, Some(2))] {
+            write_fields(&mut replica, value);
+            assert_eq!(replica.state().tombstones().count(), 2 * KEYS);
+            let disk = FaultyDisk::new();
+            let opened = DiskLog::open(disk.clone(), replica.cluster(), replica.node(), 1);
+            let mut log = opened.unwrap().log;
+            disk.set_room(Some(100_000));
+            let (result, peak) = peak_during(|| log.commit(&replica.disk_snapshot()));
+            assert!(matches!(result, Err(DiskError::Full)));
+            assert_below(peak, 40, &replica);
+
+            disk.set_room(None);
+            log.commit(&replica.disk_snapshot()).unwrap();
+            let (_, file) = disk.files().pop_first().unwrap();
+            let (loaded, peak) = peak_during(|| DiskFile::read(reader(&file), file.len() as u64));
+            assert!(loaded.unwrap().restored.state() == replica.state());
+            // The key is a single record, which is read whole.
+            assert_below(peak, 230, &replica);
+        }
+    }
 }

@@ -124,6 +124,11 @@ impl Script {
         process.connect().expect("the node is listening")
     }
 
+    /// Connects to the Redis port of `node`.
+    pub fn connect_client(&self, node: usize) -> Connection {
+        Connection::new(self.connect(node))
+    }
+
     /// Calls the Rust API of `node`, from inside its process.
     pub async fn with_store<T>(&self, node: usize, call: impl AsyncFnOnce(&Store) -> T) -> T {
         let outcome = self.client(node).with_store(call).await;

@@ -3,11 +3,12 @@
 //!
 //! Each [pattern](patterns) runs in a cluster of its own, once with all members up and once with
 //! one down. Work is counted, not timed. Allocations are counted for the whole process, so this is
-//! a separate binary with a single test.
+//! a separate binary whose tests take turns.
 //!
 //! `SOAK_ROUNDS` raises the number of rounds, and `SOAK_PATTERN` selects the patterns whose name
 //! contains it. `cargo xtask soak` sets both.
 
+mod large_keys;
 mod patterns;
 
 use std::alloc::System;
@@ -16,6 +17,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use dd_fault_test::{Connection, Scenario, Script, Value};
+use parking_lot::{Mutex, MutexGuard};
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 use tokio::time::{interval, sleep};
 
@@ -58,6 +60,7 @@ struct Usage {
 
 #[test]
 fn common_patterns_do_not_get_more_expensive() {
+    let _turn = exclusive();
     let rounds = env::var("SOAK_ROUNDS").map_or(0, |rounds| {
         rounds.parse().expect("SOAK_ROUNDS must be a number")
     });
@@ -119,11 +122,21 @@ async fn idle(cluster: &Script) -> u64 {
     heap(cluster)
 }
 
+/// Keeps other tests from allocating until the guard is dropped.
+fn exclusive() -> MutexGuard<'static, ()> {
+    static TURN: Mutex<()> = Mutex::new(());
+    TURN.lock()
+}
+
 /// Returns the size of the heap, without the simulated disks.
 fn heap(cluster: &Script) -> u64 {
-    let stats = ALLOCATOR.stats();
     let disks: usize = (0..NODES).map(|node| cluster.disk(node).heap_bytes()).sum();
-    (stats.bytes_allocated - stats.bytes_deallocated - disks) as u64
+    heap_with_disks() - disks as u64
+}
+
+fn heap_with_disks() -> u64 {
+    let stats = ALLOCATOR.stats();
+    (stats.bytes_allocated - stats.bytes_deallocated) as u64
 }
 
 /// Sends each of `rounds` to the next running node.
