@@ -255,8 +255,8 @@ impl World {
 
     /// Returns `true` if `other` has been down or cut off from `node` ever since `since`.
     pub(crate) fn stayed_apart(&self, node: usize, other: usize, since: Duration) -> bool {
-        let is_down =
-            self.process(other).is_none() && self.machines[other].killed_at.get() <= since;
+        let is_down = self.process(other).or(self.stray(other)).is_none()
+            && self.machines[other].killed_at.get() <= since;
         is_down
             || self
                 .network

@@ -19,12 +19,15 @@
 //! | `monitor`, `startup` | the checks that apply to every workload |
 //! | `health` | which nodes are undisturbed, and which are connected |
 //! | `checks`, `ceilings` | how often each check ran or was excused |
-//! | `nemesis` | picks and injects the faults |
+//! | `nemesis` | picks and injects the faults, and operators' mistakes |
+//! | `strays`, `directory`, `canaries` | nodes that ran apart, their data, and what must survive them |
 //! | `world`, `process`, `host`, `network`, `forwarding`, `syncs` | the simulated cluster |
 
+mod canaries;
 mod ceilings;
 mod checks;
 mod client;
+mod directory;
 mod forwarding;
 mod health;
 mod history;
@@ -37,6 +40,7 @@ mod resp;
 mod run;
 mod scenario;
 mod startup;
+mod strays;
 mod syncs;
 mod waits;
 mod workloads;
@@ -52,12 +56,16 @@ use crate::workloads::{WORKLOADS, full_cache};
 use crate::world::Settings;
 
 pub use crate::checks::{Campaign, Check, Tally};
+pub use crate::directory::DirectoryCopy;
 pub use crate::resp::{Connection, Value};
 pub use crate::scenario::{Scenario, Script};
+pub use crate::strays::Launch;
 pub use crate::world::OldProcess;
 
 /// Share of the seeds in which the workloads run beside a full cache.
 const FULL_CACHE_PERCENT: usize = 25;
+/// Share of the seeds in which an operator makes mistakes.
+const MISTAKES_PERCENT: usize = 40;
 
 /// What happened in one run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -142,7 +150,12 @@ async fn play(seed: u64, index: usize) -> Report {
     if small_memory.is_some() {
         run.nemesis.outage().await;
     }
-    run.nemesis.run().await;
+    match Rng::new(seed.rotate_left(8))
+        .chance(std::env::var("MP").map_or(MISTAKES_PERCENT, |it| it.parse().unwrap()))
+    {
+        true => run.nemesis.run_with_mistakes().await,
+        false => run.nemesis.run().await,
+    }
     run.finish().await;
     if first == "overload" {
         workloads::overload_a_slow_link(&run.world, run.rng).await;

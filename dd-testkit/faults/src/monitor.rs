@@ -18,7 +18,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 const SEAL_INTERVALS: u32 = 2;
 
 const NOT_EXCHANGED: &str = "a write did not reach a connected node";
-const RESET: &str = "a process reset its replica";
+pub(crate) const RESET: &str = "a process reset its replica";
 const DIVERGED: &str = "a node reports a diverged peer";
 const STILL_SYNCING: &str = "a converged node reports that it is syncing";
 const DIFFERENT: &str = "the replicas differ";
@@ -64,7 +64,7 @@ impl World {
     }
 
     pub(crate) fn has_event(&self, node: usize, event: Dot) -> bool {
-        let process = self.process(node);
+        let process = self.process(node).or_else(|| self.stray(node));
         let store = process.as_ref().and_then(|process| process.store());
         store.is_some_and(|store| store.by_bytes().context().contains(event))
     }

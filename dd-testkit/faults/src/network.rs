@@ -86,6 +86,8 @@ struct State {
     loss: Trouble,
     /// Directions that drop every packet, as (sender, receiver), and since when.
     blocked: BTreeMap<(NodeId, NodeId), Duration>,
+    /// Nodes that reach no other node, even after a heal, and since when.
+    unplugged: BTreeMap<NodeId, Duration>,
     /// Directions that differ from the rest of the network.
     degraded: BTreeMap<(NodeId, NodeId), Link>,
     /// Nodes whose process is running and not paused.
@@ -130,7 +132,9 @@ impl State {
     }
 
     fn is_blocked(&self, from: &NodeId, to: &NodeId) -> bool {
-        !self.blocked.is_empty() && self.blocked.contains_key(&(from.clone(), to.clone()))
+        self.unplugged.contains_key(from)
+            || self.unplugged.contains_key(to)
+            || !self.blocked.is_empty() && self.blocked.contains_key(&(from.clone(), to.clone()))
     }
 
     /// Decides whether a packet that is sent now arrives.
@@ -154,6 +158,7 @@ impl Network {
             loss_percent: 0,
             loss: Trouble::default(),
             blocked: BTreeMap::new(),
+            unplugged: BTreeMap::new(),
             degraded: BTreeMap::new(),
             awake: BTreeSet::new(),
             silent: BTreeMap::new(),
@@ -182,6 +187,18 @@ impl Network {
             .entry((from.clone(), to.clone()))
             .or_insert(now);
         state.record(from, to).cut = Trouble::ongoing("the link is cut");
+    }
+
+    /// Drops every packet from and to `node`, independently of all other faults.
+    pub(crate) fn unplug(&self, node: &NodeId) {
+        let mut state = self.state.lock();
+        let now = state.epoch.elapsed();
+        state.unplugged.entry(node.clone()).or_insert(now);
+    }
+
+    /// Undoes [`unplug`](Self::unplug).
+    pub(crate) fn plug_in(&self, node: &NodeId) {
+        self.state.lock().unplugged.remove(node);
     }
 
     /// Delays every packet from `from` to `to` by `latency`.
@@ -241,6 +258,7 @@ impl Network {
         directions
             .iter()
             .filter_map(|of| state.blocked.get(of))
+            .chain([a, b].iter().filter_map(|of| state.unplugged.get(*of)))
             .any(|at| *at <= since)
     }
 

@@ -27,6 +27,7 @@ const LISTEN_BACKLOG: usize = 64;
 const SOCKET_BUFFER: usize = 16 * 1024 * 1024;
 /// Time for the commands that were already sent to finish before a node leaves.
 const DRAIN_TIME: Duration = Duration::from_millis(250);
+pub(crate) const CLUSTER_NAME: &str = "faults";
 pub(crate) const STOPPING: Excuse = "the node is stopping";
 
 pub(crate) struct Process {
@@ -53,7 +54,7 @@ struct Started {
     cluster: Cluster,
     store: Store,
     /// The replica that the store started with. A reset replaces it.
-    replica: ReplicaId,
+    replica: Cell<ReplicaId>,
     listener: Sender<DuplexStream>,
     primary: Arc<Primary>,
     primary_listener: Sender<DuplexStream>,
@@ -108,17 +109,17 @@ impl Process {
         node: NodeId,
         transport: Box<dyn Transport>,
         dial: Dial,
-        seeds: Vec<String>,
-        directory: &Path,
+        (nodes, seeds): (usize, Vec<String>),
+        directory: Option<&Path>,
         (config, timing): (StoreConfig, SwimTiming),
     ) -> Result<(), Box<dyn Error>> {
         let primary_config = dd_primary::Config {
-            nodes: seeds.len(),
+            nodes,
             port: 6380,
             probe: timing.probe,
         };
         let boot = async {
-            let id = "faults".parse()?;
+            let id = CLUSTER_NAME.parse()?;
             let cluster =
                 Cluster::join_simulated(id, node, transport, seeds, directory, timing).await?;
             let store = self.data.start(&cluster, config).await?;
@@ -130,7 +131,7 @@ impl Process {
             tokio::spawn(inherit(server));
             self.started.get_or_init(|| Started {
                 cluster,
-                replica: store.replica_id(),
+                replica: Cell::new(store.replica_id()),
                 store,
                 listener,
                 primary,
@@ -146,7 +147,14 @@ impl Process {
     }
 
     pub(crate) fn first_replica(&self) -> Option<ReplicaId> {
-        self.started.get().map(|started| started.replica)
+        self.started.get().map(|started| started.replica.get())
+    }
+
+    /// Makes the current replica count as the first, once the resets so far have been checked.
+    pub(crate) fn forget_resets(&self) {
+        if let Some(started) = self.started.get() {
+            started.replica.set(started.store.replica_id());
+        }
     }
 
     /// Removes the member `node`, as `dd-node remove` does. Returns `true` on success.

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use crate::nemesis::Nemesis;
 use crate::workloads::{self, Setup, WORKLOADS, full_cache};
 use crate::world::{CLUSTER, Phase, Settings, World};
-use crate::{client, monitor, startup};
+use crate::{client, monitor, startup, strays};
 
 /// Time for the last short TTLs to run out before the final checks.
 const SETTLE_TIME: Duration = Duration::from_secs(workloads::SESSION_TTL_SECS + 3);
@@ -37,7 +37,12 @@ impl Run {
     /// Starts the cluster, and waits until it is ready.
     pub(crate) async fn start(seed: u64, settings: Settings, mut rng: Rng) -> Self {
         let world = World::new(seed, settings, &mut rng);
-        for checks in [client::CHECKS, monitor::CHECKS, startup::CHECKS] {
+        for checks in [
+            client::CHECKS,
+            monitor::CHECKS,
+            startup::CHECKS,
+            strays::CHECKS,
+        ] {
             world.declare(CLUSTER, checks);
         }
         spawn_local(monitor::run(Rc::clone(&world)));

@@ -9,10 +9,12 @@ use dd_testkit::{FaultyDisk, Rng};
 use tokio::io::DuplexStream;
 
 use crate::client::{Client, Interrupted};
+use crate::directory::DirectoryCopy;
 use crate::history::History;
 use crate::nemesis::ProcessFault;
 use crate::resp::{Connection, Value};
 use crate::run::{Run, in_virtual_time};
+use crate::strays::Launch;
 use crate::world::{OldProcess, Settings};
 
 const BYTES_PER_SEC: u64 = 20_000_000;
@@ -40,6 +42,12 @@ impl Scenario {
     /// Sets for how long a removed member may return, instead of a day.
     pub fn grace_period(mut self, period: Duration) -> Self {
         self.0.membership.remove_after = period;
+        self
+    }
+
+    /// Runs all nodes without data directories.
+    pub fn without_directories(mut self) -> Self {
+        self.0.has_directories = false;
         self
     }
 
@@ -199,6 +207,53 @@ impl Script {
         let process = self.0.world.process(node).expect("the node is running");
         assert!(process.try_leave().await, "n{node} is not allowed to leave");
         self.stop(node).await;
+    }
+
+    /// Stops `node` as `--leave-on-stop` does, whether or not another member has its writes.
+    pub async fn leave_on_stop(&self, node: usize) {
+        self.log(node, "is forced to leave");
+        let process = self.0.world.process(node).expect("the node is running");
+        process.force_leave().await;
+        self.stop(node).await;
+        // It has to join or bootstrap again, which takes as long as for an empty node.
+        self.0.world.machines[node].has_data.set(false);
+    }
+
+    /// Copies the data directory of `node`.
+    pub fn copy_directory(&self, node: usize) -> DirectoryCopy {
+        self.0.world.copy_directory(node)
+    }
+
+    /// Makes `copy` the data directory of `node`, which has none.
+    pub fn put_back(&self, node: usize, copy: &DirectoryCopy) {
+        self.log(node, "gets an old directory");
+        self.0.world.put_back(node, copy);
+    }
+
+    /// Restores `backup` for `node`, which has no data directory.
+    pub fn restore(&self, node: usize, backup: &DirectoryCopy) {
+        self.log(node, "gets a restored backup");
+        self.0.world.restore(node, backup);
+    }
+
+    /// Starts a process on `node` that no workload uses, and connects to it. The checks treat the
+    /// node as down until it [merges](Self::merges).
+    pub async fn start_stray(&self, node: usize, launch: Launch) -> Connection {
+        let process = self.0.world.start_stray(node, launch);
+        self.wait(1).await;
+        Connection::new(process.connect().expect("the node is listening"))
+    }
+
+    /// Heals the network, and returns whether the stray on `node` merges with the cluster.
+    /// Otherwise it must report that it is refused. It must not reset its replica.
+    pub async fn merges(&self, node: usize) -> bool {
+        self.heal();
+        let has_merged = self.0.world.await_return(node).await;
+        self.0.world.check_stray_resets(node, false);
+        if has_merged {
+            self.0.world.admit(node);
+        }
+        has_merged
     }
 
     /// Removes the member `node`, by a command on the node `by`.

@@ -27,6 +27,7 @@ use crate::history::Loss;
 use crate::host::new_host;
 use crate::network::Network;
 use crate::process::Process;
+use crate::strays::Launch;
 
 /// Number of extra nodes that can join the cluster during a fault.
 const SPARE_NODES: usize = 2;
@@ -85,6 +86,7 @@ pub(crate) struct Settings {
     pub(crate) bytes_per_sec: u64,
     pub(crate) config: StoreConfig,
     pub(crate) membership: SwimTiming,
+    pub(crate) has_directories: bool,
 }
 
 impl Settings {
@@ -94,6 +96,7 @@ impl Settings {
             bytes_per_sec,
             config: StoreConfig::default(),
             membership: SwimTiming::default(),
+            has_directories: true,
         };
         settings.set_memory_limit(MEMORY_LIMIT);
         settings
@@ -159,7 +162,7 @@ pub(crate) struct Machine {
     pub(crate) has_data: Cell<bool>,
     /// The memory limit of the node's next processes, if it differs from that of the cluster.
     pub(crate) memory_limit: Cell<Option<u64>>,
-    directory: PathBuf,
+    pub(crate) directory: PathBuf,
     /// Whether a process has started with its clock ahead, and so got an incarnation number from
     /// the future.
     has_future_incarnation: Cell<bool>,
@@ -175,6 +178,8 @@ pub(crate) struct Machine {
     /// When the node last reset a forwarded connection that the primary had not closed.
     pub(crate) reset_connection_at: Cell<Option<Duration>>,
     process: RefCell<Option<Rc<Process>>>,
+    /// The node's process while it is a [stray](crate::strays). `process` is then `None`.
+    pub(crate) stray: RefCell<Option<Rc<Process>>>,
 }
 
 /// A paused process whose name has been given to another, with its data.
@@ -192,6 +197,7 @@ pub(crate) struct World {
     pub(crate) network: Network,
     pub(crate) config: StoreConfig,
     membership: SwimTiming,
+    has_directories: bool,
     pub(crate) phase: Cell<Phase>,
     pub(crate) outage: Cell<Option<Outage>>,
     /// The node of each burst that the nemesis has requested so far.
@@ -226,6 +232,7 @@ impl World {
             bytes_per_sec,
             config,
             membership,
+            has_directories,
         } = settings;
         let machine = |index| Machine {
             name: format!("n{index}").parse().expect("the name is valid"),
@@ -242,6 +249,7 @@ impl World {
             wrong_clocks: RefCell::default(),
             reset_connection_at: Cell::new(None),
             process: RefCell::default(),
+            stray: RefCell::default(),
         };
         let machines: Vec<_> = (0..size + SPARE_NODES).map(machine).collect();
         let names = machines.iter().map(|machine| machine.name.clone());
@@ -251,6 +259,7 @@ impl World {
             machines,
             config,
             membership,
+            has_directories,
             phase: Cell::new(Phase::Running),
             outage: Cell::new(None),
             bursts: RefCell::default(),
@@ -309,6 +318,17 @@ impl World {
 
     /// Starts a process on `node`, with a wall clock that is off by `clock_offset` seconds.
     pub(crate) fn start(self: &Rc<Self>, node: usize, clock_offset: i64) {
+        let process = self.launch(node, clock_offset, Launch::Member);
+        self.machines[node].process.replace(Some(process));
+    }
+
+    /// Starts a process on `node`, without making it known to clients and checks.
+    pub(crate) fn launch(
+        self: &Rc<Self>,
+        node: usize,
+        clock_offset: i64,
+        launch: Launch,
+    ) -> Rc<Process> {
         let machine = &self.machines[node];
         let seed = self.rng.borrow_mut().next_u64();
         let host = new_host(self.now(), seed, machine.disk.clone());
@@ -317,16 +337,20 @@ impl World {
             machine.has_future_incarnation.set(true);
         }
         let process = Rc::new(Process::new(host, self.now()));
-        machine.process.replace(Some(Rc::clone(&process)));
+        let launched = Rc::clone(&process);
         let transport = self.network.transport(&machine.name);
         let mut config = self.config;
+        launch.adjust(&mut config.timing);
         if let Some(limit) = machine.memory_limit.get() {
             config.max_memory = Some(max_memory(limit));
         }
         let world = Rc::clone(self);
         spawn_local(async move {
             let members = world.machines[..world.size].iter();
-            let seeds = members.map(|machine| machine.name.to_string()).collect();
+            let seeds = match launch {
+                Launch::Member => members.map(|machine| machine.name.to_string()).collect(),
+                Launch::Alone | Launch::AloneForDays => Vec::new(),
+            };
             let Machine {
                 name, directory, ..
             } = &world.machines[node];
@@ -334,23 +358,41 @@ impl World {
                 name.clone(),
                 transport,
                 dialer(&world, node),
-                seeds,
-                directory,
+                (world.size, seeds),
+                world.has_directories.then_some(directory.as_path()),
                 (config, world.membership),
             );
             if let Err(error) = boot.await {
                 world.violation("a node failed to start", format!("n{node}: {error}"));
             }
-            if world.has_primary_ports.get() {
+            if world.has_primary_ports.get() && world.stray(node).is_none() {
                 process.open_primary_port();
             }
             if let Some(store) = process.store()
                 && process.run(store.ready()).await.is_ok()
             {
                 process.ready_at.set(Some(world.now()));
-                world.check_ready(node, &process);
+                if world.stray(node).is_none() {
+                    world.check_ready(node, &process);
+                }
             }
         });
+        launched
+    }
+
+    /// Turns the stray on `node` into its regular process, which clients use from now on.
+    pub(crate) fn admit(&self, node: usize) {
+        let machine = &self.machines[node];
+        let process = machine.stray.take().expect("the node has a stray");
+        process.ready_at.set(Some(self.now()));
+        process
+            .trouble
+            .set(Trouble::until("the node is down", self.now()));
+        process.forget_resets();
+        if self.has_primary_ports.get() {
+            process.open_primary_port();
+        }
+        machine.process.replace(Some(process));
     }
 
     /// Makes all current and future processes elect a primary.
@@ -372,7 +414,7 @@ impl World {
     pub(crate) fn kill(&self, node: usize) {
         self.check_resets(node);
         let machine = &self.machines[node];
-        let Some(process) = machine.process.take() else {
+        let Some(process) = machine.process.take().or(machine.stray.take()) else {
             return;
         };
         process.trouble.set(Trouble::ongoing("the node is down"));
@@ -389,6 +431,9 @@ impl World {
         self.network.set_awake(&machine.name, false);
         machine.disk.crash(&mut self.rng.borrow_mut());
         self.repair_disk(node);
+        if !self.has_directories {
+            return machine.has_data.set(false);
+        }
         // The frozen tasks still hold the file lock, which a real crash would release.
         fs::remove_file(machine.directory.join("lock")).expect("failed to remove the lock file");
     }

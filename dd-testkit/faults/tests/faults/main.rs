@@ -6,6 +6,7 @@ mod deadlines;
 mod garbage;
 mod kept_values;
 mod memory;
+mod operators;
 mod primary;
 mod restarts;
 mod rolling_restart;

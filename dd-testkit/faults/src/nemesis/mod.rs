@@ -1,5 +1,7 @@
 //! Injects faults in episodes. After each episode the cluster must converge.
 
+mod mistakes;
+
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -148,7 +150,11 @@ pub(crate) fn fault_names() -> impl Iterator<Item = String> {
     let network = NETWORK_FAULTS.map(|fault| format!("fault {fault:?}"));
     let process = PROCESS_FAULTS.map(|fault| format!("fault {fault:?}"));
     let outages = OUTAGE_KINDS.map(|kind| format!("fault Outage {kind:?}"));
-    network.into_iter().chain(process).chain(outages)
+    network
+        .into_iter()
+        .chain(process)
+        .chain(outages)
+        .chain(mistakes::names())
 }
 
 pub(crate) struct Nemesis {
@@ -254,11 +260,7 @@ impl Nemesis {
     /// Injects a network fault, a process fault or both, sometimes with a burst of writes.
     async fn episode(&mut self) {
         let world = Rc::clone(&self.world);
-        let mut duration = Duration::from_secs([1, 3, 7, 13][self.rng.below(4)]);
-        if self.rng.chance(4) {
-            self.announce(format_args!("Long"), format!("{LONG_FAULT:?}"));
-            duration = LONG_FAULT;
-        }
+        let duration = self.pick_duration();
         let mut order: Vec<usize> = (0..world.size).collect();
         self.rng.shuffle(&mut order);
         let mix = self.rng.below(3);
@@ -277,10 +279,18 @@ impl Nemesis {
             sleep(Duration::from_millis(self.rng.range(100, 1500) as u64)).await;
         }
         match process {
-            Some(fault) => self.disturb_process(fault, duration).await,
+            Some(fault) => {
+                let victim = self.rng.below(world.size);
+                self.disturb_process(fault, victim, duration).await;
+            }
             None => self.hold(duration / 2).await,
         }
+        self.end_episode().await;
+    }
 
+    /// Heals the network, waits for the cluster to converge, and lets the spare nodes leave.
+    async fn end_episode(&mut self) {
+        let world = Rc::clone(&self.world);
         world.log("heal");
         world.network.heal();
         self.converge().await;
@@ -305,6 +315,15 @@ impl Nemesis {
                 world.wipe(spare);
             }
         }
+    }
+
+    fn pick_duration(&mut self) -> Duration {
+        let usual = Duration::from_secs([1, 3, 7, 13][self.rng.below(4)]);
+        if self.rng.chance(4) {
+            self.announce(format_args!("Long"), format!("{LONG_FAULT:?}"));
+            return LONG_FAULT;
+        }
+        usual
     }
 
     fn announce(&self, fault: impl std::fmt::Debug, details: String) {
@@ -352,9 +371,8 @@ impl Nemesis {
         }
     }
 
-    async fn disturb_process(&mut self, fault: ProcessFault, duration: Duration) {
+    async fn disturb_process(&mut self, fault: ProcessFault, victim: usize, duration: Duration) {
         let world = Rc::clone(&self.world);
-        let victim = self.rng.below(world.size);
         self.announce(fault, format!("n{victim} for {duration:?}"));
         match fault {
             ProcessFault::Crash => {
@@ -649,7 +667,7 @@ impl Nemesis {
 
     /// Shuts `node` down gracefully, which must lose nothing.
     pub(crate) async fn stop(&self, node: usize) {
-        if let Some(process) = self.world.process(node) {
+        if let Some(process) = self.world.process(node).or(self.world.stray(node)) {
             self.world.check_resets(node);
             if !process.stop().await {
                 self.world

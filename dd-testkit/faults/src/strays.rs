@@ -1,0 +1,130 @@
+//! Processes that run apart from the cluster, or from an outdated data directory.
+//!
+//! Such a *stray* serves stale data and may take itself for a majority, so the workloads don't use
+//! it, and their checks treat its node as down. The other nodes must keep all their promises, also
+//! when it reaches them. It then has to merge with them, or report that they refuse it.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use dd_gossip::{Damage, Timing};
+use dd_store::{ProblemKind, Store};
+use tokio::time::sleep;
+
+use crate::monitor::RESET;
+use crate::process::Process;
+use crate::world::World;
+
+/// The interval between the seals of a node that runs alone. It is shortened so that the workloads
+/// need not run for minutes meanwhile.
+const SEAL_INTERVAL: Duration = Duration::from_secs(1);
+/// Time in which a node that runs alone seals whatever it is going to seal.
+pub(crate) const SEAL_TIME: Duration = Duration::from_secs(4);
+/// Time in which a stray on a healthy network merges or is refused.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+const STUCK: &str = "a stray neither merged nor went out of service";
+
+pub(crate) const CHECKS: &[&str] = &[STUCK];
+
+/// The options with which a process starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Launch {
+    /// With `--nodes`, and all regular members as seeds.
+    Member,
+    /// With only `--bootstrap`. For sealing, each second counts as a minute.
+    Alone,
+    /// Like `Alone`, but the day for which sealing waits for other members also takes a second.
+    AloneForDays,
+}
+
+impl Launch {
+    pub(crate) fn adjust(self, timing: &mut Timing) {
+        if self != Self::Member {
+            timing.seal = SEAL_INTERVAL;
+        }
+        if self == Self::AloneForDays {
+            timing.away = SEAL_INTERVAL;
+        }
+    }
+}
+
+impl World {
+    pub(crate) fn stray(&self, node: usize) -> Option<Rc<Process>> {
+        self.machines[node].stray.borrow().clone()
+    }
+
+    /// Starts a stray on `node`, which is not running.
+    pub(crate) fn start_stray(self: &Rc<Self>, node: usize, launch: Launch) -> Rc<Process> {
+        self.log(format!("n{node} starts as a stray: {launch:?}"));
+        let process = self.launch(node, 0, launch);
+        self.machines[node].stray.replace(Some(Rc::clone(&process)));
+        process
+    }
+
+    /// Waits until the stray on `node` has caught up with the members. Returns
+    /// `false` if it reports that they refuse it, and stops being ready.
+    pub(crate) async fn await_return(&self, node: usize) -> bool {
+        let process = self.stray(node).expect("the node has a stray");
+        let members = self.running_nodes();
+        let latest: Vec<_> = members
+            .iter()
+            .filter_map(|it| self.latest_event(*it))
+            .collect();
+        let outcome = |store: &Store| {
+            let problems = store.problems().ok()?;
+            if problems
+                .iter()
+                .any(|it| format!("{:?}", it.kind) == "ForeignData")
+            {
+                return (!store.is_ready()).then_some(false);
+            }
+            let peers = store.status().ok()?.replica.peers;
+            let is_up = |of: &usize| peers.iter().any(|it| it.up && it.node == *self.name(*of));
+            let context = store.by_bytes().context();
+            let has_merged = store.is_ready()
+                && members.iter().all(is_up)
+                && self.converged.borrow().is_subset(&context)
+                && latest.iter().all(|event| context.contains(*event));
+            has_merged.then_some(true)
+        };
+        let end = self.now() + RETURN_TIMEOUT;
+        // Sealed events count as seen, so a stray looks merged until it has compared contexts.
+        let mut previous = None;
+        let has_merged = loop {
+            let current = process.store().and_then(outcome);
+            if current.is_some() && current == previous || self.now() >= end {
+                break current;
+            }
+            previous = current;
+            sleep(POLL_INTERVAL).await;
+        };
+        let state = process.store().map(|it| (it.is_ready(), it.problems()));
+        self.expect(has_merged.is_some(), STUCK, (node, state));
+        self.log(format!("n{node} has merged: {has_merged:?}"));
+        has_merged == Some(true)
+    }
+
+    /// Checks that the stray on `node` has kept its replica. An old copy of a member's directory
+    /// may lack events that the cluster has sealed, and then has to load everything again.
+    pub(crate) fn check_stray_resets(&self, node: usize, is_old_copy: bool) {
+        let status = self.stray(node).and_then(|it| it.store()?.status().ok());
+        let repairs = status.map(|status| status.repairs).unwrap_or_default();
+        let was_sealed = matches!(&repairs[..], [repair] if repair.damage == Damage::Sealed);
+        let excuse = (is_old_copy && was_sealed).then_some("the directory is older than a seal");
+        self.expect_unless(excuse, repairs.is_empty(), RESET, (node, &repairs));
+    }
+
+    /// Returns `true` if a member has a seal that disagrees with the stray on `node`.
+    pub(crate) fn has_sealed_without(&self, node: usize) -> bool {
+        let stray = self.stray(node);
+        let Some(store) = stray.as_ref().and_then(|it| it.store()) else {
+            return false;
+        };
+        let context = store.by_bytes().context();
+        (0..self.size)
+            .filter_map(|member| Some(self.process(member)?.store()?.by_bytes().context()))
+            .any(|theirs| context.contradicts(&theirs) || theirs.is_sealed(store.replica_id()))
+    }
+}

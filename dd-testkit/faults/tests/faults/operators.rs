@@ -1,0 +1,198 @@
+//! A node that an operator has run apart from the cluster must not cost the others their data.
+
+use dd_fault_test::{Connection, Launch, Scenario, Script, Value};
+use dd_store::{Consistency, Durability, Store};
+
+use crate::numbered;
+
+const KEYS: u64 = 100;
+/// Seconds in which nodes with the usual timing seal whatever they are going to seal.
+const SEAL_SECS: u64 = 100;
+
+/// Writes [`KEYS`] keys that start with `prefix` on `node`.
+async fn fill(cluster: &mut Script, node: usize, prefix: &str) {
+    let command = format!("SET {prefix}:{{}} {}", "x".repeat(200));
+    cluster.call(node, &numbered(KEYS, &command)).await;
+    cluster.settle().await;
+}
+
+/// Checks that each of `nodes` has the given number of keys with each prefix.
+async fn expect_keys(cluster: &mut Script, nodes: &[usize], expected: &[(&str, u64)]) {
+    cluster.settle().await;
+    for &node in nodes {
+        for (prefix, count) in expected {
+            let keys = cluster.call(node, &format!("KEYS {prefix}:*")).await;
+            assert_eq!(keys.array().len() as u64, *count, "{prefix} on n{node}");
+        }
+    }
+}
+
+async fn call(stray: &mut Connection, command: &str) -> Value {
+    stray
+        .pipeline(command)
+        .await
+        .expect("the stray answers")
+        .remove(0)
+}
+
+/// Lets node 0 lose its disk, bootstrap while it is cut off, take a write and restart.
+async fn bootstrap_again(cluster: &mut Script, launch: Launch) -> Connection {
+    fill(cluster, 0, "old").await;
+    cluster.wipe(0);
+    cluster.isolate(&[0]);
+    let mut stray = cluster.start_stray(0, launch).await;
+    assert_eq!(call(&mut stray, "INCR stray:0").await.integer(), 1);
+    cluster.stop(0).await;
+    let stray = cluster.start_stray(0, launch).await;
+    cluster.wait(15).await;
+    stray
+}
+
+/// Opens a backup alone on node 3, while the cluster replaces its keys. Then restarts that node
+/// with the cluster's seeds.
+async fn open_backup(cluster: &mut Script, launch: Launch) {
+    fill(cluster, 0, "old").await;
+    let backup = cluster.copy_directory(0);
+    cluster.call(0, &numbered(KEYS, "DEL old:{}")).await;
+    fill(cluster, 0, "new").await;
+    cluster.restore(3, &backup);
+    let mut stray = cluster.start_stray(3, launch).await;
+    assert_eq!(call(&mut stray, "DBSIZE").await.item(), KEYS);
+    cluster.wait(5).await;
+    cluster.stop(3).await;
+    cluster.start_stray(3, Launch::Member).await;
+}
+
+/// Applies the documented remedy to the refused `node`.
+async fn restart_empty(cluster: &mut Script, node: usize) {
+    cluster.stop(node).await;
+    cluster.wipe(node);
+    cluster.start(node);
+}
+
+#[test]
+fn a_second_bootstrap_merges() {
+    Scenario::new(3).run(async |cluster| {
+        bootstrap_again(cluster, Launch::Alone).await;
+        assert!(cluster.merges(0).await);
+        expect_keys(cluster, &[0, 1, 2], &[("old", KEYS), ("stray", 1)]).await;
+    });
+}
+
+#[test]
+fn a_second_bootstrap_is_refused_after_days_until_the_node_is_emptied() {
+    Scenario::new(3).run(async |cluster| {
+        let mut stray = bootstrap_again(cluster, Launch::AloneForDays).await;
+        assert!(!cluster.merges(0).await);
+        let reply = call(&mut stray, "INCR stray:0").await;
+        assert!(matches!(reply, Value::Error(_)), "{reply:?}");
+        let expected = [("old", KEYS), ("stray", 0)];
+        expect_keys(cluster, &[1, 2], &expected).await;
+
+        // An empty member must load the cluster's data, not the stray's.
+        restart_empty(cluster, 1).await;
+        expect_keys(cluster, &[1, 2], &expected).await;
+        restart_empty(cluster, 0).await;
+        expect_keys(cluster, &[0, 1, 2], &expected).await;
+    });
+}
+
+#[test]
+fn a_backup_that_ran_alone_does_not_roll_the_cluster_back() {
+    Scenario::new(3).run(async |cluster| {
+        open_backup(cluster, Launch::Alone).await;
+        assert!(cluster.merges(3).await);
+        expect_keys(cluster, &[0, 1, 2, 3], &[("old", 0), ("new", KEYS)]).await;
+    });
+}
+
+#[test]
+fn a_backup_that_ran_alone_for_days_is_refused_until_the_node_is_emptied() {
+    Scenario::new(3).run(async |cluster| {
+        open_backup(cluster, Launch::AloneForDays).await;
+        assert!(!cluster.merges(3).await);
+        restart_empty(cluster, 3).await;
+        expect_keys(cluster, &[0, 1, 2, 3], &[("old", 0), ("new", KEYS)]).await;
+    });
+}
+
+#[test]
+fn a_majority_that_restarts_empty_does_not_reset_the_only_copy() {
+    Scenario::new(3).without_directories().run(async |cluster| {
+        fill(cluster, 0, "old").await;
+        cluster.isolate(&[2]);
+        (0..2).for_each(|node| cluster.crash(node));
+        (0..2).for_each(|node| cluster.start(node));
+        cluster.wait(15).await;
+        cluster.call(0, "INCR stray:0").await;
+        cluster.stop(0).await;
+        cluster.start(0);
+        cluster.wait(SEAL_SECS).await;
+        cluster.heal();
+        expect_keys(cluster, &[0, 1, 2], &[("old", KEYS), ("stray", 1)]).await;
+    });
+}
+
+#[test]
+fn the_last_node_to_leave_keeps_its_writes_if_it_starts_late() {
+    Scenario::new(3).run(async |cluster| {
+        fill(cluster, 2, "old").await;
+        for node in 0..2 {
+            cluster.leave_on_stop(node).await;
+            cluster.wait(2).await;
+        }
+        cluster.call(2, "INCR last:0").await;
+        let confirm = async |store: &Store| store.confirmed(Consistency::majority()).await;
+        assert_eq!(cluster.with_store(2, confirm).await, Ok(()));
+        cluster.leave_on_stop(2).await;
+        (0..2).for_each(|node| cluster.start(node));
+        cluster.wait(SEAL_SECS).await;
+        cluster.start(2);
+        expect_keys(cluster, &[0, 1, 2], &[("old", KEYS), ("last", 1)]).await;
+    });
+}
+
+#[test]
+fn a_backup_that_ran_alone_does_not_delete_extended_sessions() {
+    Scenario::new(3).run(async |cluster| {
+        cluster
+            .call(0, &numbered(KEYS, "SET session:{} value EX 10"))
+            .await;
+        cluster.settle().await;
+        let backup = cluster.copy_directory(0);
+        cluster
+            .call(0, &numbered(KEYS, "EXPIRE session:{} 86400"))
+            .await;
+        cluster.restore(3, &backup);
+        cluster.start_stray(3, Launch::Alone).await;
+        cluster.wait(30).await;
+        cluster.stop(3).await;
+        cluster.start_stray(3, Launch::Member).await;
+        let has_merged = cluster.merges(3).await;
+        expect_keys(cluster, &[0, 1, 2], &[("session", KEYS)]).await;
+        assert!(!has_merged);
+        restart_empty(cluster, 3).await;
+        expect_keys(cluster, &[0, 1, 2, 3], &[("session", KEYS)]).await;
+    });
+}
+
+#[test]
+fn an_old_copy_has_no_vote_and_revives_no_deleted_key() {
+    let scenario = Scenario::new(3).configure(|it| it.durability = Durability::Acknowledged);
+    scenario.run(async |cluster| {
+        fill(cluster, 0, "old").await;
+        let copy = cluster.copy_directory(0);
+        cluster.isolate(&[2]);
+        cluster.call(0, &numbered(KEYS, "DEL old:{}")).await;
+        cluster.wait(12).await;
+        cluster.wipe(0);
+        cluster.put_back(0, &copy);
+        cluster.isolate(&[1]);
+        cluster.start(0);
+        cluster.wait(12).await;
+        let refresh = async |store: &Store| store.refreshed(Consistency::majority()).await;
+        assert!(cluster.with_store(2, refresh).await.is_err());
+        cluster.heal();
+        expect_keys(cluster, &[0, 1, 2], &[("old", 0)]).await;
+    });
+}
