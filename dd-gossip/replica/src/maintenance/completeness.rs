@@ -12,6 +12,9 @@ use crate::core::Core;
 
 /// The smallest complete cluster. A single node can't tell whether it is meant to be alone.
 const MIN_COMPLETE_SIZE: usize = 2;
+/// Maximum number of tombstones, of about 100 bytes each, that the wait may hold back. Without a
+/// limit, deleting the counters from before a restart would free no memory for a day.
+const MAX_AWAITING_SEAL: usize = 4096;
 
 /// Tracks whether this process has known all members of its cluster.
 #[derive(Clone, Copy, Debug)]
@@ -46,12 +49,14 @@ impl Completeness {
     }
 
     /// Returns true if a node that is missing from the member list may be presumed dead.
-    pub(crate) fn allows_sealing(&self, core: &Core, now: Time) -> bool {
+    /// `tombstones` is the number of those that can't be collected until then.
+    pub(crate) fn allows_sealing(&self, core: &Core, now: Time, tombstones: usize) -> bool {
         if !core.startup.has_joined() && holds!("unjoined-node-does-not-seal") {
             return false;
         }
         self.incomplete_for(core, now)
             .is_none_or(|waited| waited >= core.config.timing.away)
+            || tombstones > MAX_AWAITING_SEAL && holds!("tombstones-end-wait-for-members")
             || !holds!("incomplete-cluster-delays-seal")
     }
 }

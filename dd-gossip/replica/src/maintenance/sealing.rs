@@ -185,7 +185,8 @@ impl Maintenance {
         if core.is_caught_up() {
             core.establish_marks();
         }
-        if !self.completeness.allows_sealing(core, now) {
+        let tombstones = self.tombstone_gc.awaiting_seal;
+        if !self.completeness.allows_sealing(core, now, tombstones) {
             return;
         }
         let is_coordinator = core

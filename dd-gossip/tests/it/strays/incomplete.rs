@@ -1,5 +1,6 @@
 //! A cluster that lacks members waits a day before it seals.
 
+use crdt_core::PnCounter;
 use dd_gossip::Replica;
 
 use super::{DAY, MINUTE, Mistake, Phase, World};
@@ -38,4 +39,19 @@ fn a_node_that_has_not_joined_never_seals() {
     assert_eq!(world.net["a"].status().origins, (3, 0));
     world.meet("abc");
     world.assert_merged();
+}
+
+#[test]
+fn many_deleted_counters_end_the_wait() {
+    let mut world = World::new("a", Phase::Bootstrapped);
+    let keys: Vec<_> = (0..=4096).map(|n| format!("hits {n}")).collect();
+    for key in &keys {
+        world.net.write::<PnCounter>("a", key, |hits| hits.add(1));
+    }
+    world.restart("a", "a", Phase::Joined);
+    for (deleted, tombstones) in [(&keys[1..], 4096), (&keys[..1], 0)] {
+        assert!(deleted.iter().all(|key| world.net.delete("a", key)));
+        world.net.run(2 * MINUTE);
+        assert_eq!(world.net["a"].status().records, tombstones);
+    }
 }

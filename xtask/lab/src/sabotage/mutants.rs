@@ -263,6 +263,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("removed-node-blocks-seal", "nothing is sealed while a removed node may return", Machines),
     rule("unjoined-node-does-not-seal", "a node that has not joined seals nothing", Test("dd-gossip", "a_node_that_has_not_joined_never_seals")),
     rule("incomplete-cluster-delays-seal", "a cluster that lacks members waits a day before it seals", Test("dd-gossip", "nodes_that_ran_apart_for_less_than_a_day_merge")),
+    rule("tombstones-end-wait-for-members", "a cluster that lacks members seals early if many tombstones need that", Test("dd-gossip", "many_deleted_counters_end_the_wait")),
     rule("foreign-seal-resets-nobody", "a seal only resets a replica with the same marks", Test("dd-gossip", "nodes_that_ran_apart_for_two_days_keep_their_data")),
     rule("foreign-marks-come-with-data", "foreign marks are only adopted with a complete sync", Test("dd-gossip", "a_mark_in_an_earlier_frame_does_not_make_a_seal_binding")),
     rule("foreign-seal-of-running-peer-is-refused", "a node refuses foreign data that seals one of its running peers", Test("dd-gossip", "a_restarted_member_of_an_idle_cluster_does_not_follow_a_stray")),
