@@ -72,6 +72,8 @@ struct Inner {
     rejoin: Option<Rejoin>,
     /// Whether the cluster is new. There are then no earlier writes to fetch from other nodes.
     is_new: AtomicBool,
+    /// Whether this node started as the only member, and has not run a store since.
+    started_alone: AtomicBool,
     shared: Arc<Shared>,
     slot: Slot,
     idle: Mutex<Option<AbortHandle>>,
@@ -177,6 +179,7 @@ impl Cluster {
         membership: &dyn Membership,
     ) -> Self {
         let (members, joined) = (membership.members(), membership.has_joined());
+        let is_alone = members.iter().filter(|it| it.state.is_member()).count() == 1;
         Self(Arc::new(Inner {
             shared: Shared::new(node.clone(), members, joined),
             id,
@@ -186,6 +189,7 @@ impl Cluster {
             reads: membership.is_reader(),
             rejoin,
             is_new: AtomicBool::new(membership.has_begun()),
+            started_alone: AtomicBool::new(joined && is_alone),
             slot: Slot::default(),
             idle: Mutex::new(None),
             folder: OnceLock::new(),
@@ -384,6 +388,12 @@ impl Cluster {
     /// start can assume that there are no earlier writes.
     pub(crate) fn take_bootstrap_flag(&self) -> bool {
         self.0.is_new.swap(false, Ordering::Relaxed)
+    }
+
+    /// Returns true, at most once, if this node started as the only member. No other member of its
+    /// cluster can have a vote before the first store has started.
+    pub(crate) fn take_started_alone(&self) -> bool {
+        self.0.started_alone.swap(false, Ordering::Relaxed)
     }
 
     /// Takes the network handle that was created on joining, or binds a new one to the same

@@ -1,7 +1,7 @@
 //! Keeps stale processes and stale member lists out of quorums.
 //!
 //! Each process tells its peers its [`Standing`], ahead of any frame that could count in their
-//! quorums. Two rules build on that:
+//! quorums. Three rules build on that:
 //!
 //! * **Both sides must have the same members.** If the peer knows of members that we don't, our
 //!   majority is too small. If it has removed us, our own vote is stale. Rosters converge, so we
@@ -9,6 +9,9 @@
 //! * **A peer ends a stale vote.** A node can't know that it was removed, or that another process
 //!   took its name, and writes were confirmed without it in the meantime. Whoever knows tells it,
 //!   and does not count it until it reports having heard. It then earns its vote like a new process.
+//! * **A node that started alone gives up its vote if it meets other voters.** Whoever joins it has
+//!   no vote at first. Other voters come from a cluster that may have confirmed writes with this
+//!   node before it lost its data.
 //!
 //! Older versions send no standing, and are counted as they claim.
 
@@ -34,6 +37,8 @@ pub(super) struct Standings {
     is_announced: bool,
     members: Option<u64>,
     pub(super) restored: Option<u64>,
+    /// Whether this node started as the only member, and has not seen another voter since.
+    is_only_voter: bool,
     heard: VoteEnd,
     /// What has ended the vote of each node in the member list, since it last earned one.
     ends: BTreeMap<NodeId, VoteEnd>,
@@ -58,7 +63,7 @@ impl Quorum {
         both.is_none_or(|(theirs, ours)| theirs == ours) || !holds!("quorum-needs-same-members")
     }
 
-    /// Returns `true` if neither rule excludes the peer `node` from majorities.
+    /// Returns `true` if no rule excludes the peer `node` from majorities.
     pub(super) fn is_in_good_standing(&self, node: &NodeId, process: &Process) -> bool {
         self.has_same_members(process) && !self.vote_of(node, process).is_some_and(Vote::has_ended)
     }
@@ -103,6 +108,11 @@ impl Quorum {
         self.standings.restored = Some(last.unwrap_or(0));
     }
 
+    /// Implements [`Replica::assume_only_voter`](crate::Replica::assume_only_voter).
+    pub(crate) fn assume_only_voter(&mut self) {
+        self.standings.is_only_voter = true;
+    }
+
     /// Records the process of `node` that has just said hello, which may itself be superseded.
     pub(super) fn record_process(&mut self, core: &mut Core, node: &NodeId) {
         if let Some(process) = core.peers.process(node) {
@@ -141,7 +151,8 @@ impl Quorum {
             self.find_successors(core);
         }
         let process = core.peers.process_mut(node)?;
-        if is_member && self.vote_of(node, process) == Some(Vote::Held) {
+        let has_vote = self.vote_of(node, process) == Some(Vote::Held);
+        if is_member && has_vote {
             // This process is now the one that speaks for the node, even if its clock was set back
             // and it looks older than its predecessor.
             let end = VoteEnd {
@@ -150,6 +161,16 @@ impl Quorum {
             };
             self.standings.ends.insert(node.clone(), end);
             self.record_voter(node, &core.peers);
+        }
+        let is_first_voter = has_vote && std::mem::take(&mut self.standings.is_only_voter);
+        // With static lists, all nodes may start with a vote.
+        let is_from_other_cluster = previous.is_none() && standing.members.is_some();
+        if is_first_voter
+            && is_from_other_cluster
+            && self.votes()
+            && holds!("other-voters-end-lone-vote")
+        {
+            self.drop_vote(core, Vote::Unearned);
         }
         Ok(())
     }
@@ -273,6 +294,11 @@ impl Quorum {
             return;
         };
         self.standings.heard.merge(end);
+        self.drop_vote(core, vote);
+    }
+
+    /// Replaces our vote with `vote`, which gives the reason, and starts earning it again.
+    fn drop_vote(&mut self, core: &mut Core, vote: Vote) {
         self.standings.restored = None;
         self.vote = vote;
         self.last += 1;

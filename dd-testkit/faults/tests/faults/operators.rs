@@ -35,6 +35,11 @@ async fn call(stray: &mut Connection, command: &str) -> Value {
         .remove(0)
 }
 
+async fn has_read_quorum(cluster: &Script, node: usize) -> bool {
+    let refresh = async |store: &Store| store.refreshed(Consistency::majority()).await;
+    cluster.with_store(node, refresh).await.is_ok()
+}
+
 /// Lets node 0 lose its disk, bootstrap while it is cut off, take a write and restart.
 async fn bootstrap_again(cluster: &mut Script, launch: Launch) -> Connection {
     fill(cluster, 0, "old").await;
@@ -77,6 +82,34 @@ fn a_second_bootstrap_merges() {
         assert!(cluster.merges(0).await);
         expect_keys(cluster, &[0, 1, 2], &[("old", KEYS), ("stray", 1)]).await;
     });
+}
+
+#[test]
+fn the_vote_of_a_second_bootstrap_does_not_count_in_the_cluster() {
+    for starts in 1..=2 {
+        Scenario::new(3).run(async |cluster| {
+            cluster.isolate(&[2]);
+            cluster.wait(12).await;
+            assert_eq!(cluster.call(1, "INCR old:0\nWAIT 1 1000").await.item(), 1);
+            cluster.wipe(0);
+            cluster.cut(0, 1);
+            for _ in 0..starts {
+                cluster.stop(0).await;
+                let mut stray = cluster.start_stray(0, Launch::Alone).await;
+                call(&mut stray, "INCR stray:0").await;
+            }
+            cluster.isolate(&[1]);
+            cluster.wait(12).await;
+            assert_eq!(cluster.call(2, "GET stray:0").await.item(), starts);
+            assert!(!has_read_quorum(cluster, 2).await);
+
+            assert!(cluster.merges(0).await);
+            cluster.settle().await;
+            cluster.isolate(&[1]);
+            assert!(has_read_quorum(cluster, 2).await);
+            assert_eq!(cluster.call(2, "GET old:0").await.item(), 1);
+        });
+    }
 }
 
 #[test]
@@ -190,8 +223,7 @@ fn an_old_copy_has_no_vote_and_revives_no_deleted_key() {
         cluster.isolate(&[1]);
         cluster.start(0);
         cluster.wait(12).await;
-        let refresh = async |store: &Store| store.refreshed(Consistency::majority()).await;
-        assert!(cluster.with_store(2, refresh).await.is_err());
+        assert!(!has_read_quorum(cluster, 2).await);
         cluster.heal();
         expect_keys(cluster, &[0, 1, 2], &[("old", 0)]).await;
     });

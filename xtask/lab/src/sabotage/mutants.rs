@@ -298,6 +298,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("departure-ends-vote", "a data directory that records its node's departure opens without a vote", Test("dd-testkit/faults", "a_node_that_left_needs_no_peer_to_end_its_vote")),
     rule("successor-ends-vote", "a process whose name a newer one has used earns its vote again", Test("dd-testkit/faults", "the_old_process_of_a_replaced_node_loses_its_vote")),
     rule("successor-ends-restored-vote", "so does a replaced node that restarts from its old data directory", Test("dd-testkit/faults", "a_replaced_node_that_restarts_from_its_old_directory_loses_its_vote")),
+    rule("other-voters-end-lone-vote", "a node that started alone earns its vote again when it meets other voters", Test("dd-testkit/faults", "the_vote_of_a_second_bootstrap_does_not_count_in_the_cluster")),
     rule("ended-vote-leaves-the-disk", "a vote that has ended is removed from the data file", Test("dd-testkit/faults", "an_ended_vote_does_not_return_with_a_restart")),
     rule("quorum-needs-same-members", "a peer only counts while it has the same members", Test("dd-testkit/faults", "an_answer_does_not_count_ahead_of_the_answering_nodes_roster")),
     rule("quorum-test-counts-votes", "a node knows when too few members can vote", Test("dd-testkit/faults", "limiters_fail_at_once_and_the_status_says_why_if_votes_are_missing")),
