@@ -70,6 +70,10 @@ async fn save(process: &Process, change: impl FnOnce(&Store) -> bool) -> bool {
     let Some(store) = process.store().filter(|store| store.is_ready()) else {
         return false;
     };
-    let saved = process.run(async { change(store) && store.persisted().await.is_ok() });
+    let saved = process.run(async {
+        let has_changed = change(store);
+        // Commit in any case, because this node may now have the only copy of a wiped node's writes.
+        store.persisted().await.is_ok() && has_changed
+    });
     timeout(SAVE_TIME, saved).await == Ok(true)
 }

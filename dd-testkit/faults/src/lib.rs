@@ -150,9 +150,7 @@ async fn play(seed: u64, index: usize) -> Report {
     if small_memory.is_some() {
         run.nemesis.outage().await;
     }
-    match Rng::new(seed.rotate_left(8))
-        .chance(std::env::var("MP").map_or(MISTAKES_PERCENT, |it| it.parse().unwrap()))
-    {
+    match Rng::new(seed.rotate_left(8)).chance(MISTAKES_PERCENT) {
         true => run.nemesis.run_with_mistakes().await,
         false => run.nemesis.run().await,
     }

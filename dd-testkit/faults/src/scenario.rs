@@ -249,7 +249,7 @@ impl Script {
     pub async fn merges(&self, node: usize) -> bool {
         self.heal();
         let has_merged = self.0.world.await_return(node).await;
-        self.0.world.check_stray_resets(node, false);
+        self.0.world.check_stray_is_intact(node);
         if has_merged {
             self.0.world.admit(node);
         }

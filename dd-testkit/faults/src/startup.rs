@@ -74,6 +74,12 @@ impl World {
     /// Checks a `process` of `node` that has just become ready.
     pub(crate) fn check_ready(&self, node: usize, process: &Process) {
         if let Some(store) = process.store() {
+            // A stray can only know what it lacks if it remembers the members, and reaches them.
+            let is_informed = store.by_bytes().other_nodes() > 0
+                && self.is_majority(node, |other| self.serves(other, node, process.started_at));
+            if self.stray(node).is_some() && !is_informed {
+                return;
+            }
             let context = store.by_bytes().context();
             let missing = self.converged.borrow().difference(&context);
             let excuse = self.empty_majority(node);

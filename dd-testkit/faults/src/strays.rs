@@ -8,7 +8,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use dd_gossip::{Damage, Timing};
-use dd_store::{ProblemKind, Store};
+use dd_store::types::Context;
+use dd_store::{ProblemKind, Repair, Store};
 use tokio::time::sleep;
 
 use crate::monitor::RESET;
@@ -63,8 +64,8 @@ impl World {
         process
     }
 
-    /// Waits until the stray on `node` has caught up with the members. Returns
-    /// `false` if it reports that they refuse it, and stops being ready.
+    /// Waits until the stray on `node` has caught up with the members. Returns `false` if it
+    /// reports that they refuse it, and stops being ready.
     pub(crate) async fn await_return(&self, node: usize) -> bool {
         let process = self.stray(node).expect("the node has a stray");
         let members = self.running_nodes();
@@ -76,7 +77,7 @@ impl World {
             let problems = store.problems().ok()?;
             if problems
                 .iter()
-                .any(|it| format!("{:?}", it.kind) == "ForeignData")
+                .any(|it| it.kind == ProblemKind::ForeignData)
             {
                 return (!store.is_ready()).then_some(false);
             }
@@ -106,14 +107,22 @@ impl World {
         has_merged == Some(true)
     }
 
-    /// Checks that the stray on `node` has kept its replica. An old copy of a member's directory
-    /// may lack events that the cluster has sealed, and then has to load everything again.
-    pub(crate) fn check_stray_resets(&self, node: usize, is_old_copy: bool) {
-        let status = self.stray(node).and_then(|it| it.store()?.status().ok());
-        let repairs = status.map(|status| status.repairs).unwrap_or_default();
+    /// Checks that the stray on `node` has kept its replica.
+    pub(crate) fn check_stray_is_intact(&self, node: usize) {
+        let repairs = self.repairs_of_stray(node);
+        self.expect(repairs.is_empty(), RESET, (node, &repairs));
+    }
+
+    /// Checks the stray on `node`, which started from an old copy with `events`. If the members
+    /// have sealed more than those, it has to load everything again. That loses nothing, because
+    /// the members had all that is in the copy.
+    pub(crate) fn check_old_copy(&self, node: usize, events: &Context) {
+        let repairs = self.repairs_of_stray(node);
+        let is_outdated = self.member_contexts().any(|it| events.contradicts(&it));
         let was_sealed = matches!(&repairs[..], [repair] if repair.damage == Damage::Sealed);
-        let excuse = (is_old_copy && was_sealed).then_some("the directory is older than a seal");
-        self.expect_unless(excuse, repairs.is_empty(), RESET, (node, &repairs));
+        let is_justified = repairs.is_empty() || is_outdated && was_sealed;
+        self.count("old copies reloaded", repairs.len() as u64);
+        self.expect(is_justified, RESET, (node, &repairs));
     }
 
     /// Returns `true` if a member has a seal that disagrees with the stray on `node`.
@@ -123,8 +132,16 @@ impl World {
             return false;
         };
         let context = store.by_bytes().context();
-        (0..self.size)
-            .filter_map(|member| Some(self.process(member)?.store()?.by_bytes().context()))
+        self.member_contexts()
             .any(|theirs| context.contradicts(&theirs) || theirs.is_sealed(store.replica_id()))
+    }
+
+    fn repairs_of_stray(&self, node: usize) -> Vec<Repair> {
+        let status = self.stray(node).and_then(|it| it.store()?.status().ok());
+        status.map(|status| status.repairs).unwrap_or_default()
+    }
+
+    fn member_contexts(&self) -> impl Iterator<Item = Context> {
+        (0..self.size).filter_map(|node| Some(self.process(node)?.store()?.by_bytes().context()))
     }
 }

@@ -372,9 +372,7 @@ impl World {
                 && process.run(store.ready()).await.is_ok()
             {
                 process.ready_at.set(Some(world.now()));
-                if world.stray(node).is_none() {
-                    world.check_ready(node, &process);
-                }
+                world.check_ready(node, &process);
             }
         });
         launched

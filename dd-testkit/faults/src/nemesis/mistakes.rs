@@ -207,6 +207,7 @@ impl Nemesis {
             _ => {}
         }
 
+        let old_events = is_old_copy.then(|| world.events_on_disk(node));
         let mut own = Canaries::default();
         if !is_old_copy {
             self.run_alone(node, launch, &mut own).await;
@@ -228,10 +229,13 @@ impl Nemesis {
         world.log("heal");
         world.network.heal();
         let has_merged = world.await_return(node).await;
-        world.check_stray_resets(node, is_old_copy);
+        match &old_events {
+            Some(events) => world.check_old_copy(node, events),
+            None => world.check_stray_is_intact(node),
+        }
         own.check(&world, node);
         let conflicts = launch == Launch::AloneForDays
-            || world.has_sealed_without(node)
+            || !is_old_copy && world.has_sealed_without(node)
             || mistake == Mistake::DirectoryRanAlone && copy.may_delete_keys;
         world.expect(has_merged || conflicts, REFUSED, node);
         if has_merged {

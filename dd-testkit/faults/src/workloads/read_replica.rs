@@ -133,8 +133,11 @@ impl Reader {
             alive.any(|member| member.node == world.machines[*node].name)
         };
         let source = (0..world.machines.len()).find(is_source);
-        // A member that is leaving or stopping feeds its read replicas until it is gone.
-        let is_fed = source.is_some_and(|node| world.disturbance(node, now) == Some(STOPPING));
+        // A member that is leaving or stopping feeds its read replicas until it is gone. A read
+        // replica can't tell a stray from a member.
+        let is_fed = source.is_some_and(|node| {
+            world.disturbance(node, now) == Some(STOPPING) || world.stray(node).is_some()
+        });
         let source = source.filter(|node| world.disturbance(*node, now).is_none());
         if source.is_some() || is_fed {
             self.served_at = now;
