@@ -58,7 +58,9 @@ fn single_node_inherits_its_counts() {
     let mut net = Net::mesh(alone);
     count(&mut net, "a", 10);
     let state = net["a"].state();
-    let config = restarted("a", 2, alone);
+    let mut config = restarted("a", 2, alone);
+    // A single node waits this long before it seals.
+    config.timing.away = Duration::from_secs(60);
     net.put(Replica::restore(config, state, net.now));
     count(&mut net, "a", 1);
     assert_eq!(runs(&net, "a"), 2);

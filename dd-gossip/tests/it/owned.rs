@@ -164,7 +164,9 @@ fn owned_keys_are_deleted_by_a_process_that_never_knew_the_owner() {
     net.settle();
     drop(net.take("a"));
     let (state, now) = (net.take("b").state(), net.now);
-    net.put(Replica::restore(config("b", 2, &["b"]), state, now));
+    net.put(Replica::restore(config("b", 2, &["b", "c"]), state, now));
+    net.put(Replica::new(config("c", 2, &["b", "c"]), now));
+    net.connect("b", "c");
     net.run_millis(300_000);
     assert_eq!(net["b"].keys(b"session/", None, 9), others.map(Name::from));
 }

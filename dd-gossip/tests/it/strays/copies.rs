@@ -3,6 +3,7 @@
 use dd_gossip::{Config, Replica};
 
 use super::{DAY, MINUTE, Phase, World, each};
+use crate::support::craft;
 
 /// Starts d alone from a backup, whose session ends at five minutes. The cluster then extends it.
 fn with_open_copy(first: Phase) -> World {
@@ -47,11 +48,12 @@ fn a_restored_cluster_accepts_a_copy_that_has_expired_a_key() {
     assert!(!world.stores_value("d", "session"));
     // The first connection breaks when only the copy has received events.
     world.net.connect("a", "d");
-    while !world.holders("new").contains('d') {
-        world.net.deliver_one().unwrap();
-    }
+    while craft::kind(&world.net.deliver_one().unwrap().frame) != craft::WANT {}
+    world.net.pause_link("d", "a");
+    world.net.settle();
     world.net.disconnect("a", "d");
-    assert_eq!(world.holders("of c"), "d");
+    world.net.release("d", "a");
+    assert_eq!([world.holders("of c"), world.holders("new")], ["d", "abd"]);
     world.write("a", "newer");
     world.meet("abd");
     world.assert_merged();

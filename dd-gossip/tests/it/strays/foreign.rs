@@ -130,10 +130,7 @@ fn emptying_the_unwanted_side_together_ends_a_refusal() {
 fn regions_and_read_replicas_keep_replicating_beside_a_stray() {
     let mut world = after(Mistake::OpenedBackup, Phase::Bootstrapped);
     world.has_regions = true;
-    let mut reader = Replica::reader(world.config("r"), None, world.net.now);
-    reader.set_members(world.net.now, &world.view("b", Phase::Joined).0);
-    world.net.put(reader);
-    world.net.connect("b", "r");
+    world.start_reader("r", "b");
     world.meet("abcd");
     world.write("a", "later");
     assert_eq!(world.holders("later"), "abcr");

@@ -20,6 +20,51 @@ fn nodes_that_bootstrap_together_merge() {
     }
 }
 
+/// Without a mark, the cluster stands for one that an earlier release has started.
+#[test]
+fn rolling_restarts_refuse_nobody_and_add_no_marks() {
+    for (first, marks) in [(Phase::Bootstrapped, 2), (Phase::Joined, 0)] {
+        for has_regions in [false, true] {
+            let mut world = World::new("abc", first);
+            world.has_regions = has_regions;
+            for (step, name) in each("abcabc").enumerate() {
+                let disk = world.backup(name).filter(|_| step < 3);
+                world.start(name, "abc", Phase::Joined, disk);
+                world.write(name, &format!("early {step}"));
+                world.meet("abc");
+                world.net.run(2 * MINUTE);
+                world.write("a", "carries the seals");
+                world.assert_merged();
+            }
+            assert_eq!(world.net["a"].context().seals().len(), 3 + marks);
+        }
+    }
+}
+
+#[test]
+fn a_cluster_and_its_read_replica_are_rolled_back_to_a_backup() {
+    for restored in each("ac") {
+        let mut world = World::new("abc", Phase::Bootstrapped);
+        let mut backup = world.backup("b");
+        world.start_reader("r", "b");
+        world.write("b", "mistake");
+        assert_eq!(world.holders("mistake"), "abcr");
+        for (name, phase) in each("abc").zip([Phase::Bootstrapped, Phase::Joined, Phase::Joined]) {
+            world.start(name, "abc", phase, backup.take_if(|_| name == restored));
+            world.write(name, "early");
+        }
+        world.meet("abc");
+        world.net.connect("b", "r");
+        world.net.run(3 * MINUTE);
+        assert_eq!(world.nodes(Replica::is_damaged), "");
+        world.assert_merged();
+        assert_eq!(
+            [world.holders("of b"), world.holders("mistake")],
+            ["abcr", ""]
+        );
+    }
+}
+
 /// Cuts off c, which then writes, and lets the other members remove and seal it.
 fn with_c_removed(names: &str, first: Phase) -> World {
     let mut world = World::new(names, first);

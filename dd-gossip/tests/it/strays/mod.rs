@@ -1,6 +1,10 @@
 //! Nodes that have run apart from their cluster, as a cluster of their own.
 //!
 //! Node names are single letters, and a string such as `"abc"` lists several nodes.
+#![expect(
+    clippy::unwrap_used,
+    reason = "helpers of tests fail the test that called them"
+)]
 
 mod copies;
 mod foreign;
@@ -112,6 +116,14 @@ impl World {
         replica.handle_membership(self.net.now, &view);
         replica.set_wall(self.net.now, self.wall());
         self.net.put(replica);
+    }
+
+    fn start_reader(&mut self, name: &str, source: &str) {
+        let mut reader = Replica::reader(self.config(name), None, self.net.now);
+        reader.set_members(self.net.now, &self.view(source, Phase::Joined).0);
+        self.net.put(reader);
+        self.net.connect(source, name);
+        self.net.run(MINUTE / 4);
     }
 
     fn restart(&mut self, name: &str, members: &str, phase: Phase) {
