@@ -10,11 +10,11 @@ use crdt_core::{Context, Dot, Limits, Name, Path, Timestamp};
 use crate::support::catching_up::commit;
 use crate::support::replica;
 
-fn path(names: &[&str]) -> Path {
+pub(crate) fn path(names: &[&str]) -> Path {
     names.iter().map(|name| Name::from(*name)).collect()
 }
 
-fn transact(
+pub(crate) fn transact(
     store: &mut DotStore,
     origin: u64,
     update: impl FnOnce(&mut Transaction<'_>) -> Result<(), EditError>,
@@ -26,7 +26,7 @@ fn transact(
 }
 
 /// Adds a dot at each of `paths` in a single atomic transaction.
-fn add_at(store: &mut DotStore, origin: u64, paths: &[&[&str]]) {
+pub(crate) fn add_at(store: &mut DotStore, origin: u64, paths: &[&[&str]]) {
     let add = |tx: &mut Transaction<'_>| {
         tx.make_atomic();
         paths
@@ -51,7 +51,7 @@ fn group(origin: u64, (first, last): (u64, u64), paths: &[&[&str]]) -> AtomicGro
 }
 
 /// Builds a unit with the atomic groups that `peer` is missing, and its missing events at `paths`.
-fn all_for(store: &DotStore, peer: &Context, paths: &[&[&str]]) -> Unit {
+pub(crate) fn all_for(store: &DotStore, peer: &Context, paths: &[&[&str]]) -> Unit {
     let mut unit = UnitBuilder::new(store, peer);
     store
         .atomic_groups_missing_from(peer)

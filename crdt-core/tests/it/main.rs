@@ -16,6 +16,7 @@ mod large;
 mod leaf;
 mod list;
 mod nesting;
+mod partial_syncs;
 mod seals;
 mod serialization;
 mod situations;

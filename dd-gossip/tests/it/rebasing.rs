@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crdt_core::{LwwRegister, OrSet, PnCounter};
-use dd_gossip::{Config, Transaction, UpdateError};
+use dd_gossip::{Config, MemoryPolicy, Transaction, UpdateError};
 
 use crate::support::assert_invariants;
 use crate::support::config;
@@ -243,6 +243,40 @@ fn new_transactions_arrive_atomically() {
     assert_eq!(large(&net), Some('z'), "both at once");
     net.settle();
     net.assert_equal();
+}
+
+#[test]
+fn an_update_does_not_overtake_the_transaction_that_it_builds_on() {
+    let mut net = Net::mesh(&["a", "b"]);
+    net.disconnect("a", "b");
+    count_and(&mut net, |tx| {
+        tx.edit::<LwwRegister<String>>(b"large")
+            .set(&"z".repeat(MIB));
+    });
+    net.connect("a", "b");
+    while large(&net).is_none() {
+        assert_eq!(counted(&net), 0);
+        count(&mut net);
+        net.deliver_one().expect("the transaction is in flight");
+    }
+}
+
+#[test]
+fn a_delete_arrives_although_its_tombstone_is_collected_during_the_sync() {
+    let mut net = catching_up();
+    count(&mut net);
+    deliver_until(&mut net, 1);
+    net.pause_link("a", "b");
+    let mut policy = MemoryPolicy::default();
+    policy.tombstone_budget = Some(0);
+    net.delete("a", "hits");
+    let now = net.now;
+    net["a"].set_memory_policy(now, policy);
+    net.run_millis(3_000);
+    assert_eq!(net["a"].status().records, 0);
+    net.release("a", "b");
+    net.converge();
+    assert_eq!(counted(&net), 0);
 }
 
 mod slow {

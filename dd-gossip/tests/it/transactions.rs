@@ -249,6 +249,22 @@ fn interrupted_sync_never_exposes_a_partial_transaction() {
 }
 
 #[test]
+fn an_overwritten_key_is_never_empty_during_a_sync() {
+    let mut net = narrow();
+    net.connect("b", "c");
+    net.write::<Text>("c", "k", |text| text.set("old"));
+    net.run_millis(3_000);
+    net.disconnect("b", "c");
+    net.write::<Text>("b", "k", |text| text.set("replaced"));
+    for n in 0..100 {
+        net.write::<Text>("b", &format!("m{n}"), |text| text.set(&"x".repeat(500)));
+    }
+    net.write::<Text>("b", "k", |text| text.set("new"));
+    let net = catch_up_in_parts(net, |c| text(c, "k").is_some());
+    assert_eq!(text(&net["c"], "k").as_deref(), Some("new"));
+}
+
+#[test]
 fn overwrite_of_one_key_is_sent_with_the_whole_transaction() {
     // The write to "k" is superseded before any peer receives it. Its replacement, at the same path
     // or an ancestor, must become visible together with the write to "l".
