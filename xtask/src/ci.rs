@@ -12,6 +12,9 @@ use serde_json::Value;
 
 use crate::play;
 
+/// The platforms for which the product is type-checked, but not built.
+const OTHER_PLATFORMS: [&str; 2] = ["x86_64-pc-windows-gnu", "aarch64-apple-darwin"];
+
 /// Check formatting, lints and docs, and smoke-test the long-running checks and experiments
 #[derive(Debug, Args)]
 pub(crate) struct Ci {
@@ -27,6 +30,8 @@ pub(crate) struct Ci {
 enum Part {
     /// Compile-time checks: formatting, lints, docs and packaging
     Lints,
+    /// Type checks for Windows and macOS
+    Platforms,
     /// The mutants with named tests, and smoke tests of the simulators
     Simulators,
     /// Smoke tests of the binaries
@@ -38,6 +43,9 @@ impl Ci {
         let includes = |part| self.part.is_none_or(|only| only == part);
         if includes(Part::Lints) {
             self.lints()?;
+        }
+        if includes(Part::Platforms) {
+            platforms()?;
         }
         if includes(Part::Simulators) {
             simulators()?;
@@ -93,6 +101,27 @@ impl Ci {
         }
         Ok(())
     }
+}
+
+fn platforms() -> Result<()> {
+    if !cfg!(target_os = "linux") || !OTHER_PLATFORMS.into_iter().all(cargo::has_target) {
+        return skip("the other platforms", "they need Linux and rustup");
+    }
+    let mut check = cargo::cargo();
+    // A directory of its own lets this run beside other builds.
+    let mut args = vec!["check", "--target-dir=target/platforms"];
+    args.extend(["--workspace", "--tests"]);
+    for tool in ["benches", "experiments", "lab", "process-checks"] {
+        args.extend(["--exclude", tool]);
+    }
+    for target in OTHER_PLATFORMS {
+        args.extend(["--target", target]);
+        // Nothing is linked, so the C code of dependencies needs no cross compiler.
+        check.env(format!("CC_{target}"), "true");
+        check.env(format!("AR_{target}"), "true");
+    }
+    check.env_remove(cargo::WRAPPER);
+    run(check.env("RUSTFLAGS", "--deny warnings").args(&args), &args)
 }
 
 fn simulators() -> Result<()> {

@@ -1,23 +1,17 @@
 //! Restores, backups, catching up and compaction on nodes with little memory to spare.
 
 use std::fs;
-use std::io::{self, Write};
 use std::path::Path;
-use std::sync::mpsc;
-use std::time::Duration;
 
 use dd_extension::types::LwwRegister;
-use dd_extension::{Keys, MaxMemory, PersistError, RestoreKeysError, StoreConfig, StoreError};
+use dd_extension::{Keys, MaxMemory, RestoreKeysError, StoreConfig, StoreError};
 use dd_testkit::MemoryNetwork;
-use tokio::time::sleep;
 
-use crate::node::{Node, agree, cluster_over, id, soon, until};
+use crate::node::{Node, cluster_over, id, until};
 
 const TEXTS: Keys<LwwRegister<String>> = Keys::with_prefix("text/");
 /// A memory limit whose ceiling on resident memory the test process never reaches.
 const ROOMY: MaxMemory = MaxMemory::new(4_000_000).with_ceiling(1 << 40);
-/// A memory limit whose ceiling on resident memory the test process always exceeds.
-const TIGHT: MaxMemory = MaxMemory::new(4_000_000).with_ceiling(800_000);
 
 fn within(max_memory: MaxMemory) -> StoreConfig {
     let mut config = StoreConfig::default();
@@ -40,86 +34,101 @@ fn fill(node: &Node, keys: usize, word: &str) {
     (0..keys).for_each(|n| set(node, n, word).unwrap());
 }
 
-/// A backup destination that reports its first write, and then blocks until it is released.
-struct Stalled {
-    started: tokio::sync::mpsc::UnboundedSender<()>,
-    release: mpsc::Receiver<()>,
-}
+/// Only Linux reports resident memory.
+#[cfg(target_os = "linux")]
+mod near_the_ceiling {
+    use std::io::{self, Write};
+    use std::sync::mpsc;
+    use std::time::Duration;
 
-impl Write for Stalled {
-    fn write(&mut self, _: &[u8]) -> io::Result<usize> {
-        self.started.send(()).map_err(io::Error::other)?;
-        self.release.recv().map_err(io::Error::other)?;
-        Err(io::ErrorKind::TimedOut.into())
+    use dd_extension::PersistError;
+    use tokio::time::sleep;
+
+    use super::*;
+    use crate::node::{agree, soon};
+
+    /// A memory limit whose ceiling on resident memory the test process always exceeds.
+    const TIGHT: MaxMemory = MaxMemory::new(4_000_000).with_ceiling(800_000);
+
+    /// A backup destination that reports its first write, and then blocks until it is released.
+    struct Stalled {
+        started: tokio::sync::mpsc::UnboundedSender<()>,
+        release: mpsc::Receiver<()>,
     }
 
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
+    impl Write for Stalled {
+        fn write(&mut self, _: &[u8]) -> io::Result<usize> {
+            self.started.send(()).map_err(io::Error::other)?;
+            self.release.recv().map_err(io::Error::other)?;
+            Err(io::ErrorKind::TimedOut.into())
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
     }
-}
 
-#[cfg(target_os = "linux")]
-#[tokio::test]
-async fn restores_and_stalled_backups_are_cancelled_near_the_ceiling() {
-    let (data, backup) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let node = alone_in(data.path(), StoreConfig::default()).await;
-    fill(&node, 3, "x");
-    node.dd.stop().await.unwrap();
-    drop(node);
-    let node = alone_in(data.path(), within(TIGHT)).await;
-    soon(node.store.ready()).await.unwrap();
+    #[tokio::test]
+    async fn restores_and_stalled_backups_are_cancelled_near_the_ceiling() {
+        let (data, backup) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let node = alone_in(data.path(), StoreConfig::default()).await;
+        fill(&node, 3, "x");
+        node.dd.stop().await.unwrap();
+        drop(node);
+        let node = alone_in(data.path(), within(TIGHT)).await;
+        soon(node.store.ready()).await.unwrap();
 
-    // The backup succeeds despite the memory ceiling, because a snapshot needs no extra memory
-    // while the store is unchanged.
-    node.store.backup(backup.path()).await.unwrap();
-    assert!(matches!(
-        node.store.keys_to_restore(backup.path(), ""),
-        Err(RestoreKeysError::Store(StoreError::MemoryCeiling))
-    ));
+        // The backup succeeds despite the memory ceiling, because a snapshot needs no extra memory
+        // while the store is unchanged.
+        node.store.backup(backup.path()).await.unwrap();
+        assert!(matches!(
+            node.store.keys_to_restore(backup.path(), ""),
+            Err(RestoreKeysError::Store(StoreError::MemoryCeiling))
+        ));
 
-    let (started, mut has_started) = tokio::sync::mpsc::unbounded_channel();
-    let (_blocks, release) = mpsc::channel();
-    let delete = async {
-        has_started.recv().await.unwrap();
-        assert_eq!(node.store.delete(&TEXTS.key(0)), Ok(true));
-    };
-    let stalled = soon(node.store.backup_to(Stalled { started, release }));
-    let (result, ()) = tokio::join!(stalled, delete);
-    assert_eq!(result, Err(PersistError::Store(StoreError::MemoryCeiling)));
-}
+        let (started, mut has_started) = tokio::sync::mpsc::unbounded_channel();
+        let (_blocks, release) = mpsc::channel();
+        let delete = async {
+            has_started.recv().await.unwrap();
+            assert_eq!(node.store.delete(&TEXTS.key(0)), Ok(true));
+        };
+        let stalled = soon(node.store.backup_to(Stalled { started, release }));
+        let (result, ()) = tokio::join!(stalled, delete);
+        assert_eq!(result, Err(PersistError::Store(StoreError::MemoryCeiling)));
+    }
 
-#[cfg(target_os = "linux")]
-#[tokio::test(start_paused = true)]
-async fn a_starting_node_without_room_for_a_reconciliation_starts_over_and_loses_nothing() {
-    let (network, data) = (MemoryNetwork::new(), tempfile::tempdir().unwrap());
-    let cluster = |name| cluster_over(Box::new(network.transport(id(name))), name, &["a", "b"]);
-    let start_b = |max| Node::start(cluster("b").data(data.path()).unwrap(), within(max));
-    let mut impatient = StoreConfig::default();
-    impatient.timing.away = Duration::from_secs(60);
-    let a = Node::start(cluster("a"), impatient).await;
-    let b = start_b(ROOMY).await;
-    fill(&a, 300, "old");
-    set(&a, 1000, "deleted by b").unwrap();
-    until(|| agree(&[&a, &b])).await;
+    #[tokio::test(start_paused = true)]
+    async fn a_starting_node_without_room_for_a_reconciliation_starts_over_and_loses_nothing() {
+        let (network, data) = (MemoryNetwork::new(), tempfile::tempdir().unwrap());
+        let cluster = |name| cluster_over(Box::new(network.transport(id(name))), name, &["a", "b"]);
+        let start_b = |max| Node::start(cluster("b").data(data.path()).unwrap(), within(max));
+        let mut impatient = StoreConfig::default();
+        impatient.timing.away = Duration::from_secs(60);
+        let a = Node::start(cluster("a"), impatient).await;
+        let b = start_b(ROOMY).await;
+        fill(&a, 300, "old");
+        set(&a, 1000, "deleted by b").unwrap();
+        until(|| agree(&[&a, &b])).await;
 
-    network.cut(&id("a"), &id("b"));
-    assert_eq!(b.store.delete(&TEXTS.key(1000)), Ok(true));
-    b.dd.stop().await.unwrap();
-    drop(b);
-    sleep(Duration::from_secs(120)).await;
-    fill(&a, 300, "new");
-    // Node b is away, so node a collects the tombstones of the old values without it.
-    sleep(Duration::from_secs(5)).await;
-    let b = start_b(TIGHT).await;
-    let incarnation = b.store.status().unwrap().replica.replica;
-    network.heal(&id("a"), &id("b"));
-    until(|| b.store.is_ready() && agree(&[&a, &b])).await;
+        network.cut(&id("a"), &id("b"));
+        assert_eq!(b.store.delete(&TEXTS.key(1000)), Ok(true));
+        b.dd.stop().await.unwrap();
+        drop(b);
+        sleep(Duration::from_secs(120)).await;
+        fill(&a, 300, "new");
+        // Node b is away, so node a collects the tombstones of the old values without it.
+        sleep(Duration::from_secs(5)).await;
+        let b = start_b(TIGHT).await;
+        let incarnation = b.store.status().unwrap().replica.replica;
+        network.heal(&id("a"), &id("b"));
+        until(|| b.store.is_ready() && agree(&[&a, &b])).await;
 
-    let status = b.store.status().unwrap();
-    assert_ne!(status.replica.replica, incarnation);
-    assert!(status.repairs.is_empty());
-    assert_eq!(b.store.keys("text/", None, 1000).unwrap().len(), 300);
-    assert!(!b.store.get(&TEXTS.key(1000)).unwrap().exists());
+        let status = b.store.status().unwrap();
+        assert_ne!(status.replica.replica, incarnation);
+        assert!(status.repairs.is_empty());
+        assert_eq!(b.store.keys("text/", None, 1000).unwrap().len(), 300);
+        assert!(!b.store.get(&TEXTS.key(1000)).unwrap().exists());
+    }
 }
 
 /// Returns true if a file in `folder` contains `word`.

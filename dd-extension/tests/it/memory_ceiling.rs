@@ -288,12 +288,12 @@ async fn a_running_node_keeps_its_data_when_a_reconciliation_does_not_fit() {
     .await;
 }
 
+#[cfg(target_os = "linux")]
 mod slow {
     use super::*;
 
     /// Runs in a real process with the system allocator, whose other allocations exceed the ceiling.
     #[tokio::test(start_paused = true)]
-    #[cfg(target_os = "linux")]
     async fn the_heap_of_the_application_does_not_stop_a_small_store() {
         let max = MaxMemory::new(32 * MB);
         let heap = std::hint::black_box(vec![1_u8; 80 * MB as usize]);

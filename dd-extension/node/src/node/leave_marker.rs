@@ -17,6 +17,7 @@ pub(crate) const WAITING_MESSAGE: &str = "\
     join again";
 
 /// Creates the marker in the data directory `folder`.
+#[cfg(unix)]
 pub(crate) fn create(folder: &Path) {
     let path = folder.join(FILE);
     if let Err(error) = fs::write(&path, format!("{WAITING_MESSAGE}\n")) {

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
+#[cfg(unix)]
 use super::leave_marker;
 use super::ports::Servers;
 use crate::config::identity::IdentityArgs;
@@ -46,6 +47,7 @@ pub(crate) struct Running {
     secret_file: Option<SecretFile>,
     redis: RedisArgs,
     changes_token: Option<PathBuf>,
+    #[cfg(unix)]
     pub(crate) data: Option<PathBuf>,
     pub(crate) cluster: Cluster,
     pub(crate) store: Store,
@@ -72,6 +74,7 @@ impl Running {
             secret_file,
             redis: args.redis,
             changes_token: args.changes_token,
+            #[cfg(unix)]
             data: args.data,
             cluster,
             store,
@@ -123,6 +126,7 @@ impl Running {
     }
 
     /// Marks the data directory so that a restarted node waits instead of rejoining.
+    #[cfg(unix)]
     pub(crate) fn mark_as_left(&self) {
         if let Some(folder) = &self.data {
             leave_marker::create(folder);
@@ -130,6 +134,7 @@ impl Running {
     }
 
     /// Asks the process to exit. Call this after the client has received its response.
+    #[cfg(unix)]
     pub(crate) fn request_exit(&self) {
         self.left.notify_one();
     }

@@ -26,6 +26,7 @@ pub(crate) struct Shutdown {
 enum Signal {
     /// A shutdown request, with its signal number.
     Shutdown(i32),
+    #[cfg_attr(not(unix), expect(dead_code, reason = "only Unix has this signal"))]
     Hangup,
 }
 

@@ -200,10 +200,10 @@ fn a_stopping_node_does_not_remove_its_successors_control_socket() {
     assert_eq!(inode(), None);
 }
 
+#[cfg(unix)]
 mod slow {
     use super::*;
 
-    #[cfg(unix)]
     #[test]
     fn commands_reach_a_node_whose_data_directory_was_deleted() {
         let folder = tempfile::tempdir().unwrap();

@@ -3,9 +3,8 @@
 //! These tests run `redis-server`, or the program in the environment variable `MIGRATION_SERVER`.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use dd_extension::Authority;
 use dd_testkit::redis::{Client, Redis, request};
@@ -244,7 +243,8 @@ fn unquote(reply: &str) -> Vec<u8> {
 }
 
 /// Returns the `MIGRATE` script from the migration guide, for the given addresses.
-fn migrate_script(from: SocketAddr, to: &str) -> String {
+#[cfg(target_os = "linux")]
+fn migrate_script(from: std::net::SocketAddr, to: &str) -> String {
     let guide = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/migrating.md");
     let guide = std::fs::read_to_string(guide).unwrap();
     let mut blocks = guide.split("```sh\n").skip(1);
@@ -285,7 +285,12 @@ fn the_migrate_recipe_moves_every_key_or_names_it() {
     }
     let (_node, address) = start_node(&[]);
     let script = migrate_script(redis.address(), &address);
-    let migrate = || Command::new("sh").args(["-c", &script]).output().unwrap();
+    let migrate = || {
+        std::process::Command::new("sh")
+            .args(["-c", &script])
+            .output()
+            .unwrap()
+    };
     let output = migrate();
     assert!(output.status.success(), "{output:?}");
     let mut here = Client::connect(&address).unwrap();

@@ -15,6 +15,7 @@ use crate::program::{Program, command};
 const MILLISECOND: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3600);
+#[cfg(unix)]
 const MB: u64 = 1_000_000;
 
 fn start(name: &str, options: &[&str]) -> Program {

@@ -4,6 +4,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::thread;
 
+#[cfg(target_os = "linux")]
 use dd_testkit::free_address;
 
 use crate::program::{Program, dev};

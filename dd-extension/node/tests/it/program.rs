@@ -1,5 +1,6 @@
 //! Helpers to spawn a `dd-node` process and talk to it.
 
+#[cfg(unix)]
 use std::fs::File;
 use std::io::Write;
 use std::process::{Command, ExitStatus, Stdio};

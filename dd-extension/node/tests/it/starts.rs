@@ -1,12 +1,10 @@
 //! Startups that fail or wait for other nodes.
 
-use std::io::Read;
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
 use dd_extension::{Authority, TokenOptions};
 use dd_testkit::free_address;
-use dd_testkit::process::Process;
 
 use crate::program::{Program, command, dev, run};
 
@@ -95,6 +93,11 @@ fn a_failed_start_consumes_no_token() {
 #[cfg(unix)]
 #[test]
 fn clients_do_not_hang_on_a_node_that_is_waiting_to_join() {
+    use std::io::Read;
+    use std::net::TcpStream;
+
+    use dd_testkit::process::Process;
+
     let place = tempfile::tempdir().unwrap();
     let socket = place.path().join("socket");
     let socket = socket.to_str().unwrap();

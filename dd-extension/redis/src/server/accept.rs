@@ -272,7 +272,8 @@ impl Accepted {
     }
 }
 
-#[cfg(test)]
+// Windows does not report the keepalive times.
+#[cfg(all(test, unix))]
 mod tests {
     use tokio::net::TcpListener;
 

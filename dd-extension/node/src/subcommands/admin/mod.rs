@@ -16,7 +16,7 @@ use clap::Subcommand;
 use self::selectors::DatabaseSelector;
 pub(super) use self::selectors::NodeSelector;
 use self::undo::RestoreSource;
-use crate::dates::parse_past_time;
+use crate::dates::arguments::parse_past_time;
 use crate::error::Failure;
 
 #[derive(Subcommand)]

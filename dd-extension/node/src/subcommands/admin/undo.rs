@@ -13,7 +13,7 @@ use crate::control::protocol::{self, Request};
 use crate::control::replies::{MergedAside, Restored, Reverted};
 use crate::control::status::Status;
 use crate::control::upload;
-use crate::dates::{in_both_zones, parse_past_time};
+use crate::dates::arguments::{in_both_zones, parse_past_time};
 use crate::error::Failure;
 use crate::subcommands::key_words::{KeyLister, describe_key, parse_key, parse_prefix};
 use crate::subcommands::report::counted;
