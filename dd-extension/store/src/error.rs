@@ -23,7 +23,8 @@ pub enum StoreError {
     /// all data, so all nodes reject updates. Deletes are still accepted.
     #[error(
         "node {node} has no memory left, and every node stores all data: delete data, or raise \
-         that node's limit with --max-memory SIZE (`StoreConfig::max_memory` in Rust)"
+         that node's limit with --max-memory SIZE (`StoreConfig::max_memory` in Rust). While \
+         members are down, expired values can take up the memory: see the problems in the status"
     )]
     OutOfMemory {
         /// The member that is out of memory.
