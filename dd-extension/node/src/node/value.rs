@@ -5,7 +5,7 @@ use std::fmt::Display;
 use crdt_core::kernel::{Node, NodeRef};
 use dd_lines::words::{as_field, as_item, as_text};
 use dd_store::by_bytes::key_of_text;
-use dd_store::show::tree_in_words;
+use dd_store::show::{Limit, TEXT_LIMIT, tree_in_words};
 use dd_store::types::{Crdt, GCounter, GSet, LwwMap, LwwRegister, MvRegister, OrMap, OrSet};
 use dd_store::types::{PnCounter, Shape};
 use dd_store::{Store, StoreError};
@@ -22,15 +22,15 @@ pub(crate) fn describe(store: &Store, key: &str) -> Result<Vec<String>, StoreErr
     let trees = trees(store, key)?;
     let values = trees
         .iter()
-        .map(|(shape, tree)| describe_tree(key, shape, tree));
+        .map(|(shape, tree)| describe_tree(key, shape, tree, TEXT_LIMIT));
     Ok(values.collect())
 }
 
 /// Formats one value of `key`, preceded by its shape.
-pub(crate) fn describe_tree(key: &str, shape: &Shape, tree: &Node) -> String {
+pub(crate) fn describe_tree(key: &str, shape: &Shape, tree: &Node, limit: Limit) -> String {
     let is_text = *key_of_text(key) == *key.as_bytes();
     let typed = is_text.then(|| typed_value(shape, tree.as_ref())).flatten();
-    let value = typed.unwrap_or_else(|| tree_in_words(shape, tree));
+    let value = typed.unwrap_or_else(|| tree_in_words(shape, tree, limit));
     format!("{shape} {value}")
 }
 

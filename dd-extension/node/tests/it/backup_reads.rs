@@ -80,6 +80,8 @@ fn the_documented_commands_read_a_backup_and_change_nothing() {
     for line in ["keys --json --from cut.dd", "get other --from cut.dd"] {
         let output = dd_node(folder, line).output().unwrap();
         assert_eq!((output.status.code(), output.stdout.len()), (Some(1), 0));
+        let error = String::from_utf8(output.stderr).unwrap();
+        assert!(error.contains("use another backup"), "{error}");
     }
 }
 
@@ -103,6 +105,23 @@ fn expired_keys_are_shown_with_a_note() {
     let [value, note] = printed(&mut dd_node(folder, "get session/ann --from monday.dd"));
     assert!(value.ends_with(" in\n"), "{value}");
     assert!(note.contains("has expired"), "{note}");
+}
+
+#[test]
+fn large_values_are_printed_whole() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    let (_node, mut client) = start(folder);
+    let (text, items) = ("z".repeat(5000), " z".repeat(2500));
+    write(
+        &mut client,
+        &[&format!("SET text {text}"), &format!("RPUSH list{items}")],
+    );
+    back_up(folder);
+    for (key, count) in [("text", 5000), ("list", 2500)] {
+        let [value, _] = printed(&mut dd_node(folder, &format!("get {key} --from monday.dd")));
+        assert_eq!(value.matches('z').count(), count, "{key}");
+    }
 }
 
 mod slow {

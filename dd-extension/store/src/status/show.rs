@@ -33,7 +33,7 @@ const MAX_SAFE_INTEGER: i128 = (1 << 53) - 1;
 const TIMESTAMP_BYTES: usize = 8;
 
 /// The output limit for [`Store::in_words`].
-const TEXT_LIMIT: Limit = Limit {
+pub const TEXT_LIMIT: Limit = Limit {
     items: 2000,
     text: 4096,
 };
@@ -128,9 +128,9 @@ pub fn in_words(value: &Value) -> String {
     }
 }
 
-/// Formats a value tree the way [`Store::in_words`] does.
-pub fn tree_in_words(shape: &Shape, tree: &Node) -> String {
-    in_words(&show(shape, tree.as_ref(), TEXT_LIMIT, true).value)
+/// Formats a value tree the way [`Store::in_words`] does, up to `limit`.
+pub fn tree_in_words(shape: &Shape, tree: &Node, limit: Limit) -> String {
+    in_words(&show(shape, tree.as_ref(), limit, true).value)
 }
 
 struct Renderer {
@@ -442,7 +442,7 @@ impl Store {
     /// inside a store closure.
     pub fn in_words(&self, key: &str, shape: &Shape) -> Result<Option<String>, StoreError> {
         let tree = self.tree(key, shape)?;
-        Ok(tree.map(|tree| tree_in_words(shape, &tree)))
+        Ok(tree.map(|tree| tree_in_words(shape, &tree, TEXT_LIMIT)))
     }
 }
 

@@ -8,8 +8,9 @@ use std::path::Path;
 
 use crdt_core::Shape;
 use dd_redis::names::{key_prefixes, keys_in, name_of_key};
-use dd_store::BackupSlices;
 use dd_store::by_bytes::{Database, key_of_text, key_text, wall};
+use dd_store::show::Limit;
+use dd_store::{BackupSlices, RestoreKeysError, VerifyError};
 
 use crate::control::replies::Values;
 use crate::error::Failure;
@@ -17,6 +18,12 @@ use crate::node::value::describe_tree;
 use crate::process::output::print_error;
 use crate::subcommands::backup_source::BackupSource;
 use crate::subcommands::report::counted;
+
+/// Values are not shortened, because a large one delays no node here.
+const WHOLE: Limit = Limit {
+    items: usize::MAX,
+    text: usize::MAX,
+};
 
 /// A verified backup, of which one slice at a time is in memory.
 pub(super) struct BackupReader {
@@ -28,7 +35,14 @@ impl BackupReader {
     /// Opens the backup at `path`, or standard input if that is `-`.
     pub(super) fn open(path: &Path) -> Result<Self, Failure> {
         let source = BackupSource::open(path)?;
-        let slices = BackupSlices::open(&source.path).map_err(|error| source.describe(error))?;
+        let slices = BackupSlices::open(&source.path).map_err(|error| match error {
+            // The usual remedy is about a node's data directory.
+            RestoreKeysError::Backup(VerifyError::Damaged(_)) => source.describe(format_args!(
+                "{} is damaged or incomplete: copy it again, or use another backup",
+                source.path.display()
+            )),
+            error => source.describe(error),
+        })?;
         Ok(Self { source, slices })
     }
 
@@ -110,7 +124,7 @@ impl BackupReader {
         }
         let values = stored.shapes().filter_map(|shape| {
             let tree = stored.place(shape)?.to_node();
-            Some(describe_tree(text, &Shape::parse(shape)?, &tree))
+            Some(describe_tree(text, &Shape::parse(shape)?, &tree, WHOLE))
         });
         Ok(values.collect())
     }
