@@ -12,7 +12,7 @@
 //! record their replies with:
 //!
 //! ```text
-//! RECORD=1 cargo test -p dd-extension --features redis --test redis recordings_match_real_redis
+//! RECORD=1 cargo suite redis recordings_match_real_redis
 //! ```
 
 use std::collections::BTreeSet;
