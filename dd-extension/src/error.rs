@@ -102,6 +102,8 @@ macro_rules! convert {
 convert! {
     std::io::Error,
     std::net::AddrParseError,
+    dd_primary::CampaignError,
+    dd_primary::LeadershipLost,
     dd_store::AddressError,
     dd_store::BarrierError,
     dd_store::ConfigError,

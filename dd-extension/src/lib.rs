@@ -20,9 +20,9 @@
 //!
 //! # Non-goals
 //!
-//! The store has no locks, compare-and-set, transaction isolation, uniqueness constraints, leader
-//! election or partial replication. If the process dies, it loses any writes that have reached
-//! neither another node nor [the disk](ClusterConfig::data).
+//! The store has no locks, compare-and-set, transaction isolation, uniqueness constraints or
+//! partial replication. If the process dies, it loses any writes that have reached neither
+//! another node nor [the disk](ClusterConfig::data).
 //!
 //! # Logging
 //!
@@ -60,6 +60,8 @@
 
 mod error;
 
+#[doc(inline)]
+pub use dd_primary::{CampaignError, FencingToken, LeaderGuard, LeadershipLost, Role};
 #[cfg(feature = "redis")]
 #[doc(inline)]
 pub use dd_redis as redis;
@@ -120,6 +122,8 @@ pub mod disk {
 
 /// Fixed limits on keys, timeouts and pending calls. [Limits](crate::guide::limits) has more.
 pub mod limits {
+    #[doc(inline)]
+    pub use dd_primary::{MAX_ROLE_NAME, MAX_ROLES};
     #[doc(inline)]
     pub use dd_store::{
         CHUNK_SIZE, DEFAULT_ACCEPTED_LIMITS, MAX_BARRIERS, MAX_DEADLINE, MAX_FAMILIES, MAX_FAMILY,

@@ -223,7 +223,7 @@ async fn start(
     if let Some(secret_file) = &credentials.secret_file {
         secret_file.report(&store);
     }
-    let servers = ports.serve(&args, cluster, &store).await?;
+    let servers = ports.serve(&args, &store).await?;
     let publisher = store.clone();
     // The task exits when the store stops.
     tokio::spawn(async move { publisher.publish_profile().await });

@@ -7,17 +7,17 @@ use std::time::Duration;
 
 use crdt_core::holds;
 use dd_gossip::{Term, TermView};
-use dd_store::{Cluster, Member, MemberState, PrimaryOutage};
+use dd_store::{Member, MemberState, PrimaryOutage, Store};
 use tokio::time::{Instant, sleep};
 
-use crate::{POLL_INTERVAL, Primary, Remote, Route};
+use crate::candidate::Candidate;
+use crate::{POLL_INTERVAL, ROLE_TAKEOVER_TIME, Remote, Route};
 
 /// How long a candidate waits for each live member that ranks before it.
 const RANK_DELAY: Duration = Duration::from_millis(500);
 
 pub(crate) struct Election<'a> {
-    primary: &'a Primary,
-    cluster: &'a Cluster,
+    candidate: &'a Candidate,
     /// The term that we saw last.
     term: Option<Term>,
     /// When we first saw `term`, or last lacked a majority. The term may have arrived with the end
@@ -28,10 +28,9 @@ pub(crate) struct Election<'a> {
 }
 
 impl<'a> Election<'a> {
-    pub(crate) fn new(primary: &'a Primary, cluster: &'a Cluster) -> Self {
+    pub(crate) fn new(candidate: &'a Candidate) -> Self {
         Self {
-            primary,
-            cluster,
+            candidate,
             term: None,
             grace_period_start: Instant::now(),
             vacant_since: None,
@@ -41,7 +40,7 @@ impl<'a> Election<'a> {
     /// Routes connections to the current primary until this node has claimed a term.
     pub(crate) async fn follow_until_claimed(&mut self) -> Term {
         loop {
-            let view = self.primary.store.term().await;
+            let view = self.candidate.term().await;
             if self.follow(&view) {
                 self.vacant_since = None;
                 if let Some(term) = self.claim().await {
@@ -54,8 +53,8 @@ impl<'a> Election<'a> {
 
     /// Updates the route from `view`. Returns `true` if it is our turn to claim the next term.
     fn follow(&mut self, view: &TermView) -> bool {
-        let primary = self.primary;
-        let has_majority = view.can_reach_quorum && primary.config.has_members(view);
+        let candidate = self.candidate;
+        let has_majority = view.can_reach_quorum && candidate.config.has_members(view);
         if self.term != view.term {
             self.term = view.term.clone();
             self.vacant_since = None;
@@ -63,22 +62,22 @@ impl<'a> Election<'a> {
         } else if !has_majority {
             self.grace_period_start = Instant::now();
         }
-        let members = self.cluster.members();
+        let members = candidate.store.election_members();
         if let Some(remote) = self.remote_primary(view, &members, has_majority) {
             self.vacant_since = None;
-            if !matches!(&*primary.route.borrow(), Route::Remote(known) if *known == remote) {
-                primary.route_to(Route::Remote(remote.clone()), &remote.term);
+            if !matches!(&*candidate.route.borrow(), Route::Remote(known) if *known == remote) {
+                candidate.route_to(Route::Remote(remote.clone()), &remote.term);
             }
             return false;
         }
         let outage = match &view.outdated {
             Some(node) => PrimaryOutage::OutdatedMember(node.clone()),
             None if has_majority => PrimaryOutage::Electing,
-            None if !primary.config.has_members(view) => PrimaryOutage::TooFewMembers,
+            None if !candidate.config.has_members(view) => PrimaryOutage::TooFewMembers,
             None => PrimaryOutage::NoMajority,
         };
-        let is_candidate = outage == PrimaryOutage::Electing && primary.store.is_ready();
-        primary.route_nowhere(outage);
+        let is_candidate = outage == PrimaryOutage::Electing && candidate.store.is_ready();
+        candidate.route_nowhere(outage);
         self.vacant_since = is_candidate.then(|| self.vacant_since.unwrap_or_else(Instant::now));
         self.vacant_since
             .is_some_and(|since| since.elapsed() >= RANK_DELAY * self.rank(&members))
@@ -92,21 +91,17 @@ impl<'a> Election<'a> {
         has_majority: bool,
     ) -> Option<Remote> {
         let term = self.term.as_ref()?;
-        if term.is_resigned || term.node == *self.cluster.node() {
+        if term.is_resigned || term.node == *self.candidate.store.node() {
             return None;
         }
         let member = members.iter().find(|member| member.node == term.node)?;
-        // A node that returns from a partition spreads stale failure reports. Ignore them while we
-        // receive the primary's fences, of which there is one per probe interval.
-        let was_heard_recently = view
-            .silence
-            .is_some_and(|it| it < 2 * self.primary.config.probe)
-            && holds!("audible-primary-is-not-deposed");
-        let is_running = (member.state.is_alive() || was_heard_recently)
-            && view.running.is_none_or(|it| it == term.process);
+        let is_running = match self.candidate.role {
+            Some(_) => is_leader_running(&self.candidate.store, view, term, member),
+            None => self.is_primary_running(view, term, member),
+        };
         let is_in_grace_period = has_majority
             && member.state != MemberState::Left
-            && self.grace_period_start.elapsed() < self.primary.config.detection_time()
+            && self.grace_period_start.elapsed() < self.candidate.config.detection_time()
             && holds!("new-term-outlasts-failure-detector");
         (is_running || is_in_grace_period).then(|| Remote {
             term: term.clone(),
@@ -114,12 +109,28 @@ impl<'a> Election<'a> {
         })
     }
 
+    /// Returns `true` if `member` seems to run the process that holds `term`, the primary's term.
+    fn is_primary_running(&self, view: &TermView, term: &Term, member: &Member) -> bool {
+        // A node that returns from a partition spreads stale failure reports. Ignore them while we
+        // receive the primary's fences, of which there is one per probe interval.
+        let was_heard_recently = view
+            .silence
+            .is_some_and(|it| it < 2 * self.candidate.config.probe)
+            && holds!("audible-primary-is-not-deposed");
+        match view.running {
+            Some(process) => {
+                process == term.process && (member.state.is_alive() || was_heard_recently)
+            }
+            None => member.state.is_alive(),
+        }
+    }
+
     /// Returns the number of live members that get their turn before us. They go by name, and the
     /// last primary goes last, because it is stopping or has failed.
     fn rank(&self, members: &[Member]) -> u32 {
         let last = self.term.as_ref().map(|term| &term.node);
         let sort_key = |node| (Some(node) == last, node);
-        let own = sort_key(self.cluster.node());
+        let own = sort_key(self.candidate.store.node());
         let live = members.iter().filter(|member| member.state.is_alive());
         let before = live.filter(|member| sort_key(&member.node) < own).count();
         u32::try_from(before).unwrap_or(u32::MAX)
@@ -128,12 +139,12 @@ impl<'a> Election<'a> {
     /// Writes the next term, if a majority read shows that no other node has done so. The read
     /// keeps a node without a majority from writing a term that would depose the primary later.
     async fn claim(&self) -> Option<Term> {
-        let Primary { store, config, .. } = self.primary;
+        let Candidate { store, config, .. } = self.candidate;
         if let Err(error) = store.refreshed(config.quorum()).await {
             log!(debug, %error, "failed to reach a majority for an election");
             return None;
         }
-        let view = store.term().await;
+        let view = self.candidate.term().await;
         if view.term != self.term || view.outdated.is_some() {
             return None;
         }
@@ -144,7 +155,7 @@ impl<'a> Election<'a> {
             node: store.node().clone(),
             port: config.port,
         };
-        match store.raise_term(&term).await {
+        match self.candidate.raise_term(&term).await {
             Ok(()) => Some(term),
             Err(error) => {
                 log!(warn, %error, "failed to claim the next term");
@@ -152,4 +163,23 @@ impl<'a> Election<'a> {
             }
         }
     }
+}
+
+/// Returns `true` if `member` seems to run the process that holds `term`, the term of a role.
+///
+/// A static member list declares a member down as soon as our own link to it breaks. That alone
+/// must not start an election, or the two ends of the link would keep deposing each other.
+pub(crate) fn is_leader_running(
+    store: &Store,
+    view: &TermView,
+    term: &Term,
+    member: &Member,
+) -> bool {
+    let may_still_act = view.silence.is_some_and(|it| it < ROLE_TAKEOVER_TIME)
+        && holds!("successor-waits-for-step-down");
+    let is_reachable = member.state.is_alive()
+        || store.roles().is_reachable_indirectly(&member.node)
+            && holds!("broken-link-keeps-the-leader");
+    (is_reachable || may_still_act && member.state.is_member())
+        && view.running.is_none_or(|it| it == term.process)
 }

@@ -54,21 +54,21 @@ impl Primary {
             forwarder = Some(node);
             // The sender's term may be outdated, or the address may now be that of another cluster.
             let is_for_us = matches!(
-                &*self.route.borrow(),
+                &*self.candidate.route.borrow(),
                 Route::Local(fences) if fences.process == process
             );
             if !is_for_us && holds!("connections-are-forwarded-once") {
                 return Err(Closed.into());
             }
         }
-        let mut routes = self.route.subscribe();
+        let mut routes = self.candidate.route.subscribe();
         let known = routes.wait_for(|route| !matches!(route, Route::Unknown));
         let route = timeout(ROUTE_TIMEOUT, known).await?;
         let route = route.map_or(Route::Stopped, |route| route.clone());
         match route {
             Route::Local(fences) => Ok(Some(Gate::new(fences, forwarder))),
             Route::Remote(remote) => {
-                let _delays_stop = self.is_stopping.subscribe();
+                let _delays_stop = self.candidate.is_stopping.subscribe();
                 let upstream = tokio::select! {
                     biased;
                     _ = routes.changed() => return Err(Closed.into()),
@@ -84,7 +84,10 @@ impl Primary {
     /// Connects to the primary, and sends the header.
     async fn connect(&self, remote: &Remote) -> io::Result<Box<dyn Upstream>> {
         let mut upstream = self.dial(remote).await?;
-        let (process, name) = (remote.term.process.to_bytes(), self.store.node().as_str());
+        let (process, name) = (
+            remote.term.process.to_bytes(),
+            self.candidate.store.node().as_str(),
+        );
         let length = u8::try_from(name.len()).map_err(io::Error::other)?;
         let header = [&[FORWARDED], &process[..], &[length], name.as_bytes()].concat();
         upstream.write_all(&header).await?;
@@ -97,7 +100,7 @@ impl Primary {
 
     /// Reports whether this node can connect to the primary, also while it has no clients.
     pub(crate) async fn watch_link(&self) -> Infallible {
-        let mut routes = self.route.subscribe();
+        let mut routes = self.candidate.route.subscribe();
         loop {
             let route = routes.borrow_and_update().clone();
             let check = async {
@@ -107,7 +110,7 @@ impl Primary {
                     let host = address.map_or(&*remote.address, |(host, _)| host);
                     let error = self.dial(&remote).await.err();
                     let error = error.map(|error| format!("{node} at {host}:{port}: {error}"));
-                    self.report(error.map(PrimaryOutage::Unreachable));
+                    self.candidate.report(error.map(PrimaryOutage::Unreachable));
                 }
                 sleep(LINK_CHECK_INTERVAL).await;
             };

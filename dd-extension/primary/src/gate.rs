@@ -137,6 +137,19 @@ impl Fences {
         }
     }
 
+    /// Waits until the term has ended. Unlike a [`Gate`], this does not delay the resignation.
+    pub(crate) async fn ended(&self) {
+        let mut progress = self.progress.subscribe();
+        // We keep the sender alive, so waiting can't fail.
+        let _ = progress.wait_for(|it| matches!(it, Progress::Ended)).await;
+    }
+
+    /// Waits until no fence has passed for `time`.
+    pub(crate) async fn stalled(&self, time: Duration) {
+        let mut progress = self.progress.subscribe();
+        while let Ok(Ok(())) = timeout(time, progress.changed()).await {}
+    }
+
     /// Asks for a fence that begins after this call, and returns its number.
     fn request(&self) -> u64 {
         let number = self.begun.load(Ordering::SeqCst) + 1;
@@ -146,7 +159,7 @@ impl Fences {
     }
 
     /// Waits until a fence that begins after this call has passed.
-    async fn next(&self) -> Result<(), Closed> {
+    pub(crate) async fn next(&self) -> Result<(), Closed> {
         let wanted = self.request();
         let mut progress = self.progress.subscribe();
         loop {

@@ -1,5 +1,5 @@
-//! Primary-backup failover with quorum acknowledgements, for a server on top of the store. This
-//! crate is internal and has no stable API.
+//! Leader election on top of the store: [`Role`] for applications, and [`Primary`] for a server
+//! with primary-backup failover. This crate is internal. `dd-extension` re-exports the API of roles.
 //!
 //! Every node opens a port, and forwards its connections to one elected node, the *primary*. A
 //! replicated register, the [`Term`], says which node that is. There is no log and no lease, and
@@ -13,8 +13,12 @@
 //! old primary sees the new term and sends no reply. Nothing is rolled back: a write without a
 //! reply may still merge later.
 //!
+//! A role runs the same election on a term of its own, without a port.
+//!
 //! | module | job |
 //! | --- | --- |
+//! | `role`, `guard`, `token` | the public API of roles |
+//! | `candidate` | the state of one process in one election |
 //! | `election` | follows the term, and claims the next one when it is vacant |
 //! | `tenure` | runs the fences while this node is the primary, and resigns |
 //! | `gate` | lets one connection wait for fences |
@@ -27,31 +31,47 @@ macro_rules! log {
     };
 }
 
+mod candidate;
 mod election;
 mod forward;
 mod gate;
+mod guard;
+mod role;
 mod tenure;
+mod token;
 
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use crdt_core::holds;
 use dd_gossip::{Term, TermView};
-use dd_store::{Cluster, Consistency, PrimaryOutage, PrimaryStatus, Store};
-use parking_lot::Mutex;
+use dd_store::{Consistency, PrimaryStatus, Store};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::watch;
 
+use crate::candidate::Candidate;
 use crate::election::Election;
 use crate::gate::Fences;
+use crate::tenure::Tenure;
 
 pub use crate::gate::{Closed, Gate};
+pub use crate::guard::{LeaderGuard, LeadershipLost};
+pub use crate::role::{CampaignError, MAX_ROLE_NAME, MAX_ROLES, Role};
+pub use crate::token::FencingToken;
 
 /// Interval at which a node looks at the term and the members. Subscribing to the term instead
 /// would add work to every write.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Interval between the fences of a role's idle leader. It takes the place of the probe interval,
+/// which a static member list or a custom membership service does not have.
+const ROLE_HEARTBEAT: Duration = Duration::from_secs(1);
+/// Time without a fence after which the leader of a role steps down.
+const ROLE_STEP_DOWN_TIME: Duration = Duration::from_secs(5);
+/// Time for which the leader of a role must be silent before another node takes over. It exceeds
+/// [`ROLE_STEP_DOWN_TIME`], so that a cut-off leader normally stops before its successor starts.
+const ROLE_TAKEOVER_TIME: Duration = Duration::from_secs(6);
 
 /// The settings of a node's port.
 #[derive(Clone, Copy, Debug)]
@@ -129,33 +149,24 @@ struct Remote {
 /// Spawn [`run`](Self::run), pass each connection to [`accept`](Self::accept), and call
 /// [`stop`](Self::stop) before the node stops or leaves.
 pub struct Primary {
-    store: Store,
-    config: Config,
+    candidate: Arc<Candidate>,
     dial: Dial,
-    route: watch::Sender<Route>,
-    /// Set by `stop`. The election and each forwarded connection hold a receiver until they end.
-    is_stopping: watch::Sender<bool>,
-    status: Arc<Mutex<PrimaryStatus>>,
 }
 
 impl Primary {
     /// Creates a port that knows no primary until it [runs](Self::run).
     pub fn new(store: Store, config: Config, dial: Dial) -> Self {
         Self {
-            store,
-            config,
+            candidate: Arc::new(Candidate::new(store, config, None)),
             dial,
-            route: watch::Sender::new(Route::Unknown),
-            is_stopping: watch::Sender::new(false),
-            status: Arc::default(),
         }
     }
 
-    /// Takes part in the elections of `cluster` until [`stop`](Self::stop) is called.
-    pub async fn run(&self, cluster: &Cluster) {
-        self.store.report_primary(&self.status);
-        let mut is_stopping = self.is_stopping.subscribe();
-        let mut election = Election::new(self, cluster);
+    /// Takes part in the elections until [`stop`](Self::stop) is called.
+    pub async fn run(&self) {
+        self.candidate.store.report_primary(&self.candidate.status);
+        let mut is_stopping = self.candidate.is_stopping.subscribe();
+        let mut election = Election::new(&self.candidate);
         let terms = async {
             while !*is_stopping.borrow() {
                 // Poll the election first, so that we resign a term that we have just claimed.
@@ -164,7 +175,7 @@ impl Primary {
                     term = election.follow_until_claimed() => term,
                     _ = is_stopping.changed() => break,
                 };
-                tenure::serve(self, cluster, term).await;
+                Tenure::new(Arc::clone(&self.candidate), term).serve().await;
             }
         };
         tokio::select! {
@@ -172,46 +183,17 @@ impl Primary {
             () = terms => {}
             never = self.watch_link() => match never {},
         }
-        self.route.send_replace(Route::Stopped);
+        self.candidate.route.send_replace(Route::Stopped);
     }
 
     /// Closes all connections once their replies are sent, and resigns if this node is the primary.
     pub async fn stop(&self) {
-        self.is_stopping.send_replace(true);
-        self.is_stopping.closed().await;
+        self.candidate.is_stopping.send_replace(true);
+        self.candidate.is_stopping.closed().await;
     }
 
     /// Returns the state of the port.
     pub fn status(&self) -> PrimaryStatus {
-        self.status.lock().clone()
-    }
-
-    /// Sends new connections to `route`, which leads to the node of `term`.
-    fn route_to(&self, route: Route, term: &Term) {
-        log!(info, node = %term.node, term = term.number, "routing clients to a new primary");
-        *self.status.lock() = PrimaryStatus {
-            primary: Some((term.node.clone(), term.number)),
-            ..PrimaryStatus::default()
-        };
-        self.route.send_replace(route);
-    }
-
-    /// Stops routing connections, and reports `outage` as the reason.
-    fn route_nowhere(&self, outage: PrimaryOutage) {
-        let mut status = self.status.lock();
-        status.primary = None;
-        status.fence_time = None;
-        drop(status);
-        self.report(Some(outage));
-        self.route.send_if_modified(|route| {
-            !matches!(std::mem::replace(route, Route::Unknown), Route::Unknown)
-        });
-    }
-
-    /// Reports the start, the new cause or the end of an outage.
-    fn report(&self, outage: Option<PrimaryOutage>) {
-        let mut status = self.status.lock();
-        let since = status.outage.take().map(|(_, since)| since);
-        status.outage = outage.map(|outage| (outage, since.unwrap_or_else(SystemTime::now)));
+        self.candidate.status.lock().clone()
     }
 }

@@ -1,15 +1,17 @@
-//! This node's time as the primary, from its claim until it is deposed or resigns.
+//! This node's time as the primary or a role's leader, from its claim until it is deposed or
+//! resigns.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use crdt_core::holds;
 use dd_gossip::{Term, TermView};
-use dd_store::{BarrierError, Cluster, NodeId, PrimaryOutage};
+use dd_store::{BarrierError, NodeId, PrimaryOutage};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::candidate::Candidate;
 use crate::gate::Fences;
-use crate::{POLL_INTERVAL, Primary, Route};
+use crate::{POLL_INTERVAL, ROLE_STEP_DOWN_TIME, Route};
 
 /// How long a stopping primary waits for its clients to take their last replies.
 const DRAIN_TIME: Duration = Duration::from_millis(250);
@@ -29,41 +31,55 @@ enum End {
     TooFewMembers,
     #[error("a majority did not answer: {0}")]
     NoQuorum(#[from] BarrierError),
+    #[error(
+        "no majority has confirmed it for {ROLE_STEP_DOWN_TIME:?}: check the network and the \
+         disks, and that all members use the same durability mode"
+    )]
+    Unconfirmed,
 }
 
-/// Serves clients as the primary of `term`, until the term ends.
-pub(crate) async fn serve(primary: &Primary, cluster: &Cluster, term: Term) {
-    let tenure = Tenure {
-        primary,
-        fences: Arc::new(Fences::new(term.process, primary.config.detection_time())),
-        term,
-    };
-    // Gates stay shut until the first fence has passed.
-    primary.route_to(Route::Local(Arc::clone(&tenure.fences)), &tenure.term);
-    let end = tokio::select! {
-        biased;
-        end = tenure.run_fences() => end,
-        end = tenure.watch_cluster(cluster) => end,
-        () = tenure.drain_on_stop() => End::Stopping,
-    };
-    let term = tenure.term.number;
-    // When all nodes stop together, the last fence finds no majority. Nothing is wrong then.
-    match *primary.is_stopping.borrow() {
-        true => log!(info, term, reason = %end, "this node is no longer the primary"),
-        false => log!(warn, term, reason = %end, "this node is no longer the primary"),
-    }
-    primary.route_nowhere(PrimaryOutage::Electing);
-    tenure.fences.end().await;
-    tenure.resign(&end).await;
-}
-
-struct Tenure<'a> {
-    primary: &'a Primary,
+pub(crate) struct Tenure {
+    candidate: Arc<Candidate>,
     term: Term,
-    fences: Arc<Fences>,
+    pub(crate) fences: Arc<Fences>,
 }
 
-impl Tenure<'_> {
+impl Tenure {
+    pub(crate) fn new(candidate: Arc<Candidate>, term: Term) -> Self {
+        Self {
+            fences: Arc::new(Fences::new(term.process, candidate.config.detection_time())),
+            candidate,
+            term,
+        }
+    }
+
+    /// Runs fences until the term ends, and then resigns.
+    pub(crate) async fn serve(self) {
+        let candidate = &self.candidate;
+        // Gates stay shut until the first fence has passed.
+        candidate.route_to(Route::Local(Arc::clone(&self.fences)), &self.term);
+        // The primary does nothing without a fence, but a role's leader acts until told to stop.
+        let steps_down = candidate.role.is_some() && holds!("unconfirmed-leader-steps-down");
+        let end = tokio::select! {
+            biased;
+            () = self.fences.stalled(ROLE_STEP_DOWN_TIME), if steps_down => End::Unconfirmed,
+            end = self.run_fences() => end,
+            end = self.watch_cluster() => end,
+            () = self.drain_on_stop() => End::Stopping,
+        };
+        let term = self.term.number;
+        // When all nodes stop together, the last fence finds no majority. Nothing is wrong then.
+        match (&candidate.role, *candidate.is_stopping.borrow()) {
+            (None, true) => log!(info, term, reason = %end, "this node is no longer the primary"),
+            (None, false) => log!(warn, term, reason = %end, "this node is no longer the primary"),
+            (Some(role), true) => log!(info, role, term, "this node gives up its role"),
+            (Some(role), false) => log!(warn, role, term, reason = %end, "this node lost its role"),
+        }
+        candidate.route_nowhere(PrimaryOutage::Electing);
+        self.fences.end().await;
+        self.resign(&end).await;
+    }
+
     /// Runs one fence at a time, for all connections that are waiting. Without any, it runs one per
     /// probe interval, so that an idle primary also notices that it is cut off.
     async fn run_fences(&self) -> End {
@@ -72,7 +88,7 @@ impl Tenure<'_> {
                 return end;
             }
             // A timeout also starts a fence.
-            let _ = timeout(self.primary.config.probe, self.fences.wanted()).await;
+            let _ = timeout(self.candidate.config.probe, self.fences.wanted()).await;
         }
     }
 
@@ -83,7 +99,7 @@ impl Tenure<'_> {
             let fence = self.fences.begin();
             match self.fence().await {
                 Ok(()) => {
-                    self.primary.status.lock().fence_time = Some(first.elapsed());
+                    self.candidate.status.lock().fence_time = Some(first.elapsed());
                     self.fences.pass(fence);
                     return Ok(());
                 }
@@ -94,9 +110,9 @@ impl Tenure<'_> {
     }
 
     fn may_retry(&self, first_attempt: Instant) -> bool {
-        let is_overdue = first_attempt.elapsed() >= self.primary.config.detection_time()
+        let is_overdue = first_attempt.elapsed() >= self.candidate.config.detection_time()
             && holds!("failing-primary-resigns");
-        !is_overdue && !*self.primary.is_stopping.borrow() && holds!("failed-fence-is-retried")
+        !is_overdue && !*self.candidate.is_stopping.borrow() && holds!("failed-fence-is-retried")
     }
 
     /// Waits until a majority has everything that this node has seen, and then checks with a
@@ -105,17 +121,17 @@ impl Tenure<'_> {
     /// The rounds must not overlap. Otherwise a successor could write its term after our read and
     /// read before our write, and neither would see the other.
     async fn fence(&self) -> Result<(), End> {
-        let Primary { store, config, .. } = self.primary;
+        let Candidate { store, config, .. } = &*self.candidate;
         // Check around each round, because its quorum depends on the members at that time.
-        self.check(&store.term().await)?;
+        self.check(&self.candidate.term().await)?;
         if holds!("fence-confirms-writes") {
             store.confirmed_seen(config.quorum()).await?;
         }
-        self.check(&store.term().await)?;
+        self.check(&self.candidate.term().await)?;
         if holds!("fence-reads-the-term") {
             store.refreshed(config.quorum()).await?;
         }
-        self.check(&store.term().await)
+        self.check(&self.candidate.term().await)
     }
 
     /// Fails unless `view` shows that this process may act as the primary.
@@ -126,7 +142,7 @@ impl Tenure<'_> {
             Err(End::Reset)
         } else if let Some(node) = &view.outdated {
             Err(End::Outdated(node.clone()))
-        } else if !self.primary.config.has_members(view) {
+        } else if !self.candidate.config.has_members(view) {
             Err(End::TooFewMembers)
         } else {
             Ok(())
@@ -135,13 +151,13 @@ impl Tenure<'_> {
 
     /// Notices members that go down, and the end of the term between two fences or during one that
     /// gets no answer.
-    async fn watch_cluster(&self, cluster: &Cluster) -> End {
+    async fn watch_cluster(&self) -> End {
         loop {
             sleep(POLL_INTERVAL).await;
-            let members = cluster.members().into_iter();
+            let members = self.candidate.store.election_members().into_iter();
             let down = members.filter(|member| !member.state.is_alive());
             self.fences.set_down(down.map(|it| it.node).collect());
-            if let Err(end) = self.check(&self.primary.store.term().await) {
+            if let Err(end) = self.check(&self.candidate.term().await) {
                 return end;
             }
         }
@@ -149,10 +165,10 @@ impl Tenure<'_> {
 
     /// Waits until the node is stopping. Then lets no more commands run, and releases the replies.
     async fn drain_on_stop(&self) {
-        let mut is_stopping = self.primary.is_stopping.subscribe();
+        let mut is_stopping = self.candidate.is_stopping.subscribe();
         // The sender outlives this call, so waiting can't fail.
         let _ = is_stopping.wait_for(|is_stopping| *is_stopping).await;
-        self.primary.route.send_replace(Route::Stopped);
+        self.candidate.route.send_replace(Route::Stopped);
         if holds!("stopping-primary-releases-replies") {
             self.fences.drain(DRAIN_TIME).await;
         }
@@ -161,7 +177,7 @@ impl Tenure<'_> {
     /// Marks the term as resigned, so that a successor need not wait for the failure detector. This
     /// has no effect if there is a later term.
     async fn resign(self, end: &End) {
-        let Primary { store, config, .. } = self.primary;
+        let Candidate { store, config, .. } = &*self.candidate;
         // Some writes have had no fence, such as blocking pops. The successor must start with them.
         if matches!(end, End::Stopping)
             && let Err(error) = store.confirmed_seen(config.quorum()).await
@@ -172,7 +188,7 @@ impl Tenure<'_> {
             is_resigned: holds!("primary-announces-resignation"),
             ..self.term
         };
-        if let Err(error) = store.raise_term(&term).await {
+        if let Err(error) = self.candidate.raise_term(&term).await {
             log!(warn, %error, "failed to resign; the other nodes take over once this one is down");
         }
     }

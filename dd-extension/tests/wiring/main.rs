@@ -17,6 +17,7 @@ mod node;
 mod primary;
 mod reads;
 mod repair;
+mod roles;
 mod servers;
 mod settings;
 mod strays;

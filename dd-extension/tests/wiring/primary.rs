@@ -30,8 +30,8 @@ fn open_port(node: &Node, nodes: usize) -> Arc<Primary> {
         Box::new(|_, _| Box::pin(pending())),
     );
     let port = Arc::new(port);
-    let (running, cluster) = (Arc::clone(&port), node.cluster.clone());
-    tokio::spawn(inherit(async move { running.run(&cluster).await }));
+    let running = Arc::clone(&port);
+    tokio::spawn(inherit(async move { running.run().await }));
     port
 }
 

@@ -33,6 +33,8 @@ pub const OUT_OF_MEMORY: &[u8] = b"\0out-of-memory";
 pub const PROFILES: &[u8] = b"\0profiles";
 /// The key that holds the term of the primary.
 pub const PRIMARY: &[u8] = b"\0primary";
+/// The key that holds the term of each role.
+pub const ROLES: &[u8] = b"\0roles";
 /// The key that records the last key merged from each set-aside file.
 pub const SALVAGED: &[u8] = b"\0salvaged";
 /// A bound that sorts after all internal keys and before all user keys.

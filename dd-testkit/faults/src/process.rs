@@ -176,8 +176,8 @@ impl Process {
     /// Starts taking part in elections, if the store has started.
     pub(crate) fn open_primary_port(&self) {
         if let Some(started) = self.started.get() {
-            let (primary, cluster) = (Arc::clone(&started.primary), started.cluster.clone());
-            let election = async move { primary.run(&cluster).await };
+            let primary = Arc::clone(&started.primary);
+            let election = async move { primary.run().await };
             tokio::spawn(run_on(Some(self.host.clone()), election));
         }
     }

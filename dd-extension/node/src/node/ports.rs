@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use dd_redis::{PrimaryPort, RedisConfig, RedisServer};
 use dd_status_page::StatusPage;
+use dd_store::Store;
 use dd_store::by_bytes::Listeners;
-use dd_store::{Cluster, Store};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
@@ -105,12 +105,7 @@ impl Ports {
     }
 
     /// Starts the servers for `store` and prints their addresses.
-    pub(crate) async fn serve(
-        self,
-        args: &Args,
-        cluster: &Cluster,
-        store: &Store,
-    ) -> Result<Servers, Failure> {
+    pub(crate) async fn serve(self, args: &Args, store: &Store) -> Result<Servers, Failure> {
         for findings in self.findings.iter().flatten() {
             findings.report(store);
         }
@@ -138,7 +133,6 @@ impl Ports {
         let primary = self.primary.zip(args.nodes);
         let primary = primary.map(|(listener, nodes)| PrimaryPort {
             listener,
-            cluster: cluster.clone(),
             nodes,
             probe: Duration::from_millis(args.probe),
         });

@@ -44,11 +44,8 @@ pub(super) async fn accept(
     let serving = Arc::clone(&shared).serve_changed();
     tokio::pin!(stopped, serving);
     let mut connections = Connections::new(Arc::clone(&shared));
-    if let Some((primary, port)) = shared.primary.clone().zip(primary_port.as_ref()) {
-        let cluster = port.cluster.clone();
-        connections
-            .tasks
-            .spawn(async move { primary.run(&cluster).await });
+    if let Some(primary) = shared.primary.clone() {
+        connections.tasks.spawn(async move { primary.run().await });
     }
     let accept_for_primary = || async {
         match &primary_port {

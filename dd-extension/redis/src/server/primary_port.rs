@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use crdt_core::holds;
 use dd_primary::{Config, Dialing, Primary, Upstream};
+use dd_store::Store;
 use dd_store::by_bytes::Listeners;
-use dd_store::{Cluster, Store};
 use socket2::SockRef;
 use tokio::net::TcpStream;
 
@@ -19,8 +19,6 @@ use crate::server::accept::set_tcp_options;
 pub struct PrimaryPort {
     /// Accepts clients, and the connections that other nodes forward.
     pub listener: Listeners,
-    /// The cluster that elects the primary.
-    pub cluster: Cluster,
     /// The configured cluster size.
     pub nodes: usize,
     /// The probe interval of the failure detector.

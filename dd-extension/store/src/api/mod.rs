@@ -20,6 +20,7 @@ pub(crate) mod presence;
 mod primary;
 pub(crate) mod quorum;
 pub(crate) mod reentrancy;
+mod roles;
 pub(crate) mod snapshot;
 pub(crate) mod subscription;
 pub(crate) mod transaction;

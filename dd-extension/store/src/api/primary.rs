@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dd_gossip::{Term, TermView, UpdateError};
+use dd_gossip::{Member, Term, TermView, UpdateError};
 use parking_lot::Mutex;
 
 use crate::api::Store;
@@ -28,6 +28,11 @@ impl Store {
         replica.raise_term(store.now(), term)?;
         store.wake_after(&replica);
         Ok(())
+    }
+
+    /// Returns the members as seen by this node, including itself.
+    pub fn election_members(&self) -> Vec<Member> {
+        self.inner.membership.members.lock().clone()
     }
 
     /// Includes `status` in this store's status, problems and metrics, until the caller drops it.

@@ -55,6 +55,7 @@ impl Driver {
         let is_ordered = *self.commands.borrow() == DriverCommand::Stop;
         let flush = async {
             if is_ordered {
+                self.store.resign_roles().await;
                 self.store.close_leases().await;
                 self.delete_owned().await;
             }
@@ -89,6 +90,7 @@ impl Driver {
         self.store.backpressure.open();
         let limit = self.stop_timeout;
         let hand_over = async {
+            self.store.resign_roles().await;
             self.store.close_leases().await;
             self.delete_owned().await;
             self.flush(Replica::has_received_all).await;

@@ -14,6 +14,7 @@ pub(crate) mod presence;
 pub(crate) mod reads;
 pub(crate) mod redis_stats;
 pub(crate) mod replica_lock;
+mod roles;
 pub(crate) mod stripes;
 pub(crate) mod subscribers;
 
@@ -41,6 +42,7 @@ use crate::state::memory::Memory;
 use crate::state::memory::limit::MaxMemory;
 use crate::state::presence::PresenceState;
 use crate::state::replica_lock::{FOLD_INTERVAL, ReplicaLock};
+use crate::state::roles::RoleState;
 use crate::state::subscribers::Subscribers;
 
 /// Maximum number of keys with type conflicts to track. Further conflicts are not logged either.
@@ -93,6 +95,7 @@ pub(crate) struct Inner {
     pub(crate) backpressure: WriteBackpressure,
     pub(crate) membership: MembershipState,
     pub(crate) presence: PresenceState,
+    pub(crate) roles: RoleState,
     pub(crate) diagnostics: Diagnostics,
     /// Persistence state, if the node has a data directory.
     pub(crate) disk: Option<Arc<Disk>>,
@@ -108,7 +111,8 @@ pub(crate) struct Inner {
 #[derive(Debug)]
 #[repr(align(128))]
 pub(crate) struct LifecycleFlags {
-    /// Whether the replica has caught up. Receivers are also notified when the store stops.
+    /// Whether the replica has caught up. Receivers are also notified when the store stops, and
+    /// when the node leaves.
     pub(crate) ready: watch::Sender<bool>,
     pub(crate) first_vote: FirstVote,
     /// Whether any call has been made through a handle.
@@ -186,6 +190,7 @@ impl Inner {
                 ..MembershipState::default()
             },
             presence: PresenceState::new(),
+            roles: RoleState::default(),
             diagnostics: Diagnostics::default(),
             disk,
             memory,

@@ -1,0 +1,89 @@
+//! The state that the election and the tenure share, for the primary port or for one role.
+
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use dd_gossip::{Term, TermView};
+use dd_store::{PrimaryOutage, PrimaryStatus, Store, UpdateError};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use crate::{Config, Route};
+
+/// One process's part in one election.
+pub(crate) struct Candidate {
+    pub(crate) store: Store,
+    pub(crate) config: Config,
+    /// The name of the role, or `None` for the primary port.
+    pub(crate) role: Option<String>,
+    pub(crate) route: watch::Sender<Route>,
+    /// Set to resign. The election and each forwarded connection hold a receiver until they end.
+    pub(crate) is_stopping: watch::Sender<bool>,
+    pub(crate) status: Arc<Mutex<PrimaryStatus>>,
+}
+
+impl Candidate {
+    pub(crate) fn new(store: Store, config: Config, role: Option<String>) -> Self {
+        Self {
+            store,
+            config,
+            role,
+            route: watch::Sender::new(Route::Unknown),
+            is_stopping: watch::Sender::new(false),
+            status: Arc::default(),
+        }
+    }
+
+    pub(crate) async fn term(&self) -> TermView {
+        match &self.role {
+            Some(role) => self.store.roles().term(role).await,
+            None => self.store.term().await,
+        }
+    }
+
+    pub(crate) async fn raise_term(&self, term: &Term) -> Result<(), UpdateError> {
+        match &self.role {
+            Some(role) => self.store.roles().raise_term(role, term).await,
+            None => self.store.raise_term(term).await,
+        }
+    }
+
+    /// Sends new connections to `route`, which leads to the node of `term`.
+    pub(crate) fn route_to(&self, route: Route, term: &Term) {
+        let Term { node, number, .. } = term;
+        match &self.role {
+            Some(role) => log!(info, role, %node, term = number, "a node has claimed the role"),
+            None => log!(info, %node, term = number, "routing clients to a new primary"),
+        }
+        *self.status.lock() = PrimaryStatus {
+            primary: Some((node.clone(), *number)),
+            ..PrimaryStatus::default()
+        };
+        self.route.send_replace(route);
+    }
+
+    /// Stops routing connections, and reports `outage` as the reason.
+    pub(crate) fn route_nowhere(&self, outage: PrimaryOutage) {
+        let mut status = self.status.lock();
+        // Only the primary port's status is published, so roles log the reason.
+        if let Some(role) = &self.role
+            && status.outage.as_ref().is_none_or(|(it, _)| *it != outage)
+        {
+            log!(info, role, reason = ?outage, "the role has no leader");
+        }
+        status.primary = None;
+        status.fence_time = None;
+        drop(status);
+        self.report(Some(outage));
+        self.route.send_if_modified(|route| {
+            !matches!(std::mem::replace(route, Route::Unknown), Route::Unknown)
+        });
+    }
+
+    /// Reports the start, the new cause or the end of an outage.
+    pub(crate) fn report(&self, outage: Option<PrimaryOutage>) {
+        let mut status = self.status.lock();
+        let since = status.outage.take().map(|(_, since)| since);
+        status.outage = outage.map(|outage| (outage, since.unwrap_or_else(SystemTime::now)));
+    }
+}
