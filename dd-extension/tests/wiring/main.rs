@@ -8,6 +8,7 @@
 )]
 
 mod driver;
+mod forwarding;
 mod machine;
 mod memory;
 mod methods;
@@ -15,6 +16,7 @@ mod methods;
 #[expect(dead_code, reason = "shared with another suite")]
 mod node;
 mod primary;
+mod rate_limit;
 mod reads;
 mod repair;
 mod roles;

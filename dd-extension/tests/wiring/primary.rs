@@ -4,7 +4,8 @@ use std::future::pending;
 use std::sync::Arc;
 
 use dd_extension::StoreConfig;
-use dd_primary::{Closed, Config, Gate, Primary};
+use dd_gossip::Term;
+use dd_primary::{Closed, Config, Dial, Gate, Primary};
 use dd_store::PrimaryOutage;
 use dd_store::host::inherit;
 use futures::FutureExt;
@@ -19,16 +20,16 @@ const ALL: [&str; 3] = ["a", "b", "c"];
 
 /// Lets `node` take part in the elections of a cluster of `nodes`. It can't forward connections.
 fn open_port(node: &Node, nodes: usize) -> Arc<Primary> {
+    open_port_with(node, nodes, Box::new(|_, _| Box::pin(pending())))
+}
+
+pub(crate) fn open_port_with(node: &Node, nodes: usize, dial: Dial) -> Arc<Primary> {
     let config = Config {
         nodes,
         port: 6380,
         probe: SECOND / 2,
     };
-    let port = Primary::new(
-        node.store.clone(),
-        config,
-        Box::new(|_, _| Box::pin(pending())),
-    );
+    let port = Primary::new(node.store.clone(), config, dial);
     let port = Arc::new(port);
     let running = Arc::clone(&port);
     tokio::spawn(inherit(async move { running.run().await }));
@@ -41,6 +42,26 @@ async fn connect(port: &Primary) -> Gate {
     let gate = port.accept(&mut empty(), b'*').await.unwrap().unwrap();
     soon(gate.open()).await.unwrap();
     gate
+}
+
+/// Writes the first term for `node`, which runs no fences and never resigns on its own.
+pub(crate) async fn claim(node: &Node) -> Term {
+    let term = Term {
+        number: 1,
+        process: node.store.replica_id(),
+        is_resigned: false,
+        node: node.store.node().clone(),
+        port: 6380,
+    };
+    node.store.raise_term(&term).await.unwrap();
+    sleep(100 * MILLISECOND).await;
+    term
+}
+
+/// Waits until `port` leads to `node` in the second term, and returns the whole seconds it took.
+async fn seconds_until_successor(port: &Primary, node: &str) -> u64 {
+    let elected = until(|| port.status().primary == Some((id(node), 2)));
+    timed(elected).await.1.as_secs()
 }
 
 fn outage(port: &Primary) -> Option<PrimaryOutage> {
@@ -142,5 +163,67 @@ fn a_stopping_primary_lets_its_connections_finish() {
         drop(gate);
         soon(port.stop()).await;
         assert!(a.store.term().await.term.unwrap().is_resigned);
+    });
+}
+
+#[test]
+fn a_new_term_is_trusted_for_six_probe_intervals_unless_its_node_has_left() {
+    for (leaves, expected) in [(false, 3), (true, 0)] {
+        simulate(async |machine| {
+            let [a, _b, c] = machine.seeded(ALL, StoreConfig::default()).await;
+            claim(&c).await;
+            if leaves {
+                c.cluster.leave().await;
+            }
+            c.dd.stop().await.unwrap();
+            drop(c);
+            until(|| a.cluster.members().iter().any(|it| !it.state.is_alive())).await;
+            sleep(2 * SECOND).await;
+            assert_eq!(
+                seconds_until_successor(&open_port(&a, 3), "a").await,
+                expected
+            );
+        });
+    }
+}
+
+#[test]
+fn a_primary_that_restarts_without_resigning_is_replaced() {
+    simulate(async |machine| {
+        let [a, _b, c] = machine.listed(ALL, StoreConfig::default()).await;
+        claim(&c).await;
+        let port = open_port(&a, 3);
+        sleep(10 * SECOND).await;
+        assert_eq!(port.status().primary, Some((id("c"), 1)));
+        c.dd.stop().await.unwrap();
+        drop(c);
+        let _c = machine.start("c", &ALL, StoreConfig::default()).await;
+        assert_eq!(seconds_until_successor(&port, "a").await, 0);
+    });
+}
+
+#[test]
+fn a_candidate_yields_to_a_term_that_its_majority_read_reveals() {
+    simulate(async |machine| {
+        let [a, _b, c] = machine.listed(ALL, StoreConfig::default()).await;
+        machine.network.cut(&id("a"), &id("c"));
+        claim(&c).await;
+        assert_eq!(a.store.term().await.term, None);
+        let port = open_port(&a, 3);
+        sleep(SECOND).await;
+        assert_eq!(port.status().primary, Some((id("c"), 1)));
+    });
+}
+
+#[test]
+fn an_idle_primary_runs_one_fence_per_probe_interval() {
+    simulate(async |machine| {
+        let [a, _b, _c] = machine.listed(ALL, StoreConfig::default()).await;
+        connect(&open_port(&a, 3)).await;
+        let barriers = || a.store.status().unwrap().barriers.reached;
+        let before = barriers();
+        sleep(5250 * MILLISECOND).await;
+        // A fence consists of two barriers.
+        assert_eq!(barriers() - before, 20);
     });
 }

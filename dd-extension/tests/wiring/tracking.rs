@@ -4,6 +4,7 @@ use dd_extension::redis::serve_in_memory;
 use dd_extension::{MaxMemory, Store, StoreConfig};
 use dd_store::host::inherit;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
+use tokio::runtime::Handle;
 use tokio::sync::mpsc::{Sender, channel};
 use tokio::time::{sleep, timeout};
 
@@ -136,6 +137,30 @@ fn tracked_keys_are_dropped_once_at_the_memory_ceiling() {
             sleep(5 * SECOND).await;
             let replies = client.ask("SET other v\r\n").await;
             assert_eq!(replies.matches(EVERYTHING).count(), expected, "{replies}");
+        }
+    });
+}
+
+#[test]
+fn the_store_learns_whether_dropping_tracked_keys_freed_memory() {
+    simulate(async |_| {
+        let node = small_node().await;
+        let _client = Client::new(&node.store).await;
+        assert!(node.store.by_bytes().reclaim_caches());
+        assert!(!node.store.by_bytes().reclaim_caches());
+    });
+}
+
+#[test]
+fn the_subscription_ends_with_the_last_client_that_tracks() {
+    simulate(async |_| {
+        let node = Node::alone().await;
+        let mut client = Client::new(&node.store).await;
+        let tasks = || Handle::current().metrics().num_alive_tasks();
+        let before = tasks();
+        for (state, ended) in [("ON", 0), ("OFF", 1), ("ON", 0)] {
+            client.ask(&format!("CLIENT TRACKING {state}\r\n")).await;
+            assert_eq!(tasks(), before - ended, "{state}");
         }
     });
 }

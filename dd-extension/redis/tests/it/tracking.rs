@@ -1,6 +1,16 @@
 //! Client-side caching. The expected replies are those of Valkey 9.1, which may put several keys in
 //! one invalidation.
 
+use std::sync::Arc;
+
+use crdt_core::Name;
+use dd_extension::Key;
+use dd_extension::types::OrSet;
+use dd_gossip::{Changed, Database};
+use dd_redis_commands::keyspace::tracking::outbox::Outbox;
+use dd_redis_commands::keyspace::tracking::{Listener, Mode, Tracker, Tracking};
+use dd_redis_protocol::{Protocol, Reply};
+
 use crate::client::Client;
 use crate::served::Served;
 
@@ -291,4 +301,88 @@ async fn the_prefixes_of_a_client_take_at_most_256_kib() {
     };
     assert_eq!(add(&vec![b'a'; 256 * 1024]), "+OK");
     assert!(add(b"b").contains("262144 bytes in total"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_reader_of_a_key_is_told_once() {
+    let node = Served::alone().await;
+    let mut readers = [(); 5].map(|()| tracking(&node, ""));
+    for index in [2, 0, 4, 1, 3].repeat(2) {
+        readers[index].ask("GET k");
+    }
+    node.connect().ask("SET k v");
+    for reader in &mut readers {
+        assert_eq!(pushes(reader), [invalidation("k")]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_with_noloop_keeps_tracking_a_key_that_it_writes() {
+    let node = Served::alone().await;
+    let mut client = tracking(&node, "");
+    assert_eq!(client.ask("CLIENT TRACKING ON NOLOOP"), "+OK");
+    assert!(client.ask("CLIENT TRACKINGINFO").contains("noloop"));
+    client.ask("GET k");
+    client.ask("SET k own");
+    assert_eq!(pushes(&mut client), [""; 0]);
+    node.connect().ask("SET k other");
+    assert_eq!(pushes(&mut client), [invalidation("k")]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_resp2_client_gets_no_invalidations_between_its_replies() {
+    let node = Served::alone().await;
+    let mut client = node.connect();
+    assert_eq!(client.ask("CLIENT TRACKING ON"), "+OK");
+    client.ask("GET k");
+    node.connect().ask("SET k v");
+    assert_eq!(pushes(&mut client), [""; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn broadcasts_leave_out_the_keys_of_the_server() {
+    let node = Served::alone().await;
+    let mut reader = tracking(&node, "BCAST");
+    // The subscription reports the internal key first, so no invalidation can arrive late.
+    for name in ["\u{1}\u{2}internal", "k"] {
+        let key = Key::<OrSet<u64>>::of(name.to_owned());
+        node.store.update(&key, |set| set.insert(&1)).unwrap();
+    }
+    assert_eq!(reader.reply(), invalidation("k"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn names_are_tracked_up_to_the_longest_that_can_be_written() {
+    let node = Served::alone().await;
+    let mut reader = tracking(&node, "");
+    for byte in b'a'..=b'z' {
+        reader.ask_bytes(&[b"GET", &vec![byte; 64 * 1024]]);
+    }
+    reader.ask_bytes(&[b"GET", &vec![b'a'; 64 * 1024 + 1]]);
+    let info = node.connect().ask("INFO stats");
+    assert!(info.contains("tracking_total_keys:26"), "{info}");
+}
+
+/// Only another thread can write at that point, so this test takes the steps of the command itself.
+#[tokio::test]
+async fn a_change_between_a_snapshot_and_its_read_is_not_missed() {
+    let node = Served::alone().await;
+    for changed in [Changed::Keys([(Name::new(b"k"), 1)].into()), Changed::All] {
+        let outbox = Arc::new(Outbox::new(Arc::default()));
+        let listener = Listener {
+            mode: Mode::Reads,
+            prefixes: Vec::new(),
+            skips_own_writes: false,
+            own: Arc::clone(&outbox),
+            redirect: None,
+        };
+        let tracking = Tracking::new(&node.store);
+        let mut tracker = Tracker::new(&tracking, 1, listener);
+        tracker.begin_command();
+        tracking.invalidate(&changed, None);
+        outbox.drain(&mut Reply::new(Protocol::Resp3), false);
+        assert!(!outbox.is_filled());
+        tracker.record_reads(Database::default(), &[b"k"]);
+        assert!(outbox.is_filled(), "{changed:?}");
+    }
 }
