@@ -1,13 +1,13 @@
 //! Histories of machine faults and client commands.
 
-use Command::{Add, Count, Delete, Expire, Open, Set};
+use Command::{Add, Contended, Count, Delete, Expire, Open, Set};
 use Node::{A, B, C, D};
 use Step::{
-    At, Clock, Cut, Every, FailToStart, Kill, Pass, Pause, Remove, Resume, Sleep, Start,
+    At, Clock, Cut, Every, FailToStart, Heal, Kill, Pass, Pause, Remove, Resume, Sleep, Start,
     StartReader, Stop, Wipe,
 };
 
-use crate::sim::machines::expiry::KeyCommand;
+use crate::sim::machines::expiry::{KeyCommand, KeyState};
 
 /// A machine and the node that runs on it. The first three form the initial cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -381,6 +381,40 @@ pub const HISTORIES: &[History] = &[
         name: "a member is restarted as a read replica, and counts as down forever",
         nodes: None,
         steps: &[Stop(C), StartReader(C), Pass(60)],
+        goes_wrong: false,
+    },
+    History {
+        name: "a value expires during a partition, and a concurrent write arrives without a TTL",
+        nodes: None,
+        steps: &[
+            At(A, Contended(KeyCommand::Add)),
+            Pass(30),
+            Cut(C),
+            // The first expiry records which values the absent member may have.
+            At(A, Open(20)),
+            Pass(60),
+            At(C, Contended(KeyCommand::Add)),
+            At(A, Contended(KeyCommand::Set(Some(25)))),
+            Pass(80),
+            Heal,
+            Pass(20),
+            At(A, Contended(KeyCommand::Expect(KeyState::Gone))),
+        ],
+        goes_wrong: false,
+    },
+    History {
+        name: "a new value expires by a TTL that a partitioned node gave to the old one",
+        nodes: None,
+        steps: &[
+            At(A, Open(1)),
+            At(A, Contended(KeyCommand::Add)),
+            Pass(30),
+            Cut(C),
+            At(C, Contended(KeyCommand::Expire(101))),
+            Pass(20),
+            At(A, Contended(KeyCommand::Del)),
+            At(A, Contended(KeyCommand::Add)),
+        ],
         goes_wrong: false,
     },
 ];
