@@ -200,6 +200,11 @@ impl Core {
         let Some(peer) = self.peers.get_mut(node) else {
             return Err(FrameError::NotConnected);
         };
+        // A node that has left can't introduce a newcomer to the members. They would seal the
+        // events that it exchanged with us, without asking it.
+        if self.has_left && !peer.member && holds!("leaver-ignores-newcomers") {
+            return Ok(Received::Nothing);
+        }
         // A reset replica keeps its connections, so its old hello may arrive after its new one.
         // Accepting the old one would make us ignore the new incarnation.
         let is_previous = |process: &Process| {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crdt_core::{ReplicaId, holds};
 use dd_gossip_types::{NodeId, Time};
-use dd_membership::Member;
+use dd_membership::{Member, MemberState};
 
 use crate::config::Config;
 use crate::core::Core;
@@ -74,6 +74,9 @@ impl Core {
     /// Updates the peers and regions from the member list. Returns whether a member that was
     /// suspected responds again.
     pub(crate) fn set_members(&mut self, now: Time, members: &[Member]) -> bool {
+        self.has_left = members
+            .iter()
+            .any(|it| it.node == self.config.node && it.state == MemberState::Left);
         let is_reader = self.is_reader();
         // A read replica tries several nodes, but only one of them is its source.
         let counts = |member: &Member| match is_reader {

@@ -68,6 +68,8 @@ pub(crate) struct Core {
     pub(super) peers: Peers,
     /// Whether the members are a fixed list, so that all nodes know all of them.
     pub(super) has_fixed_members: bool,
+    /// Whether this node has announced that it leaves the cluster.
+    has_left: bool,
     added_marks: AddedMarks,
     /// The context of the peer whose frame is being handled, if it has turned out to be [`foreign`].
     pub(super) refused_context: Option<Context>,
@@ -108,6 +110,7 @@ impl Core {
             role,
             peers,
             has_fixed_members: false,
+            has_left: false,
             added_marks: AddedMarks::default(),
             refused_context: None,
             is_outvoted: false,

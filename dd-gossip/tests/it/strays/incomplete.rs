@@ -1,9 +1,9 @@
 //! A cluster that lacks members waits a day before it seals.
 
 use crdt_core::PnCounter;
-use dd_gossip::Replica;
+use dd_gossip::{MemberState, Replica};
 
-use super::{DAY, MINUTE, Mistake, Phase, World};
+use super::{DAY, MINUTE, Mistake, Phase, World, each};
 
 #[test]
 fn nodes_that_ran_apart_for_less_than_a_day_merge() {
@@ -53,5 +53,34 @@ fn many_deleted_counters_end_the_wait() {
         assert!(deleted.iter().all(|key| world.net.delete("a", key)));
         world.net.run(2 * MINUTE);
         assert_eq!(world.net["a"].status().records, tombstones);
+    }
+}
+
+/// Simulator seed 70002894 found this history, in which the restarted a was reset.
+#[test]
+fn a_newcomer_that_only_met_a_leaving_node_merges_later() {
+    let mut world = World::new("abc", Phase::Bootstrapped);
+    let mut view = world.view("abc", Phase::Joined);
+    view.0[2].state = MemberState::Left;
+    let now = world.net.now;
+    for name in each("abc") {
+        world.net[name].handle_membership(now, &view);
+    }
+    world.start("d", "d", Phase::Searching, None);
+    world.net.connect("c", "d");
+    world.write("d", "first");
+    world.net.run(MINUTE / 6);
+    world.net.take("c");
+    world.write("d", "second");
+    world.net.run(3 * MINUTE);
+
+    world.start("a", "a", Phase::Searching, None);
+    world.write("a", "early");
+    world.net.connect("a", "d");
+    world.net.run_millis(100);
+    world.meet("abd");
+    world.assert_merged();
+    for key in ["of c", "first", "second", "early"] {
+        assert_eq!(world.holders(key), "abd", "{key}");
     }
 }

@@ -262,6 +262,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("read-replica-needs-distinct-name", "a read replica may not use a member's name", Machines),
     rule("removed-node-blocks-seal", "nothing is sealed while a removed node may return", Machines),
     rule("unjoined-node-does-not-seal", "a node that has not joined seals nothing", Test("dd-gossip", "a_node_that_has_not_joined_never_seals")),
+    rule("leaver-ignores-newcomers", "a node that has left exchanges no data with a new node", Test("dd-gossip", "a_newcomer_that_only_met_a_leaving_node_merges_later")),
     rule("incomplete-cluster-delays-seal", "a cluster that lacks members waits a day before it seals", Test("dd-gossip", "nodes_that_ran_apart_for_less_than_a_day_merge")),
     rule("tombstones-end-wait-for-members", "a cluster that lacks members seals early if many tombstones need that", Test("dd-gossip", "many_deleted_counters_end_the_wait")),
     rule("foreign-seal-resets-nobody", "a seal only resets a replica with the same marks", Test("dd-gossip", "nodes_that_ran_apart_for_two_days_keep_their_data")),
