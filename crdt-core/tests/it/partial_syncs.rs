@@ -68,3 +68,15 @@ fn a_removal_repeats_the_cuts_of_the_tombstones_below_it() {
     assert_eq!(inner.keys().count(), 1);
     assert_eq!(outer, inner);
 }
+
+#[test]
+fn a_value_arrives_with_the_removal_above_it() {
+    let mut sender = DotStore::new();
+    add_at(&mut sender, 1, &[&["k", "old"]]);
+    let mut receiver = sender.clone();
+    remove(&mut sender, 1, &["k"]);
+    add_at(&mut sender, 1, &[&["k", "new"]]);
+    let part = all_for(&sender, receiver.context(), &[&["k", "new"]]);
+    receiver.apply(&part, &mut ());
+    assert_eq!(receiver.root(), sender.root());
+}

@@ -531,6 +531,27 @@ fn tombstones_are_kept_until_persisted_to_avoid_new_snapshots() {
 }
 
 #[test]
+fn a_delete_that_arrives_by_reconciliation_is_persisted() {
+    let mut impatient = config("b", &["a"]);
+    impatient.timing.away = std::time::Duration::ZERO;
+    let mut net = Net::with(vec![config("a", &["b"]), impatient]);
+    net.connect_all();
+    net.write::<LwwRegister<String>>("b", "text", |text| text.set("x"));
+    net.run_millis(1_000);
+    let disk = FaultyDisk::new();
+    let mut log = open(&disk).log;
+    log.commit(&net["a"].disk_snapshot()).unwrap();
+    net.disconnect("a", "b");
+    net.delete("b", "text");
+    net.run_millis(5_000);
+    net.connect_all();
+    net.converge();
+    assert_eq!(net["a"].counts().comparisons_received, 1);
+    log.commit(&net["a"].disk_snapshot()).unwrap();
+    assert_same(&on_disk(&disk).unwrap(), &net["a"].state());
+}
+
+#[test]
 fn removal_during_the_first_snapshot_is_in_the_next_commit() {
     let mut net = Net::mesh(&["a"]);
     let disk = FaultyDisk::new();
