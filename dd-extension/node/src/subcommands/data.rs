@@ -100,7 +100,9 @@ impl Restore {
             stdout(),
             "Restored the data to {folder}. Start node {node} with its usual command line and \
              --data {folder}. Start any other stopped nodes with empty data directories. If no \
-             member is still running, leave out --join-only on all nodes for this start."
+             member is still running, leave out --join-only on all nodes for this start. Don't \
+             run this directory alone if it will join a running cluster: it would delete keys whose \
+             TTL that cluster has extended."
         )?;
         Ok(())
     }
