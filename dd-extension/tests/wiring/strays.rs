@@ -34,6 +34,25 @@ fn a_single_node_adds_up_its_wait_for_members_over_restarts() {
     });
 }
 
+#[test]
+fn restarts_add_no_marks() {
+    simulate(async |machine| {
+        for _ in 0..3 {
+            let node = machine
+                .start_on_disk("a", &["a"], StoreConfig::default())
+                .await;
+            node.store.update(&HITS, |hits| hits.add(1)).unwrap();
+            sleep(2 * MINUTE).await;
+            // The two stages of the first start's mark.
+            assert_eq!(
+                node.store.status().unwrap().replica.context.seals().len(),
+                2
+            );
+            stop(node).await;
+        }
+    });
+}
+
 fn refusals(node: &Node) -> usize {
     let problems = node.store.problems().unwrap();
     problems

@@ -64,6 +64,8 @@ mod service;
 mod sharding;
 mod starts;
 #[cfg(unix)]
+mod strays;
+#[cfg(unix)]
 mod tls;
 
 use std::io::{Read, Write};
