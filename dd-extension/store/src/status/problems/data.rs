@@ -16,7 +16,8 @@ impl Diagnosis<'_> {
                 "{node} and this node ran as separate clusters and can't merge their data{effect}"
             );
             let remedy = "Back up both sides, and decide whose data to keep. Stop all nodes of the \
-                other side together, and then start them with empty data directories";
+                other side together, and move their data directories away. Start them with --seed \
+                and --join-only, not with --bootstrap";
             self.report(ProblemKind::ForeignData, text, remedy).node = Some(node.clone());
         }
     }
