@@ -13,6 +13,7 @@ pub(crate) mod full_cache;
 mod handles;
 mod hyper_log_log;
 mod indexes;
+mod leadership;
 mod memory;
 mod memory_ceiling;
 mod notifications;
@@ -141,6 +142,9 @@ pub(crate) const WORKLOADS: &[(&str, Start)] = &[
         start(primary::PrimaryPort::open(&setup.world), setup)
     }),
     ("tracking", |setup| start(tracking::Tracking, setup)),
+    ("leadership", |setup| {
+        start(leadership::Leadership::default(), setup)
+    }),
 ];
 
 /// A use of the store, with the checks of what the manual promises for it. One client per node

@@ -59,7 +59,7 @@ pub(super) struct PrimaryPort {
 }
 
 /// Returns an excuse if a majority may have lost what it confirmed `during` that time.
-fn risk(world: &World, during: &During) -> Option<Excuse> {
+pub(super) fn risk(world: &World, during: &During) -> Option<Excuse> {
     let losses = world.losses.borrow();
     let mut of_majority = losses.iter().filter(|loss| !loss.keeps_replicated);
     of_majority

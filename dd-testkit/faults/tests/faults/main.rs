@@ -5,6 +5,7 @@ mod availability;
 mod deadlines;
 mod garbage;
 mod kept_values;
+mod leadership;
 mod memory;
 mod operators;
 mod primary;
@@ -120,6 +121,7 @@ fn promises_hold_under_faults() {
             "cached reads",
             "causal reads",
             "handle writes",
+            "leader confirmations",
             "majority reads",
             "majority writes",
             "messages received",
