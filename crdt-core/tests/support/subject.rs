@@ -260,22 +260,26 @@ impl Subject for OrSet<String> {
 }
 
 impl Subject for LwwRegister<u8> {
-    type Op = u8;
+    /// The value to set, or `None` to clear the register.
+    type Op = Option<u8>;
 
-    fn ops() -> BoxedStrategy<u8> {
-        any::<u8>().boxed()
+    fn ops() -> BoxedStrategy<Self::Op> {
+        prop::option::weighted(0.75, any::<u8>()).boxed()
     }
 
     fn alphabet() -> Vec<Self::Op> {
-        vec![1, 2]
+        vec![Some(1), Some(2), None]
     }
 
-    fn apply(edit: &mut Self::Edit<'_>, value: &u8) {
-        edit.set(value);
+    fn apply(edit: &mut Self::Edit<'_>, op: &Self::Op) {
+        match op {
+            Some(value) => edit.set(value),
+            None => assert_eq!(!edit.view().is_empty(), edit.clear()),
+        }
     }
 
-    fn intent(value: &u8) -> Intent {
-        Intent::Write(vec![], *value)
+    fn intent(op: &Self::Op) -> Intent {
+        op.map_or(Intent::Remove(vec![]), |value| Intent::Write(vec![], value))
     }
 
     fn read(view: Self::View<'_>) -> Reading {
@@ -347,22 +351,26 @@ impl Subject for CountedRegister<u8> {
 }
 
 impl Subject for MvRegister<u8> {
-    type Op = u8;
+    /// The value to set, or `None` to clear the register.
+    type Op = Option<u8>;
 
-    fn ops() -> BoxedStrategy<u8> {
-        (0..5u8).boxed()
+    fn ops() -> BoxedStrategy<Self::Op> {
+        prop::option::weighted(0.75, 0..5u8).boxed()
     }
 
     fn alphabet() -> Vec<Self::Op> {
-        vec![1, 2]
+        vec![Some(1), Some(2), None]
     }
 
-    fn apply(edit: &mut Self::Edit<'_>, value: &u8) {
-        edit.set(value);
+    fn apply(edit: &mut Self::Edit<'_>, op: &Self::Op) {
+        match op {
+            Some(value) => edit.set(value),
+            None => assert_eq!(!edit.view().is_empty(), edit.clear()),
+        }
     }
 
-    fn intent(value: &u8) -> Intent {
-        Intent::Write(vec![], *value)
+    fn intent(op: &Self::Op) -> Intent {
+        op.map_or(Intent::Remove(vec![]), |value| Intent::Write(vec![], value))
     }
 
     fn read(view: Self::View<'_>) -> Reading {
@@ -750,7 +758,7 @@ const FIELDS: [&str; 3] = ["name:lww_register", "tags:or_set<str>", "visits:pn_c
 
 #[derive(Clone, Debug)]
 pub(crate) enum ProfileOp {
-    Name(u8),
+    Name(Option<u8>),
     Tags(SetOp),
     Visits(PnOp),
 }
@@ -769,7 +777,7 @@ impl Subject for Profile {
 
     fn alphabet() -> Vec<Self::Op> {
         vec![
-            ProfileOp::Name(1),
+            ProfileOp::Name(Some(1)),
             ProfileOp::Tags(SetOp::Insert(a())),
             ProfileOp::Tags(SetOp::Clear),
             ProfileOp::Visits(PnOp::Add(1)),
