@@ -3,6 +3,7 @@
 use std::error::Error as StdError;
 use std::fmt;
 
+use dd_store::types::TryEditError;
 use dd_store::{TryCountError, TryUpdateError};
 
 type Boxed = Box<dyn StdError + Send + Sync>;
@@ -75,6 +76,15 @@ impl<E: Into<Box<dyn StdError + Send + Sync>>> From<TryUpdateError<E>> for Error
         match error {
             TryUpdateError::Closure(error) => Self::other(error),
             TryUpdateError::Store(error) => error.into(),
+        }
+    }
+}
+
+impl<E: Into<Box<dyn StdError + Send + Sync>>> From<TryEditError<E>> for Error {
+    fn from(error: TryEditError<E>) -> Self {
+        match error {
+            TryEditError::Closure(error) => Self::other(error),
+            TryEditError::Edit(error) => error.into(),
         }
     }
 }

@@ -10,7 +10,8 @@
 /// attach data to a variant, use a tuple such as `(Role, String)` as the element.
 ///
 /// Later versions can add variants. A replica that does not know a variant still stores and
-/// replicates it, and counts it in `len`, but skips it when iterating.
+/// replicates it, and counts it in `len`, but skips it when iterating. A max or min register that
+/// holds it [reads as empty](crate::MaxRegister#unknown-enum-variants).
 ///
 /// # Example
 ///

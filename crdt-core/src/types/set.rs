@@ -11,7 +11,9 @@ use dd_crdt_encoding::{Element, EncodesAs};
 use dd_crdt_kernel::{Cursor, NodeRef, Value};
 use serde::{Serialize, Serializer};
 
-use crate::types::iter::{ChildRange, children, impl_copy, impl_debug_as_view, impl_into_iterator};
+use crate::types::iter::{
+    ChildRange, children, impl_copy, impl_debug_as_view, impl_extend, impl_into_iterator,
+};
 use crate::types::{Crdt, name_of};
 
 /// A grow-only set. It can only be emptied by removing the key that holds it.
@@ -103,6 +105,8 @@ pub struct SetView<'a, E> {
 }
 
 /// An iterator over the elements of a set, in ascending order.
+///
+/// It can be [reversed](Iterator::rev). Each step from the back is O(log n).
 pub struct SetIter<'a, E> {
     nodes: ChildRange<'a>,
     element: PhantomData<E>,
@@ -218,7 +222,7 @@ impl<'a, E: Element> SetView<'a, E> {
     /// Returns the largest element. O(log n).
     pub fn last(&self) -> Option<E> {
         let (name, _) = children(self.node).last()?;
-        E::decode(name).or_else(|| self.iter().last())
+        E::decode(name).or_else(|| self.iter().next_back())
     }
 
     /// Iterates over the elements that are in `self` but not in `other`, in ascending order.
@@ -255,6 +259,15 @@ impl<E: Element> Iterator for SetIter<'_, E> {
 
     fn next(&mut self) -> Option<E> {
         self.nodes.find_map(|(name, _)| E::decode(name))
+    }
+}
+
+impl<E: Element> DoubleEndedIterator for SetIter<'_, E> {
+    fn next_back(&mut self) -> Option<Self::Item> {
+        self.nodes
+            .by_ref()
+            .rev()
+            .find_map(|(name, _)| E::decode(name))
     }
 }
 
@@ -316,6 +329,19 @@ impl<E: Element> OrSetEdit<'_, E> {
         self.cursor.child(name_of::<E, Q>(element)).remove_leaf()
     }
 
+    /// Removes the elements for which `keep` returns `false`, with one event each. Elements that
+    /// cannot be decoded as an `E` are kept, and so are concurrent insertions.
+    pub fn retain(&mut self, mut keep: impl FnMut(&E) -> bool) {
+        let removed: Vec<E> = self
+            .view()
+            .iter()
+            .filter(|element| !keep(element))
+            .collect();
+        for element in &removed {
+            self.remove(element);
+        }
+    }
+
     /// Removes all elements seen so far with a single event. Returns `true` if there were any.
     pub fn clear(&mut self) -> bool {
         self.cursor.remove()
@@ -334,6 +360,8 @@ impl<E: Element> OrSetEdit<'_, E> {
 }
 
 impl_copy!(SetView<'_, E>);
+impl_extend!(GSetEdit);
+impl_extend!(OrSetEdit);
 impl_into_iterator!(SetView<'a, E: Element> as SetIter);
 impl_debug_as_view!(GSetEdit<'_, E> where E: Element + fmt::Debug);
 impl_debug_as_view!(OrSetEdit<'_, E> where E: Element + fmt::Debug);

@@ -1,11 +1,12 @@
 //! Tests that element encodings preserve order, are one-to-one, and are decoded strictly.
 
 use std::fmt::Debug;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
 
-use crdt_core::{Element, EncodesAs, OrSet, Shape, element_enum};
+use crdt_core::{Element, EncodesAs, MaxRegister, OrSet, Shape, element_enum};
 use proptest::prelude::*;
 
-use crate::support::{empty, property};
+use crate::support::{empty, property, update};
 
 fn encoded<E: Element>(element: &E) -> Vec<u8> {
     let mut out = Vec::new();
@@ -89,7 +90,16 @@ fn role() -> impl Strategy<Value = Role> {
     prop_oneof![Just(Role::Reader), Just(Role::Writer)]
 }
 
+/// Generates addresses that often differ in only one field.
+fn similar_addresses() -> impl Strategy<Value = SocketAddrV6> {
+    (255..257u128, 255..257u16, 255..257u32, 255..257u32)
+        .prop_map(|(ip, port, flow, scope)| SocketAddrV6::new(ip.into(), port, flow, scope))
+}
+
 elements! {
+    element_ip_addr: IpAddr, any::<IpAddr>();
+    element_socket_addr: SocketAddr, any::<SocketAddr>();
+    element_socket_addr_v6: SocketAddrV6, similar_addresses();
     element_of_enum: Role, role();
     element_pair_with_enum: (Role, String), (role(), text());
     element_u8: u8, any::<u8>();
@@ -192,4 +202,62 @@ fn an_unknown_variant_is_skipped_but_replicated() {
     let mut third = empty::<OrSet<LaterRole>>(3);
     third.merge_encoded(&earlier.encode()).unwrap();
     assert!(third.view().iter().eq(both));
+}
+
+#[test]
+fn the_shapes_and_encodings_of_addresses_are_stable() {
+    assert_eq!(
+        Shape::of::<OrSet<(IpAddr, Ipv4Addr, Ipv6Addr)>>().as_str(),
+        "or_set<tuple<ip_addr,ipv4_addr,ipv6_addr>>"
+    );
+    assert_eq!(
+        Shape::of::<OrSet<(SocketAddr, SocketAddrV4, SocketAddrV6)>>().as_str(),
+        "or_set<tuple<socket_addr,socket_addr_v4,socket_addr_v6>>"
+    );
+    let v4 = SocketAddr::from(([127, 0, 0, 1], 258));
+    assert_eq!(encoded(&v4), [4, 127, 0, 0, 1, 1, 2]);
+    assert_eq!(encoded(&v4.ip()), encoded(&v4)[..5]);
+    let v6 = SocketAddr::from(SocketAddrV6::new(Ipv6Addr::LOCALHOST, 2, 3, 4));
+    let tail = [1, 0, 2, 0, 0, 0, 3, 0, 0, 0, 4];
+    assert_eq!(encoded(&v6), [&[6][..], &[0; 15], &tail].concat());
+    assert_eq!(encoded(&v6.ip()), encoded(&v6)[..17]);
+    for invalid in [
+        &[4, 127, 0, 0][..],
+        &[4, 127, 0, 0, 1, 0],
+        &[5, 127, 0, 0, 1],
+    ] {
+        assert_eq!(IpAddr::decode(invalid), None);
+    }
+}
+
+element_enum! {
+    /// An earlier version of [`Role`].
+    enum FirstRole: "role" {
+        Reader = 0,
+    }
+}
+
+#[test]
+fn an_unknown_maximum_reads_as_empty_and_is_not_overwritten() {
+    let mut new = empty::<MaxRegister<Role>>(1);
+    update(&mut new, |max| max.raise(&Role::Reader));
+    update(&mut new, |max| max.raise(&Role::Writer));
+    let mut old = empty::<MaxRegister<FirstRole>>(2);
+    old.merge_encoded(&new.encode()).unwrap();
+    assert_eq!(old.view().get(), None);
+    update(&mut old, |max| max.raise(&FirstRole::Reader));
+    assert_eq!(old.view().get(), Some(FirstRole::Reader));
+    new.merge_encoded(&old.encode()).unwrap();
+    assert_eq!(new.view().get(), Some(Role::Writer));
+}
+
+#[test]
+fn retain_keeps_unknown_variants() {
+    let mut new = empty::<OrSet<Role>>(1);
+    update(&mut new, |set| set.extend([Role::Reader, Role::Writer]));
+    let mut old = empty::<OrSet<FirstRole>>(2);
+    old.merge_encoded(&new.encode()).unwrap();
+    update(&mut old, |set| set.retain(|_| false));
+    new.merge_encoded(&old.encode()).unwrap();
+    assert!(new.view().iter().eq([Role::Writer]));
 }

@@ -1,4 +1,4 @@
-//! The cached path components of record fields.
+//! The stored and displayed names of record fields.
 
 use crdt_core::{Causal, OrMap, PnCounter, RecordView, ReplicaId, record};
 
@@ -46,4 +46,20 @@ fn cached_field_names_equal_the_built_ones() {
         let name = "too_long_for_the_cache";
         assert_eq!(uncached.field::<Deep>(name).len(), 1);
     }
+}
+
+record! {
+    struct Raw: "raw", RawView, RawEdit {
+        r#type: PnCounter,
+    }
+}
+
+#[test]
+fn a_raw_field_name_is_stored_with_its_prefix_and_shown_without() {
+    let mut raw = Causal::<Raw>::new(ReplicaId::new(1, 1));
+    raw.update(|raw| raw.r#type().add(1)).unwrap();
+    let view = raw.view();
+    assert_eq!(view.0.field::<PnCounter>("r#type").value(), 1);
+    assert_eq!(serde_json::to_string(&view).unwrap(), r#"{"type":1}"#);
+    assert_eq!(format!("{view:?}"), "Raw { type: 1 }");
 }

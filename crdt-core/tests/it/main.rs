@@ -17,6 +17,7 @@ mod leaf;
 mod list;
 mod nesting;
 mod partial_syncs;
+mod reverse;
 mod seals;
 mod serialization;
 mod situations;
@@ -29,3 +30,4 @@ mod situations;
 #[path = "../support/mod.rs"]
 mod support;
 mod traps;
+mod updates;

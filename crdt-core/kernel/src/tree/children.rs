@@ -371,7 +371,7 @@ enum Position<'a> {
 
 impl<'a> Iter<'a> {
     /// Returns the next child without consuming it.
-    pub(crate) fn peek(&mut self) -> Option<(&'a [u8], NodeRef<'a>)> {
+    pub fn peek(&mut self) -> Option<(&'a [u8], NodeRef<'a>)> {
         let any = self.any;
         match &mut self.at {
             Position::Packed(all) => loop {

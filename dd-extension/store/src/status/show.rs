@@ -17,11 +17,12 @@
 mod redis;
 
 use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
 
 use crdt_core::kernel::{Node, NodeRef, ValueRef};
 use crdt_core::{
     CountedRegister, Crdt, DwFlag, Element, EwFlag, GCounter, MaxRegister, MinRegister, OrSet,
-    PnCounter, RemoveWinsSet, Shape,
+    PnCounter, RemoveWinsSet, Shape, unraw,
 };
 use serde_json::{Map, Value, json};
 
@@ -249,7 +250,7 @@ impl Renderer {
             let parts =
                 parts.and_then(|(name, shape)| Some((name, Shape::parse(shape.as_bytes())?)));
             let (name, value) = match parts {
-                Some((name, shape)) => (self.text(name), self.value(shape.as_str(), child)),
+                Some((name, shape)) => (self.text(unraw(name)), self.value(shape.as_str(), child)),
                 None => (whole.clone(), self.bytes(field)),
             };
             let is_free = !all.contains_key(&name);
@@ -325,6 +326,12 @@ impl Renderer {
             ("u128", []) => number(u128::decode_part(bytes)?),
             ("bool", []) => bool::decode_part(bytes)?.into(),
             ("char", []) => char::decode_part(bytes)?.to_string().into(),
+            ("ip_addr", []) => IpAddr::decode_part(bytes)?.to_string().into(),
+            ("ipv4_addr", []) => Ipv4Addr::decode_part(bytes)?.to_string().into(),
+            ("ipv6_addr", []) => Ipv6Addr::decode_part(bytes)?.to_string().into(),
+            ("socket_addr", []) => SocketAddr::decode_part(bytes)?.to_string().into(),
+            ("socket_addr_v4", []) => SocketAddrV4::decode_part(bytes)?.to_string().into(),
+            ("socket_addr_v6", []) => SocketAddrV6::decode_part(bytes)?.to_string().into(),
             ("str", []) => self.text(&String::decode_part(bytes)?).into(),
             ("bytes", []) => {
                 let part = Vec::<u8>::decode_part(bytes)?;
