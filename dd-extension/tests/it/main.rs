@@ -51,6 +51,7 @@ mod status;
 mod streams;
 mod subscriptions;
 mod test_cluster;
+mod traits;
 mod transactions;
 mod unjoined;
 mod updates;

@@ -7,6 +7,7 @@ use crdt_core::kernel::Node;
 use crdt_core::{
     Crdt, Element, GSet, List, LwwMap, LwwRegisterView, OrMap, OrSet, Payload, PayloadError,
 };
+use serde::{Serialize, Serializer};
 
 /// A point-in-time copy of a value.
 ///
@@ -58,8 +59,17 @@ where
     }
 }
 
+/// Serializes the [view](Self::view), so a missing key appears as the empty value of its type.
+impl<T: Crdt> Serialize for Snapshot<T>
+where
+    for<'a> T::View<'a>: Serialize,
+{
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.view().serialize(serializer)
+    }
+}
+
 /// A change delivered to a subscriber, with the old and the new value.
-#[derive(Clone)]
 pub struct Change<T> {
     pub(crate) before: Snapshot<T>,
     pub(crate) after: Snapshot<T>,
@@ -209,6 +219,16 @@ impl<V: Payload> Change<List<V>> {
     ) -> impl Iterator<Item = (LwwRegisterView<'_, V>, LwwRegisterView<'_, V>)> + '_ {
         let differences = self.after().differences(&self.before());
         differences.filter_map(|(after, before)| Some((before?, after?)))
+    }
+}
+
+impl<T> Clone for Change<T> {
+    fn clone(&self) -> Self {
+        Self {
+            before: self.before.clone(),
+            after: self.after.clone(),
+            ..*self
+        }
     }
 }
 

@@ -10,6 +10,7 @@ use std::marker::PhantomData;
 
 use crdt_core::Name;
 use dd_gossip::NodeId;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// A key, together with the type of its value.
 ///
@@ -120,6 +121,21 @@ impl<T> fmt::Debug for Key<T> {
 impl<T> fmt::Display for Key<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.name)
+    }
+}
+
+/// Serializes as a string, without the type.
+impl<T> Serialize for Key<T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&self.name)
+    }
+}
+
+/// Accepts any string, as [`Key::of`] does. If a client supplies the key, check its prefix with
+/// [`Keys::rest_of`].
+impl<'de, T> Deserialize<'de> for Key<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        String::deserialize(deserializer).map(Self::of)
     }
 }
 
