@@ -7,9 +7,18 @@
 use std::error::Error;
 use std::path::Path;
 use std::pin::Pin;
-use std::time::Duration;
 
-use crate::{ClusterId, NodeId, Status, Transport};
+use crate::{ClusterId, NodeId, Status, SwimTiming, Transport};
+
+/// How a node of a test cluster runs. This is internal and has no stable API.
+#[derive(Clone, Copy, Debug)]
+pub enum LaunchMode {
+    /// The node's peers are a static member list.
+    Static,
+    /// The node's peers are seeds. It detects failures, and runs on a simulated host, so that it
+    /// can be killed.
+    Realistic(SwimTiming),
+}
 
 /// Starts and stops the nodes of a test cluster. Implemented by `StoreConfig`.
 ///
@@ -17,11 +26,13 @@ use crate::{ClusterId, NodeId, Status, Transport};
 pub trait NodeLauncher {
     /// A handle to a node's store.
     type Store: Clone;
+    /// A node's handle to its cluster.
+    type Cluster;
     /// Keeps a store running until it is dropped.
     type Process;
 
-    /// Starts `node` in a cluster with the static member list `peers`, and with the data
-    /// directory `data` if there is one.
+    /// Starts `node` in a cluster with the initial members `peers`, and with the data directory
+    /// `data` if there is one.
     fn launch(
         &self,
         cluster: ClusterId,
@@ -29,6 +40,7 @@ pub trait NodeLauncher {
         peers: Vec<(NodeId, String)>,
         transport: Box<dyn Transport>,
         data: Option<&Path>,
+        mode: LaunchMode,
     ) -> impl Future<Output = Result<(Self::Process, Self::Store), Box<dyn Error>>>;
 
     /// Stops a node gracefully.
@@ -41,6 +53,6 @@ pub trait NodeLauncher {
     /// Returns the status of a store's replica, or `None` if the store has stopped.
     fn status(store: &Self::Store) -> Option<Status>;
 
-    /// Waits for `duration` on the clock that the stores use.
-    fn sleep(duration: Duration) -> impl Future<Output = ()>;
+    /// Returns the cluster handle of a node.
+    fn cluster(process: &Self::Process) -> Self::Cluster;
 }

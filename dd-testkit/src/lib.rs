@@ -3,6 +3,7 @@
 //! | To | Use |
 //! | --- | --- |
 //! | test an application on three nodes, with partitions and restarts | [`TestCluster`] |
+//! | also test joining, failure detection, latency and `kill -9` | [`TestCluster::realistic`] |
 //! | connect nodes without sockets | [`MemoryNetwork`] |
 //! | partition or throttle real connections | [`Relay`], [`free_address`] |
 //! | test a data directory on a failing disk | [`FaultyDisk`] |
@@ -29,8 +30,11 @@ pub mod vectors;
 
 pub use faulty_disk::{DiskFaults, FaultyDisk};
 pub use rng::Rng;
-pub use test_cluster::TestCluster;
+pub use test_cluster::{TestCluster, TestClusterBuilder};
 pub use transport::free_address::free_address;
 pub use transport::memory::{MemoryNetwork, MemoryTransport};
 pub use transport::relay::Relay;
+// Only for the fault test. Applications use it through `TestCluster::realistic`.
+#[doc(hidden)]
+pub use transport::simulated::{LinkEvent, SimulatedNetwork};
 pub use transport::suite as transport_suite;

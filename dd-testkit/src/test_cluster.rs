@@ -1,15 +1,24 @@
 //! A cluster of real stores on an in-memory network, for the tests of an application.
 
+mod builder;
+mod network;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::future::poll_fn;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
+use std::task::Poll;
 use std::time::Duration;
 
 use dd_gossip::{NodeId, NodeLauncher, Status};
+use tokio::time::{sleep, timeout};
 
 use crate::transport::memory::MemoryNetwork;
+pub use builder::TestClusterBuilder;
+use network::Network;
 
+const DEFAULT_NODES: &[&str] = &["a", "b", "c"];
 /// Interval at which a wait compares the nodes.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Time after which a wait fails. A relayed write can take several sync rounds of up to 15 s.
@@ -17,8 +26,10 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A cluster of real stores in one process, on a network that the test controls.
 ///
-/// `C` is the `StoreConfig` of `dd-extension`. The nodes have a static member list, and no data
-/// directories unless you use [`with_data`](Self::with_data).
+/// `C` is the `StoreConfig` of `dd-extension`. By default, the nodes have a static member list,
+/// and learn of each write and failure at once. [`realistic`](Self::realistic) adds joining,
+/// failure detection, latency and hard crashes.
+///
 /// Run the test with tokio's clock paused, so that waits take no real time.
 ///
 /// ```text
@@ -40,8 +51,11 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 /// The methods fail the test by panicking, for example if they are given an unknown node name.
 pub struct TestCluster<C: NodeLauncher> {
     config: C,
-    network: MemoryNetwork,
+    network: Network,
+    /// The initial nodes, followed by those that joined later.
     members: Vec<NodeId>,
+    /// The number of initial nodes.
+    size: usize,
     running: BTreeMap<NodeId, (C::Process, C::Store)>,
     /// The parent of the nodes' data directories.
     data: Option<PathBuf>,
@@ -49,6 +63,8 @@ pub struct TestCluster<C: NodeLauncher> {
     crashed: BTreeMap<NodeId, Pin<Box<dyn Future<Output = ()> + Send + Sync>>>,
     /// The broken links, each in both directions.
     cuts: BTreeSet<(NodeId, NodeId)>,
+    /// The nodes that are also cut off from any node that joins.
+    isolated: BTreeSet<NodeId>,
 }
 
 // These are part of the API. The futures in `crashed` only wait, so a panic cannot corrupt them.
@@ -59,12 +75,12 @@ impl<C: NodeLauncher> TestCluster<C> {
     /// Starts the nodes `a`, `b` and `c` with `config`, and waits until they are connected, ready
     /// and able to form quorums.
     pub async fn start(config: C) -> Self {
-        Self::with_nodes(config, &["a", "b", "c"]).await
+        Self::with_nodes(config, DEFAULT_NODES).await
     }
 
     /// Like [`start`](Self::start), with a node for each of `names`.
     pub async fn with_nodes(config: C, names: &[&str]) -> Self {
-        Self::launch(config, names, None).await
+        Self::start_static(config, names, None).await
     }
 
     /// Like [`with_nodes`](Self::with_nodes), but each node has a data directory in `folder`, named
@@ -72,25 +88,50 @@ impl<C: NodeLauncher> TestCluster<C> {
     ///
     /// The files are real, and a paused clock does not wait for them, so test
     /// `Durability::Acknowledged` with a running clock. A [`crash`](Self::crash) still writes the
-    /// node's latest changes to its directory.
+    /// node's latest changes to its directory. Neither applies to a
+    /// [realistic](Self::realistic) cluster.
     pub async fn with_data(config: C, names: &[&str], folder: impl AsRef<Path>) -> Self {
-        Self::launch(config, names, Some(folder.as_ref().to_owned())).await
+        Self::start_static(config, names, Some(folder.as_ref().to_owned())).await
     }
 
-    async fn launch(config: C, names: &[&str], data: Option<PathBuf>) -> Self {
-        let parse = |name: &&str| match name.parse() {
-            Ok(node) => node,
-            Err(error) => panic!("invalid node name: {error}"),
-        };
-        let mut cluster = Self {
+    /// Prepares a cluster that behaves like a deployment:
+    ///
+    /// * The nodes start together and find each other, as with `Cluster::join_or_bootstrap`. Others
+    ///   can [join](Self::join) later, and members can leave or be removed.
+    /// * Frames take time to arrive.
+    /// * Partitions and crashes are silent, so the nodes take several seconds to detect them.
+    /// * A [crash](Self::crash) is like `kill -9`: the node writes nothing more to its disk.
+    ///
+    /// It needs a current-thread runtime, which is the default of `#[tokio::test]`, and the default
+    /// `quic` feature of `dd-extension`. It opens no sockets.
+    ///
+    /// ```text
+    /// let mut cluster = TestCluster::realistic(StoreConfig::default())
+    ///     .latency(Duration::from_millis(30))
+    ///     .start()
+    ///     .await;
+    /// ```
+    pub fn realistic(config: C) -> TestClusterBuilder<C> {
+        TestClusterBuilder::new(config)
+    }
+
+    fn new(config: C, network: Network, members: Vec<NodeId>, data: Option<PathBuf>) -> Self {
+        Self {
             config,
-            network: MemoryNetwork::new(),
-            members: names.iter().map(parse).collect(),
+            network,
+            size: members.len(),
+            members,
             running: BTreeMap::new(),
             data,
             crashed: BTreeMap::new(),
             cuts: BTreeSet::new(),
-        };
+            isolated: BTreeSet::new(),
+        }
+    }
+
+    async fn start_static(config: C, names: &[&str], data: Option<PathBuf>) -> Self {
+        let network = Network::Instant(MemoryNetwork::new());
+        let mut cluster = Self::new(config, network, parse_names(names), data);
         for name in names {
             cluster.restart(name).await;
         }
@@ -102,16 +143,30 @@ impl<C: NodeLauncher> TestCluster<C> {
     /// earlier handles belong to the stopped store.
     #[track_caller]
     pub fn store(&self, name: &str) -> C::Store {
+        self.running(name).1.clone()
+    }
+
+    /// Returns the `Cluster` handle of the running node `name`, which lists the members as that
+    /// node sees them. Call this again after a restart.
+    #[track_caller]
+    pub fn cluster(&self, name: &str) -> C::Cluster {
+        C::cluster(&self.running(name).0)
+    }
+
+    #[track_caller]
+    fn running(&self, name: &str) -> &(C::Process, C::Store) {
         match self.running.get(&self.member(name)) {
-            Some((_, store)) => store.clone(),
+            Some(running) => running,
             None => panic!("node {name} is not running: call `restart` first"),
         }
     }
 
     /// Cuts the node `name` off from all others until [`heal`](Self::heal) is called, even if it
-    /// restarts. Frames in flight are lost.
+    /// restarts. Frames in flight are lost when the connections close: at once, or after 10 s in a
+    /// [realistic](Self::realistic) cluster.
     #[track_caller]
     pub fn isolate(&mut self, name: &str) {
+        self.isolated.insert(self.member(name));
         for other in self.members.clone() {
             if other.as_str() != name {
                 self.cut(name, other.as_str());
@@ -129,20 +184,52 @@ impl<C: NodeLauncher> TestCluster<C> {
         self.cuts.insert((other, one));
     }
 
-    /// Restores all links.
-    pub fn heal(&mut self) {
-        for (one, other) in std::mem::take(&mut self.cuts) {
-            self.network.heal(&one, &other);
-        }
+    /// Sets the one-way delay between the nodes `one` and `other` of a [realistic](Self::realistic)
+    /// cluster, until [`heal`](Self::heal) is called.
+    #[track_caller]
+    pub fn delay(&mut self, one: &str, other: &str, latency: Duration) {
+        let (one, other) = (self.member(one), self.member(other));
+        let links = self.network.links_for("delay");
+        links.delay(&one, &other, latency);
+        links.delay(&other, &one, latency);
     }
 
-    /// Ends the node `name` abruptly, if it is running. Writes that no other node has received are
-    /// lost, and its owned keys remain until the other nodes delete them.
+    /// Restores all links.
+    pub fn heal(&mut self) {
+        self.network.heal(&self.cuts);
+        self.cuts.clear();
+        self.isolated.clear();
+    }
+
+    /// Adds the new node `name` to a [realistic](Self::realistic) cluster, and waits until it has
+    /// joined and started its store.
+    ///
+    /// To take a node out, call `leave` on its [cluster handle](Self::cluster), and then
+    /// [`stop`](Self::stop).
+    pub async fn join(&mut self, name: &str) {
+        let node = parse_name(name);
+        assert!(
+            !self.members.contains(&node),
+            "node {name} already exists: call `restart`"
+        );
+        self.network.links_for("join").add_node(&node);
+        self.members.push(node);
+        for other in self.isolated.clone() {
+            self.cut(name, other.as_str());
+        }
+        self.restart(name).await;
+    }
+
+    /// Ends the node `name` abruptly, if it is running. Writes that neither its disk nor another
+    /// node has received are lost, and its owned keys remain until the other nodes delete them.
+    ///
+    /// The tasks that your test has spawned keep running, and find the store stopped. In a
+    /// [realistic](Self::realistic) cluster, the node's memory and open files are only released
+    /// when the runtime ends.
     #[track_caller]
     pub fn crash(&mut self, name: &str) {
         let node = self.member(name);
-        // Replacing the transport disconnects the store, so it cannot flush its writes.
-        drop(self.network.transport(node.clone()));
+        self.network.detach(&node);
         if let Some((process, _)) = self.running.remove(&node) {
             self.crashed.insert(node, C::abort(process));
         }
@@ -150,6 +237,10 @@ impl<C: NodeLauncher> TestCluster<C> {
 
     /// Stops the node `name` gracefully, if it is running. It deletes its owned keys and sends its
     /// latest writes to the nodes that it can reach.
+    ///
+    /// In a [realistic](Self::realistic) cluster, it may wait in vain for a peer whose failure it
+    /// has not detected. `DistributedData::stop` returns `StopError::TimedOut` in that case. Here,
+    /// that error is logged and does not fail the test.
     pub async fn stop(&mut self, name: &str) {
         if let Some((process, _)) = self.running.remove(&self.member(name))
             && let Err(error) = C::stop(process).await
@@ -162,25 +253,48 @@ impl<C: NodeLauncher> TestCluster<C> {
     ///
     /// The node starts empty, or from its data directory.
     /// Call [`converged`](Self::converged) to wait until it has caught up.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the node has not joined after two minutes. In a [realistic](Self::realistic)
+    /// cluster, a node without data has to reach a member, or start
+    /// [together](Self::restart_together) with a majority.
     pub async fn restart(&mut self, name: &str) {
-        self.stop(name).await;
-        let node = self.member(name);
-        let data = self.data.as_ref().map(|folder| folder.join(name));
-        if let Some(ended) = self.crashed.remove(&node).filter(|_| data.is_some()) {
-            ended.await;
+        self.restart_together(&[name]).await;
+    }
+
+    /// Like [`restart`](Self::restart), but first stops all of `names`, and then starts them at the
+    /// same time.
+    pub async fn restart_together(&mut self, names: &[&str]) {
+        let nodes: BTreeSet<_> = names.iter().map(|name| self.member(name)).collect();
+        for node in &nodes {
+            self.stop(node.as_str()).await;
+            if let Some(ended) = self.crashed.remove(node).filter(|_| self.data.is_some()) {
+                ended.await;
+            }
         }
-        let cluster = "test".parse().expect("the cluster name is valid");
+        let launches = nodes.into_iter().map(|node| self.launch(node)).collect();
+        let started = join_unordered(launches).await;
+        self.running.extend(started);
+    }
+
+    async fn launch(&self, node: NodeId) -> (NodeId, (C::Process, C::Store)) {
+        let data = self.data.as_ref().map(|folder| folder.join(node.as_str()));
+        let id = "test".parse().expect("the cluster name is valid");
         let with_address = |node: &NodeId| (node.clone(), node.to_string());
-        let peers = self.members.iter().map(with_address).collect();
-        let transport = Box::new(self.network.transport(node.clone()));
-        match self
+        let peers = self.members[..self.size].iter().map(with_address).collect();
+        let (transport, mode) = self.network.attach(&node, &self.members);
+        let launch = self
             .config
-            .launch(cluster, node.clone(), peers, transport, data.as_deref())
-            .await
-        {
-            Ok(started) => self.running.insert(node, started),
-            Err(error) => panic!("node {name} failed to start: {error}"),
-        };
+            .launch(id, node.clone(), peers, transport, data.as_deref(), mode);
+        match timeout(WAIT_TIMEOUT, launch).await {
+            Ok(Ok(started)) => (node, started),
+            Ok(Err(error)) => panic!("node {node} failed to start: {error}"),
+            Err(_) => panic!(
+                "node {node} did not join within {WAIT_TIMEOUT:?}: let it reach a member, or start \
+                 a majority with `restart_together`"
+            ),
+        }
     }
 
     /// Waits until all running nodes that can reach each other are ready and hold the same data.
@@ -202,7 +316,7 @@ impl<C: NodeLauncher> TestCluster<C> {
         let mut waited = Duration::ZERO;
         loop {
             // Sleep first, so that the stores can react to the test's latest action.
-            C::sleep(POLL_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
             waited += POLL_INTERVAL;
             let Err(reason) = self.check_converged(&is_wanted) else {
                 return;
@@ -239,6 +353,33 @@ impl<C: NodeLauncher> TestCluster<C> {
             None => panic!("there is no node {name}: the nodes are {:?}", self.members),
         }
     }
+}
+
+fn parse_name(name: &str) -> NodeId {
+    name.parse()
+        .unwrap_or_else(|error| panic!("invalid node name: {error}"))
+}
+
+fn parse_names(names: &[&str]) -> Vec<NodeId> {
+    names.iter().copied().map(parse_name).collect()
+}
+
+/// Runs `futures` concurrently, and returns their outputs in the order of completion.
+async fn join_unordered<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
+    let mut pending: Vec<_> = futures.into_iter().map(Box::pin).collect();
+    let mut outputs = Vec::new();
+    poll_fn(|cx| {
+        pending.retain_mut(|future| {
+            let polled = future.as_mut().poll(cx);
+            polled.map(|output| outputs.push(output)).is_pending()
+        });
+        match pending.is_empty() {
+            true => Poll::Ready(()),
+            false => Poll::Pending,
+        }
+    })
+    .await;
+    outputs
 }
 
 /// Checks that a node is ready, is connected to the current process of `other`, and has its data.

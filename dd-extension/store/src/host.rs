@@ -24,9 +24,9 @@ pub trait Host: Send + Sync {
     /// Returns the next random number.
     fn random(&self) -> u64;
 
-    /// Returns the snapshot and log files. The lock file and the member list stay in the data
-    /// directory.
-    fn files(&self) -> Box<dyn Storage>;
+    /// Returns the snapshot and log files, or `None` to use those in the data directory. The lock
+    /// file and the member list are always there.
+    fn files(&self) -> Option<Box<dyn Storage>>;
 
     /// Waits for as long as a commit takes on this host's disk. The writer holds its snapshot in
     /// the meantime, and then accesses the [files](Self::files), which never block.

@@ -1,54 +1,174 @@
 //! Lets the test cluster of `dd-testkit` run stores without depending on this crate.
 
 use std::error::Error;
+use std::hash::{BuildHasher, RandomState};
 use std::path::Path;
 use std::pin::Pin;
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll};
+use std::time::SystemTime;
 
-use dd_gossip::{ClusterId, NodeId, NodeLauncher, Status, Transport};
+use dd_gossip::{ClusterId, LaunchMode, NodeId, NodeLauncher, Status, Storage, Transport};
 
 use crate::api::Store;
 use crate::cluster::Cluster;
 use crate::config::StoreConfig;
+use crate::data_dir::DataDir;
+use crate::driver::shutdown::StopError;
+use crate::host::{Host, run_on};
 use crate::lifecycle::DistributedData;
+use crate::wall_clock::{follow_paused_clock, process_time};
+
+/// A running node of a test cluster.
+#[derive(Debug)]
+pub struct TestProcess {
+    data: DistributedData,
+    cluster: Cluster,
+    /// `None` in [`LaunchMode::Static`].
+    host: Option<Arc<KillableHost>>,
+}
+
+/// A host whose tasks can be ended at once, without running their destructors.
+///
+/// It uses the test's clock, because the test calls the store from outside the host. It also uses
+/// real files, which keep what was written before the kill, as they do after `kill -9`.
+#[derive(Debug, Default)]
+struct KillableHost {
+    is_killed: AtomicBool,
+}
+
+impl Host for KillableHost {
+    fn now(&self) -> SystemTime {
+        process_time()
+    }
+
+    fn random(&self) -> u64 {
+        RandomState::new().hash_one(())
+    }
+
+    fn files(&self) -> Option<Box<dyn Storage>> {
+        None
+    }
+
+    fn poll_running(&self, _: &mut Context<'_>) -> Poll<()> {
+        match self.is_killed.load(Ordering::Acquire) {
+            true => Poll::Pending,
+            false => Poll::Ready(()),
+        }
+    }
+}
 
 #[doc(hidden)]
 impl NodeLauncher for StoreConfig {
     type Store = Store;
-    type Process = DistributedData;
+    type Cluster = Cluster;
+    type Process = TestProcess;
 
     async fn launch(
         &self,
-        cluster: ClusterId,
+        id: ClusterId,
         node: NodeId,
         peers: Vec<(NodeId, String)>,
         transport: Box<dyn Transport>,
-        data: Option<&Path>,
-    ) -> Result<(DistributedData, Store), Box<dyn Error>> {
-        let mut cluster = Cluster::with_transport(cluster, node, peers, transport)?;
-        if let Some(folder) = data {
-            cluster = cluster.data(folder)?;
+        folder: Option<&Path>,
+        mode: LaunchMode,
+    ) -> Result<(TestProcess, Store), Box<dyn Error>> {
+        // A store on a simulated host does not do this itself.
+        follow_paused_clock();
+        let host = matches!(mode, LaunchMode::Realistic(_)).then(Arc::<KillableHost>::default);
+        let tasks_host = host.clone().map(|host| host as Arc<dyn Host>);
+        let start = async {
+            let cluster = match mode {
+                LaunchMode::Static => {
+                    let cluster = Cluster::with_transport(id, node, peers, transport)?;
+                    match folder {
+                        Some(folder) => cluster.data(folder)?,
+                        None => cluster,
+                    }
+                }
+                #[cfg(feature = "quic")]
+                LaunchMode::Realistic(timing) => {
+                    timing.validate()?;
+                    let seeds = peers.into_iter().map(|(_, address)| address).collect();
+                    Cluster::join_simulated(id, node, transport, seeds, folder, timing).await?
+                }
+                #[cfg(not(feature = "quic"))]
+                LaunchMode::Realistic(_) => {
+                    return Err("enable the `quic` feature of dd-extension for this test".into());
+                }
+            };
+            let data = DistributedData::new();
+            let store = data.start(&cluster, *self).await?;
+            // Mark the store as used. Otherwise dropping the `DistributedData` would not stop it.
+            store.inner.record_use();
+            Ok((
+                TestProcess {
+                    data,
+                    cluster,
+                    host,
+                },
+                store,
+            ))
+        };
+        run_on(tasks_host, start).await
+    }
+
+    async fn stop(process: TestProcess) -> Result<(), Box<dyn Error>> {
+        let stopped = process.data.stop().await;
+        unlock(&process.folder());
+        match stopped {
+            // The node has waited for a peer whose failure it had not detected yet.
+            Err(error @ StopError::TimedOut) if process.host.is_some() => {
+                log!(warn, node = %process.cluster.node(), %error, "the store did not stop cleanly");
+                Ok(())
+            }
+            stopped => Ok(stopped?),
         }
-        let process = DistributedData::new();
-        let store = process.start(&cluster, *self).await?;
-        // Mark the store as used. Otherwise dropping the `DistributedData` would not stop it.
-        store.inner.record_use();
-        Ok((process, store))
     }
 
-    async fn stop(process: DistributedData) -> Result<(), Box<dyn Error>> {
-        Ok(process.stop().await?)
-    }
-
-    fn abort(process: DistributedData) -> Pin<Box<dyn Future<Output = ()> + Send + Sync>> {
-        Box::pin(process.abort())
+    fn abort(process: TestProcess) -> Pin<Box<dyn Future<Output = ()> + Send + Sync>> {
+        let folder = process.folder();
+        let Some(host) = process.host else {
+            let ended = process.data.abort();
+            return Box::pin(async move {
+                ended.await;
+                unlock(&folder);
+            });
+        };
+        host.is_killed.store(true, Ordering::Release);
+        // The test's own tasks survive, and must not wait for the killed ones.
+        process.cluster.shared().record_kill();
+        if let Ok(store) = process.data.get() {
+            store.inner.release_waiters();
+            if let Some(disk) = &store.inner.disk {
+                disk.end();
+            }
+        }
+        unlock(&folder);
+        Box::pin(async {})
     }
 
     fn status(store: &Store) -> Option<Status> {
         store.status().ok().map(|status| status.replica)
     }
 
-    async fn sleep(duration: Duration) {
-        tokio::time::sleep(duration).await;
+    fn cluster(process: &TestProcess) -> Cluster {
+        process.cluster.clone()
+    }
+}
+
+impl TestProcess {
+    fn folder(&self) -> Weak<DataDir> {
+        self.cluster.folder().map_or_else(Weak::new, Arc::downgrade)
+    }
+}
+
+/// Frees the data directory of a node that has ended, even if the test still holds its [`Cluster`].
+fn unlock(folder: &Weak<DataDir>) {
+    if let Some(folder) = folder.upgrade()
+        && let Err(error) = folder.unlock()
+    {
+        log!(error, %error, "failed to unlock the data directory");
     }
 }

@@ -27,9 +27,11 @@ fn follows_tokio() -> bool {
 
 /// Returns the wall-clock time.
 pub(crate) fn now() -> SystemTime {
-    if let Some(host) = host::current() {
-        return host.now();
-    }
+    host::current().map_or_else(process_time, |host| host.now())
+}
+
+/// Returns the wall-clock time outside of any simulated host.
+pub(crate) fn process_time() -> SystemTime {
     let Some((wall, instant)) = PAUSED.get() else {
         return SystemTime::now();
     };

@@ -40,6 +40,7 @@ mod presence;
 mod problems;
 mod quic;
 mod readers;
+mod realistic_cluster;
 mod recounts;
 mod regions;
 mod repair;

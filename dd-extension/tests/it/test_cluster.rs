@@ -71,3 +71,28 @@ async fn an_unknown_node_fails_the_test() {
     cluster.store("a").ready().await.unwrap();
     cluster.crash("z");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_restarts_while_the_test_holds_its_cluster_handle() {
+    // Spawning also checks that the futures are `Send`.
+    let test = tokio::spawn(async {
+        let folder = tempfile::tempdir().unwrap();
+        let mut cluster = TestCluster::with_data(StoreConfig::default(), &["a"], &folder).await;
+        let first = cluster.cluster("a");
+        cluster.restart("a").await;
+        let second = cluster.cluster("a");
+        add(&cluster, "a", 1);
+        cluster.crash("a");
+        cluster.restart("a").await;
+        assert_eq!(cluster.store("a").read(&HITS, |hits| hits.value()), Ok(1));
+        assert_eq!(first.node(), second.node());
+    });
+    test.await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+#[should_panic(expected = "`join` needs a cluster from `TestCluster::realistic`")]
+async fn no_node_can_join_a_static_member_list() {
+    let mut cluster = TestCluster::with_nodes(StoreConfig::default(), &["a"]).await;
+    cluster.join("b").await;
+}

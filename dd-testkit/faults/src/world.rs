@@ -17,7 +17,7 @@ use dd_store::{Durability, MaxMemory, NodeId, StoreConfig};
 use dd_testkit::{FaultyDisk, Rng};
 use tempfile::TempDir;
 use tokio::task::spawn_local;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::Report;
 use crate::checks::{Check, Excuse};
@@ -42,8 +42,6 @@ const SHORT_OF_MEMORY_PERCENT: u64 = 80;
 const NODE_PUSH_INTERVAL: Duration = Duration::from_millis(5);
 /// Share of the seeds that use [`NODE_PUSH_INTERVAL`].
 const NODE_TIMING_PERCENT: usize = 50;
-/// Interval at which the network opens and closes connections.
-const CONNECTION_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum number of membership datagrams per second, averaged over a run. A healthy cluster sends
 /// two per node and probe.
 const MAX_DATAGRAM_RATE: u64 = 60;
@@ -281,13 +279,7 @@ impl World {
         world.declare(CLUSTER, CHECKS);
         let durability = config.durability;
         world.log(format!("{size} nodes, {bytes_per_sec} B/s, {durability:?}"));
-        let network = world.network.clone();
-        spawn_local(async move {
-            loop {
-                network.update_connections();
-                sleep(CONNECTION_INTERVAL).await;
-            }
-        });
+        spawn_local((*world.network).clone().maintain_connections());
         world
     }
 

@@ -127,8 +127,8 @@ impl Host for SimHost {
         self.state.lock().rng.next_u64()
     }
 
-    fn files(&self) -> Box<dyn Storage> {
-        Box::new(self.state.lock().disk.clone())
+    fn files(&self) -> Option<Box<dyn Storage>> {
+        Some(Box::new(self.state.lock().disk.clone()))
     }
 
     fn wait_for_disk(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {

@@ -4,4 +4,5 @@
 pub(crate) mod free_address;
 pub(crate) mod memory;
 pub(crate) mod relay;
+pub(crate) mod simulated;
 pub mod suite;

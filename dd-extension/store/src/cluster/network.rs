@@ -77,6 +77,7 @@ pub(crate) struct Shared {
     requests: Mutex<Requests>,
     /// The live `NetworkHandle` holds a clone, so the reference count shows whether one exists.
     network_alive: Arc<()>,
+    is_killed: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -102,12 +103,19 @@ impl Shared {
             certificate: Certificate::default(),
             requests: Mutex::default(),
             network_alive: Arc::default(),
+            is_killed: AtomicBool::new(false),
         })
     }
 
     /// Returns true if a `NetworkHandle` exists, regardless of which task drives it.
     pub(crate) fn has_network(&self) -> bool {
-        Arc::strong_count(&self.network_alive) > 1
+        Arc::strong_count(&self.network_alive) > 1 && !self.is_killed.load(Ordering::Acquire)
+    }
+
+    /// Treats the network handle as dropped, because a test has killed the task that owns it.
+    pub(crate) fn record_kill(&self) {
+        self.is_killed.store(true, Ordering::Release);
+        self.record_shutdown();
     }
 
     pub(crate) fn request_bootstrap(&self) -> oneshot::Receiver<bool> {

@@ -87,6 +87,11 @@ impl DataDir {
         Ok(folder)
     }
 
+    /// Releases the lock, as the end of the process would. Nothing may be written afterwards.
+    pub(crate) fn unlock(&self) -> io::Result<()> {
+        self.lock.lock().unlock()
+    }
+
     /// Recreates the directory, lock file and members file if another program deleted them. Without
     /// the lock file, a second process could use the directory. Returns true if nothing was
     /// missing.

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -187,10 +186,6 @@ impl Driver {
 impl Drop for Driver {
     /// Notifies waiting callers, even if the runtime aborts the task.
     fn drop(&mut self) {
-        self.store.lifecycle.stopped.store(true, Ordering::Release);
-        self.store.backpressure.open();
-        self.store.subscribers.close();
-        self.store.lifecycle.ready.send_modify(|_| {});
-        self.store.progress.notify_waiters();
+        self.store.release_waiters();
     }
 }

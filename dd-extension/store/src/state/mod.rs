@@ -199,6 +199,15 @@ impl Inner {
         }
     }
 
+    /// Marks the store as stopped, and wakes the callers that wait for its driver, which has ended.
+    pub(crate) fn release_waiters(&self) {
+        self.lifecycle.stopped.store(true, Ordering::Release);
+        self.backpressure.open();
+        self.subscribers.close();
+        self.lifecycle.ready.send_modify(|_| {});
+        self.progress.notify_waiters();
+    }
+
     pub(crate) fn replica_id(&self) -> ReplicaId {
         *self.replica_id.lock()
     }
