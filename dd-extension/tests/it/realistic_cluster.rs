@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dd_extension::types::{LwwRegister, PnCounter};
 use dd_extension::{
-    Budgets, Consistency, Durability, Key, MemberState, StoreConfig, StoreError, SwimTiming,
+    Budgets, Consistency, Durability, Key, MemberState, Role, StoreConfig, StoreError, SwimTiming,
 };
 use dd_testkit::{TestCluster, TestClusterBuilder};
 use tokio::time::{Instant, sleep, timeout};
@@ -240,4 +240,23 @@ async fn keys_expire_by_the_clock_of_the_test() {
     assert_eq!(hits(&cluster, "b"), 1);
     sleep(2 * SECOND).await;
     assert_eq!(hits(&cluster, "b"), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_role_fails_over_when_its_leader_is_killed() {
+    let role = Role::new("scheduler");
+    let folder = tempfile::tempdir().unwrap();
+    let mut config = StoreConfig::default();
+    config.durability = Durability::Acknowledged;
+    let mut cluster = TestCluster::realistic(config).data(&folder).start().await;
+    let failover = async {
+        let first = role.campaign(&cluster.store("a")).await.unwrap();
+        cluster.converged().await;
+        sleep(3 * SECOND).await;
+        cluster.crash("a");
+        first.lost().await;
+        let second = role.campaign(&cluster.store("b")).await.unwrap();
+        assert!(second.token() > first.token());
+    };
+    timeout(60 * SECOND, failover).await.unwrap();
 }
