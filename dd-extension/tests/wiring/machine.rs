@@ -27,7 +27,7 @@ pub(crate) struct Machine {
     pub(crate) network: MemoryNetwork,
     disks: Mutex<BTreeMap<String, FaultyDisk>>,
     host: Arc<SimHost>,
-    directory: TempDir,
+    pub(crate) directory: TempDir,
     taps: Mutex<BTreeMap<String, Arc<Mutex<Tap>>>>,
 }
 

@@ -53,6 +53,24 @@ fn restarts_add_no_marks() {
     });
 }
 
+#[test]
+fn a_copy_of_a_single_node_waits_again_and_gets_a_mark() {
+    simulate(async |machine| {
+        let node = machine.start_on_disk("a", &["a"], impatient()).await;
+        node.store.update(&HITS, |hits| hits.add(1)).unwrap();
+        sleep(6 * MINUTE).await;
+        let original = node.store.status().unwrap().replica.context;
+        stop(node).await;
+
+        std::fs::write(machine.directory.path().join("a/stamp"), "another inode").unwrap();
+        let node = machine.start_on_disk("a", &["a"], impatient()).await;
+        sleep(2 * MINUTE).await;
+        let copy = node.store.status().unwrap().replica;
+        assert_eq!(copy.origins.1, 0);
+        assert!(dd_gossip::marks::are_foreign(&original, &copy.context));
+    });
+}
+
 fn refusals(node: &Node) -> usize {
     let problems = node.store.problems().unwrap();
     problems

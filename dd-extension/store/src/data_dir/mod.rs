@@ -4,7 +4,7 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use crdt_core::{Name, ReplicaId};
@@ -52,6 +52,8 @@ pub(crate) struct DataDir {
     notes: Mutex<SavedNotes>,
     /// The number in the [`incomplete`] file.
     incomplete_minutes: Mutex<u64>,
+    /// Whether the [`stamp`] showed a copy when the store files were last opened.
+    pub(crate) was_copied: AtomicBool,
     /// Cloned into `DataDirFiles` to detect whether a store is using the files.
     in_use: Arc<()>,
     history_start: Arc<HistoryStart>,
@@ -72,6 +74,7 @@ impl DataDir {
             written: Mutex::default(),
             notes: Mutex::default(),
             incomplete_minutes: Mutex::default(),
+            was_copied: AtomicBool::new(false),
             in_use: Arc::default(),
             history_start: Arc::default(),
         })

@@ -18,12 +18,15 @@ const STAMP: &str = "stamp";
 /// If `folder` is a copy, keeps the node from counting in majority reads until it has caught up,
 /// because a copy may lack acknowledged writes. This clears the vote marker in `opened` and in its
 /// data file. In either case, writes a new stamp that marks `folder` as the original.
+///
+/// Returns whether `folder` was a copy.
 pub(crate) fn withhold_vote_of_copy(
     folder: &Path,
     node: &NodeId,
     opened: &mut Opened<impl Storage>,
-) -> Result<(), DiskError> {
-    if is_copy(folder).map_err(DiskError::of("reading the stamp"))? {
+) -> Result<bool, DiskError> {
+    let was_copy = is_copy(folder).map_err(DiskError::of("reading the stamp"))?;
+    if was_copy {
         log!(warn, %node, "the data directory is a copy; this node votes again after catching up");
         opened.log.forget_vote()?;
         opened.restored = opened.restored.take().map(Restored::without_vote);
@@ -33,7 +36,7 @@ pub(crate) fn withhold_vote_of_copy(
     if let Err(error) = renew(folder) {
         log!(warn, %node, %error, "failed to stamp the data directory; a copy may go undetected");
     }
-    Ok(())
+    Ok(was_copy)
 }
 
 /// Returns true if the stamp file in `folder` does not contain its own inode number and creation
