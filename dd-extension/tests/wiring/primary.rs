@@ -154,14 +154,24 @@ fn a_stopping_primary_lets_its_connections_finish() {
         assert!(port.stop().now_or_never().is_none());
         soon(gate.closing()).await;
         assert_eq!(gate.open().now_or_never(), Some(Err(Closed)));
+        assert!(port.accept(&mut empty(), b'*').await.is_err());
         assert_eq!(gate.fence().await, Ok(()));
+        assert!(port.status().fence_time.is_some());
         let ((), took) = timed(gate.ended()).await;
         assert!(
             (200 * MILLISECOND..300 * MILLISECOND).contains(&took),
             "{took:?}"
         );
+        // The connection may still be running a command, which the successor has to see.
+        sleep(SECOND).await;
+        assert!(!a.store.term().await.term.unwrap().is_resigned);
         drop(gate);
         soon(port.stop()).await;
+        assert_eq!(port.status().fence_time, None);
+        assert!(matches!(
+            port.accept(&mut empty(), b'*').now_or_never(),
+            Some(Err(_))
+        ));
         assert!(a.store.term().await.term.unwrap().is_resigned);
     });
 }
@@ -225,5 +235,28 @@ fn an_idle_primary_runs_one_fence_per_probe_interval() {
         sleep(5250 * MILLISECOND).await;
         // A fence consists of two barriers.
         assert_eq!(barriers() - before, 20);
+    });
+}
+
+#[test]
+fn the_last_primary_waits_for_all_other_members() {
+    simulate(async |machine| {
+        let [a, _b, _c] = machine.listed(ALL, StoreConfig::default()).await;
+        sleep(10 * SECOND).await;
+        claim(&a).await;
+        assert_eq!(seconds_until_successor(&open_port(&a, 3), "a").await, 1);
+    });
+}
+
+#[test]
+fn a_new_term_restarts_the_wait_of_a_candidate() {
+    simulate(async |machine| {
+        let [_a, _b, c] = machine.listed(ALL, StoreConfig::default()).await;
+        sleep(10 * SECOND).await;
+        let port = open_port(&c, 3);
+        sleep(700 * MILLISECOND).await;
+        claim(&c).await;
+        let (_, took) = timed(connect(&port)).await;
+        assert!(took > 800 * MILLISECOND, "{took:?}");
     });
 }

@@ -18,7 +18,7 @@ const EVERYTHING: &str = ">2\r\n$10\r\ninvalidate\r\n_\r\n";
 
 struct Client {
     stream: DuplexStream,
-    _listener: Sender<DuplexStream>,
+    listener: Sender<DuplexStream>,
 }
 
 impl Client {
@@ -26,12 +26,13 @@ impl Client {
     async fn new(store: &Store) -> Self {
         let (listener, incoming) = channel(1);
         tokio::spawn(inherit(serve_in_memory(store.clone(), incoming)));
+        Self::connect(listener).await
+    }
+
+    async fn connect(listener: Sender<DuplexStream>) -> Self {
         let (stream, server) = duplex(MB as usize);
         listener.send(server).await.unwrap();
-        let mut client = Self {
-            stream,
-            _listener: listener,
-        };
+        let mut client = Self { stream, listener };
         let replies = client
             .ask("HELLO 3\r\nCLIENT TRACKING ON\r\nGET k\r\n")
             .await;
@@ -69,24 +70,6 @@ fn caches_are_emptied_when_the_store_reports_that_everything_changed() {
         corrupt(machine, &a.store).await;
         assert_eq!(client.received().await, "");
         until(|| repairs(&c.store) == 1 && c.store.is_ready()).await;
-        assert_eq!(client.received().await, EVERYTHING);
-    });
-}
-
-#[test]
-fn caches_are_emptied_at_the_start_and_the_end_of_a_long_repair() {
-    simulate(async |machine| {
-        let [a, _b, c] = machine.listed(ALL, StoreConfig::default()).await;
-        (1..200).for_each(|n| write(&c.store, n, 10 * KB));
-        sleep(SECOND).await;
-        let mut client = Client::new(&c.store).await;
-        corrupt(machine, &a.store).await;
-        machine.tap("c").lock().frame_time = 20 * MILLISECOND;
-        until(|| !c.store.is_ready()).await;
-        sleep(600 * MILLISECOND).await;
-        assert_eq!(client.received().await, EVERYTHING);
-        assert!(!c.store.is_ready());
-        until(|| c.store.is_ready()).await;
         assert_eq!(client.received().await, EVERYTHING);
     });
 }
@@ -163,4 +146,60 @@ fn the_subscription_ends_with_the_last_client_that_tracks() {
             assert_eq!(tasks(), before - ended, "{state}");
         }
     });
+}
+
+#[test]
+fn repeated_reads_and_flushes_do_not_use_up_the_table() {
+    simulate(async |_| {
+        let node = small_node().await;
+        let mut first = Client::new(&node.store).await;
+        let mut second = Client::connect(first.listener.clone()).await;
+        // These fill four fifths of the table.
+        let reads: String = (0..200).map(|n| format!("GET {n:096}\r\n")).collect();
+        for _ in 0..2 {
+            for client in [&mut first, &mut second] {
+                assert_eq!(client.ask(&reads).await, "_\r\n".repeat(200));
+            }
+            first.ask("FLUSHALL\r\n").await;
+            assert_eq!(second.received().await, EVERYTHING);
+        }
+    });
+}
+
+#[test]
+fn a_full_table_drops_its_keys_in_turn() {
+    simulate(async |_| {
+        let node = small_node().await;
+        let mut client = Client::new(&node.store).await;
+        let reads: String = (0..300).map(|n| format!("GET {n:096}\r\n")).collect();
+        let first = format!("{:096}", 0);
+        assert!(client.ask(&reads).await.contains(&first));
+        let replies = client.ask(&format!("GET {first}\r\n")).await;
+        assert!(
+            replies.contains("invalidate") && !replies.contains(&first),
+            "{replies}"
+        );
+    });
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn caches_are_emptied_at_the_start_and_the_end_of_a_long_repair() {
+        simulate(async |machine| {
+            let [a, _b, c] = machine.listed(ALL, StoreConfig::default()).await;
+            (1..200).for_each(|n| write(&c.store, n, 10 * KB));
+            sleep(SECOND).await;
+            let mut client = Client::new(&c.store).await;
+            corrupt(machine, &a.store).await;
+            machine.tap("c").lock().frame_time = 20 * MILLISECOND;
+            until(|| !c.store.is_ready()).await;
+            sleep(600 * MILLISECOND).await;
+            assert_eq!(client.received().await, EVERYTHING);
+            assert!(!c.store.is_ready());
+            until(|| c.store.is_ready()).await;
+            assert_eq!(client.received().await, EVERYTHING);
+        });
+    }
 }

@@ -180,6 +180,10 @@ async fn contradictory_options_are_refused() {
         );
     }
     assert_eq!(client.ask("CLIENT GETREDIR"), ":-1");
+    for (options, answer) in [("", "YES"), ("OPTOUT", "YES"), ("OPTIN", "NO")] {
+        let reply = tracking(&node, options).ask(&format!("CLIENT CACHING {answer}"));
+        assert!(reply.contains("is only valid when"), "{reply}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
