@@ -260,3 +260,21 @@ fn a_new_term_restarts_the_wait_of_a_candidate() {
         assert!(took > 800 * MILLISECOND, "{took:?}");
     });
 }
+
+#[test]
+fn each_term_gets_its_own_grace_period() {
+    simulate(async |machine| {
+        let [a, b, _c] = machine.listed(ALL, StoreConfig::default()).await;
+        let mut term = claim(&b).await;
+        let port = open_port(&a, 3);
+        sleep(10 * SECOND).await;
+        // To `a`, this is the term of a process of `c` that it has not met yet.
+        term.number = 2;
+        term.node = id("c");
+        b.store.raise_term(&term).await.unwrap();
+        for expected in [(id("c"), 2), (id("a"), 3)] {
+            sleep(2 * SECOND).await;
+            assert_eq!(port.status().primary, Some(expected));
+        }
+    });
+}

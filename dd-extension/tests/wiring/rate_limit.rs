@@ -6,6 +6,7 @@ use std::future::ready;
 use axum::http::{Request, Response};
 use dd_extension::tower::{RateLimitLayer, WithoutMajority};
 use dd_extension::{Budgets, Store, StoreConfig};
+use futures::future::join_all;
 use tokio::time::sleep;
 use tower::{Layer, ServiceExt, service_fn};
 
@@ -90,5 +91,18 @@ fn a_local_refusal_does_not_forfeit_the_leases_of_other_nodes() {
             assert!(request(&layer).await.starts_with("200"));
         }
         assert_eq!(request(&layer).await, "429 0/100");
+    });
+}
+
+#[test]
+fn requests_that_time_out_together_do_not_exceed_the_local_limit() {
+    simulate(async |machine| {
+        let [a, _b, _c] = machine.listed(ALL, StoreConfig::default()).await;
+        let layer = per_minute(&a.store, 2).count_locally_after(SECOND / 4);
+        machine.network.cut(&id("a"), &id("b"));
+        machine.network.cut(&id("a"), &id("c"));
+        let mut responses = join_all([&layer; 3].map(request)).await;
+        responses.sort();
+        assert_eq!(responses, ["200 0/2", "200 1/2", "429 0/2"]);
     });
 }
