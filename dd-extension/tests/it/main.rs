@@ -9,6 +9,7 @@
 
 mod backpressure;
 mod barriers;
+mod batches;
 mod broken_links;
 mod budgets;
 mod closures;

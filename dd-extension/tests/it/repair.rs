@@ -103,6 +103,15 @@ async fn replica_that_differs_from_all_peers_is_reset() {
     until(|| agree(&[a, b, c])).await;
     let mut fruit = c.store.subscribe(&FRUIT).unwrap();
     assert!(soon(fruit.next()).await.unwrap().after().contains("apple"));
+    let all = Keys::<OrSet<String>>::with_prefix("fruit");
+    let mut batches = c.store.subscribe_all(&all).unwrap();
+    let sizes = tokio::spawn(async move {
+        let mut sizes = Vec::new();
+        while sizes.len() < 2 {
+            sizes.push(batches.next_batch().await.unwrap()[0].1.after().len());
+        }
+        sizes
+    });
     let before = c.store.replica_id();
 
     a.store.update(&TITLE, |title| title.set("right")).unwrap();
@@ -132,6 +141,7 @@ async fn replica_that_differs_from_all_peers_is_reset() {
     let change = soon(fruit.next()).await.unwrap();
     assert!(change.removed().next().is_none());
     assert_eq!(change.after().len(), 2);
+    assert_eq!(soon(sizes).await.unwrap(), [1, 2]);
     c.store.update(&FRUIT, |fruit| fruit.insert("fig")).unwrap();
     until(|| agree(&[a, b, c])).await;
 }

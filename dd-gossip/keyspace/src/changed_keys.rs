@@ -52,6 +52,11 @@ impl Changes {
         !self.all && self.keys.is_empty()
     }
 
+    /// Iterates over the changed keys without taking them, or returns `None` if all have changed.
+    pub(crate) fn peek(&self) -> Option<impl Iterator<Item = &Name>> {
+        (!self.all).then(|| self.keys.iter().map(|(key, _)| key))
+    }
+
     pub(crate) fn clear(&mut self) {
         self.all = false;
         self.keys.clear();

@@ -161,7 +161,8 @@ impl Store {
     }
 
     /// Subscribes to all keys in `keys`. Like [`subscribe`](Self::subscribe), this yields the
-    /// current values first, and then the changes, one key at a time.
+    /// current values first, and then the changes, one key at a time or in
+    /// [consistent batches](SubscriptionAll::next_batch).
     ///
     /// # Errors
     ///

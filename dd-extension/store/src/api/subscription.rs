@@ -4,6 +4,8 @@
 //! difference between the last delivered value and the current one. A slow subscriber therefore
 //! skips values, learns how many it skipped, and costs only a dirty mark.
 
+mod batch;
+
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::ops::Bound;
@@ -143,6 +145,8 @@ pub struct SubscriptionAll<T> {
     waiting: BTreeMap<Name, u64>,
     scan: Scan,
     initial: bool,
+    /// `None` before the first batch.
+    last_batch: Option<batch::Epoch>,
     end: CloseSignal,
     coop: CoopBudget,
 }
@@ -169,6 +173,7 @@ impl<T: Crdt> SubscriptionAll<T> {
             waiting: BTreeMap::new(),
             scan: Scan::Stored(None),
             initial: true,
+            last_batch: None,
             end: CloseSignal::default(),
             coop: CoopBudget::default(),
         }
@@ -179,6 +184,9 @@ impl<T: Crdt> SubscriptionAll<T> {
     /// Changes to a key that arrive together or between deliveries are coalesced; see
     /// [`Change::missed`]. Returns `None` once the store has stopped or the subscription is
     /// [closed](Self::closer). Cancel-safe. Also available through [`Stream`].
+    ///
+    /// Each key is read on its own. To keep a consistent view of several keys, use
+    /// [`next_batch`](Self::next_batch).
     pub async fn next(&mut self) -> Option<(Key<T>, Change<T>)> {
         poll_fn(|cx| self.poll_change(cx)).await
     }
@@ -211,6 +219,17 @@ impl<T: Crdt> SubscriptionAll<T> {
         // Clear the key's dirty mark: the value read below includes all changes marked so far.
         let more = self.dirty.due.lock().keys.remove(&name).unwrap_or_default();
         let after = Snapshot::new(store.value(&name, &self.shape));
+        self.record_delivery(name, after, changes + more)
+    }
+
+    /// Makes `after` the last delivered value of the key `name`, which has had a number of `changes`.
+    /// Returns `None` if it is that already.
+    fn record_delivery(
+        &mut self,
+        name: Name,
+        after: Snapshot<T>,
+        changes: u64,
+    ) -> Option<(Key<T>, Change<T>)> {
         let before = self
             .delivered
             .get(&name)
@@ -229,7 +248,7 @@ impl<T: Crdt> SubscriptionAll<T> {
         let missed = if initial {
             0
         } else {
-            (changes + more).saturating_sub(1)
+            changes.saturating_sub(1)
         };
         Some((
             key,

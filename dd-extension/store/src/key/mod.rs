@@ -206,7 +206,12 @@ impl<T> Keys<T> {
 
     /// Returns the part of `key` after the prefix, or `None` if `key` does not match.
     pub fn rest_of<'k>(&self, key: &'k Key<T>) -> Option<&'k str> {
-        let rest = key.as_str().strip_prefix(&*self.prefix)?;
+        self.rest_of_name(key.as_str())
+    }
+
+    /// Like [`rest_of`](Self::rest_of), for the `name` of a key.
+    pub(crate) fn rest_of_name<'k>(&self, name: &'k str) -> Option<&'k str> {
+        let rest = name.strip_prefix(&*self.prefix)?;
         let rest = rest.strip_suffix(&*self.suffix)?;
         let is_node = self.suffix.is_empty() || !rest.contains('/');
         is_node.then_some(rest)

@@ -10,7 +10,7 @@ use std::task::{Context, Poll, Waker};
 
 use crdt_core::Name;
 use dd_gossip::Changed;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 
 use crate::key::{Keys, strip_node_name};
 
@@ -26,6 +26,10 @@ pub(crate) struct Subscribers {
     /// Subscribers to owned keys, indexed by prefix and then by the part after the node name.
     by_rest: Mutex<BTreeMap<Name, Watchers>>,
     count: AtomicUsize,
+    /// Held for reading while changes have left the replica, but are not marked as dirty yet.
+    in_transit: RwLock<()>,
+    /// How often changes were discarded during a repair.
+    discards: AtomicUsize,
 }
 
 type Watchers = BTreeMap<Name, Vec<Arc<DirtyKeys>>>;
@@ -108,6 +112,16 @@ impl DirtyKeys {
         }
     }
 
+    /// Returns `Ready` if any key is dirty.
+    pub(crate) fn poll_dirty(&self, cx: &mut Context<'_>) -> Poll<()> {
+        let mut due = self.due.lock();
+        if due.all || !due.keys.is_empty() {
+            return Poll::Ready(());
+        }
+        due.waker = Some(cx.waker().clone());
+        Poll::Pending
+    }
+
     /// Returns `Ready` if there has been a notification since the last check.
     pub(crate) fn poll_notified(&self, cx: &mut Context<'_>) -> Poll<()> {
         let mut due = self.due.lock();
@@ -120,6 +134,24 @@ impl DirtyKeys {
 }
 
 impl Subscribers {
+    /// Announces changes that were taken from the replica. Call this before unlocking the replica,
+    /// and drop the guard once they are marked or discarded, without locking the replica in between.
+    pub(crate) fn begin_marking(&self) -> RwLockReadGuard<'_, ()> {
+        self.in_transit.read()
+    }
+
+    /// Records that changes were taken from the replica, and will not be marked.
+    pub(crate) fn record_discard(&self) {
+        self.discards.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Waits until all changes that were taken from the replica, which the caller has locked, are
+    /// marked or discarded. Returns the number of discards so far.
+    pub(crate) fn await_marking(&self) -> usize {
+        let _exclusive = self.in_transit.write();
+        self.discards.load(Ordering::Relaxed)
+    }
+
     /// Marks the changed keys as dirty for all matching subscribers.
     pub(crate) fn changed(&self, changed: &Changed) {
         self.changed_except(changed, None);

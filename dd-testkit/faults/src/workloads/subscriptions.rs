@@ -1,12 +1,12 @@
 //! Through the Rust API: a subscriber is woken for every change, local or remote, and the changes
-//! that it receives add up to the store's content.
+//! that it receives add up to the store's content. Batches hold whole transactions.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use dd_store::types::{LwwRegister, OrSet};
+use dd_store::types::{LwwRegister, OrSet, PnCounter};
 use dd_store::{Key, Keys, Store, StoreError, Subscription, SubscriptionAll};
 use tokio::task::spawn_local;
 use tokio::time::sleep;
@@ -20,6 +20,8 @@ use crate::process::Process;
 const DOCUMENTS: Keys<LwwRegister<String>> = Keys::with_prefix("watched/document/");
 /// The items of all documents that were ever written.
 const WRITTEN: Key<OrSet<u64>> = Key::new("watched/written");
+/// Transfers keep the sum of these at zero.
+const ACCOUNTS: Keys<PnCounter> = Keys::with_prefix("watched/account/");
 /// Number of different documents. It is small enough that nodes often write the same one.
 const DOCUMENT_COUNT: usize = 8;
 /// Time in which a subscriber learns of a change on its node.
@@ -43,6 +45,8 @@ struct Subscriber {
     written: RefCell<BTreeSet<u64>>,
     /// The keys of changes that did not start from the result of the previous change.
     discontinuities: RefCell<Vec<String>>,
+    /// The amounts by which batches have changed the sum of the accounts.
+    imbalances: RefCell<Vec<i128>>,
 }
 
 fn item_in(document: <LwwRegister<String> as dd_store::types::Crdt>::View<'_>) -> Option<u64> {
@@ -54,11 +58,13 @@ impl Subscriber {
     fn start(process: &Rc<Process>, store: &Store) -> Result<Rc<Self>, StoreError> {
         let subscriber = Rc::new(Self::default());
         let (documents, written) = (store.subscribe_all(&DOCUMENTS)?, store.subscribe(&WRITTEN)?);
+        let accounts = store.subscribe_all(&ACCOUNTS)?;
         let (process, this) = (Rc::clone(process), Rc::clone(&subscriber));
         spawn_local(async move {
             let documents = process.run(this.follow_documents(documents));
             let written = process.run(this.follow_written(written));
-            tokio::join!(documents, written);
+            let accounts = process.run(this.follow_accounts(accounts));
+            tokio::join!(documents, written, accounts);
         });
         Ok(subscriber)
     }
@@ -81,6 +87,18 @@ impl Subscriber {
                 && change.added().all(|item| written.insert(item));
             if !is_continuous {
                 self.discontinuities.borrow_mut().push(WRITTEN.to_string());
+            }
+        }
+    }
+
+    async fn follow_accounts(&self, mut accounts: SubscriptionAll<PnCounter>) {
+        while let Some(batch) = accounts.next_batch().await {
+            let sum = batch
+                .iter()
+                .map(|(_, it)| it.after().value() - it.before().value())
+                .sum();
+            if sum != 0 {
+                self.imbalances.borrow_mut().push(sum);
             }
         }
     }
@@ -134,6 +152,10 @@ impl Subscriptions {
             "a change has the wrong old value",
             subscriber.discontinuities.take(),
         );
+        client.expect_none(
+            "half a transaction in a batch",
+            subscriber.imbalances.take(),
+        );
 
         for write in self.writes.take_due(client) {
             let has_arrived = subscriber.written.borrow().contains(&write.item);
@@ -151,6 +173,7 @@ impl Workload for Subscriptions {
         "a change has the wrong old value",
         "a change was not delivered",
         "a write did not arrive",
+        "half a transaction in a batch",
     ];
 
     async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
@@ -163,6 +186,10 @@ impl Workload for Subscriptions {
             let (item, start) = (self.last_item.get(), client.world().now());
             let write = |store: &Store| {
                 store.update(&key, |document| document.set(payload(item).as_str()))?;
+                store.update_together(|tx| {
+                    tx.edit(&ACCOUNTS.key("bank")).add(-1);
+                    tx.edit(&ACCOUNTS.key(name.to_string())).add(1);
+                })?;
                 store.update(&WRITTEN, |written| written.insert(&item))
             };
             call(client, write).await?;

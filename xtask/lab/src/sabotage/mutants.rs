@@ -311,6 +311,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("leaving-node-holds-nothing", "a node that is leaving does not count in another node's hand-over", Test("dd-extension", "nodes_that_leave_at_once_never_take_confirmed_writes_with_them")),
     rule("hand-over-counts-disks", "a copy that a member's disk lacks does not count in a hand-over", Test("dd-gossip", "a_hand_over_counts_what_is_on_the_disks")),
     rule("leave-waits-for-permits", "a node with open permits does not leave unnoticed by recounts", Test("dd-extension", "leave_waits_for_open_permits_and_grants_no_more")),
+    rule("batch-includes-unreported-changes", "a subscription's batch includes every change in its snapshot", Test("dd-extension", "batch_includes_the_keys_that_are_not_marked_yet")),
     rule("owner-accepts-explicit-delete", "an owner gives up a key that another node deleted explicitly", Test("dd-gossip", "owner_releases_a_key_that_another_node_deletes_explicitly")),
     rule("only-orphaned-keys-are-deleted", "only keys owned by dead nodes are deleted", Test("dd-extension", "node_failure_deletes_only_its_owned_keys")),
     rule("removed-node-rejoins-as-new-generation", "a removed node that is still running rejoins with a new generation", Test("dd-gossip", "removed_node_is_notified_despite_total_packet_loss")),

@@ -125,6 +125,7 @@ impl ByteStore {
         };
         let own = replica.take_changes();
         let has_evicted = evicted_before != Some(replica.counts().keys_evicted);
+        let _marking = store.subscribers.begin_marking();
         drop(replica);
         store.subscribers.changed(&earlier);
         store.subscribers.changed_except(&own, Some(&watcher.dirty));
