@@ -136,8 +136,12 @@ impl FeedWriter {
                 .ok(),
             None => None,
         };
-        let mut expired = match &client_context {
-            Some(_) => store.ended_keys(&self.prefix),
+        let mut maybe_hidden = match &client_context {
+            Some(_) => [
+                store.ended_keys(&self.prefix),
+                store.owned_keys(&self.prefix),
+            ]
+            .concat(),
             None => Vec::new(),
         };
         while !store.is_stopped() && self.accepted.as_ref().is_none_or(AcceptedSecret::is_valid) {
@@ -152,11 +156,11 @@ impl FeedWriter {
             let changed = changed
                 .and_then(|client_context| store.changed_since(&client_context, &self.prefix));
             let done = match changed {
-                // Expiry produces no replicated event, so `changed` doesn't include expired keys.
+                // Hiding an expired or owned key produces no event, so `changed` doesn't include it.
                 Some(changed) => {
-                    let expired = std::mem::take(&mut expired).into_iter();
+                    let maybe_hidden = std::mem::take(&mut maybe_hidden).into_iter();
                     let keys = keys.into_iter().flatten().map(|(key, _)| key);
-                    self.send_keys(changed.into_iter().chain(keys).chain(expired))
+                    self.send_keys(changed.into_iter().chain(keys).chain(maybe_hidden))
                         .await
                 }
                 None => self.send_full_state().await,

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use crate::members::{state, swim, three};
 use crate::node::{Node, agree, id, soon, until};
+use crate::readers::reader;
 
 const SESSIONS: OwnedKeys<OrSet<String>> = Keys::owned("session/");
 const SERVICES: OwnedKeys<LwwRegister<String>> = Keys::owned("service/");
@@ -272,4 +273,63 @@ async fn owned_prefixes_are_limited_and_internal_keys_cannot_be_owned() {
         matches!(refused, StoreError::Update(UpdateError::Reserved)),
         "{refused}"
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn cut_off_node_hides_owned_keys_from_every_kind_of_read() {
+    let network = MemoryNetwork::new();
+    let [a, b, c] = three(&network).await;
+    enter(&a, "ann");
+    enter(&b, "bob");
+    enter(&c, "cid");
+    until(|| keys(&c).len() == 3).await;
+    let [ann, bob] = ["a", "b"].map(|node| SESSIONS.of(&id(node), "web"));
+    let mut cached = c.store.cached(&ann, |users| users.len()).unwrap();
+    let mut reads = || {
+        [
+            *cached.get().unwrap(),
+            c.store.read(&ann, |users| users.len()).unwrap(),
+            c.store.update_together(|tx| tx.view(&ann).len()).unwrap(),
+            c.store
+                .read_all(SESSIONS.all())
+                .unwrap()
+                .filter(|(key, _)| *key == ann)
+                .count(),
+        ]
+    };
+    assert_eq!(reads(), [1; 4]);
+    network.cut(&id("a"), &id("c"));
+    network.cut(&id("b"), &id("c"));
+    until(|| keys(&c) == ["session/c/web"]).await;
+    assert_eq!(reads(), [0; 4]);
+    // A deliberate delete takes effect, as for an expired key.
+    assert_eq!(c.store.delete(&bob), Ok(false));
+    network.heal(&id("a"), &id("c"));
+    network.heal(&id("b"), &id("c"));
+    until(|| agree(&[&a, &b, &c]) && keys(&c).len() == 2).await;
+    assert_eq!(reads(), [1; 4]);
+    assert_eq!(keys(&b), ["session/a/web", "session/c/web"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn read_replicas_hide_the_same_owned_keys_as_their_source() {
+    let network = MemoryNetwork::new();
+    let [a, _b, c] = three(&network).await;
+    enter(&a, "ann");
+    let r = reader(&network, "r", "c").await;
+    until(|| keys(&r).len() == 1).await;
+    let cut_off_source = || ["a", "b"].map(|other| network.cut(&id(other), &id("c")));
+    cut_off_source();
+    until(|| keys(&r).is_empty()).await;
+    let s = reader(&network, "s", "r").await;
+    soon(s.store.ready()).await.unwrap();
+    assert!(keys(&s).is_empty() && agree(&[&c, &s]));
+    network.heal(&id("a"), &id("c"));
+    until(|| keys(&s).len() == 1).await;
+
+    // The next source has never hidden anything.
+    cut_off_source();
+    until(|| keys(&s).is_empty()).await;
+    drop(c);
+    until(|| keys(&s).len() == 1).await;
 }

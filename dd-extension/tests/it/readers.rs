@@ -17,7 +17,7 @@ const HITS: Key<PnCounter> = Key::new("hits");
 const CART: Key<OrSet<String>> = Key::new("cart");
 
 /// Starts a read replica with `seed` as its only seed.
-async fn reader(network: &MemoryNetwork, name: &str, seed: &str) -> Node {
+pub(crate) async fn reader(network: &MemoryNetwork, name: &str, seed: &str) -> Node {
     let mut transport = Box::new(network.transport(id(name)));
     dd_extension::Transport::seed(transport.as_mut(), seed).unwrap();
     let random = name.bytes().map(u64::from).sum();

@@ -137,7 +137,7 @@ pub struct Timing {
     /// How often the fingerprint is recomputed and compared with the stored one. This runs
     /// incrementally and takes time proportional to the number of live events. Defaults to 10 min.
     pub scrub: Duration,
-    /// How long a node may be dead before its owned keys are deleted. Defaults to 2 s.
+    /// How long a node may be dead before its owned keys are deleted or hidden. Defaults to 2 s.
     pub orphaned: Duration,
 }
 

@@ -69,6 +69,9 @@ impl Replica {
         if let Some(standing) = self.quorum.poll_standing(core, now, node) {
             return Some(standing);
         }
+        if let Some(owners) = self.expiry.poll_dead_owners(core, node) {
+            return Some(owners);
+        }
         loop {
             let due = self
                 .core

@@ -34,7 +34,8 @@ impl Replica {
             expiry.hide_expired(core, now);
             core.reset_if_ahead(now);
         } else {
-            expiry.delete_orphans(core, now);
+            expiry.handle_orphan_timeout(core, quorum, now);
+            expiry.renew_owned_keys(core, now);
             maintenance.handle_seal_timeout(core, now);
             expiry.delete_expired(core, quorum, now);
         }

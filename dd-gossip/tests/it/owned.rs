@@ -19,6 +19,115 @@ fn owning() -> Net {
     net
 }
 
+/// Returns whether `name` has a value at `KEY`, even a hidden one.
+fn stores_key(net: &Net, name: &str) -> bool {
+    !net[name].shapes(KEY.as_bytes()).is_empty()
+}
+
+/// Tells `name` that the members are `all`, of which those in `down` are down.
+fn set_down(net: &mut Net, name: &str, all: &[&str], down: &[&str]) {
+    let members = all.iter().map(|name| {
+        let state = match down.contains(name) {
+            true => MemberState::Down,
+            false => MemberState::Up,
+        };
+        Member::new(node(name), String::new(), 0, state)
+    });
+    let now = net.now;
+    net[name].set_members(now, &members.collect::<Vec<_>>());
+}
+
+#[test]
+fn survivor_of_a_pair_deletes_the_keys_of_the_other() {
+    let mut net = owning();
+    drop(net.take("a"));
+    set_down(&mut net, "b", &NAMES, &["a"]);
+    net.run_millis(1_900);
+    assert!(stores_key(&net, "b"));
+    net.run_millis(200);
+    assert!(!stores_key(&net, "b"));
+}
+
+#[test]
+fn grace_period_starts_when_a_majority_answers() {
+    let all = ["a", "b", "c"];
+    // In the first case, the failure detector has not noticed that `c` is lost too.
+    for down in [&["a"][..], &["a", "c"]] {
+        let mut net = Net::mesh(&all);
+        let now = net.now;
+        net["a"].own(now, b"session/").expect("valid key prefix");
+        write::<PnCounter>(&mut net["a"], now, KEY, |hits| hits.add(1));
+        net.settle();
+        drop(net.take("a"));
+        net.disconnect("b", "c");
+        set_down(&mut net, "b", &all, down);
+        let state = |net: &Net| (stores_key(net, "b"), net["b"].values(WALL).len());
+        net.run_millis(1_900);
+        assert_eq!(state(&net), (true, 1));
+        net.run_millis(200);
+        assert_eq!(state(&net), (true, 0));
+        net.run_millis(20_000);
+
+        net.connect("b", "c");
+        set_down(&mut net, "b", &all, &["a"]);
+        set_down(&mut net, "c", &all, &["a"]);
+        net.run_millis(1_900);
+        assert_eq!(state(&net), (true, 0));
+        net.run_millis(500);
+        assert_eq!(state(&net), (false, 0));
+        assert_eq!(net["b"].barrier_count(), 0);
+    }
+}
+
+#[test]
+fn keys_stay_while_a_peer_considers_their_owner_alive() {
+    let all = ["a", "b", "c"];
+    let mut net = Net::mesh(&all);
+    let now = net.now;
+    net["a"].own(now, b"session/").expect("valid key prefix");
+    write::<PnCounter>(&mut net["a"], now, KEY, |hits| hits.add(1));
+    net.settle();
+    drop(net.take("a"));
+    set_down(&mut net, "b", &all, &["a"]);
+    for (down, is_kept) in [(&[][..], true), (&["a"], false)] {
+        set_down(&mut net, "c", &all, down);
+        net.run_millis(10_000);
+        assert_eq!(stores_key(&net, "c"), is_kept);
+    }
+}
+
+#[test]
+fn owner_writes_its_keys_again_when_it_loses_members_that_may_delete_them() {
+    const KEYS: u64 = 257;
+    let mut net = owning();
+    let now = net.now;
+    for number in 1..KEYS {
+        write::<PnCounter>(&mut net["a"], now, &format!("{KEY}{number}"), |it| {
+            it.add(1)
+        });
+    }
+    let written = |net: &Net| net["a"].context().max(net["a"].replica_id());
+    net.converge();
+    // Only `b` is connected, so the versions of the others are not known.
+    for (down, renewals) in [
+        (&[][..], 0),
+        (&["b"], 0),
+        (&["c"], 1),
+        (&["c"], 0),
+        (&["c", "d", "e"], 1),
+        (&["b", "c", "d", "e"], 1),
+        (&["b", "c", "d", "e", "f"], 0),
+        (&["c", "d", "e", "f"], 1),
+    ] {
+        let before = written(&net);
+        set_down(&mut net, "a", &["a", "b", "c", "d", "e", "f"], down);
+        net.run_millis(500);
+        // Each key takes a removal and a write.
+        assert_eq!(written(&net) - before, 2 * KEYS * renewals, "{down:?}");
+    }
+    assert_eq!(net["b"].view::<PnCounter>(KEY.as_bytes()).value(), 1);
+}
+
 #[test]
 fn restored_process_does_not_own_the_previous_keys() {
     let mut net = owning();
@@ -74,7 +183,7 @@ fn owned_keys_are_deleted_even_after_the_owner_is_forgotten() {
         net["b"].set_members(now, &members);
         net.run_millis(millis);
     }
-    assert!(net["b"].keys(KEY.as_bytes(), None, 1).is_empty());
+    assert!(!stores_key(&net, "b"));
 }
 
 /// Checks that an owner does not restore a key that another node deleted explicitly. It only
@@ -142,7 +251,7 @@ fn owned_keys_that_arrive_after_the_owner_is_forgotten_are_deleted() {
     net.connect("b", "c");
     net.run_millis(60_000);
     net.assert_equal();
-    assert!(net["b"].keys(KEY.as_bytes(), None, 1).is_empty());
+    assert!(!stores_key(&net, "b"));
 }
 
 #[test]

@@ -234,6 +234,23 @@ async fn a_resuming_client_sees_keys_that_expired_while_a_member_is_down() {
     a.dd.stop().await.unwrap();
 }
 
+/// The client's previous node may have hidden an owned key, which leaves no trace in the event ID.
+#[tokio::test]
+async fn a_resuming_client_gets_the_owned_keys_again() {
+    let served = Served::start().await;
+    let carts = dd_extension::Keys::<OrSet<String>>::owned("cart/");
+    let key = served.store.own(&carts, "ann").unwrap();
+    served.store.update(&key, |it| it.insert("apple")).unwrap();
+    let expected = [(key.as_str(), json!(["apple"]))];
+    let mut client = Client::connect(&served, None).await;
+    client.until(&expected).await;
+    client.keys.clear();
+    let mut client = Client::connect(&served, Some(client)).await;
+    client.until(&expected).await;
+    assert_eq!(client.resets, 0);
+    served.dd.stop().await.unwrap();
+}
+
 /// Checks that events escape binary keys, since Redis keys can contain arbitrary bytes.
 #[tokio::test]
 async fn binary_keys_are_escaped_in_events() {

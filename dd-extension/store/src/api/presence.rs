@@ -81,9 +81,7 @@ impl Presence {
     /// Sets how long a user must be absent before [`subscribe`](Self::subscribe) reports a leave.
     /// Defaults to 2 s.
     ///
-    /// The delay hides a user who reloads a page or moves to another node. It also hides a short
-    /// gap after a partition heals, when the other side's removal of a node's connections arrives
-    /// before that node has restored them.
+    /// The delay hides a user who reloads a page or moves to another node.
     #[must_use]
     pub const fn leave_delay(mut self, delay: Duration) -> Self {
         self.leave_delay = delay;

@@ -286,7 +286,8 @@ impl<T> fmt::Debug for Keys<T> {
 ///
 /// * When the owner [stops](crate::DistributedData::stop) or leaves, its keys are deleted
 ///   immediately. When it goes down, they are deleted a few seconds later
-///   ([`Timing::orphaned`](crate::Timing::orphaned)).
+///   ([`Timing::orphaned`](crate::Timing::orphaned)). A node that reaches no majority hides them
+///   instead, unless the cluster has only two members.
 /// * An owner that was only partitioned restores its keys when it reconnects. They hold the values
 ///   that its process wrote, even if other nodes deleted them in the meantime.
 /// * A new process starts without owned keys. Any left by the node's previous process are deleted

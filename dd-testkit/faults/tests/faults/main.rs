@@ -10,6 +10,7 @@ mod leadership;
 mod memory;
 mod operators;
 mod primary;
+mod registry;
 mod restarts;
 mod rolling_restart;
 mod stale_nodes;

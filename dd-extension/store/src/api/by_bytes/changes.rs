@@ -72,6 +72,27 @@ impl ByteStore {
         let ended = replica.ended_keys().filter(|key| key.starts_with(prefix));
         ended.cloned().collect()
     }
+
+    /// Returns the owned keys that start with `prefix`, including hidden ones. Nodes hide and show
+    /// them without an event. This is internal and has no stable API.
+    #[doc(hidden)]
+    pub fn owned_keys(&self, prefix: &Name) -> Vec<Name> {
+        let families: Vec<Name> = self
+            .0
+            .inner
+            .replica
+            .read()
+            .owned_prefixes()
+            .cloned()
+            .collect();
+        let view = self.view();
+        families
+            .iter()
+            .filter(|family| family.starts_with(prefix) || prefix.starts_with(family))
+            .flat_map(|family| view.values(0).stored_keys(family.max(prefix)))
+            .map(Name::new)
+            .collect()
+    }
 }
 
 /// A watcher that accumulates changed keys until they are taken.

@@ -1,0 +1,98 @@
+//! Writes this node's owned keys again when it loses members that may delete them.
+//!
+//! A majority on the other side of a partition deletes our keys, and so does a single node of an
+//! older version. After the heal, those deletes can reach our neighbours before we have restored
+//! the keys. A delete only removes the events that its node had seen, so values that we write during
+//! the partition stay visible.
+
+use std::collections::BTreeSet;
+use std::ops::Bound;
+
+use crdt_core::{Name, holds};
+use dd_gossip_types::{NodeId, Time};
+
+use crate::core::Core;
+use crate::expiry::Expiry;
+use crate::expiry::owned::Owned;
+
+/// Maximum number of keys that are written in one step, which then takes about a millisecond.
+const RENEWAL_BATCH: usize = 256;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Renewal {
+    /// The other members that we reach, directly or not.
+    reached: BTreeSet<NodeId>,
+    /// The members whose latest process has sent its dead nodes, and so needs a majority to delete.
+    upgraded: BTreeSet<NodeId>,
+    /// When the running renewal began, and where its next batch starts.
+    progress: Option<(Time, Bound<Name>)>,
+}
+
+impl Renewal {
+    pub(super) fn poll_timeout(&self) -> Option<Time> {
+        self.progress.as_ref().map(|(began, _)| *began)
+    }
+}
+
+impl Owned {
+    /// Starts a renewal if the members that we reach have changed, and the others may delete our
+    /// keys. Suspected members count as lost, so that the renewal comes before their deletes.
+    pub(super) fn schedule_renewal(&mut self, core: &Core, now: Time) {
+        let is_member = |node: &NodeId| core.peers.get(node).is_some_and(|peer| peer.member);
+        let reached: BTreeSet<NodeId> = core
+            .peers
+            .values()
+            .filter(|it| it.answers_probes() || self.reachable_indirectly.contains(&it.node))
+            .map(|peer| peer.node.clone())
+            .collect();
+        let renewal = &mut self.renewal;
+        renewal
+            .upgraded
+            .retain(|node| core.peers.get(node).is_some());
+        let is_minority = 2 * (reached.len() + 1) <= core.peers.member_count();
+        let has_lost_deleter = renewal
+            .reached
+            .difference(&reached)
+            .any(|lost| is_member(lost) && (is_minority || !renewal.upgraded.contains(lost)));
+        // A node that is alone has no neighbour who could see a gap, so it waits for the first.
+        let was_postponed = is_minority && renewal.reached.is_empty();
+        if (has_lost_deleter || was_postponed)
+            && !reached.is_empty()
+            && !self.local_values.is_empty()
+            && holds!("minority-renews-owned-keys")
+        {
+            renewal.progress = Some((now, Bound::Unbounded));
+        }
+        renewal.reached = reached;
+    }
+}
+
+impl Expiry {
+    /// Records whether the process of `node` is known to need a majority to delete owned keys.
+    pub(crate) fn set_upgraded(&mut self, core: &Core, node: &NodeId, is_upgraded: bool) {
+        let upgraded = &mut self.owned.renewal.upgraded;
+        if is_upgraded && !core.is_reader() {
+            upgraded.insert(node.clone());
+        } else {
+            upgraded.remove(node);
+        }
+    }
+
+    /// Writes the next batch of keys, if a renewal is running.
+    pub(crate) fn renew_owned_keys(&mut self, core: &mut Core, now: Time) {
+        let Some((began, from)) = self.owned.renewal.progress.take() else {
+            return;
+        };
+        let rest = self.owned.local_values.range((from, Bound::Unbounded));
+        let mut keys: Vec<Name> = rest
+            .map(|(key, _)| key.clone())
+            .take(RENEWAL_BATCH + 1)
+            .collect();
+        if keys.len() > RENEWAL_BATCH {
+            self.owned.renewal.progress = keys.pop().map(|next| (began, Bound::Included(next)));
+        }
+        for key in &keys {
+            self.rewrite_owned_key(core, now, key);
+        }
+    }
+}
