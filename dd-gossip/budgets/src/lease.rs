@@ -37,6 +37,8 @@ pub struct Lease {
     claim: Option<Claim>,
     /// The number of finished requests to lease units, and the outcome of the last one.
     finished: (u64, Option<ClaimOutcome>),
+    /// When to stop waiting for the first votes. This outlasts a claim, which ends with its window.
+    vote_deadline: Option<Time>,
     shortage: Option<Shortage>,
     rate: SpendRate,
     /// Whether the lease is topped up even if only one unit per second is spent. This is set once a
@@ -113,6 +115,7 @@ impl Lease {
             units: 0,
             claim: None,
             finished: (0, None),
+            vote_deadline: None,
             shortage: None,
             rate: SpendRate::default(),
             keeps_spare: false,

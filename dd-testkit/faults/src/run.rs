@@ -35,7 +35,14 @@ pub(crate) struct Run {
 
 impl Run {
     /// Starts the cluster, and waits until it is ready.
-    pub(crate) async fn start(seed: u64, settings: Settings, mut rng: Rng) -> Self {
+    pub(crate) async fn start(seed: u64, settings: Settings, rng: Rng) -> Self {
+        let mut run = Self::new(seed, settings, rng);
+        run.nemesis.start_cluster().await;
+        run
+    }
+
+    /// Creates the machines, without starting their processes.
+    pub(crate) fn new(seed: u64, settings: Settings, mut rng: Rng) -> Self {
         let world = World::new(seed, settings, &mut rng);
         for checks in [
             client::CHECKS,
@@ -46,8 +53,7 @@ impl Run {
             world.declare(CLUSTER, checks);
         }
         spawn_local(monitor::run(Rc::clone(&world)));
-        let mut nemesis = Nemesis::new(Rc::clone(&world), Rng::new(rng.next_u64()));
-        nemesis.start_cluster().await;
+        let nemesis = Nemesis::new(Rc::clone(&world), Rng::new(rng.next_u64()));
         Self {
             world,
             nemesis,

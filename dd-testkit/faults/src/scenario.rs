@@ -64,9 +64,21 @@ impl Scenario {
     ///
     /// Panics if a promise was violated.
     pub fn run(self, script: impl AsyncFnOnce(&mut Script)) {
-        let report = in_virtual_time(async {
-            let mut cluster = Script(Run::start(0, self.0, Rng::new(0)).await);
+        self.run_unstarted(async |cluster| {
+            cluster.0.nemesis.start_cluster().await;
             cluster.settle().await;
+            script(cluster).await;
+        });
+    }
+
+    /// Like [`run`](Self::run), but leaves the first start of the nodes to `script`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if a promise was violated.
+    pub fn run_unstarted(self, script: impl AsyncFnOnce(&mut Script)) {
+        let report = in_virtual_time(async {
+            let mut cluster = Script(Run::new(0, self.0, Rng::new(0)));
             script(&mut cluster).await;
             cluster.heal();
             for node in 0..self.0.size {

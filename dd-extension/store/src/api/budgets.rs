@@ -118,6 +118,7 @@ impl Store {
     /// called from inside a store closure.
     pub fn budgets(&self, family: &Budgets) -> Result<OpenBudgets, StoreError> {
         self.check_key(family.prefix.as_bytes())?;
+        self.inner.leases.record_group(family.prefix, family.supply);
         Ok(OpenBudgets {
             store: self.clone(),
             family: *family,

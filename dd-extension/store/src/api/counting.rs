@@ -117,6 +117,8 @@ impl OpenBudgets {
         // If that happens after the stock was created, the member assumes that the cluster has lost
         // state, and stops all spending from the stock. To avoid that, wait for all members if they
         // are up.
+        let has_votes = |replica: &Replica| !replica.awaits_first_votes(store.now());
+        handle.wait_until(store.barriers.timeout, has_votes).await?;
         let is_any_down = store.membership.log.lock().is_any_down();
         if !is_any_down && handle.with_replica(|it| is_missing(it)).await {
             match handle.refreshed(Consistency::All).await {

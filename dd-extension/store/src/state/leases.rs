@@ -1,7 +1,7 @@
 //! Budget leases: units that this node can spend without coordination, and the task that maintains
 //! them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,6 +25,9 @@ const LEASE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maximum number of stocks for which dropped permits are reported.
 const MAX_DROPPED: usize = 4096;
+
+/// Maximum number of groups of strict rate limits that are reported when they refuse all calls.
+const MAX_STRICT_GROUPS: usize = 256;
 
 pub(crate) type SharedLease = Arc<Mutex<Lease>>;
 
@@ -78,6 +81,8 @@ pub(crate) struct BudgetLeases {
     is_closed: AtomicBool,
     /// The units of the permits that were neither committed nor cancelled.
     dropped: Mutex<BTreeMap<(Budget, ReservedIn), u64>>,
+    /// The groups of strict rate limits that this process has opened. The store does not list them.
+    strict_groups: Mutex<BTreeSet<(&'static str, Supply)>>,
 }
 
 /// Returns the key prefix of the counters of `budget`.
@@ -88,6 +93,38 @@ fn counter_prefix(budget: &Budget) -> Name {
 impl BudgetLeases {
     fn is_closed(&self) -> bool {
         self.is_closed.load(Ordering::Acquire)
+    }
+
+    /// Records that the application uses the budgets under `prefix`.
+    pub(crate) fn record_group(&self, prefix: &'static str, supply: Supply) {
+        if matches!(
+            supply,
+            Supply::Every {
+                forgives: false,
+                ..
+            }
+        ) {
+            let mut groups = self.strict_groups.lock();
+            if groups.len() < MAX_STRICT_GROUPS {
+                groups.insert((prefix, supply));
+            }
+        }
+    }
+
+    /// Returns the prefixes of the rate limits that refuse all calls, and for how much longer.
+    pub(crate) fn closed_groups(
+        &self,
+        replica: &Replica,
+        now: Time,
+    ) -> Vec<(&'static str, Duration)> {
+        self.strict_groups
+            .lock()
+            .iter()
+            .filter_map(|&(prefix, supply)| {
+                let key = prefix.into();
+                Some((prefix, Budget { key, supply }.closed_for(replica, now)?))
+            })
+            .collect()
     }
 
     /// Records that a permit for `units` of `budget` was dropped.

@@ -136,6 +136,8 @@ pub struct StoreStatus {
     /// Stocks (budgets that are not refilled) that need a recount, or have units that cannot be
     /// sold.
     pub stocks: StockStatus,
+    /// The prefixes of the strict rate limits that refuse all calls, and for how much longer.
+    pub(crate) closed_budgets: Vec<(&'static str, Duration)>,
     /// Statistics for calls that wait for other nodes.
     pub barriers: BarrierCounts,
     /// Number of requests that a `RateLimitLayer` has served or refused by this node's own count

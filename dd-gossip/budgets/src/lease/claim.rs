@@ -23,6 +23,9 @@ const MAX_RETRIES: u32 = 5;
 /// An attempt to lease units from the budget is withdrawn if a majority has not responded within
 /// this time.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long the first claim in a cluster waits for the votes of all live members. They usually take
+/// a few round trips.
+const VOTE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Claims wait for their turn while this many barriers are pending. That leaves room for the later
 /// stages of running claims, and for the application's own barriers.
 const QUEUE_THRESHOLD: usize = MAX_BARRIERS / 2;
@@ -111,7 +114,6 @@ impl Lease {
         if self.refuses(replica, now, needed) {
             return Ok(false);
         }
-        replica.track_gaps(now)?;
         self.claimed_under = Some((replica.replica_id(), period));
         if self.units == 0 {
             self.recalls = self.budget.recalls(replica, period);
@@ -206,6 +208,10 @@ impl Lease {
         wall: u64,
         period: Period,
     ) -> Result<Step, UpdateError> {
+        let tracking = self.start_tracking_gaps(replica, now);
+        if let Some(step) = tracking.inspect_err(|_| self.end(ClaimOutcome::Void))? {
+            return Ok(step);
+        }
         let Some(claim) = &mut self.claim else {
             return Ok(Step::Wait);
         };
@@ -271,6 +277,41 @@ impl Lease {
             _ if now >= claim.started_at + CLAIM_TIMEOUT => Step::Abort(ClaimOutcome::CutOff),
             _ => Step::Wait,
         })
+    }
+
+    /// Starts tracking gaps before a claim subtracts units, once the members have their votes.
+    /// Returns a step if the claim can't proceed yet.
+    fn start_tracking_gaps(
+        &mut self,
+        replica: &mut Replica,
+        now: Time,
+    ) -> Result<Option<Step>, UpdateError> {
+        let Some(Claim {
+            stage: Stage::Backoff(due),
+            ..
+        }) = &mut self.claim
+        else {
+            return Ok(None);
+        };
+        if replica.gaps().is_some() {
+            return Ok(None);
+        }
+        let is_late = self.vote_deadline.is_some_and(|deadline| now >= deadline);
+        if replica.has_voting_majority() && (is_late || !replica.awaits_first_votes(now)) {
+            replica.track_gaps(now)?;
+            return Ok(None);
+        }
+        // A forgiving limit ignores gaps, so it can leave the tracking to a later claim.
+        if matches!(self.budget.supply, Supply::Every { forgives: true, .. }) {
+            return Ok(None);
+        }
+        if is_late {
+            self.vote_deadline = None;
+            return Ok(Some(Step::Abort(ClaimOutcome::CutOff)));
+        }
+        let deadline = *self.vote_deadline.get_or_insert(now + VOTE_TIMEOUT);
+        *due = deadline.min(now + RECHECK_DELAY);
+        Ok(Some(Step::Wait))
     }
 
     /// Returns whether the current request for units could succeed if other nodes returned their

@@ -41,6 +41,12 @@ impl Completeness {
         self.most_members = self.most_members.max(members);
     }
 
+    /// Returns whether this process has never known as many members as are configured.
+    pub(crate) fn expects_members(&self) -> bool {
+        self.configured_size
+            .is_some_and(|size| self.most_members < size)
+    }
+
     /// Implements [`Replica::incomplete_for`](crate::Replica::incomplete_for).
     pub(crate) fn incomplete_for(&self, core: &Core, now: Time) -> Option<Duration> {
         let size = self.configured_size.unwrap_or(0).max(MIN_COMPLETE_SIZE);

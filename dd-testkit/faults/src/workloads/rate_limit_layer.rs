@@ -1,14 +1,15 @@
 //! Through the tower layer: all nodes together serve a client's limit in each window, and no more.
 //! A layer that may count locally never stalls, and serves the limit at most once per process.
+//! A strict limit of one runs a job at most once per window, and reports when it is closed.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use dd_store::types::ReplicaId;
-use dd_store::{Budgets, Store};
+use dd_store::{Budgets, ProblemKind, SpendError, Store};
 use dd_tower::{RateLimitLayer, WithoutMajority};
 use http::{Request, Response, StatusCode};
 use tokio::time::sleep;
@@ -42,11 +43,15 @@ const STALLED: &str = "a request waited beyond its bound";
 const NOT_COUNTED: &str = "responded with 503 instead of counting locally";
 const TOO_MANY_LOCALLY: &str = "one process served too many requests in one window";
 const REFUSED_EARLY: &str = "refused a client that was far from its limit";
+const JOB_REPEATED: &str = "a job ran twice in one window";
+const CLOSED_SILENTLY: &str = "a job was refused without a reported problem";
 
 #[derive(Default)]
 pub(super) struct RateLimit {
     /// The node and the time of each counted request.
     served: RefCell<Vec<(usize, RangeInclusive<Duration>)>>,
+    /// The windows in which the job has run.
+    job_windows: RefCell<BTreeSet<u64>>,
     local_layers: PerProcess<RateLimitLayer>,
     /// The number of requests that those layers have served, by process and window.
     served_locally: RefCell<BTreeMap<(ReplicaId, u64), u64>>,
@@ -145,6 +150,32 @@ impl RateLimit {
         }
     }
 
+    async fn schedule_job(&self, client: &Client, store: &Store) {
+        let Ok(jobs) = store.budgets(&Budgets::every(WINDOW, 1, "jobs/")) else {
+            return;
+        };
+        let world = client.world();
+        let start = world.now();
+        let result = jobs.spend("report", 1).await;
+        let during = start..=world.now();
+        let Some(window) = window_of(&during) else {
+            return;
+        };
+        let excuse = world.wrong_clock(client.node, &during);
+        if result.is_ok() && excuse.is_none() {
+            let is_first = self.job_windows.borrow_mut().insert(window);
+            client.expect(is_first, JOB_REPEATED, &during);
+        }
+        let is_explained = result != Err(SpendError::Uncounted)
+            || store
+                .problems()
+                .iter()
+                .flatten()
+                .any(|it| it.kind == ProblemKind::BudgetClosed);
+        let excuse = excuse.or(world.disturbance(client.node, start));
+        client.expect_unless(excuse, is_explained, CLOSED_SILENTLY, &during);
+    }
+
     fn check_windows(&self, client: &Client) {
         let mut counts = BTreeMap::<u64, u64>::new();
         for (node, during) in &*self.served.borrow() {
@@ -173,6 +204,8 @@ impl Workload for RateLimit {
         NOT_COUNTED,
         TOO_MANY_LOCALLY,
         REFUSED_EARLY,
+        JOB_REPEATED,
+        CLOSED_SILENTLY,
     ];
 
     async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
@@ -185,7 +218,9 @@ impl Workload for RateLimit {
                 .await?
                 .status();
             client.expect(status != StatusCode::SERVICE_UNAVAILABLE, CLOSED, start);
-            return Ok(());
+            return client
+                .with_store(async |store| self.schedule_job(client, store).await)
+                .await;
         }
         let response = request(client, "ann", WithoutMajority::Refuse).await?;
         let world = client.world();

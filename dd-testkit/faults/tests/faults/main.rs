@@ -5,6 +5,7 @@ mod availability;
 mod cleared_registers;
 mod deadlines;
 mod garbage;
+mod jobs;
 mod kept_values;
 mod leadership;
 mod memory;

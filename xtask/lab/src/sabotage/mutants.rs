@@ -226,6 +226,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("session-copy-is-recent", "a node reads from a majority before it serves a session from an old copy", Test("dd-extension", "a_node_that_missed_a_logout_asks_before_it_serves_the_session")),
     rule("lease-ends-with-period", "a lease is valid only in its period", Test("dd-gossip", "a_count_voids_the_leases_of_other_nodes")),
     rule("reset-drops-leases", "a replica reset drops all leases", Test("dd-gossip", "reset_replica_loses_its_lease")),
+    rule("gap-tracking-waits-for-votes", "a new cluster's first votes don't count as a loss of state", Test("dd-testkit/faults", "a_new_cluster_runs_its_job_in_the_first_period")),
     rule("memory-gap-closes-period", "nothing is claimed from a period that began before the cluster lost its state", Test("dd-gossip", "stock_needs_a_recount_after_a_majority_loses_its_state")),
     rule("concurrent-counts-close-stock", "two counts that did not see each other leave the stock uncounted", Test("dd-gossip", "counts_that_did_not_see_each_other_leave_the_stock_uncounted")),
     rule("recount-waits-for-all-members", "a recount waits until every member knows of the new period", Test("dd-gossip", "count_waits_for_partitioned_and_removed_members")),

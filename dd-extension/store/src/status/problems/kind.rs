@@ -124,11 +124,13 @@ pub enum ProblemKind {
     UsersDiffer,
     /// A peer's data can't be merged with this node's, because one of them ran as a separate cluster.
     ForeignData,
+    /// Strict periodic budgets refuse all calls, because a majority may have lost its state.
+    BudgetClosed,
 }
 
 impl ProblemKind {
     /// All kinds, from most to least urgent.
-    pub(crate) const ALL: [Self; 46] = [
+    pub(crate) const ALL: [Self; 47] = [
         Self::Diverged,
         Self::ForeignData,
         Self::NoSource,
@@ -165,6 +167,7 @@ impl ProblemKind {
         Self::Reset,
         Self::TooManyNodes,
         Self::SetAside,
+        Self::BudgetClosed,
         Self::StockUncounted,
         Self::UnitsWrittenOff,
         Self::TypeConflict,

@@ -83,6 +83,7 @@ impl StoreStatus {
         diagnosis.check_data();
         diagnosis.check_foreign_data();
         diagnosis.check_stocks();
+        diagnosis.check_closed_budgets();
         diagnosis.check_members();
         diagnosis.check_votes();
         diagnosis.check_primary();

@@ -1,8 +1,8 @@
-//! Problems with stocks that need a recount.
+//! Problems with stocks that need a recount, and with closed periodic budgets.
 
 use dd_gossip::{Member, MemberState, NodeId};
 
-use super::{Diagnosis, ProblemKind, listed};
+use super::{Diagnosis, ProblemKind, format_duration, listed};
 use crate::status::stocks::total_units;
 
 impl<'s> Diagnosis<'s> {
@@ -38,6 +38,16 @@ impl<'s> Diagnosis<'s> {
             "were in permits that this process dropped",
             "They count as spent. Use `Permit::cancel_on_drop` in code that can be cancelled",
         );
+    }
+
+    pub(super) fn check_closed_budgets(&mut self) {
+        for (prefix, left) in &self.status.closed_budgets {
+            let left = format_duration(*left);
+            let text = format!("the budgets under {prefix:?} refuse all calls for another {left}");
+            let remedy = "A majority of the nodes may have forgotten what was spent. Wait, or call \
+                          `reopen` in the application if those units may be granted again";
+            self.report(ProblemKind::BudgetClosed, text, remedy);
+        }
     }
 
     fn members_where(&self, matches: impl Fn(&Member) -> bool) -> Vec<&'s NodeId> {
