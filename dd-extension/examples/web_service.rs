@@ -39,7 +39,7 @@ const CARTS: Keys<Cart> = Keys::with_prefix("cart/");
 const PER_NETWORK: Budgets = Budgets::every(Duration::from_secs(60), 6000, "calls/");
 const PER_USER: Budgets = Budgets::every(Duration::from_secs(60), 100, "user-calls/");
 /// Time after which a node counts a request alone, instead of waiting for the other nodes.
-const MAX_WAIT: Duration = Duration::from_millis(250);
+const MAX_WAIT: Duration = Duration::from_secs(2);
 /// Time without a request after which a user is logged out.
 const IDLE_TIMEOUT: cookie::time::Duration = cookie::time::Duration::minutes(30);
 

@@ -35,7 +35,7 @@ impl LocalCounts {
             return None;
         }
         let used = self.used.entry(client.to_owned()).or_default();
-        *used = (*used).max(quota.limit - quota.left);
+        *used = (*used).max(quota.limit - quota.unspent);
         Some(used)
     }
 }

@@ -84,7 +84,8 @@ impl RateLimitLayer {
 
     /// Limits the time that a request waits for other nodes to `wait`. After that, or if the
     /// cluster cannot count the request for another reason, this node counts it alone. Recommended
-    /// for most services, with several times the round-trip time between the nodes, such as 250 ms.
+    /// for most services, with 2 s for round trips of up to 60 ms. Nodes that compete for a
+    /// client's last units need several attempts, and exceed the limit if `wait` ends first.
     ///
     /// **A client can then get its limit once per node** in each window. The metric
     /// `dd_rate_limit_fallbacks_total` counts the requests that a node decides alone. Create the
@@ -154,7 +155,7 @@ impl RateLimitLayer {
     async fn count_locally(&self, key: &str) -> Option<Verdict> {
         self.with_quota(key, |counts, quota| {
             self.budgets.record_fallback();
-            Some(match quota.left {
+            Some(match quota.unspent {
                 // Leave the count as it is, because other nodes may still return their leases.
                 0 => Verdict::Refuse(Some(quota), quota.ends_in),
                 _ => Verdict::by_count(counts.get_or_start(key, quota)?, quota),

@@ -151,6 +151,18 @@ impl Lease {
         Some(unleased.saturating_add(self.units(replica, now)))
     }
 
+    /// Like [`left`](Self::left), but also includes the units that other nodes have subtracted
+    /// during our claim. Their claims compete with ours, and may all be withdrawn.
+    #[doc(hidden)]
+    pub fn unspent(&self, replica: &Replica, now: Time) -> Option<u64> {
+        let claim = self
+            .claim
+            .as_ref()
+            .filter(|_| self.is_valid(replica, now) && holds!("competing-claims-are-not-spent"));
+        let contested = claim.map_or(0, |claim| claim.contested.saturating_add(self.units));
+        Some(self.left(replica, now)?.max(contested))
+    }
+
     /// Spends `units` from the lease. Returns `false` and spends nothing if there are too few.
     ///
     /// Borrowing `replica` ensures that it cannot learn of a new period between the check and the

@@ -307,6 +307,7 @@ impl OpenBudgets {
             Quota {
                 limit,
                 left: limit,
+                unspent: limit,
                 window: now / millis,
                 ends_in: Duration::from_millis(millis - now % millis),
             }

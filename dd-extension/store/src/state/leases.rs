@@ -194,6 +194,8 @@ pub struct Quota {
     pub limit: u64,
     /// The number of units that are leased to this node or to no node.
     pub left: u64,
+    /// Like `left`, but includes the units for which other nodes are still competing with this one.
+    pub unspent: u64,
     /// The number of the window.
     pub window: u64,
     /// The time until the window ends.
@@ -359,13 +361,15 @@ impl Inner {
         let lease = self.existing_lease(budget);
         let lease = lease.as_deref().map(Mutex::lock);
         let (now, replica) = (self.now(), self.replica.read());
-        let left = match lease {
+        let left = match &lease {
             Some(lease) => lease.left(&replica, now)?,
             None => budget.left(&replica, now)?,
         };
+        let unspent = lease.and_then(|lease| lease.unspent(&replica, now));
         Some(Quota {
             limit,
             left: left.min(limit),
+            unspent: unspent.unwrap_or(left).min(limit),
             window: replica.cluster_time(now)? / millis.max(1),
             ends_in: budget.ends_in(&replica, now)?,
         })

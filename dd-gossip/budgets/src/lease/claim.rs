@@ -49,6 +49,8 @@ pub enum ClaimOutcome {
 pub(super) struct Claim {
     /// Units that have been subtracted from the budget but not yet added to the lease.
     pub(super) units: u64,
+    /// The units that were unleased when this attempt began, less those granted to it since.
+    pub(super) contested: u64,
     wanted: u64,
     /// The minimum lease size that is useful to the caller.
     pub(super) needed: u64,
@@ -160,6 +162,7 @@ impl Lease {
     fn begin(&mut self, now: Time, wanted: u64, needed: u64) {
         self.claim = Some(Claim {
             units: 0,
+            contested: 0,
             wanted: wanted.clamp(1, MAX_UNITS),
             needed,
             retries: 0,
@@ -218,7 +221,13 @@ impl Lease {
         let majority = majority(replica);
         let shortfall = i128::from(claim.needed.saturating_sub(self.units).max(1));
         Ok(match claim.stage {
-            Stage::Backoff(due) if now < due => Step::Wait,
+            Stage::Backoff(due) if now < due => {
+                // Once the competitors have withdrawn, the next one to subtract gets the units.
+                if self.budget.remaining(replica, period) > 0 {
+                    claim.contested = 0;
+                }
+                Step::Wait
+            }
             Stage::Backoff(_)
                 if replica.barrier_count() >= QUEUE_THRESHOLD && holds!("claims-queue") =>
             {
@@ -471,6 +480,7 @@ impl Claim {
     ) -> Result<Step, UpdateError> {
         self.started_at = now;
         let remaining = budget.remaining(replica, period);
+        self.contested = u64::try_from(remaining).unwrap_or(0);
         // A first attempt for a single unit may overdraw the counter, because that takes nothing
         // from other buyers. The negative balance makes other nodes return their leases, whichever
         // version they run.
@@ -508,6 +518,7 @@ impl Claim {
             false => self.units,
         };
         self.units -= granted;
+        self.contested = self.contested.saturating_sub(granted);
         granted
     }
 }

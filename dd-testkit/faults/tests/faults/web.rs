@@ -144,6 +144,58 @@ fn a_cut_off_node_serves_the_limit_and_does_not_stall() {
     });
 }
 
+/// Sends `limit` requests to each of three nodes that are 60 ms apart, with a `pause` between two
+/// requests to a node. Returns how many are served by layers that count locally after `wait`.
+async fn served_under_contention(
+    cluster: &Script,
+    limit: u64,
+    pause: Duration,
+    wait: Duration,
+) -> u64 {
+    for (a, b) in [(0, 1), (0, 2), (1, 2)] {
+        cluster.delay(a, b, Duration::from_millis(30));
+    }
+    let send = async |store: &Store| {
+        let calls = Budgets::every(Duration::from_secs(1 << 32), limit, "calls/");
+        let client = move |_: &_| format!("{limit} {pause:?} {wait:?}");
+        let layer = RateLimitLayer::new(store, calls, WithoutMajority::Refuse, client);
+        let layer = layer.expect("the store runs").count_locally_after(wait);
+        let mut requests = JoinSet::new();
+        for number in 0..limit as u32 {
+            let layer = layer.clone();
+            requests.spawn(host::inherit(async move {
+                tokio::time::sleep(pause * number).await;
+                request(layer).await
+            }));
+        }
+        served(&requests.join_all().await) as u64
+    };
+    let on = |node| cluster.with_store(node, &send);
+    let (a, b, c) = tokio::join!(on(0), on(1), on(2));
+    a + b + c
+}
+
+#[test]
+fn the_recommended_wait_serves_exactly_the_limit() {
+    Scenario::new(3).run(async |cluster| {
+        for limit in [5, 100] {
+            for pause in [0, 2, 10, 25].map(Duration::from_millis) {
+                let served = served_under_contention(cluster, limit, pause, 2 * SECOND).await;
+                assert_eq!(served, limit, "{pause:?}");
+            }
+        }
+    });
+}
+
+#[test]
+fn a_short_wait_does_not_withhold_contested_units() {
+    Scenario::new(3).run(async |cluster| {
+        let served = served_under_contention(cluster, 5, Duration::ZERO, MAX_WAIT).await;
+        // Each node gets one unit from the cluster, and may count the last two alone.
+        assert!((5..=9).contains(&served), "{served}");
+    });
+}
+
 #[test]
 fn logins_wait_once_for_a_silent_member() {
     Scenario::new(3).run(async |cluster| {

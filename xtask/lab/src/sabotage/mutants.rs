@@ -217,6 +217,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("long-windows-have-small-leases", "a lease holds little of a long window's limit", Test("dd-extension", "a_lease_holds_at_most_a_twentieth_of_a_long_window")),
     rule("slow-client-has-a-spare-unit", "a rate limit's lease keeps a unit for a client that sends one request per second", Test("dd-testkit/faults", "a_slow_client_rarely_waits_for_a_lease")),
     rule("claim-covers-waiting-callers", "a claim is sized by the callers that are waiting", Test("dd-testkit/faults", "a_burst_shares_its_claims")),
+    rule("competing-claims-are-not-spent", "a local count includes no units that other nodes are only claiming", Test("dd-testkit/faults", "a_short_wait_does_not_withhold_contested_units")),
     rule("rate-limit-falls-back-to-the-node", "`RateLimitLayer` can bound its wait, and then counts on the node", Test("dd-testkit/faults", "a_cut_off_node_serves_the_limit_and_does_not_stall")),
     rule("silent-member-is-not-awaited", "a change of a session does not wait for a member that has missed a wait", Test("dd-testkit/faults", "logins_wait_once_for_a_silent_member")),
     rule("cut-off-node-keeps-cookies", "`keep_cookies` fails an unknown session without a majority", Test("dd-extension", "a_cut_off_node_keeps_unknown_cookies_and_accepts_logins")),
