@@ -46,6 +46,7 @@ mod recounts;
 mod regions;
 mod repair;
 mod sales;
+mod scheduled_job;
 mod scripted;
 mod set_aside;
 mod stale_disks;
