@@ -60,6 +60,8 @@ fn majority_calls_succeed_throughout_a_fast_rolling_restart() {
 #[test]
 fn a_node_waits_ten_seconds_for_a_vote_that_needs_a_dead_member() {
     Scenario::new(3).run(async |cluster| {
+        // An empty node would wait for the dead member before it has even caught up.
+        assert_majority(cluster, 1).await;
         cluster.crash(2);
         cluster.stop(1).await;
         assert_eq!(start_and_probe(cluster, 1).await.as_secs(), 0);
