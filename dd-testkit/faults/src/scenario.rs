@@ -242,6 +242,18 @@ impl Script {
         self.0.world.put_back(node, copy);
     }
 
+    /// Starts `node`, which has no data directory, from `copy`, and waits until it has caught up.
+    /// It may reset its replica if the copy contradicts a seal.
+    pub async fn return_from_old_copy(&self, node: usize, copy: &DirectoryCopy) {
+        let world = &self.0.world;
+        self.put_back(node, copy);
+        let events = world.events_on_disk(node);
+        world.start_stray(node, Launch::Member);
+        assert!(world.await_return(node).await, "n{node} did not merge");
+        world.check_old_copy(node, &events);
+        world.admit(node);
+    }
+
     /// Restores `backup` for `node`, which has no data directory.
     pub fn restore(&self, node: usize, backup: &DirectoryCopy) {
         self.log(node, "gets a restored backup");

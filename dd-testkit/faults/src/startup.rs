@@ -82,21 +82,26 @@ impl World {
             }
             let context = store.by_bytes().context();
             let missing = self.converged.borrow().difference(&context);
-            let excuse = self.empty_majority(node);
+            let excuse = self.lack_of_source(node);
             self.expect_unless(excuse, missing.is_empty(), TOO_EARLY, (node, missing.len()));
         }
     }
 
     /// Returns an excuse if `node` only reaches nodes that started empty, and they are a majority
-    /// by number. `docs/limits.md` describes this case.
-    fn empty_majority(&self, node: usize) -> Option<Excuse> {
+    /// by number or one has restarted while loading. `docs/limits.md` describes both cases.
+    fn lack_of_source(&self, node: usize) -> Option<Excuse> {
         let running = self.running_nodes();
         let members = self.size + running.iter().filter(|it| **it >= self.size).count();
         let (near, far): (Vec<_>, Vec<_>) = (0..self.machines.len())
             .partition(|other| !self.stayed_apart(node, *other, self.now()));
         let has_data = |other: &usize| self.machines[*other].has_data.get();
-        let applies =
-            near.len() > members / 2 && !near.iter().any(has_data) && far.iter().any(has_data);
-        applies.then_some("empty nodes are cut off together, and are a majority")
+        if near.iter().any(has_data) || !far.iter().any(has_data) {
+            None
+        } else if near.len() > members / 2 {
+            Some("empty nodes are cut off together, and are a majority")
+        } else {
+            let has_restarted = near.iter().any(|it| self.machines[*it].is_resumed.get());
+            has_restarted.then_some("a cut-off node restarted before its disk had all data")
+        }
     }
 }

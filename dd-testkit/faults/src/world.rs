@@ -158,6 +158,8 @@ pub(crate) struct Machine {
     pub(crate) killed_at: Cell<Duration>,
     /// Whether the node has converged with the others since its data directory was created.
     pub(crate) has_data: Cell<bool>,
+    /// Whether an earlier process has used the node's data directory.
+    pub(crate) is_resumed: Cell<bool>,
     /// The memory limit of the node's next processes, if it differs from that of the cluster.
     pub(crate) memory_limit: Cell<Option<u64>>,
     pub(crate) directory: PathBuf,
@@ -238,6 +240,7 @@ impl World {
             disk_trouble: Cell::default(),
             killed_at: Cell::default(),
             has_data: Cell::new(false),
+            is_resumed: Cell::new(false),
             memory_limit: Cell::new(None),
             directory: directory.path().join(format!("n{index}")),
             has_future_incarnation: Cell::new(false),
@@ -424,6 +427,7 @@ impl World {
         if !self.has_directories {
             return machine.has_data.set(false);
         }
+        machine.is_resumed.set(true);
         // The frozen tasks still hold the file lock, which a real crash would release.
         fs::remove_file(machine.directory.join("lock")).expect("failed to remove the lock file");
     }
@@ -491,6 +495,7 @@ impl World {
         fs::rename(&machine.directory, &old.directory).expect("failed to move the data directory");
         machine.disk.put_back([].into());
         machine.has_data.set(false);
+        machine.is_resumed.set(false);
         old
     }
 
@@ -510,6 +515,7 @@ impl World {
         let machine = &self.machines[node];
         machine.disk.put_back([].into());
         machine.has_data.set(false);
+        machine.is_resumed.set(false);
         // The next process gets a lower incarnation number, which its peers treat as ended.
         if machine.has_future_incarnation.get() {
             let excuse = "the node was wiped after its clock had been ahead";

@@ -228,3 +228,21 @@ fn an_old_copy_has_no_vote_and_revives_no_deleted_key() {
         expect_keys(cluster, &[0, 1, 2], &[("old", 0)]).await;
     });
 }
+
+#[test]
+fn an_old_copy_from_before_a_seal_loads_everything_again() {
+    Scenario::new(3).run(async |cluster| {
+        fill(cluster, 1, "old").await;
+        let copy = cluster.copy_directory(0);
+        cluster.call(1, &numbered(KEYS, "DEL old:{}")).await;
+        fill(cluster, 1, "new").await;
+        cluster.stop(1).await;
+        cluster.start(1);
+        cluster.wait(SEAL_SECS).await;
+        cluster.wipe(0);
+        cluster.return_from_old_copy(0, &copy).await;
+        let resets = async |store: &Store| store.status().map(|it| it.repairs.len()).ok();
+        assert_eq!(cluster.with_store(0, resets).await, Some(1));
+        expect_keys(cluster, &[0, 1, 2], &[("old", 0), ("new", KEYS)]).await;
+    });
+}
