@@ -20,6 +20,8 @@ pub(crate) const TIME_PER_COMMAND: Duration = Duration::from_millis(5);
 const MIN_WINDOW: u64 = 64;
 /// Time after which a silent peer no longer slows a writer.
 const STALL_TIME: Duration = Duration::from_secs(1);
+/// Time in which a node's clients write again. A peer's silence only counts from that write.
+const WRITE_INTERVAL: Duration = Duration::from_millis(750);
 /// Time after which a node has noticed a change of its resident memory.
 pub(crate) const MEASURE_TIME: Duration = Duration::from_millis(20);
 /// Time after which a write to an expired key stops waiting for a majority.
@@ -127,9 +129,10 @@ fn lease(world: &World, request: &Request<'_>) -> Option<Duration> {
 
 fn backpressure(world: &World, request: &Request<'_>) -> Option<Duration> {
     let (node, since) = (request.node, request.sent_at.saturating_sub(STALL_TIME));
+    let cut_since = since.saturating_sub(WRITE_INTERVAL * u32::from(request.was_slowed));
     let fills_window = request.weight(world) > MIN_WINDOW / 2;
     let is_slowed = (0..world.machines.len())
-        .filter(|peer| *peer != node && !world.stayed_apart(node, *peer, since))
+        .filter(|peer| *peer != node && !world.stayed_apart(node, *peer, cut_since))
         .any(|peer| {
             // On a slow link, a window can be full of events that the peer already has.
             let delays_acks = world
