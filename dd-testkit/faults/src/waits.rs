@@ -33,12 +33,11 @@ pub(crate) const OVERDUE: &str = "a command waited longer than its reasons allow
 /// Returns how long the request may wait, or `None` if the reason does not apply to it.
 type Reason = fn(&World, &Request<'_>) -> Option<Duration>;
 
-/// Every reason that the manual gives for a command to wait.
+/// The reasons that the manual gives for a command to wait, as far as the workloads meet them.
 const REASONS: &[(Excuse, Reason)] = &[
     ("the command is WAIT", timeout_of_wait),
     ("the rate limiter may have to lease units", lease),
     ("a peer is behind, which slows writers", backpressure),
-    ("memory is short, which slows writers", short_memory),
     ("the command writes to an expired key", expired_key),
 ];
 
@@ -170,10 +169,4 @@ fn shortest_ttl(world: &World, node: usize, commands: &str) -> Option<Duration> 
     };
     let first = UNIX_EPOCH + Duration::from_millis(commands.lines().filter_map(deadline).min()?);
     Some(first.duration_since(process.host.now()).unwrap_or_default())
-}
-
-fn short_memory(world: &World, request: &Request<'_>) -> Option<Duration> {
-    let since = request.sent_at.saturating_sub(MEASURE_TIME);
-    let shortage = world.process(request.node)?.at_ceiling.get().since(since);
-    shortage.map(|_| request.time_when_slowed(world))
 }

@@ -72,12 +72,7 @@ impl PubSub {
             if message.sent <= session.subscribed_at {
                 continue;
             }
-            // Messages travel in keys with a TTL.
-            let during = message.sent..=world.now();
-            let excuse = world
-                .separation(message.node, client.node, message.sent)
-                .or_else(|| world.wrong_clock(message.node, &during))
-                .or_else(|| world.wrong_clock(client.node, &during));
+            let excuse = world.separation(message.node, client.node, message.sent);
             let received = session.received.get(&message.publisher);
             let has_arrived = received.is_some_and(|of| of.binary_search(&message.number).is_ok());
             client.expect_unless(excuse, has_arrived, "missed a message", message);
