@@ -130,6 +130,8 @@ fn backpressure(world: &World, request: &Request<'_>) -> Option<Duration> {
     let (node, since) = (request.node, request.sent_at.saturating_sub(STALL_TIME));
     let cut_since = since.saturating_sub(WRITE_INTERVAL * u32::from(request.was_slowed));
     let fills_window = request.weight(world) > MIN_WINDOW / 2;
+    // The first commands of a pipeline may take what is left of a window.
+    let may_be_full = request.was_slowed || request.commands.lines().count() > 1;
     let is_slowed = (0..world.machines.len())
         .filter(|peer| *peer != node && !world.stayed_apart(node, *peer, cut_since))
         .any(|peer| {
@@ -138,7 +140,7 @@ fn backpressure(world: &World, request: &Request<'_>) -> Option<Duration> {
                 .slowness(DELIVERY_TIME, world.name(node), world.name(peer), since)
                 .is_some();
             fills_window
-                || request.was_slowed && delays_acks
+                || may_be_full && delays_acks
                 || request.behind.contains(&peer)
                 || world
                     .network
