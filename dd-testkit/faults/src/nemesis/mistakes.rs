@@ -235,7 +235,7 @@ impl Nemesis {
         }
         own.check(&world, node);
         let conflicts = launch == Launch::AloneForDays
-            || !is_old_copy && world.has_sealed_without(node)
+            || world.has_sealed_without(node)
             || mistake == Mistake::DirectoryRanAlone && copy.may_delete_keys;
         world.expect(has_merged || conflicts, REFUSED, node);
         if has_merged {
