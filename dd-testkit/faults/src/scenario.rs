@@ -242,13 +242,20 @@ impl Script {
         self.0.world.put_back(node, copy);
     }
 
-    /// Starts `node`, which has no data directory, from `copy`, and waits until it has caught up.
-    /// It may reset its replica if the copy contradicts a seal.
-    pub async fn return_from_old_copy(&self, node: usize, copy: &DirectoryCopy) {
+    /// Starts `node`, which has no data directory, from `copy` while it is cut off, and sends it
+    /// `command`. Then heals the network, and waits until the node has caught up. It may reset its
+    /// replica if the copy contradicts a seal.
+    pub async fn return_from_old_copy(&self, node: usize, copy: &DirectoryCopy, command: &str) {
         let world = &self.0.world;
         self.put_back(node, copy);
         let events = world.events_on_disk(node);
-        world.start_stray(node, Launch::Member);
+        self.isolate(&[node]);
+        let mut stray = self.start_stray(node, Launch::Member).await;
+        // It first waits 10 s for the other members.
+        self.wait(12).await;
+        let replies = stray.pipeline(command).await.expect("the stray answers");
+        assert!(!matches!(replies[0], Value::Error(_)), "{replies:?}");
+        self.heal();
         assert!(world.await_return(node).await, "n{node} did not merge");
         world.check_old_copy(node, &events);
         world.admit(node);

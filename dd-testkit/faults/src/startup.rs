@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use dd_store::types::Context;
+
 use crate::checks::Excuse;
 use crate::process::Process;
 use crate::world::World;
@@ -82,14 +84,14 @@ impl World {
             }
             let context = store.by_bytes().context();
             let missing = self.converged.borrow().difference(&context);
-            let excuse = self.lack_of_source(node);
+            let excuse = self.lack_of_source(node, &context);
             self.expect_unless(excuse, missing.is_empty(), TOO_EARLY, (node, missing.len()));
         }
     }
 
     /// Returns an excuse if `node` only reaches nodes that started empty, and they are a majority
-    /// by number or one has restarted while loading. `docs/limits.md` describes both cases.
-    fn lack_of_source(&self, node: usize) -> Option<Excuse> {
+    /// by number or have restarted while loading. `docs/limits.md` describes both cases.
+    fn lack_of_source(&self, node: usize, context: &Context) -> Option<Excuse> {
         let running = self.running_nodes();
         let members = self.size + running.iter().filter(|it| **it >= self.size).count();
         let (near, far): (Vec<_>, Vec<_>) = (0..self.machines.len())
@@ -100,8 +102,17 @@ impl World {
         } else if near.len() > members / 2 {
             Some("empty nodes are cut off together, and are a majority")
         } else {
-            let has_restarted = near.iter().any(|it| self.machines[*it].is_resumed.get());
-            has_restarted.then_some("a cut-off node restarted before its disk had all data")
+            let loads: Vec<Context> = near
+                .iter()
+                .filter_map(|it| self.machines[*it].partial_load.borrow().clone())
+                .collect();
+            let has_part = loads
+                .iter()
+                .any(|it| it.origins() > 0 && it.is_subset(context));
+            // These count the other members as down, so they catch up from each other.
+            let have_all_restarted = near.len() > 1 && loads.len() == near.len();
+            (has_part || have_all_restarted)
+                .then_some("a cut-off node restarted before its disk had all data")
         }
     }
 }

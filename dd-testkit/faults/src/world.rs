@@ -158,8 +158,8 @@ pub(crate) struct Machine {
     pub(crate) killed_at: Cell<Duration>,
     /// Whether the node has converged with the others since its data directory was created.
     pub(crate) has_data: Cell<bool>,
-    /// Whether an earlier process has used the node's data directory.
-    pub(crate) is_resumed: Cell<bool>,
+    /// The events on the disk, if a process has ended before the node had its data.
+    pub(crate) partial_load: RefCell<Option<Context>>,
     /// The memory limit of the node's next processes, if it differs from that of the cluster.
     pub(crate) memory_limit: Cell<Option<u64>>,
     pub(crate) directory: PathBuf,
@@ -240,7 +240,7 @@ impl World {
             disk_trouble: Cell::default(),
             killed_at: Cell::default(),
             has_data: Cell::new(false),
-            is_resumed: Cell::new(false),
+            partial_load: RefCell::default(),
             memory_limit: Cell::new(None),
             directory: directory.path().join(format!("n{index}")),
             has_future_incarnation: Cell::new(false),
@@ -427,7 +427,8 @@ impl World {
         if !self.has_directories {
             return machine.has_data.set(false);
         }
-        machine.is_resumed.set(true);
+        let loaded = (!machine.has_data.get()).then(|| self.events_on_disk(node));
+        machine.partial_load.replace(loaded);
         // The frozen tasks still hold the file lock, which a real crash would release.
         fs::remove_file(machine.directory.join("lock")).expect("failed to remove the lock file");
     }
@@ -495,7 +496,7 @@ impl World {
         fs::rename(&machine.directory, &old.directory).expect("failed to move the data directory");
         machine.disk.put_back([].into());
         machine.has_data.set(false);
-        machine.is_resumed.set(false);
+        machine.partial_load.take();
         old
     }
 
@@ -515,7 +516,7 @@ impl World {
         let machine = &self.machines[node];
         machine.disk.put_back([].into());
         machine.has_data.set(false);
-        machine.is_resumed.set(false);
+        machine.partial_load.take();
         // The next process gets a lower incarnation number, which its peers treat as ended.
         if machine.has_future_incarnation.get() {
             let excuse = "the node was wiped after its clock had been ahead";

@@ -234,10 +234,11 @@ impl Nemesis {
             None => world.check_stray_is_intact(node),
         }
         own.check(&world, node);
-        let conflicts = launch == Launch::AloneForDays
-            || world.has_sealed_without(node)
-            || mistake == Mistake::DirectoryRanAlone && copy.may_delete_keys;
-        world.expect(has_merged || conflicts, REFUSED, node);
+        let conflicts = launch == Launch::AloneForDays || world.has_sealed_without(node);
+        let is_right = has_merged || conflicts;
+        let may_have_deleted = mistake == Mistake::DirectoryRanAlone && copy.may_delete_keys;
+        let excuse = (!is_right && may_have_deleted).then_some("the backup may have deleted keys");
+        world.expect_unless(excuse, is_right, REFUSED, node);
         if has_merged {
             world.count("strays merged", 1);
             world.admit(node);

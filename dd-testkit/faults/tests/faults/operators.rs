@@ -230,7 +230,7 @@ fn an_old_copy_has_no_vote_and_revives_no_deleted_key() {
 }
 
 #[test]
-fn an_old_copy_from_before_a_seal_loads_everything_again() {
+fn an_old_copy_from_before_a_seal_reloads_and_sets_its_writes_aside() {
     Scenario::new(3).run(async |cluster| {
         fill(cluster, 1, "old").await;
         let copy = cluster.copy_directory(0);
@@ -240,9 +240,39 @@ fn an_old_copy_from_before_a_seal_loads_everything_again() {
         cluster.start(1);
         cluster.wait(SEAL_SECS).await;
         cluster.wipe(0);
-        cluster.return_from_old_copy(0, &copy).await;
+        cluster
+            .return_from_old_copy(0, &copy, "SET late:0 only-on-the-copy\nSAVE")
+            .await;
         let resets = async |store: &Store| store.status().map(|it| it.repairs.len()).ok();
         assert_eq!(cluster.with_store(0, resets).await, Some(1));
         expect_keys(cluster, &[0, 1, 2], &[("old", 0), ("new", KEYS)]).await;
+
+        let files = cluster.disk(0).files();
+        let mut aside = files.iter().filter(|(name, _)| name.starts_with("aside-"));
+        assert!(
+            aside.any(|(_, bytes)| String::from_utf8_lossy(bytes).contains("only-on-the-copy"))
+        );
+    });
+}
+
+#[test]
+fn a_majority_that_acknowledges_from_disk_keeps_its_votes_in_a_power_loss() {
+    let scenario = Scenario::new(3).configure(|it| it.durability = Durability::Acknowledged);
+    scenario.run(async |cluster| {
+        fill(cluster, 0, "old").await;
+        let confirm = async |store: &Store| store.confirmed(Consistency::majority()).await;
+        cluster.call(2, "INCR last:0").await;
+        assert_eq!(cluster.with_store(2, confirm).await, Ok(()));
+        (0..3).for_each(|node| cluster.crash(node));
+        (0..2).for_each(|node| cluster.start(node));
+        cluster.wait(2).await;
+        for node in 0..2 {
+            assert!(has_read_quorum(cluster, node).await);
+            assert_eq!(
+                cluster.call(node, "INCR last:0").await.item(),
+                node as u64 + 2
+            );
+            assert_eq!(cluster.with_store(node, confirm).await, Ok(()));
+        }
     });
 }
