@@ -7,6 +7,7 @@ use dd_processes::cargo::Profile;
 const PROCESS_CHECKS: &[&str] = &[
     "crash",
     "failover",
+    "workers",
     "upgrade",
     "memory",
     "deployments",

@@ -11,6 +11,7 @@ mod offline_list;
 mod redis_clients;
 mod status_page;
 mod upgrade;
+mod workers;
 
 use std::process::ExitCode;
 
@@ -22,6 +23,7 @@ use clap::Parser;
 enum Command {
     Crash(crash::Crash),
     Failover(failover::Failover),
+    Workers(workers::Workers),
     Upgrade(upgrade::Upgrade),
     Memory(memory_limits::MemoryLimits),
     #[cfg(target_os = "linux")]
@@ -39,6 +41,7 @@ fn main() -> ExitCode {
     let result = match Command::parse() {
         Command::Crash(crash) => crash.run(),
         Command::Failover(failover) => failover.run(),
+        Command::Workers(workers) => workers.run(),
         Command::Upgrade(upgrade) => upgrade.run(),
         Command::Memory(memory) => memory.run(),
         #[cfg(target_os = "linux")]

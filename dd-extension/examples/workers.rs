@@ -1,0 +1,198 @@
+//! A fleet of workers: a service registry, shards that follow it, a task that runs on one node, and
+//! a scheduled job.
+//!
+//! This starts three of them. Stop one with `kill %1`, or crash it with `kill -9 %1`.
+//!
+//! ```sh
+//! cargo build -p dd-extension --example workers
+//! export CLUSTER_SECRET=$(openssl rand -hex 32)
+//! target/debug/examples/workers a /tmp/workers 127.0.0.1:{7401,7402,7403} &
+//! target/debug/examples/workers b /tmp/workers 127.0.0.1:{7402,7401,7403} &
+//! target/debug/examples/workers c /tmp/workers 127.0.0.1:{7403,7401,7402} &
+//! ```
+//!
+//! `cargo xtask workers` checks this program through a crash, a partition and a rolling restart.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Seek, Write};
+use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
+
+use dd_extension::certificates::SharedSecret;
+use dd_extension::disk::Durability;
+use dd_extension::types::LwwRegister;
+use dd_extension::{
+    Budgets, Cluster, ClusterConfig, DistributedData, Error, FencingToken, Keys, LeaderGuard,
+    NodeId, OwnedKeys, Role, SpendError, Store, StoreConfig,
+};
+use tokio::signal;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+static DD: DistributedData = DistributedData::new();
+
+#[tokio::main]
+async fn main() -> Result<(), Error> {
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    let [name, directory, address, others @ ..] = &args[..] else {
+        return Err(Error::other(
+            "usage: workers NAME DIRECTORY ADDRESS OTHER_ADDRESS...",
+        ));
+    };
+    let directory = Path::new(directory);
+    let secret = std::env::var("CLUSTER_SECRET")
+        .map_err(|_| Error::other("set CLUSTER_SECRET to the output of `openssl rand -hex 32`"))?;
+    let secret = SharedSecret::new(&"workers".parse()?, &[secret])?;
+    let mut config = ClusterConfig::new(address.parse()?)
+        .secret(secret, name.parse()?)
+        .nodes(1 + others.len())
+        .data(directory.join(name));
+    for other in others {
+        config = config.seed(other);
+    }
+    let cluster = Cluster::join_or_bootstrap(config).await?;
+    // With this, fencing tokens and the job's budget survive a power loss on all nodes.
+    let mut settings = StoreConfig::default();
+    settings.durability = Durability::Acknowledged;
+    let store = DD.start(&cluster, settings).await?;
+    store.ready().await?;
+    println!("ready");
+
+    let plan = directory.join("plan.txt");
+    let result = tokio::select! {
+        biased;
+        signal = stop_signal() => signal.map_err(Error::from),
+        result = run_worker(&store, address) => result,
+        result = run_singleton(&store, &plan) => result,
+        result = run_schedule(&store) => result,
+    };
+    // This removes the node from the registry, and hands its role over.
+    DD.stop().await?;
+    result
+}
+
+/// Waits for Ctrl-C, or for the SIGTERM that stops a container.
+async fn stop_signal() -> io::Result<()> {
+    #[cfg(unix)]
+    let mut terminate = signal::unix::signal(signal::unix::SignalKind::terminate())?;
+    #[cfg(windows)]
+    let mut terminate = signal::windows::ctrl_shutdown()?;
+    tokio::select! {
+        result = signal::ctrl_c() => result,
+        _ = terminate.recv() => Ok(()),
+    }
+}
+
+const SERVICES: OwnedKeys<LwwRegister<String>> = Keys::owned("service/");
+const SHARDS: u64 = 12;
+
+/// Registers this node, and recomputes its shards whenever a worker comes or goes.
+async fn run_worker(store: &Store, address: &str) -> Result<(), Error> {
+    store.update(&store.own(&SERVICES, "worker")?, |it| it.set(address))?;
+    let mut changes = store.subscribe_all(&SERVICES.of_all("worker"))?;
+    let mut workers = BTreeMap::new();
+    while let Some(batch) = changes.next_batch().await {
+        for (key, change) in batch {
+            let Some((node, _)) = SERVICES.owner_of(&key) else {
+                continue;
+            };
+            match change.after().get() {
+                Ok(Some(address)) => workers.insert(node, address),
+                Ok(None) => workers.remove(&node),
+                Err(error) => {
+                    eprintln!("ignoring the worker {node}: {error}");
+                    workers.remove(&node)
+                }
+            };
+        }
+        let shards: Vec<_> = (0..SHARDS)
+            .filter(|shard| owner(*shard, &workers) == Some(store.node()))
+            .collect();
+        let names: Vec<_> = workers.keys().map(NodeId::as_str).collect();
+        println!("workers {names:?}, my shards {shards:?}");
+    }
+    Ok(())
+}
+
+/// Picks the owner of `shard` by rendezvous hashing, which only moves the shards of a worker that
+/// comes or goes. All nodes need the same hash, and that of `std` can change between releases.
+fn owner(shard: u64, workers: &BTreeMap<NodeId, String>) -> Option<&NodeId> {
+    let mix = |hash: u64, byte: u8| {
+        (hash.rotate_left(29) ^ u64::from(byte)).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+    };
+    workers.keys().max_by_key(|node| {
+        node.as_str()
+            .bytes()
+            .chain(shard.to_le_bytes())
+            .fold(0, mix)
+    })
+}
+
+const PLANNER: Role = Role::new("planner");
+
+/// Runs `keep_planning` while this node leads, and campaigns again when it no longer does.
+async fn run_singleton(store: &Store, plan: &Path) -> Result<(), Error> {
+    loop {
+        let leader = PLANNER.campaign(store).await?;
+        println!("leading with token {}", leader.token());
+        tokio::select! {
+            biased;
+            () = leader.lost() => println!("stepping down: the role was lost"),
+            Err(error) = keep_planning(&leader, plan) => println!("stepping down: {error}"),
+        }
+    }
+}
+
+/// Writes a plan every second. If that fails, another node gets its turn.
+async fn keep_planning(leader: &LeaderGuard, plan: &Path) -> Result<(), Error> {
+    loop {
+        sleep(Duration::from_secs(1)).await;
+        leader.confirm().await?;
+        // The process can be paused right here, so the write has to carry the token.
+        let (plan, token) = (plan.to_owned(), leader.token());
+        let write = spawn_blocking(move || write_fenced(&plan, token, "the latest plan"));
+        write.await.map_err(Error::other)??;
+    }
+}
+
+/// Stands in for your database, which must check the token and write in one atomic step.
+fn write_fenced(path: &Path, token: FencingToken, text: &str) -> Result<(), Error> {
+    let mut file = File::options()
+        .read(true)
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .open(path)?;
+    file.lock()?;
+    if let Some(greatest) = io::read_to_string(&file)?.lines().next()
+        && token < greatest.parse()?
+    {
+        return Err(Error::other("a later leader has written the plan"));
+    }
+    let contents = format!("{token}\n{text}\n");
+    file.rewind()?;
+    file.write_all(contents.as_bytes())?;
+    Ok(file.set_len(contents.len() as u64)?)
+}
+
+const PERIOD: Duration = Duration::from_secs(10);
+const JOBS: Budgets = Budgets::every(PERIOD, 1, "jobs/");
+
+/// Sends a report from at most one node in each period. Run this on every node.
+async fn run_schedule(store: &Store) -> Result<(), Error> {
+    let jobs = store.budgets(&JOBS)?;
+    let now = || store.now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    loop {
+        let start = now().as_secs();
+        match jobs.spend("report", 1).await {
+            Ok(()) => println!(
+                "sending the report, claimed at {start}..={}",
+                now().as_secs()
+            ),
+            Err(SpendError::Spent { .. }) => {} // A node has taken this period's turn.
+            Err(error) => eprintln!("cannot schedule the report: {error}"),
+        }
+        sleep(PERIOD / 10).await;
+    }
+}
