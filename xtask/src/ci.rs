@@ -157,6 +157,7 @@ fn programs() -> Result<()> {
             "grow-to-five",
         ])?;
         xtask(&["failover", &node, "--smoke", "--rounds=1"])?;
+        xtask(&["workers"])?;
     } else {
         skip("the memory scenarios and failovers", "they need Linux")?;
     }
