@@ -13,6 +13,8 @@
 //! | Let keys expire, or tie them to a node | [Expiry and owned keys](guide::expiry) |
 //! | Read a flag or count on every request | [Hot keys](guide::hot_keys) |
 //! | Limit sales, quotas or request rates | [Budgets](guide::budgets) |
+//! | List running services, and divide work among them | [Service registry](guide::registry) |
+//! | Run a task on one node | [Leader election](guide::leadership) |
 //! | Keep sessions in an axum service | [Sessions and rate limits](guide::sessions) |
 //! | Test with partitions and simulated time | [Testing a service](guide::testing_a_service) |
 //! | Replicate over something other than QUIC | [Using your own transport](guide::transport) |
@@ -182,7 +184,7 @@ pub mod types {
 /// | Topic | Pages |
 /// | --- | --- |
 /// | Getting started | [Tutorial](guide::tutorial), [Choosing a type](guide::types) |
-/// | Writing an application | [Payloads](guide::payloads), [Consistency](guide::consistency), [Expiry and owned keys](guide::expiry), [Hot keys](guide::hot_keys), [Budgets](guide::budgets), [Sessions and rate limits](guide::sessions), [Presence](guide::presence), [Testing a service](guide::testing_a_service), [Your own transport](guide::transport), [Browsers](guide::browsers) |
+/// | Writing an application | [Payloads](guide::payloads), [Consistency](guide::consistency), [Expiry and owned keys](guide::expiry), [Hot keys](guide::hot_keys), [Budgets](guide::budgets), [Sessions and rate limits](guide::sessions), [Presence](guide::presence), [Service registry](guide::registry), [Leader election](guide::leadership), [Testing a service](guide::testing_a_service), [Your own transport](guide::transport), [Browsers](guide::browsers) |
 /// | Other languages | [Redis clients](guide::redis), [Queues and locks](guide::primary), [Users](guide::users), [Migrating from Redis](guide::migrating), [Redis commands](guide::redis_commands), [Change feed](guide::changes) |
 /// | Deploying | [Deploying](guide::deploying), [Embedding](guide::embedding), [Certificates](guide::certificates), [Persistence](guide::disk), [Regions](guide::regions), [Read replicas](guide::readers), [Sharding](guide::sharding) |
 /// | Running | [Operating a cluster](guide::operations), [Monitoring](guide::metrics), [Memory](guide::memory), [Backups](guide::backups), [Troubleshooting](guide::troubleshooting) |
@@ -236,6 +238,10 @@ mod pages {
     struct Budgets;
     #[doc = include_str!("../docs/presence.md")]
     struct Presence;
+    #[doc = include_str!("../docs/registry.md")]
+    struct Registry;
+    #[doc = include_str!("../docs/leadership.md")]
+    struct Leadership;
     #[doc = include_str!("../docs/hot-keys.md")]
     struct HotKeys;
     #[doc = include_str!("../docs/types.md")]
