@@ -57,6 +57,7 @@ pub(crate) struct Args {
     /// works for every start: the node joins the cluster, bootstraps it with the others, or
     /// replaces a lost node
     #[arg(long, value_name = "COUNT", conflicts_with_all = ["bootstrap", "peers"], help_heading = CLUSTER)]
+    #[arg(value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(1..))]
     pub(crate) nodes: Option<usize>,
     /// Never bootstrap a cluster: without data, wait for an existing member. Set this on all nodes
     /// once the cluster exists, so that nodes that lose their disks cannot start an empty one

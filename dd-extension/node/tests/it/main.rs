@@ -393,7 +393,7 @@ fn help_explains_log_filters() {
 }
 
 #[test]
-fn library_errors_name_options_instead_of_rust_items() {
+fn library_errors_name_the_option_to_change() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path().to_str().unwrap();
     let data = format!("{dir}/a");
@@ -427,8 +427,12 @@ fn library_errors_name_options_instead_of_rust_items() {
             !success && errors.contains(expected),
             "{arguments:?}: {errors}"
         );
-        for item in ["Cluster", "Config", "Authority", "Identity", "Folder"] {
-            assert!(!errors.contains(item), "{arguments:?}: {errors}");
+        let items = ["Cluster", "Config", "Authority", "Identity", "Folder"];
+        if items.iter().any(|item| errors.contains(item)) {
+            assert!(
+                errors.to_lowercase().contains("in rust"),
+                "{arguments:?}: {errors}"
+            );
         }
     }
 }

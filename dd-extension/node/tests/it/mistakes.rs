@@ -70,7 +70,7 @@ fn other_file_types_are_named_and_a_backup_can_be_piped() {
     assert!(pack.current_dir(folder.path()).status().unwrap().success());
     let (compressed, restored, exported) = (at("monday.dd.gz"), at("restored"), at("out.rdb"));
     for (file, kind) in [
-        (&*compressed, "compressed with gzip: pipe it"),
+        (&*compressed, "compressed with gzip: decompress it"),
         (&at("monday.tar"), "a tar archive"),
         (FIXTURE, "a Redis snapshot"),
     ] {

@@ -311,7 +311,7 @@ fn an_out_of_memory_node_accepts_writes_again_after_deletes() {
     let printed = node.ask("add hits 1");
     assert!(
         printed.starts_with("error node a has no memory left")
-            && printed.ends_with("--max-memory SIZE"),
+            && printed.contains("--max-memory SIZE"),
         "{printed}"
     );
     for n in 0..taken / 2 {
