@@ -56,7 +56,8 @@ fn assert_large_values(net: &Net, name: &str) {
 
 #[test]
 fn owned_keys_of_a_dead_node_are_deleted_while_a_member_is_absent() {
-    let names = ["a", "b", "c", "d"];
+    // Deleting takes a majority, which is a, b and e.
+    let names = ["a", "b", "c", "d", "e"];
     let mut net = Net::mesh(&names);
     let now = net.now;
     for name in names {
@@ -66,13 +67,13 @@ fn owned_keys_of_a_dead_node_are_deleted_while_a_member_is_absent() {
         insert(&mut net, name, "shared", name);
         net.run_millis(2_000);
     }
-    for other in ["a", "b", "c"] {
+    for other in ["a", "b", "c", "e"] {
         net.disconnect("d", other);
     }
     insert(&mut net, "d", "only at d", "x");
     drop(net.take("c"));
     let tell = |net: &mut Net, d: MemberState| {
-        for name in ["a", "b"] {
+        for name in ["a", "b", "e"] {
             let state = |n: &str| match n {
                 "c" => MemberState::Down,
                 "d" => d,
@@ -85,7 +86,7 @@ fn owned_keys_of_a_dead_node_are_deleted_while_a_member_is_absent() {
     };
     tell(&mut net, MemberState::Suspect);
     net.run_millis(30_000);
-    for name in ["a", "b"] {
+    for name in ["a", "b", "e"] {
         assert!(!has(&net, name, "session/c/web", "c"), "{name}");
         assert!(
             has(&net, name, "session/d/web", "d"),

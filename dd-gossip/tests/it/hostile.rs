@@ -187,13 +187,13 @@ fn unknown_frame_kinds_are_ignored() {
     let before = visible(&mut b);
     let received = b.counts().frames_received;
     let known = [
-        1, 2, 3, 4, 5, 6, 7, 8, 10, 11, 12, 13, 14, 17, 18, 19, 20, 21, 22,
+        1, 2, 3, 4, 5, 6, 7, 8, 10, 11, 12, 13, 14, 17, 18, 19, 20, 21, 22, 23,
     ];
     for kind in (0..=255).filter(|kind| !known.contains(kind)) {
         let frame = craft::frame(kind, b"from the future");
         assert_eq!(scripted.send(&mut b, &frame), Ok(()));
     }
-    assert_eq!(b.counts().frames_received, received + 237);
+    assert_eq!(b.counts().frames_received, received + 236);
     assert_eq!(visible(&mut b), before);
     assert_eq!(scripted.receive(&mut b), Vec::<Bytes>::new());
 }
