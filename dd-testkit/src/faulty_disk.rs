@@ -287,9 +287,10 @@ impl Disk {
 
 impl Storage for FaultyDisk {
     fn list(&mut self) -> io::Result<Vec<(String, u64)>> {
-        let files = self.files().into_iter();
+        let disk = self.lock();
+        let files = disk.files.iter();
         Ok(files
-            .map(|(name, bytes)| (name, bytes.len() as u64))
+            .map(|(name, file)| (name.clone(), file.bytes.len() as u64))
             .collect())
     }
 

@@ -130,8 +130,12 @@ fn exclusive() -> MutexGuard<'static, ()> {
 
 /// Returns the size of the heap, without the simulated disks.
 fn heap(cluster: &Script) -> u64 {
-    let disks: usize = (0..NODES).map(|node| cluster.disk(node).heap_bytes()).sum();
-    heap_with_disks() - disks as u64
+    heap_with_disks() - heap_of_disks(cluster)
+}
+
+fn heap_of_disks(cluster: &Script) -> u64 {
+    let sizes = (0..NODES).map(|node| cluster.disk(node).heap_bytes());
+    sizes.sum::<usize>() as u64
 }
 
 fn heap_with_disks() -> u64 {
@@ -189,7 +193,7 @@ async fn work(cluster: &Script, running: usize) -> [u64; WORK.len()] {
     let stats = ALLOCATOR.stats();
     [
         (stats.allocations + stats.reallocations) as u64,
-        stats.bytes_allocated as u64,
+        stats.bytes_allocated as u64 - heap_of_disks(cluster),
         sent,
         written,
     ]
