@@ -315,7 +315,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("leave-waits-for-permits", "a node with open permits does not leave unnoticed by recounts", Test("dd-extension", "leave_waits_for_open_permits_and_grants_no_more")),
     rule("batch-includes-unreported-changes", "a subscription's batch includes every change in its snapshot", Test("dd-extension", "batch_includes_the_keys_that_are_not_marked_yet")),
     rule("owner-accepts-explicit-delete", "an owner gives up a key that another node deleted explicitly", Test("dd-gossip", "owner_releases_a_key_that_another_node_deletes_explicitly")),
-    rule("only-orphaned-keys-are-deleted", "only keys owned by dead nodes are deleted", Test("dd-extension", "owned_keys_of_a_dead_node_are_deleted_while_a_member_is_absent")),
+    rule("only-orphaned-keys-are-deleted", "only keys owned by dead nodes are deleted", Test("dd-gossip", "owned_keys_of_a_dead_node_are_deleted_while_a_member_is_absent")),
     rule("removed-node-rejoins-as-new-generation", "a removed node that is still running rejoins with a new generation", Test("dd-gossip", "removed_node_is_notified_despite_total_packet_loss")),
     rule("later-generation-wins", "the later generation wins, whatever the state of the earlier one", UnitTest("dd-gossip/membership", "roster_join_is_order_independent")),
     rule("mutual-seal-resets-one-side", "if two sides have sealed each other, one is reset", Test("dd-gossip", "one_side_survives_when_two_sides_sealed_each_other")),
