@@ -1,53 +1,21 @@
 //! Benchmarks for calls through a `Store`, which add locks and clocks to the replica's work.
 
 use std::hint::black_box;
-use std::task::{Context, Poll};
+use std::time::Duration;
 
 use benches::spread;
-use bytes::Bytes;
-use crdt_core::PnCounter;
-use dd_gossip::{AddressError, NodeId, SendError, Transport, TransportEvent, TransportStats};
+use crdt_core::{LwwRegister, PnCounter};
+use dd_gossip::NodeId;
 use dd_store::{Cluster, DistributedData, Key, Store, StoreConfig};
+use tokio::runtime::{Builder, Runtime};
 
-use crate::counted;
 use crate::store::{BATCH, some};
+use crate::{counted, mesh};
 
 const RUNNING: &str = "the store is running";
 
-/// The transport of a node without peers.
-#[derive(Debug)]
-struct NoPeers;
-
-impl Transport for NoPeers {
-    fn connect(&mut self, _: &NodeId, _: &str) -> Result<(), AddressError> {
-        Ok(())
-    }
-
-    fn forget(&mut self, _: &NodeId) {}
-
-    fn send(&mut self, _: &NodeId, _: Bytes) -> Result<(), SendError> {
-        Err(SendError::NotConnected)
-    }
-
-    fn disconnect(&mut self, _: &NodeId, _: &str) {}
-
-    fn poll_event(&mut self, _: &mut Context<'_>) -> Poll<TransportEvent> {
-        Poll::Pending
-    }
-
-    fn close(&mut self) {}
-
-    fn poll_closed(&mut self, _: &mut Context<'_>) -> Poll<()> {
-        Poll::Ready(())
-    }
-
-    fn stats(&self) -> TransportStats {
-        TransportStats::default()
-    }
-}
-
-/// Returns the 16-byte key of counter `n`.
-fn key(n: u64) -> Key<PnCounter> {
+/// Returns the 16-byte key number `n`.
+fn key<T>(n: u64) -> Key<T> {
     Key::of(format!("counter/{:08x}", spread(n) >> 32))
 }
 
@@ -55,23 +23,80 @@ fn add(store: &Store, key: &Key<PnCounter>) {
     store.update(key, |counter| counter.add(1)).expect(RUNNING);
 }
 
+/// Stores whose tasks only run inside `runtime.block_on`.
+struct Nodes {
+    stores: Vec<Store>,
+    _running: Vec<(Cluster, DistributedData)>,
+    runtime: Runtime,
+}
+
+impl Nodes {
+    /// Starts `count` connected stores, and calls `write` on the first with each of `size` keys.
+    fn filled<T>(count: usize, size: u64, write: impl Fn(&Store, &Key<T>)) -> Self {
+        let runtime = Builder::new_current_thread().enable_time().build();
+        let runtime = runtime.expect("a runtime");
+        let names = (0..count).map(|n| format!("n{n}").parse().expect("a name"));
+        let names: Vec<NodeId> = names.collect();
+        let (mut stores, mut running) = (Vec::new(), Vec::new());
+        for (node, transport) in names.iter().zip(mesh::connect(&names)) {
+            let peers = names.iter().filter(|peer| *peer != node);
+            let peers = peers.map(|peer| (peer.clone(), peer.to_string())).collect();
+            let id = "bench".parse().expect("a name");
+            let _entered = runtime.enter();
+            let cluster = Cluster::with_transport(id, node.clone(), peers, Box::new(transport));
+            let (cluster, data) = (
+                cluster.expect("the peers are valid"),
+                DistributedData::new(),
+            );
+            let store = runtime.block_on(data.start(&cluster, StoreConfig::default()));
+            stores.push(store.expect("the settings are valid"));
+            running.push((cluster, data));
+        }
+        let nodes = Self {
+            stores,
+            _running: running,
+            runtime,
+        };
+        nodes.settle();
+        // Fill twice. Otherwise most counted writes would make a sequence number one byte longer,
+        // which is rare in a running store.
+        for _ in 0..2 {
+            (0..size).for_each(|n| write(&nodes.stores[0], &key(n)));
+            nodes.settle();
+        }
+        nodes
+    }
+
+    /// Runs the stores until all are ready, and have the writes of the first.
+    fn settle(&self) {
+        let marker = Key::<PnCounter>::new("~settled");
+        add(&self.stores[0], &marker);
+        let value = |store: &Store| store.read(&marker, |c| c.value()).expect(RUNNING);
+        let is_behind = |store: &Store| !store.is_ready() || value(store) != value(&self.stores[0]);
+        self.runtime.block_on(async {
+            loop {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+                if !self.stores.iter().any(is_behind) {
+                    break;
+                }
+            }
+        });
+    }
+}
+
 /// Calls `run` with a store of `size` counters and [`BATCH`] of their keys. The store's task does
 /// not run meanwhile.
 fn with_store(size: u64, run: impl FnOnce(&Store, &[Key<PnCounter>])) -> usize {
-    let mut runtime = tokio::runtime::Builder::new_current_thread();
-    let runtime = runtime.enable_time().build().expect("a runtime");
-    runtime.block_on(async {
-        let (id, node) = (
-            "bench".parse().expect("a name"),
-            "a".parse().expect("a name"),
-        );
-        let cluster = Cluster::with_transport(id, node, Vec::new(), Box::new(NoPeers));
-        let (cluster, data) = (cluster.expect("there are no peers"), DistributedData::new());
-        let store = data.start(&cluster, StoreConfig::default()).await;
-        let store = store.expect("the settings are valid");
-        (0..size).for_each(|n| add(&store, &key(n)));
-        run(&store, &some(size).map(key).collect::<Vec<_>>());
-    });
+    let nodes = Nodes::filled(1, size, add);
+    run(&nodes.stores[0], &some(size).map(key).collect::<Vec<_>>());
+    BATCH as usize
+}
+
+/// Counts `write` on the first of three nodes, without the work of their tasks.
+fn write_with_peers<T>(size: u64, write: impl Fn(&Store, &Key<T>)) -> usize {
+    let nodes = Nodes::filled(3, size, &write);
+    let keys: Vec<_> = some(size).map(key).collect();
+    counted(&mut || keys.iter().for_each(|key| write(&nodes.stores[0], key)));
     BATCH as usize
 }
 
@@ -89,6 +114,37 @@ pub(crate) fn update(size: u64) -> usize {
     with_store(size, |store, keys| {
         counted(&mut || keys.iter().for_each(|key| add(store, key)));
     })
+}
+
+pub(crate) fn update_with_peers(size: u64) -> usize {
+    write_with_peers(size, add)
+}
+
+/// Writes 100 bytes with a TTL, as a session store does.
+pub(crate) fn set_session_with_peers(size: u64) -> usize {
+    let (text, ttl) = ("x".repeat(100), Duration::from_secs(86_400));
+    write_with_peers::<LwwRegister<String>>(size, |store, key| {
+        let written = store.update_with_ttl(key, ttl, |session| session.set(&text));
+        written.expect(RUNNING);
+    })
+}
+
+/// Counts updates and the work of the store's task, which gets to run after each, while another key
+/// has a subscriber.
+pub(crate) fn update_beside_subscriber(size: u64) -> usize {
+    let nodes = Nodes::filled(1, size, add);
+    let store = &nodes.stores[0];
+    let _subscription = store.subscribe(&key::<PnCounter>(size)).expect(RUNNING);
+    let keys: Vec<_> = some(size).map(key).collect();
+    counted(&mut || {
+        nodes.runtime.block_on(async {
+            for key in &keys {
+                add(store, key);
+                tokio::task::yield_now().await;
+            }
+        });
+    });
+    BATCH as usize
 }
 
 pub(crate) fn read_cached(size: u64) -> usize {

@@ -8,6 +8,7 @@
 mod api;
 #[cfg(feature = "libraries")]
 mod jobs;
+mod mesh;
 mod replication;
 mod store;
 #[cfg(feature = "libraries")]
@@ -35,6 +36,18 @@ const STORE: &[Operation] = &[
     ("store API: read a counter", api::read),
     ("store API: read through a cached handle", api::read_cached),
     ("store API: add to a counter", api::update),
+    (
+        "store API: add to a counter, two peers",
+        api::update_with_peers,
+    ),
+    (
+        "store API: add beside a subscriber, with the task",
+        api::update_beside_subscriber,
+    ),
+    (
+        "store API: set 100 B with a TTL, two peers",
+        api::set_session_with_peers,
+    ),
     (
         "store API: add through a counter handle",
         api::add_through_handle,

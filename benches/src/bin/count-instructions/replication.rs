@@ -102,7 +102,8 @@ impl Pair {
             node.handle_connected(pair.now, other);
         }
         pair.replicate();
-        pair.write(0..keys, one);
+        // Fill twice, so that few of the counted writes make a sequence number one byte longer.
+        pair.write((0..keys).chain(0..keys), one);
         while pair.nodes[0].status().context_hash != pair.nodes[1].status().context_hash {
             pair.replicate();
         }

@@ -65,7 +65,8 @@ fn insert(replica: &mut Replica, n: u64) {
 
 fn counters(size: u64) -> Replica {
     let mut replica = replica(0);
-    (0..size).for_each(|n| add(&mut replica, n));
+    // Fill twice, so that few of the counted writes make a sequence number one byte longer.
+    (0..2 * size).for_each(|n| add(&mut replica, n % size));
     replica
 }
 
