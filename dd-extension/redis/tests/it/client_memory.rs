@@ -473,6 +473,8 @@ async fn the_messages_of_all_nodes_share_a_tenth_of_the_limit() {
     assert_eq!(a.ask("WAIT 1 50000"), ":1");
     let accepted = publish_until_full(&mut b);
     assert!((400 * KB..=500 * KB).contains(&accepted), "{accepted}");
+    let refusal = publish(&mut b, 10 * KB);
+    assert!(refusal.contains("up to 66 kB per second"), "{refusal}");
     assert_eq!(set(&mut b, "key", 100 * KB), "+OK");
 }
 
