@@ -26,4 +26,5 @@ mod strays;
 mod tap;
 mod tracking;
 mod values;
+mod wakeups;
 mod web;

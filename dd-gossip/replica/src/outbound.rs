@@ -42,6 +42,13 @@ impl Replica {
         self.core.keys.forget_changes();
     }
 
+    /// Iterates over the changed keys that [`poll_event`](Self::poll_event) would report next, or
+    /// returns `None` if it would report all keys.
+    #[doc(hidden)]
+    pub fn peek_changes(&self) -> Option<impl Iterator<Item = &crdt_core::Name>> {
+        self.core.keys.peek_changed()
+    }
+
     /// Takes the changed keys that [`poll_event`](Self::poll_event) would report next.
     #[doc(hidden)]
     pub fn take_changes(&mut self) -> dd_gossip_keyspace::Changed {

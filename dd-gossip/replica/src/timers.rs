@@ -1,5 +1,7 @@
 //! Runs the timers of all layers, and takes the wall clock.
 
+use std::time::Duration;
+
 use dd_gossip_types::{NodeId, Time};
 
 use crate::Replica;
@@ -56,6 +58,23 @@ impl Replica {
             .into_iter()
             .flatten()
             .fold(core.poll_timeout(&self.quorum), Time::min)
+    }
+
+    /// Like [`poll_timeout`](Self::poll_timeout), but only considers the timers that an update, a
+    /// transaction or a delete can bring forward. It skips most timers of each peer.
+    #[doc(hidden)]
+    pub fn poll_write_timeout(&self) -> Time {
+        let core = &self.core;
+        let mut due = Time::from_start(Duration::MAX);
+        let mut lower = |at: Option<Time>| due = at.map_or(due, |at| at.min(due));
+        for process in core.peers.processes() {
+            lower(process.push.due_at);
+        }
+        lower(self.maintenance.poll_gc_timeout(core));
+        if self.expiry.may_remove_keys() {
+            lower(self.expiry.poll_timeout(core));
+        }
+        due
     }
 
     /// Sets the wall clock, in milliseconds since 1970. Call this whenever the system clock may

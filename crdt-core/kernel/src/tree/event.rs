@@ -286,6 +286,7 @@ pub(crate) struct EventHeaders<'a>(pub(crate) &'a [u8]);
 
 impl EventHeaders<'_> {
     /// Returns `true` if the next event is a counter run from `origin`.
+    #[inline]
     pub(crate) fn begins_with_run_of(&self, origin: u64) -> bool {
         let next = self.0.split_first();
         next.is_some_and(|(kind, mut rest)| {
@@ -330,6 +331,22 @@ pub(crate) fn write_unit_event(origin: u64, seq: u64, w: &mut Writer) {
     w.byte(UNIT);
     w.varint(origin);
     w.varint(seq);
+}
+
+/// Reads the total of the counter run at the front of `rest`. Returns `None` for any other event,
+/// and for a run that has a cut or a removal.
+#[inline(always)]
+pub(crate) fn read_plain_total(rest: &mut &[u8]) -> Option<i128> {
+    let (&RUN, mut tail) = rest.split_first()? else {
+        return None;
+    };
+    // Skip the origin, the sequence number and the start of the run.
+    read_varint(&mut tail)?;
+    read_varint(&mut tail)?;
+    read_varint(&mut tail)?;
+    let total = signed(&mut tail)?;
+    *rest = tail;
+    Some(total)
 }
 
 /// An iterator over the `(origin, seq)` of events that are live and have neither a payload nor a

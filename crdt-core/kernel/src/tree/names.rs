@@ -147,6 +147,7 @@ impl Names {
 
     /// Returns the index of `name`, or the index at which it would be inserted. The list must be
     /// sorted.
+    #[inline(always)]
     pub(crate) fn search(&self, name: &[u8]) -> Result<usize, usize> {
         if self.is_empty() {
             return Err(0);

@@ -12,7 +12,7 @@ use crate::tombstone::Tombstone;
 use crate::tree::block::Cell;
 use crate::tree::children::{ChildStorage, ChildrenRef};
 use crate::tree::edit::{Change, Edit, Scratch};
-use crate::tree::event::{Event, Events, any_live, only_unit};
+use crate::tree::event::{Event, Events, any_live, only_unit, read_plain_total};
 use crate::tree::finger::Finger;
 use crate::tree::packed::Packed;
 use crate::tree::packed_tombstone::{PackedTombstone, pack};
@@ -193,6 +193,20 @@ impl<'a> NodeRef<'a> {
     /// dot.
     pub fn run(self, replica: ReplicaId) -> Option<(Dot, Run)> {
         self.entries().find_map(|entry| entry.run_of(replica))
+    }
+
+    /// Returns the sum of the counter runs, if this subtree has nothing else and none has a cut.
+    #[inline]
+    pub fn plain_sum(self) -> Option<i128> {
+        if !matches!(self.below, ChildStorage::Packed([])) {
+            return None;
+        }
+        let mut rest = self.events;
+        let mut sum = 0_i128;
+        while !rest.is_empty() {
+            sum = sum.saturating_add(read_plain_total(&mut rest)?);
+        }
+        Some(sum)
     }
 
     /// Returns `(origin, seq)` if this subtree consists of a single live event with no payload.

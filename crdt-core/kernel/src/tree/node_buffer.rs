@@ -8,7 +8,7 @@ use crate::tree::packed::MAX_INLINE;
 use crate::tree::subtree::Subtree;
 use crate::tree::tables::Tables;
 
-/// Stack space for a copy of a node, so that it can be read after the tree's lock is released.
+/// Space for a copy of a node, so that it can be read after the tree's lock is released.
 ///
 /// Unlike [`NodeRef::to_node`], this leaves a packed subtree packed. It only allocates for one of
 /// over 512 bytes.
@@ -32,10 +32,19 @@ impl NodeBuffer {
         }
     }
 
-    /// Copies `node` in O(1), and returns the copy.
+    /// Releases the copy of an unpacked node, which shares memory with the tree. The buffer keeps the
+    /// tree's tables, and room for one packed subtree.
     #[inline]
+    pub fn release(&mut self) {
+        if self.out_of_line.is_some() {
+            self.out_of_line = None;
+        }
+    }
+
+    /// Copies `node` in O(1), and returns the copy.
+    #[inline(always)]
     pub fn copy(&mut self, node: NodeRef<'_>) -> NodeRef<'_> {
-        self.tables = node.tables.clone();
+        self.tables.follow(node.tables);
         match node.below {
             ChildStorage::Packed(below) => {
                 let len = node.events.len() + below.len();
@@ -45,7 +54,9 @@ impl NodeBuffer {
                 });
                 let (events, children) = packed.split_at_mut(node.events.len());
                 events.copy_from_slice(node.events);
-                children.copy_from_slice(below);
+                if !below.is_empty() {
+                    children.copy_from_slice(below);
+                }
                 NodeRef {
                     tables: &self.tables,
                     events,

@@ -48,6 +48,14 @@ impl Tables {
         self.0.as_deref().unwrap_or(&NONE)
     }
 
+    /// Becomes a clone of `other`. Leaves the shared reference count alone if it already is one.
+    #[inline]
+    pub(crate) fn follow(&mut self, other: &Self) {
+        if self.0.as_ref().map(Arc::as_ptr) != other.0.as_ref().map(Arc::as_ptr) {
+            *self = other.clone();
+        }
+    }
+
     fn lists_mut(&mut self) -> &mut Lists {
         Arc::make_mut(self.0.get_or_insert_default())
     }
@@ -67,6 +75,7 @@ impl Tables {
         Dot::new(self.origin(origin), seq)
     }
 
+    #[inline]
     pub(crate) fn origin_index(&self, origin: ReplicaId) -> Option<u64> {
         let lists = self.lists();
         let at = lists.search(origin).ok()?;

@@ -19,6 +19,7 @@ pub(crate) mod permit;
 pub(crate) mod presence;
 mod primary;
 pub(crate) mod quorum;
+mod read_buffer;
 pub(crate) mod reentrancy;
 mod roles;
 pub(crate) mod snapshot;

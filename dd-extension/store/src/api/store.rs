@@ -1,16 +1,16 @@
 //! The `Store` handle, through which applications read and write.
 
-use std::cell::Cell;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
-use crdt_core::kernel::{Node, NodeBuffer};
+use crdt_core::kernel::Node;
 use crdt_core::{Crdt, LwwRegister, Name, Payload, ReplicaId, Shape};
 use dd_gossip::{MAX_FAMILY, NodeId};
 use tokio::sync::watch;
 
+use crate::api::read_buffer;
 use crate::api::reentrancy;
 use crate::api::snapshot::Snapshot;
 use crate::api::subscription::{Subscription, SubscriptionAll};
@@ -79,14 +79,7 @@ impl Store {
         read: impl FnOnce(T::View<'_>) -> R,
     ) -> Result<R, StoreError> {
         self.check_key(key.as_bytes())?;
-        let mut buffer = NodeBuffer::new();
-        let node = with_shape::<T, _>(|shape| {
-            let buffer = &mut buffer;
-            self.inner.look_up(key.as_bytes(), shape, move |stored| {
-                stored.visible().map(move |node| buffer.copy(node))
-            })
-        });
-        Ok(read(T::view(node)))
+        Ok(read_buffer::read::<T, R>(&self.inner, key.as_bytes(), read))
     }
 
     /// Deletes the values of all types that this replica has seen at `key`. Returns true if there
@@ -107,7 +100,7 @@ impl Store {
         } else {
             replica.delete(now, key)?
         };
-        self.inner.wake_after(&replica);
+        self.inner.wake_after_write(&mut replica);
         Ok(removed)
     }
 
@@ -225,7 +218,7 @@ impl Store {
                 replica.update::<T, R, TryUpdateError<E>>(now, wall, key.as_bytes(), |edit| {
                     update(edit).map_err(TryUpdateError::Closure)
                 });
-            self.inner.wake_after(&replica);
+            self.inner.wake_after_write(&mut replica);
             result
         })
     }
@@ -454,21 +447,6 @@ impl Store {
         }
         Ok(page)
     }
-}
-
-/// Passes the shape (type name) of `T` to `then`. Unlike [`Shape::of`], this does not allocate.
-#[inline]
-fn with_shape<T: Crdt, R>(then: impl FnOnce(&[u8]) -> R) -> R {
-    thread_local! {
-        static BUFFER: Cell<String> = const { Cell::new(String::new()) };
-    }
-    // The thread-local is gone if a destructor calls this while the thread exits.
-    let mut shape = BUFFER.try_with(Cell::take).unwrap_or_default();
-    shape.clear();
-    T::shape(&mut shape);
-    let result = then(shape.as_bytes());
-    BUFFER.try_with(|buffer| buffer.set(shape)).unwrap_or(());
-    result
 }
 
 #[cfg(test)]

@@ -164,7 +164,7 @@ impl Store {
                 }
                 Ok(value)
             });
-            self.inner.wake_after(&replica);
+            self.inner.wake_after_write(&mut replica);
             result
         })
     }

@@ -212,16 +212,37 @@ impl Inner {
         *self.replica_id.lock()
     }
 
-    /// Records the data size after a local write, and wakes the driver if there are subscribers or
-    /// a frame is due before its next wakeup. A wakeup costs more than most writes, so it is
-    /// skipped otherwise.
+    /// Records the data size after a call has changed the replica, and wakes the driver if there
+    /// are subscribers or a frame is due before its next wakeup. A wakeup costs more than most
+    /// writes, so it is skipped otherwise.
     ///
     /// Call this while still holding the replica lock for the write.
     pub(crate) fn wake_after(&self, replica: &Replica) {
+        let is_watched = !self.subscribers.is_empty();
+        self.wake_if_needed(replica, replica.poll_timeout(), is_watched);
+    }
+
+    /// Like [`wake_after`](Self::wake_after), but cheaper, for a call that has only written or
+    /// deleted keys. Discards the change notifications if no subscriber watches those keys.
+    ///
+    /// Readers must no longer use a view from before the write. A later subscriber then sees the
+    /// write in its initial values.
+    pub(crate) fn wake_after_write(&self, replica: &mut Replica) {
+        let is_watched = !self.subscribers.is_empty()
+            && replica
+                .peek_changes()
+                .is_none_or(|keys| self.subscribers.may_watch(keys));
+        if !is_watched {
+            replica.forget_changes();
+        }
+        self.wake_if_needed(replica, replica.poll_write_timeout(), is_watched);
+    }
+
+    #[inline]
+    fn wake_if_needed(&self, replica: &Replica, due: Time, is_watched: bool) {
         self.memory.record_data(replica);
         self.backpressure.record_written(replica);
-        let due = nanos(replica.poll_timeout());
-        if due < self.driver.sleeps_until.load(Ordering::Relaxed) || !self.subscribers.is_empty() {
+        if nanos(due) < self.driver.sleeps_until.load(Ordering::Relaxed) || is_watched {
             self.driver.wake();
         }
     }

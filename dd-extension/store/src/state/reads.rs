@@ -53,11 +53,10 @@ impl Inner {
         let source = self.lock_or_view();
         // Look up the value as of time zero, when nothing has expired. This avoids reading the
         // clock, and the caller checks the deadline itself.
-        let (values, is_stale) = match &source {
-            Source::Replica(replica) => (replica.values(0), false),
-            Source::Stale(view) => (view.values(0), true),
+        let (found, is_stale) = match &source {
+            Source::Replica(replica) => (replica.values(0).key(key), false),
+            Source::Stale(view) => (view.values(0).key(key), true),
         };
-        let found = values.key(key);
         if found.is_some() {
             self.memory.uses.record(key);
         }

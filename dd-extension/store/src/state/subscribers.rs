@@ -18,6 +18,10 @@ use crate::key::{Keys, strip_node_name};
 /// rescans the whole prefix.
 pub const MAX_PENDING_KEYS: usize = 65_536;
 
+/// Maximum number of changed keys that a write looks up to see whether it must wake the driver. For
+/// more, a wakeup costs less than the lookups, which hold the replica lock.
+const MAX_LOOKUPS: usize = 32;
+
 /// All subscribers of a store. Each stays registered until its subscription is dropped.
 #[derive(Debug, Default)]
 pub(crate) struct Subscribers {
@@ -150,6 +154,20 @@ impl Subscribers {
     pub(crate) fn await_marking(&self) -> usize {
         let _exclusive = self.in_transit.write();
         self.discards.load(Ordering::Relaxed)
+    }
+
+    /// Returns `false` if no subscriber has to be told of a change to any of `keys`.
+    pub(crate) fn may_watch<'a>(&self, mut keys: impl Iterator<Item = &'a Name>) -> bool {
+        let is_watched = |key: &Name| {
+            let has_key_watcher = self.by_key.lock().contains_key(key);
+            let has_prefix_watcher = watchers_of_prefixes(&self.by_prefix.lock(), key)
+                .next()
+                .is_some();
+            has_key_watcher
+                || has_prefix_watcher
+                || self.by_rest.lock().keys().any(|it| key.starts_with(it))
+        };
+        keys.by_ref().take(MAX_LOOKUPS).any(is_watched) || keys.next().is_some()
     }
 
     /// Marks the changed keys as dirty for all matching subscribers.

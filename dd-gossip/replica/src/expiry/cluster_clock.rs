@@ -86,6 +86,7 @@ impl ClusterClock {
 
     /// Converts the local wall clock `wall` to the cluster time that reads use to hide expired
     /// keys.
+    #[inline]
     pub(crate) fn read_time(&self, wall: u64) -> ReadTime {
         ReadTime {
             wall: self.offset.to_cluster_time(wall).max(1),

@@ -39,9 +39,10 @@ impl Inheritance {
     }
 
     /// Returns this node's newest previous incarnation whose counter totals we may take over now.
+    #[inline]
     pub(crate) fn inheritable(&self, keys: &KeySpace) -> Option<ReplicaId> {
-        let has_room = keys.store().tombstone_count() < TOMBSTONE_THRESHOLD;
-        self.up_to.filter(|_| has_room)
+        let has_room = || keys.store().tombstone_count() < TOMBSTONE_THRESHOLD;
+        self.up_to.filter(|_| has_room())
     }
 
     /// Allows taking over the counter totals of our previous incarnations once that is safe. Every

@@ -44,11 +44,17 @@ impl Maintenance {
     /// Returns the deadline of this layer's earliest timer.
     pub(crate) fn poll_timeout(&self, core: &Core) -> Option<Time> {
         let timers = [
-            self.tombstone_gc.poll_timeout(core.progress_at),
+            self.poll_gc_timeout(core),
             (!core.health.is_damaged()).then_some(self.scrub.due),
             (!core.is_reader()).then(|| self.sealing.poll_timeout()),
         ];
         timers.into_iter().flatten().min()
+    }
+
+    /// Returns when tombstones should next be collected.
+    #[inline]
+    pub(crate) fn poll_gc_timeout(&self, core: &Core) -> Option<Time> {
+        self.tombstone_gc.poll_timeout(core.progress_at)
     }
 
     pub(crate) fn handle_members(&mut self, now: Time, members: &[Member]) {

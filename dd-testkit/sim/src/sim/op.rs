@@ -233,6 +233,21 @@ pub(crate) trait Target {
     fn delete(&mut self, key: &[u8]) -> Result<(), UpdateError>;
 }
 
+/// Runs `write`, and checks that `poll_write_timeout` includes every timer that it brings forward.
+pub(crate) fn checked_write<R>(replica: &mut Replica, write: impl FnOnce(&mut Replica) -> R) -> R {
+    let before = replica.poll_timeout();
+    let result = write(replica);
+    let (wakeup, due) = (
+        before.min(replica.poll_write_timeout()),
+        replica.poll_timeout(),
+    );
+    assert!(
+        wakeup <= due,
+        "a write set a timer for {due:?}, but the driver would sleep until {wakeup:?}"
+    );
+    result
+}
+
 /// Executes each operation as a separate call to the replica.
 pub(crate) struct Call<'a> {
     pub(crate) replica: &'a mut Replica,
@@ -247,15 +262,16 @@ impl Target for Call<'_> {
         change: impl FnOnce(&mut T::Edit<'_>),
     ) -> Result<(), UpdateError> {
         let (now, wall) = (self.now, self.wall);
-        self.replica
-            .update::<T, (), UpdateError>(now, wall, key, |edit| {
+        checked_write(self.replica, |replica| {
+            replica.update::<T, (), UpdateError>(now, wall, key, |edit| {
                 change(edit);
                 Ok(())
             })
+        })
     }
 
     fn delete(&mut self, key: &[u8]) -> Result<(), UpdateError> {
-        self.replica.delete(self.now, key).map(drop)
+        checked_write(self.replica, |replica| replica.delete(self.now, key)).map(drop)
     }
 }
 

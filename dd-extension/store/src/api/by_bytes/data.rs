@@ -116,13 +116,11 @@ impl ByteStore {
         // Switch readers from the pre-write snapshot back to the replica before discarding the
         // change notifications, so that a later subscriber sees this write in its initial values.
         drop(shown);
-        if store.subscribers.is_empty() {
-            replica.forget_changes();
-        }
-        store.wake_after(&replica);
         let Some((watcher, earlier)) = earlier else {
+            store.wake_after_write(&mut replica);
             return (result, None);
         };
+        store.wake_after(&replica);
         let own = replica.take_changes();
         let has_evicted = evicted_before != Some(replica.counts().keys_evicted);
         let _marking = store.subscribers.begin_marking();

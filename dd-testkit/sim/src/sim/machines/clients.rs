@@ -11,6 +11,7 @@ use dd_gossip::{Replica, Time, Transaction, UpdateError};
 
 use crate::sim::machines::history::Command;
 use crate::sim::machines::world::{DAY, World};
+use crate::sim::op::checked_write;
 
 pub(super) type Set = OrSet<u64>;
 
@@ -205,7 +206,9 @@ impl World {
             }
             Ok(())
         };
-        let done = store.replica.update_keys::<_, UpdateError>(time, wall, run);
+        let done = checked_write(&mut store.replica, |replica| {
+            replica.update_keys::<_, UpdateError>(time, wall, run)
+        });
         done.map_err(|error| format!("{command:?} was rejected: {error}"))?;
         let (id, context) = (store.replica.replica_id(), store.replica.context());
         let dot = Dot::new(id, context.max(id));
