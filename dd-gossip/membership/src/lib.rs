@@ -133,6 +133,10 @@ pub trait Membership: Send + Debug {
     /// source for read replicas.
     fn set_current(&mut self, _is_current: bool) {}
 
+    /// Records the nodes whose data the local store refuses. They can't replace a lost member.
+    #[doc(hidden)]
+    fn set_foreign(&mut self, _nodes: Vec<NodeId>) {}
+
     /// Returns whether this node has joined, meaning that it has received the member list from an
     /// existing member or bootstrapped the cluster.
     fn has_joined(&self) -> bool {

@@ -398,6 +398,10 @@ impl Membership for Swim {
         self.is_current = is_current;
     }
 
+    fn set_foreign(&mut self, nodes: Vec<NodeId>) {
+        self.replacement.foreign = nodes;
+    }
+
     fn found(&mut self) {
         self.join_as(Phase::Bootstrapped);
     }

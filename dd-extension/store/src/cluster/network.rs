@@ -276,6 +276,11 @@ impl NetworkHandle {
         self.membership.set_current(is_current);
     }
 
+    /// Sets the nodes whose data the local store refuses.
+    pub(crate) fn set_foreign(&mut self, nodes: Vec<NodeId>) {
+        self.membership.set_foreign(nodes);
+    }
+
     pub(crate) fn transport(&mut self) -> &mut dyn Transport {
         self.transport.as_mut()
     }

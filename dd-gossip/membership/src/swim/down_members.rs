@@ -39,6 +39,8 @@ pub(super) struct Replacement {
     /// For each node, the members at the time that it last reported the same roster as ours.
     pub(super) known_members: BTreeMap<NodeId, Arc<BTreeSet<NodeId>>>,
     pub(super) surplus: Surplus,
+    /// The nodes whose data we refuse. They hold no copy of ours, so they don't count as up.
+    pub(super) foreign: Vec<NodeId>,
 }
 
 /// When a member went down, and when that was last logged.
@@ -73,7 +75,12 @@ impl Swim {
                 .iter()
                 .filter(|(.., state)| state.is_member())
         };
-        let up = members().filter(|(.., state)| state.is_alive()).count();
+        let alive = || {
+            members()
+                .filter(|(.., state)| state.is_alive())
+                .filter(|(node, ..)| !self.replacement.foreign.contains(node))
+        };
+        let up = alive().count();
         let nodes = self.nodes.filter(|nodes| *nodes > 1);
         // Remove no member unless the configured number of members is up. Otherwise, a member that
         // is merely partitioned would be removed and lose the writes that it is still accepting.
@@ -86,8 +93,7 @@ impl Swim {
             true => Some(Time::ZERO),
             false => self.connected.get(node).copied(),
         };
-        let mut running: Vec<(Time, &NodeId)> = members()
-            .filter(|(.., state)| state.is_alive())
+        let mut running: Vec<(Time, &NodeId)> = alive()
             .filter_map(|(node, ..)| Some((since(node)?, node)))
             .collect();
         running.sort_unstable();

@@ -150,6 +150,29 @@ fn a_backup_that_ran_alone_for_days_is_refused_until_the_node_is_emptied() {
 }
 
 #[test]
+fn a_refused_node_does_not_replace_a_member_that_is_down() {
+    Scenario::new(3).run(async |cluster| {
+        fill(cluster, 0, "old").await;
+        cluster.restore(3, &cluster.copy_directory(0));
+        cluster.start_stray(3, Launch::AloneForDays).await;
+        cluster.call(0, "INCR new:0").await;
+        cluster.wait(5).await;
+        cluster.stop(3).await;
+        cluster.crash(2);
+        cluster.wait(15).await;
+        cluster.start_stray(3, Launch::Member).await;
+        cluster.wait(120).await;
+        let status = cluster.with_store(0, async |it| it.status()).await;
+        let status = status.expect("the store runs");
+        assert!(status.replica.peers.iter().any(|peer| peer.foreign));
+        let lost = status.members.iter().find(|it| it.node.as_str() == "n2");
+        assert!(lost.is_some_and(|it| it.state.is_member()), "{lost:?}");
+        cluster.start(2);
+        restart_empty(cluster, 3).await;
+    });
+}
+
+#[test]
 fn a_majority_that_restarts_empty_does_not_reset_the_only_copy() {
     Scenario::new(3).without_directories().run(async |cluster| {
         fill(cluster, 0, "old").await;
