@@ -98,6 +98,9 @@ impl OpenBudgets {
     /// Concurrent calls create one stock with the `units` of one of them, and may all return
     /// `true`. Rate limits need not be created. Cancel-safe.
     ///
+    /// In a new cluster, the first call waits up to the barrier timeout for members that have yet to
+    /// join.
+    ///
     /// A cluster that has lost all its data creates the stock again, so give the nodes data
     /// directories.
     ///
@@ -113,12 +116,7 @@ impl OpenBudgets {
             return Ok(false);
         }
         handle.refreshed(Consistency::majority()).await?;
-        // In a new cluster, a member only starts to count in majority reads once it has caught up.
-        // If that happens after the stock was created, the member assumes that the cluster has lost
-        // state, and stops all spending from the stock. To avoid that, wait for all members if they
-        // are up.
-        let has_votes = |replica: &Replica| !replica.awaits_first_votes(store.now());
-        handle.wait_until(store.barriers.timeout, has_votes).await?;
+        wait_for_first_votes(handle).await?;
         let is_any_down = store.membership.log.lock().is_any_down();
         if !is_any_down && handle.with_replica(|it| is_missing(it)).await {
             match handle.refreshed(Consistency::All).await {
@@ -273,6 +271,17 @@ impl Store {
     }
 }
 
+/// Waits a bounded time for the members of a new cluster to get their votes.
+///
+/// A member only counts in majority reads once it has caught up. If that happens after a stock was
+/// created or counted, the member assumes that the cluster has lost state, and closes all budgets.
+async fn wait_for_first_votes(handle: &Store) -> Result<(), CountBudgetError> {
+    let store = &handle.inner;
+    let has_votes = |replica: &Replica| !replica.awaits_first_votes(store.now());
+    handle.wait_until(store.barriers.timeout, has_votes).await?;
+    Ok(())
+}
+
 /// A recount of a stock's remaining units that is in progress. Dropping the guard abandons the
 /// recount.
 struct CountGuard {
@@ -292,6 +301,7 @@ impl CountGuard {
     /// for a sale in progress.
     async fn close(budgets: &OpenBudgets, budget: Budget) -> Result<Self, CountBudgetError> {
         let handle = &budgets.store;
+        wait_for_first_votes(handle).await?;
         // Check first that all members respond, so that an absent one does not interrupt spending.
         handle.refreshed(Consistency::All).await?;
         let begin = |replica: &mut Replica| {

@@ -88,6 +88,26 @@ fn other_budgets_do_not_close_the_jobs_of_a_new_cluster() {
 }
 
 #[test]
+fn a_count_does_not_close_the_jobs_of_a_new_cluster() {
+    for (latency, delay) in [(1, 0), (30, 0), (30, 50), (5, 2000)] {
+        Scenario::new(3).run_unstarted(async |cluster| {
+            let count = async |store: &Store| {
+                let stocks = store.budgets(&Budgets::stock("tickets/"));
+                let stocks = stocks.expect("the store runs");
+                stocks.count(store.node().as_str(), async || 5).await
+            };
+            let counted = start_together(cluster, latency, delay, async |it, node| {
+                it.with_store(node, &count).await
+            })
+            .await;
+            assert!(counted.iter().all(Result::is_ok), "{counted:?}");
+            cluster.settle().await;
+            assert_eq!(tick(cluster, 0, "report").await, Ok(true));
+        });
+    }
+}
+
+#[test]
 fn the_first_job_does_not_wait_for_a_dead_member() {
     Scenario::new(3).run(async |cluster| {
         cluster.crash(2);
