@@ -24,6 +24,7 @@ use tokio::task::AbortHandle;
 
 use crate::config::RedisConfig;
 use crate::config::certificate::{TlsConfig, TlsError};
+use crate::dispatch::command_names;
 use crate::server::accept::accept;
 use crate::server::primary_port::PrimaryPort;
 use crate::state::exposure::Exposure;
@@ -106,6 +107,7 @@ impl RedisServer {
         let primary = primary_port.as_ref().map(|port| port.router(&store));
         let mut shared = Shared::new(store, &config, primary.transpose()?);
         shared.access.exposure = Some(Exposure::new(most_exposed));
+        shared.command_names = command_names();
         shared.apply_users();
         if !most_exposed.ip().is_loopback() && shared.access.users.is_open() {
             log!(

@@ -15,6 +15,27 @@ use tokio::time::Instant;
 const MAX_ERROR_CODES: usize = 128;
 /// Maximum length of an error code in bytes. Longer ones count as `ERR`.
 const MAX_CODE_LEN: usize = 32;
+/// The codes of the server's own error replies. Scripts can add others.
+const SERVER_ERROR_CODES: [&str; 18] = [
+    "BUSY",
+    "BUSYGROUP",
+    "BUSYKEY",
+    "ERR",
+    "EXECABORT",
+    "INVALIDOBJ",
+    "LOADING",
+    "NOAUTH",
+    "NOGROUP",
+    "NOPERM",
+    "NOPROTO",
+    "NOSCRIPT",
+    "NOTBUSY",
+    "OOM",
+    "READONLY",
+    "UNBLOCKED",
+    "WRONGPASS",
+    "WRONGTYPE",
+];
 /// Minimum time over which the traffic rates are averaged.
 const RATE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -51,6 +72,18 @@ pub(crate) struct Totals {
 }
 
 impl Totals {
+    /// Adds a count of zero for each of `commands`, and each of the server's error codes, that has
+    /// no count yet. Prometheus sees no increase in the first sample of a series, so a series that
+    /// only appeared with its first events would hide them.
+    pub(crate) fn add_zeros(&mut self, commands: &[&'static str]) {
+        for name in commands {
+            self.commands.entry(name).or_default();
+        }
+        for code in SERVER_ERROR_CODES {
+            self.errors.entry(code.to_owned()).or_default();
+        }
+    }
+
     fn add_errors(&mut self, code: &str, count: u64) {
         if let Some(total) = self.errors.get_mut(code) {
             *total += count;

@@ -48,6 +48,9 @@ async fn served() -> String {
         "dd_redis_commands_total{command=\"get\"} 3\n",
         "dd_redis_errors_total{code=\"WRONGTYPE\"} 1\n",
         "dd_redis_lookups_total{result=\"miss\"} 2\n",
+        // `rate` misses the first events of a series that does not start at 0.
+        "dd_redis_errors_total{code=\"OOM\"} 0\n",
+        "dd_redis_commands_total{command=\"flushall\"} 0\n",
     ];
     let reader = config("r").seed(&seed);
     let reader = Served::over(&Cluster::read(reader).await.unwrap()).await;
@@ -81,7 +84,8 @@ async fn documented_metrics_match_the_served_ones() {
         .filter_map(|line| line.split(['{', ' ']).next())
         .collect();
     let page = read("docs/metrics.md");
-    let mut written = names(&page);
+    let documented = names(&page);
+    let mut written = documented.clone();
     // These need a primary port, so the tests of `dd-node` check them.
     written.retain(|name| !name.contains("_primary"));
     assert_eq!(written, served, "in the docs, and served");
@@ -90,7 +94,7 @@ async fn documented_metrics_match_the_served_ones() {
     for (file, text) in [("alerts", &alerts), ("dashboard", &dashboard)] {
         let named = names(text);
         assert!(named.len() > 5, "{file}: {named:?}");
-        let unknown: Vec<_> = named.difference(&served).collect();
+        let unknown: Vec<_> = named.difference(&documented).collect();
         assert!(unknown.is_empty(), "{file}: {unknown:?}");
     }
     serde_json::from_str::<serde_json::Value>(&dashboard).unwrap();
