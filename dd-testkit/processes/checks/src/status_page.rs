@@ -36,6 +36,12 @@ const PROBLEMS: &str =
 /// down.
 const RATE_AFTER_SEALING: &str = "rate.of({ replica: 'r', events: 9 }); \
     new Promise((done) => setTimeout(() => done(rate.of({ replica: 'r', events: 1 })), 10))";
+/// A script that squeezes a copy of the key list, as long keys and values do, and returns the number
+/// of lines that the type `string` then takes.
+const LINES_OF_TYPE: &str = "{ const copy = byId('keys').firstChild.cloneNode(true); \
+    byId('keys').appendChild(copy).style.width = '1px'; \
+    const type = copy.querySelector('td:nth-child(2) code'); type.textContent = 'string'; \
+    const lines = type.getClientRects().length; copy.remove(); lines }";
 
 /// Check that the status page in Chromium and `dd-node status` report the same problems
 ///
@@ -210,6 +216,11 @@ impl PageChecker<'_> {
                 len <= MAX_SCREENSHOT_BYTES,
                 "{file} has {len} bytes, more than {MAX_SCREENSHOT_BYTES}"
             );
+            // A phone does not show the types.
+            if size == SIZES[0] {
+                let lines = self.browser.run(&tab, LINES_OF_TYPE)?;
+                ensure!(lines == json!(1), "a type's name takes {lines} lines");
+            }
             save(file, &screenshot)?;
         }
         println!("  \u{2713} {name}, {when}: {headline}");
