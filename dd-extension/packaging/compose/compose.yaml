@@ -38,7 +38,7 @@ services:
     volumes: ["data-1:/data"]
     networks:
       default:
-        # Queues and locks need a single node, so only one service may have this alias.
+        # On the ordinary port, queues and locks need a single node, so only one has this alias.
         aliases: [dd-redis]
   dd-redis-2:
     <<: *node

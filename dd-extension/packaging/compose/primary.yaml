@@ -1,5 +1,5 @@
-# Adds the experimental primary port to compose.yaml, so that queues and locks fail over.
-# docs/deploying.md has the steps.
+# Adds the primary port to compose.yaml as a second port. Port 6379 stays an ordinary port, and a
+# crash of all nodes loses acknowledged writes. Prefer primary-default.yaml, which has neither flaw.
 x-node: &node
   environment:
     DD_NODE_REDIS_PRIMARY: "[::]:6380"

@@ -9,6 +9,7 @@ use crate::program::command;
 
 const COMPOSE: &str = "dd-extension/packaging/compose/compose.yaml";
 const COMPOSE_PRIMARY: &str = "dd-extension/packaging/compose/primary.yaml";
+const COMPOSE_DEFAULT: &str = "dd-extension/packaging/compose/primary-default.yaml";
 const CHART: &str = "dd-extension/packaging/helm/dd-redis";
 const ONE_POD: &str = "statefulset.kubernetes.io/pod-name: ";
 /// A nonexistent directory to use for the secret files, so that the node fails before it opens any
@@ -44,7 +45,22 @@ fn assert_valid_pod(manifest: &str) {
     let users = format!("--redis-users={MISSING}redis-users");
     let is_protected = arguments.iter().any(|it| *it == password || *it == users);
     assert!(is_protected, "{arguments:?}");
-    assert_valid(container().args(arguments));
+    assert_valid(container().args(arguments).envs(pod_variables(&manifest)));
+}
+
+/// Returns the `DD_NODE_*` variables that the StatefulSet `manifest` sets.
+fn pod_variables(manifest: &str) -> BTreeMap<&str, &str> {
+    (manifest.lines())
+        .filter_map(|line| line.trim().strip_prefix("- {name: ")?.strip_suffix('}'))
+        .filter_map(|entry| entry.split_once(", value: "))
+        .map(|(name, value)| (name, value.trim_matches('"')))
+        .collect()
+}
+
+/// Returns the first object among `manifests` that contains `text`.
+fn object<'a>(manifests: &'a str, text: &str) -> &'a str {
+    let mut objects = manifests.split("\n---\n");
+    objects.find(|object| object.contains(text)).unwrap()
 }
 
 /// Returns the `DD_NODE_*` variables that the Compose file `compose` sets.
@@ -92,6 +108,28 @@ fn the_documented_configuration_is_valid() {
 }
 
 #[test]
+fn the_recipes_put_a_durable_primary_on_port_6379() {
+    let documented = code_block("docs/deploying.md", "toml");
+    let packaged = read("dd-extension/packaging/dd-node.toml").replace("\n# ", "\n");
+    for line in [
+        "\nredis-primary = \"[::]:6379\"\n",
+        "\nredis = \"localhost:6378\"\n",
+        "\nacknowledge = \"disk\"\n",
+    ] {
+        assert!(
+            documented.contains(line) && packaged.contains(line),
+            "{line}"
+        );
+    }
+
+    let compose = read(COMPOSE).replace("/run/secrets/", MISSING) + &read(COMPOSE_DEFAULT);
+    let options = compose_options(&compose);
+    assert_valid(container().envs(&options));
+    assert_eq!(options["DD_NODE_REDIS_PRIMARY"], "[::]:6379");
+    assert_eq!(options["DD_NODE_ACKNOWLEDGE"], "disk");
+}
+
+#[test]
 fn the_compose_file_has_valid_options_and_one_node_for_queues() {
     let compose = read(COMPOSE).replace("/run/secrets/", MISSING);
     let options = compose_options(&compose);
@@ -125,7 +163,10 @@ fn the_chart_has_valid_options_and_one_pod_for_queues() {
     let nodes = read(&format!("{CHART}/templates/nodes.yaml"))
         .replace("{{ .Values.cluster }}", "shop")
         .replace("{{ .Values.name }}", "dd-redis")
-        .replace("{{ int .Values.nodes }}", "3");
+        .replace("{{ int .Values.nodes }}", "3")
+        .replace("{{ include \"dd-redis.ordinaryPort\" . }}", "6378")
+        .replace("[::]:{{ . }}", "[::]:6379")
+        .replace("{{ int . }}", "250");
     assert_valid_pod(&nodes);
     let services = read(&format!("{CHART}/templates/services.yaml"));
     let mut services = services.split("\n---\n");
@@ -196,10 +237,7 @@ fn helm_opens_the_primary_port_only_on_request() {
     let manifests = render("networkPolicy.enabled=true,primary.enabled=true").unwrap();
     assert!(!manifests.contains("WARNING"), "{manifests}");
     assert_valid_pod(&manifests);
-    let object = |line: &str| {
-        let mut objects = manifests.split("\n---\n");
-        objects.find(|object| object.contains(line)).unwrap()
-    };
+    let object = |text| object(&manifests, text);
     let pods = object("kind: StatefulSet\n");
     assert!(pods.contains("- --redis-primary=[::]:6380\n"));
     assert!(pods.contains("{name: redis-primary, containerPort: 6380}"));
@@ -210,6 +248,74 @@ fn helm_opens_the_primary_port_only_on_request() {
     let policy = object("kind: NetworkPolicy\n");
     assert!(policy.contains("[{port: 7400, protocol: UDP}, {port: 6380}]"));
     assert!(policy.contains("[{port: 6379}, {port: 6380}]"));
+}
+
+#[test]
+#[ignore = "needs helm"]
+fn helm_leads_the_default_service_to_a_durable_primary_on_request() {
+    for values in ["", "primary.enabled=true"] {
+        let manifests = render(values).unwrap();
+        assert_eq!(pod_variables(&manifests), BTreeMap::new());
+        assert!(manifests.contains(ONE_POD) && manifests.contains("--redis=[::]:6379\n"));
+    }
+
+    let manifests = render("primary.default=true,probe=250,networkPolicy.enabled=true").unwrap();
+    assert!(!manifests.contains("WARNING"), "{manifests}");
+    assert_valid_pod(&manifests);
+    let variables = [("DD_NODE_ACKNOWLEDGE", "disk"), ("DD_NODE_PROBE", "250")];
+    assert_eq!(pod_variables(&manifests), variables.into());
+    assert!(!manifests.contains(ONE_POD));
+    for (name, text) in [
+        ("kind: StatefulSet\n", "--redis-primary=[::]:6379\n"),
+        ("kind: StatefulSet\n", "redis-primary, containerPort: 6379}"),
+        ("kind: StatefulSet\n", "--redis=[::]:6378\n"),
+        ("kind: StatefulSet\n", "redis, containerPort: 6378}"),
+        (
+            "Service\nmetadata:\n  name: dd-redis\n",
+            "6379, targetPort: redis-primary}",
+        ),
+        ("  name: dd-redis-any\n", "6379, targetPort: redis}"),
+        ("kind: NetworkPolicy\n", "protocol: UDP}, {port: 6379}]"),
+        ("kind: NetworkPolicy\n", "[{port: 6378}, {port: 6379}]"),
+    ] {
+        assert!(object(&manifests, name).contains(text), "{name}: {text}");
+    }
+}
+
+#[test]
+#[ignore = "needs helm"]
+fn helm_adds_tls_to_the_extra_arguments() {
+    let manifests = render("tlsSecret=certs,extraArgs={--evict=cache:}").unwrap();
+    assert!(!manifests.contains("WARNING"), "{manifests}");
+    assert_valid_pod(&manifests);
+    let variables = [
+        ("DD_NODE_REDIS_CERT", "/tls/tls.crt"),
+        ("DD_NODE_REDIS_KEY", "/tls/tls.key"),
+    ];
+    assert_eq!(pod_variables(&manifests), variables.into());
+    for text in [
+        "--evict=cache:",
+        "mountPath: /tls,",
+        "secretName: \"certs\"",
+    ] {
+        assert!(manifests.contains(text), "{text}");
+    }
+}
+
+#[test]
+#[ignore = "needs Docker Compose"]
+fn compose_leads_every_published_port_to_the_primary() {
+    let project = compose_project(&[COMPOSE, COMPOSE_DEFAULT]);
+    let services = project["services"].as_object().unwrap();
+    assert_eq!(services.len(), 3);
+    for (name, service) in services {
+        assert_eq!(service["environment"]["DD_NODE_REDIS_PRIMARY"], "[::]:6379");
+        let ports = service["ports"].as_array().unwrap();
+        assert!(ports.len() == 1 && ports[0]["target"] == 6379, "{name}");
+        let cache = name.replace("redis", "redis-cache");
+        let aliases = &service["networks"]["default"]["aliases"];
+        assert_eq!(*aliases, serde_json::json!(["dd-redis", cache]));
+    }
 }
 
 #[test]

@@ -13,6 +13,8 @@ cluster: shop
 secretName: dd-redis
 # Takes the users from the Secret's key `redis-users`, instead of `redis-password`: see docs/users.md.
 redisUsers: false
+# An existing Secret of the type kubernetes.io/tls. With it, all Redis ports require TLS.
+tlsSecret: ""
 
 image:
   repository: dd-node
@@ -26,14 +28,24 @@ nodes: 3
 # The number of pods, or 0 for the same as `nodes`. It only differs while you add nodes.
 replicas: 0
 
-# The number of the pod behind the `dd-redis` Service. Queues and locks need a single node, so stop
-# their clients before you change it: see "Switching to another node" in docs/redis.md.
-redisPod: 0
-
-# Experimental. Adds the Service `dd-redis-primary` on port 6380, which leads to an elected pod, so
-# that queues and locks fail over. It needs a majority of `nodes`: see docs/primary.md.
+# The primary is an elected pod, through which queues and locks fail over. It needs a majority of
+# `nodes`: see docs/primary.md.
 primary:
+  # Recommended. The Service `dd-redis` leads to the primary, and writes are acknowledged on disk.
+  # The ordinary port moves to 6378 in the pods, and only `dd-redis-any` leads to it. Before you set
+  # this on a running release, read "Moving a running cluster to the primary" in docs/deploying.md.
+  default: false
+  # Adds the Service `dd-redis-primary`, which leads to the primary on port 6380. Without `default`,
+  # `dd-redis` stays on an ordinary port, and a crash of all pods loses acknowledged writes.
   enabled: false
+
+# The failure detection interval in milliseconds, or 0 for the node's default. With 250, a crashed
+# primary is replaced four times as fast, but a stall of about 2 s also deposes it.
+probe: 0
+
+# The number of the pod behind the `dd-redis` Service, without `primary.default`. Stop the users of
+# queues and locks before you change it: see "Switching to another node" in docs/redis.md.
+redisPod: 0
 
 # Memory per node. Every node holds all data, which may fill half of this.
 memory: 1Gi

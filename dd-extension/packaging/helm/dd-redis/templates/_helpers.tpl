@@ -9,6 +9,16 @@ app.kubernetes.io/instance: {{ .Values.name }}
 {{ .Values.replicas | int | default (int .Values.nodes) }}
 {{- end -}}
 
+{{- /* The pods' ordinary Redis port. */ -}}
+{{- define "dd-redis.ordinaryPort" -}}
+{{ if (.Values.primary).default }}6378{{ else }}6379{{ end }}
+{{- end -}}
+
+{{- /* The pods' primary port, or nothing if they have none. */ -}}
+{{- define "dd-redis.primaryPort" -}}
+{{ if (.Values.primary).default }}6379{{ else if (.Values.primary).enabled }}6380{{ end }}
+{{- end -}}
+
 {{- /* The image tag. YAML reads 20261226 as a float, which would print as 2.0261226e+07. */ -}}
 {{- define "dd-redis.tag" -}}
 {{- $tag := .Values.image.tag | default .Chart.AppVersion -}}
@@ -21,11 +31,11 @@ app.kubernetes.io/instance: {{ .Values.name }}
   "image" (list "repository" "tag" "pullPolicy")
   "networkPolicy" (list "enabled" "clients" "monitoring")
   "podMonitor" (list "enabled" "labels")
-  "primary" (list "enabled")
+  "primary" (list "default" "enabled")
   "prometheusRule" (list "enabled" "labels") -}}
 {{- $plain := list "global" "enabled" "name" "cluster" "secretName" "imagePullSecrets" "nodes" "replicas"
   "redisPod" "memory" "cpu" "storage" "storageClass" "extraArgs" "podAnnotations" "nodeSelector"
-  "tolerations" "startupPeers" "joinOnly" "zoneSpread" "redisUsers" -}}
+  "tolerations" "startupPeers" "joinOnly" "zoneSpread" "redisUsers" "tlsSecret" "probe" -}}
 {{- range $key, $value := .Values }}
 {{- if hasKey $known $key }}
 {{- range $inner, $_ := $value }}

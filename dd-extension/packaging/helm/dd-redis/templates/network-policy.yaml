@@ -2,6 +2,7 @@
 {{- /* The pods forward connections to each other, so the primary port admits them and the clients. */}}
 {{- $primary := "" }}
 {{- if (.Values.primary).enabled }}{{ $primary = ", {port: 6380}" }}{{ end }}
+{{- if (.Values.primary).default }}{{ $primary = print ", {port: 6379}" $primary }}{{ end }}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -17,7 +18,7 @@ spec:
         - podSelector:
             matchLabels: {{- include "dd-redis.selector" . | nindent 14 }}
     {{- with .Values.networkPolicy.clients }}
-    - ports: [{port: 6379}{{ $primary }}]
+    - ports: [{port: {{ include "dd-redis.ordinaryPort" $ }}}{{ $primary }}]
       from: {{- toYaml . | nindent 8 }}
     {{- end }}
     {{- with .Values.networkPolicy.monitoring }}

@@ -56,14 +56,14 @@ spec:
             - --nodes={{ int .Values.nodes }}
             - --seed={{ .Values.name }}-nodes:7400
             - --secret-file=/secrets/cluster-secret
-            - --redis=[::]:6379
+            - --redis=[::]:{{ include "dd-redis.ordinaryPort" . }}
             {{- if .Values.redisUsers }}
             - --redis-users=/secrets/redis-users
             {{- else }}
             - --redis-password-file=/secrets/redis-password
             {{- end }}
-            {{- if (.Values.primary).enabled }}
-            - --redis-primary=[::]:6380
+            {{- with include "dd-redis.primaryPort" . }}
+            - --redis-primary=[::]:{{ . }}
             {{- end }}
             {{- if .Values.joinOnly }}
             - --join-only
@@ -75,12 +75,23 @@ spec:
             - name: POD_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
+            {{- /* These are variables, so that the same option in extraArgs overrides them. */}}
+            {{- if (.Values.primary).default }}
+            - {name: DD_NODE_ACKNOWLEDGE, value: disk}
+            {{- end }}
+            {{- with .Values.probe }}
+            - {name: DD_NODE_PROBE, value: "{{ int . }}"}
+            {{- end }}
+            {{- if .Values.tlsSecret }}
+            - {name: DD_NODE_REDIS_CERT, value: /tls/tls.crt}
+            - {name: DD_NODE_REDIS_KEY, value: /tls/tls.key}
+            {{- end }}
           ports:
             - {name: nodes, containerPort: 7400, protocol: UDP}
             - {name: metrics, containerPort: 7480}
-            - {name: redis, containerPort: 6379}
-            {{- if (.Values.primary).enabled }}
-            - {name: redis-primary, containerPort: 6380}
+            - {name: redis, containerPort: {{ include "dd-redis.ordinaryPort" . }}}
+            {{- with include "dd-redis.primaryPort" . }}
+            - {name: redis-primary, containerPort: {{ . }}}
             {{- end }}
           # Passes once the node has caught up and reaches its peers, which may take indefinitely.
           startupProbe:
@@ -108,11 +119,20 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: secrets, mountPath: /secrets, readOnly: true}
+            {{- if .Values.tlsSecret }}
+            - {name: tls, mountPath: /tls, readOnly: true}
+            {{- end }}
       volumes:
         - name: secrets
           secret:
             secretName: {{ quote .Values.secretName }}
             defaultMode: 0440
+        {{- with .Values.tlsSecret }}
+        - name: tls
+          secret:
+            secretName: {{ quote . }}
+            defaultMode: 0440
+        {{- end }}
   volumeClaimTemplates:
     - metadata:
         name: data

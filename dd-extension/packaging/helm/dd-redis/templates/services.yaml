@@ -1,7 +1,7 @@
 {{- if ge (int .Values.redisPod) (int (include "dd-redis.replicas" .)) }}
 {{- fail "redisPod must be less than the number of pods" }}
 {{- end -}}
-# Sends all clients to exactly one pod, as queues and locks require.
+# Sends all clients to one node, as queues and locks require.
 apiVersion: v1
 kind: Service
 metadata:
@@ -9,9 +9,16 @@ metadata:
   labels: {{- include "dd-redis.selector" . | nindent 4 }}
 spec:
   selector: {{- include "dd-redis.selector" . | nindent 4 }}
+  {{- if (.Values.primary).default }}
+  # Any ready pod forwards the connection to the primary. With a named target, no new connection
+  # reaches an ordinary port, even during the rollout that enables this.
+  ports:
+    - {name: redis, port: 6379, targetPort: redis-primary}
+  {{- else }}
     statefulset.kubernetes.io/pod-name: {{ .Values.name }}-{{ int .Values.redisPod }}
   ports:
     - {name: redis, port: 6379}
+  {{- end }}
 ---
 # Sends each client to any ready pod. For caches, sessions and counters, never for queues or locks.
 apiVersion: v1
@@ -26,7 +33,7 @@ spec:
   sessionAffinityConfig:
     clientIP: {timeoutSeconds: 86400}
   ports:
-    - {name: redis, port: 6379}
+    - {name: redis, port: 6379{{ if (.Values.primary).default }}, targetPort: redis{{ end }}}
 {{- if (.Values.primary).enabled }}
 ---
 # Sends each client to any ready pod, which forwards the connection to the elected primary.
