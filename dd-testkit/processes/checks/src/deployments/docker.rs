@@ -1,8 +1,9 @@
-//! The Dockerfile and the Compose file.
+//! The Dockerfile and the Compose files.
 
 use anyhow::Result;
 
 use super::documented;
+use super::queue::Queue;
 use super::sandbox::Sandbox;
 
 /// Starts Docker. There is no registry, so the base images are stand-ins: BusyBox with glibc, and a
@@ -23,16 +24,26 @@ image alpine:3
 image rust:1.95-alpine -C /opt dd-node
 "#;
 
-/// Uses the primary port of every node, stops the primary, and continues through the shared alias.
-const FAILOVER: &str = r#"export REDISCLI_AUTH=$(cat secrets/redis-password)
+/// `resolve NAME` prints the addresses that a name has for other services.
+const HELPERS: &str = r#"cd src/dd-extension/packaging/compose
+resolve() { docker run --rm --network dd-redis_default alpine:3 nslookup -type=a $1. | grep -oP '^Address: \K[\d.]+$'; }"#;
+
+/// Switches to `primary.yaml`, uses the primary port of every node, stops the primary, and continues
+/// through the shared alias.
+const SECOND_PORT: &str = r#"rm .env; export COMPOSE_FILE=compose.yaml:primary.yaml
+docker compose up --detach --wait
 for n in 1 2 3; do eventually "redis-cli -e -p 639$n -n 1 incr ids"; done
 last=$(redis-cli -e -p 6391 -n 1 incr ids)
 primary=$(redis-cli -p 6391 info replication | grep -oP '^primary_node:\K[\w-]+')
 docker compose stop $primary
-address=$(docker run --rm --network dd-redis_default alpine:3 nslookup -type=a dd-redis-primary. |
-    grep -oP -m1 '^Address: \K[\d.]+$')
+address=$(resolve dd-redis-primary | head -1)
 eventually "redis-cli -h $address -p 6380 -n 1 get ids | grep -x $last"
 docker compose up --detach --wait"#;
+
+/// Checks where the names of `primary-default.yaml` lead.
+const ALIASES: &str = r#"addresses=$(resolve dd-redis); [ $(echo $addresses | wc -w) = 3 ]
+for address in $addresses; do eventually "redis-cli -h $address info replication | grep primary_fence_usec"; done
+for n in 1 2 3; do eventually "redis-cli -h $(resolve dd-redis-cache-$n) -p 6378 get visits | grep -x 2"; done"#;
 
 pub(super) fn test_compose(sandbox: &Sandbox) -> Result<()> {
     sandbox.step("start Docker", START)?;
@@ -40,17 +51,30 @@ pub(super) fn test_compose(sandbox: &Sandbox) -> Result<()> {
     let install = documented("deploying.md", "docker compose up")?;
     let script = format!(
         "cd src\n{build}\n{install}
-        export REDISCLI_AUTH=$(cat secrets/redis-password)
+        cp secrets/redis-password ~; export REDISCLI_AUTH=$(cat ~/redis-password)
         docker compose down
         for n in 2 3 1; do docker compose up --detach dd-redis-$n; done
         docker compose up --detach --wait
+        eventually 'redis-cli -p 6380 ping | grep PONG'
         [ $(redis-cli -p 6380 incr visits) = 2 ]
         eventually 'docker compose exec dd-redis-2 dd-node status --check'"
     );
     sandbox.step("install, and restart everything", &script)?;
-    let enable = documented("deploying.md", "primary.yaml")?;
-    let script = format!("cd src/dd-extension/packaging/compose\n{enable}\n{FAILOVER}");
-    sandbox.step("the primary port fails over", &script)?;
+    let script = format!("{HELPERS}\n{SECOND_PORT}");
+    sandbox.step("primary.yaml fails over", &script)?;
+    let enable = documented("deploying.md", "unset COMPOSE_FILE")?;
+    let script = format!("{HELPERS}\n{enable}\n{ALIASES}");
+    sandbox.step("move port 6379 to the primary", &script)?;
+    let queue = Queue::start(sandbox, HELPERS, "127.0.0.1:{6379,6380,6381}")?;
+    queue.failover(
+        "a rolling restart",
+        "for n in 1 2 3; do docker compose restart dd-redis-$n; docker compose up --detach --wait; done",
+    )?;
+    queue.failover(
+        "kill all nodes",
+        "kill -KILL $(docker inspect --format '{{.State.Pid}}' $(docker compose ps --quiet))",
+    )?;
+    queue.stop()?;
     let exporter = documented("metrics.md", "redis_exporter --")?;
     let script = format!(
         "cd src/dd-extension/packaging/compose/secrets

@@ -1,8 +1,9 @@
 //! `cargo xtask deployments`: runs the packaging and the commands from the docs on real Docker,
-//! systemd, Kubernetes and Prometheus, in a [`Sandbox`].
+//! systemd, HAProxy, Kubernetes and Prometheus, in a [`Sandbox`].
 
 mod docker;
 mod kubernetes;
+mod queue;
 mod sandbox;
 mod systemd;
 

@@ -22,9 +22,8 @@ chroot root apt-get update -qq
 DEBIAN_FRONTEND=noninteractive chroot root apt-get install -y -qq --no-install-recommends systemd \
     systemd-sysv dbus sudo iproute2 nftables iptables procps curl openssl ca-certificates redis-tools \
     busybox-static containerd runc docker.io docker-cli docker-buildx docker-compose \
-    systemd-container conntrack prometheus promtool prometheus-redis-exporter jq
-rm root/usr/sbin/policy-rc.d
-touch prepared"#;
+    systemd-container conntrack prometheus promtool prometheus-redis-exporter jq haproxy
+rm root/usr/sbin/policy-rc.d"#;
 
 /// The first process of the sandbox. It exits when its input closes, which ends all the others.
 const INIT: &str = r#"
@@ -79,7 +78,14 @@ set -x
 /// Installs the sandbox's system in `dir`, unless it is there. Only this step uses the network.
 pub(super) fn prepare(dir: &Path) -> Result<()> {
     ensure!(rustix::process::geteuid().is_root(), "run this as root");
-    if !dir.join("prepared").exists() {
+    let stamp = dir.join("prepared");
+    if stamp.exists() {
+        ensure!(
+            fs::read_to_string(&stamp)? == PREPARE,
+            "the sandbox needs other programs now: empty {} and retry",
+            dir.display()
+        );
+    } else {
         fs::create_dir_all(dir)?;
         let mut shell = Command::new("unshare");
         shell.args(["--mount", "bash", "-ec", PREPARE]);
@@ -89,6 +95,7 @@ pub(super) fn prepare(dir: &Path) -> Result<()> {
             "install debootstrap and micromamba, empty {} and retry",
             dir.display()
         );
+        fs::write(stamp, PREPARE)?;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The Debian package, on three containers that boot systemd.
+//! The Debian package, on three containers that boot systemd, behind HAProxy.
 
 use std::path::Path;
 
@@ -6,6 +6,7 @@ use anyhow::Result;
 use dd_processes::cargo::Profile;
 
 use super::documented;
+use super::queue::Queue;
 use super::sandbox::Sandbox;
 
 /// Boots `n1` to `n3`, which see `/steps` as `/mnt`.
@@ -37,6 +38,31 @@ for n in 1 2 3; do eventually "on $n 'systemctl is-system-running' | grep -E 'ru
 /// Defines `on N COMMANDS`, which runs the commands as root on a machine.
 const ON: &str = r#"on() { nsenter --target "$(pgrep -P "$(cat n$1/pid)" -x systemd)" --mount --pid --net --uts --ipc bash -ec "cd /root; $2"; }"#;
 
+/// Starts HAProxy, and checks which nodes it accepts while port 6379 is an ordinary port, after the
+/// move to the primary, and without a majority.
+const HAPROXY: &str = r#"options=/etc/dd-node/dd-node.toml
+restart() { for n in 1 2 3; do on $n "$1; systemctl restart dd-node"; done; }
+accepts() { eventually "[ \"\$(curl -s 'localhost:8404/;csv' | grep -c '^redis,n.,.*,$1,')\" = $2 ]"; }
+sed -i "s/PASSWORD/$REDISCLI_AUTH/" haproxy.cfg
+printf 'listen stats\n bind 127.0.0.1:8404\n mode http\n stats uri /\n' > stats.cfg
+start haproxy -f haproxy.cfg -f stats.cfg
+accepts L7OK 3
+restart "cp $options recipe.toml; sed -i '/^acknowledge/d; /^redis-primary/d; s/localhost:6378/[::]:6379/' $options"
+for n in 1 2 3; do eventually "redis-cli -h n$n info replication | grep role:master"; done
+accepts DOWN 3; sleep 3; accepts DOWN 3
+restart "cp recipe.toml $options"
+accepts UP 3; eventually 'redis-cli get greeting | grep hello'
+for n in 2 3; do on $n 'systemctl stop dd-node'; done
+accepts DOWN 3; curl -f n1:7480/readyz
+for n in 2 3; do on $n 'systemctl start dd-node'; done
+accepts UP 3"#;
+
+/// Kills the nodes of all three machines with one command.
+const KILL_ALL: &str = r#"nodes=$(for n in 1 2 3; do
+    pgrep --ns "$(pgrep -P "$(cat n$n/pid)" -x systemd)" --nslist pid -x dd-node
+done)
+[ $(echo $nodes | wc -w) = 3 ]; kill -KILL $nodes"#;
+
 pub(super) fn test(sandbox: &Sandbox, node: &Path) -> Result<()> {
     let packaged = Profile::Tests
         .cargo(&["xtask", "package", "--node"])
@@ -51,6 +77,7 @@ pub(super) fn test(sandbox: &Sandbox, node: &Path) -> Result<()> {
         ("dd-node.toml", "deploying.md", "node = \"n1\""),
         ("enable", "deploying.md", "systemctl enable"),
         ("greet", "deploying.md", "set greeting"),
+        ("haproxy.cfg", "migrating.md", "tcp-check"),
         ("directory", "backups.md", "install -d"),
         ("nightly", "backups.md", "#!/bin/sh"),
     ] {
@@ -77,6 +104,14 @@ pub(super) fn test(sandbox: &Sandbox, node: &Path) -> Result<()> {
         "a node serves when its restart returns",
         "for n in 1 2 3; do on $n 'systemctl restart dd-node; curl -f localhost:7480/readyz'; done",
     )?;
+    step("HAProxy only accepts nodes that lead to a primary", HAPROXY)?;
+    let queue = Queue::start(sandbox, ON, "127.0.0.1:6379")?;
+    queue.failover(
+        "a rolling restart",
+        "for n in 1 2 3; do on $n 'systemctl restart dd-node'; done",
+    )?;
+    queue.failover("kill all nodes", KILL_ALL)?;
+    queue.stop()?;
     step(
         "restore a key from the nightly backup",
         "on 1 '. /mnt/directory; sh /mnt/nightly'

@@ -1,22 +1,28 @@
 //! The Helm chart with its primary port, the scheduled backups and the alert rules.
 
 mod cluster;
-mod queue;
 
 use anyhow::Result;
 
+use super::queue::{FUNCTIONS, Queue};
 use super::sandbox::Sandbox;
 use super::{docker, documented};
 
 /// `change VALUES` upgrades the release, and `intact` checks that the first three pods have every
-/// write. `cli` uses TLS once the pods have a certificate.
+/// write. `cli` uses a pod's ordinary port, and `crash POD…` kills the processes of pods at once.
 const HELPERS: &str = r#"cd src
 chart=dd-extension/packaging/helm/dd-redis
 change() { helm upgrade dd-redis $chart --reuse-values --set "$1"; }
 rollout() { kubectl rollout status statefulset/dd-redis --timeout 180s; }
 address() { kubectl get pod dd-redis-$1 -o 'jsonpath={.status.podIP}'; }
-tls() { if [ -f ~/redis.pem ]; then echo --tls --cacert ~/redis.pem; fi; }
-cli() { timeout 5 redis-cli -e $(tls) -h "$(address $1)" "${@:2}"; }
+service() { kubectl get service $1 -o 'jsonpath={.spec.clusterIP}'; }
+ordinary() { kubectl get pod dd-redis-$1 -o 'jsonpath=-h {.status.podIP} -p {..ports[?(@.name=="redis")].containerPort}'; }
+cli() { timeout 60 redis-cli -e $(tls) $(ordinary $1) "${@:2}"; }
+crash() {
+    kubectl get pod "$@" -o json | grep -oP 'containerd://\K\w+' > ~/containers
+    local pids=$(ctr --address /run/k8s-containerd/socket --namespace k8s.io tasks list | grep -f ~/containers | awk '{print $2}')
+    [ $(echo $pids | wc -w) = $# ]; kill -KILL $pids
+}
 ask() { kubectl exec dd-redis-$1 -- dd-node "${@:2}"; }
 has_writes() { [ "$(cli $1 get writes)" = "$(cat ~/writes)" ] && [ "$(cli $1 dbsize)" = 501 ]; }
 intact() { rollout; for n in 0 1 2; do eventually "has_writes $n"; done; cli 1 incr writes > ~/writes; }
@@ -33,6 +39,27 @@ promtool check rules ~/rules.yml
 render '{image: {tag: 20261226, tga: 1}, primary: {enable: true}, nodse: 3, memory: 512m, secretName: "123"}'
 for text in '"dd-node:20261226"' 'secretName: "123"' 'value image.tga' 'value primary.enable ' 'value nodse' '512m means'; do grep -F "$text" ~/rendered; done"#;
 
+/// Opens a connection through the Service `dd-redis`, as an application that keeps running would.
+const CONNECT: &str = r#"exec 3<> /dev/tcp/$(service dd-redis)/6379
+printf 'auth %s\r\n' $REDISCLI_AUTH >&3; read -r -t 60 reply <&3; [[ $reply = +OK* ]]"#;
+
+/// Checks that the connection of [`CONNECT`] is closed, and where the Services lead.
+const MOVED: &str = r#"timeout 5 cat <&3
+eventually 'redis-cli -h $(service dd-redis) info replication | grep primary_fence_usec'
+redis-cli -h $(service dd-redis-any) client info | grep 'laddr=[^ ]*:6378 '"#;
+
+/// Checks that TLS has kept `extraArgs`, and that the certificate is valid for every Service.
+const ENCRYPTED: &str = r#"kubectl get pod dd-redis-0 -o yaml | grep -e --redis-max-clients=5000
+names=$(kubectl get service --selector app.kubernetes.io/instance=dd-redis -o 'jsonpath={.items[*].metadata.name}')
+[ $(echo $names | wc -w) = 4 ]
+for name in $names; do
+    for host in $name $name.default.svc.cluster.local; do
+        openssl s_client -connect $(service dd-redis-any):6379 -CAfile ~/certs/redis/ca.pem \
+            -verify_return_error -verify_hostname $host < /dev/null
+    done
+done
+eventually 'redis-cli $(tls) -h $(service dd-redis-primary) -p 6380 info replication | grep primary_fence_usec'"#;
+
 /// Discovers the pods as the PodMonitor does, under a job name that the rules do not know.
 const PROMETHEUS: &str = r#"cat > ~/prometheus.yml <<END
 global: {scrape_interval: 2s, evaluation_interval: 2s}
@@ -47,8 +74,7 @@ END
 start prometheus --config.file ~/prometheus.yml --storage.tsdb.path ~/tsdb --query.lookback-delta 10s"#;
 
 pub(super) fn test(sandbox: &Sandbox) -> Result<()> {
-    let step = |name, script: &str| sandbox.step(name, &format!("{HELPERS}{script}"));
-    let deploying = |text| documented("deploying.md", text);
+    let step = |name, script: &str| step(sandbox, name, script);
     let images = format!(
         "{}kubectl=$(grep -o '[^ ]*/kubectl:.*' src/dd-extension/packaging/kubernetes/backup.yaml)
         image $kubectl -C /opt/k8s/bin kubectl
@@ -58,42 +84,8 @@ pub(super) fn test(sandbox: &Sandbox) -> Result<()> {
     );
     sandbox.step("start Kubernetes", &(images + cluster::START))?;
     step("render the chart's values", VALUES)?;
-    // The image is already on the machine.
-    let install = deploying("helm install")?.replace("registry.example.com/", "");
-    step(
-        "install a healthy cluster",
-        &format!(
-            "docker() {{ :; }}\n{install}\n{PROMETHEUS}
-            export REDISCLI_AUTH=$(cat ~/redis-password)
-            for n in 0 1 2; do eventually \"ask $n status --check\"; done
-            for n in $(seq 500); do printf 'set key:%s %01000d\\n' $n $n; done | cli 0
-            cli 0 incr writes > ~/writes; intact"
-        ),
-    )?;
-    queue::start(sandbox)?;
-    queue::test_failovers(sandbox)?;
-    queue::step(
-        sandbox,
-        "grow, with a rolling restart and all options",
-        &format!(
-            "change {},{},networkPolicy.enabled=true,zoneSpread=ScheduleAnyway
-            kubectl get networkpolicy dd-redis; intact
-            change {}; intact; eventually 'has_writes 4'",
-            deploying("nodes=5")?,
-            deploying("joinOnly=true")?,
-            deploying("replicas=0")?,
-        ),
-    )?;
-    queue::step(
-        sandbox,
-        "shrink",
-        &format!(
-            "{}; ask 3 leave; change nodes=3; intact; {}",
-            deploying("-- dd-node leave")?,
-            deploying("delete pvc data-dd-redis-3")?,
-        ),
-    )?;
-    queue::stop(sandbox)?;
+    install(sandbox)?;
+    test_queue(sandbox)?;
     step(
         "a scheduled backup",
         &format!(
@@ -136,4 +128,79 @@ pub(super) fn test(sandbox: &Sandbox) -> Result<()> {
             deploying("--set startupPeers=0")?
         ),
     )
+}
+
+fn step(sandbox: &Sandbox, name: &str, script: &str) -> Result<()> {
+    sandbox.step(name, &format!("{FUNCTIONS}\n{HELPERS}{script}"))
+}
+
+fn deploying(text: &str) -> Result<String> {
+    documented("deploying.md", text)
+}
+
+/// Installs the chart as documented. Then installs it again with its default values, and takes the
+/// documented steps from there to the primary and to TLS.
+fn install(sandbox: &Sandbox) -> Result<()> {
+    // The image is already on the machine.
+    let install = deploying("helm install")?.replace("registry.example.com/", "");
+    let script = format!(
+        "docker() {{ :; }}\n{install}
+        export REDISCLI_AUTH=$(cat ~/redis-password)
+        for n in 0 1 2; do eventually \"ask $n status --check\"; done
+        eventually 'redis-cli -h $(service dd-redis) info replication | grep primary_fence_usec'
+        helm uninstall dd-redis --wait
+        kubectl delete pvc --selector app.kubernetes.io/instance=dd-redis"
+    );
+    step(sandbox, "install a healthy cluster", &script)?;
+    let script = format!(
+        "helm install dd-redis $chart --set 'extraArgs={{--redis-max-clients=5000}}'; rollout
+        {PROMETHEUS}
+        for n in 0 1 2; do eventually \"ask $n status --check\"; done
+        for n in $(seq 500); do printf 'set key:%s %01000d\\n' $n $n; done | cli 0
+        cli 0 incr writes > ~/writes; intact"
+    );
+    step(sandbox, "install with the default values", &script)?;
+    let enable = deploying("--reuse-values --set primary.default=true")?;
+    let script = format!("{CONNECT}\n{enable}\n{MOVED}\nintact");
+    step(sandbox, "move port 6379 to the primary", &script)?;
+    let script = format!(
+        "dd-node() {{ /opt/dd-node \"$@\"; }}
+        change primary.enabled=true\n{}\n{ENCRYPTED}\nintact",
+        deploying("create secret tls")?
+    );
+    step(sandbox, "enable TLS", &script)
+}
+
+/// Ends the primary in four ways, and resizes the cluster, while clients use the Service `dd-redis`.
+fn test_queue(sandbox: &Sandbox) -> Result<()> {
+    let queue = Queue::start(sandbox, HELPERS, "$(service dd-redis):6379")?;
+    for (name, script) in [
+        ("a rollout", "change podAnnotations.revision=second"),
+        ("delete the primary's pod", "kubectl delete pod $primary"),
+        ("kill the primary's process", "crash $primary"),
+        ("kill all nodes", "crash dd-redis-{0,1,2}"),
+    ] {
+        queue.failover(name, &format!("{script}; intact"))?;
+    }
+    queue.step(
+        "grow, with a rolling restart and all options",
+        &format!(
+            "change {},{},{},networkPolicy.enabled=true,zoneSpread=ScheduleAnyway
+            kubectl get networkpolicy dd-redis; intact
+            change {}; intact; eventually 'has_writes 4'",
+            deploying("nodes=5")?,
+            deploying("joinOnly=true")?,
+            deploying("probe=250")?,
+            deploying("replicas=0")?,
+        ),
+    )?;
+    queue.step(
+        "shrink",
+        &format!(
+            "{}; ask 3 leave; change nodes=3,probe=0; intact; {}",
+            deploying("-- dd-node leave")?,
+            deploying("delete pvc data-dd-redis-3")?,
+        ),
+    )?;
+    queue.stop()
 }
