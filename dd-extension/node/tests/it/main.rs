@@ -37,6 +37,7 @@ mod mistakes;
 mod option_effects;
 #[cfg(unix)]
 mod options_reference;
+mod ordinary_port;
 #[cfg(unix)]
 mod outages;
 mod own_address;

@@ -30,6 +30,8 @@ use crate::state::shared::Shared;
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Interval at which the certificate files are checked for changes.
 const CERTIFICATE_POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// Interval at which a node without a primary port checks whether the cluster has a primary.
+const PRIMARY_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Timeout for the TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -44,9 +46,12 @@ pub(super) async fn accept(
     let serving = Arc::clone(&shared).serve_changed();
     tokio::pin!(stopped, serving);
     let mut connections = Connections::new(Arc::clone(&shared));
-    if let Some(primary) = shared.primary.clone() {
-        connections.tasks.spawn(async move { primary.run().await });
-    }
+    match shared.primary.clone() {
+        Some(primary) => connections.tasks.spawn(async move { primary.run().await }),
+        None => connections
+            .tasks
+            .spawn(watch_for_primary(Arc::clone(&shared))),
+    };
     let accept_for_primary = || async {
         match &primary_port {
             Some(port) => port.listener.accept().await,
@@ -86,6 +91,19 @@ pub(super) async fn accept(
                 sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
+    }
+}
+
+/// Tracks whether another node is the primary, for a server that has no primary port itself.
+async fn watch_for_primary(shared: Arc<Shared>) {
+    loop {
+        // A term remains stored after its process has ended, even if no node has the port any more.
+        let view = shared.store.term().await;
+        let is_held = view
+            .term
+            .is_some_and(|term| !term.is_resigned && view.running == Some(term.process));
+        shared.uncoordinated.set_has_primary(is_held);
+        sleep(PRIMARY_POLL_INTERVAL).await;
     }
 }
 

@@ -20,4 +20,5 @@ mod shedding;
 pub(crate) mod slow_log;
 pub(crate) mod stalls;
 pub(crate) mod stats;
+pub(crate) mod uncoordinated;
 pub(crate) mod wait_queue;

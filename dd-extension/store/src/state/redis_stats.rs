@@ -31,4 +31,6 @@ pub struct RedisDetails {
     pub errors: Vec<(String, u64)>,
     /// The number of commands that were slow enough for the slow log.
     pub slow_commands: u64,
+    /// The number of commands of each kind that may need the primary, but used the ordinary port.
+    pub uncoordinated: Vec<(&'static str, u64)>,
 }

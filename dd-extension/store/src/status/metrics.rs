@@ -590,6 +590,12 @@ impl Families {
             "Error replies to Redis clients",
             errors.map(|(code, count)| ([("code", &**code)], *count)),
         );
+        let uncoordinated = details.uncoordinated.iter();
+        self.counter(
+            "dd_redis_uncoordinated_commands",
+            "Pops, WATCH and lock-like writes on the ordinary port of a cluster with a primary",
+            uncoordinated.map(|(kind, count)| ([("kind", *kind)], *count)),
+        );
         self.counter(
             "dd_redis_lookups",
             "Key lookups by Redis commands that read",
