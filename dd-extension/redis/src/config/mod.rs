@@ -125,8 +125,8 @@ impl RedisConfig {
         self
     }
 
-    /// Disconnects clients that have been idle for the duration `idle`. By default, there is no
-    /// idle timeout.
+    /// Disconnects clients that have been idle for the duration `idle`, unless they have
+    /// subscriptions or are blocked. By default, there is no idle timeout.
     #[must_use]
     pub fn idle(mut self, idle: Duration) -> Self {
         self.idle = Some(idle);

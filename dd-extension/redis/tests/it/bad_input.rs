@@ -150,6 +150,36 @@ mod slow {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn subscribers_and_blocked_clients_have_no_idle_timeout() {
+        let served = Served::alone_with(RedisConfig::default().idle(Duration::from_secs(1))).await;
+        let commands = [
+            ["HELLO 2", "SUBSCRIBE news"],
+            ["HELLO 3", "SUBSCRIBE news"],
+            ["HELLO 2", "PSUBSCRIBE n*"],
+            ["HELLO 2", "SSUBSCRIBE news"],
+        ];
+        let mut subscribers = commands.map(|commands| {
+            let mut client = served.connect();
+            client.send((commands.join("\r\n") + "\r\n").as_bytes());
+            client.reply();
+            assert!(client.reply().contains("subscribe"));
+            client
+        });
+        let mut blocked = served.connect();
+        blocked.send(b"BLPOP jobs 0\r\n");
+        // This client became idle last, so the timeout has passed for all when it is disconnected.
+        assert_eq!(served.connect().rest(), "");
+        let mut publisher = served.connect();
+        publisher.send(b"PUBLISH news text\r\nSPUBLISH news text\r\nRPUSH jobs text\r\n");
+        for client in subscribers.iter_mut().chain([&mut blocked]) {
+            assert!(client.reply().ends_with("\"text\"]"));
+        }
+        subscribers[0].ask("UNSUBSCRIBE");
+        let error = subscribers[0].try_reply().unwrap_err();
+        assert_eq!(error.kind(), std::io::ErrorKind::UnexpectedEof);
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn scans_by_other_clients_do_not_evict_a_cursor() {
         let served = Served::alone().await;
         let (mut slow, mut busy) = (served.connect(), served.connect());

@@ -37,6 +37,11 @@ impl Client {
         self.0.reply().unwrap()
     }
 
+    /// Like [`reply`](Self::reply), but returns a connection error.
+    pub(crate) fn try_reply(&mut self) -> std::io::Result<String> {
+        self.0.reply()
+    }
+
     /// Reads until the server closes the connection.
     pub(crate) fn rest(&mut self) -> String {
         String::from_utf8(self.0.rest()).unwrap()
