@@ -146,6 +146,24 @@ fn nothing_is_counted_without_a_primary() {
     assert_eq!(node.uncoordinated(), [0, 0, 0]);
 }
 
+#[test]
+fn refused_clients_are_logged_counted_and_a_problem() {
+    let node = Node::start("a", &["--nodes", "1", "--redis-max-clients", "1"]);
+    let _accepted = node.connect();
+    assert_eq!(node.metric("dd_redis_max_clients"), 1);
+    assert_eq!(node.metric("dd_redis_refused_clients_total"), 0);
+    wait_until("the node is healthy", || node.check().0 == Some(0));
+    for _ in 0..3 {
+        let reply = Client::connect(&node.redis).unwrap().reply().unwrap();
+        assert_eq!(reply, "-ERR max number of clients reached");
+    }
+    assert_eq!(node.metric("dd_redis_refused_clients_total"), 3);
+    assert_eq!(node.logged("too many clients", 1).len(), 1);
+    let (code, printed) = node.check();
+    assert_eq!(code, Some(1), "{printed}");
+    assert!(printed.contains("refused Redis clients"), "{printed}");
+}
+
 mod slow {
     use super::*;
 

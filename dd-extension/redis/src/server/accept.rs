@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use dd_store::by_bytes::{Listeners, is_reserved};
+use dd_store::by_bytes::{ClientLimit, Listeners, is_reserved};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
@@ -58,6 +58,7 @@ pub(super) async fn accept(
             None => pending().await,
         }
     };
+    let accept_warnings = LogThrottle::default();
     let reload_warnings = LogThrottle::default();
     let mut sweep = interval(SWEEP_INTERVAL);
     let mut reload = interval(CERTIFICATE_POLL_INTERVAL);
@@ -85,7 +86,7 @@ pub(super) async fn accept(
                 is_for_primary,
             }),
             Err(error) => {
-                if connections.warnings.try_acquire() {
+                if accept_warnings.try_acquire() {
                     log!(target: "server", warn, %error, "failed to accept a Redis client connection");
                 }
                 sleep(ACCEPT_RETRY_DELAY).await;
@@ -114,7 +115,7 @@ struct Connections {
     tasks: JoinSet<()>,
     /// Limits the refusals in progress.
     refusals: Arc<Semaphore>,
-    warnings: LogThrottle,
+    refusal_warnings: LogThrottle,
     last_id: u64,
 }
 
@@ -124,7 +125,7 @@ impl Connections {
             shared,
             tasks: JoinSet::new(),
             refusals: Arc::new(Semaphore::new(MAX_REFUSED)),
-            warnings: LogThrottle::default(),
+            refusal_warnings: LogThrottle::default(),
             last_id: 0,
         }
     }
@@ -137,10 +138,14 @@ impl Connections {
             .limits
             .client_count
             .fetch_add(1, Ordering::Relaxed);
-        let is_low_on_files = is_reserved(&accepted.stream);
-        if clients >= self.shared.limits.max_clients || is_low_on_files {
+        let max_clients = self.shared.limits.max_clients;
+        let reached_limit = match clients >= max_clients {
+            true => Some(ClientLimit::Clients(max_clients)),
+            false => is_reserved(&accepted.stream).then_some(ClientLimit::OpenFiles),
+        };
+        if let Some(limit) = reached_limit {
             drop(client);
-            self.record_refusal(clients, is_low_on_files);
+            self.record_refusal(accepted.address, clients, limit);
             return self.refuse(accepted);
         }
         self.last_id += 1;
@@ -154,23 +159,27 @@ impl Connections {
         });
     }
 
-    /// Counts and logs a refusal that happened with `clients` connected.
-    fn record_refusal(&self, clients: usize, is_low_on_files: bool) {
+    /// Counts and logs that `address` was refused at `limit`, with `clients` connected.
+    fn record_refusal(&self, address: SocketAddr, clients: usize, limit: ClientLimit) {
         let counts = &self.shared.clients.counts;
         counts.refused.fetch_add(1, Ordering::Relaxed);
-        if self.warnings.try_acquire() && is_low_on_files {
-            log!(
+        self.shared.limits.last_refusal.record(limit);
+        if !self.refusal_warnings.try_acquire() {
+            return;
+        }
+        match limit {
+            ClientLimit::OpenFiles => log!(
                 target: "server", warn,
-                clients,
+                clients, %address,
                 "refusing new Redis clients because the open file limit is too low: raise \
                  it with LimitNOFILE in systemd or `ulimit -n` in a shell"
-            );
-        } else if self.warnings.try_acquire() {
-            log!(
+            ),
+            ClientLimit::Clients(_) => log!(
                 target: "server", warn,
-                clients,
-                "too many clients: refusing new Redis connections"
-            );
+                clients, %address,
+                "too many clients: refusing new Redis connections. Close some, or raise \
+                 --redis-max-clients"
+            ),
         }
     }
 

@@ -590,6 +590,16 @@ impl Families {
             "Error replies to Redis clients",
             errors.map(|(code, count)| ([("code", &**code)], *count)),
         );
+        self.gauge(
+            "dd_redis_max_clients",
+            "Maximum number of Redis clients",
+            [([], details.max_clients)],
+        );
+        self.counter(
+            "dd_redis_refused_clients",
+            "Redis connections refused at the limit on clients or open files",
+            [([], details.refused_clients)],
+        );
         let uncoordinated = details.uncoordinated.iter();
         self.counter(
             "dd_redis_uncoordinated_commands",

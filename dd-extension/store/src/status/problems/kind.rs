@@ -126,11 +126,13 @@ pub enum ProblemKind {
     ForeignData,
     /// Strict periodic budgets refuse all calls, because a majority may have lost its state.
     BudgetClosed,
+    /// This node's Redis server has recently refused a client, because it had too many.
+    ClientsRefused,
 }
 
 impl ProblemKind {
     /// All kinds, from most to least urgent.
-    pub(crate) const ALL: [Self; 47] = [
+    pub(crate) const ALL: [Self; 48] = [
         Self::Diverged,
         Self::ForeignData,
         Self::NoSource,
@@ -153,6 +155,7 @@ impl ProblemKind {
         Self::NotConnected,
         Self::RegionLate,
         Self::Lagging,
+        Self::ClientsRefused,
         Self::RedisUnprotected,
         Self::UsersDiffer,
         Self::EvictionDiffers,

@@ -88,6 +88,7 @@ impl StoreStatus {
         diagnosis.check_votes();
         diagnosis.check_primary();
         diagnosis.check_redis_access();
+        diagnosis.check_redis_clients();
         diagnosis.check_redis_certificate();
         diagnosis.check_settings();
         diagnosis.check_clocks();
