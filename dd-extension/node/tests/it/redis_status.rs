@@ -66,7 +66,11 @@ fn redis_without_a_password_is_a_problem_beyond_loopback() {
     let password = folder.path().join("password");
     std::fs::write(&password, "correct-horse-battery-staple").unwrap();
     let protected = ["--redis-password-file", password.to_str().unwrap()];
-    let cases: [(_, &[&str], _); 3] = [
+    let users = folder.path().join("users");
+    std::fs::write(&users, "user health on nopass +ping").unwrap();
+    let health_check = ["--redis-users", users.to_str().unwrap()];
+    let cases: [(_, &[&str], _); 4] = [
+        ("0.0.0.0:0", &health_check, 0),
         ("0.0.0.0:0", &[], 1),
         ("0.0.0.0:0", &protected, 0),
         ("127.0.0.1:0", &[], 0),

@@ -113,7 +113,7 @@ impl RedisServer {
             log!(
                 warn,
                 address = %most_exposed,
-                "anyone who can reach this address can read and write all data: set a password"
+                "anyone who can reach this address can access data or manage the server: set a password"
             );
         }
         let shared = Arc::new(shared);

@@ -112,8 +112,7 @@ pub(crate) struct Categories(u32);
 static BY_COMMAND: LazyLock<FxHashMap<&str, Categories>> = LazyLock::new(|| {
     let mut by_command = FxHashMap::default();
     for (categories, commands) in COMMANDS {
-        let categories = categories.split(' ').filter_map(Categories::named);
-        let categories = Categories(categories.map(|it| it.0).sum());
+        let categories = Categories::listed(categories);
         by_command.extend(commands.split(' ').map(|command| (command, categories)));
     }
     by_command
@@ -131,6 +130,12 @@ impl Categories {
         Some(Self(1 << index))
     }
 
+    /// Returns the categories whose `names` are separated by spaces.
+    fn listed(names: &str) -> Self {
+        let categories = names.split(' ').filter_map(Self::named);
+        Self(categories.map(|it| it.0).sum())
+    }
+
     /// Returns the categories of a command or subcommand, such as `client|id`.
     pub(crate) fn of(command: &str) -> Self {
         BY_COMMAND.get(command).copied().unwrap_or_default()
@@ -139,6 +144,18 @@ impl Categories {
     pub(crate) fn overlaps(self, other: Self) -> bool {
         self.0 & other.0 != 0
     }
+}
+
+/// Iterates over the commands that can read or change data, or manage the server. A script can only
+/// do so through one of these.
+pub(super) fn sensitive_commands() -> impl Iterator<Item = &'static str> {
+    /// Administrative commands that only report a state, which health checks ask for.
+    const HARMLESS: [&str; 2] = ["role", "lastsave"];
+    let sensitive = Categories::listed("read write pubsub admin");
+    BY_COMMAND
+        .iter()
+        .filter(move |(name, its)| its.overlaps(sensitive) && !HARMLESS.contains(name))
+        .map(|(name, _)| *name)
 }
 
 /// Returns `true` if a rule may name `command`.

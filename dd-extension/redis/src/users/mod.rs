@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 
+use crate::users::categories::sensitive_commands;
 use crate::users::file::ByName;
 use crate::users::permissions::Permissions;
 
@@ -193,9 +194,11 @@ impl Users {
         self.by_name.lock().values().cloned().collect()
     }
 
-    /// Returns `true` if some user can log in without a password.
+    /// Returns `true` if a client without a password can reach data, or manage the server.
     pub(crate) fn is_open(&self) -> bool {
-        self.by_name.lock().values().any(|user| user.accepts(None))
+        self.all().iter().any(|user| {
+            user.accepts(None) && sensitive_commands().any(|it| user.permissions.allows_command(it))
+        })
     }
 
     pub(crate) fn has_file(&self) -> bool {
@@ -247,5 +250,34 @@ impl Users {
         self.digest.store(changed.digest(), Ordering::Relaxed);
         *definitions = changed;
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_user_without_a_password_opens_the_server_unless_it_only_checks_health() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (rules, is_open) in [
+            ("on nopass +ping", false),
+            ("on nopass ~* &* +ping +info +role +client|setname", false),
+            ("on nopass ~* +@connection -@admin +multi +eval", false),
+            ("on nopass ~* +get -get", false),
+            ("off nopass ~* +@all", false),
+            ("on >secret ~* +@all", false),
+            ("on nopass ~* +ping +get", true),
+            ("on nopass +scan", true),
+            ("on nopass +flushall", true),
+            ("on nopass &* +subscribe", true),
+            ("on nopass +slowlog", true),
+            ("on nopass +client|kill", true),
+        ] {
+            std::fs::write(&file, format!("user health {rules}")).unwrap();
+            let mut definitions = Definitions::default();
+            definitions.load(file.path().to_owned()).unwrap();
+            assert_eq!(Users::new(definitions).is_open(), is_open, "{rules}");
+        }
     }
 }

@@ -51,11 +51,12 @@ impl Diagnosis<'_> {
         };
         let local = self.local();
         let text = format!(
-            "{local} has no Redis password: anyone who can reach port {port} can read and write \
-             all data"
+            "{local} has no Redis password for a user: anyone who can reach port {port} can access \
+             data or manage the server"
         );
         let remedy = "Restart the node with --redis-password-file (`RedisConfig::password` in \
-            Rust), or with a loopback address for --redis";
+            Rust), or with a loopback address for --redis. With --redis-users, replace `nopass` \
+            with a password";
         let problem = self.report(ProblemKind::RedisUnprotected, text, remedy);
         problem.node = Some(local.clone());
     }
