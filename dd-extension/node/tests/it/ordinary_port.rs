@@ -164,6 +164,18 @@ fn refused_clients_are_logged_counted_and_a_problem() {
     assert!(printed.contains("refused Redis clients"), "{printed}");
 }
 
+#[test]
+fn a_grant_of_an_unknown_command_is_logged_by_its_position() {
+    let users = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&users, "\nuser default on nopass +hunter2 +@all").unwrap();
+    let path = users.path().to_str().unwrap();
+    let node = Node::start("a", &["--nodes", "1", "--redis-users", path]);
+    let rules = node.connect().ask("ACL LIST").unwrap();
+    let warning = node.logged("unknown command", 1).concat();
+    assert!(warning.contains("line=2 word=5"), "{warning}");
+    assert!(!(warning + &rules).contains("hunter2"));
+}
+
 mod slow {
     use super::*;
 

@@ -94,16 +94,28 @@ const COMMANDS: &[(&str, &str)] = &[
     ("write fast", "cl.throttle"),
 ];
 
-/// Commands of Redis and Valkey that we lack. A rule may name them, and has no effect.
+/// Commands of Redis 6.2 to 8.8 and Valkey 9.1 that we lack. A rule may name them, and has no
+/// effect.
 const UNSUPPORTED: &str = "\
-    asking client|capa client|import-source cluster clusterscan commandlog command|docs \
-    command|getkeysandflags debug failover function|dump function|restore geoadd geodist geohash \
-    geopos georadius georadius_ro georadiusbymember georadiusbymember_ro geosearch \
-    geosearchstore hexpire hexpireat hexpiretime hgetdel hgetex hpersist hpexpire hpexpireat \
-    hpexpiretime hpttl httl latency|doctor latency|graph latency|histogram lcs lolwut \
-    memory|doctor memory|malloc-stats memory|purge memory|stats migrate module|load \
-    module|loadex module|unload monitor msetex pfdebug pfselftest psync readonly readwrite \
-    replconf replicaof restore-asking script|show shutdown slaveof swapdb sync";
+    arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget \
+    armset arnext arop arring arscan arseek arset asking client|capa client|import-source cluster \
+    clusterscan commandlog command|docs command|getkeysandflags debug delex digest failover \
+    function|dump function|restore geoadd geodist geohash geopos georadius georadius_ro \
+    georadiusbymember georadiusbymember_ro geosearch geosearchstore hexpire hexpireat hexpiretime \
+    hgetdel hgetex host: hotkeys hpersist hpexpire hpexpireat hpexpiretime hpttl httl increx \
+    latency|doctor latency|graph latency|histogram lcs lolwut memory|doctor memory|malloc-stats \
+    memory|purge memory|stats migrate module|load module|loadex module|unload monitor msetex \
+    pfdebug pfselftest post psync readonly readwrite replconf replicaof restore-asking \
+    script|show sentinel shutdown slaveof stralgo swapdb sync trimslots vadd vcard vdim vemb \
+    vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim xackdel xcfgset xdelex \
+    xidmprecord xnack";
+
+/// The prefixes of the commands of the modules that come with Redis 8. None of our commands has
+/// one, so a rule that does is not a misspelling of ours.
+const MODULE_PREFIXES: [&str; 8] = ["bf", "cf", "cms", "ft", "json", "tdigest", "topk", "ts"];
+
+/// Categories of Redis 8 and its modules that have none of our commands.
+const UNSUPPORTED_CATEGORIES: &str = "array bloom cms cuckoo json search tdigest timeseries topk";
 
 /// A set of categories.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -158,11 +170,29 @@ pub(super) fn sensitive_commands() -> impl Iterator<Item = &'static str> {
         .map(|(name, _)| *name)
 }
 
-/// Returns `true` if a rule may name `command`.
+/// Returns the commands that a rule for the category `name` covers, or `None` if it is unknown.
+pub(super) fn category_of_rule(name: &str) -> Option<Categories> {
+    let is_unsupported = UNSUPPORTED_CATEGORIES.split(' ').any(|it| it == name);
+    Categories::named(name).or(is_unsupported.then(Categories::default))
+}
+
+/// Returns `true` if `command` is a command or subcommand of ours, or of Redis.
 pub(super) fn is_known(command: &str) -> bool {
     let parent = command.split('|').next();
+    let module = command.split_once('.').map(|(prefix, _)| prefix);
     BY_COMMAND.contains_key(command)
+        || module.is_some_and(|it| MODULE_PREFIXES.contains(&it))
         || UNSUPPORTED
             .split(' ')
             .any(|it| it == command || Some(it) == parent)
+}
+
+/// Returns `true` if `name` has the form `command|argument`, as opposed to naming a subcommand.
+pub(super) fn names_argument(name: &str) -> bool {
+    let Some((command, argument)) = name.split_once('|') else {
+        return false;
+    };
+    let is_subcommand = |it: &&str| it.split_once('|').is_some_and(|it| it.0 == command);
+    BY_COMMAND.contains_key(command)
+        && (argument.contains('|') || !BY_COMMAND.keys().any(is_subcommand))
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use dd_gossip::Database;
 
-use crate::users::categories::{Categories, is_known};
+use crate::users::categories::{Categories, category_of_rule, is_known, names_argument};
 use crate::users::permissions::{Access, CommandRule, KeyPattern};
 use crate::users::{PasswordHash, User, hash};
 
@@ -47,6 +47,14 @@ pub enum UsersError {
 /// Users by name.
 pub(super) type ByName = BTreeMap<String, Arc<User>>;
 
+/// The content of a valid file.
+#[derive(Default)]
+struct Parsed {
+    users: ByName,
+    /// The line and word numbers of the rules that allow an unknown command.
+    discarded: Vec<(usize, usize)>,
+}
+
 pub(super) fn read(path: &Path) -> Result<ByName, UsersError> {
     let path = path.to_owned();
     let text = match std::fs::read(&path) {
@@ -54,8 +62,14 @@ pub(super) fn read(path: &Path) -> Result<ByName, UsersError> {
         Err(source) => return Err(UsersError::Read { path, source }),
     };
     match parse(&decode(text)) {
-        Ok(users) if users.is_empty() => Err(UsersError::Empty(path)),
-        Ok(users) => Ok(users),
+        Ok(parsed) if parsed.users.is_empty() => Err(UsersError::Empty(path)),
+        Ok(Parsed { users, discarded }) => {
+            for (line, word) in discarded {
+                // Don't quote the word, which may be part of a password.
+                log!(target: "users", warn, path = %path.display(), line, word, "ignoring a rule in the users file that allows an unknown command: remove it, or correct its spelling");
+            }
+            Ok(users)
+        }
         Err((line, reason)) => Err(UsersError::Line { path, line, reason }),
     }
 }
@@ -73,8 +87,8 @@ fn decode(text: Vec<u8>) -> Vec<u8> {
 }
 
 /// Returns the users in `text`, or the number of the first invalid line and what is wrong with it.
-fn parse(text: &[u8]) -> Result<ByName, (usize, String)> {
-    let mut users = ByName::new();
+fn parse(text: &[u8]) -> Result<Parsed, (usize, String)> {
+    let mut parsed = Parsed::default();
     for (number, line) in (1..).zip(text.split(|byte| *byte == b'\n')) {
         let line = line.trim_ascii();
         if line.contains(&b'\t') && !line.starts_with(b"#") {
@@ -95,13 +109,29 @@ fn parse(text: &[u8]) -> Result<ByName, (usize, String)> {
         let name = name.ok_or_else(|| (number, "the name is not printable UTF-8".to_owned()))?;
         let mut user = User::named(name);
         for (word, rule) in (3..).zip(rules) {
+            if allows_unknown_command(rule) {
+                parsed.discarded.push((number, word));
+                continue;
+            }
             apply(&mut user, rule).map_err(|reason| (number, format!("word {word} {reason}")))?;
         }
-        if users.insert(name.to_owned(), Arc::new(user)).is_some() {
+        if parsed
+            .users
+            .insert(name.to_owned(), Arc::new(user))
+            .is_some()
+        {
             return Err((number, "an earlier line defines the same user".to_owned()));
         }
     }
-    Ok(users)
+    Ok(parsed)
+}
+
+/// Returns `true` if `rule` is `+name` for a command or subcommand that we have never heard of.
+/// Unlike a misspelled `-name`, it can be discarded without giving the user too many rights.
+fn allows_unknown_command(rule: &[u8]) -> bool {
+    let rule = String::from_utf8_lossy(rule).to_ascii_lowercase();
+    rule.strip_prefix('+')
+        .is_some_and(|name| !name.starts_with('@') && !is_known(name) && !names_argument(name))
 }
 
 /// Applies one rule. An error completes a sentence about the rule.
@@ -168,9 +198,10 @@ fn parse_command(rule: &str) -> Result<CommandRule, &'static str> {
     let name = rule.strip_prefix(['+', '-']);
     let name = name.ok_or("is not a rule. Passwords start with `>`, and can't contain spaces")?;
     let category = match name.strip_prefix('@') {
-        Some(category) => Categories::named(category).ok_or("names an unknown category")?,
+        Some(category) => category_of_rule(category).ok_or("names an unknown category")?,
         None if is_known(name) => Categories::default(),
         None if name.starts_with("select|") => return Err("is not supported: use `db=`"),
+        None if names_argument(name) => return Err("limits an argument, which is not supported"),
         None => return Err("names an unknown command or subcommand"),
     };
     Ok(CommandRule {
@@ -208,9 +239,20 @@ mod tests {
         let with_mark = format!("\u{feff}{text}").into_bytes();
         let (little, big) = (utf16(u16::to_le_bytes), utf16(u16::to_be_bytes));
         for bytes in [text.into(), with_mark, little, big] {
-            let users = parse(&decode(bytes)).unwrap();
+            let users = parse(&decode(bytes)).unwrap().users;
             assert!(users["app"].accepts(Some(&hash("sécret".as_bytes()))));
         }
+    }
+
+    #[test]
+    fn only_grants_of_unknown_commands_are_discarded() {
+        let known = "+arcount -stralgo -host: -xdelex -json.set +@json -@array +cluster|info +get";
+        let text = format!("\nuser a >two +Hunter2 {known} +client|hunter2 +hunter2|x");
+        let Parsed { users, discarded } = parse(text.as_bytes()).unwrap();
+        assert_eq!(discarded, [(2, 4), (2, 14), (2, 15)]);
+        let permissions = &users["a"].permissions;
+        assert_eq!(permissions.describe_commands(), format!("-@all {known}"));
+        assert!(permissions.allows_command("get") && !permissions.allows_command("client|id"));
     }
 
     #[test]
@@ -223,6 +265,8 @@ mod tests {
             ("user b -flushal", "unknown command"),
             ("user b -client|hunter2", "unknown command"),
             ("user b +select|1", "db="),
+            ("user b +get|hunter2", "limits an argument"),
+            ("user b +config|get|hunter2", "limits an argument"),
             ("user b (~hunter2 +get)", "selector"),
             ("user b #hunter2", "SHA-256"),
             ("user b %X~hunter2", "%R~"),

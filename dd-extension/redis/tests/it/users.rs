@@ -145,6 +145,24 @@ async fn every_command_needs_the_same_permissions_as_in_redis() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_rule_may_deny_any_command_or_category_of_redis() {
+    let Some(redis) = Redis::start_if_installed().unwrap() else {
+        return;
+    };
+    let mut real = Client::connect(redis.address());
+    let mut rules = String::new();
+    for (prefix, list) in [("-", "COMMAND LIST"), ("-@", "ACL CAT")] {
+        for name in real.ask(list).split('"').skip(1).step_by(2) {
+            write!(rules, " {prefix}{name}").unwrap();
+        }
+    }
+    let node = Node::with(&format!("user app on >secret ~* +@all{rules} +get")).await;
+    let mut app = node.log_in("app");
+    assert_allowed(&mut app, &["GET k"]);
+    assert_denied(&mut app, &["SET k v"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn key_patterns_hold_on_every_path() {
     let node = Node::with("user app on >secret ~app:* %R~shared:* +@all -flushall").await;
     let (mut app, mut admin) = (node.log_in("app"), node.log_in("admin"));
