@@ -8,7 +8,7 @@ use std::sync::Arc;
 use dd_gossip::Database;
 
 use crate::users::categories::{Categories, category_of_rule, is_known, names_argument};
-use crate::users::permissions::{Access, CommandRule, KeyPattern};
+use crate::users::permissions::{Access, CommandRule};
 use crate::users::{PasswordHash, User, hash};
 
 /// An error in loading a [users file](crate::RedisConfig::users_file). It never quotes the file,
@@ -137,17 +137,13 @@ fn allows_unknown_command(rule: &[u8]) -> bool {
 /// Applies one rule. An error completes a sentence about the rule.
 fn apply(user: &mut User, rule: &[u8]) -> Result<(), &'static str> {
     let permissions = &mut user.permissions;
-    let mut add_keys = |access, pattern: &[u8]| {
-        let pattern = pattern.to_vec();
-        permissions.keys.push(KeyPattern { access, pattern });
-    };
     match rule {
         b">" => return Err("is an empty password: use `nopass` for a user without one"),
         [b'>', password @ ..] => user.add_password(hash(password)),
         [b'#', digits @ ..] => user.add_password(parse_hash(digits)?),
         [b'<', password @ ..] => user.remove_password(hash(password))?,
         [b'!', digits @ ..] => user.remove_password(parse_hash(digits)?)?,
-        [b'~', pattern @ ..] => add_keys(Access::ReadWrite, pattern),
+        [b'~', pattern @ ..] => permissions.add_keys(Access::ReadWrite, pattern),
         [b'%', rest @ ..] => {
             let end = rest.iter().position(|byte| *byte == b'~');
             let (letters, pattern) = rest.split_at(end.ok_or("lacks the `~` of a key pattern")?);
@@ -157,7 +153,7 @@ fn apply(user: &mut User, rule: &[u8]) -> Result<(), &'static str> {
                 b"RW" | b"WR" => Access::ReadWrite,
                 _ => return Err("must start with `%R~`, `%W~` or `%RW~`"),
             };
-            add_keys(access, &pattern[1..]);
+            permissions.add_keys(access, &pattern[1..]);
         }
         [b'&', pattern @ ..] => permissions.channels.push(pattern.to_vec()),
         [b'(', ..] => return Err("starts a selector, which is not supported: use another user"),

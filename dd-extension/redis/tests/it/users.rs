@@ -96,6 +96,9 @@ async fn every_command_needs_the_same_permissions_as_in_redis() {
         "~* &* +client -@dangerous".to_owned(),
         "~* +@all".to_owned(),
         "~* &k1 +@all".to_owned(),
+        "%R~k* %W~k* +@all".to_owned(),
+        "%W~k1 %R~k2 %R~k1 %R~k2 +@all".to_owned(),
+        "%R~k* %W~k? +@all".to_owned(),
     ];
     for category in &categories {
         rules.push(format!("~* &* +@{category}"));
