@@ -1,4 +1,4 @@
-//! Logs a session in, and records what its user does.
+//! Logs a session in, and records what it is denied.
 
 use tokio::time::Instant;
 
@@ -38,10 +38,6 @@ impl Session {
         self.login.is_some()
     }
 
-    pub(crate) fn user_name(&self) -> &str {
-        self.login.as_ref().map_or(DEFAULT_USER, |it| &it.user.name)
-    }
-
     /// Adds a denial of `user` to `ACL LOG`, and to the node's log. The latter omits the key or
     /// channel, whose name may be a secret such as a session ID.
     pub(crate) fn report_denial(
@@ -66,11 +62,5 @@ impl Session {
             count: 1,
             latest: (Instant::now(), self.client.to_string()),
         });
-    }
-
-    /// Logs that this client runs `command`, which deletes all keys or changes the configuration.
-    pub(crate) fn audit(&self, command: &str) {
-        let (user, address) = (self.user_name(), self.client.address());
-        log!(target: "users", warn, user, %address, command, "a Redis client ran an administrative command");
     }
 }

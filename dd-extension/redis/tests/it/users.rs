@@ -350,6 +350,72 @@ async fn nothing_carries_over_from_another_user() {
     assert_eq!(node.log_in("admin").ask("PUBLISH admin text"), ":0");
 }
 
+/// Sends each of `conversations` on a new connection to a node, and checks that the last reply
+/// contains the expected parts in their order. The user `app` has `rules`.
+///
+/// Does the same with Redis 7.0 if it is installed. Valkey agrees with it, but Redis 8 does not.
+async fn assert_like_redis(rules: &str, conversations: &[(&[&str], &[&str])]) {
+    let node = Node::with(&format!(
+        "user app {rules}\nuser default on nopass ~* &* +@all"
+    ))
+    .await;
+    let redis = Redis::start_if_installed().unwrap().filter(|it| {
+        let about = Client::connect(it.address()).ask("INFO server");
+        about.contains("redis_version:7.0.")
+    });
+    if let Some(redis) = &redis {
+        let reply = Client::connect(redis.address()).ask(&format!("ACL SETUSER app {rules}"));
+        assert_eq!(reply, "+OK");
+    }
+    for address in redis
+        .iter()
+        .map(Redis::address)
+        .chain([node.served.address()])
+    {
+        for (commands, parts) in conversations {
+            let mut client = Client::connect(address);
+            let mut replies: Vec<_> = commands.iter().map(|it| client.ask(it)).collect();
+            let reply = replies.pop().unwrap();
+            let rest = parts.iter().try_fold(&*reply, |rest, part| {
+                rest.split_once(part).map(|(_, rest)| rest)
+            });
+            assert!(rest.is_some(), "{commands:?}: {reply}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_login_in_a_transaction_applies_to_the_commands_after_it() {
+    let script = "EVAL \"return redis.call('get', 'k')\" 0";
+    let (auth, hello) = ("AUTH app secret", "HELLO 2 AUTH app secret");
+    let conversations: [(&[&str], &[&str]); 8] = [
+        (
+            &["MULTI", "SET k v", auth, "SET k w", "INCR app:n", "EXEC"],
+            &["*[+OK, +OK, -NOPERM", ", :1]"],
+        ),
+        (&["GET k"], &["\"v\""]),
+        (&["MULTI", hello, "DEL app:n", "EXEC"], &["], -NOPERM"]),
+        (&["MULTI", auth, script, "EXEC"], &["*[+OK, -", "access"]),
+        (
+            &["MULTI", auth, "SELECT 1", "GET app:n", "EXEC"],
+            &["*[+OK, -NOPERM", ", \"1\"]"],
+        ),
+        (
+            &["MULTI", "AUTH app wrong", "GET k", "EXEC"],
+            &["*[-WRONGPASS", ", \"v\"]"],
+        ),
+        (
+            &["MULTI", auth, "AUTH any", "GET k", "EXEC"],
+            &["*[+OK, -ERR AUTH", ", -NOPERM"],
+        ),
+        (
+            &[auth, "MULTI", "AUTH default any", script, "EXEC"],
+            &["*[+OK, \"v\"]"],
+        ),
+    ];
+    assert_like_redis("on >secret ~app:* +@all -del -select", &conversations).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_paused_write_of_a_removed_user_does_not_run() {
     let node = Node::with("user app on >secret ~* +@all").await;
