@@ -186,6 +186,10 @@ end
 function redis.pcall(...)
   return command(true, select("#", ...), { ... })
 end
+-- The server treats this name as a request to check the command that follows it.
+function redis.acl_check_cmd(...)
+  return command(false, select("#", ...) + 1, { "redis.acl_check_cmd", ... }) == 1
+end
 
 local function single(field, ...)
   local text = ...

@@ -417,6 +417,35 @@ async fn a_login_in_a_transaction_applies_to_the_commands_after_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_script_can_check_its_permissions() {
+    let checks = [
+        ("'get', 'app:1'", "\"true\""),
+        ("'get', 'other'", "\"false\""),
+        ("'get', 1", "\"false\""),
+        ("'del', 'app:1'", "\"false\""),
+        ("'del'", "\"false\""),
+        ("'set'", "\"true\""),
+        ("'publish', 'news', 1", "\"true\""),
+        ("'publish', 'other', 1", "\"false\""),
+        ("'config', 'get', 'save'", "\"true\""),
+        ("'config', 'set', 'save', ''", "\"false\""),
+        ("'nonsense'", "-ERR Invalid command passed"),
+        ("", "-ERR Please specify at least one argument"),
+        ("'get', {}", "must be strings or integers"),
+    ];
+    let scripts =
+        checks.map(|(it, _)| format!("EVAL \"return tostring(redis.acl_check_cmd({it}))\" 0"));
+    let commands = scripts.each_ref().map(|it| ["AUTH app secret", it]);
+    let mut conversations: Vec<(&[&str], &[&str])> = Vec::new();
+    for (commands, (_, reply)) in commands.iter().zip(&checks) {
+        conversations.push((commands, std::slice::from_ref(reply)));
+    }
+    conversations.push((&["ACL LOG"], &["*[]"]));
+    let rules = "on >secret ~app:* &news +@all -del -config|set";
+    assert_like_redis(rules, &conversations).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_paused_write_of_a_removed_user_does_not_run() {
     let node = Node::with("user app on >secret ~* +@all").await;
     let (mut app, mut admin) = (node.log_in("app"), node.log_in("admin"));
