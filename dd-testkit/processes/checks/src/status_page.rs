@@ -36,8 +36,8 @@ const PROBLEMS: &str =
 /// down.
 const RATE_AFTER_SEALING: &str = "rate.of({ replica: 'r', events: 9 }); \
     new Promise((done) => setTimeout(() => done(rate.of({ replica: 'r', events: 1 })), 10))";
-/// A script that squeezes a copy of the key list, as long keys and values do, and returns the number
-/// of lines that the type `string` then takes.
+/// A script that squeezes a copy of the key list, as long keys and values do, and returns the
+/// number of lines that the type `string` then takes.
 const LINES_OF_TYPE: &str = "{ const copy = byId('keys').firstChild.cloneNode(true); \
     byId('keys').appendChild(copy).style.width = '1px'; \
     const type = copy.querySelector('td:nth-child(2) code'); type.textContent = 'string'; \

@@ -28,8 +28,8 @@ image rust:1.95-alpine -C /opt dd-node
 const HELPERS: &str = r#"cd src/dd-extension/packaging/compose
 resolve() { docker run --rm --network dd-redis_default alpine:3 nslookup -type=a $1. | grep -oP '^Address: \K[\d.]+$'; }"#;
 
-/// Switches to `primary.yaml`, uses the primary port of every node, stops the primary, and continues
-/// through the shared alias.
+/// Switches to `primary.yaml`, uses the primary port of every node, stops the primary, and
+/// continues through the shared alias.
 const SECOND_PORT: &str = r#"rm .env; export COMPOSE_FILE=compose.yaml:primary.yaml
 docker compose up --detach --wait
 for n in 1 2 3; do eventually "redis-cli -e -p 639$n -n 1 incr ids"; done

@@ -1,7 +1,7 @@
 //! Runs a job queue and competing locks through port 6379 while nodes come and go.
 //!
-//! The clients run in the background from [`Queue::start`] to [`Queue::stop`], and every step between
-//! the two checks their history. `queue.sh` has the clients and the checks.
+//! The clients run in the background from [`Queue::start`] to [`Queue::stop`], and every step
+//! between the two checks their history. `queue.sh` has the clients and the checks.
 
 use anyhow::Result;
 

@@ -171,7 +171,7 @@ fn install(sandbox: &Sandbox) -> Result<()> {
     step(sandbox, "enable TLS", &script)
 }
 
-/// Ends the primary in four ways, and resizes the cluster, while clients use the Service `dd-redis`.
+/// Ends the primary in four ways, and resizes the cluster, while clients use `dd-redis`.
 fn test_queue(sandbox: &Sandbox) -> Result<()> {
     let queue = Queue::start(sandbox, HELPERS, "$(service dd-redis):6379")?;
     for (name, script) in [
