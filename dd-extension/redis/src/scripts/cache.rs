@@ -62,6 +62,12 @@ impl Cache {
         }
     }
 
+    /// Returns the number of scripts, and the size of their source in bytes.
+    pub(super) fn size(&self) -> (usize, usize) {
+        let entries = self.entries.lock();
+        (entries.scripts.len(), entries.bytes)
+    }
+
     pub(super) fn clear(&self) {
         *self.entries.lock() = Entries::default();
     }

@@ -22,6 +22,7 @@ use crate::server::client_limit::{MAX_CLIENTS_ERROR, MAX_REFUSED, refuse};
 use crate::server::connection::serve;
 use crate::server::gate::within_term;
 use crate::server::primary_port::PrimaryPort;
+use crate::state::client_limits::KEEPALIVE_TIME;
 use crate::state::log_throttle::LogThrottle;
 use crate::state::session::Session;
 use crate::state::shared::Shared;
@@ -235,7 +236,7 @@ fn reload_certificate(tls: &TlsConfig, reload_warnings: &LogThrottle) {
 
 /// Returns the TCP keepalive settings, which detect a dead client after ten minutes.
 fn keepalive() -> TcpKeepalive {
-    let keepalive = TcpKeepalive::new().with_time(Duration::from_secs(300));
+    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_TIME);
     let keepalive = keepalive.with_interval(Duration::from_secs(100));
     keepalive.with_retries(3)
 }

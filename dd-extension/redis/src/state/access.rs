@@ -17,6 +17,7 @@ pub(crate) struct Access {
     pub(crate) denial_warnings: LogThrottle,
     /// Rate-limits the log warning about clients that send HTTP requests.
     pub(crate) http_warnings: LogThrottle,
+    pub(crate) has_tls: bool,
     /// Set if the server listens on TCP.
     pub(crate) exposure: Option<Exposure>,
 }
@@ -33,6 +34,7 @@ impl Access {
             login_warnings: LogThrottle::default(),
             denial_warnings: LogThrottle::default(),
             http_warnings: LogThrottle::default(),
+            has_tls: config.tls.is_some(),
             exposure: None,
         }
     }

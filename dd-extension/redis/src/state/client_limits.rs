@@ -12,6 +12,8 @@ use tokio::time::Instant;
 use crate::config::RedisConfig;
 use crate::state::buffer_limit::BufferLimit;
 
+/// How long a connection is silent before TCP starts to probe the client.
+pub(crate) const KEEPALIVE_TIME: Duration = Duration::from_secs(300);
 /// How long the status reports a refusal. That spans several scrapes, but is too short for a single
 /// burst to trigger the alert for warnings.
 const REFUSAL_REPORT_TIME: Duration = Duration::from_secs(300);

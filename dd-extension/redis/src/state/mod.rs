@@ -6,7 +6,7 @@
 mod access;
 mod blocked_clients;
 pub(crate) mod buffer_limit;
-mod client_limits;
+pub(crate) mod client_limits;
 pub(crate) mod clients;
 mod deferred_keys;
 pub(crate) mod exposure;

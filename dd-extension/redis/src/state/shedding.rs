@@ -9,6 +9,7 @@
 use std::cmp::Reverse;
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crdt_core::holds;
@@ -60,6 +61,11 @@ impl Shared {
             .collect()
     }
 
+    fn evict(&self, client: &Client) {
+        client.buffers.evict();
+        self.clients.counts.evicted.fetch_add(1, Ordering::Relaxed);
+    }
+
     /// Evicts the clients that have stopped reading, if together they hold over `max_bytes`.
     fn evict_stalled(&self, max_bytes: u64, warnings: &LogThrottle) {
         let mut stalled = self.large_clients();
@@ -69,7 +75,7 @@ impl Shared {
             return;
         }
         for (_, client) in &stalled {
-            client.buffers.evict();
+            self.evict(client);
         }
         if warnings.try_acquire() {
             log!(
@@ -89,7 +95,7 @@ impl Shared {
         large.sort_by_key(|(bytes, _)| Reverse(*bytes));
         let mut excess = large.iter().map(|(bytes, _)| bytes).sum::<usize>() / 2;
         for (bytes, client) in large {
-            client.buffers.evict();
+            self.evict(&client);
             if warnings.try_acquire() {
                 log!(
                     warn,

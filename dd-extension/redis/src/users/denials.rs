@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Maximum number of entries. Beyond it, the oldest are dropped.
-const MAX_DENIALS: usize = 128;
+pub(crate) const MAX_DENIALS: usize = 128;
 /// Maximum number of bytes that an entry keeps of a key or channel.
 const MAX_OBJECT_LEN: usize = 128;
 

@@ -451,6 +451,8 @@ async fn no_evict_keeps_a_client_connected_near_the_ceiling() {
     node.set_resident(CEILING / 100 * 90).await;
     wait_for_clients(&mut client, |list| !list.contains(small)).await;
     assert!(client.ask("CLIENT LIST").contains("name=exempt"));
+    let stats = client.ask("INFO stats");
+    assert!(stats.contains("evicted_clients:") && !stats.contains("evicted_clients:0"));
 }
 
 /// Publishes until the node refuses, and returns the number of bytes that it accepted.

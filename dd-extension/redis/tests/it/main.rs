@@ -18,6 +18,7 @@ mod conversations;
 mod databases;
 mod differential;
 mod dump_restore;
+mod fields;
 mod growth;
 mod horizon;
 mod indexes;
