@@ -5,6 +5,7 @@ use dd_redis_types::number::float;
 use mlua::{IntoLua, Lua, Table, Value};
 
 use crate::fault::{MAX_DEPTH, number_of, reply_error};
+use crate::watchdog::Watchdog;
 
 /// Parses one reply from the front of `rest` into a Lua value.
 pub(crate) fn value(lua: &Lua, protocol: Protocol, rest: &mut &[u8]) -> mlua::Result<Value> {
@@ -87,79 +88,111 @@ fn field(lua: &Lua, name: &str, value: Value) -> mlua::Result<Value> {
 pub(crate) fn write(
     value: &Value,
     protocol: Protocol,
-    depth: usize,
+    watchdog: &Watchdog,
     reply: &mut Reply,
 ) -> mlua::Result<()> {
-    match value {
-        Value::String(text) => reply.bulk(&text.as_bytes()),
-        Value::Integer(number) => reply.integer(*number),
-        // Out-of-range values become `i64::MIN`, like a C cast on most processors.
-        Value::Number(number) => reply.integer(match number {
-            number if (-9.3e18..9.2e18).contains(number) => *number as i64,
-            _ => i64::MIN,
-        }),
-        Value::Boolean(is_true) if protocol == Protocol::Resp3 => reply.boolean(*is_true),
-        Value::Boolean(true) => reply.integer(1),
-        Value::Table(_) if depth == MAX_DEPTH => {
-            reply.error(&ErrorReply::new("ERR reached lua stack limit"));
-        }
-        Value::Table(table) => return write_table(table, protocol, depth + 1, reply),
-        _ => reply.null(),
-    }
-    Ok(())
+    Writer { protocol, watchdog }.value(value, 0, reply)
 }
 
-fn write_table(
-    table: &Table,
+struct Writer<'a> {
     protocol: Protocol,
-    depth: usize,
-    reply: &mut Reply,
-) -> mlua::Result<()> {
+    watchdog: &'a Watchdog,
+}
+
+impl Writer<'_> {
+    fn value(&self, value: &Value, depth: usize, reply: &mut Reply) -> mlua::Result<()> {
+        match value {
+            Value::String(text) => reply.bulk(&text.as_bytes()),
+            Value::Integer(number) => reply.integer(*number),
+            // Out-of-range values become `i64::MIN`, like a C cast on most processors.
+            Value::Number(number) => reply.integer(match number {
+                number if (-9.3e18..9.2e18).contains(number) => *number as i64,
+                _ => i64::MIN,
+            }),
+            Value::Boolean(is_true) if self.protocol == Protocol::Resp3 => reply.boolean(*is_true),
+            Value::Boolean(true) => reply.integer(1),
+            Value::Table(_) if depth == MAX_DEPTH => {
+                reply.error(&ErrorReply::new("ERR reached lua stack limit"));
+            }
+            Value::Table(table) => return self.table(table, depth + 1, reply),
+            _ => reply.null(),
+        }
+        Ok(())
+    }
+
+    fn table(&self, table: &Table, depth: usize, reply: &mut Reply) -> mlua::Result<()> {
+        // A table that contains itself twice expands to 2^200 replies.
+        if reply.is_too_large() {
+            return Ok(());
+        }
+        if depth > 1 {
+            self.watchdog.check()?;
+        }
+        if write_status_or_double(table, reply)? {
+            return Ok(());
+        }
+        let special = |name: &str| table.raw_get::<Value>(name);
+        if let Value::Table(map) = special("map")? {
+            reply.map(count(&map)?);
+            return map.for_each(|key: Value, value: Value| {
+                self.value(&key, depth, reply)?;
+                self.value(&value, depth, reply)
+            });
+        }
+        if let Value::Table(set) = special("set")? {
+            reply.set(count(&set)?);
+            return set.for_each(|key: Value, _: Value| self.value(&key, depth, reply));
+        }
+        if write_big_number_or_verbatim(table, reply)? {
+            return Ok(());
+        }
+        // The array ends at the first `nil`.
+        let mut len = 0;
+        while !table.raw_get::<Value>(len + 1)?.is_nil() {
+            len += 1;
+        }
+        reply.array(len);
+        for at in 1..=len {
+            self.value(&table.raw_get(at)?, depth, reply)?;
+        }
+        Ok(())
+    }
+}
+
+/// Writes `table` if it stands for an error, a status or a double, and returns whether it does.
+/// This is a function of its own to keep the stack frames of the recursion small.
+fn write_status_or_double(table: &Table, reply: &mut Reply) -> mlua::Result<bool> {
     let special = |name: &str| table.raw_get::<Value>(name);
     if let Value::String(text) = special("err")? {
         reply.error(&ErrorReply::new(text.to_string_lossy()));
-        return Ok(());
+        return Ok(true);
     }
     if let Value::String(text) = special("ok")? {
         reply.simple_bytes(&text.as_bytes());
-        return Ok(());
+        return Ok(true);
     }
     if let Some(number) = number_of(&special("double")?) {
         reply.float(number);
-        return Ok(());
+        return Ok(true);
     }
-    if let Value::Table(map) = special("map")? {
-        reply.map(count(&map)?);
-        return map.for_each(|key: Value, value: Value| {
-            write(&key, protocol, depth, reply)?;
-            write(&value, protocol, depth, reply)
-        });
-    }
-    if let Value::Table(set) = special("set")? {
-        reply.set(count(&set)?);
-        return set.for_each(|key: Value, _: Value| write(&key, protocol, depth, reply));
-    }
+    Ok(false)
+}
+
+/// Writes `table` if it stands for a big number or a verbatim string, and returns whether it does.
+fn write_big_number_or_verbatim(table: &Table, reply: &mut Reply) -> mlua::Result<bool> {
+    let special = |name: &str| table.raw_get::<Value>(name);
     if let Value::String(number) = special("big_number")? {
         reply.big_number(&number.to_string_lossy().replace(['\r', '\n'], " "));
-        return Ok(());
+        return Ok(true);
     }
     if let Value::Table(parts) = special("verbatim_string")? {
         let (format, text) = (parts.raw_get("format")?, parts.raw_get("string")?);
         if let (Value::String(format), Value::String(text)) = (format, text) {
             reply.verbatim(&format.as_bytes(), &text.as_bytes());
-            return Ok(());
+            return Ok(true);
         }
     }
-    // The array ends at the first `nil`.
-    let mut len = 0;
-    while !table.raw_get::<Value>(len + 1)?.is_nil() {
-        len += 1;
-    }
-    reply.array(len);
-    for at in 1..=len {
-        write(&table.raw_get(at)?, protocol, depth, reply)?;
-    }
-    Ok(())
+    Ok(false)
 }
 
 fn count(table: &Table) -> mlua::Result<usize> {

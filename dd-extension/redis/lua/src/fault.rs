@@ -8,6 +8,9 @@ pub(crate) const PRELUDE: &str = "=redis";
 /// Maximum nesting depth when encoding or decoding values. Each level uses native stack space.
 pub(crate) const MAX_DEPTH: usize = 200;
 
+/// Maximum number of results of a library function, which is the size of Lua's stack for one call.
+pub(crate) const MAX_RESULTS: usize = 8000;
+
 /// Lua's out-of-memory error message.
 pub(crate) const OUT_OF_MEMORY: &str = "not enough memory";
 
@@ -24,6 +27,15 @@ pub(crate) fn reply_error(text: impl Into<String>) -> Error {
 /// Creates a library function error, prefixed with the caller's location.
 pub(crate) fn fault(lua: &Lua, text: impl AsRef<str>) -> Error {
     Error::runtime(caller(lua).unwrap_or_default() + text.as_ref())
+}
+
+/// Fails if a function that has `count` results may not add another. They are collected outside
+/// the VM, where its memory limit does not apply.
+pub(crate) fn check_results(lua: &Lua, count: usize) -> mlua::Result<()> {
+    match count < MAX_RESULTS {
+        true => Ok(()),
+        false => Err(fault(lua, "too many results to unpack")),
+    }
 }
 
 /// Returns the location of the current library function's caller, or `None` if it has no source

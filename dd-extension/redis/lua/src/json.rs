@@ -11,6 +11,9 @@ use crate::json_read::{Settings, decode};
 use crate::numbers::format_g;
 use crate::watchdog::Watchdog;
 
+/// Number of bytes or list items to encode between checks of the limits.
+const CHECK_INTERVAL: usize = 1 << 14;
+
 type Shared = Rc<Cell<Settings>>;
 
 /// Creates the library table. Its functions share `settings`, which persist between calls.
@@ -147,7 +150,7 @@ impl Writer<'_> {
             value if *value == Value::NULL => self.out.extend_from_slice(b"null"),
             Value::Boolean(is_true) => self.out.extend_from_slice(is_true.to_string().as_bytes()),
             Value::Integer(_) | Value::Number(_) => self.number(value)?,
-            Value::String(text) => self.text(&text.as_bytes()),
+            Value::String(text) => self.text(&text.as_bytes())?,
             Value::Table(table) => self.table(table, depth + 1)?,
             other => return Err(self.encode_error(other, "type not supported")),
         }
@@ -164,8 +167,21 @@ impl Writer<'_> {
         Ok(())
     }
 
-    fn text(&mut self, text: &[u8]) {
+    fn text(&mut self, text: &[u8]) -> mlua::Result<()> {
         self.out.push(b'"');
+        // Escaping can make a string six times as long.
+        for (at, chunk) in text.chunks(CHECK_INTERVAL).enumerate() {
+            if at > 0 {
+                self.watchdog.check()?;
+                check_len(self.out.len())?;
+            }
+            self.escape(chunk);
+        }
+        self.out.push(b'"');
+        Ok(())
+    }
+
+    fn escape(&mut self, text: &[u8]) {
         for byte in text {
             let escaped = match byte {
                 b'"' | b'\\' | b'/' => *byte,
@@ -186,7 +202,6 @@ impl Writer<'_> {
             };
             self.out.extend([b'\\', escaped]);
         }
-        self.out.push(b'"');
     }
 
     /// Returns the array length of `table`, or `None` if it should be encoded as an object. An
@@ -224,6 +239,9 @@ impl Writer<'_> {
         if let Some(len) = self.array_len(table)? {
             self.out.push(b'[');
             for at in 1..=len {
+                if at.is_multiple_of(CHECK_INTERVAL) {
+                    self.watchdog.check()?;
+                }
                 if at > 1 {
                     self.out.push(b',');
                 }
@@ -239,7 +257,7 @@ impl Writer<'_> {
                 self.out.push(b',');
             }
             match &key {
-                Value::String(text) => self.text(&text.as_bytes()),
+                Value::String(text) => self.text(&text.as_bytes())?,
                 Value::Integer(_) | Value::Number(_) => {
                     self.out.push(b'"');
                     self.number(&key)?;

@@ -28,3 +28,6 @@ pub use error::ScriptError;
 pub use runtime::Runtime;
 pub use script::{Digest, MAX_SCRIPT, Script, digest, parse_digest};
 pub use watchdog::Limits;
+
+#[cfg(test)]
+mod tests;

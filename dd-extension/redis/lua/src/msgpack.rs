@@ -5,7 +5,7 @@ use std::rc::Rc;
 use mlua::{IntoLua, Lua, MultiValue, Table, Value};
 
 use crate::allowance::check_len;
-use crate::fault::{LuaArgs, MAX_DEPTH, fault, number_of};
+use crate::fault::{LuaArgs, MAX_DEPTH, check_results, fault, number_of};
 use crate::strings::{Function, library_of};
 use crate::watchdog::Watchdog;
 
@@ -261,6 +261,7 @@ fn unpack(
     };
     let mut values = Vec::new();
     while input.at < data.len() && (limit == 0.0 || (values.len() as f64) < limit) {
+        check_results(lua, values.len())?;
         values.push(input.value(0)?);
     }
     if part.is_some() {

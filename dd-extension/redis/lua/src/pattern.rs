@@ -197,7 +197,7 @@ impl<'a> Search<'a> {
     fn longest(&mut self, at: usize, from: usize, end: usize) -> MatchResult<Option<usize>> {
         let mut last = at;
         while self.is_item(last, from, end) {
-            self.step(1)?;
+            self.step(end - from)?;
             last += 1;
         }
         for last in (at..=last).rev() {
@@ -213,6 +213,7 @@ impl<'a> Search<'a> {
             if let Some(found) = self.match_from(at, end + 1)? {
                 return Ok(Some(found));
             }
+            self.step(end - from)?;
             if !self.is_item(at, from, end) {
                 return Ok(None);
             }
@@ -244,7 +245,7 @@ impl<'a> Search<'a> {
     }
 
     /// Returns the end offset of the single-byte pattern item that starts at `from`.
-    fn end_of_item(&self, from: usize) -> MatchResult<usize> {
+    fn end_of_item(&mut self, from: usize) -> MatchResult<usize> {
         match self.pattern[from] {
             b'%' if from + 1 == self.pattern.len() => {
                 Err(MatchError::Pattern("malformed pattern (ends with '%')"))
@@ -260,7 +261,7 @@ impl<'a> Search<'a> {
                         _ => 1,
                     };
                     match self.pattern.get(at) {
-                        Some(b']') => return Ok(at + 1),
+                        Some(b']') => return self.step(at - from).map(|()| at + 1),
                         Some(_) => {}
                         None => return Err(MatchError::Pattern("malformed pattern (missing ']')")),
                     }

@@ -3,7 +3,7 @@
 use mlua::{IntoLua, Lua, MultiValue, Table, Value};
 
 use crate::allowance::check_len;
-use crate::fault::{LuaArgs, fault, number_of};
+use crate::fault::{LuaArgs, check_results, fault, number_of};
 
 /// Maximum size of an integer field, in bytes.
 const MAX_INTEGER: usize = 32;
@@ -219,11 +219,14 @@ fn unpack(args: &LuaArgs<'_>) -> mlua::Result<MultiValue> {
     let (format, data) = (args.string(0)?, args.string(1)?);
     let (format, data) = (format.as_bytes(), data.as_bytes());
     let start = args.number_or(2, 1.0)?;
-    if start < 1.0 {
+    if start < 1.0 || start.is_nan() {
         return Err(args.bad_argument(2, "offset must be 1 or greater"));
     }
-    let (mut format, mut at, mut values) = (Format::new(&format), start as usize - 1, Vec::new());
+    // Any offset beyond the data has the same effect, and a larger one could overflow.
+    let mut at = (start as usize - 1).min(data.len() + 1);
+    let (mut format, mut values) = (Format::new(&format), Vec::new());
     while let Some(field) = format.next(lua)? {
+        check_results(lua, values.len())?;
         at += format.padding(field, at);
         let mut len = field.len();
         if field == Field::Chars(0) {

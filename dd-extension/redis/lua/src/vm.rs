@@ -16,9 +16,9 @@ use mlua::{Error, Function, IntoLua, Lua, LuaOptions, MultiValue, StdLib, Table,
 use crate::allowance::{self, MAX_SCRIPT_MEMORY};
 use crate::calls::Calls;
 use crate::error::ScriptError;
-use crate::fault::{self, PRELUDE, ReplyError, reply_error, type_name};
+use crate::fault::{self, MAX_RESULTS, PRELUDE, ReplyError, reply_error, type_name};
 use crate::json_read::Settings;
-use crate::script::{Digest, Script, digest, hex};
+use crate::script::{Digest, MAX_SCRIPT, Script, digest, hex};
 use crate::watchdog::{AbortReason, Limits, Watchdog};
 use crate::{convert, json, msgpack, numbers, strings, structs};
 
@@ -93,6 +93,8 @@ impl LuaVm {
         let watchdog = Watchdog::new(&lua)?;
         let state = Rc::new(State::default());
         let host = lua.create_table()?;
+        host.raw_set("MAX_RESULTS", MAX_RESULTS)?;
+        host.raw_set("MAX_SCRIPT", MAX_SCRIPT)?;
         host.raw_set("string", strings::library(&lua, &watchdog)?)?;
         host.raw_set("math", numbers::random(&lua, random_seed)?)?;
         host.raw_set("bit", numbers::bit(&lua)?)?;
@@ -130,6 +132,11 @@ impl LuaVm {
             state,
             compiled: HashMap::new(),
         })
+    }
+
+    #[cfg(test)]
+    pub(crate) fn globals(&self) -> Table {
+        self.lua.globals()
     }
 
     /// Compiles `script`, or returns the cached function.
@@ -179,7 +186,10 @@ impl LuaVm {
         let restored = self.lua.set_memory_limit(MAX_SCRIPT_MEMORY);
         restored.map_err(|error| setup_error(&error))?;
         let failure = match (self.watchdog.abort_reason(), result, state.failure.take()) {
-            (Some(reason), ..) => return Err(reason.error(script)),
+            (Some(reason), ..) => {
+                reply.truncate(start);
+                return Err(reason.error(script));
+            }
             (None, Ok(None), _) => return Ok(()),
             (None, Ok(Some(_)), Some(failure)) => failure,
             // No location was recorded, because Lua skips the error handler when it runs out of
@@ -233,7 +243,7 @@ impl LuaVm {
         if !is_done {
             return Ok(Some(value.to_string()?));
         }
-        convert::write(&value, protocol.get(), 0, reply)?;
+        convert::write(&value, protocol.get(), watchdog, reply)?;
         Ok(None)
     }
 }
@@ -392,11 +402,17 @@ fn log(lua: &Lua, argv: &MultiValue) -> mlua::Result<()> {
         let text = "ERR First argument must be a number (log level).";
         return Err(reply_error(text));
     };
-    let texts = argv.iter().skip(1).map(|arg| {
-        let text = lua.coerce_string(arg.clone()).ok().flatten();
-        text.map_or_else(String::new, |text| text.to_string_lossy())
-    });
-    let text = texts.collect::<Vec<_>>().join(" ");
+    let mut text = Vec::new();
+    for arg in argv.iter().skip(1) {
+        if let Some(part) = lua.coerce_string(arg.clone()).ok().flatten() {
+            let part = part.as_bytes();
+            allowance::check_len(text.len() + part.len())?;
+            text.extend_from_slice(&part);
+        }
+        text.push(b' ');
+    }
+    text.pop();
+    let text = &*String::from_utf8_lossy(&text);
     match level {
         0.0 => tracing::debug!(target: LOG_TARGET, text, "message from a script"),
         1.0 | 2.0 => tracing::info!(target: LOG_TARGET, text, "message from a script"),

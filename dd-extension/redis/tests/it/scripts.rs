@@ -181,6 +181,27 @@ async fn deep_recursion_does_not_overflow_the_stack() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn script_cannot_stop_the_server_or_forge_a_reply() {
+    let served = Served::alone().await;
+    let mut client = served.connect();
+    for (code, start) in [
+        (
+            "local a = unpack(ARGV, -5, 2^31 - 2)",
+            "-ERR user_script:1: too many results",
+        ),
+        ("return unpack(ARGV, -2^31, 2^31 - 1)", "-ERR "),
+        ("return redis.error_reply('ERR a\\r\\n+b')", "-ERR a"),
+        ("return redis.status_reply('a\\r\\n+b')", "+a"),
+        ("error({err = 'ERR a\\r\\n+b'})", "-ERR a"),
+        ("error('a\\r\\n+b', 0)", "-ERR a"),
+    ] {
+        let reply = run(&mut client, code);
+        assert!(reply.starts_with(start), "{code}: {reply}");
+        assert_eq!(client.ask("PING"), "+PONG", "{code}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn no_state_leaks_between_scripts() {
     let served = Served::alone().await;
     let mut client = served.connect();
