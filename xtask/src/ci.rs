@@ -63,7 +63,7 @@ impl Ci {
             let what = ["clippy", "--workspace", "--all-targets"];
             cargo(&[&what, features, &["--", "--deny", "warnings"]].concat())
         };
-        lint(&["--features=dd-extension/node"])?;
+        lint(&["--features=dd-extension/node,dd-fuzz/targets"])?;
         if self.comparisons {
             lint(&["--all-features"])?;
         }

@@ -6,6 +6,7 @@
 mod check_packages;
 mod ci;
 mod demo;
+mod fuzz;
 mod package;
 mod play;
 mod semver;
@@ -34,6 +35,7 @@ enum Command {
     Test(test::Test),
     Play(play::Play),
     Soak(soak::Soak),
+    Fuzz(fuzz::Fuzz),
     /// Create certificates. Runs `dd-node certs` without requiring `dd-node` to be installed
     #[command(disable_help_flag = true)]
     Certs {
@@ -50,11 +52,15 @@ enum Command {
 }
 
 fn main() -> ExitCode {
+    if let Some(result) = fuzz::wrap_rustc() {
+        return result.unwrap_or_else(failed);
+    }
     let result = match Args::parse().command {
         Command::Demo(demo) => demo.run(),
         Command::Test(test) => test.run(),
         Command::Play(play) => play.run(),
         Command::Soak(soak) => soak.run(),
+        Command::Fuzz(fuzz) => fuzz.run(),
         Command::Certs { mut args } => {
             args.insert(0, "certs".into());
             return run("dd-node", Profile::current(), &args).unwrap_or_else(failed);
