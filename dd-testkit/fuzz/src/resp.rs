@@ -37,7 +37,7 @@ pub(crate) fn run(input: &[u8]) {
     let Some((first, input)) = input.split_first() else {
         return;
     };
-    let (read_size, is_authenticated) = (usize::from(first / 2) + 1, first % 2 == 0);
+    let (read_size, is_authenticated) = (usize::from(first / 2) + 1, first.is_multiple_of(2));
     assert_eq!(
         parse(input, read_size, is_authenticated),
         parse(input, usize::MAX, is_authenticated)
