@@ -80,9 +80,10 @@ impl Replica {
             return Some(owners);
         }
         loop {
-            let due = self
-                .core
-                .take_control_frame(node, || self.quorum.waits_for(node))?;
+            let core = &mut self.core;
+            let due = core
+                .take_urgent_features(node)
+                .or_else(|| core.take_control_frame(node, || self.quorum.waits_for(node)))?;
             if let Some(frame) = self.build_control_frame(now, node, due) {
                 return Some(frame);
             }

@@ -237,7 +237,8 @@ impl World {
 
     /// Returns `true` if `other` must confirm within `time` what `node` has written since `since`.
     fn confirms(&self, time: Duration, node: usize, other: usize, since: Duration) -> bool {
-        let needs_disks = self.config.durability == Durability::Acknowledged;
+        let uses_disk = |of: usize| self.machines[of].durability.get() == Durability::Acknowledged;
+        let needs_disks = uses_disk(node) || uses_disk(other);
         let is_sick = |of: usize| self.machines[of].disk_trouble.get().since(since).is_some();
         let lacks_disks = needs_disks && (is_sick(node) || is_sick(other));
         !lacks_disks && self.separation_within(time, node, other, since).is_none()

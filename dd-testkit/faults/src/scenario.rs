@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use dd_store::{Store, StoreConfig};
+use dd_store::{Durability, Store, StoreConfig};
 use dd_testkit::{FaultyDisk, Rng};
 use tokio::io::DuplexStream;
 
@@ -193,6 +193,19 @@ impl Script {
     /// Sets the memory limit that `node` has from its next start.
     pub fn set_memory_limit(&self, node: usize, bytes: u64) {
         self.0.world.machines[node].memory_limit.set(Some(bytes));
+    }
+
+    /// Sets the durability mode that `node` has from its next start.
+    pub fn set_durability(&self, node: usize, durability: Durability) {
+        self.0.world.machines[node].durability.set(durability);
+    }
+
+    /// Sets whether `node` is among those that [open a primary port](Self::open_primary_ports). This
+    /// does not affect a port that is already open.
+    pub fn set_primary_port(&self, node: usize, has_port: bool) {
+        self.0.world.machines[node]
+            .lacks_primary_port
+            .set(!has_port);
     }
 
     /// Shuts `node` down gracefully.

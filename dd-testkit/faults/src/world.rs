@@ -162,6 +162,10 @@ pub(crate) struct Machine {
     pub(crate) partial_load: RefCell<Option<Context>>,
     /// The memory limit of the node's next processes, if it differs from that of the cluster.
     pub(crate) memory_limit: Cell<Option<u64>>,
+    /// The durability mode of the node's next processes.
+    pub(crate) durability: Cell<Durability>,
+    /// Whether the node's next processes stay out of the elections of a primary.
+    pub(crate) lacks_primary_port: Cell<bool>,
     pub(crate) directory: PathBuf,
     /// Whether a process has started with its clock ahead, and so got an incarnation number from
     /// the future.
@@ -242,6 +246,8 @@ impl World {
             has_data: Cell::new(false),
             partial_load: RefCell::default(),
             memory_limit: Cell::new(None),
+            durability: Cell::new(config.durability),
+            lacks_primary_port: Cell::new(false),
             directory: directory.path().join(format!("n{index}")),
             has_future_incarnation: Cell::new(false),
             may_be_sealed: Cell::new(None),
@@ -336,6 +342,7 @@ impl World {
         let transport = self.network.transport(&machine.name);
         let mut config = self.config;
         launch.adjust(&mut config.timing);
+        config.durability = machine.durability.get();
         if let Some(limit) = machine.memory_limit.get() {
             config.max_memory = Some(max_memory(limit));
         }
@@ -360,7 +367,7 @@ impl World {
             if let Err(error) = boot.await {
                 world.violation("a node failed to start", format!("n{node}: {error}"));
             }
-            if world.has_primary_ports.get() && world.stray(node).is_none() {
+            if world.has_primary_port(node) && world.stray(node).is_none() {
                 process.open_primary_port();
             }
             if let Some(store) = process.store()
@@ -382,7 +389,7 @@ impl World {
             .trouble
             .set(Trouble::until("the node is down", self.now()));
         process.forget_resets();
-        if self.has_primary_ports.get() {
+        if self.has_primary_port(node) {
             process.open_primary_port();
         }
         machine.process.replace(Some(process));
@@ -391,9 +398,14 @@ impl World {
     /// Makes all current and future processes elect a primary.
     pub(crate) fn open_primary_ports(&self) {
         if !self.has_primary_ports.replace(true) {
-            let processes = (0..self.machines.len()).filter_map(|node| self.process(node));
+            let nodes = (0..self.machines.len()).filter(|node| self.has_primary_port(*node));
+            let processes = nodes.filter_map(|node| self.process(node));
             processes.for_each(|process| process.open_primary_port());
         }
+    }
+
+    fn has_primary_port(&self, node: usize) -> bool {
+        self.has_primary_ports.get() && !self.machines[node].lacks_primary_port.get()
     }
 
     /// Returns the node to which the primary port of `node` leads, and its term.

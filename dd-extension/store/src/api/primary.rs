@@ -36,7 +36,11 @@ impl Store {
     }
 
     /// Includes `status` in this store's status, problems and metrics, until the caller drops it.
+    /// Also tells the other members that this node has a primary port.
     pub fn report_primary(&self, status: &Arc<Mutex<PrimaryStatus>>) {
         *self.inner.diagnostics.primary.lock() = Arc::downgrade(status);
+        let mut replica = self.inner.replica.write();
+        replica.announce_elections(true);
+        self.inner.wake_after(&replica);
     }
 }

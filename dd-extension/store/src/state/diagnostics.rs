@@ -34,6 +34,8 @@ pub(crate) struct Diagnostics {
     pub(crate) secret_file_warnings: Mutex<BTreeMap<PathBuf, String>>,
     /// The password, token and secret files from which the node accepts two secrets.
     pub(crate) two_secrets: Mutex<BTreeMap<PathBuf, TwoSecrets>>,
+    /// The credentials files that have changed since the node loaded them.
+    pub(crate) changed_credentials: Mutex<Vec<PathBuf>>,
     /// The end time and duration of the most recent process stall.
     pub(crate) last_stall: Mutex<Option<(SystemTime, Duration)>>,
     /// Statistics contributed by servers, available for as long as the server keeps them alive.

@@ -82,6 +82,8 @@ impl StoreStatus {
             diverged: diagnostics.diverged.lock().clone(),
             secret_file_warnings: secret_file_warnings(store),
             two_secrets: diagnostics.two_secrets.lock().clone(),
+            changed_credentials: diagnostics.changed_credentials.lock().clone(),
+            acknowledges_from_disk: store.disk.as_ref().is_some_and(|it| it.confirms_from_disk),
             repairs: diagnostics.repairs.lock().iter().copied().collect(),
             valid_until,
             certificate,

@@ -190,6 +190,10 @@ pub struct StoreStatus {
     pub secret_file_warnings: Vec<String>,
     /// The password, token and secret files from which this node accepts two secrets.
     pub(crate) two_secrets: BTreeMap<PathBuf, TwoSecrets>,
+    /// The credentials files that have changed since this node loaded them.
+    pub(crate) changed_credentials: Vec<PathBuf>,
+    /// Whether this node uses [`Durability::Acknowledged`](crate::Durability::Acknowledged).
+    pub(crate) acknowledges_from_disk: bool,
     /// The most recent repairs of this replica.
     pub repairs: Vec<Repair>,
     /// Expiry time of this node's QUIC certificate. See

@@ -231,6 +231,7 @@ impl Core {
         self.accepted = previous.accepted;
         self.has_fixed_members = previous.has_fixed_members;
         self.peers.advertises_app_feature = previous.peers.advertises_app_feature;
+        self.peers.elects_primary = previous.peers.elects_primary;
         self.peers.lacks_logs = previous.peers.lacks_logs;
         self.syncing.continue_from(&previous.syncing);
         self.keys.adopt_stale_views(previous.keys.stale_views());

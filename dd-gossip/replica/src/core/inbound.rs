@@ -196,7 +196,8 @@ impl Core {
         let initiates = self.config.node < *node;
         let (own_nonce, hashes) = (self.config.nonce, self.keys.hashes());
         let is_caught_up = self.is_caught_up();
-        let advertises = self.peers.advertises_app_feature || self.is_outvoted;
+        let advertises =
+            self.peers.advertises_app_feature || self.is_outvoted || self.modes().is_some();
         let Some(peer) = self.peers.get_mut(node) else {
             return Err(FrameError::NotConnected);
         };
@@ -271,7 +272,7 @@ impl Core {
         process.push.reported_lag = Duration::from_secs(state.lag_secs);
         process.is_leaving = state.is_leaving;
         process.on_disk = state.hand_over_to_disk.then(Context::new);
-        Ok(())
+        self.handle_modes(node, state.modes)
     }
 
     /// Handles a peer's report that its context has the `hash` from our last digest.

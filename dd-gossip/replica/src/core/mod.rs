@@ -17,6 +17,7 @@ pub(crate) mod intake;
 pub(super) mod lag;
 pub mod marks;
 pub(super) mod members;
+mod modes;
 pub(super) mod outbound;
 pub(crate) mod peer;
 pub(super) mod peers;

@@ -126,6 +126,7 @@ impl Core {
             lag_secs: process.push.lag.as_secs(),
             is_leaving,
             hand_over_to_disk: process.is_leaving && self.disk.decides_hand_over(),
+            modes: self.modes(),
         };
         let features = self.role.features_for(node, &self.peers, &self.regions);
         let outvoted = if self.is_outvoted { OUTVOTED } else { 0 };

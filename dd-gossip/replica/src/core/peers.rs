@@ -47,6 +47,8 @@ pub(crate) struct Peers {
     membership_epoch: u64,
     /// Whether we tell peers that we support the application's feature.
     pub(crate) advertises_app_feature: bool,
+    /// Whether this process takes part in the elections of a primary, if the driver has said.
+    pub(crate) elects_primary: Option<bool>,
     /// Whether we act as a version that neither sends nor accepts event logs.
     pub(crate) lacks_logs: bool,
     /// Whether all members support the application's feature.

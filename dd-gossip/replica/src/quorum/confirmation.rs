@@ -485,9 +485,11 @@ fn compare_where_unpushed(core: &mut Core, events: &Context) {
     }
 }
 
-/// Returns whether `process` has reported having `events`, on its disk if that is required.
+/// Returns whether `process` has reported having `events`, on its disk if either that process or
+/// this one acknowledges from disk.
 fn has_events(core: &Core, process: &Process, events: &Context) -> bool {
-    if !core.disk.acknowledges() {
+    let keeps_vote = process.acknowledges_from_disk() && holds!("disk-mode-peer-counts-its-disk");
+    if !core.disk.acknowledges() && !keeps_vote {
         process.known.has_all(events)
     } else if process.standing.received.is_some() {
         events.is_subset(&process.kept)

@@ -629,7 +629,10 @@ impl Nemesis {
     /// Kills `nodes`, whose disks worked until `healthy_until`.
     pub(crate) fn kill(&self, nodes: &[usize], healthy_until: Duration) {
         let world = &self.world;
-        let is_acknowledged = world.config.durability == Durability::Acknowledged;
+        let mut modes = world.machines[..world.size]
+            .iter()
+            .map(|it| it.durability.get());
+        let is_acknowledged = modes.all(|mode| mode == Durability::Acknowledged);
         let unsaved = healthy_until.saturating_sub(DISK_LAG);
         for node in nodes {
             let (excuse, (unreplicated, unspread)) = match nodes.len() {

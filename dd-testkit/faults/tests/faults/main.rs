@@ -9,6 +9,7 @@ mod jobs;
 mod kept_values;
 mod leadership;
 mod memory;
+mod mode_changes;
 mod operators;
 mod primary;
 mod registry;

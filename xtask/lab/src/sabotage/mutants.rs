@@ -312,6 +312,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("new-nodes-do-not-form-majority", "nodes that never had a vote do not turn a minority into a majority", Test("dd-extension", "new_nodes_do_not_make_a_minority_a_majority")),
     rule("leaving-node-holds-nothing", "a node that is leaving does not count in another node's hand-over", Test("dd-extension", "nodes_that_leave_at_once_never_take_confirmed_writes_with_them")),
     rule("hand-over-counts-disks", "a copy that a member's disk lacks does not count in a hand-over", Test("dd-gossip", "a_hand_over_counts_what_is_on_the_disks")),
+    rule("disk-mode-peer-counts-its-disk", "a peer that keeps its vote through a crash only counts for what is on its disk", Test("dd-testkit/faults", "a_node_that_keeps_its_vote_is_not_counted_for_a_copy_in_memory")),
     rule("leave-waits-for-permits", "a node with open permits does not leave unnoticed by recounts", Test("dd-extension", "leave_waits_for_open_permits_and_grants_no_more")),
     rule("batch-includes-unreported-changes", "a subscription's batch includes every change in its snapshot", Test("dd-extension", "batch_includes_the_keys_that_are_not_marked_yet")),
     rule("owner-accepts-explicit-delete", "an owner gives up a key that another node deleted explicitly", Test("dd-gossip", "owner_releases_a_key_that_another_node_deletes_explicitly")),

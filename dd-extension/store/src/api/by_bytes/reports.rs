@@ -1,6 +1,6 @@
 //! What the store tells a server about the node, and what a server adds to the store's status.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Weak};
@@ -172,6 +172,13 @@ impl ByteStore {
             Some(secrets) => files.insert(path.to_owned(), secrets),
             None => files.remove(path),
         };
+    }
+
+    /// Reports the credentials `files` that have changed since the node loaded them, replacing the
+    /// previous list.
+    #[doc(hidden)]
+    pub fn set_changed_credentials(&self, files: Vec<PathBuf>) {
+        *self.0.inner.diagnostics.changed_credentials.lock() = files;
     }
 
     /// Publishes the expiry time of the Redis server's certificate in the metrics.

@@ -128,11 +128,17 @@ pub enum ProblemKind {
     BudgetClosed,
     /// This node's Redis server has recently refused a client, because it had too many.
     ClientsRefused,
+    /// Some members acknowledge writes from disk, and others from memory.
+    DurabilityDiffers,
+    /// Some members have a primary port, and others don't.
+    PrimaryPortMissing,
+    /// A file with credentials has changed, and this node still uses its previous contents.
+    CredentialsNotReloaded,
 }
 
 impl ProblemKind {
     /// All kinds, from most to least urgent.
-    pub(crate) const ALL: [Self; 48] = [
+    pub(crate) const ALL: [Self; 51] = [
         Self::Diverged,
         Self::ForeignData,
         Self::NoSource,
@@ -157,6 +163,9 @@ impl ProblemKind {
         Self::Lagging,
         Self::ClientsRefused,
         Self::RedisUnprotected,
+        Self::CredentialsNotReloaded,
+        Self::DurabilityDiffers,
+        Self::PrimaryPortMissing,
         Self::UsersDiffer,
         Self::EvictionDiffers,
         Self::MemoryLow,

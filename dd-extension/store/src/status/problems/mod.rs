@@ -91,6 +91,7 @@ impl StoreStatus {
         diagnosis.check_redis_clients();
         diagnosis.check_redis_certificate();
         diagnosis.check_settings();
+        diagnosis.check_modes();
         diagnosis.check_clocks();
         diagnosis.check_resources();
         diagnosis.check_persistence();
