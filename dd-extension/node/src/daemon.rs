@@ -15,11 +15,11 @@ use dd_store::{
 use tokio::sync::watch;
 
 use crate::config::cluster::cluster_config;
-use crate::config::eviction;
 use crate::config::options::{Acknowledge, Args};
 use crate::config::options_file::OptionsFile;
 use crate::config::reloaded::ReloadedFiles;
 use crate::config::secret_file::SecretFile;
+use crate::config::{check, eviction};
 use crate::console::input::{self, Input};
 use crate::console::interpreter::Interpreter;
 #[cfg(unix)]
@@ -55,6 +55,7 @@ pub(crate) async fn run_node(args: Args, options: OptionsFile) -> Result<(), Fai
     let files = (ReloadedFiles::of(&args), options);
     let credentials = Credentials::load(&args).await?;
     let config = checked_cluster_config(&args)?;
+    check::review(&args, credentials.identity()?.as_ref())?;
     let ports = Ports::open(&args)?;
     let data = args.data.clone();
     let has_left = !args.rejoin && data.as_deref().is_some_and(leave_marker::exists);
@@ -108,6 +109,7 @@ pub(crate) async fn run_node(args: Args, options: OptionsFile) -> Result<(), Fai
         control.attach(&running);
     }
     tokio::spawn(startup::report_catch_up(running.store.clone(), starting));
+    tokio::spawn(Running::watch_credentials(Arc::downgrade(&running)));
     let served = run_commands(&running, file, input, ignores_eof, &mut stop).await;
     running.stop_redis().await;
     #[cfg(unix)]
@@ -143,6 +145,14 @@ impl Credentials {
             identity,
             secret_file,
         })
+    }
+
+    /// Returns the node's identity, unless it has yet to enrol.
+    fn identity(&self) -> Result<Option<Identity>, Failure> {
+        match &self.secret_file {
+            Some(secret_file) => secret_file.identity().map(Some),
+            None => Ok(self.identity.clone()),
+        }
     }
 }
 
@@ -211,10 +221,9 @@ async fn start(
         config.durability = Durability::Acknowledged;
     }
     config.history = args.history;
-    config.max_memory = memory::max_memory(args.max_memory, args.is_persistent_cache());
-    for warning in eviction::configure(&mut config, &args.evict, &args.cache) {
-        tracing::warn!(target: LOG_TARGET, "{warning}");
-    }
+    config.max_memory = memory::max_memory(args.max_memory);
+    // `check::review` has logged the warnings.
+    eviction::configure(&mut config, &args.evict, &args.cache);
     let store = DD.start(cluster, config).await?;
     let address = cluster.local_addr();
     let address = address.map_or_else(String::new, |address| address.to_string());
@@ -428,18 +437,11 @@ struct EnrolmentServer {
 impl EnrolmentServer {
     /// Starts the service, if the options ask for it.
     fn start(args: &Args, credentials: &Credentials) -> Result<Option<Self>, Failure> {
-        let (Some(listen), Some(own)) = (args.enrolment, &credentials.identity) else {
+        let (Some(listen), Some(_)) = (args.enrolment, &credentials.identity) else {
             return Ok(None);
         };
         let authority = args.identity.authority()?;
         let authority = authority.ok_or("--enrolment requires --authority")?;
-        if authority.cluster() != own.cluster() {
-            let (other, own) = (authority.cluster(), own.cluster());
-            let why = format!(
-                "--authority is for cluster {other}, but this node belongs to cluster {own}"
-            );
-            return Err(why.into());
-        }
         let cluster = Arc::new(OnceLock::<Cluster>::new());
         let joined = Arc::clone(&cluster);
         let options = EnrolmentOptions::default().is_taken(move |node| {

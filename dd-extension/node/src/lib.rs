@@ -50,8 +50,8 @@ pub async fn main() -> ExitCode {
     if let (Err(error), None) = (huge_pages, &cli.subcommand) {
         tracing::warn!(
             %error,
-            "failed to disable transparent huge pages, so this node may use more memory: set \
-             /sys/kernel/mm/transparent_hugepage/enabled to madvise"
+            "failed to disable transparent huge pages, so this node may use more memory: allow \
+             its process to call prctl(PR_SET_THP_DISABLE), or give it more memory"
         );
     }
     let result = match output::start() {

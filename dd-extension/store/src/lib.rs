@@ -47,6 +47,7 @@ mod listen;
 mod node_launcher;
 #[cfg(feature = "listen")]
 mod secrets;
+mod shell;
 mod state;
 mod status;
 mod wall_clock;
@@ -54,12 +55,16 @@ mod wall_clock;
 #[doc(hidden)]
 pub use disk::backup::BackupFolder;
 #[doc(hidden)]
+pub use disk::inspect::{UnusableDataDir, check_data_dir_access, check_data_dir_contents};
+#[doc(hidden)]
 pub use disk::sliced::BackupSlices;
 #[doc(hidden)]
 #[expect(deprecated, reason = "the aliases stay at their released paths")]
 pub use former_names::{ACCEPTED, CHUNK, Former, MAX_DUE};
 #[doc(hidden)]
 pub use log::joined;
+#[doc(hidden)]
+pub use shell::shell_quote;
 #[doc(hidden)]
 pub use state::diagnostics::{PrimaryOutage, PrimaryStatus};
 #[doc(hidden)]

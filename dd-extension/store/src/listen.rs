@@ -10,7 +10,8 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 /// Listen backlog: the maximum number of connections waiting to be accepted.
 const LISTEN_BACKLOG: u32 = 1024;
-const ADDRESS_IN_USE: &str = "the address is in use: stop the program that is listening on it (find it with `ss -lntp`), or choose another port";
+const ADDRESS_IN_USE: &str =
+    "the address is in use: choose another port, or find out with `ss -lntp` which program has it";
 
 /// Number of file descriptors that client connections must leave free.
 ///

@@ -10,6 +10,7 @@ use dd_store::{
 };
 
 use super::options::directory_parser;
+use super::reloaded::Credential;
 use super::secret_file::SecretFile;
 use crate::error::Failure;
 
@@ -66,18 +67,15 @@ impl IdentityArgs {
     }
 
     /// Returns the files from which the identity is loaded.
-    pub(crate) fn files(&self) -> impl Iterator<Item = &PathBuf> {
-        let files = [
-            &self.secret_file,
-            &self.ca,
-            &self.cert,
-            &self.key,
-            &self.token_file,
-        ];
+    pub(crate) fn files(&self) -> impl Iterator<Item = (&PathBuf, Option<Credential>)> {
+        let files = [&self.secret_file, &self.ca, &self.cert, &self.key];
+        let files = files.into_iter().flatten();
+        let files = files.chain(self.authority.iter().flatten());
+        // A token is only read when the node enrols.
+        let token = self.token_file.iter().map(|path| (path, None));
         files
-            .into_iter()
-            .flatten()
-            .chain(self.authority.iter().flatten())
+            .map(|path| (path, Some(Credential::Identity)))
+            .chain(token)
     }
 
     /// Loads the shared secret, if `--secret-file` was given.
@@ -118,8 +116,9 @@ impl IdentityArgs {
         }
     }
 
-    /// Validates the identity's files without enrolling.
-    pub(crate) async fn check(&self) -> Result<(), Failure> {
+    /// Validates the identity's files without enrolling. Returns the identity, unless the node
+    /// enrols.
+    pub(crate) async fn check(&self) -> Result<Option<Identity>, Failure> {
         self.authority()?;
         if self.enrols() {
             self.node()?;
@@ -127,12 +126,16 @@ impl IdentityArgs {
             if !matches!(stored, Some(Ok(Some(_)))) {
                 self.token()?;
             }
-        } else if self.secret_file()?.is_none()
-            && self.identity().await?.valid_until() <= SystemTime::now()
-        {
+            return Ok(None);
+        }
+        if let Some(secret_file) = self.secret_file()? {
+            return secret_file.identity().map(Some);
+        }
+        let identity = self.identity().await?;
+        if identity.valid_until() <= SystemTime::now() {
             return Err("the node's certificate has expired: install a new one".into());
         }
-        Ok(())
+        Ok(Some(identity))
     }
 
     /// Loads the identity stored in `folder`, or enrols to obtain a new one.

@@ -5,6 +5,8 @@ pub(crate) mod check;
 pub(crate) mod cluster;
 pub(crate) mod eviction;
 pub(crate) mod identity;
+mod listeners;
+mod machine;
 pub(crate) mod options;
 pub(crate) mod options_file;
 pub(crate) mod redis;

@@ -102,7 +102,8 @@ pub(crate) struct Args {
     #[arg(long, value_name = "DIR", value_parser = directory_parser(), help_heading = STORAGE)]
     pub(crate) data: Option<PathBuf>,
     /// When to acknowledge a write. With `disk`, `confirm` waits until other nodes have the write
-    /// on disk, not just in memory. Use the same value on all nodes
+    /// on disk, not just in memory. Use the same value on all nodes; a rolling restart can change
+    /// it
     #[arg(long, value_name = "STORAGE", value_enum, default_value_t = Acknowledge::Memory, requires = "data", help_heading = STORAGE)]
     pub(crate) acknowledge: Acknowledge,
     /// How long to retain history, such as 7d or 12h. `dd-node restore-keys --at` and `dd-node

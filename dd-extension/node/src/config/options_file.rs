@@ -23,7 +23,6 @@ const MAX_MEMORY: &str = "max-memory";
 /// The options that a node runs with, for comparison with its file.
 pub(crate) struct OptionsFile {
     path: Option<PathBuf>,
-    is_persistent_cache: bool,
     /// The unparsed values of each option, by long name.
     in_effect: Mutex<BTreeMap<String, Vec<OsString>>>,
 }
@@ -53,13 +52,13 @@ impl OptionsFile {
     pub(crate) fn new(args: &Args, matches: &ArgMatches) -> Self {
         Self {
             path: args.config.clone(),
-            is_persistent_cache: args.is_persistent_cache(),
             in_effect: Mutex::new(sources::raw_values(matches)),
         }
     }
 
     /// Reads the file as the next start would, and raises the memory limit of `store` if it has a
-    /// higher one. Applies nothing if the file has an error.
+    /// higher one. Applies nothing if the file has an error, or the new limit is above the available
+    /// memory.
     pub(crate) async fn reload(&self, store: &Store) -> Result<ChangedOptions, Failure> {
         // A pipe can only be read once.
         let Some(path) = self.path.as_ref().filter(|it| it.is_file() || !it.exists()) else {
@@ -69,6 +68,7 @@ impl OptionsFile {
             let path = path.display();
             format!("no option in {path} was applied; fix this before the next start: {error}")
         };
+        let invalid_now = |why| format!("no option in {} was applied: {why}", path.display());
         let (args, values) = sources::parse_node(std::env::args_os().skip(1)).map_err(invalid)?;
         let mut need_restart: Vec<String> = {
             let in_effect = self.in_effect.lock();
@@ -82,7 +82,7 @@ impl OptionsFile {
         }
         let mut applied = Vec::new();
         if let Some(at) = need_restart.iter().position(|name| name == MAX_MEMORY)
-            && self.raise_limit(&args, store)
+            && raise_limit(&args, store).map_err(invalid_now)?
         {
             applied.push(need_restart.remove(at));
             let raised = values.into_iter().filter(|(name, _)| name == MAX_MEMORY);
@@ -93,17 +93,23 @@ impl OptionsFile {
             need_restart,
         })
     }
+}
 
-    /// Returns true if `store` now has the limit in `args`.
-    fn raise_limit(&self, args: &Args, store: &Store) -> bool {
-        let store = store.by_bytes();
-        let (Some(size), Some(limit)) = (args.max_memory, store.memory_limit()) else {
-            return false;
-        };
-        if size.as_u64() <= limit {
-            return size.as_u64() == limit;
-        }
-        memory::max_memory(Some(size), self.is_persistent_cache)
-            .is_some_and(|max| store.raise_memory_limit(max))
+/// Returns true if `store` now has the limit in `args`. Fails if the machine can't hold that much.
+fn raise_limit(args: &Args, store: &Store) -> Result<bool, String> {
+    let store = store.by_bytes();
+    let (Some(size), Some(limit)) = (args.max_memory, store.memory_limit()) else {
+        return Ok(false);
+    };
+    if size.as_u64() <= limit {
+        return Ok(size.as_u64() == limit);
     }
+    if let Some(available) = memory::available().filter(|it| size.as_u64() > *it) {
+        return Err(format!(
+            "{MAX_MEMORY} is above the {} MB of memory that this node has: set it to at most half \
+             of that, or add memory",
+            available / 1_000_000
+        ));
+    }
+    Ok(memory::max_memory(Some(size)).is_some_and(|max| store.raise_memory_limit(max)))
 }

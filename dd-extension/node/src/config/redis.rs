@@ -12,6 +12,7 @@ use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, RootCertStore};
 
 use super::address::TcpAddress;
+use super::reloaded::Credential;
 use super::secrets::{self, Findings, Passwords};
 use crate::error::Failure;
 
@@ -165,14 +166,16 @@ impl RedisArgs {
     }
 
     /// Returns the password, users and TLS files.
-    pub(crate) fn files(&self) -> impl Iterator<Item = &PathBuf> {
+    pub(crate) fn files(&self) -> impl Iterator<Item = (&PathBuf, Option<Credential>)> {
         let files = [
-            &self.redis_password_file,
-            &self.redis_users,
-            &self.redis_cert,
-            &self.redis_key,
+            (&self.redis_password_file, Some(Credential::Passwords)),
+            (&self.redis_users, Some(Credential::Users)),
+            // The server reloads these when they change.
+            (&self.redis_cert, None),
+            (&self.redis_key, None),
         ];
-        files.into_iter().flatten()
+        let files = files.into_iter();
+        files.filter_map(|(path, credential)| Some((path.as_ref()?, credential)))
     }
 
     /// Reads the password file. Returns `None` if none is configured.

@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use dd_store::{Cluster, ClusterConfig, ClusterId, NodeId, SharedSecret, Store};
+use dd_store::{Cluster, ClusterConfig, ClusterId, Identity, NodeId, SharedSecret, Store};
 use parking_lot::Mutex;
 
 use super::secrets::{Findings, cluster_secrets};
@@ -43,6 +43,11 @@ impl SecretFile {
             cluster,
             node,
         })
+    }
+
+    /// Derives an identity from the secret.
+    pub(crate) fn identity(&self) -> Result<Identity, Failure> {
+        Ok(self.loaded.lock().secret.identity(&self.node)?)
     }
 
     /// Makes `config` derive the node's identity from the secret.

@@ -57,7 +57,6 @@ impl Ports {
         let tokens = args.changes_token.as_deref().map(secrets::tokens);
         let (tokens, token_findings) = tokens.transpose()?.unzip();
         let (redis, password_findings) = args.redis.config()?;
-        args.redis.check_primary(args.nodes, args.listen)?;
         let open = |what: &str, address: Option<TcpAddress>| {
             let opened = address.map(|address| {
                 address

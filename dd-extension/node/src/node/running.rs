@@ -3,13 +3,15 @@
 
 use std::convert::Infallible;
 use std::path::PathBuf;
+use std::sync::Weak;
 use std::time::{Duration, SystemTime};
 
 use dd_redis::RedisServer;
 use dd_store::{BarrierError, Cluster, Enrolment, Member, NodeId, Store};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::timeout;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
 
 #[cfg(unix)]
 use super::leave_marker;
@@ -18,7 +20,7 @@ use crate::config::identity::IdentityArgs;
 use crate::config::options::Args;
 use crate::config::options_file::{ChangedOptions, OptionsFile};
 use crate::config::redis::RedisArgs;
-use crate::config::reloaded::ReloadedFiles;
+use crate::config::reloaded::{Credential, ReloadedFiles};
 use crate::config::secret_file::SecretFile;
 use crate::config::secrets;
 use crate::error::Failure;
@@ -30,6 +32,8 @@ const SET_ASIDE: &str = "this node has not left, because it has the only copy of
 const LOG_TARGET: &str = "dd_node::running";
 /// Maximum time to wait for a removal to appear in the member list.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(1);
+/// Interval between checks for credentials files that have changed.
+const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The result of [`Running::renew`].
 pub(crate) struct Renewed {
@@ -148,11 +152,15 @@ impl Running {
     pub(crate) async fn renew(&self) -> Result<Renewed, Failure> {
         // An unreadable file must not prevent the others from being reloaded.
         let read = self.reload_files();
-        let renewed = self.renew_identity().await.map_err(|error| {
-            match read.is_ok() && self.identity.enrols() {
-                true => format!("reloaded everything except the node certificate: {error}").into(),
-                false => error,
-            }
+        let hashes = self.files.lock().hashes();
+        let renewed = self.renew_identity().await;
+        if renewed.is_ok() {
+            self.files.lock().set_loaded(Credential::Identity, &hashes);
+            self.report_changed_credentials();
+        }
+        let renewed = renewed.map_err(|error| match read.is_ok() && self.identity.enrols() {
+            true => format!("reloaded everything except the node certificate: {error}").into(),
+            false => error,
         });
         let (valid_for, options) = self.reload_options_after(read.and(renewed)).await?;
         Ok(Renewed {
@@ -225,7 +233,31 @@ impl Running {
         }
     }
 
+    /// Keeps reporting the credentials files that have changed but were not reloaded.
+    pub(crate) async fn watch_credentials(node: Weak<Self>) {
+        loop {
+            sleep(FILE_CHECK_INTERVAL).await;
+            let Some(node) = node.upgrade() else {
+                return;
+            };
+            // A slow file system must not stall the node's clients.
+            let checked = spawn_blocking(move || node.report_changed_credentials()).await;
+            if let Err(error) = checked {
+                tracing::debug!(target: LOG_TARGET, %error, "failed to check the credentials files");
+            }
+        }
+    }
+
+    fn report_changed_credentials(&self) {
+        let users = (self.servers.lock().redis.as_ref()).and_then(RedisServer::users_reloaded_at);
+        let mut files = self.files.lock();
+        files.set_users_reloaded(users);
+        let store = self.store.by_bytes();
+        store.set_changed_credentials(files.not_reloaded());
+    }
+
     fn reload_files(&self) -> Result<(), Failure> {
+        let hashes = self.files.lock().hashes();
         let servers = self.servers.lock();
         let passwords = || {
             if let (Some(redis), Some((passwords, findings))) =
@@ -255,7 +287,20 @@ impl Running {
             let why = self.redis.explain(&error);
             format!("failed to reload the Redis TLS certificate: {why}").into()
         });
-        passwords().and(users()).and(tokens()).and(renewed)
+        let results = [
+            (Credential::Passwords, passwords()),
+            (Credential::Users, users()),
+            (Credential::Tokens, tokens()),
+        ];
+        drop(servers);
+        for (credential, _) in results.iter().filter(|(_, result)| result.is_ok()) {
+            self.files.lock().set_loaded(*credential, &hashes);
+        }
+        self.report_changed_credentials();
+        results
+            .into_iter()
+            .try_for_each(|(_, result)| result)
+            .and(renewed)
     }
 
     async fn renew_identity(&self) -> Result<Duration, Failure> {

@@ -31,21 +31,24 @@ const STORE_PERCENT: u64 = 200;
 /// burst of small values they copy most of each snapshot before the node can slow them down.
 const PERSISTENT_CACHE_PERCENT: u64 = 250;
 
-/// Returns the memory settings for this machine or container. Warns if the limit leaves too little
-/// headroom.
-pub(crate) fn max_memory(
-    configured: Option<ByteSize>,
-    is_persistent_cache: bool,
-) -> Option<MaxMemory> {
-    let available = available_memory(Path::new("/"));
-    let max = within(configured.map(|size| size.as_u64()), available)?;
-    let limit = max.bytes();
-    if let Some(available) = available
-        && let Some(warning) = headroom_warning(limit, available, is_persistent_cache)
-    {
-        tracing::warn!(target: "dd_node", limit, available, "{warning}");
-    }
+/// Returns the memory settings for this machine or container.
+pub(crate) fn max_memory(configured: Option<ByteSize>) -> Option<MaxMemory> {
+    let max = within(configured.map(|size| size.as_u64()), available())?;
     Some(max.released_by(allocator::release))
+}
+
+/// Returns the bytes of memory that this machine or container has, if known.
+pub(crate) fn available() -> Option<u64> {
+    available_memory(Path::new("/"))
+}
+
+/// Logs a warning if the `configured` or default limit leaves too little headroom.
+pub(crate) fn warn_of_headroom(configured: Option<ByteSize>, is_persistent_cache: bool) {
+    if let (Some(max), Some(available)) = (max_memory(configured), available())
+        && let Some(warning) = headroom_warning(max.bytes(), available, is_persistent_cache)
+    {
+        tracing::warn!(target: "dd_node", limit = max.bytes(), available, "{warning}");
+    }
 }
 
 fn headroom_warning(limit: u64, available: u64, is_persistent_cache: bool) -> Option<&'static str> {
@@ -232,7 +235,7 @@ mod tests {
         assert_eq!(within(None, None), None);
         if cfg!(target_os = "linux") {
             let all = total_memory().unwrap();
-            let default = max_memory(None, false).unwrap().bytes();
+            let default = max_memory(None).unwrap().bytes();
             assert!((1..=all / 2).contains(&default), "{default} of {all}");
         }
     }

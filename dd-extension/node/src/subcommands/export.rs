@@ -97,7 +97,7 @@ impl Export {
         // An existing snapshot may be the only copy of a Redis server's data.
         if self.file.symlink_metadata().is_ok() {
             let file = self.file.display();
-            return Err(format!("{file} already exists: remove it, or choose another name").into());
+            return Err(format!("{file} already exists: choose another name").into());
         }
         let path = std::path::absolute(&self.file).map_err(in_file)?;
         let directory = path.parent().unwrap_or(&path);

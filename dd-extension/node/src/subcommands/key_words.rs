@@ -4,12 +4,12 @@
 //! key also has its invisible characters escaped, and is quoted so that a POSIX shell or `xargs`
 //! passes it on unchanged.
 
-use std::borrow::Cow;
 use std::io::{IsTerminal, stdout};
 
 use dd_store::by_bytes::{
     Database, key_argument, key_in_words, key_of_argument, key_of_text, key_text,
 };
+use dd_store::shell_quote;
 
 /// Formats the store keys of a list on standard output.
 ///
@@ -105,31 +105,4 @@ pub(super) fn other_readings(argument: &str) -> impl Iterator<Item = String> {
         .and_then(|rest| rest.strip_suffix('\''))
         .map(|inner| parse_key(&inner.replace(r"'\''", "'")));
     literal.into_iter().chain(unquoted)
-}
-
-/// Quotes `word` for a shell, if necessary.
-pub(super) fn shell_quote(word: &str) -> Cow<'_, str> {
-    let is_plain = |c: char| c.is_alphanumeric() || "/._-+:,@%={}".contains(c);
-    // Shells expand `{a,b}` and `{1..3}`, and zsh expands a leading `=`.
-    let is_list = word.contains('{') && (word.contains(',') || word.contains(".."));
-    let expands = is_list || word.starts_with('=');
-    match !word.is_empty() && !expands && word.chars().all(is_plain) {
-        true => word.into(),
-        false => format!("'{}'", word.replace('\'', r"'\''")).into(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_words_that_a_shell_would_change_are_quoted() {
-        for word in ["user:{42}", "a=b", "a,b", "a..b"] {
-            assert_eq!(shell_quote(word), word);
-        }
-        for word in ["{a,b}", "x{1..3}", "=ls", "$HOME", "a b", ""] {
-            assert_eq!(shell_quote(word), format!("'{word}'"));
-        }
-    }
 }

@@ -15,6 +15,8 @@ mod backup_reads;
 mod backup_script;
 mod certs;
 #[cfg(unix)]
+mod check;
+#[cfg(unix)]
 mod commands;
 mod data;
 #[cfg(unix)]

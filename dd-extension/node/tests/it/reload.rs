@@ -32,7 +32,8 @@ impl Node {
         let users = "user default on nopass ~* &* +@all";
         fs::write(folder.path().join("users"), users).unwrap();
         let mut program = Program::start(&["--config", &config]);
-        let redis = program.line().strip_prefix("redis ").unwrap().to_owned();
+        let redis = program.line_skipping("changes ");
+        let redis = redis.strip_prefix("redis ").unwrap().to_owned();
         assert_eq!(program.ask("ready"), "ok ready");
         Self {
             program,
@@ -58,6 +59,17 @@ impl Node {
 
     fn ask(&self, line: &str) -> String {
         Client::connect(&self.redis).unwrap().ask(line).unwrap()
+    }
+
+    /// Replaces the users file with the default user and `more`.
+    fn write_users(&self, more: &str) {
+        let users = format!("user default on nopass ~* &* +@all\n{more}");
+        fs::write(self.folder.path().join("users"), users).unwrap();
+    }
+
+    fn reports_changed(&self, file: &str) -> bool {
+        let (_, status) = self.admin("status");
+        status.contains(&format!("/{file} has changed since a loaded it"))
     }
 
     fn has_limit(&self, megabytes: u64) -> bool {
@@ -141,6 +153,42 @@ fn renew_reloads_credentials_despite_errors_in_the_options() {
     node.edit("max-memory = '100MB'");
     let (_, printed) = node.admin("renew");
     assert!(printed.contains("/users"), "{printed}");
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn renew_refuses_a_limit_above_the_available_memory() {
+    let node = Node::start("max-memory = '100MB'");
+    node.write_users("user ann on >pw +ping");
+    node.edit("max-memory = '900TB'");
+    let (success, printed) = node.admin("renew");
+    assert!(
+        !success && printed.contains("max-memory is above"),
+        "{printed}"
+    );
+    assert!(node.has_limit(100));
+    assert_eq!(node.ask("AUTH ann pw"), "+OK");
+    assert!(!node.reports_changed("users"));
+}
+
+#[test]
+fn a_changed_credentials_file_is_reported_until_it_is_reloaded() {
+    let folder = tempfile::tempdir().unwrap();
+    let token = folder.path().join("token");
+    fs::write(&token, "0123456789abcdef").unwrap();
+    let options = format!("changes = '127.0.0.1:0'\nchanges-token = {token:?}");
+    let node = Node::start(&options);
+    node.write_users("user ann on nonsense");
+    fs::write(&token, "fedcba9876543210").unwrap();
+    wait_until("both files are reported", || {
+        node.reports_changed("users") && node.reports_changed("token")
+    });
+    assert!(!node.admin("renew").0);
+    assert!(node.reports_changed("users") && !node.reports_changed("token"));
+
+    node.write_users("user ann on >pw +ping");
+    assert_eq!(node.ask("ACL LOAD"), "+OK");
+    wait_until("the reload is noticed", || !node.reports_changed("users"));
 }
 
 #[test]

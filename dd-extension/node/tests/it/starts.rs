@@ -48,10 +48,6 @@ fn a_start_that_fails_leaves_no_member_behind() {
             "{wrong:?}: {errors}"
         );
     }
-    assert_eq!(a.ask("members"), format!("ok 1 members: a up {seed}"));
-
-    // A node only detects after joining that its data directory belongs to another node, so it has
-    // to leave the cluster again.
     let data = place.path().join("x");
     let data = data.to_str().unwrap();
     let mut x = Program::start(&dev("x", &["--bootstrap", "--data", data]));
@@ -59,6 +55,15 @@ fn a_start_that_fails_leaves_no_member_behind() {
     x.kill();
     let (success, errors) = run(&dev("b", &["--seed", &seed, "--data", data]));
     assert!(!success && errors.contains("belongs to node x"), "{errors}");
+    assert_eq!(a.ask("members"), format!("ok 1 members: a up {seed}"));
+
+    // A node only opens its history after joining, so it has to leave the cluster again.
+    let data = place.path().join("b");
+    std::fs::create_dir(&data).unwrap();
+    std::fs::write(data.join("history"), "").unwrap();
+    let with_history = ["--data", data.to_str().unwrap(), "--history", "1h"];
+    let (success, errors) = run(&dev("b", &[&["--seed", &seed], &with_history[..]].concat()));
+    assert!(!success && errors.contains("not a directory"), "{errors}");
     a.ask_until("members", |members| members.contains("; b left "));
     assert_eq!(a.ask("confirm"), "ok confirmed");
 }

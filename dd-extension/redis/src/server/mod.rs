@@ -184,6 +184,12 @@ impl RedisServer {
     pub fn reload_users(&self) -> Result<(), UsersError> {
         self.shared.upgrade().map_or(Ok(()), |it| it.reload_users())
     }
+
+    /// Returns when the users file was last reloaded, which includes `ACL LOAD`.
+    #[doc(hidden)]
+    pub fn users_reloaded_at(&self) -> Option<std::time::SystemTime> {
+        *self.shared.upgrade()?.users_reloaded_at.lock()
+    }
 }
 
 impl Drop for RedisServer {

@@ -1,5 +1,7 @@
 //! The error of opening or writing a data directory.
 
+use crate::shell::shell_quote;
+
 /// The reason why a node's data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -93,16 +95,46 @@ pub enum FolderError {
         /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// A directory or file belongs to another user, and this process has no access to it.
+    /// A node's file, or a directory that holds nothing else, belongs to another user, and this
+    /// process has no access to it.
     #[error(
         "{path} belongs to user {owner}, and this process runs as user {user}, which has no \
-         access to it: run `chown -R {user} {path}`, or set `fsGroup` in Kubernetes"
+         access to it: run it as user {owner}. If the node is meant to run as user {user}, run \
+         `chown -R {user} {}`, or set `fsGroup` in Kubernetes",
+        shell_quote(.path)
     )]
     OtherUser {
         /// The directory or file.
         path: String,
         /// The user ID of the owner.
         owner: u32,
+        /// The user ID of this process.
+        user: u32,
+    },
+    /// Like [`OtherUser`](Self::OtherUser), for a path that may not be a node's, or may hold the
+    /// files of other programs.
+    #[error(
+        "{path} belongs to user {owner}, and this process runs as user {user}, which has no \
+         access to it: run it as user {owner}, or choose another path. Only if nothing but this \
+         node uses that path, make user {user} its owner, or set `fsGroup` in Kubernetes"
+    )]
+    NoAccess {
+        /// The directory or file.
+        path: String,
+        /// The user ID of the owner.
+        owner: u32,
+        /// The user ID of this process.
+        user: u32,
+    },
+    /// A directory does not exist, and this process may not create it.
+    #[error(
+        "{path} does not exist, and user {user} may not create it: choose another path, or run \
+         `install -d -m 700 -o {user} {}` as root",
+        shell_quote(.path)
+    )]
+    CannotCreate {
+        /// The absolute path of the directory.
+        path: String,
         /// The user ID of this process.
         user: u32,
     },

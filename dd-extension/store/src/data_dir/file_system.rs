@@ -5,6 +5,8 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use crate::data_dir::error::FolderError;
+#[cfg(unix)]
+use crate::data_dir::ownership;
 
 /// Creates a directory and any missing parents, accessible only to their owner. `sync` is
 /// [`sync_dir`], except in tests.
@@ -18,15 +20,13 @@ pub(crate) fn create_private_dir(
         let builder = &mut fs::DirBuilder::new();
         #[cfg(unix)]
         std::os::unix::fs::DirBuilderExt::mode(builder, 0o700);
-        let made = builder.create(folder);
-        // Another process may have created it first.
-        if made.is_err() && folder.is_dir() {
-            continue;
+        match builder.create(folder) {
+            Ok(()) => {}
+            // Another process may have created it first.
+            Err(_) if folder.is_dir() => continue,
+            Err(source) => return Err(explain_creation(path, source)),
         }
-        let named = made.and_then(|()| {
-            chown_dir_to_parent_owner(folder)?;
-            sync(parent_dir(folder))
-        });
+        let named = chown_dir_to_parent_owner(folder).and_then(|()| sync(parent_dir(folder)));
         named.map_err(|source| explain(folder, source))?;
     }
     match path.is_dir() {
@@ -169,7 +169,7 @@ pub(crate) fn explain(path: &Path, source: io::Error) -> FolderError {
     }
     #[cfg(unix)]
     if let (ErrorKind::PermissionDenied, Some(there)) = (source.kind(), there)
-        && let Some(error) = foreign_owner_error(there, rustix::process::geteuid().as_raw())
+        && let Some(error) = ownership::foreign_owner_error(path, there, ownership::this_user())
     {
         return error;
     }
@@ -177,12 +177,15 @@ pub(crate) fn explain(path: &Path, source: io::Error) -> FolderError {
     FolderError::Io { path, source }
 }
 
-/// Returns an error if `path` is owned by a user other than `user`.
-#[cfg(unix)]
-fn foreign_owner_error(path: &Path, user: u32) -> Option<FolderError> {
-    let owner = std::os::unix::fs::MetadataExt::uid(&fs::metadata(path).ok()?);
-    let path = path.display().to_string();
-    (owner != user).then_some(FolderError::OtherUser { path, owner, user })
+/// Like [`explain`], for a failure to create the directory `path` or one of its parents.
+pub(crate) fn explain_creation(path: &Path, source: io::Error) -> FolderError {
+    #[cfg(unix)]
+    if source.kind() == ErrorKind::PermissionDenied
+        && let Some(error) = ownership::creation_error(path, ownership::this_user())
+    {
+        return error;
+    }
+    explain(path, source)
 }
 
 /// Like [`explain`], for callers that need an `io::Error`.
@@ -250,7 +253,7 @@ mod tests {
     #[cfg(unix)]
     #[test]
     fn error_names_the_offending_path() {
-        use std::os::unix::fs::{MetadataExt, symlink};
+        use std::os::unix::fs::symlink;
         let place = tempfile::tempdir().unwrap();
         let link = place.path().join("data");
         symlink("/unmounted/disk", &link).unwrap();
@@ -260,11 +263,5 @@ mod tests {
             if *path == link.display().to_string() && target == "/unmounted/disk"),
             "{error}"
         );
-
-        let own = fs::metadata(place.path()).unwrap().uid();
-        assert!(foreign_owner_error(place.path(), own).is_none());
-        let error = foreign_owner_error(place.path(), own + 1).unwrap();
-        let advice = format!("chown -R {} {}", own + 1, place.path().display());
-        assert!(error.to_string().contains(&advice), "{error}");
     }
 }

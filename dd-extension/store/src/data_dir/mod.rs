@@ -22,6 +22,8 @@ pub(crate) mod file_system;
 pub(crate) mod history;
 mod incomplete;
 mod notes;
+#[cfg(unix)]
+mod ownership;
 pub(crate) mod read_error;
 pub(crate) mod stamp;
 mod uptime;
@@ -29,8 +31,8 @@ mod uptime;
 use history::History;
 use notes::SavedNotes;
 
-const LOCK_FILE: &str = "lock";
-const MEMBERS_FILE: &str = "members";
+pub(crate) const LOCK_FILE: &str = "lock";
+pub(crate) const MEMBERS_FILE: &str = "members";
 /// File extension of store files.
 pub(crate) const STORE_EXTENSION: &str = "dd";
 /// A directory that exists on a newly formatted Linux file system, so it does not count as content.

@@ -4,6 +4,7 @@
 
 pub(crate) mod backup;
 mod budget_keys;
+pub(crate) mod inspect;
 pub(crate) mod merge_aside;
 pub(crate) mod restore;
 pub(crate) mod restore_keys;

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use crdt_core::printable;
 use dd_store::by_bytes::Database;
+use dd_store::shell_quote;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use toml::Table;
@@ -15,7 +16,6 @@ use crate::control::client::{Unreachable, send_request};
 use crate::control::databases::{self, store_key};
 use crate::control::protocol::{Request, SOCKET};
 use crate::error::Failure;
-use crate::subcommands::key_words::shell_quote;
 
 /// Selects a Redis database.
 #[derive(Args)]
