@@ -28,7 +28,7 @@ impl Replica {
         profile: &V,
     ) -> Result<(), UpdateError> {
         let own = self.core.config.node.clone();
-        let clock = self.core.clock.read(&mut || wall);
+        let clock = self.expiry.timestamp(&mut self.core, wall);
         self.write_at::<Profiles<V>, _, _>(now, clock, PROFILES, |profiles| {
             profiles.insert(own.as_str(), profile);
             Ok(())

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use crdt_core::PnCounter;
+use crdt_core::{LwwRegister, PnCounter};
 use dd_gossip::{MAX_WAITING, Replica, Time, Transaction, UpdateError};
 
 use crate::support::net::Net;
@@ -446,5 +446,67 @@ mod slow {
             }
         }
         assert_eq!(net["a"].expiring_key_count(), 0, "all keys are hidden");
+    }
+}
+
+/// Sets a register on a node whose clock is off by `offset`.
+fn set_register(net: &mut Net, name: &str, offset: i64, key: &str, value: u64) {
+    let (now, wall) = (net.now, wall(net, offset));
+    let written = net[name].update::<LwwRegister<u64>, _, UpdateError>(
+        now,
+        wall,
+        key.as_bytes(),
+        |register| {
+            register.set(&value);
+            Ok(())
+        },
+    );
+    assert_eq!(written, Ok(()));
+}
+
+fn register(net: &Net, name: &str, key: &str) -> Option<u64> {
+    let register = net[name].view::<LwwRegister<u64>>(key.as_bytes());
+    register.get().unwrap()
+}
+
+#[test]
+fn a_cut_off_node_stamps_its_writes_with_its_last_correction() {
+    for (offset, first, second) in [(-BEHIND, "a", "b"), (BEHIND, "b", "a")] {
+        let mut net = cluster(&["a", "b", "c"]);
+        set_clock(&mut net, "a", offset);
+        net.run_millis(5 * SECOND);
+        net.disconnect("a", "b");
+        net.disconnect("a", "c");
+        for (value, name) in [(1, first), (2, second)] {
+            net.run_millis(MINUTE);
+            let offset = if name == "a" { offset } else { 0 };
+            set_register(&mut net, name, offset, "key", value);
+        }
+        net.connect("a", "b");
+        net.run_millis(5 * SECOND);
+        assert_eq!(register(&net, "a", "key"), Some(2), "off by {offset}");
+    }
+}
+
+#[test]
+fn a_node_that_wrote_before_it_joined_stops_stamping_in_the_future() {
+    let names = ["a", "b", "c"];
+    let mut net = cluster(&names);
+    restart(&mut net, "a", &names, -BEHIND);
+    set_register(&mut net, "a", -BEHIND, "early", 1);
+    net.connect_all();
+    net.run_millis(5 * SECOND);
+    net.disconnect("a", "b");
+    net.disconnect("a", "c");
+    // A write still beats the value that it replaces, although its clock is now 50 minutes earlier.
+    set_register(&mut net, "a", -BEHIND, "early", 2);
+    set_register(&mut net, "a", -BEHIND, "late", 1);
+    net.run_millis(SECOND);
+    set_register(&mut net, "b", 0, "late", 2);
+    net.connect("a", "b");
+    net.run_millis(5 * SECOND);
+    for name in ["a", "b"] {
+        let values = ["early", "late"].map(|key| register(&net, name, key));
+        assert_eq!(values, [Some(2); 2], "{name}");
     }
 }

@@ -1,6 +1,6 @@
 //! Exchanges clock readings with peers, and applies changes of the cluster clock to the replica.
 
-use crdt_core::{HybridClock, holds};
+use crdt_core::{HybridClock, Timestamp, holds};
 use dd_gossip_sync::wire::node_state::{ClockResponse, ClockState};
 use dd_gossip_types::{FrameError, NodeId, Time};
 
@@ -53,6 +53,17 @@ impl Expiry {
         self.cluster_clock.cluster_time(now, &core.peers)
     }
 
+    /// Returns the timestamp for a write at the local time `wall`. It follows the cluster clock, or
+    /// a node whose clock is ahead would win against writes that other nodes make after its own.
+    #[inline]
+    pub(crate) fn timestamp(&self, core: &mut Core, wall: u64) -> Timestamp {
+        let time = match holds!("writes-use-cluster-clock") {
+            true => self.cluster_clock.offset().to_cluster_time(wall),
+            false => wall,
+        };
+        core.clock.read(&mut || time)
+    }
+
     /// Recomputes the cluster clock from the members' latest clock readings. `step` is how far the
     /// local wall clock has just jumped, in milliseconds.
     pub(crate) fn update_cluster_clock(&mut self, core: &mut Core, now: Time, step: i64) {
@@ -87,6 +98,10 @@ impl Expiry {
             // Mark all keys as changed, because every deadline now falls at a different time on the
             // local clock.
             core.keys.versions().bump_all();
+        }
+        if moved < 0 && holds!("correction-resets-hybrid-clock") {
+            // Our timestamps would otherwise stay in the future until the cluster clock gets there.
+            core.clock = HybridClock::default();
         }
         if clock.is_disputed() && !before.is_disputed() {
             tracing::warn!(target: LOG_TARGET,

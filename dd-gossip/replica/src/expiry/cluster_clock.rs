@@ -1,4 +1,5 @@
-//! The cluster clock, which decides when keys expire. It is the median of the members' wall clocks.
+//! The cluster clock, which decides when keys expire and gives writes their timestamps. It is the
+//! median of the members' wall clocks.
 //!
 //! * The cluster clock is *confirmed* once it has been compared with the clocks of a majority
 //!   without a dispute, here or on a peer that passed it on. It stays confirmed until it jumps.

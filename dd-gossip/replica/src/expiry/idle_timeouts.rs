@@ -140,7 +140,7 @@ impl Expiry {
         // Updating an existing prefix does not count against the limit.
         let others = self.idle.by_prefix.len() - usize::from(known.is_some());
         check_prefix(prefix, others, MAX_IDLE_FAMILIES)?;
-        let clock = core.clock.read(&mut || wall);
+        let clock = self.timestamp(core, wall);
         let change = |timeouts: &mut LwwMapEdit<'_, Vec<u8>, u64>| {
             match timeout {
                 Some(timeout) => timeouts.insert(&prefix.to_vec(), &(timeout.as_millis() as u64)),
