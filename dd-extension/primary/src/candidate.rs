@@ -3,12 +3,24 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use crdt_core::ReplicaId;
 use dd_gossip::{Term, TermView};
 use dd_store::{PrimaryOutage, PrimaryStatus, Store, UpdateError};
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::{Config, Route};
+
+/// Identifies a term, whether or not it is resigned.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct TermId(u64, ReplicaId);
+
+impl TermId {
+    pub(crate) fn of(term: &Term) -> Self {
+        Self(term.number, term.process)
+    }
+}
 
 /// One process's part in one election.
 pub(crate) struct Candidate {
@@ -20,6 +32,10 @@ pub(crate) struct Candidate {
     /// Set to resign. The election and each forwarded connection hold a receiver until they end.
     pub(crate) is_stopping: watch::Sender<bool>,
     pub(crate) status: Arc<Mutex<PrimaryStatus>>,
+    /// The term in which this node is at either end of a broken link. A role has no links.
+    pub(crate) broken_link: watch::Sender<Option<TermId>>,
+    /// When this process last resigned because of a broken link.
+    pub(crate) handed_over_at: Mutex<Option<Instant>>,
 }
 
 impl Candidate {
@@ -31,6 +47,8 @@ impl Candidate {
             route: watch::Sender::new(Route::Unknown),
             is_stopping: watch::Sender::new(false),
             status: Arc::default(),
+            broken_link: watch::Sender::default(),
+            handed_over_at: Mutex::default(),
         }
     }
 

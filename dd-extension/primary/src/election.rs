@@ -10,7 +10,7 @@ use dd_gossip::{Term, TermView};
 use dd_store::{Member, MemberState, PrimaryOutage, Store};
 use tokio::time::{Instant, sleep};
 
-use crate::candidate::Candidate;
+use crate::candidate::{Candidate, TermId};
 use crate::{POLL_INTERVAL, ROLE_TAKEOVER_TIME, Remote, Route};
 
 /// How long a candidate waits for each live member that ranks before it.
@@ -127,12 +127,22 @@ impl<'a> Election<'a> {
 
     /// Returns the number of live members that get their turn before us. They go by name, and the
     /// last primary goes last, because it is stopping or has failed.
+    ///
+    /// After a resignation, the ends of a broken link let all others go first. If the primary has
+    /// failed instead, all links to it are broken, and waiting would only delay the failover.
     fn rank(&self, members: &[Member]) -> u32 {
         let last = self.term.as_ref().map(|term| &term.node);
         let sort_key = |node| (Some(node) == last, node);
         let own = sort_key(self.candidate.store.node());
         let live = members.iter().filter(|member| member.state.is_alive());
-        let before = live.filter(|member| sort_key(&member.node) < own).count();
+        let mut before = live.clone().filter(|it| sort_key(&it.node) < own).count();
+        let broken_link = *self.candidate.broken_link.borrow();
+        let resigned = self.term.as_ref().filter(|term| term.is_resigned);
+        if resigned.is_some_and(|term| broken_link == Some(TermId::of(term)))
+            && holds!("ends-of-a-broken-link-campaign-last")
+        {
+            before += live.count();
+        }
         u32::try_from(before).unwrap_or(u32::MAX)
     }
 

@@ -1,44 +1,40 @@
 //! Routes a new connection, and copies its bytes to and from a primary on another node.
 //!
 //! The forwarder does not look at the bytes, so TLS and passwords work end to end. It only puts a
-//! header in front of them: [`FORWARDED`], the ID of the process that it takes for the primary, and
-//! its own name, preceded by a length byte.
+//! [`Header`] in front of them.
 
-use std::convert::Infallible;
 use std::future::ready;
 use std::io;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
-use crdt_core::{ReplicaId, holds};
-use dd_store::{NodeId, PrimaryOutage};
+use crdt_core::holds;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, split};
 use tokio::task::unconstrained;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
-use crate::{Closed, Gate, Primary, Remote, Route, Upstream};
+use crate::candidate::TermId;
+use crate::header::{FORWARDED, Header, Purpose};
+use crate::{Closed, DIAL_TIMEOUT, Gate, Primary, Route, Upstream};
 
-/// The first byte of a forwarded connection. It starts neither UTF-8 text nor a TLS record.
-const FORWARDED: u8 = 0xff;
 /// How long a new connection waits for a primary to be elected. A planned handover takes less.
 const ROUTE_TIMEOUT: Duration = Duration::from_millis(500);
-/// Timeout for connecting to the primary, which allows for one lost packet, and for receiving the
-/// header.
-const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a forwarder still copies replies after it has stopped copying commands.
 const LINGER_TIME: Duration = Duration::from_secs(1);
 /// Number of bytes that a forwarder reads at a time.
 const READ_SIZE: usize = 8 * 1024;
 /// How far a forwarder reads ahead to see whether the client has closed its connection.
 const MAX_READ_AHEAD: usize = 64 * 1024;
-/// Interval at which a node checks that it can connect to the primary.
-const LINK_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 impl Primary {
     /// Routes a new connection. `first` is its first byte, which must still be in `stream`.
     ///
     /// If this node is the primary, returns the gate with which to serve the connection. Otherwise
     /// forwards the connection until it ends, and returns `None`.
+    ///
+    /// The connection may also be the link of another node, which must not count as a client. Then
+    /// this calls `on_link`, serves the link until it ends, and returns `None`.
     ///
     /// # Errors
     ///
@@ -47,19 +43,29 @@ impl Primary {
         &self,
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
         first: u8,
+        on_link: impl FnOnce(),
     ) -> io::Result<Option<Gate>> {
         let mut forwarder = None;
         if first == FORWARDED {
-            let (process, node) = timeout(DIAL_TIMEOUT, read_header(stream)).await??;
-            forwarder = Some(node);
+            let header = timeout(DIAL_TIMEOUT, Header::read(stream)).await??;
             // The sender's term may be outdated, or the address may now be that of another cluster.
-            let is_for_us = matches!(
-                &*self.candidate.route.borrow(),
-                Route::Local(fences) if fences.process == process
-            );
-            if !is_for_us && holds!("connections-are-forwarded-once") {
+            let fences = match &*self.candidate.route.borrow() {
+                Route::Local(it) if it.process == header.process => Some(Arc::clone(it)),
+                _ => None,
+            };
+            if header.purpose == Purpose::Link {
+                let (fences, store) = (fences.ok_or(Closed)?, &self.candidate.store);
+                on_link();
+                return tokio::select! {
+                    biased;
+                    () = fences.ended() => Ok(None),
+                    end = fences.beats.echo(store, &header.forwarder, stream) => end.map(|()| None),
+                };
+            }
+            if fences.is_none() && holds!("connections-are-forwarded-once") {
                 return Err(Closed.into());
             }
+            forwarder = Some(header.forwarder);
         }
         let mut routes = self.candidate.route.subscribe();
         let known = routes.wait_for(|route| !matches!(route, Route::Unknown));
@@ -69,72 +75,27 @@ impl Primary {
             Route::Local(fences) => Ok(Some(Gate::new(fences, forwarder))),
             Route::Remote(remote) => {
                 let _delays_stop = self.candidate.is_stopping.subscribe();
+                let _client = self.link.add_client();
+                let term = Some(TermId::of(&remote.term));
+                let mut broken_link = self.candidate.broken_link.subscribe();
+                let mut end = pin!(async {
+                    tokio::select! {
+                        biased;
+                        _ = routes.changed() => {}
+                        _ = broken_link.wait_for(|it| *it == term) => {}
+                    }
+                });
                 let upstream = tokio::select! {
                     biased;
-                    _ = routes.changed() => return Err(Closed.into()),
-                    upstream = self.connect(&remote) => upstream?,
+                    () = &mut end => return Err(Closed.into()),
+                    upstream = self.connect(&remote, Purpose::Client) => upstream?,
                 };
-                relay(stream, upstream, routes.changed()).await?;
+                relay(stream, upstream, end).await?;
                 Ok(None)
             }
             Route::Unknown | Route::Stopped => Err(Closed.into()),
         }
     }
-
-    /// Connects to the primary, and sends the header.
-    async fn connect(&self, remote: &Remote) -> io::Result<Box<dyn Upstream>> {
-        let mut upstream = self.dial(remote).await?;
-        let (process, name) = (
-            remote.term.process.to_bytes(),
-            self.candidate.store.node().as_str(),
-        );
-        let length = u8::try_from(name.len()).map_err(io::Error::other)?;
-        let header = [&[FORWARDED], &process[..], &[length], name.as_bytes()].concat();
-        upstream.write_all(&header).await?;
-        Ok(upstream)
-    }
-
-    async fn dial(&self, remote: &Remote) -> io::Result<Box<dyn Upstream>> {
-        timeout(DIAL_TIMEOUT, (self.dial)(&remote.address, remote.term.port)).await?
-    }
-
-    /// Reports whether this node can connect to the primary, also while it has no clients.
-    pub(crate) async fn watch_link(&self) -> Infallible {
-        let mut routes = self.candidate.route.subscribe();
-        loop {
-            let route = routes.borrow_and_update().clone();
-            let check = async {
-                if let Route::Remote(remote) = route {
-                    let (node, port) = (&remote.term.node, remote.term.port);
-                    let address = remote.address.rsplit_once(':');
-                    let host = address.map_or(&*remote.address, |(host, _)| host);
-                    let error = self.dial(&remote).await.err();
-                    let error = error.map(|error| format!("{node} at {host}:{port}: {error}"));
-                    self.candidate.report(error.map(PrimaryOutage::Unreachable));
-                }
-                sleep(LINK_CHECK_INTERVAL).await;
-            };
-            tokio::select! {
-                biased;
-                _ = routes.changed() => {}
-                () = check => {}
-            }
-        }
-    }
-}
-
-/// Reads the header of a forwarded connection: the process that it is for, and the forwarder.
-async fn read_header(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<(ReplicaId, NodeId)> {
-    stream.read_u8().await?;
-    let mut process = [0; ReplicaId::LEN];
-    stream.read_exact(&mut process).await?;
-    let mut name = vec![0; stream.read_u8().await?.into()];
-    stream.read_exact(&mut name).await?;
-    let node = String::from_utf8_lossy(&name).parse();
-    Ok((
-        ReplicaId::from_bytes(process),
-        node.map_err(io::Error::other)?,
-    ))
 }
 
 /// Copies bytes in both directions, until one side closes its connection or `end` completes.

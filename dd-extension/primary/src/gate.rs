@@ -1,7 +1,7 @@
 //! Lets the connections of the primary wait for fences, and tells them when its term ends.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -10,9 +10,16 @@ use dd_store::NodeId;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 
+use crate::QUIET_TIME;
+use crate::beats::Beats;
+
 /// How long commands may run after a fence has passed. Replies are safe either way. This only keeps
 /// a primary that was paused or cut off from making writes that it can't acknowledge.
 const FRESH_TIME: Duration = Duration::from_millis(100);
+/// How long before the arrival of a write the latest fence may have passed. A client that answers a
+/// reply at once then needs no further fence. Lowering [`FRESH_TIME`] instead would starve the last
+/// of many connections that one fence wakes.
+const WRITE_SLACK: Duration = Duration::from_millis(1);
 
 /// This node is no longer the primary, or is about to resign.
 ///
@@ -69,8 +76,11 @@ pub(crate) struct Fences {
     /// Separate from `progress`, so that a fence does not wake idle connections. Each [`Gate`] holds
     /// a receiver.
     phase: watch::Sender<Phase>,
-    /// The members that are down or have left.
+    /// The members that are down, have left, or have stopped beating.
     down: watch::Sender<Vec<NodeId>>,
+    pub(crate) beats: Beats,
+    /// Set shortly before a planned end of the term.
+    holds_pops: AtomicBool,
 }
 
 impl Fences {
@@ -84,6 +94,8 @@ impl Fences {
             progress: watch::Sender::new(Progress::Claimed),
             phase: watch::Sender::new(Phase::Serving),
             down: watch::Sender::default(),
+            beats: Beats::default(),
+            holds_pops: AtomicBool::new(false),
         }
     }
 
@@ -116,6 +128,15 @@ impl Fences {
         if *self.down.borrow() != down && holds!("down-forwarder-loses-its-connections") {
             self.down.send_replace(down);
         }
+    }
+
+    /// Holds all blocking pops, and gives the clients up to [`QUIET_TIME`] to record the jobs that
+    /// they have.
+    pub(crate) async fn wind_down(&self) {
+        let holds_pops = holds!("stopping-primary-holds-pops");
+        self.holds_pops.store(holds_pops, Ordering::SeqCst);
+        // A timeout is the usual outcome, because clients keep their connections.
+        let _ = timeout(QUIET_TIME, self.phase.closed()).await;
     }
 
     /// Lets no more commands start, and waits for a fence over those that have run. Then gives the
@@ -153,14 +174,39 @@ impl Fences {
     /// Asks for a fence that begins after this call, and returns its number.
     fn request(&self) -> u64 {
         let number = self.begun.load(Ordering::SeqCst) + 1;
+        self.want(number);
+        number
+    }
+
+    fn want(&self, number: u64) {
         self.wanted.fetch_max(number, Ordering::SeqCst);
         self.is_wanted.notify_one();
-        number
     }
 
     /// Waits until a fence that begins after this call has passed.
     pub(crate) async fn next(&self) -> Result<(), Closed> {
-        let wanted = self.request();
+        self.passed(self.request()).await
+    }
+
+    /// Waits until another fence has passed, which may be one that has already begun.
+    async fn next_pass(&self) -> Result<(), Closed> {
+        let wanted = match *self.progress.borrow() {
+            Progress::Passed { number, .. } => number + 1,
+            Progress::Claimed | Progress::Ended => 1,
+        };
+        self.want(wanted);
+        self.passed(wanted).await
+    }
+
+    /// Returns when the latest fence passed, unless it admits no commands.
+    fn passed_at(&self) -> Option<Instant> {
+        match *self.progress.borrow() {
+            Progress::Passed { at, .. } => at,
+            Progress::Claimed | Progress::Ended => None,
+        }
+    }
+
+    async fn passed(&self, wanted: u64) -> Result<(), Closed> {
         let mut progress = self.progress.subscribe();
         loop {
             match *progress.borrow_and_update() {
@@ -175,7 +221,9 @@ impl Fences {
 
 /// The permission to serve one connection as the primary. The server must:
 ///
-/// * run a command only while the gate [is open](Self::is_open);
+/// * run a command only while the gate [is open](Self::is_open), and a write only while it
+///   [admits writes](Self::admits_writes);
+/// * give a blocking command an element only while it [may deliver](Self::may_deliver) one;
 /// * wait for a [`fence`](Self::fence) before it sends anything, and read no more commands
 ///   meanwhile;
 /// * close the connection after its last reply once the gate is [`closing`](Self::closing), and at
@@ -186,6 +234,8 @@ pub struct Gate {
     phase: watch::Receiver<Phase>,
     /// The node that has forwarded this connection.
     forwarder: Option<NodeId>,
+    /// When the connection's latest input arrived.
+    input_at: Instant,
 }
 
 impl Gate {
@@ -194,6 +244,7 @@ impl Gate {
             phase: fences.phase.subscribe(),
             fences,
             forwarder,
+            input_at: Instant::now(),
         }
     }
 
@@ -205,6 +256,30 @@ impl Gate {
         let is_fresh = at.is_some_and(|at| at.elapsed() <= FRESH_TIME)
             || !holds!("commands-need-a-fresh-fence");
         is_fresh && *self.phase.borrow() == Phase::Serving
+    }
+
+    /// Records that more input has arrived on this connection.
+    pub fn record_input(&mut self) {
+        self.input_at = Instant::now();
+    }
+
+    /// Returns `true` if the gate is open, and a fence has passed since about the time of the latest
+    /// [input](Self::record_input). A primary that is cut off then runs hardly any further write.
+    pub fn admits_writes(&self) -> bool {
+        let passed_at = self.fences.passed_at();
+        let is_recent = passed_at.is_some_and(|at| at + WRITE_SLACK >= self.input_at)
+            || !holds!("writes-wait-for-a-later-fence");
+        is_recent && self.is_open()
+    }
+
+    /// Returns `false` if this connection may be cut off or closed soon, so that an element which a
+    /// blocking command takes now could be lost. There is no notification when this changes.
+    pub fn may_deliver(&self) -> bool {
+        let Fences {
+            holds_pops, beats, ..
+        } = &*self.fences;
+        let forwarder = self.forwarder.as_ref();
+        !holds_pops.load(Ordering::SeqCst) && forwarder.is_none_or(|it| beats.is_delivering(it))
     }
 
     /// Asks for a fence without waiting for it. When it passes, the gate opens for 100 ms.
@@ -227,6 +302,21 @@ impl Gate {
         Ok(())
     }
 
+    /// Waits until a write may run.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Closed`] if no further command may run.
+    pub async fn open_for_writes(&self) -> Result<(), Closed> {
+        while !self.admits_writes() {
+            match self.is_open() {
+                true => self.fences.next_pass().await?,
+                false => self.open().await?,
+            }
+        }
+        Ok(())
+    }
+
     /// Waits until it is safe to send the replies of all commands that have run.
     ///
     /// # Errors
@@ -236,7 +326,7 @@ impl Gate {
         self.fences.next().await
     }
 
-    /// Waits until no further command may run, or the connection's forwarder is down.
+    /// Waits until no further command may run, or the connection's forwarder is down or silent.
     pub async fn closing(&mut self) {
         let (mut down, forwarder) = (self.fences.down.subscribe(), self.forwarder.clone());
         let has_forwarder = |down: &Vec<_>| forwarder.as_ref().is_some_and(|it| down.contains(it));

@@ -23,6 +23,8 @@
 //! | `tenure` | runs the fences while this node is the primary, and resigns |
 //! | `gate` | lets one connection wait for fences |
 //! | `forward` | routes a new connection, and copies its bytes to and from the primary |
+//! | `link`, `beats` | the forwarder's and the primary's end of the connection that they watch |
+//! | `header` | begins a connection to the primary |
 
 /// Logs with the `tracing` macro for the given level, using this crate's log target.
 macro_rules! log {
@@ -31,11 +33,14 @@ macro_rules! log {
     };
 }
 
+mod beats;
 mod candidate;
 mod election;
 mod forward;
 mod gate;
 mod guard;
+mod header;
+mod link;
 mod role;
 mod tenure;
 mod token;
@@ -50,9 +55,10 @@ use dd_gossip::{Term, TermView};
 use dd_store::{Consistency, PrimaryStatus, Store};
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::candidate::Candidate;
+use crate::candidate::{Candidate, TermId};
 use crate::election::Election;
 use crate::gate::Fences;
+use crate::link::Link;
 use crate::tenure::Tenure;
 
 pub use crate::gate::{Closed, Gate};
@@ -63,6 +69,12 @@ pub use crate::token::FencingToken;
 /// Interval at which a node looks at the term and the members. Subscribing to the term instead
 /// would add work to every write.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Timeout for connecting to the primary, which allows for one lost packet, and for receiving the
+/// header.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time between the last blocking pop and a planned close of its connection. Celery needs it to
+/// reserve the job in a second request.
+const QUIET_TIME: Duration = Duration::from_secs(1);
 
 /// Interval between the fences of a role's idle leader. It takes the place of the probe interval,
 /// which a static member list or a custom membership service does not have.
@@ -151,6 +163,7 @@ struct Remote {
 pub struct Primary {
     candidate: Arc<Candidate>,
     dial: Dial,
+    link: Link,
 }
 
 impl Primary {
@@ -159,6 +172,7 @@ impl Primary {
         Self {
             candidate: Arc::new(Candidate::new(store, config, None)),
             dial,
+            link: Link::default(),
         }
     }
 
@@ -181,13 +195,29 @@ impl Primary {
         tokio::select! {
             biased;
             () = terms => {}
-            never = self.watch_link() => match never {},
+            never = self.run_link() => match never {},
         }
         self.candidate.route.send_replace(Route::Stopped);
     }
 
-    /// Closes all connections once their replies are sent, and resigns if this node is the primary.
+    /// Holds the blocking pops of this node's connections, and serves their other commands for up to
+    /// a second. Then closes them once their replies are sent, and resigns if this is the primary.
     pub async fn stop(&self) {
+        let mut routes = self.candidate.route.subscribe();
+        let route = routes.borrow_and_update().clone();
+        let wind_down = async {
+            match route {
+                Route::Local(fences) => fences.wind_down().await,
+                Route::Remote(remote) => self.link.wind_down(TermId::of(&remote.term)).await,
+                Route::Unknown | Route::Stopped => {}
+            }
+        };
+        // A new route closes the connections anyway.
+        tokio::select! {
+            biased;
+            () = wind_down => {}
+            _ = routes.changed() => {}
+        }
         self.candidate.is_stopping.send_replace(true);
         self.candidate.is_stopping.closed().await;
     }

@@ -9,18 +9,29 @@ use dd_gossip::{Term, TermView};
 use dd_store::{BarrierError, NodeId, PrimaryOutage};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::candidate::Candidate;
+use crate::candidate::{Candidate, TermId};
 use crate::gate::Fences;
 use crate::{POLL_INTERVAL, ROLE_STEP_DOWN_TIME, Route};
 
 /// How long a stopping primary waits for its clients to take their last replies.
 const DRAIN_TIME: Duration = Duration::from_millis(250);
+/// Probe intervals without a beat after which the primary closes a forwarder's connections. The
+/// forwarder gives up on them after six, and can't tell us.
+const CLOSE_AFTER_PROBES: u32 = 5;
+/// Probe intervals without a beat after which the primary hands over. A member that has failed is
+/// suspected before then.
+const HANDOVER_AFTER_PROBES: u32 = 12;
+/// Minimum time between two handovers of one process for a broken link. If no node reaches all
+/// others, the role would otherwise keep moving.
+const HANDOVER_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The reason why a tenure ends.
 #[derive(Debug, thiserror::Error)]
 enum End {
     #[error("this node is stopping")]
     Stopping,
+    #[error("{0} is up but can't reach this node's port: check the network between them")]
+    BrokenLink(NodeId),
     #[error("another process has claimed a later term")]
     Deposed,
     #[error("this node has reset its replica")]
@@ -66,6 +77,7 @@ impl Tenure {
             end = self.run_fences() => end,
             end = self.watch_cluster() => end,
             () = self.drain_on_stop() => End::Stopping,
+            end = self.drain_on_broken_link(), if candidate.role.is_none() => end,
         };
         let term = self.term.number;
         // When all nodes stop together, the last fence finds no majority. Nothing is wrong then.
@@ -149,13 +161,17 @@ impl Tenure {
         }
     }
 
-    /// Notices members that go down, and the end of the term between two fences or during one that
-    /// gets no answer.
+    /// Notices members that go down or silent, and the end of the term between two fences or during
+    /// one that gets no answer.
     async fn watch_cluster(&self) -> End {
         loop {
             sleep(POLL_INTERVAL).await;
-            let members = self.candidate.store.election_members().into_iter();
-            let down = members.filter(|member| !member.state.is_alive());
+            let (members, beats) = (self.candidate.store.election_members(), &self.fences.beats);
+            beats.review(&members);
+            let silence = CLOSE_AFTER_PROBES * self.candidate.config.probe;
+            let down = members.into_iter().filter(|member| {
+                !member.state.is_alive() || beats.is_silent(&member.node, silence)
+            });
             self.fences.set_down(down.map(|it| it.node).collect());
             if let Err(end) = self.check(&self.candidate.term().await) {
                 return end;
@@ -174,12 +190,38 @@ impl Tenure {
         }
     }
 
+    /// Waits until a member is up but its beats don't arrive. Then drains as for a stop, so that a
+    /// node which reaches both of us can take over.
+    async fn drain_on_broken_link(&self) -> End {
+        let candidate = &self.candidate;
+        let silence = HANDOVER_AFTER_PROBES * candidate.config.probe;
+        let node = loop {
+            sleep(candidate.config.probe / 2).await;
+            let last = *candidate.handed_over_at.lock();
+            let is_too_soon = last.is_some_and(|at| at.elapsed() < HANDOVER_INTERVAL)
+                && holds!("handovers-are-rate-limited");
+            if let Some(node) = self.fences.beats.behind_broken_link(silence)
+                && !is_too_soon
+                && holds!("broken-link-moves-the-primary")
+            {
+                break node;
+            }
+        };
+        *candidate.handed_over_at.lock() = Some(Instant::now());
+        let term = TermId::of(&self.term);
+        candidate.broken_link.send_replace(Some(term));
+        self.fences.wind_down().await;
+        candidate.route_nowhere(PrimaryOutage::Electing);
+        self.fences.drain(DRAIN_TIME).await;
+        End::BrokenLink(node)
+    }
+
     /// Marks the term as resigned, so that a successor need not wait for the failure detector. This
     /// has no effect if there is a later term.
     async fn resign(self, end: &End) {
         let Candidate { store, config, .. } = &*self.candidate;
         // Some writes have had no fence, such as blocking pops. The successor must start with them.
-        if matches!(end, End::Stopping)
+        if matches!(end, End::Stopping | End::BrokenLink(_))
             && let Err(error) = store.confirmed_seen(config.quorum()).await
         {
             log!(warn, %error, "failed to hand over the primary's last writes; they merge later");

@@ -29,9 +29,9 @@ async fn forward(node: &Node, mut client: DuplexStream) -> DuplexStream {
         Box::pin(ready(Ok(Box::new(near) as Box<dyn Upstream>)))
     });
     let port = open_port_with(node, 3, dial);
-    // The port's first connection only checks the link.
+    // The port's first connection is its link.
     sleep(SECOND).await;
-    tokio::spawn(async move { port.accept(&mut client, b'*').await });
+    tokio::spawn(async move { port.accept(&mut client, b'*', || ()).await });
     sleep(MILLISECOND).await;
     let mut upstream = latest.lock().take().unwrap();
     soon(upstream.read_exact(&mut [0; HEADER_LEN]))
@@ -75,5 +75,18 @@ fn after_a_resignation_a_forwarder_only_copies_replies_for_a_second() {
         assert!(took < 200 * MILLISECOND, "{took:?}");
         primary.write_all(b"last").await.unwrap();
         assert_eq!(timed(rest(&mut client)).await, (b"last".to_vec(), SECOND));
+    });
+}
+
+#[test]
+fn a_primary_that_has_never_echoed_is_not_timed_out() {
+    simulate(async |machine| {
+        let [a, _b, c] = machine.listed(ALL, StoreConfig::default()).await;
+        claim(&c).await;
+        let (mut client, accepted) = duplex(MB as usize);
+        let mut primary = forward(&a, accepted).await;
+        sleep(20 * SECOND).await;
+        client.write_all(b"*").await.unwrap();
+        assert_eq!(soon(primary.read_u8()).await.unwrap(), b'*');
     });
 }

@@ -39,7 +39,11 @@ pub(crate) fn open_port_with(node: &Node, nodes: usize, dial: Dial) -> Arc<Prima
 /// Waits until `port` is the primary, and returns the open gate of a new connection.
 async fn connect(port: &Primary) -> Gate {
     until(|| port.status().primary.is_some()).await;
-    let gate = port.accept(&mut empty(), b'*').await.unwrap().unwrap();
+    let gate = port
+        .accept(&mut empty(), b'*', || ())
+        .await
+        .unwrap()
+        .unwrap();
     soon(gate.open()).await.unwrap();
     gate
 }
@@ -151,10 +155,16 @@ fn a_stopping_primary_lets_its_connections_finish() {
         let [a, _b, _c] = machine.listed(ALL, StoreConfig::default()).await;
         let port = open_port(&a, 3);
         let mut gate = connect(&port).await;
-        assert!(port.stop().now_or_never().is_none());
-        soon(gate.closing()).await;
+        assert!(gate.may_deliver());
+        let stopping = Arc::clone(&port);
+        tokio::spawn(inherit(async move { stopping.stop().await }));
+        sleep(900 * MILLISECOND).await;
+        assert!(!gate.may_deliver());
+        assert_eq!(soon(gate.open()).await, Ok(()));
+        let ((), took) = timed(gate.closing()).await;
+        assert!(took <= 100 * MILLISECOND, "{took:?}");
         assert_eq!(gate.open().now_or_never(), Some(Err(Closed)));
-        assert!(port.accept(&mut empty(), b'*').await.is_err());
+        assert!(port.accept(&mut empty(), b'*', || ()).await.is_err());
         assert_eq!(gate.fence().await, Ok(()));
         assert!(port.status().fence_time.is_some());
         let ((), took) = timed(gate.ended()).await;
@@ -169,7 +179,7 @@ fn a_stopping_primary_lets_its_connections_finish() {
         soon(port.stop()).await;
         assert_eq!(port.status().fence_time, None);
         assert!(matches!(
-            port.accept(&mut empty(), b'*').now_or_never(),
+            port.accept(&mut empty(), b'*', || ()).now_or_never(),
             Some(Err(_))
         ));
         assert!(a.store.term().await.term.unwrap().is_resigned);

@@ -5,9 +5,12 @@ use std::future::pending;
 use std::io;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
 use dd_primary::{Dial, Upstream};
+use dd_store::types::ReplicaId;
 use tokio::io::{
     AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, ReadBuf, duplex, split,
 };
@@ -18,6 +21,8 @@ use crate::world::World;
 
 /// Maximum number of bytes that cross the network at once, and that a sender can buffer.
 const WINDOW: usize = 64 * 1024;
+/// The start of a connection that carries beats instead of a client's commands.
+const LINK_HEADER: [u8; 1 + ReplicaId::LEN] = [0xff; 1 + ReplicaId::LEN];
 
 /// Returns the function with which a process of `node` connects to other nodes.
 pub(crate) fn dialer(world: &Rc<World>, node: usize) -> Dial {
@@ -64,7 +69,13 @@ async fn connect(
     };
     let (stream, near) = duplex(WINDOW);
     let (_is_open, reset) = oneshot::channel();
-    if reply.send(Box::new(Socket { stream, _is_open })).is_err() {
+    let is_link = Arc::new(AtomicBool::new(false));
+    let socket = Socket {
+        stream,
+        is_link: Arc::clone(&is_link),
+        _is_open,
+    };
+    if reply.send(Box::new(socket)).is_err() {
         return;
     }
     let (mut near_in, mut near_out) = split(near);
@@ -79,7 +90,10 @@ async fn connect(
         Ok(()) = carry(&world, (to, &mut far_in), (from, &mut near_out)) => {}
         () = commands => {}
         _ = reset => {
-            world.machines[from].reset_connection_at.set(Some(world.now()));
+            // The reset of a link drops no reply, so it must not excuse a lost job.
+            if !is_link.load(Ordering::Relaxed) {
+                world.machines[from].reset_connection_at.set(Some(world.now()));
+            }
             // The primary keeps the connection until the reset reaches it.
             world.transmit(from, to).await;
         }
@@ -112,6 +126,7 @@ impl World {
 /// The forwarder's end of a connection. Dropping it resets the connection.
 struct Socket {
     stream: DuplexStream,
+    is_link: Arc<AtomicBool>,
     _is_open: oneshot::Sender<()>,
 }
 
@@ -131,6 +146,9 @@ impl AsyncWrite for Socket {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        if bytes.starts_with(&LINK_HEADER) {
+            self.is_link.store(true, Ordering::Relaxed);
+        }
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
 

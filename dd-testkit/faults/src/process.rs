@@ -42,6 +42,8 @@ pub(crate) struct Process {
     pub(crate) at_ceiling: Cell<Trouble>,
     /// Set once the process takes no more commands, because it is about to leave the cluster.
     pub(crate) is_draining: Cell<bool>,
+    /// Whether the process stays out of elections, as one without `--redis-primary` does.
+    pub(crate) lacks_primary_port: Cell<bool>,
     /// A callback that runs just before a graceful stop. It is skipped if the process is not
     /// serving clients.
     pub(crate) before_stop: Cell<Option<Box<dyn FnOnce()>>>,
@@ -69,6 +71,7 @@ impl Process {
             trouble: Cell::default(),
             at_ceiling: Cell::default(),
             is_draining: Cell::new(false),
+            lacks_primary_port: Cell::new(false),
             before_stop: Cell::new(None),
             data: DistributedData::new(),
             started: OnceCell::new(),
@@ -175,7 +178,9 @@ impl Process {
 
     /// Starts taking part in elections, if the store has started.
     pub(crate) fn open_primary_port(&self) {
-        if let Some(started) = self.started.get() {
+        if let Some(started) = self.started.get()
+            && !self.lacks_primary_port.get()
+        {
             let primary = Arc::clone(&started.primary);
             let election = async move { primary.run().await };
             tokio::spawn(run_on(Some(self.host.clone()), election));

@@ -190,6 +190,22 @@ impl Script {
         self.0.world.start(node, 0);
     }
 
+    /// Like [`start`](Self::start), for a process that takes no part in elections.
+    pub fn start_without_primary_port(&self, node: usize) {
+        self.log(node, "starts without a primary port");
+        let world = &self.0.world;
+        world.start(node, 0);
+        let process = world.process(node).expect("the node is running");
+        process.lacks_primary_port.set(true);
+    }
+
+    /// Sets the wall clock of `node` to `seconds` ahead of the true time.
+    pub fn set_clock(&self, node: usize, seconds: i64) {
+        self.log(node, &format!("has its clock off by {seconds} s"));
+        let process = self.0.world.process(node).expect("the node is running");
+        process.host.set_clock_offset(seconds);
+    }
+
     /// Sets the memory limit that `node` has from its next start.
     pub fn set_memory_limit(&self, node: usize, bytes: u64) {
         self.0.world.machines[node].memory_limit.set(Some(bytes));

@@ -151,6 +151,17 @@ fn every_node_leads_to_the_primary_and_reports_it() {
 }
 
 #[test]
+fn the_links_of_other_nodes_do_not_count_as_clients() {
+    let nodes = start_cluster("127.0.0.1:0");
+    let mut client = logged_in(&nodes[agreed_primary(&nodes)].redis).unwrap();
+    wait_until("the primary has one client", || {
+        let info = client.ask("INFO clients").unwrap();
+        let count = info.split_once("connected_clients:").unwrap().1;
+        count.split(|it: char| !it.is_ascii_digit()).next() == Some("1")
+    });
+}
+
+#[test]
 fn a_primary_that_stops_or_leaves_resigns() {
     for leaves in [false, true] {
         let mut nodes = start_cluster("127.0.0.1:0");

@@ -153,10 +153,9 @@ impl Connections {
         let id = self.last_id;
         let address = accepted.address;
         self.tasks.spawn(async move {
-            if let Err(error) = accepted.serve(id, &client.0).await {
+            if let Err(error) = accepted.serve(id, client).await {
                 log!(target: "server", debug, %address, %error, "client connection closed with an error");
             }
-            drop(client);
         });
     }
 
@@ -261,12 +260,15 @@ struct Accepted {
 
 impl Accepted {
     /// Serves the client, or forwards it to the primary, until the connection ends.
-    async fn serve(mut self, id: u64, shared: &Arc<Shared>) -> io::Result<()> {
+    async fn serve(mut self, id: u64, counted: ClientCountGuard) -> io::Result<()> {
+        let shared = &Arc::clone(&counted.0);
+        let mut counted = Some(counted);
         set_tcp_options(&self.stream);
         let mut gate = None;
         if let Some(primary) = shared.primary.as_ref().filter(|_| self.is_for_primary) {
             let first = self.peek(shared).await?;
-            gate = primary.accept(&mut self.stream, first).await?;
+            let on_link = || drop(counted.take());
+            gate = primary.accept(&mut self.stream, first, on_link).await?;
             if gate.is_none() {
                 return Ok(());
             }

@@ -16,27 +16,39 @@ use crate::state::stalls::read_ahead;
 /// Returns `true` if the next buffered command has to wait for a fence: because the last one is too
 /// old, or because its reply must not be held together with the replies in `reply`.
 pub(super) fn needs_fence(session: &Session, requests: &mut Requests, reply: &Reply) -> bool {
-    session.gate.is_some()
-        && requests.parse_next(session.is_authenticated()) == Ok(true)
-        && (!session.is_admitted()
+    let Some(gate) = &session.gate else {
+        return false;
+    };
+    requests.parse_next(session.is_authenticated()) == Ok(true)
+        && (!admits(gate, session, &requests.argv())
             || !reply.bytes().is_empty() && session.skips_fence(&requests.argv()))
 }
 
-/// Waits until the client may run commands. Fails if it has closed the connection by then: it has
-/// given up, and would not receive an element that we popped for it.
+/// Waits until the next buffered command may run. Fails if the client has closed the connection by
+/// then: it has given up, and would not receive an element that we popped for it.
 pub(super) async fn wait_for_admission(
     stream: &mut (impl AsyncRead + Unpin),
     session: &mut Session,
     requests: &mut Requests,
 ) -> io::Result<()> {
-    if let Some(gate) = session.gate.as_ref().filter(|gate| !gate.is_open()) {
-        gate.open().await?;
+    let is_shut = |gate: &&Gate| !admits(gate, session, &requests.argv());
+    if let Some(gate) = session.gate.as_ref().filter(is_shut) {
+        let is_write = session.creates_events(&requests.argv());
+        match is_write {
+            true => gate.open_for_writes().await?,
+            false => gate.open().await?,
+        }
         if holds!("abandoned-commands-are-not-admitted") {
             // The runtime has polled the socket during the fence, so there is no need to wait.
             read_ahead(stream, requests, || ready(())).await?;
         }
     }
     Ok(())
+}
+
+/// Returns `true` if `gate` lets `argv` run now.
+fn admits(gate: &Gate, session: &Session, argv: &[&[u8]]) -> bool {
+    gate.admits_writes() || gate.is_open() && !session.creates_events(argv)
 }
 
 /// Runs `connection` until it ends, or until the term of its `gate` does.

@@ -81,7 +81,7 @@ async fn connect(
     if let Some(primary) = shared.primary.as_ref().filter(|_| is_for_primary) {
         let first = stream.fill_buf().await?.first().copied();
         let first = first.ok_or(io::ErrorKind::UnexpectedEof)?;
-        gate = primary.accept(&mut stream, first).await?;
+        gate = primary.accept(&mut stream, first, || ()).await?;
         if gate.is_none() {
             return Ok(());
         }

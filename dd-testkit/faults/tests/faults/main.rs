@@ -12,6 +12,7 @@ mod memory;
 mod mode_changes;
 mod operators;
 mod primary;
+mod primary_links;
 mod registry;
 mod restarts;
 mod rolling_restart;

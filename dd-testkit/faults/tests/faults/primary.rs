@@ -15,7 +15,7 @@ use crate::numbered;
 const FAILOVER_TIME: Duration = Duration::from_secs(10);
 
 /// Runs `script` on a cluster whose primary is node 0.
-fn with_primary(scenario: Scenario, script: impl AsyncFnOnce(&mut Script)) {
+pub(crate) fn with_primary(scenario: Scenario, script: impl AsyncFnOnce(&mut Script)) {
     scenario.run(async |cluster| {
         cluster.open_primary_ports();
         cluster.wait(1).await;
@@ -26,7 +26,7 @@ fn with_primary(scenario: Scenario, script: impl AsyncFnOnce(&mut Script)) {
 
 /// Sends `commands` and returns the last reply. Fails if the connection is closed first, and panics
 /// if nothing happens for [`FAILOVER_TIME`].
-async fn try_ask(connection: &mut Connection, commands: &str) -> io::Result<Value> {
+pub(crate) async fn try_ask(connection: &mut Connection, commands: &str) -> io::Result<Value> {
     connection.send(commands).await?;
     let mut reply = Value::Null;
     for _ in commands.lines() {
@@ -35,20 +35,20 @@ async fn try_ask(connection: &mut Connection, commands: &str) -> io::Result<Valu
     Ok(reply)
 }
 
-async fn next(connection: &mut Connection) -> io::Result<Value> {
+pub(crate) async fn next(connection: &mut Connection) -> io::Result<Value> {
     let reply = timeout(FAILOVER_TIME, connection.read()).await;
     reply.expect("the node neither replied nor closed the connection")
 }
 
 /// Sends `commands` to the primary port of `node` on a new connection, and returns the last reply.
-async fn ask(cluster: &Script, node: usize, commands: &str) -> Value {
+pub(crate) async fn ask(cluster: &Script, node: usize, commands: &str) -> Value {
     let mut connection = cluster.connect_to_primary_port(node);
     let reply = try_ask(&mut connection, commands).await;
     reply.unwrap_or_else(|error| panic!("n{node}, {commands}: {error}"))
 }
 
 /// Returns a connection to `node` on which a fence has just passed, so that commands run at once.
-async fn admitted(cluster: &Script, node: usize) -> Connection {
+pub(crate) async fn admitted(cluster: &Script, node: usize) -> Connection {
     let mut connection = cluster.connect_to_primary_port(node);
     let reply = try_ask(&mut connection, "PING").await;
     assert_eq!(reply.expect("the node replies").text(), "PONG");
@@ -69,7 +69,7 @@ async fn time_until_served(cluster: &Script, node: usize) -> Duration {
     }
 }
 
-async fn has_problem(cluster: &Script, node: usize, kind: ProblemKind) -> bool {
+pub(crate) async fn has_problem(cluster: &Script, node: usize, kind: ProblemKind) -> bool {
     let problems = async |store: &Store| store.problems().expect("the store runs");
     let problems = cluster.with_store(node, problems).await;
     problems.iter().any(|problem| problem.kind == kind)
@@ -149,6 +149,41 @@ fn a_primary_that_wakes_from_a_pause_runs_no_buffered_command() {
         cluster.settle().await;
         assert_eq!(ask(cluster, 0, "GET late").await, Value::Null);
     });
+}
+
+#[test]
+fn a_write_that_arrived_before_a_partition_does_not_run_long_after_it() {
+    with_primary(Scenario::new(3), async |cluster| {
+        let mut client = admitted(cluster, 0).await;
+        client.send("BRPOP nothing 2\nINCR late").await.unwrap();
+        cluster.isolate(&[0]);
+        assert_eq!(next(&mut client).await.unwrap(), Value::Null);
+        next(&mut client).await.unwrap_err();
+        assert_eq!(cluster.call(0, "GET late").await, Value::Null);
+    });
+}
+
+#[test]
+fn a_write_that_arrives_in_a_partition_does_not_run() {
+    for (blocking, commands) in [
+        (None, "INCR late"),
+        (None, "GET late\nINCR late\nINCR late"),
+        (None, "MULTI\nINCR late\nEXEC"),
+        (None, "EVAL redis.call('incr','late') 0"),
+        (Some("BRPOP nothing 0.05"), "INCR late"),
+    ] {
+        with_primary(Scenario::new(3), async |cluster| {
+            let mut client = admitted(cluster, 0).await;
+            if let Some(blocking) = blocking {
+                client.send(blocking).await.unwrap();
+            }
+            cluster.isolate(&[0]);
+            sleep(Duration::from_millis(5)).await;
+            client.send(commands).await.unwrap();
+            cluster.wait(1).await;
+            assert_eq!(cluster.call(0, "GET late").await, Value::Null, "{commands}");
+        });
+    }
 }
 
 #[test]
@@ -285,13 +320,16 @@ fn a_planned_stop_hands_over_at_once_and_leaves_no_late_write() {
 #[test]
 fn a_stopping_forwarder_passes_on_a_job_that_is_in_flight() {
     with_primary(Scenario::new(3), async |cluster| {
-        let mut worker = admitted(cluster, 1).await;
-        worker.send("BRPOP jobs 0").await.unwrap();
-        cluster.wait(1).await;
-        cluster.delay(0, 1, Duration::from_millis(200));
         ask(cluster, 0, "RPUSH jobs job").await;
-        cluster.stop(1).await;
-        assert_eq!(next(&mut worker).await.unwrap().array()[1].text(), "job");
+        let mut worker = admitted(cluster, 1).await;
+        cluster.delay(0, 1, Duration::from_millis(200));
+        // The forwarder copies commands for a second, and the reply takes 0.4 s.
+        let pop = async {
+            sleep(Duration::from_millis(700)).await;
+            try_ask(&mut worker, "RPOP jobs").await
+        };
+        let (reply, ()) = tokio::join!(biased; pop, cluster.stop(1));
+        assert_eq!(reply.unwrap().text(), "job");
     });
 }
 
@@ -331,15 +369,15 @@ fn a_forwarder_that_wakes_from_a_pause_discards_abandoned_commands() {
 }
 
 #[test]
-fn the_blocked_clients_of_a_forwarder_that_is_down_take_no_jobs() {
+fn the_primary_closes_the_connections_of_a_forwarder_that_is_down() {
     with_primary(Scenario::new(3), async |cluster| {
         let mut worker = admitted(cluster, 1).await;
         worker.send("BRPOP jobs 0").await.unwrap();
         cluster.wait(1).await;
         cluster.pause(1);
         cluster.wait(10).await;
-        ask(cluster, 2, "RPUSH jobs job").await;
-        assert_eq!(ask(cluster, 2, "LLEN jobs").await.item(), 1);
+        let info = ask(cluster, 2, "INFO clients").await;
+        assert!(info.text().contains("blocked_clients:0"), "{info:?}");
         cluster.resume(1);
     });
 }
@@ -529,6 +567,26 @@ fn a_late_transfer_spends_a_balance_twice() {
 fn a_late_set_brings_a_deleted_key_back() {
     let login = after_late_write("SET login u", "SET login v XX", "DEL login", "GET login");
     assert_eq!(login.text(), "v");
+}
+
+#[test]
+fn a_late_lock_from_a_clock_that_is_ahead_does_not_end_the_successors() {
+    with_primary(Scenario::new(3), async |cluster| {
+        cluster.set_clock(0, 30);
+        cluster.wait(3).await;
+        let mut client = admitted(cluster, 0).await;
+        cluster.isolate(&[0]);
+        let late = try_ask(&mut client, "SET lock first NX PX 60000").await;
+        late.expect_err("a late write gets no reply");
+        assert_eq!(cluster.call(0, "GET lock").await.text(), "first");
+        time_until_served(cluster, 1).await;
+        ask(cluster, 1, "SET lock second NX PX 600000").await;
+        cluster.heal();
+        cluster.settle().await;
+        assert_eq!(ask(cluster, 1, "GET lock").await.text(), "second");
+        assert!(ask(cluster, 1, "TTL lock").await.item() > 500);
+        cluster.set_clock(0, 0);
+    });
 }
 
 #[test]

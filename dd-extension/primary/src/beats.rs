@@ -1,0 +1,123 @@
+//! The primary's end of the links: which forwarders have beaten in this term, and when.
+//!
+//! A forwarder that has never beaten runs an older version, so nothing here applies to it. Links
+//! precede `AUTH`, so we keep state only for the names of members, and a closed link means nothing.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::time::Duration;
+
+use crdt_core::holds;
+use dd_store::{Member, MemberState, NodeId, Store};
+use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use crate::{Closed, POLL_INTERVAL};
+
+/// The beat of a forwarder that serves its clients.
+pub(crate) const SERVING: u8 = 0x01;
+/// The beat of a forwarder that is about to close its connections.
+pub(crate) const STOPPING: u8 = 0x02;
+/// Interval between the beats of a forwarder that has clients.
+pub(crate) const BEAT_INTERVAL: Duration = Duration::from_millis(50);
+/// Age of a forwarder's last beat at which its clients stop receiving elements.
+const MAX_BEAT_AGE: Duration = BEAT_INTERVAL.saturating_mul(3);
+
+/// The beats that the primary has received in one term.
+#[derive(Default)]
+pub(crate) struct Beats {
+    latest: Mutex<BTreeMap<NodeId, Beat>>,
+    /// Dropping a sender closes that member's link, so that each member has at most one.
+    links: Mutex<BTreeMap<NodeId, oneshot::Sender<()>>>,
+}
+
+/// A member's latest beat.
+struct Beat {
+    at: Instant,
+    is_stopping: bool,
+    /// The member's generation. Its next process may be loading its data, or may never beat.
+    generation: u64,
+    /// For how long the member has been up since. This is counted in reviews, so that a pause of
+    /// our own process does not add to it.
+    silence: Duration,
+}
+
+impl Beats {
+    /// Records and echoes the beats on `link`, until it fails or `node` opens another.
+    pub(crate) async fn echo(
+        &self,
+        store: &Store,
+        node: &NodeId,
+        link: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    ) -> io::Result<()> {
+        generation_of(store, node)?;
+        let (sender, is_replaced) = oneshot::channel();
+        self.links.lock().insert(node.clone(), sender);
+        let echo = async {
+            loop {
+                let byte = link.read_u8().await?;
+                let beat = Beat {
+                    at: Instant::now(),
+                    is_stopping: byte == STOPPING,
+                    generation: generation_of(store, node)?,
+                    silence: Duration::ZERO,
+                };
+                self.latest.lock().insert(node.clone(), beat);
+                link.write_u8(byte).await?;
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = is_replaced => Ok(()),
+            result = echo => result,
+        }
+    }
+
+    /// Returns `true` if a reply that we send to `forwarder` now will probably reach its client.
+    pub(crate) fn is_delivering(&self, forwarder: &NodeId) -> bool {
+        self.latest.lock().get(forwarder).is_none_or(|beat| {
+            let is_silent =
+                beat.at.elapsed() > MAX_BEAT_AGE && holds!("silent-forwarder-gets-no-jobs");
+            let is_stopping = beat.is_stopping && holds!("stopping-forwarder-gets-no-jobs");
+            !is_silent && !is_stopping
+        })
+    }
+
+    /// Forgets the processes that have ended, and counts the silence of the others. Call this once
+    /// per [`POLL_INTERVAL`].
+    pub(crate) fn review(&self, members: &[Member]) {
+        self.links.lock().retain(|_, link| !link.is_closed());
+        self.latest.lock().retain(|node, beat| {
+            let Some(member) = members.iter().find(|member| member.node == *node) else {
+                return false;
+            };
+            if member.state == MemberState::Up {
+                beat.silence += POLL_INTERVAL;
+            }
+            member.generation == beat.generation || !holds!("beats-end-with-their-process")
+        });
+    }
+
+    /// Returns `true` if `node` has been up for `time` since its last beat.
+    pub(crate) fn is_silent(&self, node: &NodeId, time: Duration) -> bool {
+        let latest = self.latest.lock();
+        latest.get(node).is_some_and(|beat| beat.silence >= time)
+    }
+
+    /// Returns a member that has been up for `time` since its last beat, and was not stopping.
+    pub(crate) fn behind_broken_link(&self, time: Duration) -> Option<NodeId> {
+        let latest = self.latest.lock();
+        let mut serving = latest.iter().filter(|(_, beat)| !beat.is_stopping);
+        let (node, _) = serving.find(|(_, beat)| beat.silence >= time)?;
+        Some(node.clone())
+    }
+}
+
+/// Returns the generation of the member `node`, or fails if there is no such member.
+fn generation_of(store: &Store, node: &NodeId) -> Result<u64, Closed> {
+    let mut members = store.election_members().into_iter();
+    let member = members.find(|member| member.node == *node);
+    member.map(|member| member.generation).ok_or(Closed)
+}
