@@ -87,6 +87,19 @@ impl Network {
         let state = if is_cut { "down" } else { "up" };
         ip(Some(&self.hub()), &format!("link set v{at} {state}\n"))
     }
+
+    /// Silently drops all packets between the hosts `a` and `b`, or stops doing so.
+    pub fn cut_between(&self, a: usize, b: usize, is_cut: bool) -> Result<()> {
+        [(a, b), (b, a)].into_iter().try_for_each(|(from, to)| {
+            let to = self.address(to);
+            // No interface has this hardware address.
+            let line = match is_cut {
+                true => format!("neigh replace {to} lladdr 02:00:00:00:00:00 dev eth0\n"),
+                false => format!("neigh del {to} dev eth0\n"),
+            };
+            ip(Some(&self.name(from)), &line)
+        })
+    }
 }
 
 impl Drop for Network {

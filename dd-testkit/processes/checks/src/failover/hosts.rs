@@ -31,6 +31,30 @@ pub(super) enum Fault {
     Partition,
     /// SIGTERM, and a restart from the data directory
     Stop,
+    /// The link between the primary and one follower drops all packets
+    Link,
+    /// Like `kill`, for a follower
+    KillFollower,
+    /// Like `pause`, for a follower
+    PauseFollower,
+    /// Like `partition`, for a follower
+    PartitionFollower,
+    /// Like `stop`, for a follower
+    StopFollower,
+}
+
+impl Fault {
+    pub(super) fn is_of_follower(self) -> bool {
+        matches!(
+            self,
+            Self::KillFollower | Self::PauseFollower | Self::PartitionFollower | Self::StopFollower
+        )
+    }
+}
+
+/// Returns the node after `at`, which is a follower if `at` is the primary.
+pub(super) fn next_node(at: usize) -> usize {
+    (at + 1) % NODES.len()
 }
 
 pub(super) struct Hosts {
@@ -108,22 +132,29 @@ impl Hosts {
 
     pub(super) fn inject(&mut self, fault: Fault, at: usize) -> Result<()> {
         match fault {
-            Fault::Kill => self.cluster.kill(at).map(drop),
-            Fault::Pause => self.cluster.node(at)?.signal("STOP"),
-            Fault::Partition => self.network.cut(at, true),
-            Fault::Stop => self.cluster.node(at)?.signal("TERM"),
+            Fault::Kill | Fault::KillFollower => self.cluster.kill(at).map(drop),
+            Fault::Pause | Fault::PauseFollower => self.cluster.node(at)?.signal("STOP"),
+            Fault::Partition | Fault::PartitionFollower => self.network.cut(at, true),
+            Fault::Stop | Fault::StopFollower => self.cluster.node(at)?.signal("TERM"),
+            Fault::Link => self.network.cut_between(at, next_node(at), true),
         }
     }
 
     pub(super) fn repair(&mut self, fault: Fault, at: usize) -> Result<()> {
         match fault {
-            Fault::Kill => self.begin(at),
-            Fault::Pause => self.cluster.node(at)?.signal("CONT"),
-            Fault::Partition => self.network.cut(at, false),
-            Fault::Stop => {
+            Fault::Kill | Fault::KillFollower => self.begin(at),
+            Fault::Pause | Fault::PauseFollower => self.cluster.node(at)?.signal("CONT"),
+            Fault::Partition | Fault::PartitionFollower => self.network.cut(at, false),
+            Fault::Stop | Fault::StopFollower => {
                 let status = self.cluster.node(at)?.process.end()?;
                 ensure!(status.success(), "{} stopped with {status}", NODES[at]);
                 self.begin(at)
+            }
+            Fault::Link => {
+                self.network.cut_between(at, next_node(at), false)?;
+                // A process hands over only once in ten minutes, so the next round needs a new one.
+                self.inject(Fault::Stop, at)?;
+                self.repair(Fault::Stop, at)
             }
         }
     }

@@ -1,5 +1,5 @@
-//! `cargo xtask failover`: fails the primary of three nodes repeatedly, while clients use the
-//! primary port of each.
+//! `cargo xtask failover`: repeatedly fails the primary of three nodes, a follower or one link,
+//! while clients use the primary port of each.
 //!
 //! Every node runs in its own network namespace, together with its clients. A partition takes that
 //! host's link down, which cuts both the cluster traffic and the forwarded connections, and leaves
@@ -20,7 +20,7 @@ use std::path::PathBuf;
 use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, ensure};
 use clap::{Args, ValueEnum};
 use dd_processes::cargo::root;
 use dd_processes::cluster::{NODES, TIMEOUT, await_primary};
@@ -28,7 +28,7 @@ use dd_processes::cluster::{NODES, TIMEOUT, await_primary};
 use checks::Verdict;
 use frameworks::Framework;
 use history::{History, Phase};
-use hosts::{Fault, Hosts};
+use hosts::{Fault, Hosts, next_node};
 
 pub(crate) use frameworks::lint;
 
@@ -38,15 +38,21 @@ const CALM: Duration = Duration::from_secs(5);
 const SETTLE: Duration = Duration::from_secs(2);
 /// How long a fault lasts if there is no primary to wait for. About as long as a failover.
 const PLAIN_OUTAGE: Duration = Duration::from_secs(7);
+/// How long a follower is away. This exceeds the time after which a broken link moves the primary.
+const FOLLOWER_OUTAGE: Duration = Duration::from_secs(15);
+/// Delay between the writes that measure an interruption.
+const PROBE_INTERVAL: Duration = Duration::from_millis(10);
+/// The default faults of a smoke run. The others take much longer.
+const SMOKE_FAULTS: [Fault; 4] = [Fault::Kill, Fault::Pause, Fault::Partition, Fault::Stop];
 /// Timeout for the remaining jobs. Celery looks for abandoned jobs only every 100 s.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(150);
 
-/// Kill, pause, partition and stop the primary while clients use the primary ports
+/// Kill, pause, partition and stop nodes, and break single links, while clients use the primary ports
 ///
 /// Checks that no INCR result repeats, that GETDEL returns each token at most once, that lists,
 /// BullMQ, Celery and Sidekiq keep every acknowledged job, that locked PHP sessions lose no update
-/// while nothing fails, and that a new primary serves in time. The history and the clients' logs
-/// are written to target/failover.
+/// while nothing fails, that a new primary serves in time, and that a follower's fault causes no
+/// failover. The history and the clients' logs are written to target/failover.
 ///
 /// Needs root on Linux, iproute2 and redis-cli. The frameworks need npm, Python, and Debian's
 /// ruby-sidekiq, php-cli and php-redis.
@@ -58,7 +64,7 @@ pub(crate) struct Failover {
     /// Number of times that each fault is injected
     #[arg(long, default_value_t = 10)]
     rounds: u32,
-    /// Faults to inject [default: all]
+    /// Faults to inject [default: all, or with --smoke those of the primary]
     #[arg(long, value_delimiter = ',')]
     faults: Vec<Fault>,
     /// Delay between two requests of each client
@@ -92,7 +98,7 @@ impl Failover {
         let interval = Duration::from_millis(self.interval);
         let history = History::new();
         let mut cli = cli::Cli::new(&endpoints[0]);
-        let faults = self.rounds * Fault::value_variants().len() as u32;
+        let faults = self.rounds * self.faults().len() as u32;
         let tokens = commands::Tokens::create(&mut cli, faults, interval)?;
 
         let mut clients = Vec::new();
@@ -133,7 +139,15 @@ impl Failover {
         verdict?.finish()
     }
 
-    /// Runs all phases, and returns the failover times of each fault.
+    fn faults(&self) -> &[Fault] {
+        match &self.faults[..] {
+            [] if self.smoke => &SMOKE_FAULTS,
+            [] => Fault::value_variants(),
+            some => some,
+        }
+    }
+
+    /// Runs all phases, and returns for how long each fault interrupted the service.
     fn inject_all(
         &self,
         hosts: &mut Hosts,
@@ -145,10 +159,7 @@ impl Failover {
         history.enter(Phase::Faults);
         // Let the requests of the calm phase finish.
         history.await_progress(frameworks)?;
-        let faults = match &self.faults[..] {
-            [] => Fault::value_variants(),
-            some => some,
-        };
+        let faults = self.faults();
         let mut times: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (round, &fault) in (1..=self.rounds).flat_map(|n| faults.iter().map(move |f| (n, f))) {
             print!("Round {round}: ");
@@ -158,7 +169,10 @@ impl Failover {
                 sleep(PLAIN_OUTAGE);
                 0
             } else {
-                let (victim, time) = fail_over(hosts, fault, history)?;
+                let (victim, time) = match fault.is_of_follower() {
+                    true => fail_follower(hosts, fault, history)?,
+                    false => fail_over(hosts, fault, history)?,
+                };
                 times.entry(fault).or_default().push(time);
                 victim
             };
@@ -179,20 +193,23 @@ impl Failover {
             let limit = match fault {
                 _ if self.smoke => TIMEOUT,
                 Fault::Stop => Duration::from_secs(1),
+                _ if fault.is_of_follower() => Duration::from_secs(1),
+                Fault::Link => Duration::from_secs(25),
                 _ => Duration::from_secs(10),
             };
             verdict.note(format!(
-                "{fault:?}: {} failovers, median {median:.2?}, maximum {max:.2?}",
+                "{fault:?}: {} interruptions, median {median:.2?}, maximum {max:.2?}",
                 times.len()
             ));
             times.retain(|time| *time > limit);
-            verdict.forbid(&format!("{fault:?}: failovers over {limit:?}"), &times);
+            verdict.forbid(&format!("{fault:?}: interruptions over {limit:?}"), &times);
         }
     }
 }
 
-/// Injects `fault` into the primary, and waits until a write through each other node has succeeded
-/// on a new one. Returns the old primary and the time that this took.
+/// Injects `fault` into the primary, and waits until a write through each working node has succeeded
+/// on a new one. Returns the old primary and the time that this took. A stopping primary keeps
+/// serving for a while, so for a stop this is the duration of the slowest write.
 fn fail_over(hosts: &mut Hosts, fault: Fault, history: &History) -> Result<(usize, Duration)> {
     let mut probes = hosts.probes()?;
     let mut nodes: Vec<_> = (0..NODES.len()).collect();
@@ -202,17 +219,56 @@ fn fail_over(hosts: &mut Hosts, fault: Fault, history: &History) -> Result<(usiz
     history.record("cluster", old, &format!("{fault:?}"));
     let began = Instant::now();
     hosts.inject(fault, old)?;
-    let (new, term) = await_primary(&nodes, |at| probes[at].replication())?;
-    nodes
-        .iter()
-        .try_for_each(|at| probes[*at].write("served"))?;
-    let time = began.elapsed();
+    let mut slowest = Duration::ZERO;
+    let (new, term) = await_primary(&nodes, |at| {
+        if fault == Fault::Stop {
+            slowest = slowest.max(probes[at].write()?);
+            sleep(PROBE_INTERVAL);
+        }
+        probes[at].replication()
+    })?;
+    nodes.extend((fault == Fault::Link).then_some(old));
+    for at in nodes {
+        slowest = slowest.max(probes[at].write()?);
+    }
+    let time = match fault {
+        Fault::Stop => slowest,
+        _ => began.elapsed(),
+    };
     history.record("cluster", new, &format!("primary {term}"));
     println!(
         "{fault:?} {}. {} serves term {term} after {time:.2?}.",
         NODES[old], NODES[new]
     );
     Ok((old, time))
+}
+
+/// Injects `fault` into a follower, keeps writing through the other nodes, and checks that the
+/// primary stays. Returns the follower and the duration of the slowest write.
+fn fail_follower(hosts: &mut Hosts, fault: Fault, history: &History) -> Result<(usize, Duration)> {
+    let mut probes = hosts.probes()?;
+    let mut nodes: Vec<_> = (0..NODES.len()).collect();
+    let before = await_primary(&nodes, |at| probes[at].replication())?;
+    let victim = next_node(before.0);
+    nodes.retain(|at| *at != victim);
+
+    history.record("cluster", victim, &format!("{fault:?}"));
+    let (began, mut slowest) = (Instant::now(), Duration::ZERO);
+    hosts.inject(fault, victim)?;
+    while began.elapsed() < FOLLOWER_OUTAGE {
+        for at in &nodes {
+            slowest = slowest.max(probes[*at].write()?);
+            sleep(PROBE_INTERVAL);
+        }
+    }
+    let after = await_primary(&nodes, |at| probes[at].replication())?;
+    let name = NODES[victim];
+    ensure!(
+        after == before,
+        "{fault:?} {name} changed the primary and its term from {before:?} to {after:?}"
+    );
+    println!("{fault:?} {name}. The slowest write took {slowest:.2?}.");
+    Ok((victim, slowest))
 }
 
 /// Waits for the workers to run the remaining jobs, and returns the verdict on the queues.

@@ -1,5 +1,7 @@
 //! Watches for a new primary through one node.
 
+use std::time::{Duration, Instant};
+
 use anyhow::{Context, Result};
 use dd_processes::cluster::PollTimeout;
 use dd_testkit::process::Process;
@@ -11,6 +13,7 @@ use super::cli::Endpoint;
 pub(super) struct Probe {
     redis: Process,
     primary: Process,
+    writes: u64,
 }
 
 impl Probe {
@@ -19,9 +22,10 @@ impl Probe {
         let mut probe = Self {
             redis: redis.start_cli()?,
             primary: primary.start_cli()?,
+            writes: 0,
         };
         probe.replication()?;
-        probe.write("connected")?;
+        probe.write()?;
         Ok(probe)
     }
 
@@ -36,11 +40,14 @@ impl Probe {
         Ok(info)
     }
 
-    /// Writes through the primary port until that succeeds. `redis-cli` reconnects by itself.
+    /// Writes through the primary port until that succeeds, and returns how long it took.
+    /// `redis-cli` reconnects by itself.
     ///
-    /// A failure can print several lines, which leaves replies unread. The `mark` in the reply
-    /// tells this call's writes from earlier ones.
-    pub(super) fn write(&mut self, mark: &str) -> Result<()> {
+    /// A failure can print several lines, which leaves replies unread. A mark in the reply tells
+    /// this call's writes from earlier ones.
+    pub(super) fn write(&mut self) -> Result<Duration> {
+        self.writes += 1;
+        let (mark, began) = (format!("write-{}", self.writes), Instant::now());
         let timeout = PollTimeout::begin();
         loop {
             self.primary.say(&format!(
@@ -48,7 +55,7 @@ impl Probe {
             ))?;
             let line = self.primary.line().context("writing to the primary port")?;
             if line.trim_matches('"') == mark {
-                return Ok(());
+                return Ok(began.elapsed());
             }
             timeout.wait(format_args!("the primary port still fails: {line}"))?;
         }
