@@ -2,6 +2,7 @@
 //!
 //! Each piece is the kind and body of a record, to which the target adds the head and checksum.
 
+use std::collections::BTreeSet;
 use std::io;
 
 use crdt_core::codec::Reader;
@@ -99,7 +100,13 @@ fn snapshot(records: &[&[u8]]) -> Option<DotStore> {
     for part in records.iter().filter_map(|it| it.strip_prefix(&[PART])) {
         parts.take(part, &Limits::default()).ok()?;
     }
-    parts.finish().ok()
+    let store = parts.finish().ok()?;
+    // Only the fingerprint rejects a file that has one event at two leaves.
+    let (mut dots, mut is_unique) = (BTreeSet::new(), true);
+    store.root().visit(&mut Vec::new(), &mut |_, entry| {
+        is_unique &= dots.insert(entry.dot);
+    });
+    is_unique.then_some(store)
 }
 
 pub(crate) fn run(input: &[u8]) {
