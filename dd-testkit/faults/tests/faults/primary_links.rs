@@ -49,7 +49,9 @@ fn the_workers_of_a_silent_forwarder_take_no_jobs() {
             fault(cluster);
             sleep(200 * MILLISECOND).await;
             ask(cluster, 0, "LPUSH jobs one two").await;
-            assert_eq!(next(&mut second).await.unwrap().array()[1].text(), "one");
+            let reply = timeout(100 * MILLISECOND, next(&mut second)).await;
+            let reply = reply.expect("the held worker does not stall the queue");
+            assert_eq!(reply.unwrap().array()[1].text(), "one");
             assert_eq!(ask(cluster, 0, "LLEN jobs").await.item(), 1);
             cluster.resume(1);
         });
@@ -236,6 +238,7 @@ mod slow {
             cluster.cut(1, 2);
             cluster.wait(20).await;
             cluster.heal();
+            cluster.wait(15).await;
             assert_eq!(cluster.primary_of(2), Some((0, 1)));
             cluster.cut(0, 1);
             cluster.wait(45).await;
