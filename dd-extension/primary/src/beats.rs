@@ -93,6 +93,12 @@ impl Beats {
             let Some(member) = members.iter().find(|member| member.node == *node) else {
                 return false;
             };
+            // A process that was declared down returns with the next generation, whereas a new one
+            // takes its generation from the clock.
+            if beat.generation.checked_add(1) == Some(member.generation) {
+                beat.generation = member.generation;
+                beat.silence = Duration::ZERO;
+            }
             if member.state == MemberState::Up {
                 beat.silence += POLL_INTERVAL;
             }

@@ -238,8 +238,8 @@ mod slow {
             cluster.cut(1, 2);
             cluster.wait(20).await;
             cluster.heal();
-            cluster.wait(15).await;
             assert_eq!(cluster.primary_of(2), Some((0, 1)));
+            // Node 1 may be declared down here, before it has reconnected to node 2.
             cluster.cut(0, 1);
             cluster.wait(45).await;
             assert_eq!(cluster.primary_of(1), Some((2, 2)));
