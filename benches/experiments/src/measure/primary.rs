@@ -23,6 +23,8 @@ const VALUE: [u8; 100] = [b'x'; 100];
 const WRITERS: usize = 50;
 /// Delay between two background writes to a node's `--redis` port.
 const BACKGROUND_INTERVAL: Duration = Duration::from_millis(1);
+/// The options with which the peer syncs each write to disk before it replies.
+const FSYNC_ALWAYS: [&str; 4] = ["--appendonly", "yes", "--appendfsync", "always"];
 
 const COLUMNS: [Column; 6] = [
     text("", 38),
@@ -42,6 +44,9 @@ pub(crate) struct Primary {
     /// The valkey-server or redis-server to compare with
     #[arg(long, value_name = "PATH", default_value = "redis-server")]
     peer: PathBuf,
+    /// Acknowledge writes on disk, and run the peer with `appendfsync always`
+    #[arg(long)]
+    durable: bool,
     /// Number of rounds, of which the medians are reported
     #[arg(long, default_value_t = 5)]
     rounds: usize,
@@ -66,9 +71,16 @@ impl Primary {
             Some(program) => program.clone(),
             None => build("dd-node", Profile::current())?,
         };
-        let mut plain = start(&program, false)?;
-        let mut cluster = start(&program, true)?;
-        let peer = Setup::redis(&self.peer, NODES.len(), &[])?;
+        let mut plain = start(&program, false, self.durable)?;
+        let mut cluster = start(&program, true, self.durable)?;
+        let (persistence, peer_options): (_, &[&str]) = match self.durable {
+            true => (
+                "with --acknowledge disk or appendfsync always",
+                &FSYNC_ALWAYS,
+            ),
+            false => ("without persistence", &[]),
+        };
+        let peer = Setup::redis(&self.peer, NODES.len(), peer_options)?;
         let primary = cluster.await_primary()?;
         let others = [1, 2].map(|offset| (primary + offset) % NODES.len());
         let mut background = Vec::new();
@@ -98,7 +110,7 @@ impl Primary {
         let mut report = output.begin(About {
             title: "The primary port of three nodes".to_owned(),
             counted: format!(
-                "Three processes on loopback, without persistence ({} processors). SET and GET of \
+                "Three processes on loopback, {persistence} ({} processors). SET and GET of \
                  {} bytes on {KEYS} keys. Latencies are of one connection, and throughput of \
                  {WRITERS}, without pipelining. --redis writers: one on each other node, which \
                  pauses for {BACKGROUND_INTERVAL:?} after each write. Peer: {} with two replicas. \
@@ -224,12 +236,14 @@ fn write_until(address: &str, is_done: &AtomicBool) -> Result<()> {
     Ok(())
 }
 
-fn start(program: &Path, primary: bool) -> Result<Cluster> {
+fn start(program: &Path, primary: bool, durable: bool) -> Result<Cluster> {
     let mut cluster = Cluster::prepare(Settings {
         program: Some(program.to_owned()),
         size: Some(NODES.len()),
         redis: true,
         primary,
+        disks: durable,
+        options: Vec::from_iter(durable.then(|| "--acknowledge=disk".to_owned())),
         relays: false,
         fast_probes: false,
         ..Settings::default()
