@@ -20,7 +20,7 @@ local LONG_SORT = 2 ^ 20
 local MAX_INDEX = 2 ^ 31 - 2
 -- The most list items that fit in 1 KiB.
 local ITEMS_PER_KIB = 64
-local MAX_RESULTS, MAX_SCRIPT = host.MAX_RESULTS, host.MAX_SCRIPT
+local MAX_RESULTS, exceeded_limit = host.MAX_RESULTS, host.exceeded_limit
 
 local is_proxy = {}
 
@@ -128,8 +128,10 @@ end
 function base.loadstring(text, name)
   if byte(text, 1) == 27 then
     return nil, "only text can be loaded"
-  elseif type(text) == "string" and #text > MAX_SCRIPT then
-    return nil, "the text exceeds the limit of " .. MAX_SCRIPT .. " bytes"
+  end
+  local reason = exceeded_limit(text)
+  if reason then
+    return nil, "the text " .. reason
   end
   return loadstring(text, name)
 end

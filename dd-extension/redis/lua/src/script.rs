@@ -5,6 +5,24 @@ use dd_redis_protocol::ErrorReply;
 /// Maximum size of a script, in bytes.
 pub const MAX_SCRIPT: usize = 1024 * 1024;
 
+/// Maximum number of the words `and`, `or`, `elseif` and `break` in a script.
+///
+/// Each can lengthen a list of jumps that the compiler walks again for the next one, so compiling
+/// takes quadratic time, and it can't be interrupted. Large real scripts have a few hundred.
+const MAX_JUMPS: usize = 10_000;
+
+/// Returns why `text` is too expensive to compile, if it is.
+pub(crate) fn exceeded_limit(text: &[u8]) -> Option<String> {
+    if text.len() > MAX_SCRIPT {
+        return Some(format!("exceeds the limit of {MAX_SCRIPT} bytes"));
+    }
+    // This also counts the words in strings and comments, which saves a lexer.
+    let words = text.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_');
+    let jumps = words.filter(|word| matches!(*word, b"and" | b"or" | b"elseif" | b"break"));
+    (jumps.count() > MAX_JUMPS)
+        .then(|| format!("exceeds the limit of {MAX_JUMPS} uses of and, or, elseif and break"))
+}
+
 /// A SHA-1 digest.
 pub type Digest = [u8; 20];
 
@@ -50,9 +68,8 @@ pub struct Script {
 impl Script {
     /// Reads the shebang of the source `text`. Fails if that is invalid, or `text` is too long.
     pub fn new(text: &[u8]) -> Result<Self, ErrorReply> {
-        if text.len() > MAX_SCRIPT {
-            let text = format!("ERR script exceeds the limit of {MAX_SCRIPT} bytes");
-            return Err(ErrorReply::new(text));
+        if let Some(reason) = exceeded_limit(text) {
+            return Err(ErrorReply::new(format!("ERR script {reason}")));
         }
         let mut script = Self {
             digest: digest(text),

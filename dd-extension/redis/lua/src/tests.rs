@@ -202,6 +202,22 @@ fn table_insert_cannot_change_a_library() {
 }
 
 #[test]
+fn a_source_with_too_many_jumps_is_not_compiled() {
+    for jump in [
+        "a = a or a ",
+        "a = a and a ",
+        "do break end ",
+        "if a then elseif a then end ",
+    ] {
+        let source = |count| format!("local a repeat {} until true", jump.repeat(count));
+        assert!(Script::new(source(10_000).as_bytes()).is_ok());
+        assert!(Script::new(source(10_001).as_bytes()).is_err(), "{jump}");
+    }
+    let refusal = run("return select(2, loadstring('return 1' .. (' or 1'):rep(10001)))").unwrap();
+    assert!(refusal.contains("limit of 10000 uses"), "{refusal}");
+}
+
+#[test]
 fn loaded_text_has_the_limits_of_a_script() {
     let load = |len| run(&format!("return type(loadstring((' '):rep({len})))")).unwrap();
     assert!(load(MAX_SCRIPT).ends_with("function"));

@@ -18,7 +18,7 @@ use crate::calls::Calls;
 use crate::error::ScriptError;
 use crate::fault::{self, MAX_RESULTS, PRELUDE, ReplyError, reply_error, type_name};
 use crate::json_read::Settings;
-use crate::script::{Digest, MAX_SCRIPT, Script, digest, hex};
+use crate::script::{Digest, Script, digest, exceeded_limit, hex};
 use crate::watchdog::{AbortReason, Limits, Watchdog};
 use crate::{convert, json, msgpack, numbers, strings, structs};
 
@@ -94,7 +94,9 @@ impl LuaVm {
         let state = Rc::new(State::default());
         let host = lua.create_table()?;
         host.raw_set("MAX_RESULTS", MAX_RESULTS)?;
-        host.raw_set("MAX_SCRIPT", MAX_SCRIPT)?;
+        let exceeded =
+            lua.create_function(|_, text: mlua::LuaString| Ok(exceeded_limit(&text.as_bytes())))?;
+        host.raw_set("exceeded_limit", exceeded)?;
         host.raw_set("string", strings::library(&lua, &watchdog)?)?;
         host.raw_set("math", numbers::random(&lua, random_seed)?)?;
         host.raw_set("bit", numbers::bit(&lua)?)?;
