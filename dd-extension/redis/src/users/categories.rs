@@ -158,12 +158,12 @@ impl Categories {
     }
 }
 
-/// Iterates over the commands that can read or change data, or manage the server. A script can only
-/// do so through one of these.
+/// Iterates over the commands that can read or change data, manage the server, or keep it busy
+/// with a script.
 pub(super) fn sensitive_commands() -> impl Iterator<Item = &'static str> {
     /// Administrative commands that only report a state, which health checks ask for.
     const HARMLESS: [&str; 2] = ["role", "lastsave"];
-    let sensitive = Categories::listed("read write pubsub admin");
+    let sensitive = Categories::listed("read write pubsub admin scripting");
     BY_COMMAND
         .iter()
         .filter(move |(name, its)| its.overlaps(sensitive) && !HARMLESS.contains(name))

@@ -263,7 +263,8 @@ mod tests {
         for (rules, is_open) in [
             ("on nopass +ping", false),
             ("on nopass ~* &* +ping +info +role +client|setname", false),
-            ("on nopass ~* +@connection -@admin +multi +eval", false),
+            ("on nopass ~* +@connection -@admin +multi", false),
+            ("on nopass +eval", true),
             ("on nopass ~* +get -get", false),
             ("off nopass ~* +@all", false),
             ("on >secret ~* +@all", false),
