@@ -117,15 +117,16 @@ impl IdentityArgs {
     }
 
     /// Validates the identity's files without enrolling. Returns the identity, unless the node
-    /// enrols.
+    /// has yet to enrol.
     pub(crate) async fn check(&self) -> Result<Option<Identity>, Failure> {
         self.authority()?;
         if self.enrols() {
             self.node()?;
             let stored = (self.identity.as_ref()).map(|it| IdentityFolder::new(it).identity());
-            if !matches!(stored, Some(Ok(Some(_)))) {
-                self.token()?;
+            if let Some(Ok(Some(identity))) = stored {
+                return Ok(Some(identity));
             }
+            self.token()?;
             return Ok(None);
         }
         if let Some(secret_file) = self.secret_file()? {
