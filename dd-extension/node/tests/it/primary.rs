@@ -137,6 +137,9 @@ fn every_node_leads_to_the_primary_and_reports_it() {
         assert!(info.contains(&format!("primary_node:{name}")), "{info}");
         assert!(info.contains(&format!("primary_term:{term}")), "{info}");
         assert_eq!(info.contains("primary_fence_usec:"), is_primary);
+        assert!(info.contains("primary_port:0"), "{info}");
+        let info = node.ask("INFO replication").unwrap();
+        assert!(info.contains("primary_port:1"), "{info}");
 
         let metrics = get(&node.page, "/metrics");
         let flag = u8::from(is_primary);

@@ -42,7 +42,7 @@ docker compose up --detach --wait"#;
 
 /// Checks where the names of `primary-default.yaml` lead.
 const ALIASES: &str = r#"addresses=$(resolve dd-redis); [ $(echo $addresses | wc -w) = 3 ]
-for address in $addresses; do eventually "redis-cli -h $address info replication | grep primary_fence_usec"; done
+for address in $addresses; do eventually "redis-cli -h $address info replication | grep primary_port:1"; done
 for n in 1 2 3; do eventually "redis-cli -h $(resolve dd-redis-cache-$n) -p 6378 get visits | grep -x 2"; done"#;
 
 pub(super) fn test_compose(sandbox: &Sandbox) -> Result<()> {

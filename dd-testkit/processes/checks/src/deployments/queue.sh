@@ -133,7 +133,7 @@ check_queue() {
     ids ~/queue/granted > ~/queue/acknowledged
     [ -s ~/queue/acknowledged ]
     eventually 'lists_all keys "lock:*"'
-    eventually '[ $(for n in {1..10}; do replication primary_fence_usec; done | wc -l) = 10 ]'
+    eventually '[ $(for n in {1..10}; do replication primary_port; done | grep -cx 1) = 10 ]'
 }
 
 # Describes what the clients saw after the time $1.

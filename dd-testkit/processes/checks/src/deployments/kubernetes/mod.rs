@@ -45,7 +45,7 @@ printf 'auth %s\r\n' $REDISCLI_AUTH >&3; read -r -t 60 reply <&3; [[ $reply = +O
 
 /// Checks that the connection of [`CONNECT`] is closed, and where the Services lead.
 const MOVED: &str = r#"timeout 5 cat <&3
-eventually 'redis-cli -h $(service dd-redis) info replication | grep primary_fence_usec'
+eventually 'redis-cli -h $(service dd-redis) info replication | grep primary_port:1'
 redis-cli -h $(service dd-redis-any) client info | grep 'laddr=[^ ]*:6378 '"#;
 
 /// Checks that TLS has kept `extraArgs`, and that the certificate is valid for every Service.
@@ -58,7 +58,7 @@ for name in $names; do
             -verify_return_error -verify_hostname $host < /dev/null
     done
 done
-eventually 'redis-cli $(tls) -h $(service dd-redis-primary) -p 6380 info replication | grep primary_fence_usec'"#;
+eventually 'redis-cli $(tls) -h $(service dd-redis-primary) -p 6380 info replication | grep primary_port:1'"#;
 
 /// Discovers the pods as the PodMonitor does, under a job name that the rules do not know.
 const PROMETHEUS: &str = r#"cat > ~/prometheus.yml <<END
@@ -147,7 +147,7 @@ fn install(sandbox: &Sandbox) -> Result<()> {
         "docker() {{ :; }}\n{install}
         export REDISCLI_AUTH=$(cat ~/redis-password)
         for n in 0 1 2; do eventually \"ask $n status --check\"; done
-        eventually 'redis-cli -h $(service dd-redis) info replication | grep primary_fence_usec'
+        eventually 'redis-cli -h $(service dd-redis) info replication | grep primary_port:1'
         helm uninstall dd-redis --wait
         kubectl delete pvc --selector app.kubernetes.io/instance=dd-redis"
     );
