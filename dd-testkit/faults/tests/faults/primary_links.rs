@@ -59,6 +59,23 @@ fn the_workers_of_a_silent_forwarder_take_no_jobs() {
 }
 
 #[test]
+fn a_held_consumer_can_read_its_pending_entries() {
+    with_primary(Scenario::new(3), async |cluster| {
+        ask(cluster, 0, "XGROUP CREATE jobs g 0 MKSTREAM").await;
+        ask(cluster, 0, "XADD jobs 1-0 job one").await;
+        ask(cluster, 0, "XREADGROUP GROUP g me STREAMS jobs >").await;
+        cluster.pause(1);
+        sleep(200 * MILLISECOND).await;
+        let mut consumer = as_forwarder(cluster, "n1", false).await;
+        let read = "XREADGROUP GROUP g me BLOCK 100 STREAMS jobs 0";
+        consumer.send(read).await.unwrap();
+        let reply = next(&mut consumer).await.unwrap();
+        assert_eq!(reply.array()[0].array()[1].array().len(), 1);
+        cluster.resume(1);
+    });
+}
+
+#[test]
 fn a_held_worker_is_served_when_the_beats_resume() {
     with_primary(Scenario::new(3), async |cluster| {
         let mut worker = blocked(cluster, 1, "BRPOP jobs 0").await;

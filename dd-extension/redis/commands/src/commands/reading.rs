@@ -129,6 +129,11 @@ impl StreamRead {
         self.member.is_none()
     }
 
+    /// Returns true if the request only takes entries that its group has not delivered yet.
+    pub fn takes_new_entries(&self) -> bool {
+        self.starts.iter().all(|start| matches!(start, Start::New))
+    }
+
     /// Writes the available entries to `reply`. Returns false, leaving `reply` untouched, if there
     /// are none.
     pub fn read(
