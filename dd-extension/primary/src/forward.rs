@@ -15,6 +15,7 @@ use tokio::task::unconstrained;
 use tokio::time::timeout;
 
 use crate::candidate::TermId;
+use crate::gate::Fences;
 use crate::header::{FORWARDED, Header, Purpose};
 use crate::{Closed, DIAL_TIMEOUT, Gate, Primary, Route, Upstream};
 
@@ -48,21 +49,11 @@ impl Primary {
         let mut forwarder = None;
         if first == FORWARDED {
             let header = timeout(DIAL_TIMEOUT, Header::read(stream)).await??;
-            // The sender's term may be outdated, or the address may now be that of another cluster.
-            let fences = match &*self.candidate.route.borrow() {
-                Route::Local(it) if it.process == header.process => Some(Arc::clone(it)),
-                _ => None,
-            };
             if header.purpose == Purpose::Link {
-                let (fences, store) = (fences.ok_or(Closed)?, &self.candidate.store);
                 on_link();
-                return tokio::select! {
-                    biased;
-                    () = fences.ended() => Ok(None),
-                    end = fences.beats.echo(store, &header.forwarder, stream) => end.map(|()| None),
-                };
+                return self.serve_link(&header, stream).await.map(|()| None);
             }
-            if fences.is_none() && holds!("connections-are-forwarded-once") {
+            if self.fences_for(&header).is_none() && holds!("connections-are-forwarded-once") {
                 return Err(Closed.into());
             }
             forwarder = Some(header.forwarder);
@@ -94,6 +85,52 @@ impl Primary {
                 Ok(None)
             }
             Route::Unknown | Route::Stopped => Err(Closed.into()),
+        }
+    }
+
+    /// Like [`accept`](Self::accept), for a server that has no room for another client. Serves the
+    /// connection only if it is a link, and returns whether it was.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the header is incomplete, or the link fails.
+    pub async fn accept_only_link(
+        &self,
+        stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+        first: u8,
+        on_link: impl FnOnce(),
+    ) -> io::Result<bool> {
+        if first != FORWARDED {
+            return Ok(false);
+        }
+        let header = timeout(DIAL_TIMEOUT, Header::read(stream)).await??;
+        if header.purpose != Purpose::Link {
+            return Ok(false);
+        }
+        on_link();
+        self.serve_link(&header, stream).await.map(|()| true)
+    }
+
+    /// Echoes the beats of a link until it or the term ends.
+    async fn serve_link(
+        &self,
+        header: &Header,
+        stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    ) -> io::Result<()> {
+        let fences = self.fences_for(header).ok_or(Closed)?;
+        tokio::select! {
+            biased;
+            () = fences.ended() => Ok(()),
+            end = fences.beats.echo(&self.candidate.store, &header.forwarder, stream) => end,
+        }
+    }
+
+    /// Returns our fences if we are the primary that `header` names. The sender's term may be
+    /// outdated, or the address may now be that of another cluster.
+    fn fences_for(&self, header: &Header) -> Option<Arc<Fences>> {
+        match &*self.candidate.route.borrow() {
+            Route::Local(it) if it.process == header.process => Some(Arc::clone(it)),
+            _ => None,
         }
     }
 }

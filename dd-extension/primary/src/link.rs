@@ -151,7 +151,7 @@ impl Primary {
         loop {
             let beat = timeout(patience, primary.read_u8()).await??;
             if beat != SERVING && beat != STOPPING {
-                // A primary at its client limit sends an error reply.
+                // An older primary at its client limit sends an error reply.
                 return Err(io::Error::other("the primary has refused the link"));
             }
             let at = Instant::now();

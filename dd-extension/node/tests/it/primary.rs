@@ -1,6 +1,7 @@
 //! `--redis-primary` on real sockets. The fault test covers the rules of the election.
 
-use std::io;
+use std::io::{self, Read, Write};
+use std::net::TcpStream;
 
 use dd_testkit::free_address;
 use dd_testkit::redis::Client;
@@ -162,6 +163,34 @@ fn the_links_of_other_nodes_do_not_count_as_clients() {
         let count = info.split_once("connected_clients:").unwrap().1;
         count.split(|it: char| !it.is_ascii_digit()).next() == Some("1")
     });
+}
+
+#[test]
+fn a_primary_at_its_client_limit_accepts_links() {
+    let port = free_address().unwrap().to_string();
+    let ports = ["--redis", "127.0.0.1:0", "--redis-primary", &port];
+    let options = ["--nodes", "1", "--redis-max-clients", "1"];
+    let _node = Program::start(&dev("a", &[ports, options].concat()));
+    let mut admitted = None;
+    wait_until("the primary serves a client", || {
+        admitted = Client::connect(&port).ok().and_then(|mut client| {
+            let info = client.ask("INFO server").ok()?;
+            Some((info.split_once("run_id:")?.1[..32].to_owned(), client))
+        });
+        admitted.is_some()
+    });
+    let (id, _client) = admitted.unwrap();
+    let refusal = Client::connect(&port).unwrap().ask("PING").unwrap();
+    assert_eq!(refusal, "-ERR max number of clients reached");
+
+    // The header of a link from the member `a`, and one beat.
+    let process = u128::from_str_radix(&id, 16).unwrap().to_be_bytes();
+    let mut link = TcpStream::connect(&port).unwrap();
+    link.write_all(&[&[0xff; 17][..], b"\x01a", &process, &[1]].concat())
+        .unwrap();
+    let mut echo = [0];
+    link.read_exact(&mut echo).unwrap();
+    assert_eq!(echo, [1]);
 }
 
 #[test]

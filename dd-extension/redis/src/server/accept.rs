@@ -11,14 +11,14 @@ use std::time::Duration;
 use dd_store::by_bytes::{ClientLimit, Listeners, is_reserved};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::{interval, sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
 use crate::config::certificate::TlsConfig;
 use crate::server::SWEEP_INTERVAL;
-use crate::server::client_limit::{MAX_CLIENTS_ERROR, MAX_REFUSED, refuse};
+use crate::server::client_limit::{MAX_CLIENTS_ERROR, MAX_REFUSED, REJECT_TIMEOUT, refuse};
 use crate::server::connection::serve;
 use crate::server::gate::within_term;
 use crate::server::primary_port::PrimaryPort;
@@ -185,22 +185,16 @@ impl Connections {
 
     /// Tells the client that there are too many, and closes its connection.
     fn refuse(&mut self, accepted: Accepted) {
-        let Accepted {
-            stream,
-            address,
-            tls,
-            ..
-        } = accepted;
         if let Ok(permit) = Arc::clone(&self.refusals).try_acquire_owned() {
+            let (shared, address) = (Arc::clone(&self.shared), accepted.address);
             self.tasks.spawn(async move {
-                if let Err(error) = refuse(stream, tls).await {
+                if let Err(error) = accepted.refuse(&shared, permit).await {
                     log!(target: "server", debug, %address, %error, "failed to send the error reply to a refused client");
                 }
-                drop(permit);
             });
-        } else if tls.is_none() {
+        } else if accepted.tls.is_none() {
             // Best effort: we can't wait to see whether the client receives the error.
-            let _ = stream.try_write(MAX_CLIENTS_ERROR);
+            let _ = accepted.stream.try_write(MAX_CLIENTS_ERROR);
         }
     }
 }
@@ -283,6 +277,25 @@ impl Accepted {
             serve(stream, session, self.address).await
         };
         within_term(gate, &client, pin!(connection)).await
+    }
+
+    /// Sends the error for the client limit. The link of another node is served instead, because
+    /// that node's clients would get no jobs without it.
+    async fn refuse(mut self, shared: &Shared, permit: OwnedSemaphorePermit) -> io::Result<()> {
+        let mut permit = Some(permit);
+        if let Some(primary) = shared.primary.as_ref().filter(|_| self.is_for_primary)
+            && let Ok(first) = timeout(REJECT_TIMEOUT, self.peek(shared)).await
+        {
+            set_tcp_options(&self.stream);
+            let on_link = || drop(permit.take());
+            if primary
+                .accept_only_link(&mut self.stream, first?, on_link)
+                .await?
+            {
+                return Ok(());
+            }
+        }
+        refuse(self.stream, self.tls).await
     }
 
     /// Waits for the client's first byte, for as long as the ordinary port would.

@@ -11,7 +11,7 @@ use tokio_rustls::TlsAcceptor;
 /// Maximum number of rejections in progress at a time. Further connections are closed immediately.
 pub(crate) const MAX_REFUSED: usize = 32;
 /// Timeout for delivering the error to a rejected client.
-const REJECT_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const REJECT_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) const MAX_CLIENTS_ERROR: &[u8] = b"-ERR max number of clients reached\r\n";
 
 /// Sends the "max number of clients" error and closes the connection.
