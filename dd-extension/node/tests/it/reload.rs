@@ -215,7 +215,11 @@ fn check_validates_the_options_and_files_of_a_running_node() {
         assert!(!success && printed.contains(why), "{printed}");
     }
     node.edit("");
-    fs::write(node.folder.path().join("users"), "user a on +nonsense").unwrap();
+    let users = node.folder.path().join("users");
+    fs::write(&users, "user a on +nonsense").unwrap();
+    let (success, printed) = node.admin("check");
+    assert!(success && printed.contains("line=1 word=4"), "{printed}");
+    fs::write(&users, "user a on -nonsense").unwrap();
     let (success, printed) = node.admin("check");
     assert!(!success && printed.contains("line 1"), "{printed}");
 
