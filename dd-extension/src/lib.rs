@@ -185,7 +185,7 @@ pub mod types {
 /// | --- | --- |
 /// | Getting started | [Tutorial](guide::tutorial), [Choosing a type](guide::types), [How it works](guide::concepts), [When can I lose a write?](guide::data_loss) |
 /// | Writing an application | [Payloads](guide::payloads), [Consistency](guide::consistency), [Expiry and owned keys](guide::expiry), [Hot keys](guide::hot_keys), [Budgets](guide::budgets), [Sessions and rate limits](guide::sessions), [Presence](guide::presence), [Service registry](guide::registry), [Leader election](guide::leadership), [Testing a service](guide::testing_a_service), [Your own transport](guide::transport), [Browsers](guide::browsers) |
-/// | Other languages | [Redis clients](guide::redis), [Queues and locks](guide::primary), [Users](guide::users), [Migrating from Redis](guide::migrating), [Redis commands](guide::redis_commands), [Change feed](guide::changes) |
+/// | Other languages | [Redis clients](guide::redis), [Merge rules](guide::redis_merging), [Streams and pub/sub](guide::redis_streams), [Queues and locks](guide::primary), [Passwords, users and TLS](guide::users), [Migrating from Redis](guide::migrating), [Redis commands](guide::redis_commands), [Change feed](guide::changes) |
 /// | Deploying | [Deploying](guide::deploying), [Embedding](guide::embedding), [Certificates](guide::certificates), [Persistence](guide::disk), [Regions](guide::regions), [Read replicas](guide::readers), [Sharding](guide::sharding) |
 /// | Running | [Operating a cluster](guide::operations), [Monitoring](guide::metrics), [Memory](guide::memory), [Backups](guide::backups), [Troubleshooting](guide::troubleshooting) |
 /// | Reference | [`dd-node` options](guide::options), [Limits](guide::limits), [Upgrading](guide::upgrading) |

@@ -26,7 +26,7 @@ pub(crate) struct Write {
     pub(crate) is_saved: bool,
 }
 
-/// A crash, and the writes that it may have lost according to `docs/disk.md`.
+/// A crash, and the writes that it may have lost according to `docs/data-loss.md`.
 #[derive(Clone, Debug)]
 pub(crate) struct Loss {
     pub(crate) node: usize,

@@ -50,8 +50,8 @@ pub(crate) struct RedisArgs {
     /// events
     #[arg(long, value_name = "FLAGS", requires = "redis")]
     redis_notifications: Option<String>,
-    /// Disconnect Redis clients that have been idle for this long, such as 5m. By default, or with
-    /// 0s, they stay connected
+    /// Disconnect Redis clients that have been idle for this long, such as 5m, except subscribers
+    /// and blocked clients. By default, or with 0s, all stay connected
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, requires = "redis")]
     redis_idle_timeout: Option<Duration>,
     /// Maximum number of connected Redis clients. The open file limit must allow them too

@@ -42,7 +42,7 @@ struct Write {
     place: Vec<String>,
     /// The node that made the write, or `None` if it is no longer a member.
     node: Option<String>,
-    /// Time of the write according to that node's clock, in Unix milliseconds.
+    /// Time of the write by that node's cluster clock, in Unix milliseconds.
     written_ms: Option<u64>,
     /// Start time of the process that made the write, in Unix milliseconds.
     process_started_ms: u64,

@@ -44,7 +44,7 @@ primary:
 probe: 0
 
 # The number of the pod behind the `dd-redis` Service, without `primary.default`. Stop the users of
-# queues and locks before you change it: see "Switching to another node" in docs/redis.md.
+# queues and locks before you change it: see "Switching to another node" in docs/primary.md.
 redisPod: 0
 
 # Memory per node. Every node holds all data, which may fill half of this.

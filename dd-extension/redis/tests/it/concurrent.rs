@@ -1,5 +1,5 @@
-//! Outcomes of commands that two nodes run concurrently, as described in `docs/redis.md` and
-//! `docs/redis-commands.md`.
+//! Outcomes of commands that two nodes run concurrently, as described in `docs/redis-merging.md`
+//! and `docs/redis-commands.md`.
 
 use crate::pair::Pair;
 
