@@ -466,7 +466,7 @@ fn set_register(net: &mut Net, name: &str, offset: i64, key: &str, value: u64) {
 
 fn register(net: &Net, name: &str, key: &str) -> Option<u64> {
     let register = net[name].view::<LwwRegister<u64>>(key.as_bytes());
-    register.get().unwrap()
+    register.get().expect("the register holds a number")
 }
 
 #[test]

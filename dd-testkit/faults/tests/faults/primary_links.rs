@@ -15,7 +15,7 @@ const MILLISECOND: Duration = Duration::from_millis(1);
 /// Returns a client of `node` that is blocked in `command`.
 async fn blocked(cluster: &Script, node: usize, command: &str) -> Connection {
     let mut worker = admitted(cluster, node).await;
-    worker.send(command).await.unwrap();
+    worker.send(command).await.expect("the connection is open");
     sleep(100 * MILLISECOND).await;
     worker
 }
@@ -31,7 +31,10 @@ async fn as_forwarder(cluster: &Script, name: &str, is_link: bool) -> Connection
         false => [&[0xff], &process[..], &name].concat(),
     };
     let mut connection = cluster.connect_to_primary_port(0);
-    connection.send_bytes(&header).await.unwrap();
+    connection
+        .send_bytes(&header)
+        .await
+        .expect("the connection is open");
     connection
 }
 
