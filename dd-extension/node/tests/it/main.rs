@@ -39,6 +39,7 @@ mod mistakes;
 mod option_effects;
 #[cfg(unix)]
 mod options_reference;
+#[cfg(unix)]
 mod ordinary_port;
 #[cfg(unix)]
 mod outages;
