@@ -4,7 +4,7 @@ use std::hint::black_box;
 use std::time::Duration;
 
 use benches::spread;
-use crdt_core::{LwwRegister, PnCounter};
+use crdt_core::PnCounter;
 use dd_gossip::NodeId;
 use dd_store::{Cluster, DistributedData, Key, Store, StoreConfig};
 use tokio::runtime::{Builder, Runtime};
@@ -14,8 +14,8 @@ use crate::{counted, mesh};
 
 const RUNNING: &str = "the store is running";
 
-/// Returns the 16-byte key number `n`.
-fn key<T>(n: u64) -> Key<T> {
+/// Returns the 16-byte key of counter `n`.
+fn key(n: u64) -> Key<PnCounter> {
     Key::of(format!("counter/{:08x}", spread(n) >> 32))
 }
 
@@ -31,8 +31,8 @@ struct Nodes {
 }
 
 impl Nodes {
-    /// Starts `count` connected stores, and calls `write` on the first with each of `size` keys.
-    fn filled<T>(count: usize, size: u64, write: impl Fn(&Store, &Key<T>)) -> Self {
+    /// Starts `count` connected stores, and writes `size` counters on the first.
+    fn filled(count: usize, size: u64) -> Self {
         let runtime = Builder::new_current_thread().enable_time().build();
         let runtime = runtime.expect("a runtime");
         let names = (0..count).map(|n| format!("n{n}").parse().expect("a name"));
@@ -61,7 +61,7 @@ impl Nodes {
         // Fill twice. Otherwise most counted writes would make a sequence number one byte longer,
         // which is rare in a running store.
         for _ in 0..2 {
-            (0..size).for_each(|n| write(&nodes.stores[0], &key(n)));
+            (0..size).for_each(|n| add(&nodes.stores[0], &key(n)));
             nodes.settle();
         }
         nodes
@@ -87,16 +87,8 @@ impl Nodes {
 /// Calls `run` with a store of `size` counters and [`BATCH`] of their keys. The store's task does
 /// not run meanwhile.
 fn with_store(size: u64, run: impl FnOnce(&Store, &[Key<PnCounter>])) -> usize {
-    let nodes = Nodes::filled(1, size, add);
+    let nodes = Nodes::filled(1, size);
     run(&nodes.stores[0], &some(size).map(key).collect::<Vec<_>>());
-    BATCH as usize
-}
-
-/// Counts `write` on the first of three nodes, without the work of their tasks.
-fn write_with_peers<T>(size: u64, write: impl Fn(&Store, &Key<T>)) -> usize {
-    let nodes = Nodes::filled(3, size, &write);
-    let keys: Vec<_> = some(size).map(key).collect();
-    counted(&mut || keys.iter().for_each(|key| write(&nodes.stores[0], key)));
     BATCH as usize
 }
 
@@ -116,25 +108,20 @@ pub(crate) fn update(size: u64) -> usize {
     })
 }
 
+/// Counts updates on the first of three nodes, without the work of their tasks.
 pub(crate) fn update_with_peers(size: u64) -> usize {
-    write_with_peers(size, add)
-}
-
-/// Writes 100 bytes with a TTL, as a session store does.
-pub(crate) fn set_session_with_peers(size: u64) -> usize {
-    let (text, ttl) = ("x".repeat(100), Duration::from_secs(86_400));
-    write_with_peers::<LwwRegister<String>>(size, |store, key| {
-        let written = store.update_with_ttl(key, ttl, |session| session.set(&text));
-        written.expect(RUNNING);
-    })
+    let nodes = Nodes::filled(3, size);
+    let keys: Vec<_> = some(size).map(key).collect();
+    counted(&mut || keys.iter().for_each(|key| add(&nodes.stores[0], key)));
+    BATCH as usize
 }
 
 /// Counts updates and the work of the store's task, which gets to run after each, while another key
 /// has a subscriber.
 pub(crate) fn update_beside_subscriber(size: u64) -> usize {
-    let nodes = Nodes::filled(1, size, add);
+    let nodes = Nodes::filled(1, size);
     let store = &nodes.stores[0];
-    let _subscription = store.subscribe(&key::<PnCounter>(size)).expect(RUNNING);
+    let _subscription = store.subscribe(&key(size)).expect(RUNNING);
     let keys: Vec<_> = some(size).map(key).collect();
     counted(&mut || {
         nodes.runtime.block_on(async {

@@ -45,10 +45,6 @@ const STORE: &[Operation] = &[
         api::update_beside_subscriber,
     ),
     (
-        "store API: set 100 B with a TTL, two peers",
-        api::set_session_with_peers,
-    ),
-    (
         "store API: add through a counter handle",
         api::add_through_handle,
     ),
