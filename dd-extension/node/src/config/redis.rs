@@ -26,7 +26,7 @@ pub(crate) struct RedisArgs {
     /// password, anyone who can connect can read and write all data
     #[arg(long, value_name = "ADDRESS", value_parser = TcpAddress::parse)]
     pub(crate) redis: Option<TcpAddress>,
-    /// Experimental: a second TCP address for Redis clients, for queues and locks. Every node
+    /// A second TCP address for Redis clients, for queues and locks. Every node
     /// forwards it to one elected node, which replies once a majority has confirmed. Set it on all
     /// members. It needs --nodes, and uses the passwords and the certificate of --redis
     #[arg(long, value_name = "ADDRESS", value_parser = TcpAddress::parse, requires = "redis", conflicts_with = "reader")]
