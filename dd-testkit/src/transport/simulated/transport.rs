@@ -121,7 +121,10 @@ impl SlowTransport {
             .values()
             .filter_map(|queue| queue.frames.front());
         let next_datagram = self.datagrams.front().map(|(due, ..)| *due);
-        if let Some(due) = fronts.map(|frame| frame.due).chain(next_datagram).min() {
+        let mut full = self.queues.iter().filter(|(_, queue)| queue.was_full);
+        let awaits_heal = full.any(|(peer, _)| !state.carries(self.inner.node(), peer));
+        let others = (next_datagram.into_iter()).chain(awaits_heal.then(|| now + RETRANSMIT_DELAY));
+        if let Some(due) = fronts.map(|frame| frame.due).chain(others).min() {
             if self.timer.deadline() != due {
                 self.timer.as_mut().reset(due);
             }
@@ -197,7 +200,11 @@ impl Transport for SlowTransport {
         self.take_reattached_port();
         self.deliver(cx);
         for (peer, queue) in &mut self.queues {
-            if queue.was_full && queue.bytes <= SEND_WINDOW / 2 {
+            // Only acknowledgements open the window. They need a running peer and a way back.
+            if queue.was_full
+                && queue.bytes <= SEND_WINDOW / 2
+                && self.state.lock().carries(self.inner.node(), peer)
+            {
                 queue.was_full = false;
                 return Poll::Ready(TransportEvent::Writable { peer: peer.clone() });
             }
