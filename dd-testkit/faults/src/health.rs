@@ -248,7 +248,7 @@ impl World {
     /// spare nodes that it may have heard of raise the majority.
     pub(crate) fn is_majority(&self, node: usize, counts: impl Fn(usize) -> bool) -> bool {
         let spares = (self.size..self.machines.len()).filter(|spare| {
-            let process = self.process(*spare);
+            let process = self.process(*spare).or(self.stray(*spare));
             process.is_some_and(|it| !self.stayed_apart(node, *spare, it.started_at))
         });
         (0..self.size).filter(|other| counts(*other)).count() > (self.size + spares.count()) / 2

@@ -64,8 +64,23 @@ impl World {
         process
     }
 
+    /// Turns the spare nodes that have loaded nothing yet into strays, because they may load from
+    /// one. Returns those nodes.
+    pub(crate) fn let_empty_spares_stray(&self) -> Vec<usize> {
+        let is_empty =
+            |store: &Store| !store.is_ready() && store.by_bytes().context().origins() == 0;
+        let mut spares = self.running_nodes();
+        spares.retain(|node| {
+            let process = self.process(*node).filter(|_| *node >= self.size);
+            process.is_some_and(|it| it.store().is_some_and(is_empty))
+        });
+        spares.iter().for_each(|spare| self.exclude(*spare));
+        spares
+    }
+
     /// Waits until the stray on `node` has caught up with the members. Returns `false` if it
-    /// reports that they refuse it, and stops being ready.
+    /// reports that they refuse it. It must then stop being ready, unless other nodes have followed
+    /// it, which makes the two sides look alike.
     pub(crate) async fn await_return(&self, node: usize) -> bool {
         let process = self.stray(node).expect("the node has a stray");
         let members = self.running_nodes();
@@ -74,12 +89,10 @@ impl World {
             .filter_map(|it| self.latest_event(*it))
             .collect();
         let outcome = |store: &Store| {
-            let problems = store.problems().ok()?;
-            if problems
-                .iter()
-                .any(|it| it.kind == ProblemKind::ForeignData)
-            {
-                return (!store.is_ready()).then_some(false);
+            if self.is_refused(node) {
+                let has_followers =
+                    (0..self.machines.len()).any(|it| it != node && self.is_refused(it));
+                return (!store.is_ready() || has_followers).then_some(false);
             }
             let peers = store.status().ok()?.replica.peers;
             let is_up = |of: &usize| peers.iter().any(|it| it.up && it.node == *self.name(*of));
@@ -105,6 +118,16 @@ impl World {
         self.expect(has_merged.is_some(), STUCK, (node, state));
         self.log(format!("n{node} has merged: {has_merged:?}"));
         has_merged == Some(true)
+    }
+
+    /// Returns `true` if `node` has a stray which reports that a regular process refuses it.
+    fn is_refused(&self, node: usize) -> bool {
+        let problems = self.stray(node).and_then(|it| it.store()?.problems().ok());
+        let members = self.running_nodes();
+        problems.iter().flatten().any(|problem| {
+            let is_about = |member: &usize| problem.node.as_ref() == Some(self.name(*member));
+            problem.kind == ProblemKind::ForeignData && members.iter().any(is_about)
+        })
     }
 
     /// Checks that the stray on `node` has kept its replica.

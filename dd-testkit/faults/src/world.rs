@@ -380,6 +380,12 @@ impl World {
         launched
     }
 
+    /// Turns the regular process of `node` into a stray.
+    pub(crate) fn exclude(&self, node: usize) {
+        let machine = &self.machines[node];
+        machine.stray.replace(machine.process.take());
+    }
+
     /// Turns the stray on `node` into its regular process, which clients use from now on.
     pub(crate) fn admit(&self, node: usize) {
         let machine = &self.machines[node];

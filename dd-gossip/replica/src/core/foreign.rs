@@ -8,7 +8,8 @@
 //! and reading its own. If the conflict disappears, the process resumes as if frames had been lost.
 //!
 //! A replica that most members refuse is *outvoted*. It sends no data at all, because an empty node
-//! that loaded from it would be refused too.
+//! that loaded from it would be refused too. Empty nodes that reach only one side join that side, so
+//! members that never wrote to a replica's data can only outvote it if it is on its own.
 
 use std::collections::VecDeque;
 
@@ -197,19 +198,32 @@ impl Core {
     /// until none refuses it, or most of them have its marks.
     pub(crate) fn update_outvoted(&mut self) {
         let members = || self.peers.values().filter(|peer| peer.member);
-        let is_majority = |count| 2 * count > self.peers.member_count();
         let here = self.keys.context();
-        let agrees = |process: &&Process| {
-            has_events(&process.reported) && !are_foreign(here, &process.reported)
+        let is_refused = |peer: &&Peer| peer.foreign.is_some();
+        let is_known = |peer: &Peer| has_written(here, &peer.node);
+        let agrees = |peer: &&Peer| {
+            let reported = peer.process.as_ref().map(|process| &process.reported);
+            reported.is_some_and(|it| has_events(it) && !are_foreign(here, it))
         };
-        let allies = members()
-            .filter_map(|peer| peer.process.as_ref())
-            .filter(agrees);
-        let against = members().filter(|peer| peer.foreign.is_some()).count();
-        let stays = self.is_outvoted && against > 0 && !is_majority(1 + allies.count());
-        let is_outvoted = is_majority(against) || stays && holds!("outvoted-outlasts-restarts");
+        let is_outvoted = members().any(|peer| is_refused(&peer)) && {
+            let has_company = members().any(|it| agrees(&it) || !is_refused(&it) && is_known(it))
+                && holds!("strangers-outvote-no-cluster");
+            let counted =
+                || members().filter(|it| !(has_company && is_refused(it) && !is_known(it)));
+            let is_majority = |count| 2 * count > 1 + counted().count();
+            let stays = self.is_outvoted && !is_majority(1 + members().filter(agrees).count());
+            is_majority(counted().filter(is_refused).count())
+                || stays && holds!("outvoted-outlasts-restarts")
+        };
         if std::mem::replace(&mut self.is_outvoted, is_outvoted) != is_outvoted {
             self.peers.queue_for_all(&ControlFrame::Features);
         }
     }
+}
+
+/// Returns true if `context` has events of `node`, which may have been sealed.
+fn has_written(context: &Context, node: &NodeId) -> bool {
+    let origins = context.iter().map(|(origin, _)| origin);
+    let sealed = context.seals().iter().map(|(last, _)| last);
+    origins.chain(sealed).any(|id| id.node() == node.hashed())
 }

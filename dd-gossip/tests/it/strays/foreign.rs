@@ -113,6 +113,44 @@ fn an_outvoted_node_feeds_no_emptied_member() {
 }
 
 #[test]
+fn new_nodes_do_not_help_a_stray_to_outvote_the_cluster() {
+    for first in WITH_AND_WITHOUT_MARK {
+        let mut world = after(Mistake::EmptiedFounder, first);
+        for name in each("de") {
+            world.start(name, "ade", Phase::Joined, None);
+        }
+        world.meet("ade");
+        world.write("d", "new");
+        world.meet("abcde");
+        assert_eq!(world.nodes(Replica::is_outvoted), "");
+        assert_eq!(world.refused_by("b"), "ade");
+        assert_eq!(world.holders("stray"), "ade");
+
+        world.restart("b", "abcde", Phase::Joined);
+        each("ade").for_each(|name| world.net.connect(name, "b"));
+        world.net.run(MINUTE);
+        assert_eq!(world.nodes(Replica::is_outvoted), "");
+
+        for name in each("ade") {
+            world.start(name, "abcde", Phase::Joined, None);
+        }
+        world.meet("abcde");
+        world.assert_merged();
+        assert_eq!(world.holders("original"), "abcde");
+    }
+}
+
+#[test]
+fn the_writers_of_a_backup_outvote_two_nodes_that_run_it() {
+    let mut world = World::new("abc", Phase::Bootstrapped);
+    Mistake::OpenedBackup.make(&mut world, 2 * DAY);
+    world.start("e", "de", Phase::Joined, None);
+    world.meet("de");
+    world.meet("abcde");
+    assert_eq!(world.nodes(Replica::is_outvoted), "de");
+}
+
+#[test]
 fn emptying_the_unwanted_side_together_ends_a_refusal() {
     for (unwanted, kept, lost) in [("ab", "original", "stray"), ("c", "stray", "original")] {
         let mut world = after(Mistake::EmptiedMajority, Phase::Bootstrapped);

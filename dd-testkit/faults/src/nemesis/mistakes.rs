@@ -219,6 +219,7 @@ impl Nemesis {
             self.stop(node).await;
             world.start_stray(node, Launch::Member);
         }
+        let followers = world.let_empty_spares_stray();
         world.log(format!("n{node} returns"));
         world.network.plug_in(world.name(node));
         match self.rng.chance(35) {
@@ -239,16 +240,29 @@ impl Nemesis {
         let may_have_deleted = mistake == Mistake::DirectoryRanAlone && copy.may_delete_keys;
         let excuse = (!is_right && may_have_deleted).then_some("the backup may have deleted keys");
         world.expect_unless(excuse, is_right, REFUSED, node);
+        let mut refused = Vec::new();
         if has_merged {
             world.count("strays merged", 1);
             world.admit(node);
             records.canaries.extend(own);
         } else {
             world.count("strays refused", 1);
+            refused.push(node);
+        }
+        for spare in followers {
+            if world.await_return(spare).await {
+                world.admit(spare);
+            } else {
+                world.expect(!has_merged, REFUSED, spare);
+                refused.push(spare);
+            }
+        }
+        // The remedy only works if the whole side stops before any of its nodes starts again.
+        for &node in &refused {
             self.stop(node).await;
             world.wipe(node);
-            world.start(node, 0);
         }
+        refused.into_iter().for_each(|node| world.start(node, 0));
     }
 
     /// Cuts `node` off, and runs two processes on it, so that the second can seal the first.

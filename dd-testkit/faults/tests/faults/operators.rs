@@ -131,6 +131,31 @@ fn a_second_bootstrap_is_refused_after_days_until_the_node_is_emptied() {
 }
 
 #[test]
+fn new_nodes_that_load_from_a_stray_do_not_stop_the_cluster() {
+    Scenario::new(3).run(async |cluster| {
+        bootstrap_again(cluster, Launch::AloneForDays).await;
+        cluster.stop(0).await;
+        cluster.isolate(&[0, 3, 4]);
+        for node in [0, 3, 4] {
+            cluster.start_stray(node, Launch::Member).await;
+        }
+        cluster.wait(15).await;
+        for node in [0, 3, 4] {
+            assert!(!cluster.merges(node).await, "n{node}");
+        }
+        let expected = [("old", KEYS), ("stray", 0)];
+        expect_keys(cluster, &[1, 2], &expected).await;
+
+        for node in [0, 3, 4] {
+            cluster.stop(node).await;
+            cluster.wipe(node);
+        }
+        [0, 3, 4].into_iter().for_each(|node| cluster.start(node));
+        expect_keys(cluster, &[0, 1, 2, 3, 4], &expected).await;
+    });
+}
+
+#[test]
 fn a_backup_that_ran_alone_does_not_roll_the_cluster_back() {
     Scenario::new(3).run(async |cluster| {
         open_backup(cluster, Launch::Alone).await;

@@ -168,6 +168,23 @@ fn two_nodes_that_return_together_keep_each_others_services() {
 }
 
 #[test]
+fn new_nodes_do_not_let_a_minority_delete_services() {
+    Scenario::new(3).run(async |cluster| {
+        let registry = Registry::start(cluster, 3).await;
+        cluster.isolate(&[0, 3, 4]);
+        cluster.start(3);
+        cluster.start(4);
+        cluster.wait(2 * OUTAGE).await;
+        registry.assert_lists(&[0], &[0]);
+        assert_eq!(stored(cluster, 0).await, 3);
+        cluster.heal();
+        cluster.wait(10).await;
+        registry.assert_lists(&[0, 1, 2], &[0, 1, 2]);
+        registry.assert_no_gap(&[1, 2]);
+    });
+}
+
+#[test]
 fn the_last_survivor_lists_no_dead_services() {
     Scenario::new(3).run(async |cluster| {
         let registry = Registry::start(cluster, 3).await;

@@ -276,6 +276,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("refused-peer-is-not-awaited", "nothing waits for a peer with foreign data", Test("dd-gossip", "quorums_and_expiry_do_not_wait_for_a_refused_member")),
     rule("refusal-ends-with-conflict", "a refused peer is accepted again when the marks match", Test("dd-gossip", "a_refusal_ends_when_the_missing_mark_arrives")),
     rule("outvoted-node-sends-no-data", "a node that most members refuse sends no data", Test("dd-gossip", "an_outvoted_node_feeds_no_emptied_member")),
+    rule("strangers-outvote-no-cluster", "nodes that join a stray don't help it to outvote the cluster", Test("dd-gossip", "new_nodes_do_not_help_a_stray_to_outvote_the_cluster")),
     rule("outvoted-outlasts-restarts", "a node stays outvoted while a member restarts", Test("dd-gossip", "an_outvoted_node_feeds_no_emptied_member")),
     rule("outvoted-peer-blocks-no-request", "a request to an outvoted peer does not delay those to others", Test("dd-gossip", "an_outvoted_node_feeds_no_emptied_member")),
     rule("outdated-deletes-are-refused", "a cluster refuses a copy that has expired keys alone", Test("dd-gossip", "a_copy_is_refused_once_it_has_expired_a_key")),
