@@ -111,6 +111,14 @@ pub enum FolderError {
         /// The user ID of this process.
         user: u32,
     },
+    /// An I/O operation failed.
+    #[error("{path}: {source}")]
+    Io {
+        /// The directory or file.
+        path: String,
+        /// The underlying I/O error.
+        source: std::io::Error,
+    },
     /// Like [`OtherUser`](Self::OtherUser), for a path that may not be a node's, or may hold the
     /// files of other programs.
     #[error(
@@ -137,13 +145,5 @@ pub enum FolderError {
         path: String,
         /// The user ID of this process.
         user: u32,
-    },
-    /// An I/O operation failed.
-    #[error("{path}: {source}")]
-    Io {
-        /// The directory or file.
-        path: String,
-        /// The underlying I/O error.
-        source: std::io::Error,
     },
 }
