@@ -25,6 +25,8 @@ const PUBLIC: [&str; 5] = [
     "dd_extension",
     "dd_testkit",
 ];
+/// The crate and name of a module that is public, but documented as internal.
+const INTERNAL: (&str, &str) = ("crdt_core", "kernel");
 /// The optional features that add to the API.
 const FEATURES: &str = "redis,status-page,tower";
 const RUSTDOC_FLAGS: &str = "-Zunstable-options --output-format=json --document-private-items \
@@ -122,9 +124,27 @@ fn document(source: &Path, target: &Path) -> Result<BTreeMap<String, Value>> {
         let path = target.join(format!("doc/{name}.json"));
         let json = fs::read(&path).with_context(|| format!("reading {}", path.display()))?;
         fs::remove_file(&path).with_context(|| format!("removing {}", path.display()))?;
-        Ok((name, serde_json::from_slice(&json)?))
+        let mut json = serde_json::from_slice(&json)?;
+        if name == INTERNAL.0 {
+            remove_module(&mut json, INTERNAL.1)?;
+        }
+        Ok((name, json))
     };
     names.iter().map(read).collect()
+}
+
+/// Takes the module `name` out of the root of the crate that `json` documents. Its items are still
+/// checked if they have another public path.
+fn remove_module(json: &mut Value, name: &str) -> Result<()> {
+    let items = format!("/index/{}/inner/module/items", json["root"]);
+    let is_module = |id: &Value| json["index"][id.to_string()]["name"] == name;
+    let ids = json.pointer(&items).and_then(Value::as_array);
+    let position = ids.and_then(|ids| ids.iter().position(is_module));
+    let ids = json.pointer_mut(&items).and_then(Value::as_array_mut);
+    let found = ids.zip(position);
+    let (ids, position) = found.with_context(|| format!("there is no module {name}"))?;
+    ids.remove(position);
+    Ok(())
 }
 
 fn run(command: &mut Command) -> Result<()> {
