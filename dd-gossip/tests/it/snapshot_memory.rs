@@ -134,3 +134,49 @@ fn a_reconciliation_of_the_last_keys_keeps_the_others() {
     assert_eq!(net["c"].counts().comparisons_received, 1);
     assert_eq!(net["c"].status().fingerprint, net["a"].status().fingerprint);
 }
+
+/// Returns a cluster in which c has missed 4 MB of values and a collected delete. The links from a
+/// and b to c are paused.
+fn far_behind_two_writers() -> Net {
+    let mut net = cluster(&THREE).without_log();
+    set(&mut net, "a", "old", 100, None);
+    net.run_millis(SECOND);
+    for name in ["a", "b"] {
+        net.pause_link(name, "c");
+        adjust(&mut net, name, |it| it.tombstone_budget = Some(0));
+    }
+    net.delete("a", "old");
+    // Each of them writes more than fits in a push.
+    for n in 0..2 * KEYS {
+        set(&mut net, THREE[n % 2], &format!("page:{n}"), 330, None);
+        if n % 500 == 0 {
+            net.run_millis(2);
+        }
+    }
+    net.run_millis(10 * SECOND);
+    net
+}
+
+/// Delivers the next frame from `sender` to c, if there is one, and lets `millis` pass.
+fn deliver_to_c(net: &mut Net, sender: &str, millis: u64) {
+    if let Some(frame) = net.poll(sender, "c") {
+        net.deliver(sender, "c", &frame);
+    }
+    net.run_millis(millis);
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_fast_reconciliation_overtakes_a_slow_one() {
+        let mut net = far_behind_two_writers();
+        while net["c"].memory_readings().staged.map_or(0, |it| it.bytes) < 2_000_000 {
+            deliver_to_c(&mut net, "a", 51);
+        }
+        for _ in 0..200 {
+            deliver_to_c(&mut net, "b", 1);
+        }
+        assert_eq!(net["c"].counts().comparisons_received, 1);
+    }
+}

@@ -185,6 +185,9 @@ impl Core {
         if self.run_step(now, node, step, upper)?.is_break() {
             return Ok(());
         }
+        if data.kind != SyncKind::Push {
+            self.discard_duplicate_transfer(now, node)?;
+        }
         // A peer that we asked for its events only reports its context at the end. If that is far
         // off, ask now, so that a starting replica knows what it lacks if the connection breaks.
         let incoming = &self.peers.process_mut(node)?.catch_up.incoming;

@@ -9,11 +9,11 @@ use crdt_core::holds;
 use dd_gossip_keyspace::StaleViewGuard;
 use dd_gossip_sync::wire::frame::SyncKind;
 use dd_gossip_sync::{OutgoingSync, PackedUnits};
-use dd_gossip_types::{NodeId, Time};
+use dd_gossip_types::{FrameError, NodeId, Time};
 
 use crate::core::Core;
-use crate::core::peer::Peer;
 use crate::core::peer::control_queue::ControlFrame;
+use crate::core::peer::{Peer, Process};
 use crate::core::pushes::MAX_PUSH_EVENTS;
 use crate::memory_policy::{MemoryPolicy, MemoryReadings, StagedTransfers};
 
@@ -27,6 +27,11 @@ pub(crate) const REMOVAL_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 pub const COPY_PER_EVENT: u64 = 8 * 1024;
 /// Bytes that a small event takes in a message.
 const ENCODED_EVENT_BYTES: usize = 16;
+/// Bytes that a transfer may stage even if a larger one is under way. This is enough to judge its
+/// speed.
+const MAX_DUPLICATE_BYTES: usize = 1024 * 1024;
+/// How many times faster than a larger transfer a transfer must be to continue next to it.
+const OVERTAKING_FACTOR: u128 = 2;
 
 impl Core {
     /// Stores `policy`. If it ends a pause of the intake, requests the events that were ignored.
@@ -100,6 +105,47 @@ impl Core {
         }
         self.counts.sessions_broken += receivers.len() as u64;
         receivers
+    }
+
+    /// Discards the transfer from `node` if it is staging a second copy of what another peer sends.
+    /// We ask `node` for the rest once the other transfer has ended.
+    ///
+    /// We only ask one peer at a time, but peers also start transfers on their own, when we are too
+    /// far behind for a push. Each of them then sends all that we lack.
+    pub(super) fn discard_duplicate_transfer(
+        &mut self,
+        now: Time,
+        node: &NodeId,
+    ) -> Result<(), FrameError> {
+        if self.is_staging_duplicate(now, node) && holds!("one-transfer-is-staged") {
+            self.peers.process_mut(node)?.catch_up.asked = None;
+            self.restart_sync(now, node)?;
+        }
+        Ok(())
+    }
+
+    /// Returns true if another peer is further into a staged transfer than `node`, and keeps up with
+    /// it. The largest transfer is never a duplicate, so one always ends. Nor is a much faster one,
+    /// or a member behind a slow link would hold up the others.
+    fn is_staging_duplicate(&self, now: Time, node: &NodeId) -> bool {
+        let progress = |process: &Process| {
+            let incoming = &process.catch_up.incoming;
+            let bytes = incoming.staged()?.bytes();
+            let age = now.since(incoming.began()?);
+            (bytes > MAX_DUPLICATE_BYTES).then_some((bytes as u128, age.as_micros()))
+        };
+        let Some((bytes, age)) = self.peers.process(node).and_then(progress) else {
+            return false;
+        };
+        let then = now.before(self.config.timing.hold);
+        self.peers
+            .processes()
+            .filter(|process| process.catch_up.incoming.is_catching_up(then))
+            .filter_map(progress)
+            .any(|(other_bytes, other_age)| {
+                let keeps_up = other_bytes * age * OVERTAKING_FACTOR >= bytes * other_age;
+                other_bytes > bytes && (keeps_up || !holds!("faster-transfer-overtakes"))
+            })
     }
 
     /// Returns the sender and the size in bytes of the largest staged transfer.
