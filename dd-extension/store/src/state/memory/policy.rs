@@ -241,6 +241,20 @@ impl Readings {
         self.would_reach(percent, 0)
     }
 
+    /// Returns the readings of the process without the transfer that it has staged.
+    fn without_staged(&self) -> Self {
+        let staged = self
+            .staged
+            .filter(|_| holds!("staging-does-not-shrink-cache"));
+        Self {
+            resident: self
+                .resident
+                .saturating_sub(staged.map_or(0, |it| it.bytes)),
+            staged: None,
+            ..*self
+        }
+    }
+
     /// Returns true if a reconciliation is staged whose commit may not fit next to a snapshot. The
     /// commit is one step, and even a small one can remove a value from every block of the tree.
     fn commit_needs_all_room(&self) -> bool {
@@ -568,6 +582,9 @@ impl History {
 
     /// Lowers the eviction target quickly while the process is large, and restores it slowly.
     fn resize_cache(&mut self, now: Time, readings: &Readings) {
+        // A staged transfer is gone once it is committed, and can't use the memory of evicted keys
+        // until then. `judge_reconciliation` makes room for one that does not fit.
+        let readings = readings.without_staged();
         // Evicting random keys leaves holes in the heap, which only stop it from growing. Once it
         // has stopped, the cache may as well fill them.
         let shrinks = readings.reaches(RESERVABLE_PERCENT)

@@ -186,6 +186,13 @@ fn a_cache_shrinks_quickly_and_regrows_slowly() {
 }
 
 #[test]
+fn a_reconciliation_that_fits_does_not_shrink_a_cache() {
+    let target = |readings| Run::default().hold(readings, 1000).eviction_percent;
+    assert_eq!(target(cache(90, 85).staging(40)), 90);
+    assert_eq!(target(cache(90, 85).staging(10)), 80);
+}
+
+#[test]
 fn a_cache_only_shrinks_while_its_peers_keep_up() {
     let mut run = Run::default();
     run.hold(cache(90, 80), 1000);
