@@ -81,7 +81,8 @@ fn within(configured: Option<u64>, available: Option<u64>) -> Option<MaxMemory> 
         None => MaxMemory::new(available? / 2).with_fallback(available? / 5 * 4),
     };
     let ceiling = max.ceiling().into_iter().chain(available).min()?;
-    Some(max.with_ceiling(ceiling))
+    let max_ceiling = available.unwrap_or(u64::MAX);
+    Some(max.with_ceiling(ceiling).with_max_ceiling(max_ceiling))
 }
 
 /// Returns the machine's total memory or the limit of the process's container, whichever is lower.
@@ -229,7 +230,7 @@ mod tests {
     #[test]
     fn the_default_limit_is_half_of_available_memory() {
         let expected = MaxMemory::new(500 * MB).with_fallback(800 * MB);
-        let expected = expected.with_ceiling(1000 * MB);
+        let expected = expected.with_ceiling(1000 * MB).with_max_ceiling(1000 * MB);
         assert_eq!(within(None, Some(1000 * MB)), Some(expected));
         assert_eq!(expected.ceiling(), Some(1000 * MB));
         assert_eq!(within(None, None), None);
@@ -251,7 +252,8 @@ mod tests {
         ] {
             let max = within(Some(limit * MB), available.map(|size| size * MB));
             let expected = MaxMemory::new(limit * MB).with_ceiling(ceiling * MB);
-            assert_eq!(max, Some(expected));
+            let max_ceiling = available.map_or(u64::MAX, |size| size * MB);
+            assert_eq!(max, Some(expected.with_max_ceiling(max_ceiling)));
         }
     }
 

@@ -30,6 +30,8 @@ pub struct MaxMemory {
     /// Whether the application has chosen the ceiling.
     pub(super) is_ceiling_explicit: bool,
     pub(super) fallback: Option<u64>,
+    /// How far the ceiling may be raised for a node that loads more data than its limit.
+    max_ceiling: u64,
     pub(super) release: Option<fn()>,
     pub(super) in_use: Option<fn() -> u64>,
 }
@@ -52,6 +54,7 @@ impl MaxMemory {
             }),
             is_ceiling_explicit: false,
             fallback: None,
+            max_ceiling: 0,
             release: None,
             in_use: None,
         }
@@ -67,6 +70,19 @@ impl MaxMemory {
         Self {
             ceiling: Some(ceiling),
             is_ceiling_explicit: true,
+            ..self
+        }
+    }
+
+    /// Lets the ceiling rise to at most `bytes` if the node loads more data than its limit.
+    ///
+    /// Evicting or deleting the excess leaves gaps all over the heap, which only new values can use.
+    /// A ceiling that follows from the limit would refuse those for good.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_max_ceiling(self, bytes: u64) -> Self {
+        Self {
+            max_ceiling: bytes,
             ..self
         }
     }
@@ -145,6 +161,12 @@ impl MaxMemory {
         }
     }
 
+    /// Returns the ceiling that a heap needs which has held `data` bytes, as far as that is allowed.
+    pub(super) fn ceiling_for(self, data: u64) -> u64 {
+        data.saturating_mul(DEFAULT_CEILING_FACTOR)
+            .min(self.max_ceiling)
+    }
+
     /// Returns true if the limit applies to the stored data, rather than to the whole process.
     pub(crate) const fn limits_data(self) -> bool {
         self.in_use.is_none()
@@ -162,7 +184,7 @@ impl PartialEq for MaxMemory {
             (local, other) => local.is_none() && other.is_none(),
         };
         let ceiling = |max: &Self| Some((max.ceiling()?, max.is_ceiling_explicit));
-        let sizes = |max: &Self| (max.bytes, ceiling(max), max.fallback);
+        let sizes = |max: &Self| (max.bytes, ceiling(max), max.fallback, max.max_ceiling);
         sizes(self) == sizes(other) && is_same && has_same_release
     }
 }

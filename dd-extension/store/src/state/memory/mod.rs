@@ -21,7 +21,7 @@ use crate::error::StoreError;
 use crate::state::memory::limit::MaxMemory;
 use crate::state::memory::policy::{
     COMMIT_INTERVAL, HYSTERESIS_PERCENT, LOW_PERCENT, Level, MEASURE_INTERVAL,
-    MIN_COUNTED_RESIDENT, Policy, Readings, Snapshots, Staged,
+    MIN_COUNTED_RESIDENT, Policy, Readings, SHRINK_PERCENT, Snapshots, Staged,
 };
 use crate::state::memory::resident::{Ceiling, Reclaimable};
 use crate::state::{Inner, nanos};
@@ -35,6 +35,9 @@ pub(crate) struct Memory {
     /// The limit and the ceiling in bytes from [`Inner::raise_memory_limit`], or 0 before that.
     raised_limit: AtomicU64,
     raised_ceiling: AtomicU64,
+    /// The ceiling in bytes while the heap still has the size of the data that the node loaded, if
+    /// that exceeded the limit. Otherwise 0.
+    startup_ceiling: AtomicU64,
     /// Whether this node is a read replica. It accepts no writes, so it never counts as out of
     /// memory.
     is_reader: bool,
@@ -119,6 +122,7 @@ impl Memory {
             uses_fallback: AtomicBool::new(false),
             raised_limit: AtomicU64::new(0),
             raised_ceiling: AtomicU64::new(0),
+            startup_ceiling: AtomicU64::new(0),
             is_reader: replica.is_reader(),
             data,
             can_evict: AtomicBool::new(false),
@@ -137,12 +141,15 @@ impl Memory {
         memory
     }
 
-    /// Switches to the fallback limit if the data that the node starts with exceeds its limit.
+    /// Adapts the ceiling, and switches to the fallback limit, if the data that the node starts with
+    /// exceeds its limit.
     fn choose_limit(&self, replica: &Replica, state: &mut State) {
         if state.is_limit_final {
             return;
         }
         state.is_limit_final = replica.is_caught_up();
+        let staged = state.readings.staged.map_or(0, |staged| staged.bytes);
+        self.fit_ceiling(replica.data_bytes().max(staged), state);
         let Some(max) = self.max else { return };
         if let Some(fallback) = max.fallback
             && replica.data_bytes() > max.bytes()
@@ -154,6 +161,41 @@ impl Memory {
                 "this node started with more data than its memory limit, so a higher limit applies \
                  until it stops: give it more memory, or reduce the data"
             );
+        }
+    }
+
+    /// Records that the data took up to `bytes` while the data file was read.
+    pub(crate) fn record_loaded(&self, bytes: u64) {
+        self.fit_ceiling(bytes, &mut self.state.lock());
+    }
+
+    /// Sizes the ceiling for the `loaded` bytes of a starting node, if they exceed the limit.
+    fn fit_ceiling(&self, loaded: u64, state: &mut State) {
+        if let Some(max) = self.max
+            && loaded > max.bytes()
+            && holds!("ceiling-fits-loaded-data")
+        {
+            self.startup_ceiling
+                .fetch_max(max.ceiling_for(loaded), Ordering::Relaxed);
+            self.apply_ceiling(state);
+        }
+    }
+
+    /// Returns to the regular ceiling once the process fits below it without restrictions.
+    fn restore_ceiling(&self, resident: u64, state: &mut State) {
+        let fits = |ceiling| resident < ceiling / 100 * SHRINK_PERCENT;
+        if self.startup_ceiling.load(Ordering::Relaxed) > 0
+            && self.limit().is_some_and(|limit| self.in_use() <= limit)
+            && self.regular_ceiling().is_some_and(fits)
+        {
+            self.startup_ceiling.store(0, Ordering::Relaxed);
+            self.apply_ceiling(state);
+        }
+    }
+
+    fn apply_ceiling(&self, state: &mut State) {
+        if let (Some(ceiling), Some(bytes)) = (&mut state.ceiling, self.ceiling()) {
+            ceiling.set(bytes);
         }
     }
 
@@ -177,7 +219,13 @@ impl Memory {
         self.max.filter(|max| max.limits_data()).and(self.limit())
     }
 
+    /// Returns the ceiling that is in effect.
     pub(crate) fn ceiling(&self) -> Option<u64> {
+        let regular = self.regular_ceiling()?;
+        Some(regular.max(self.startup_ceiling.load(Ordering::Relaxed)))
+    }
+
+    fn regular_ceiling(&self) -> Option<u64> {
         let initial = self.max?.ceiling()?;
         Some(initial.max(self.raised_ceiling.load(Ordering::Relaxed)))
     }
@@ -317,14 +365,16 @@ impl Memory {
         state.measure_at = now + MEASURE_INTERVAL;
         let in_use = self.in_use();
         state.peak = state.peak.max(in_use);
+        let resident = state
+            .ceiling
+            .as_mut()
+            .map_or(0, |ceiling| ceiling.read(now));
+        self.restore_ceiling(resident, state);
         state.readings = Readings {
             limit: self.limit().unwrap_or(u64::MAX),
             in_use,
             ceiling: self.ceiling(),
-            resident: state
-                .ceiling
-                .as_mut()
-                .map_or(0, |ceiling| ceiling.read(now)),
+            resident,
             is_ceiling_explicit: !self.has_default_ceiling(),
             is_reader: self.is_reader,
             can_evict: self.can_evict(),
@@ -361,9 +411,9 @@ impl Inner {
         memory.raised_limit.store(max.bytes(), Ordering::Relaxed);
         memory.uses_fallback.store(false, Ordering::Relaxed);
         state.is_limit_final = true;
-        if let (Some(ceiling), Some(bytes)) = (&mut state.ceiling, max.ceiling()) {
-            ceiling.raise(bytes);
+        if let Some(bytes) = max.ceiling() {
             memory.raised_ceiling.fetch_max(bytes, Ordering::Relaxed);
+            memory.apply_ceiling(&mut state);
         }
         drop(state);
         let prefixes: Vec<_> = memory.evict.iter().map(|it| (*it).into()).collect();

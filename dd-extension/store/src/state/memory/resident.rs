@@ -52,9 +52,9 @@ impl Ceiling {
         })
     }
 
-    /// Moves the ceiling up to `bytes`, unless it is already higher.
-    pub(super) fn raise(&mut self, bytes: u64) {
-        self.bytes = self.bytes.max(bytes);
+    /// Moves the ceiling to `bytes`.
+    pub(super) fn set(&mut self, bytes: u64) {
+        self.bytes = bytes;
     }
 
     pub(super) fn register_cache(&mut self, cache: Weak<dyn Reclaimable>) {
