@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use dd_store::{Durability, Store, StoreConfig};
+use dd_store::{Durability, MaxMemory, Store, StoreConfig};
 use dd_testkit::{FaultyDisk, Rng};
 use tokio::io::DuplexStream;
 
@@ -15,7 +15,7 @@ use crate::nemesis::ProcessFault;
 use crate::resp::{Connection, Value};
 use crate::run::{Run, in_virtual_time};
 use crate::strays::Launch;
-use crate::world::{OldProcess, Settings};
+use crate::world::{OldProcess, Settings, max_memory};
 
 const BYTES_PER_SEC: u64 = 20_000_000;
 /// Time in which all disks and peers have what was written before it.
@@ -208,7 +208,12 @@ impl Script {
 
     /// Sets the memory limit that `node` has from its next start.
     pub fn set_memory_limit(&self, node: usize, bytes: u64) {
-        self.0.world.machines[node].memory_limit.set(Some(bytes));
+        self.set_max_memory(node, max_memory(bytes));
+    }
+
+    /// Sets the memory limit and the ceiling that `node` has from its next start.
+    pub fn set_max_memory(&self, node: usize, max: MaxMemory) {
+        self.0.world.machines[node].memory_limit.set(Some(max));
     }
 
     /// Sets the durability mode that `node` has from its next start.
@@ -377,6 +382,12 @@ impl Script {
     pub fn set_resident_percent(&self, node: usize, percent: u64) {
         self.log(node, &format!("is at {percent} % of its ceiling"));
         self.0.world.set_resident_percent(node, percent);
+    }
+
+    /// Sets the resident memory of `node`, for a [ceiling of its own](Self::set_max_memory).
+    pub fn set_resident_bytes(&self, node: usize, bytes: u64) {
+        let process = self.0.world.process(node).expect("the node is running");
+        process.host.set_resident_memory(bytes);
     }
 
     /// Replaces any network fault with a partition between `side` and all other nodes.

@@ -124,7 +124,7 @@ impl Settings {
     }
 }
 
-fn max_memory(limit: u64) -> MaxMemory {
+pub(crate) fn max_memory(limit: u64) -> MaxMemory {
     MaxMemory::new(limit).with_ceiling(MEMORY_CEILING)
 }
 
@@ -161,7 +161,7 @@ pub(crate) struct Machine {
     /// The events on the disk, if a process has ended before the node had its data.
     pub(crate) partial_load: RefCell<Option<Context>>,
     /// The memory limit of the node's next processes, if it differs from that of the cluster.
-    pub(crate) memory_limit: Cell<Option<u64>>,
+    pub(crate) memory_limit: Cell<Option<MaxMemory>>,
     /// The durability mode of the node's next processes.
     pub(crate) durability: Cell<Durability>,
     /// Whether the node's next processes stay out of the elections of a primary.
@@ -343,9 +343,7 @@ impl World {
         let mut config = self.config;
         launch.adjust(&mut config.timing);
         config.durability = machine.durability.get();
-        if let Some(limit) = machine.memory_limit.get() {
-            config.max_memory = Some(max_memory(limit));
-        }
+        config.max_memory = machine.memory_limit.get().or(config.max_memory);
         let world = Rc::clone(self);
         spawn_local(async move {
             let members = world.machines[..world.size].iter();

@@ -2,6 +2,7 @@
 //! `FAULT_WORKLOAD=stream` adds that workload to every seed. The modules hold scripted scenarios.
 
 mod availability;
+mod cache_recovery;
 mod cleared_registers;
 mod deadlines;
 mod garbage;
