@@ -1,5 +1,5 @@
 //! Checks that the cost of a command depends on the size of its arguments and reply, not on the
-//! size of the stored value.
+//! size of the stored value, or on how much was deleted or has expired before.
 
 use std::alloc::System;
 use std::process::Command;
@@ -232,4 +232,127 @@ fn commands_on_large_values_leave_the_runtime_thread_to_readers() {
     client.send(b"MULTI\r\nINCR n\r\nRENAME moved hash\r\nHLEN hash\r\nEXEC\r\n");
     let replies: Vec<String> = (0..5).map(|_| client.reply()).collect();
     assert_eq!(replies[4], "*[:1, +OK, :2000]");
+}
+
+/// Only debug builds count the keys that commands examine.
+#[cfg(debug_assertions)]
+mod slow {
+    use std::sync::atomic::Ordering::Relaxed;
+
+    use dd_redis_commands::keyspace::names::KEYS_EXAMINED;
+
+    use super::*;
+
+    /// Deletes the keys that match `ARGV[1]`, and returns their number.
+    const CLEAR: &[u8] = b"local at, count = '0', 0
+        repeat
+            local page = redis.call('SCAN', at, 'MATCH', ARGV[1])
+            at = page[1]
+            for _, key in ipairs(page[2]) do count = count + redis.call('DEL', key) end
+        until at == '0'
+        return count";
+
+    /// Sends `command` `count` times, with a number in place of `{}`.
+    fn repeat(client: &mut Client, count: usize, command: &str) {
+        let lines = (0..count).map(|n| command.replace("{}", &n.to_string()) + "\r\n");
+        client.send(lines.collect::<String>().as_bytes());
+        for _ in 0..count {
+            let reply = client.reply();
+            assert!(!reply.starts_with('-'), "{command}: {reply}");
+        }
+    }
+
+    fn keys_examined(run: impl FnOnce()) -> usize {
+        let before = KEYS_EXAMINED.load(Relaxed);
+        run();
+        KEYS_EXAMINED.load(Relaxed) - before
+    }
+
+    fn clear(client: &mut Client, pattern: &str) -> String {
+        client.ask_bytes(&[b"EVAL", CLEAR, b"0", pattern.as_bytes()])
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_script_that_scans_and_deletes_is_linear() {
+        const KEYS: usize = 2000;
+        if !is_isolated("slow::a_script_that_scans_and_deletes_is_linear") {
+            return;
+        }
+        let served = Served::alone().await;
+        let mut client = served.connect();
+        repeat(&mut client, KEYS, "SET page:{} v EX 9000");
+        let examined = keys_examined(|| assert_eq!(clear(&mut client, "*"), format!(":{KEYS}")));
+        // Each page looks one key ahead, and a slow script starts over on its own thread.
+        assert!((KEYS..3 * KEYS).contains(&examined), "{examined}");
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn commands_do_not_walk_deleted_or_expired_keys() {
+        const GONE: usize = 3000;
+        if !is_isolated("slow::commands_do_not_walk_deleted_or_expired_keys") {
+            return;
+        }
+        for removal in ["DEL gone:{}", "PEXPIRE gone:{} 1"] {
+            // The keys stay in the tree while a member is away.
+            let mut pair = Pair::start().await;
+            pair.partition();
+            let client = &mut pair.a;
+            repeat(client, GONE, "SET gone:{} v EX 9000");
+            repeat(client, GONE / 3, "SET live:{} v EX 9000");
+            repeat(client, GONE, removal);
+            let last = format!("EXISTS gone:{}", GONE - 1);
+            wait_until(removal, || client.ask(&last) == ":0");
+            for command in [
+                "SCAN 0",
+                "SCAN 0 MATCH nothing*",
+                "KEYS live:12*",
+                "RANDOMKEY",
+                "DBSIZE",
+                "INFO keyspace",
+                "EXPIRE live:0 8000",
+                "SET new v EX 9000",
+            ] {
+                let count = allocations(client, command);
+                let examined = keys_examined(|| drop(client.ask(command)));
+                assert!(
+                    count.max(examined) < GONE / 2,
+                    "{command}: {count}, {examined}"
+                );
+            }
+            // A whole scan passes each of them once, and misses no key behind them.
+            let live = format!(":{}", GONE / 3);
+            let examined = keys_examined(|| assert_eq!(clear(client, "live:*"), live));
+            assert!((GONE..3 * GONE).contains(&examined), "{examined}");
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn commands_do_not_decode_deleted_elements() {
+        const GONE: usize = 600;
+        if !is_isolated("slow::commands_do_not_decode_deleted_elements") {
+            return;
+        }
+        // The tombstones stay while a member is away.
+        let mut pair = Pair::start().await;
+        pair.partition();
+        let client = &mut pair.a;
+        for (add, remove, commands) in [
+            ("HSET h {} v", "HDEL h {}", ["HSCAN h 0", "HRANDFIELD h 5"]),
+            ("SADD e {}", "SREM e {}", ["SSCAN e 0", "SPOP e"]),
+            ("ZADD z {} {}", "ZREM z {}", ["ZRANGE z 0 5", "ZPOPMIN z"]),
+            ("RPUSH l {}", "LPOP l", ["LRANGE l 0 5", "LPOP l"]),
+            (
+                "XADD s 1-{} f v",
+                "XDEL s 1-{}",
+                ["XRANGE s - + COUNT 5", "XINFO STREAM s"],
+            ),
+        ] {
+            repeat(client, GONE + 50, add);
+            repeat(client, GONE, remove);
+            for command in commands {
+                let count = allocations(client, command);
+                assert!(count < GONE / 2, "{command}: {count}");
+            }
+        }
+    }
 }

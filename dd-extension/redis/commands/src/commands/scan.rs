@@ -24,11 +24,19 @@ pub(super) fn end(cursor: &[u8], reply: &mut Reply) -> Result<(), ErrorReply> {
     Ok(())
 }
 
+/// Writes a cursor that resumes after `next`, or ends the scan. The caller must then write the page
+/// as an array.
+pub(super) fn begin_reply(cursors: &Cursors, next: Option<&[u8]>, reply: &mut Reply) {
+    let cursor = next.map_or(0, |name| cursors.after(name));
+    reply.array(2);
+    reply.bulk_str(&cursor.to_string());
+}
+
 /// The position and options of one scan call.
 pub(super) struct Scan<'a> {
     pub(super) after: Option<Vec<u8>>,
     pattern: Option<&'a [u8]>,
-    count: usize,
+    pub(super) count: usize,
     pub(super) kind: Option<&'a [u8]>,
     /// Whether each field or member is followed by its value or score.
     pub(super) has_values: bool,
@@ -90,11 +98,13 @@ impl<'a> Scan<'a> {
     pub(super) fn page<T>(
         &self,
         cursors: &Cursors,
-        all: impl Iterator<Item = T>,
+        mut all: impl Iterator<Item = T>,
         name_of: impl Fn(&T) -> &[u8],
         reply: &mut Reply,
     ) -> Vec<T> {
-        let mut page = self.unfiltered_page(cursors, all, &name_of, reply);
+        let mut page: Vec<T> = all.by_ref().take(self.count).collect();
+        let last = page.last().filter(|_| all.next().is_some());
+        begin_reply(cursors, last.map(&name_of), reply);
         page.retain(|item| self.matches(name_of(item)));
         page
     }
@@ -103,22 +113,5 @@ impl<'a> Scan<'a> {
     pub(super) fn matches(&self, name: &[u8]) -> bool {
         self.pattern
             .is_none_or(|pattern| glob::matches(pattern, name))
-    }
-
-    /// Like [`page`](Self::page), but ignores `MATCH`. `position_of` maps the last item to the
-    /// position after which the next call resumes.
-    pub(super) fn unfiltered_page<T>(
-        &self,
-        cursors: &Cursors,
-        mut all: impl Iterator<Item = T>,
-        position_of: impl Fn(&T) -> &[u8],
-        reply: &mut Reply,
-    ) -> Vec<T> {
-        let page: Vec<T> = all.by_ref().take(self.count).collect();
-        let last = page.last().filter(|_| all.next().is_some());
-        let cursor = last.map_or(0, |last| cursors.after(position_of(last)));
-        reply.array(2);
-        reply.bulk_str(&cursor.to_string());
-        page
     }
 }

@@ -24,6 +24,12 @@ use crate::keyspace::stored::Stored;
 /// as the key of a map entry, so the default size limit for map keys applies.
 pub const MAX_KEY_NAME: usize = 64 * 1024;
 
+/// The number of keys that this process has examined in order to list some, for tests of how the
+/// cost of a command grows.
+#[cfg(debug_assertions)]
+#[doc(hidden)]
+pub static KEYS_EXAMINED: std::sync::atomic::AtomicUsize = std::sync::atomic::AtomicUsize::new(0);
+
 /// Prefix for names that are not valid store keys, and for names that start with this byte. Store
 /// keys can't be empty, and those that start with a zero byte are reserved.
 const ESCAPE: u8 = 1;
@@ -180,6 +186,18 @@ pub fn keys_in<'a>(
     prefix: &[u8],
     after: Option<&[u8]>,
 ) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    keys_in_while(values, database, prefix, after, |_| true)
+}
+
+/// Like [`keys_in`], but ends at the first key for which `goes_on` returns false. It is also called
+/// for the expired and deleted keys that are skipped.
+pub(crate) fn keys_in_while<'a, F: Fn(&[u8]) -> bool + Copy>(
+    values: Values<'a>,
+    database: Database,
+    prefix: &[u8],
+    after: Option<&[u8]>,
+    goes_on: F,
+) -> impl Iterator<Item = &'a [u8]> + use<'a, F> {
     let after = after.map(<[u8]>::to_vec);
     let ranges = ranges(database, prefix).into_iter();
     ranges.flat_map(move |(encoding, prefix)| {
@@ -192,7 +210,11 @@ pub fn keys_in<'a>(
             _ => Bound::Included(&first[..]),
         };
         values.keys_while(from, move |key| {
-            key.starts_with(&prefix) && decode(key).is_some_and(|(_, own, _)| own == encoding)
+            #[cfg(debug_assertions)]
+            KEYS_EXAMINED.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+            key.starts_with(&prefix)
+                && decode(key).is_some_and(|(_, own, _)| own == encoding)
+                && goes_on(key)
         })
     })
 }
