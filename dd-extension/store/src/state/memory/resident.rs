@@ -153,15 +153,57 @@ impl Ceiling {
 pub(crate) fn resident() -> Option<u64> {
     match host::current() {
         Some(host) => Some(host.resident_memory()),
-        // Some sandboxes report only the total.
-        None => read_proc_status("RssAnon:").or_else(|| read_proc_status("VmRSS:")),
+        None => read_statm(),
     }
 }
 
-/// Reads a field of the form `VmRSS:   1234 kB` from `/proc/self/status`, in bytes.
-fn read_proc_status(name: &str) -> Option<u64> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let line = status.lines().find_map(|line| line.strip_prefix(name))?;
-    let kib: u64 = line.trim().strip_suffix(" kB")?.parse().ok()?;
-    Some(kib * 1024)
+/// Reads the resident pages without the shared ones, which some sandboxes report as 0.
+///
+/// A busy store does this a hundred times per second, while its clients wait. The file therefore
+/// stays open, and we avoid `/proc/self/status`, which the kernel takes much longer to format.
+#[cfg(any(target_os = "linux", target_os = "android"))]
+fn read_statm() -> Option<u64> {
+    use std::fs::File;
+    use std::os::unix::fs::FileExt;
+    use std::sync::OnceLock;
+
+    static STATM: OnceLock<File> = OnceLock::new();
+    let file = STATM.get().or_else(|| {
+        let file = File::open("/proc/self/statm").ok()?;
+        Some(STATM.get_or_init(|| file))
+    })?;
+    // Enough for the first three numbers.
+    let mut text = [0; 64];
+    let len = file.read_at(&mut text, 0).ok()?;
+    let mut fields = str::from_utf8(&text[..len]).ok()?.split(' ').skip(1);
+    let mut pages = || fields.next()?.parse::<u64>().ok();
+    let (resident, shared) = (pages()?, pages()?);
+    Some(resident.saturating_sub(shared) * rustix::param::page_size() as u64)
+}
+
+#[cfg(not(any(target_os = "linux", target_os = "android")))]
+fn read_statm() -> Option<u64> {
+    None
+}
+
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod tests {
+    use super::*;
+
+    fn anonymous_bytes() -> u64 {
+        let status = std::fs::read_to_string("/proc/self/status").unwrap();
+        let line = status.lines().find_map(|it| it.strip_prefix("RssAnon:"));
+        let kib = line.unwrap().trim().strip_suffix(" kB").unwrap();
+        kib.parse::<u64>().unwrap() * 1024
+    }
+
+    #[test]
+    fn resident_memory_is_the_current_anonymous_memory() {
+        // Other tests allocate at the same time, so look for one moment at which both agree.
+        let agrees = || (0..1000).any(|_| read_statm() == Some(anonymous_bytes()));
+        assert!(agrees());
+        let _grown = std::hint::black_box(vec![1_u8; 8 << 20]);
+        assert!(agrees());
+    }
 }
