@@ -80,6 +80,7 @@ impl Process {
     /// Schedules a push if the peer has not been sent all our own events up to `newest`. If we also
     /// forward other nodes' events to the peer, it must have been sent everything in our context
     /// `here`. [`push_after`](Self::push_after) decides when it is due.
+    #[inline]
     pub(crate) fn schedule_push(
         &mut self,
         now: Time,
@@ -87,18 +88,21 @@ impl Process {
         (own, newest): (ReplicaId, u64),
         interval: Duration,
     ) {
-        let scope = self.push_scope();
-        let lacks = |base: &Context| match scope {
-            PushScope::Own => base.max(own) < newest,
+        let Some(base) = &self.outgoing.base else {
+            return;
+        };
+        let sent = base.max(own);
+        let lacks_events = match self.push_scope() {
+            PushScope::Own => sent < newest,
             PushScope::All | PushScope::Region => base != here,
             PushScope::Nothing => false,
         };
-        let Some(base) = self.outgoing.base.as_ref().filter(|base| lacks(base)) else {
+        if !lacks_events {
             return;
-        };
-        if newest >= base.max(own) + FULL_BATCH {
+        }
+        if newest >= sent + FULL_BATCH {
             self.push.due_at = Some(now);
-        } else {
+        } else if self.push.due_at.is_none() {
             self.push_after(now, interval);
         }
     }
