@@ -131,10 +131,10 @@ impl<T: Crdt> SubscriptionAll<T> {
             (Changed::Keys(mut marked), Some(mut unreported)) if is_same_epoch => {
                 self.waiting.append(&mut marked);
                 for name in unreported.by_ref().take(MAX_PENDING_KEYS) {
-                    let is_watched = str::from_utf8(name)
+                    let is_watched = str::from_utf8(&name)
                         .is_ok_and(|name| self.keys.rest_of_name(name).is_some());
                     if is_watched && holds!("batch-includes-unreported-changes") {
-                        *self.waiting.entry(name.clone()).or_default() += 1;
+                        *self.waiting.entry(name).or_default() += 1;
                     }
                 }
                 if unreported.next().is_some() {
