@@ -21,7 +21,7 @@ fn parse(input: &[u8], read_size: usize, is_authenticated: bool) -> (Vec<Vec<Vec
     let (mut requests, mut commands) = (Requests::default(), Vec::new());
     for bytes in input.chunks(read_size) {
         requests.buffer().extend_from_slice(bytes);
-        requests.first_arguments().for_each(drop);
+        requests.words_at([1, 3]).for_each(drop);
         loop {
             match requests.next(is_authenticated) {
                 Ok(Some(argv)) => commands.push(argv.iter().map(|it| it.to_vec()).collect()),

@@ -113,21 +113,22 @@ impl Requests {
         }
     }
 
-    /// Iterates over the first argument of each buffered command, without parsing the commands in
-    /// full. Ends early at anything unusual, and may be wrong if the input is malformed.
-    pub fn first_arguments(&self) -> impl Iterator<Item = &[u8]> {
+    /// Iterates over the words at two `positions` of each buffered command, without parsing the
+    /// commands in full. A word that the command lacks is empty. Ends early at anything unusual,
+    /// and may be wrong if the input is malformed.
+    pub fn words_at(&self, positions: [usize; 2]) -> impl Iterator<Item = [&[u8]; 2]> {
         let mut rest = &self.bytes[self.start..];
         std::iter::from_fn(move || {
             let count = skip_header(&mut rest, b'*')?;
-            let mut first = None;
+            let mut words = [&[][..]; 2];
             for at in 0..count {
                 let len = skip_header(&mut rest, b'$')?;
-                if at == 1 {
-                    first = rest.get(..len);
+                if let Some(slot) = positions.iter().position(|wanted| *wanted == at) {
+                    words[slot] = rest.get(..len)?;
                 }
                 rest = rest.get(len + 2..)?;
             }
-            first
+            Some(words)
         })
     }
 
@@ -373,6 +374,17 @@ fn skip_header(rest: &mut &[u8], mark: u8) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn words_are_found_in_all_complete_commands() {
+        let mut requests = Requests::default();
+        requests.buffer().extend_from_slice(
+            b"*4\r\n$4\r\nZADD\r\n$1\r\nz\r\n$1\r\n1\r\n$1\r\nm\r\n\
+              *2\r\n$3\r\nGET\r\n$1\r\nk\r\n*2\r\n$3\r\nGET\r\n$9\r\nk",
+        );
+        let words: Vec<_> = requests.words_at([1, 3]).collect();
+        assert_eq!(words, [[&b"z"[..], b"m"], [b"k", b""]]);
+    }
 
     /// Parses all commands in `bytes`, feeding the parser `piece` bytes at a time.
     fn read(bytes: &[u8], piece: usize) -> Result<Vec<Vec<Vec<u8>>>, Malformed> {

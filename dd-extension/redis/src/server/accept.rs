@@ -43,7 +43,7 @@ pub(super) async fn accept(
     shared: Arc<Shared>,
     tls: Option<TlsConfig>,
 ) {
-    let stopped = shared.store.by_bytes().stopped();
+    let stopped = shared.raw.stopped();
     let serving = Arc::clone(&shared).serve_changed();
     tokio::pin!(stopped, serving);
     let mut connections = Connections::new(Arc::clone(&shared));

@@ -8,7 +8,7 @@ use dd_store::MAX_WRITE_WAIT;
 
 /// Returns `true` if the next buffered command is a write for which the store has no room.
 pub(super) fn must_wait(session: &Session, requests: &mut Requests) -> bool {
-    !session.shared.store.by_bytes().has_room()
+    !session.shared.raw.has_room()
         && session.is_authenticated()
         && requests.parse_next(true) == Ok(true)
         && session.creates_events(&requests.argv())
@@ -16,7 +16,7 @@ pub(super) fn must_wait(session: &Session, requests: &mut Requests) -> bool {
 
 /// Waits until the store has room for more writes, for a bounded time.
 pub(super) async fn wait_for_room(session: &Session) {
-    let store = session.shared.store.by_bytes();
+    let store = &session.shared.raw;
     // Use our own timeout, because a long script blocks the store's timer and the client must still
     // get its `BUSY` error.
     let room = timeout(MAX_WRITE_WAIT, store.pace_writes());

@@ -1,12 +1,15 @@
 //! Reads from and writes to a client's socket: input, replies, pub/sub messages and invalidations.
 
+use std::future::poll_fn;
 use std::io;
 use std::mem::take;
 use std::pin::pin;
 use std::sync::atomic::Ordering;
+use std::task::Poll;
 use std::time::Duration;
 
 use crdt_core::holds;
+use dd_redis_commands::memory::buffers::Buffers;
 use dd_redis_protocol::{MAX_REPLY, Reply, Requests};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, sleep_until, timeout};
@@ -97,8 +100,9 @@ pub(super) async fn send(
     reply: &mut Reply,
     session: &mut Session,
 ) -> io::Result<()> {
-    session.shared.clients.count(take(&mut session.uncounted));
-    session.update_client_info(reply);
+    let (commands, now) = (take(&mut session.uncounted), Instant::now());
+    session.shared.clients.count(commands, now);
+    session.update_client_info(reply, now);
     let buffers = &session.client.buffers;
     if reply.is_too_large() {
         return Err(large_reply_error());
@@ -107,18 +111,31 @@ pub(super) async fn send(
         buffers
             .replies
             .store(reply.bytes().len(), Ordering::Relaxed);
-        timeout(CLIENT_TIMEOUT, async {
-            for part in reply.bytes().chunks(PROGRESS_BYTES) {
-                stream.write_all(part).await?;
-                buffers.record_progress();
-            }
-            stream.flush().await
-        })
-        .await??;
+        write_in_time(stream, reply.bytes(), buffers).await?;
         reply.clear();
         buffers.replies.store(0, Ordering::Relaxed);
     }
     Ok(())
+}
+
+/// Writes `bytes`, unless the client takes longer than [`CLIENT_TIMEOUT`] to accept them.
+async fn write_in_time(
+    stream: &mut (impl AsyncWrite + Unpin),
+    bytes: &[u8],
+    buffers: &Buffers,
+) -> io::Result<()> {
+    let mut writing = pin!(async {
+        for part in bytes.chunks(PROGRESS_BYTES) {
+            stream.write_all(part).await?;
+            buffers.record_progress();
+        }
+        stream.flush().await
+    });
+    // Nearly all replies fit in the socket's buffer, and need no timer.
+    match poll_fn(|cx| Poll::Ready(writing.as_mut().poll(cx))).await {
+        Poll::Ready(written) => written,
+        Poll::Pending => timeout(CLIENT_TIMEOUT, writing).await?,
+    }
 }
 
 /// Waits for the next pub/sub message. Never completes if the client is not a subscriber.
@@ -162,4 +179,19 @@ pub(super) fn write_message(session: &Session, message: &Message, reply: &mut Re
     }
     reply.bulk(&message.channel);
     reply.bulk(&message.text);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn writing_times_out_if_the_client_does_not_read() {
+        let (mut stream, _client) = tokio::io::duplex(4);
+        let (buffers, began) = (Buffers::default(), Instant::now());
+        write_in_time(&mut stream, b"fits", &buffers).await.unwrap();
+        let error = write_in_time(&mut stream, b"more", &buffers).await;
+        assert_eq!(error.unwrap_err().kind(), io::ErrorKind::TimedOut);
+        assert_eq!(began.elapsed(), CLIENT_TIMEOUT);
+    }
 }

@@ -42,7 +42,7 @@ pub async fn serve_ports_in_memory(
     let scripts = Scripts::new(config.script_time, &shared.memory);
     shared.scripts = Arc::new(scripts.always_inline());
     let shared = Arc::new(shared);
-    let stopped = shared.store.by_bytes().stopped();
+    let stopped = shared.raw.stopped();
     let serving = Arc::clone(&shared).serve_changed();
     tokio::pin!(stopped, serving);
     let mut connections = JoinSet::new();

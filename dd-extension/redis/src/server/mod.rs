@@ -117,7 +117,7 @@ impl RedisServer {
             );
         }
         let shared = Arc::new(shared);
-        shared.store.by_bytes().report_redis(&shared);
+        shared.raw.report_redis(&shared);
         let weak = Arc::downgrade(&shared);
         let accept = accept(listener, primary_port, shared, config.tls);
         Ok(Self {

@@ -35,7 +35,7 @@ const MAX_STALLED_PERCENT: u64 = 10;
 impl Shared {
     /// Keeps the cached indexes within their limit, and evicts clients whenever memory is critical.
     pub(crate) async fn shed_clients(&self) -> Infallible {
-        let store = self.store.by_bytes();
+        let store = &self.raw;
         let Some(limit) = store.data_limit() else {
             return std::future::pending().await;
         };

@@ -36,7 +36,7 @@ impl Shared {
 
     /// Runs the heartbeat, and disconnects blocked clients when the majority becomes unreachable.
     pub(crate) async fn watch_for_outages(&self) -> Infallible {
-        let store = self.store.by_bytes();
+        let store = &self.raw;
         let mut had_majority = false;
         loop {
             self.check_stall();

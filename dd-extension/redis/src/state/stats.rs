@@ -96,16 +96,30 @@ impl Totals {
 /// The statistics of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct ClientStats {
-    /// The statistics of commands and errors. Its traffic fields are unused.
-    totals: Mutex<Totals>,
+    calls: Mutex<Calls>,
     pub(crate) input_bytes: AtomicU64,
     pub(crate) output_bytes: AtomicU64,
 }
 
+/// The statistics of one connection's commands and errors.
+#[derive(Debug, Default)]
+struct Calls {
+    /// The latest calls, which all had one command. Counting the next such call needs no lookup.
+    latest: Option<(&'static str, CommandStats)>,
+    /// Everything else. The traffic fields are unused.
+    totals: Totals,
+}
+
 impl ClientStats {
     pub(crate) fn add_command(&self, name: &'static str, stats: CommandStats) {
-        let mut totals = self.totals.lock();
-        totals.commands.entry(name).or_default().add(stats);
+        let Calls { latest, totals } = &mut *self.calls.lock();
+        if let Some((previous, sum)) = latest
+            && std::ptr::eq(*previous, name)
+        {
+            sum.add(stats);
+        } else if let Some((previous, sum)) = latest.replace((name, stats)) {
+            totals.commands.entry(previous).or_default().add(sum);
+        }
     }
 
     /// Counts the encoded `reply` if it is an error. Returns the statistics for one call with this
@@ -126,7 +140,7 @@ impl ClientStats {
 
     /// Counts a call of the command `name` that was refused before it ran.
     pub(crate) fn count_rejected(&self, name: &'static str) {
-        let mut totals = self.totals.lock();
+        let totals = &mut self.calls.lock().totals;
         totals.commands.entry(name).or_default().rejected += 1;
     }
 
@@ -136,15 +150,19 @@ impl ClientStats {
         let code = text.split(u8::is_ascii_whitespace).next();
         let code = code.filter(|code| (1..=MAX_CODE_LEN).contains(&code.len()));
         let code = code.filter(|code| code.iter().all(is_in_code));
-        let mut totals = self.totals.lock();
+        let totals = &mut self.calls.lock().totals;
         totals.error_replies += 1;
         totals.add_errors(&String::from_utf8_lossy(code.unwrap_or(b"ERR")), 1);
     }
 
     /// Adds these statistics to `sum`.
     pub(crate) fn add_to(&self, sum: &mut Totals) {
-        let own = self.totals.lock();
-        for (name, stats) in &own.commands {
+        let Calls {
+            latest,
+            totals: own,
+        } = &*self.calls.lock();
+        let latest = latest.as_ref().map(|(name, stats)| (name, stats));
+        for (name, stats) in own.commands.iter().chain(latest) {
             sum.commands.entry(name).or_default().add(*stats);
         }
         for (code, count) in &own.errors {
@@ -156,7 +174,7 @@ impl ClientStats {
     }
 
     pub(crate) fn reset(&self) {
-        *self.totals.lock() = Totals::default();
+        *self.calls.lock() = Calls::default();
         self.input_bytes.store(0, Ordering::Relaxed);
         self.output_bytes.store(0, Ordering::Relaxed);
     }
@@ -197,6 +215,22 @@ impl TrafficRates {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn calls_are_counted_by_command_until_a_reset() {
+        let stats = ClientStats::default();
+        let counts = || {
+            let mut sum = Totals::default();
+            stats.add_to(&mut sum);
+            ["get", "set"].map(|name| sum.commands.get(name).map_or(0, |it| it.calls))
+        };
+        for name in ["get", "get", "set", "get", "get"] {
+            stats.add_command(name, stats.count_reply(b"+OK\r\n", Duration::ZERO));
+        }
+        assert_eq!(counts(), [4, 1]);
+        stats.reset();
+        assert_eq!(counts(), [0, 0]);
+    }
 
     #[test]
     fn error_codes_are_bounded_in_number_and_form() {
