@@ -3,6 +3,7 @@
 
 use std::hint::black_box;
 use std::ops::Range;
+use std::time::Instant;
 
 use benches::spread;
 use criterion::Criterion;
@@ -46,6 +47,22 @@ pub(crate) fn bench(c: &mut Criterion) {
     });
     group.bench_function("read/store", |b| {
         b.iter(|| store.read(black_box(&key), |c| c.value()).expect(RUNNING));
+    });
+    // The time is per read of both threads together.
+    group.bench_function("read/store, two threads", |b| {
+        b.iter_custom(|reads| {
+            let read_half = || {
+                for _ in 0..reads.div_ceil(2) {
+                    black_box(store.read(black_box(&key), |c| c.value()).expect(RUNNING));
+                }
+            };
+            let began = Instant::now();
+            std::thread::scope(|scope| {
+                scope.spawn(read_half);
+                read_half();
+            });
+            began.elapsed()
+        });
     });
     group.bench_function("read/handle", |b| {
         let mut cached = store.cached(&key, |c| c.value()).expect(RUNNING);

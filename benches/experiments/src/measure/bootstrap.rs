@@ -23,7 +23,7 @@ const MEMBERS: u64 = 20_000;
 /// concurrent small writes between two peers
 #[derive(Debug, Args)]
 pub(crate) struct Bootstrap {
-    /// Number of keys, each with a 100-byte value
+    /// Number of keys, each with a 100-byte value. They are written in a scattered order
     #[arg(long, default_value_t = 1_000_000)]
     keys: usize,
     /// Size of one additional large value, in bytes
@@ -136,7 +136,12 @@ impl Bootstrap {
     fn fill(&self, node: &Node) -> Result<()> {
         for at in 0..self.keys {
             let value = format!("{at:0VALUE$}");
-            let key = VALUES.key(format!("{at:08}"));
+            // The keys are sent in their own order, which is rarely that of the writes. The factor
+            // is a prime, so every key is written once.
+            let key = VALUES.key(format!(
+                "{:08}",
+                at as u64 * 2_654_435_761 % self.keys as u64
+            ));
             node.store.update(&key, |register| register.set(&value))?;
         }
         node.store

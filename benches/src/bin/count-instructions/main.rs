@@ -10,6 +10,7 @@ mod api;
 mod jobs;
 mod mesh;
 mod replication;
+mod sessions;
 mod store;
 #[cfg(feature = "libraries")]
 mod types;
@@ -58,6 +59,8 @@ const STORE: &[Operation] = &[
         "store: overwrite a register with a TTL",
         store::overwrite_with_ttl,
     ),
+    ("store: renew a session", sessions::renew),
+    ("store: expire a session", sessions::expire),
     ("store: read a counter", store::value),
     ("store: delete a counter", store::delete),
     ("store: overwrite a register", store::overwrite),
@@ -71,6 +74,7 @@ const STORE: &[Operation] = &[
     ("store: merge a new counter", store::merge_new),
     ("store: merge a changed counter", store::merge_changed),
     ("store: merge a deleted counter", store::merge_deleted),
+    ("store: join, per key", replication::join),
     ("store, 1000 increments, then a push: all", |keys| {
         increments(keys, Phase::All)
     }),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use benches::spread;
 use crdt_core::kernel::DotStore;
 use crdt_core::{Context, ReplicaId, VersionVector};
-use dd_gossip::{DiskLog, Replica, Storage, Time};
+use dd_gossip::{Config, DiskLog, Replica, Storage, Time};
 
 use crate::counted;
 use crate::store::{BATCH, add, config, replica, set, some};
@@ -70,6 +70,30 @@ pub(crate) fn increments_with_sealed_nodes(gone: u64, phase: Phase) -> usize {
     BATCH as usize
 }
 
+/// Replaces the peer with an empty node, which fetches all `keys`. A tombstone has been collected,
+/// so they arrive in a reconciliation, in another order than they were written.
+pub(crate) fn join(keys: u64) -> usize {
+    let mut pair = Pair::new(keys, set, Phase::All);
+    pair.phase = None;
+    pair.write(0..1, set);
+    while pair.has_tombstones() {
+        pair.replicate();
+    }
+    let names = [0, 1].map(|at| config(at).node);
+    pair.nodes[0].handle_disconnected(pair.now, &names[1]);
+    let empty = Config {
+        replica: ReplicaId::new(2, 2),
+        ..config(1)
+    };
+    pair.nodes[1] = Replica::new(empty, pair.now);
+    pair.connect();
+    pair.phase = Some(Phase::All);
+    while !pair.is_in_sync() {
+        pair.replicate();
+    }
+    keys as usize
+}
+
 /// A writing node with its disk, and a peer that receives its pushes.
 struct Pair {
     nodes: [Replica; 2],
@@ -95,20 +119,28 @@ impl Pair {
         };
         let kept = pair.disk.kept();
         pair.nodes[0].handle_kept(pair.now, &kept);
-        let others = [1, 0].map(|at| config(at).node);
-        for (node, other) in pair.nodes.iter_mut().zip(&others) {
-            // As a store does. The replicas then exchange their features.
-            node.advertise_app_feature();
-            node.handle_connected(pair.now, other);
-        }
+        pair.connect();
         pair.replicate();
         // Fill twice, so that few of the counted writes make a sequence number one byte longer.
         pair.write((0..keys).chain(0..keys), one);
-        while pair.nodes[0].status().context_hash != pair.nodes[1].status().context_hash {
+        while !pair.is_in_sync() {
             pair.replicate();
         }
         pair.phase = Some(phase);
         pair
+    }
+
+    fn connect(&mut self) {
+        let others = [1, 0].map(|at| config(at).node);
+        for (node, other) in self.nodes.iter_mut().zip(&others) {
+            // As a store does. The replicas then exchange their features.
+            node.advertise_app_feature();
+            node.handle_connected(self.now, other);
+        }
+    }
+
+    fn is_in_sync(&mut self) -> bool {
+        self.nodes[0].status().context_hash == self.nodes[1].status().context_hash
     }
 
     fn write(&mut self, numbers: impl Iterator<Item = u64>, one: fn(&mut Replica, u64)) {
