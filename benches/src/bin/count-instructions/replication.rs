@@ -10,7 +10,7 @@ use crdt_core::{Context, ReplicaId, VersionVector};
 use dd_gossip::{Config, DiskLog, Replica, Storage, Time};
 
 use crate::counted;
-use crate::store::{BATCH, add, config, replica, set, some};
+use crate::store::{BATCH, add, config, delete_key, replica, set, some};
 
 /// The phase whose instructions are counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,7 +75,8 @@ pub(crate) fn increments_with_sealed_nodes(gone: u64, phase: Phase) -> usize {
 pub(crate) fn join(keys: u64) -> usize {
     let mut pair = Pair::new(keys, set, Phase::All);
     pair.phase = None;
-    pair.write(0..1, set);
+    pair.write(0..1, delete_key);
+    pair.replicate();
     while pair.has_tombstones() {
         pair.replicate();
     }

@@ -122,14 +122,13 @@ pub(crate) fn value(size: u64) -> usize {
     })
 }
 
+pub(crate) fn delete_key(replica: &mut Replica, n: u64) {
+    let deleted = replica.delete(NOW, &key(n));
+    black_box(deleted.expect("the key is within the limits"));
+}
+
 pub(crate) fn delete(size: u64) -> usize {
-    count_each(counters(size), some(size), |replica, n| {
-        black_box(
-            replica
-                .delete(NOW, &key(n))
-                .expect("the key is within the limits"),
-        );
-    })
+    count_each(counters(size), some(size), delete_key)
 }
 
 pub(crate) fn overwrite(size: u64) -> usize {
@@ -180,11 +179,7 @@ pub(crate) fn merge_changed(size: u64) -> usize {
 }
 
 pub(crate) fn merge_deleted(size: u64) -> usize {
-    merge(size, some(size), |replica, n| {
-        replica
-            .delete(NOW, &key(n))
-            .expect("the key is within the limits");
-    })
+    merge(size, some(size), delete_key)
 }
 
 fn merge(size: u64, numbers: impl Iterator<Item = u64>, one: fn(&mut Replica, u64)) -> usize {
