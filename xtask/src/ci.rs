@@ -36,6 +36,8 @@ enum Part {
     Simulators,
     /// Smoke tests of the binaries
     Programs,
+    /// The instruction counts of the main store operations
+    Instructions,
 }
 
 impl Ci {
@@ -52,6 +54,9 @@ impl Ci {
         }
         if includes(Part::Programs) {
             programs()?;
+        }
+        if includes(Part::Instructions) {
+            instructions()?;
         }
         Ok(())
     }
@@ -197,6 +202,28 @@ fn programs() -> Result<()> {
         "--blob",
         "200000",
     ])
+}
+
+/// Compares instruction counts with their baseline. Each operation takes several seconds, so we
+/// only count a few that pass through all layers.
+fn instructions() -> Result<()> {
+    let is_baseline_platform = cfg!(all(target_os = "linux", target_arch = "x86_64"));
+    if !is_baseline_platform || !cargo::is_installed("valgrind") {
+        return skip("instruction counts", "they need valgrind on x86-64 Linux");
+    }
+    tool(
+        "experiments",
+        &[
+            "bench",
+            "instructions",
+            "--check",
+            "--only=store API",
+            "--only=store: renew a session",
+            "--only=store, 1000 increments, then a push: all",
+            "--only=store, an overwrite, then a push: all",
+            "--only=store, an overwrite, then a push: disk",
+        ],
+    )
 }
 
 fn cargo(args: &[&str]) -> Result<()> {

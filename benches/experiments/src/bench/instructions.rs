@@ -10,7 +10,7 @@ use std::process::Command;
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 
-use dd_processes::cargo::{cargo, is_installed};
+use dd_processes::cargo::{WRAPPER, cargo, is_installed, root};
 
 /// The baseline file. It only contains counts for our implementation.
 const RECORD: &str = "benches/instructions.json";
@@ -22,9 +22,9 @@ const COUNTED: &str = "*count_instructions::counted*";
 /// Count instructions per operation and compare with the `crdts` crate. Requires valgrind
 #[derive(Debug, Args)]
 pub(crate) struct Instructions {
-    /// Run only operations whose name contains this string
-    #[arg(long, default_value = "")]
-    only: String,
+    /// Run only operations whose name contains this string. Can be repeated
+    #[arg(long)]
+    only: Vec<String>,
     /// Number of keys in the store, or elements in its set. The baseline uses the default
     #[arg(long, default_value_t = 20_000, conflicts_with_all = ["check", "record"])]
     keys: u64,
@@ -41,17 +41,17 @@ impl Instructions {
     pub(crate) fn run(&self) -> Result<()> {
         find_valgrind()?;
         // The other libraries take minutes to build, and the store operations do not need them.
-        let program = build(self.only.starts_with("store"))?;
+        let is_of_store = |part: &String| part.starts_with("store");
+        let program = build(!self.only.is_empty() && self.only.iter().all(is_of_store))?;
         let operations = list(&program)?;
-        let operations: Vec<&str> = operations
-            .lines()
-            .filter(|name| name.contains(&self.only))
-            .collect();
-        ensure!(
-            !operations.is_empty(),
-            "no operation matches {:?}",
-            self.only
-        );
+        let mut operations: Vec<&str> = operations.lines().collect();
+        for part in &self.only {
+            let is_known = operations.iter().any(|name| name.contains(part));
+            ensure!(is_known, "no operation matches {part:?}");
+        }
+        if !self.only.is_empty() {
+            operations.retain(|name| self.only.iter().any(|part| name.contains(part)));
+        }
         if self.check {
             check(&program, &operations, self.keys)
         } else if self.record {
@@ -173,10 +173,12 @@ fn find_valgrind() -> Result<()> {
     Ok(())
 }
 
-/// Builds `count-instructions` in release mode and returns its path.
+/// Builds `count-instructions` in release mode, but without LTO, and returns its path.
 fn build(without_libraries: bool) -> Result<PathBuf> {
     let output = cargo()
-        .args(["build", "--release", "--package", "benches"])
+        .current_dir(root())
+        .env_remove(WRAPPER)
+        .args(["build", "--profile=instructions", "--package=benches"])
         .args(without_libraries.then_some("--no-default-features"))
         .args(["--bin", "count-instructions"])
         .args(["--message-format", "json-render-diagnostics"])
@@ -202,5 +204,5 @@ fn list(program: &Path) -> Result<String> {
 }
 
 fn recorded_at() -> PathBuf {
-    dd_processes::cargo::root().join(RECORD)
+    root().join(RECORD)
 }
