@@ -201,7 +201,9 @@ mod tests {
     #[test]
     fn resident_memory_is_the_current_anonymous_memory() {
         // Other tests allocate at the same time, so look for one moment at which both agree.
-        let agrees = || (0..1000).any(|_| read_statm() == Some(anonymous_bytes()));
+        // The kernel's counters may lag by a few pages per CPU.
+        let agrees =
+            || (0..1000).any(|_| read_statm().unwrap().abs_diff(anonymous_bytes()) < 4 << 20);
         assert!(agrees());
         let _grown = std::hint::black_box(vec![1_u8; 8 << 20]);
         assert!(agrees());
