@@ -82,14 +82,12 @@ fn replies_about_data_keep_their_json() {
     let command = ["restore-keys", "h", "--from", backup, "--dry-run"];
     check(&data, &command, restore, json!(["hits"]));
 
-    let mut reverted = Vec::new();
-    wait_until("the history has begun", || {
+    // The history consists of commits, so the delete counts as recent until the next one.
+    wait_until("there is nothing to revert", || {
         let command = ["revert", "a", "--since", "0s", "--dry-run", "--json"];
         let output = crate::commands::ask(&data, &command);
-        reverted = output.stdout;
-        output.status.success()
+        output.status.success() && output.stdout == b"{\"keys\":[],\"shared\":[]}\n"
     });
-    assert_eq!(reverted, b"{\"keys\":[],\"shared\":[]}\n");
 }
 
 #[test]

@@ -147,17 +147,15 @@ async fn invalidations_can_be_redirected_to_a_subscriber() {
             .contains("broken_redirect")
     );
     subscriber.ask("QUIT");
-    while writer.ask(&format!("CLIENT LIST ID {}", &id[1..])) != "\"\"" {
-        std::thread::yield_now();
-    }
-    writer.ask("SET b v");
-    let broken = format!(r#">["tracking-redir-broken", {id}]"#);
-    assert_eq!(pushes(&mut reader), [broken]);
-    assert!(
+    // A client leaves `CLIENT LIST` slightly before its connection is gone.
+    crate::indexes::wait_until("the subscriber is gone", || {
         reader
             .ask("CLIENT TRACKINGINFO")
             .contains("broken_redirect")
-    );
+    });
+    writer.ask("SET b v");
+    let broken = format!(r#">["tracking-redir-broken", {id}]"#);
+    assert_eq!(pushes(&mut reader), [broken]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
