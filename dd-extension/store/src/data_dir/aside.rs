@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use dd_gossip::Baseline;
 
 use crate::data_dir::STORE_EXTENSION;
-use crate::data_dir::file_system::{explain_io, open_private, sync_dir};
+use crate::data_dir::file_system::{explain_io, open_private, sync_renamed};
 
 const ASIDE: &str = "aside-";
 const MERGED: &str = "merged-";
@@ -55,16 +55,17 @@ pub(crate) fn write_baseline(folder: &Path, file: &Path, baseline: &Baseline) ->
     let mut out = open_private(&new, OpenOptions::new().write(true).truncate(true))?;
     out.write_all(&baseline.to_bytes())?;
     out.sync_all()?;
-    fs::rename(new, file.with_extension(BASELINE))?;
-    sync_dir(folder)
+    let path = file.with_extension(BASELINE);
+    fs::rename(new, &path)?;
+    sync_renamed(&path)
 }
 
 /// Renames the set-aside `file` to `merged-…`, so that it is no longer reported as a problem, and
 /// deletes its `.seen` file.
 pub(crate) fn mark_merged(folder: &Path, file: &Path) -> io::Result<()> {
     let merged = folder.join(format!("{MERGED}{}", suffix(file).unwrap_or_default()));
-    fs::rename(file, merged).map_err(explain_io(file))?;
-    sync_dir(folder)?;
+    fs::rename(file, &merged).map_err(explain_io(file))?;
+    sync_renamed(&merged)?;
     match fs::remove_file(file.with_extension(BASELINE)) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         removed => removed,

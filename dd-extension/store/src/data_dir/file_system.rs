@@ -113,26 +113,38 @@ fn chown_dir_to_parent_owner(_: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Fsyncs a directory so that its entries survive a power loss.
-#[cfg(unix)]
+/// Fsyncs a directory so that its entries survive a power loss, where that is possible.
 pub(crate) fn sync_dir(path: &Path) -> io::Result<()> {
+    try_sync_dir(path).map(drop)
+}
+
+/// Makes the name of a file that was just renamed to `path` durable, so that the caller may remove
+/// what the file replaces.
+pub(crate) fn sync_renamed(path: &Path) -> io::Result<()> {
+    if try_sync_dir(parent_dir(path))? {
+        return Ok(());
+    }
+    // Flushing a file also flushes its metadata. Windows needs write access for that.
+    OpenOptions::new().write(true).open(path)?.sync_all()
+}
+
+/// Fsyncs a directory. Returns false if its file system can't, so that retrying would not help.
+#[cfg(unix)]
+fn try_sync_dir(path: &Path) -> io::Result<bool> {
     use rustix::io::Errno;
-    let synced = File::open(path)?.sync_all();
-    // Some file systems cannot fsync directories, so retrying would never succeed. They persist
-    // entries by other means.
     let cannot = [Errno::INVAL, Errno::NOTSUP, Errno::OPNOTSUPP];
-    match synced {
+    match File::open(path)?.sync_all() {
         Err(error) if Errno::from_io_error(&error).is_some_and(|error| cannot.contains(&error)) => {
-            Ok(())
+            Ok(false)
         }
-        synced => synced,
+        synced => synced.map(|()| true),
     }
 }
 
-/// Does nothing: on this platform directories cannot be opened, and entries are already durable.
+/// Returns false, because this platform can't open a directory as a file.
 #[cfg(not(unix))]
-pub(crate) fn sync_dir(_: &Path) -> io::Result<()> {
-    Ok(())
+fn try_sync_dir(_: &Path) -> io::Result<bool> {
+    Ok(false)
 }
 
 /// Evicts a synced file from the page cache, so that later reads come from the disk. Other

@@ -24,7 +24,7 @@ use crdt_core::{Name, ReplicaId};
 use crate::data_dir::STORE_EXTENSION;
 use crate::data_dir::error::FolderError;
 use crate::data_dir::file_system::{
-    create_private_dir, explain, explain_io, open_private, sync_dir,
+    create_private_dir, explain, explain_io, open_private, sync_dir, sync_renamed,
 };
 use crate::data_dir::read_error::{RestoreKeysError, VerifyError};
 use crate::data_dir::uptime::{Coverage, Span, Uptime, as_millis};
@@ -187,7 +187,7 @@ impl History {
         let Some((store, times)) = self.paths(file) else {
             return false;
         };
-        let moved = fs::rename(folder.join(file), store).and_then(|()| sync_dir(&self.folder));
+        let moved = fs::rename(folder.join(file), &store).and_then(|()| sync_renamed(&store));
         let has_moved = moved.is_ok();
         self.warn(moved, file);
         let retired = open_private(&times, OpenOptions::new().append(true))

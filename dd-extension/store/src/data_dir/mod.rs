@@ -4,21 +4,20 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
-use crdt_core::{Name, ReplicaId};
-use dd_gossip::{Member, MemberState, Storage};
+use dd_gossip::{Member, MemberState};
 use parking_lot::Mutex;
 
 use crate::data_dir::error::FolderError;
 use crate::data_dir::file_system::{
-    create_private_dir, drop_cached, explain, explain_io, open_private, sync_dir,
+    create_private_dir, explain, explain_io, open_private, sync_dir, sync_renamed,
 };
 
 pub(crate) mod aside;
 pub(crate) mod error;
 pub(crate) mod file_system;
+mod files;
 pub(crate) mod history;
 mod incomplete;
 mod notes;
@@ -28,7 +27,7 @@ pub(crate) mod read_error;
 pub(crate) mod stamp;
 mod uptime;
 
-use history::History;
+pub(crate) use files::DataDirFiles;
 use notes::SavedNotes;
 
 pub(crate) const LOCK_FILE: &str = "lock";
@@ -189,22 +188,17 @@ impl DataDir {
             file.sync_all()
         });
         written.map_err(explain_io(&new))?;
-        fs::rename(new, self.path.join(name))?;
-        sync_dir(&self.path)
+        let path = self.path.join(name);
+        fs::rename(new, &path)?;
+        sync_renamed(&path)
     }
 
     /// Returns the store files, or `None` if another store in this process is using them.
     pub(crate) fn files(&self) -> Option<DataDirFiles> {
         let _one_asks = self.written.lock();
         let in_use = Arc::clone(&self.in_use);
-        (Arc::strong_count(&in_use) == 2).then(|| DataDirFiles {
-            path: self.path.clone(),
-            open: Vec::new(),
-            has_durable_names: false,
-            history: None,
-            history_start: Arc::clone(&self.history_start),
-            _in_use: in_use,
-        })
+        (Arc::strong_count(&in_use) == 2)
+            .then(|| DataDirFiles::new(self.path.clone(), Arc::clone(&self.history_start), in_use))
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -354,193 +348,6 @@ pub(crate) fn read_at(file: &mut File, from: u64, into: &mut [u8]) -> io::Result
     Ok(read)
 }
 
-/// Appends all bytes or none.
-fn append(file: &mut File, bytes: &[u8]) -> io::Result<()> {
-    let length = file.metadata()?.len();
-    let written = file.write_all(bytes);
-    if written.is_err() {
-        file.set_len(length)?;
-    }
-    written
-}
-
-/// The store files in a data directory. Errors include the file's path.
-#[derive(Debug)]
-pub(crate) struct DataDirFiles {
-    path: PathBuf,
-    /// The two most recently used files. Two are needed because commits go to the previous file
-    /// while a new snapshot file is being written.
-    open: Vec<(String, File)>,
-    /// Whether the directory was fsynced since its entries last changed. Initially false, because a
-    /// previous process may have failed to sync it.
-    has_durable_names: bool,
-    history: Option<History>,
-    history_start: Arc<HistoryStart>,
-    _in_use: Arc<()>,
-}
-
-impl DataDirFiles {
-    /// Enables the history, retaining superseded files for `keep`.
-    pub(crate) fn enable_history(&mut self, keep: Duration) -> Result<(), FolderError> {
-        self.history = Some(History::open(&self.path, keep)?);
-        self.publish_history_start();
-        Ok(())
-    }
-
-    /// Publishes the earliest time covered by the history. Call this whenever it may have changed.
-    fn publish_history_start(&self) {
-        if let Some(history) = &self.history {
-            let begins = history.earliest_time(&self.path).unwrap_or_default();
-            self.history_start.store(begins, Ordering::Relaxed);
-        }
-    }
-
-    /// Runs `call` on the file `name`. Never creates it, because a file deleted by another program
-    /// would reappear without its earlier contents.
-    fn with<T>(
-        &mut self,
-        name: &str,
-        call: impl FnOnce(&mut File) -> io::Result<T>,
-    ) -> io::Result<T> {
-        let path = self.path.join(name);
-        let result = match self.open.iter().position(|(open, _)| open == name) {
-            Some(at) => call(&mut self.open[at].1),
-            None => {
-                let opened = OpenOptions::new().read(true).append(true).open(&path);
-                opened.and_then(|file| call(self.keep_open(name, file)))
-            }
-        };
-        result.map_err(explain_io(&path))
-    }
-
-    fn keep_open(&mut self, name: &str, file: File) -> &mut File {
-        if self.open.len() == 2 {
-            self.open.remove(0);
-        }
-        self.open.push((name.to_owned(), file));
-        let last = self.open.len() - 1;
-        &mut self.open[last].1
-    }
-
-    fn sync_names(&mut self) -> io::Result<()> {
-        let synced = sync_dir(&self.path);
-        self.has_durable_names = synced.is_ok();
-        synced.map_err(explain_io(&self.path))
-    }
-}
-
-impl Storage for DataDirFiles {
-    fn list(&mut self) -> io::Result<Vec<(String, u64)>> {
-        let mut files = Vec::new();
-        for entry in fs::read_dir(&self.path)? {
-            let entry = entry?;
-            let metadata = entry.metadata()?;
-            if let Ok(name) = entry.file_name().into_string()
-                && metadata.is_file()
-            {
-                files.push((name, metadata.len()));
-            }
-        }
-        Ok(files)
-    }
-
-    fn read(&mut self, file: &str, from: u64, into: &mut [u8]) -> io::Result<usize> {
-        self.with(file, |file| read_at(file, from, into))
-    }
-
-    fn create(&mut self, file: &str) -> io::Result<()> {
-        let path = self.path.join(file);
-        let made = open_private(&path, OpenOptions::new().read(true).append(true));
-        self.keep_open(file, made.map_err(explain_io(&path))?);
-        self.has_durable_names = false;
-        Ok(())
-    }
-
-    fn append(&mut self, file: &str, bytes: &[u8]) -> io::Result<()> {
-        loop {
-            let appended = self.with(file, |file| append(file, bytes));
-            let is_full = |error: &io::Error| {
-                matches!(
-                    error.kind(),
-                    ErrorKind::StorageFull | ErrorKind::QuotaExceeded
-                )
-            };
-            match (&appended, &self.history) {
-                (Err(error), Some(history)) if is_full(error) && history.remove_oldest() => {
-                    self.publish_history_start();
-                }
-                _ => return appended,
-            }
-        }
-    }
-
-    fn sync(&mut self, file: &str) -> io::Result<()> {
-        self.with(file, |file| file.sync_all())?;
-        if !self.has_durable_names {
-            self.sync_names()?;
-        }
-        if let Some(history) = &mut self.history {
-            let is_whole = history.record(&self.path, file);
-            if !is_whole || self.history_start.load(Ordering::Relaxed) == 0 {
-                self.publish_history_start();
-            }
-        }
-        Ok(())
-    }
-
-    fn note_replaced(&mut self, writes: &[(Name, ReplicaId)]) {
-        if let Some(history) = &mut self.history {
-            history.note_replaced(writes);
-        }
-    }
-
-    fn note_current(&mut self, interval: Duration) {
-        if let Some(history) = &mut self.history {
-            history.heartbeat(&self.path, interval);
-        }
-    }
-
-    fn note_stale(&mut self) {
-        if let Some(history) = &mut self.history {
-            history.end_coverage();
-        }
-    }
-
-    fn drop_cached(&mut self, file: &str) -> io::Result<()> {
-        self.with(file, |file| drop_cached(file))
-    }
-
-    fn truncate(&mut self, file: &str, length: u64) -> io::Result<()> {
-        self.with(file, |file| file.set_len(length))
-    }
-
-    fn rename(&mut self, file: &str, to: &str) -> io::Result<()> {
-        let (from, path) = (self.path.join(file), self.path.join(to));
-        if path.exists() {
-            return Err(ErrorKind::AlreadyExists.into());
-        }
-        self.open.clear();
-        fs::rename(&from, &path).map_err(explain_io(&from))?;
-        self.sync_names()?;
-        if let Some(history) = &mut self.history {
-            history.begin(&self.path, to);
-            self.publish_history_start();
-        }
-        Ok(())
-    }
-
-    fn remove(&mut self, file: &str) -> io::Result<()> {
-        self.open.clear();
-        let history = self.history.as_mut();
-        if !history.is_some_and(|history| history.take(&self.path, file)) {
-            let path = self.path.join(file);
-            fs::remove_file(&path).map_err(explain_io(&path))?;
-        }
-        self.publish_history_start();
-        self.sync_names()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -576,41 +383,6 @@ mod tests {
         fs::write(path.join(MEMBERS_FILE), "members 1\nn1 x up host:1\n").unwrap();
         let error = folder.members().unwrap_err();
         assert!(error.to_string().contains("remove that file"), "{error}");
-    }
-
-    #[test]
-    fn files_are_appended_truncated_and_renamed() {
-        let place = tempfile::tempdir().unwrap();
-        let folder = DataDir::open(place.path()).unwrap();
-        let mut files = folder.files().unwrap();
-        assert!(folder.files().is_none(), "only one store may use the files");
-        let error = files.append("a", b"hello").unwrap_err();
-        assert_eq!(error.kind(), ErrorKind::NotFound);
-        files.create("a").unwrap();
-        files.append("a", b"hello").unwrap();
-        files.append("a", b" world").unwrap();
-        files.truncate("a", 7).unwrap();
-        files.append("a", b"!").unwrap();
-        files.sync("a").unwrap();
-        let mut bytes = [0; 9];
-        assert_eq!(files.read("a", 4, &mut bytes).unwrap(), 4);
-        assert_eq!(&bytes[..4], b"o w!");
-        files.create("b").unwrap();
-        files.append("b", b"x").unwrap();
-        assert_eq!(
-            files.rename("a", "b").unwrap_err().kind(),
-            ErrorKind::AlreadyExists
-        );
-        files.remove("b").unwrap();
-        files.rename("a", "b").unwrap();
-        let names = files.list().unwrap().into_iter().map(|(name, _)| name);
-        assert!(names.eq(["b", "lock"]) || files.list().unwrap().len() == 2);
-        files.drop_cached("b").unwrap();
-        assert_eq!(files.read("b", 0, &mut bytes).unwrap(), 8);
-        fs::create_dir(place.path().join("c")).unwrap();
-        let error = files.append("c", b"x").unwrap_err().to_string();
-        let path = place.path().join("c").display().to_string();
-        assert!(error.contains(&path), "{error}");
     }
 
     #[test]

@@ -11,7 +11,7 @@ use std::time::UNIX_EPOCH;
 
 use dd_gossip::{DiskError, NodeId, Opened, Restored, Storage};
 
-use crate::data_dir::file_system::{explain_io, open_private, sync_dir};
+use crate::data_dir::file_system::{explain_io, open_private, sync_renamed};
 
 const STAMP: &str = "stamp";
 
@@ -60,8 +60,9 @@ fn renew(folder: &Path) -> io::Result<()> {
     let mut file = open_private(&new, OpenOptions::new().write(true).truncate(true))?;
     file.write_all(identity(&file.metadata()?).as_bytes())?;
     file.sync_all()?;
-    fs::rename(new, folder.join(STAMP))?;
-    sync_dir(folder)
+    let path = folder.join(STAMP);
+    fs::rename(new, &path)?;
+    sync_renamed(&path)
 }
 
 /// Formats the properties of a file that survive a rename or a change of owner, but not a copy.

@@ -1,6 +1,8 @@
 //! Failures known from production systems, reproduced with `dd-node` processes over QUIC.
 #![cfg(unix)]
 
+#[cfg(target_os = "linux")]
+mod append_only;
 mod duplicate_name;
 mod faulty_node;
 mod large_values;
