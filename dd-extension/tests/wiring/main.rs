@@ -7,6 +7,7 @@
     reason = "helpers of tests fail the test that called them"
 )]
 
+mod debug_output;
 mod driver;
 mod forwarding;
 mod machine;

@@ -1,6 +1,7 @@
 //! Finding out which keys have changed.
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::future::poll_fn;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -96,12 +97,20 @@ impl ByteStore {
 }
 
 /// A watcher that accumulates changed keys until they are taken.
-#[derive(Debug)]
 pub struct KeyChanges {
     store: Store,
     pub(super) dirty: Arc<DirtyKeys>,
     /// `None` if keys are added individually.
     prefix: Option<Name>,
+}
+
+// Omits the changed keys, which may be session tokens.
+impl fmt::Debug for KeyChanges {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("KeyChanges")
+            .field("prefix", &self.prefix)
+            .finish_non_exhaustive()
+    }
 }
 
 impl KeyChanges {
