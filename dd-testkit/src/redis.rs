@@ -12,6 +12,9 @@ use crate::process::Process;
 /// Timeout for replies and for startup, far longer than either should take.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The version from which the expected replies were recorded. Later versions differ in details.
+const RECORDED_VERSION: &str = "7.0";
+
 /// A Redis server that is killed on drop. Persistence is off unless the options enable it.
 #[derive(Debug)]
 pub struct Redis {
@@ -50,26 +53,30 @@ impl Redis {
         }
     }
 
-    /// Starts Redis for a comparison test. Returns `None` if it is not installed, after printing a
-    /// notice that the test runner does not capture.
+    /// Starts Redis for a comparison test. Returns `None` unless version 7.0 is installed, after
+    /// printing a notice that the test runner does not capture.
     ///
     /// # Errors
     ///
-    /// Fails if Redis does not start, or if it is missing while the `CI` variable is set.
+    /// Fails if Redis does not start, or if that version is missing while the `CI` variable is set.
     pub fn start_if_installed() -> io::Result<Option<Self>> {
-        match Self::start(&[]) {
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                let thread = std::thread::current();
-                let test = thread.name().unwrap_or("a test");
-                let notice = format!("{test} needs redis-server, which is not installed");
-                if std::env::var_os("CI").is_some() {
-                    return Err(io::Error::new(ErrorKind::NotFound, notice));
-                }
-                writeln!(io::stderr(), "SKIPPED: {notice}")?;
-                Ok(None)
-            }
-            started => started.map(Some),
+        let version = match Command::new("redis-server").arg("--version").output() {
+            Ok(output) => String::from_utf8_lossy(&output.stdout).into_owned(),
+            Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
+            Err(error) => return Err(error),
+        };
+        if version.starts_with(&format!("Redis server v={RECORDED_VERSION}.")) {
+            return Self::start(&[]).map(Some);
         }
+        let thread = std::thread::current();
+        let test = thread.name().unwrap_or("a test");
+        let notice =
+            format!("{test} needs redis-server {RECORDED_VERSION}, which is not installed");
+        if std::env::var_os("CI").is_some() {
+            return Err(io::Error::new(ErrorKind::NotFound, notice));
+        }
+        writeln!(io::stderr(), "SKIPPED: {notice}")?;
+        Ok(None)
     }
 
     /// Waits until the server responds. Returns false if another process took the port first.

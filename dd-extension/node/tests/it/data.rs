@@ -132,7 +132,6 @@ fn a_live_data_directory_is_verified_and_restored_for_another_node() {
     assert!(errors.contains("remove that file"), "{errors}");
 }
 
-#[cfg(unix)]
 #[test]
 fn a_stopping_node_leaves_a_restored_directory_alone() {
     let dir = tempfile::tempdir().unwrap();
@@ -165,7 +164,6 @@ fn a_stopping_node_leaves_a_restored_directory_alone() {
     assert_eq!(node.ask("get hits"), "ok pn_counter 3");
 }
 
-#[cfg(unix)]
 #[test]
 fn a_stopping_node_does_not_remove_its_successors_control_socket() {
     use std::os::unix::fs::MetadataExt;
@@ -200,7 +198,6 @@ fn a_stopping_node_does_not_remove_its_successors_control_socket() {
     assert_eq!(inode(), None);
 }
 
-#[cfg(unix)]
 mod slow {
     use super::*;
 

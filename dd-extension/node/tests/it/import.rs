@@ -606,7 +606,6 @@ mod slow {
         }
         assert_same(&contents(&mut there), &expected);
 
-        #[cfg(unix)]
         for (_redis, mut loaded) in crate::export::load_exports(data, directory.path()) {
             assert_same(&contents(&mut loaded), &expected);
         }

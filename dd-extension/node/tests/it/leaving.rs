@@ -1,7 +1,6 @@
 //! Leaving a cluster whose other members are unreachable.
 
 use crate::fast;
-#[cfg(unix)]
 use crate::program::{ALONE, Program};
 use crate::program::{command, wait_until};
 
@@ -47,7 +46,6 @@ fn help_mentions_forced_leaving() {
     assert!(help.any(|line| line.contains("leave --force")));
 }
 
-#[cfg(unix)]
 #[test]
 fn the_leave_subcommand_fails_until_forced_while_no_member_has_the_writes() {
     let place = tempfile::tempdir().unwrap();
@@ -71,7 +69,6 @@ fn the_leave_subcommand_fails_until_forced_while_no_member_has_the_writes() {
     assert!(place.path().join("left").exists());
 }
 
-#[cfg(unix)]
 #[test]
 fn sigterm_on_a_partitioned_node_reports_no_loss_when_everything_is_on_disk() {
     let place = tempfile::tempdir().unwrap();

@@ -1,75 +1,53 @@
 //! Tests of the `dd-node` binary: its responses to commands, and how it exits.
+#![cfg(unix)]
 #![expect(
     clippy::unwrap_used,
     reason = "helpers of tests fail the test that called them"
 )]
 
 mod addresses;
-#[cfg(unix)]
 mod admin_input;
-#[cfg(unix)]
 mod admin_json;
-#[cfg(unix)]
 mod backup_reads;
 #[cfg(target_os = "linux")]
 mod backup_script;
 mod certs;
-#[cfg(unix)]
 mod check;
-#[cfg(unix)]
 mod commands;
 mod data;
-#[cfg(unix)]
 mod databases;
 mod deployment;
 mod enrolment;
-#[cfg(unix)]
 mod export;
-#[cfg(unix)]
 mod feed;
 mod import;
 mod leaving;
 mod lines;
 #[cfg(target_os = "linux")]
 mod memory;
-#[cfg(unix)]
 mod merge_aside;
-#[cfg(unix)]
 mod mistakes;
 mod option_effects;
-#[cfg(unix)]
 mod options_reference;
-#[cfg(unix)]
 mod ordinary_port;
-#[cfg(unix)]
 mod outages;
 mod own_address;
 mod packages;
-#[cfg(unix)]
 mod primary;
-#[cfg(unix)]
 mod process;
 mod program;
-#[cfg(unix)]
 mod redis_status;
-#[cfg(unix)]
 mod regions;
-#[cfg(unix)]
 mod reload;
 #[cfg(target_os = "linux")]
 mod restore_stream;
-#[cfg(unix)]
 mod secrets;
-#[cfg(unix)]
 mod served;
 #[cfg(target_os = "linux")]
 mod service;
-#[cfg(unix)]
 mod sharding;
 mod starts;
-#[cfg(unix)]
 mod strays;
-#[cfg(unix)]
 mod tls;
 
 use std::io::{Read, Write};
@@ -419,7 +397,6 @@ fn library_errors_name_the_option_to_change() {
             dev("b", &["--bootstrap", "--listen", "0.0.0.0:0"]),
             "`dd-node certs`",
         ),
-        #[cfg(unix)]
         (
             vec!["revert", "a", "--since", "1s", "--data", &data],
             "--history",

@@ -15,7 +15,6 @@ use crate::program::{Program, command};
 const MILLISECOND: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3600);
-#[cfg(unix)]
 const MB: u64 = 1_000_000;
 
 fn start(name: &str, options: &[&str]) -> Program {
@@ -212,7 +211,6 @@ mod slow {
         assert!(renewed != certificate && kept == key);
     }
 
-    #[cfg(unix)]
     #[test]
     fn an_export_has_every_slice_of_a_large_backup() {
         const KEYS: u64 = 40;

@@ -90,7 +90,6 @@ fn the_service_waits_for_the_clock_and_has_files_for_all_clients() {
     assert!(files >= MAX_CLIENTS + MAX_FEEDS + RESERVED_FILES, "{files}");
 }
 
-#[cfg(unix)]
 #[test]
 fn only_a_purge_removes_the_key_and_the_data() {
     let place = tempfile::tempdir().unwrap();
@@ -120,7 +119,6 @@ fn only_a_purge_removes_the_key_and_the_data() {
 }
 
 /// Runs the command behind `systemctl reload dd-node`.
-#[cfg(unix)]
 #[test]
 fn the_service_reloads_a_running_node() {
     let unit = read("dd-extension/packaging/systemd/dd-node.service");

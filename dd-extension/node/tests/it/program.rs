@@ -1,6 +1,5 @@
 //! Helpers to spawn a `dd-node` process and talk to it.
 
-#[cfg(unix)]
 use std::fs::File;
 use std::io::Write;
 use std::process::{Command, ExitStatus, Stdio};
@@ -38,7 +37,6 @@ pub(crate) fn command(arguments: &[&str]) -> Command {
 }
 
 /// Opens a pseudo-terminal. Input written to the first file can be read from the second.
-#[cfg(unix)]
 pub(crate) fn terminal() -> (File, File) {
     use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 
@@ -98,7 +96,6 @@ impl Program {
     }
 
     /// Sends `signal` to the process.
-    #[cfg(unix)]
     pub(crate) fn signal(&self, signal: &str) {
         dd_testkit::process::signal(self.process.child.id(), signal).unwrap();
     }

@@ -102,12 +102,15 @@ fn feed_clients_leave_file_descriptors_for_the_disk_and_probes() {
         stream.read_line(&mut line).expect("no response");
         (line, stream)
     };
-    let (told, refused): (Vec<_>, Vec<_>) = (0..300)
-        .map(|_| follow_with(""))
-        .partition(|(line, _)| line == "HTTP/1.1 200 OK\r\n");
-    assert!((50..100).contains(&told.len()), "{}", told.len());
-    let busy = "HTTP/1.1 503 Service Unavailable\r\n";
-    assert!(refused.iter().all(|(line, _)| line == busy), "{refused:?}");
+    // Keep only the accepted connections, so that this process needs few descriptors itself.
+    let mut accepted = Vec::new();
+    for _ in 0..300 {
+        match follow_with("") {
+            (line, stream) if line == "HTTP/1.1 200 OK\r\n" => accepted.push(stream),
+            (line, _) => assert_eq!(line, "HTTP/1.1 503 Service Unavailable\r\n"),
+        }
+    }
+    assert!((50..100).contains(&accepted.len()), "{}", accepted.len());
     // A browser's `EventSource` would give up after a 503, so the server sends it a 200 with a
     // retry delay instead.
     let (line, rest) = follow_with("Accept: text/event-stream\r\n");

@@ -95,7 +95,6 @@ fn a_failed_start_consumes_no_token() {
     assert!(b.first.starts_with("ok b of shop "), "{}", b.first);
 }
 
-#[cfg(unix)]
 #[test]
 fn clients_do_not_hang_on_a_node_that_is_waiting_to_join() {
     use std::io::Read;

@@ -1,4 +1,4 @@
-//! Certificates for Redis clients. These tests run `openssl`.
+//! Certificates for Redis clients.
 
 use std::fs;
 use std::path::Path;
@@ -15,10 +15,18 @@ fn paths<const N: usize>(folder: &Path, names: [&str; N]) -> [String; N] {
     names.map(|name| folder.join(name).to_str().unwrap().to_owned())
 }
 
-fn openssl(folder: &Path, words: &str) {
-    let mut command = Command::new("openssl");
-    command.args(words.split(' ')).current_dir(folder);
-    let output = command.output().unwrap();
+/// Checks `server.pem` in `folder` as strictly as Python's TLS does, if OpenSSL is installed.
+fn verify_with_openssl(folder: &Path) {
+    let version = Command::new("openssl").arg("version").output();
+    if !version.is_ok_and(|output| output.stdout.starts_with(b"OpenSSL")) {
+        assert!(std::env::var_os("CI").is_none(), "CI needs OpenSSL");
+        return eprintln!("SKIPPED: a check that needs OpenSSL");
+    }
+    let output = Command::new("openssl")
+        .args(["verify", "-x509_strict", "-CAfile", "ca.pem", "server.pem"])
+        .current_dir(folder)
+        .output()
+        .unwrap();
     assert!(output.status.success(), "{output:?}");
 }
 
@@ -105,7 +113,7 @@ fn certs_issues_and_renews_a_redis_certificate_which_may_have_byte_order_marks()
     let authority = fs::read(ca).unwrap();
     assert!(certs(&["localhost", "127.0.0.1", "--replace"]).0);
     assert_eq!(fs::read(ca).unwrap(), authority);
-    openssl(&redis, "verify -x509_strict -CAfile ca.pem server.pem");
+    verify_with_openssl(&redis);
     for file in &files {
         let text = fs::read_to_string(file).unwrap();
         fs::write(file, format!("\u{feff}{text}")).unwrap();
@@ -121,11 +129,17 @@ fn certs_issues_and_renews_a_redis_certificate_which_may_have_byte_order_marks()
 fn import_trusts_only_the_self_signed_certificate_that_it_is_given() {
     let folder = tempfile::tempdir().unwrap();
     for name in ["own", "other"] {
-        let words = format!(
-            "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost \
-             -keyout {name}.key -out {name}.pem"
-        );
-        openssl(folder.path(), &words);
+        // Like `openssl req -x509`, which marks the certificate as a CA and gives it no DNS name.
+        let mut params = rcgen::CertificateParams::default();
+        params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        params
+            .distinguished_name
+            .push(rcgen::DnType::CommonName, "localhost");
+        let key = rcgen::KeyPair::generate().unwrap();
+        let path = folder.path().join(name);
+        let certificate = params.self_signed(&key).unwrap();
+        fs::write(path.with_extension("pem"), certificate.pem()).unwrap();
+        fs::write(path.with_extension("key"), key.serialize_pem()).unwrap();
     }
     let [own, key, other] = paths(folder.path(), ["own.pem", "own.key", "other.pem"]);
     let (_node, address) = start_node(&["--redis-cert", &own, "--redis-key", &key]);

@@ -359,10 +359,7 @@ async fn assert_like_redis(rules: &str, conversations: &[(&[&str], &[&str])]) {
         "user app {rules}\nuser default on nopass ~* &* +@all"
     ))
     .await;
-    let redis = Redis::start_if_installed().unwrap().filter(|it| {
-        let about = Client::connect(it.address()).ask("INFO server");
-        about.contains("redis_version:7.0.")
-    });
+    let redis = Redis::start_if_installed().unwrap();
     if let Some(redis) = &redis {
         let reply = Client::connect(redis.address()).ask(&format!("ACL SETUSER app {rules}"));
         assert_eq!(reply, "+OK");

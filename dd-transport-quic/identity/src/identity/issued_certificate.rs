@@ -6,7 +6,8 @@ use std::time::SystemTime;
 /// A node's certificate and private key, as PEM. The `Debug` output omits the key.
 ///
 /// ```
-/// # let authority = dd_identity::Authority::new(&"shop".parse().unwrap()).unwrap();
+/// # use dd_extension::certificates::Authority;
+/// # let authority = Authority::new(&"shop".parse().unwrap()).unwrap();
 /// let issued = authority.issue(&"a".parse().unwrap()).unwrap();
 /// assert!(issued.certificate_pem().starts_with("-----BEGIN CERTIFICATE-----"));
 /// ```
