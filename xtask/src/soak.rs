@@ -1,4 +1,4 @@
-//! `cargo xtask soak`: the soak test at full length, in a release build.
+//! `cargo xtask soak`: the soak test at full length, in an optimized build.
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
@@ -16,7 +16,7 @@ pub(crate) struct Soak {
 
 impl Soak {
     pub(crate) fn run(&self) -> Result<()> {
-        let status = Profile::Release
+        let status = Profile::Optimized
             .cargo(&["test", "--test", "soak"])
             .args(["--", "--nocapture"])
             .env("SOAK_ROUNDS", self.rounds.to_string())

@@ -8,6 +8,7 @@ const PROCESS_CHECKS: &[&str] = &[
     "crash",
     "failover",
     "workers",
+    "recipes",
     "upgrade",
     "memory",
     "deployments",
@@ -33,7 +34,7 @@ const EXPERIMENTS: &[&str] = &["experiment", "bench"];
 pub(crate) fn find(command: &str) -> Result<(&'static str, Profile)> {
     Ok(match command {
         "sabotage" => ("lab", Profile::Rules),
-        _ if LAB.contains(&command) => ("lab", Profile::Release),
+        _ if LAB.contains(&command) => ("lab", Profile::Optimized),
         _ if EXPERIMENTS.contains(&command) => ("experiments", Profile::Release),
         _ if PROCESS_CHECKS.contains(&command) => ("process-checks", Profile::current()),
         _ => bail!("unknown command {command:?}: see `cargo xtask --help`"),

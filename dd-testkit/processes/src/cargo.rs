@@ -40,7 +40,9 @@ pub enum Profile {
     Tests,
     /// Like `Tests`, but `DD_LEFT_OUT` can disable a rule. Only the workspace's own crates differ.
     Rules,
-    /// An optimized build.
+    /// An optimized build without LTO, which takes a third less time than `Release`.
+    Optimized,
+    /// The build of `dd-node` that users get, with LTO.
     Release,
     /// An optimized, statically linked build that runs on any Linux distribution.
     Static,
@@ -71,6 +73,7 @@ impl Profile {
             // The environment already selects such a build, which we can reuse.
             Self::Rules if cfg!(dd_rules) && std::env::var_os(WRAPPER).is_some() => &mut cargo,
             Self::Rules => cargo.env(WRAPPER, root().join(".cargo/rustc-with-rules")),
+            Self::Optimized => cargo.arg("--profile=optimized"),
             Self::Release => cargo.arg("--release"),
             Self::Static => cargo.args(["--release", "--target", STATIC_TARGET]),
         };

@@ -178,7 +178,7 @@ fn build(without_libraries: bool) -> Result<PathBuf> {
     let output = cargo()
         .current_dir(root())
         .env_remove(WRAPPER)
-        .args(["build", "--profile=instructions", "--package=benches"])
+        .args(["build", "--profile=optimized", "--package=benches"])
         .args(without_libraries.then_some("--no-default-features"))
         .args(["--bin", "count-instructions"])
         .args(["--message-format", "json-render-diagnostics"])

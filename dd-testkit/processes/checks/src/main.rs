@@ -8,6 +8,7 @@ mod failover;
 mod ledger;
 mod memory_limits;
 mod offline_list;
+mod recipes;
 mod redis_clients;
 mod status_page;
 mod upgrade;
@@ -24,6 +25,7 @@ enum Command {
     Crash(crash::Crash),
     Failover(failover::Failover),
     Workers(workers::Workers),
+    Recipes(recipes::Recipes),
     Upgrade(upgrade::Upgrade),
     Memory(memory_limits::MemoryLimits),
     #[cfg(target_os = "linux")]
@@ -42,6 +44,7 @@ fn main() -> ExitCode {
         Command::Crash(crash) => crash.run(),
         Command::Failover(failover) => failover.run(),
         Command::Workers(workers) => workers.run(),
+        Command::Recipes(recipes) => recipes.run(),
         Command::Upgrade(upgrade) => upgrade.run(),
         Command::Memory(memory) => memory.run(),
         #[cfg(target_os = "linux")]
