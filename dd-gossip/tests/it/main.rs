@@ -26,6 +26,7 @@ mod key_searches;
 mod lag;
 mod large;
 mod limits;
+mod majority_table;
 mod member_notes;
 mod membership;
 mod memory;
