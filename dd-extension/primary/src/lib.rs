@@ -51,7 +51,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crdt_core::holds;
-use dd_gossip::{Term, TermView};
+use dd_gossip::{Side, Term, TermView};
 use dd_store::{Consistency, PrimaryStatus, Store};
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -105,7 +105,7 @@ impl Config {
     /// Returns the smallest number of nodes in a quorum.
     fn min_quorum(self) -> usize {
         match holds!("primary-quorum-exceeds-half-of-nodes") {
-            true => self.nodes / 2 + 1,
+            true => Side::majority_of(self.nodes),
             false => 1,
         }
     }

@@ -2,6 +2,8 @@
 
 use std::num::NonZeroUsize;
 
+use dd_gossip_types::Side;
+
 /// The number of nodes that must take part in a read or write, including the local node.
 ///
 /// A read is guaranteed to see a confirmed write if their two node counts add up to more than the
@@ -71,7 +73,7 @@ impl Consistency {
             Self::Local => 1,
             Self::Nodes(n) => n.get(),
             Self::Majority { plus, least } => {
-                nodes.min((nodes / 2 + 1).saturating_add(plus).max(least))
+                nodes.min(Side::majority_of(nodes).saturating_add(plus).max(least))
             }
             Self::All => nodes,
         }

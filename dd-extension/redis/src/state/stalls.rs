@@ -9,6 +9,7 @@ use std::convert::Infallible;
 use std::io;
 use std::time::Duration;
 
+use dd_gossip::Side;
 use dd_redis_protocol::Requests;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::task::unconstrained;
@@ -44,7 +45,8 @@ impl Shared {
             if let Ok(_permit) = store.try_write_permit() {
                 let nodes = store.other_nodes() + 1;
                 self.pubsub.message_quota.set_nodes(nodes);
-                let has_majority = store.is_fed().is_some() || 2 * (store.followers() + 1) > nodes;
+                let has_majority = store.is_fed().is_some()
+                    || Side::new(store.followers() + 1, nodes).is_majority();
                 if had_majority && !has_majority {
                     self.disconnect_blocked("this node cannot reach a majority");
                 }

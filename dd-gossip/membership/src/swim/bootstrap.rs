@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use dd_gossip_types::Time;
+use dd_gossip_types::{Side, Time};
 
 use super::Swim;
 #[cfg(doc)]
@@ -87,7 +87,7 @@ impl Swim {
         } else {
             MAJORITY_PRESENT_DELAY
         };
-        let bootstraps = first == Some(&self.local) && 2 * present > nodes;
+        let bootstraps = first == Some(&self.local) && Side::new(present, nodes).is_majority();
         let since = self.states.stable_since.map(|since| since + wait);
         bootstraps.then(|| since.unwrap_or(Time::ZERO))
     }

@@ -204,7 +204,7 @@ impl Core {
         };
         !self.startup.has_data
             && peer.last_context.difference(self.keys.context()).len() > SMALL_BACKLOG
-            && connected().count() < self.peers.member_count() / 2
+            && !self.peers.side(connected().count() + 1).is_majority()
             && holds!("loading-minority-waits-for-its-source")
     }
 

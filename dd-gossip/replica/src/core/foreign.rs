@@ -16,7 +16,7 @@ use std::collections::VecDeque;
 use crdt_core::{Context, ReplicaId, holds};
 use dd_gossip_sync::wire::context_chunks;
 use dd_gossip_sync::wire::frame::{Body, Frame, WantKind};
-use dd_gossip_types::{NodeId, Time};
+use dd_gossip_types::{NodeId, Side, Time};
 
 use crate::core::Core;
 use crate::core::marks::{are_foreign, has_events, has_outdated_deletes, is_established};
@@ -210,7 +210,7 @@ impl Core {
                 && holds!("strangers-outvote-no-cluster");
             let counted =
                 || members().filter(|it| !(has_company && is_refused(it) && !is_known(it)));
-            let is_majority = |count| 2 * count > 1 + counted().count();
+            let is_majority = |count| Side::new(count, 1 + counted().count()).is_majority();
             let stays = self.is_outvoted && !is_majority(1 + members().filter(agrees).count());
             is_majority(counted().filter(is_refused).count())
                 || stays && holds!("outvoted-outlasts-restarts")

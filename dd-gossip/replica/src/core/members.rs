@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crdt_core::{ReplicaId, holds};
-use dd_gossip_types::{NodeId, Time};
+use dd_gossip_types::{NodeId, Side, Time};
 use dd_membership::{Member, MemberState};
 
 use crate::config::Config;
@@ -44,6 +44,11 @@ impl Peers {
     /// Returns the number of members, including this node.
     pub(crate) fn member_count(&self) -> usize {
         self.other_members().count() + 1
+    }
+
+    /// Returns the side that consists of `size` of the members.
+    pub(crate) fn side(&self, size: usize) -> Side {
+        Side::new(size, self.member_count())
     }
 
     /// Returns whether `node` is connected and has identified itself.

@@ -14,7 +14,7 @@ use std::time::Duration;
 use crdt_core::holds;
 use dd_gossip_keyspace::ReadTime;
 use dd_gossip_keyspace::expiry_record::ClockOffset;
-use dd_gossip_types::{NodeId, Time};
+use dd_gossip_types::{NodeId, Side, Time};
 
 use crate::core::peer::Peer;
 use crate::core::peer::clock::{Reading, agree, clamped};
@@ -189,7 +189,7 @@ impl ClusterClock {
         let skews = poll.readings.iter().map(|reading| reading.skew);
         let own = (!poll.is_reader || !holds!("read-replica-follows-cluster-clock")).then_some(0);
         let clocks: Vec<i64> = skews.chain(own).collect();
-        let is_majority = poll.is_reader || 2 * clocks.len() > poll.nodes;
+        let is_majority = poll.is_reader || Side::new(clocks.len(), poll.nodes).is_majority();
         let (slower, faster) = middle(clocks.clone()).unwrap_or((steady, steady));
 
         // With an even number of clocks there are two medians. Choose the one nearer to the clocks
@@ -210,8 +210,8 @@ impl ClusterClock {
             || self.is_confirmed && agree(chosen, steady)
             || confirmed().any(|clock| agree(chosen, clock));
         let agreeing = clocks.iter().filter(|clock| agree(**clock, chosen)).count();
-        self.has_majority_agreed =
-            2 * agreeing > poll.nodes || self.has_majority_agreed && agree(chosen, steady);
+        self.has_majority_agreed = Side::new(agreeing, poll.nodes).is_majority()
+            || self.has_majority_agreed && agree(chosen, steady);
         if is_majority || self.is_confirmed {
             self.compared.get_or_insert(now);
         }

@@ -25,11 +25,10 @@
 //! other responses amount to a majority read, which has every extension that a majority confirmed.
 //! If they don't, this replica may be the one that has fallen behind.
 
-use std::cmp::Ordering;
 use std::time::Duration;
 
 use crdt_core::{Context, holds};
-use dd_gossip_types::Time;
+use dd_gossip_types::{Share, Time};
 
 use crate::core::Core;
 use crate::core::peer::Peer;
@@ -54,18 +53,7 @@ pub(crate) struct DeleteBarrier {
     is_overdue: bool,
     slow: SlowMembers,
     /// The support for the last request that all required nodes answered.
-    support: Support,
-}
-
-/// The share of the members that answered a request and have a vote. Members without a vote don't
-/// count, because they may lack extensions that their node has confirmed.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Support {
-    Minority,
-    /// Exactly half, so the other side of a partition may have the same support.
-    Half,
-    #[default]
-    Majority,
+    support: Share,
 }
 
 #[derive(Clone, Debug)]
@@ -108,7 +96,7 @@ impl DeleteBarrier {
     }
 
     /// Returns the support for the latest [clearance](Clearance).
-    pub(crate) fn support(&self) -> Support {
+    pub(crate) fn support(&self) -> Share {
         self.support
     }
 
@@ -218,9 +206,9 @@ struct SkippedMembers<'a> {
 }
 
 impl<'a> SkippedMembers<'a> {
-    fn new(now: Time, is_under_pressure: bool, support: Support, slow: &'a SlowMembers) -> Self {
+    fn new(now: Time, is_under_pressure: bool, support: Share, slow: &'a SlowMembers) -> Self {
         let skips_slow = holds!("pressure-skips-slow-members")
-            && (support == Support::Majority || !holds!("only-majority-skips-slow-members"));
+            && (support == Share::Majority || !holds!("only-majority-skips-slow-members"));
         Self {
             now,
             is_under_pressure,
@@ -297,12 +285,10 @@ impl BarrierRequest {
             .collect()
     }
 
-    fn support(&self, core: &Core, quorum: &Quorum) -> Support {
+    /// Returns the share of the members that have answered and have a vote. Members without a vote
+    /// don't count, because they may lack extensions that their node has confirmed.
+    fn support(&self, core: &Core, quorum: &Quorum) -> Share {
         let voters = quorum.refreshed_by(core, self.refresh).len();
-        match (2 * voters).cmp(&core.peers.member_count()) {
-            Ordering::Less => Support::Minority,
-            Ordering::Equal => Support::Half,
-            Ordering::Greater => Support::Majority,
-        }
+        core.peers.side(voters).share()
     }
 }

@@ -16,13 +16,13 @@ use crdt_core::kernel::{NodeRef, ValueRef};
 use crdt_core::{Context, Dot, Name, holds};
 use dd_gossip_keyspace::expiry_record::{expiry_of, has_value};
 use dd_gossip_keyspace::key_names::DEADLINE;
-use dd_gossip_types::Time;
+use dd_gossip_types::{Share, Time};
 
 use crate::core::Core;
 use crate::core::peers::Peers;
 use crate::expiry::Expiry;
 use crate::expiry::deadlines::Deadlines;
-use crate::expiry::delete_barrier::{Clearance, Support};
+use crate::expiry::delete_barrier::Clearance;
 use crate::expiry::idle_timeouts::IdleTimeouts;
 use crate::quorum::Quorum;
 
@@ -129,7 +129,7 @@ impl Expiry {
         }
         let (keys, peers) = (&self.expired_keys, &core.peers);
         // Only another request can show whether a majority of voters responds by now.
-        let scope = self.deletion_scope(core, Support::Majority);
+        let scope = self.deletion_scope(core, Share::Majority);
         let waiting = keys
             .unchecked_expired(scope, &self.deadlines, peers)
             .next()
@@ -141,7 +141,7 @@ impl Expiry {
         waiting.into_iter().chain(idle).chain(never).min()
     }
 
-    fn deletion_scope(&self, core: &Core, support: Support) -> Scope {
+    fn deletion_scope(&self, core: &Core, support: Share) -> Scope {
         if !self.is_under_pressure() {
             Scope::Nothing
         } else if !self.needs_room_of_expired_values(support)

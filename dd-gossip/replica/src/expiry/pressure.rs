@@ -20,9 +20,8 @@ use crate::core::members::DELETION_STAGGER;
 #[cfg(doc)]
 use crate::core::peer::Peer;
 use crate::expiry::Expiry;
-use crate::expiry::delete_barrier::Support;
 use crate::memory_policy::MemoryPolicy;
-use dd_gossip_types::Time;
+use dd_gossip_types::{Share, Time};
 
 /// Number of expired or deleted keys awaiting removal above which a replica is under [memory
 /// pressure](crate::MemoryPolicy::is_under_pressure), even if it has no memory limit. At about 100
@@ -101,11 +100,10 @@ impl Expiry {
 
     /// Returns true if this replica needs room, and has no safer way to make it than to delete
     /// expired values without an absent member.
-    pub(crate) fn needs_room_of_expired_values(&self, support: Support) -> bool {
+    pub(crate) fn needs_room_of_expired_values(&self, support: Share) -> bool {
         let is_idle = self.pressure.is_idle && holds!("idle-node-keeps-expired-values");
         // A full cache is always under pressure, so both halves of a split cluster would delete.
-        let has_majority =
-            support == Support::Majority && holds!("majority-expires-before-evicting");
+        let has_majority = support == Share::Majority && holds!("majority-expires-before-evicting");
         let evicts =
             self.can_evict() && !has_majority && holds!("eviction-precedes-unconfirmed-expiry");
         !is_idle && !evicts
@@ -140,12 +138,12 @@ impl Expiry {
     pub(crate) fn reason_to_keep_expired_values(
         &self,
         core: &Core,
-        support: Support,
+        support: Share,
     ) -> Option<ExpiredValuesKept> {
         let clock = &self.cluster_clock;
         if core.peers.member_count() == 1 {
             None
-        } else if support == Support::Minority && holds!("pressure-needs-half-of-members") {
+        } else if support == Share::Minority && holds!("pressure-needs-half-of-members") {
             Some(ExpiredValuesKept::Minority)
         } else if clock.is_disputed() && holds!("pressure-needs-undisputed-clock") {
             Some(ExpiredValuesKept::ClockDisputed)

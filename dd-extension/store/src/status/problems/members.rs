@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
-use dd_gossip::{Member, MemberState, NodeId, Region, Vote};
+use dd_gossip::{Member, MemberState, NodeId, Region, Side, Vote};
 
 use super::{Diagnosis, ProblemKind, format_duration, listed};
 use crate::status::is_late;
@@ -30,7 +30,7 @@ impl<'s> Diagnosis<'s> {
         let silent = self.check_partitions(&others);
         let up = others.iter().filter(|member| member.state.is_alive());
         let (up, all) = (up.count() + 1, others.len() + 1);
-        let majority = all / 2 + 1;
+        let majority = Side::majority_of(all);
         if let Some(nodes) = status.expected_nodes
             && all < nodes
             && up == majority
@@ -126,7 +126,8 @@ impl<'s> Diagnosis<'s> {
             .filter(|member| member.node != *self.local() && !is_reached(member))
             .map(|member| &member.node)
             .collect();
-        if status.can_reach_quorum || 2 * missing.len() >= members.count() {
+        let all = members.count();
+        if status.can_reach_quorum || !Side::new(all - missing.len(), all).is_majority() {
             return;
         }
         for (node, vote) in &status.replica.without_vote {

@@ -49,7 +49,7 @@ impl Owned {
         renewal
             .upgraded
             .retain(|node| core.peers.get(node).is_some());
-        let is_minority = 2 * (reached.len() + 1) <= core.peers.member_count();
+        let is_minority = !core.peers.side(reached.len() + 1).is_majority();
         let has_lost_deleter = renewal
             .reached
             .difference(&reached)
