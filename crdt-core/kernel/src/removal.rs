@@ -10,6 +10,7 @@ use dd_crdt_encoding::codec::DecodeError;
 use dd_crdt_encoding::{Name, Path};
 use smallvec::SmallVec;
 
+use crate::inheritable_cuts::with_inheritable_cuts;
 use crate::observer::ChangeObserver;
 use crate::seen::seen_by_removal;
 use crate::store::DotStore;
@@ -167,7 +168,8 @@ impl DotStore {
     ///
     /// They also include the cuts of the tombstones strictly below the path, which a peer may
     /// receive later than this removal. Tombstones at and above the path are sent along with it, so
-    /// they keep their cuts. Copying those would add a cut with every reset of a counter.
+    /// they keep their cuts. Copying those would add a cut with every reset of a counter, so we only
+    /// copy the few that [an heir needs](crate::inheritable_cuts).
     pub(super) fn seen_at(&self, path: &[Name], lookup: &PathLookup<'_>) -> (Context, Cuts) {
         let (origins, mut cuts) = (RefCell::new(Vec::new()), Vec::new());
         let mut dedup_threshold = MIN_DEDUP_THRESHOLD;
@@ -236,7 +238,10 @@ impl DotStore {
             );
         }
         let seen = seen_by_removal(&self.context, origins.into_inner(), path, lookup.node);
-        (seen, cuts.into_iter().collect())
+        (
+            seen,
+            with_inheritable_cuts(cuts.into_iter().collect(), lookup),
+        )
     }
 
     /// Applies a removal at and below `path`, and stores its tombstone unless another one covers

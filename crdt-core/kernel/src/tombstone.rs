@@ -95,6 +95,20 @@ impl Cuts {
         Some(&all[at.ok()?].1)
     }
 
+    /// Returns the runs that `replica` and the later incarnations of its node have at `path`.
+    pub(crate) fn runs_from<'a>(
+        &'a self,
+        path: &'a [Name],
+        replica: ReplicaId,
+    ) -> impl Iterator<Item = &'a CutKey> {
+        let all = self.all();
+        let first = all.partition_point(|(key, _)| (&*key.path, key.replica) < (path, replica));
+        all[first..]
+            .iter()
+            .map(|(key, _)| key)
+            .take_while(move |key| *key.path == *path && key.replica.node() == replica.node())
+    }
+
     /// Returns `true` if there is a cut for the given run. `path` yields the names of its counter.
     pub(crate) fn has_run<'a>(
         &self,

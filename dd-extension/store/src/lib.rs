@@ -52,6 +52,9 @@ mod state;
 mod status;
 mod wall_clock;
 
+#[cfg(feature = "quic")]
+#[doc(hidden)]
+pub use cluster::quic::simulated::SimulatedNode;
 #[doc(hidden)]
 pub use disk::backup::BackupFolder;
 #[doc(hidden)]

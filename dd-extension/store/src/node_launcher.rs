@@ -90,8 +90,17 @@ impl NodeLauncher for StoreConfig {
                 #[cfg(feature = "quic")]
                 LaunchMode::Realistic(timing) => {
                     timing.validate()?;
-                    let seeds = peers.into_iter().map(|(_, address)| address).collect();
-                    Cluster::join_simulated(id, node, transport, seeds, folder, timing).await?
+                    let seeds: Vec<_> = peers.into_iter().map(|(_, address)| address).collect();
+                    let settings = crate::SimulatedNode {
+                        address: node.to_string(),
+                        name: node,
+                        nodes: seeds.len(),
+                        seeds,
+                        data: folder,
+                        timing,
+                        removal_grace: timing.remove_after,
+                    };
+                    Cluster::join_simulated(id, settings, transport).await?
                 }
                 #[cfg(not(feature = "quic"))]
                 LaunchMode::Realistic(_) => {

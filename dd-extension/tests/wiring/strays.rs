@@ -23,14 +23,15 @@ fn impatient() -> StoreConfig {
 fn a_single_node_adds_up_its_wait_for_members_over_restarts() {
     simulate(async |machine| {
         let mut seals = Vec::new();
-        for _ in 0..3 {
+        // The first process has nothing to seal, so its time does not count.
+        for _ in 0..4 {
             let node = machine.start_on_disk("a", &["a"], impatient()).await;
             node.store.update(&HITS, |hits| hits.add(1)).unwrap();
             sleep(5 * MINUTE / 2).await;
             seals.push(node.store.status().unwrap().replica.origins.1);
             node.dd.stop().await.unwrap();
         }
-        assert_eq!(seals, [0, 0, 1]);
+        assert_eq!(seals, [0, 0, 0, 1]);
     });
 }
 
@@ -98,7 +99,7 @@ fn a_listed_node_that_ran_alone_is_not_ready_until_the_others_are_emptied() {
             for other in ["a", "b"] {
                 machine.network.cut(&id(other), &id("c"));
             }
-            for _ in 0..2 {
+            for _ in 0..3 {
                 let c = machine.start_on_disk("c", &["c"], impatient()).await;
                 c.store.update(&HITS, |hits| hits.add(10)).unwrap();
                 sleep(4 * MINUTE).await;

@@ -11,7 +11,13 @@
 //! commit = 5 context floor fingerprint  makes all preceding records valid
 //! vote   = 6                            follows a commit: unless another commit follows, the
 //!                                       file has everything that the node ever acknowledged
+//!
+//! commit = 7 context floor fingerprint sum
 //! ```
+//!
+//! The second form of a commit omits the seals from its context. They are those of the preceding
+//! commit, and `sum` is their sum as 8 bytes. This version reads that form, but does not write it,
+//! because 0.1.3 takes it for damage, and a rollback has to open the file.
 //!
 //! * `mark`: 4 random bytes, the same in every record of a file.
 //! * `length`: the length of `kind` and `body`, as 4 little-endian bytes.
@@ -41,6 +47,7 @@ pub(super) const PART: u8 = 3;
 const UNIT: u8 = 4;
 const COMMIT: u8 = 5;
 const VOTE: u8 = 6;
+const SHORT_COMMIT: u8 = 7;
 
 /// Random bytes repeated in every record of a file, to distinguish records from other files.
 pub(crate) type FileMarker = [u8; 4];
@@ -65,6 +72,8 @@ pub(crate) enum Record<'b> {
         context: Context,
         floor: VersionVector,
         fingerprint: u128,
+        /// The sum of the seals, if `context` omits them. See [`restore_seals`].
+        omitted_seals: Option<u64>,
     },
     /// Marks the file as containing every write that the node ever acknowledged. The marker only
     /// applies if no commit follows it.
@@ -122,11 +131,15 @@ impl Record<'_> {
                 context,
                 floor,
                 fingerprint,
+                omitted_seals,
             } => {
-                w.byte(COMMIT);
+                w.byte(omitted_seals.map_or(COMMIT, |_| SHORT_COMMIT));
                 context.encode(&mut w);
                 floor.encode(&mut w);
                 w.raw(&fingerprint.to_be_bytes());
+                if let Some(sum) = omitted_seals {
+                    w.raw(&sum.to_be_bytes());
+                }
             }
             Self::Vote => w.byte(VOTE),
         }
@@ -174,10 +187,14 @@ impl Record<'_> {
             },
             PART => return Ok(Record::Part(body)),
             UNIT => return Ok(Record::Unit(body)),
-            COMMIT => Record::Commit {
+            COMMIT | SHORT_COMMIT => Record::Commit {
                 context: Context::decode(&mut r)?,
                 floor: VersionVector::decode(&mut r)?,
                 fingerprint: u128::from_be_bytes(r.array()?),
+                omitted_seals: match *kind {
+                    SHORT_COMMIT => Some(u64::from_be_bytes(r.array()?)),
+                    _ => None,
+                },
             },
             VOTE => Record::Vote,
             _ => return Err(DecodeError::Invalid("record kind")),
@@ -185,6 +202,22 @@ impl Record<'_> {
         r.finish()?;
         Ok(record)
     }
+}
+
+/// Returns the `context` of a commit with its seals. If it omits them, they are those of the
+/// `previous` commit's context, which must have the sum `omitted_seals`.
+pub(crate) fn restore_seals(
+    context: Context,
+    omitted_seals: Option<u64>,
+    previous: Option<&Context>,
+) -> Result<Context, DecodeError> {
+    let Some(sum) = omitted_seals else {
+        return Ok(context);
+    };
+    previous
+        .filter(|previous| previous.seals().sum() == sum && context.seals().is_empty())
+        .map(|previous| context.with_seals_of(previous))
+        .ok_or(DecodeError::Invalid("sum of the seals"))
 }
 
 /// Parses a record's head into mark, length and checksum. Returns `None` if the mark differs from

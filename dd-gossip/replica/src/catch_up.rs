@@ -39,13 +39,6 @@ impl Replica {
         self.core.is_outvoted
     }
 
-    /// Returns the peers whose data this replica refuses as [foreign](crate::PeerStatus::foreign).
-    #[doc(hidden)]
-    pub fn foreign_peers(&self) -> Vec<dd_gossip_types::NodeId> {
-        let foreign = self.core.peers.values().filter(|it| it.foreign.is_some());
-        foreign.map(|peer| peer.node.clone()).collect()
-    }
-
     /// Returns `true` if this replica could catch up after a [reset](Self::reset), because a member
     /// (or, for a read replica, its source) is connected.
     pub fn can_catch_up(&self) -> bool {

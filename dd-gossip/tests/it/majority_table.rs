@@ -138,7 +138,7 @@ fn refused() -> Net {
     net.put(Replica::restore(config, alone["c"].state(), net.now));
     net.connect_all();
     tell(&mut net, "abc", "", "");
-    assert_eq!(net["a"].foreign_peers(), [node("c")]);
+    assert_eq!(net["a"].report_for_membership().foreign, [node("c")]);
     net
 }
 

@@ -2,16 +2,15 @@
 
 use std::cell::{Cell, OnceCell};
 use std::error::Error;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dd_gossip::{SwimTiming, Transport};
+use dd_gossip::Transport;
 use dd_primary::{Dial, Primary};
 use dd_redis::serve_ports_in_memory;
 use dd_store::host::{inherit, run_on};
 use dd_store::types::ReplicaId;
-use dd_store::{Cluster, DistributedData, NodeId, Store, StoreConfig};
+use dd_store::{Cluster, DistributedData, NodeId, SimulatedNode, Store, StoreConfig};
 use dd_test_host::SimHost;
 use tokio::io::{DuplexStream, duplex};
 use tokio::sync::mpsc::{Sender, channel};
@@ -109,22 +108,19 @@ impl Process {
     /// Joins the cluster, starts the store and serves Redis clients, as `dd-node` does.
     pub(crate) async fn boot(
         &self,
-        node: NodeId,
+        node: SimulatedNode<'_>,
         transport: Box<dyn Transport>,
         dial: Dial,
-        (nodes, seeds): (usize, Vec<String>),
-        directory: Option<&Path>,
-        (config, timing): (StoreConfig, SwimTiming),
+        config: StoreConfig,
     ) -> Result<(), Box<dyn Error>> {
         let primary_config = dd_primary::Config {
-            nodes,
+            nodes: node.nodes,
             port: 6380,
-            probe: timing.probe,
+            probe: node.timing.probe,
         };
         let boot = async {
             let id = CLUSTER_NAME.parse()?;
-            let cluster =
-                Cluster::join_simulated(id, node, transport, seeds, directory, timing).await?;
+            let cluster = Cluster::join_simulated(id, node, transport).await?;
             let store = self.data.start(&cluster, config).await?;
             let (listener, incoming) = channel(LISTEN_BACKLOG);
             let (primary_listener, for_primary) = channel(LISTEN_BACKLOG);

@@ -13,7 +13,7 @@ use std::time::Duration;
 use dd_gossip::SwimTiming;
 use dd_store::host::Host;
 use dd_store::types::Context;
-use dd_store::{Durability, MaxMemory, NodeId, StoreConfig};
+use dd_store::{Durability, MaxMemory, NodeId, SimulatedNode, StoreConfig};
 use dd_testkit::{FaultyDisk, Rng};
 use tempfile::TempDir;
 use tokio::task::spawn_local;
@@ -84,6 +84,7 @@ pub(crate) struct Settings {
     pub(crate) bytes_per_sec: u64,
     pub(crate) config: StoreConfig,
     pub(crate) membership: SwimTiming,
+    pub(crate) removal_grace: Duration,
     pub(crate) has_directories: bool,
 }
 
@@ -94,6 +95,7 @@ impl Settings {
             bytes_per_sec,
             config: StoreConfig::default(),
             membership: SwimTiming::default(),
+            removal_grace: Duration::MAX,
             has_directories: true,
         };
         settings.set_memory_limit(MEMORY_LIMIT);
@@ -201,6 +203,7 @@ pub(crate) struct World {
     pub(crate) network: Network,
     pub(crate) config: StoreConfig,
     membership: SwimTiming,
+    removal_grace: Duration,
     has_directories: bool,
     pub(crate) phase: Cell<Phase>,
     pub(crate) outage: Cell<Option<Outage>>,
@@ -236,6 +239,7 @@ impl World {
             bytes_per_sec,
             config,
             membership,
+            removal_grace,
             has_directories,
         } = settings;
         let machine = |index| Machine {
@@ -266,6 +270,7 @@ impl World {
             machines,
             config,
             membership,
+            removal_grace,
             has_directories,
             phase: Cell::new(Phase::Running),
             outage: Cell::new(None),
@@ -354,14 +359,16 @@ impl World {
             let Machine {
                 name, directory, ..
             } = &world.machines[node];
-            let boot = process.boot(
-                name.clone(),
-                transport,
-                dialer(&world, node),
-                (world.size, seeds),
-                world.has_directories.then_some(directory.as_path()),
-                (config, world.membership),
-            );
+            let settings = SimulatedNode {
+                name: name.clone(),
+                address: name.to_string(),
+                seeds,
+                nodes: world.size,
+                data: world.has_directories.then_some(directory.as_path()),
+                timing: world.membership,
+                removal_grace: world.removal_grace,
+            };
+            let boot = process.boot(settings, transport, dialer(&world, node), config);
             if let Err(error) = boot.await {
                 world.violation("a node failed to start", format!("n{node}: {error}"));
             }

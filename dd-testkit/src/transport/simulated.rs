@@ -4,6 +4,7 @@
 //! A partition does not close connections at once. Frames stall, and the peers only learn of the
 //! partition when the idle timeout expires. The same holds for a paused or killed process.
 
+mod backoff;
 mod transport;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -74,6 +75,8 @@ struct State {
     blocked: BTreeMap<(NodeId, NodeId), Duration>,
     /// Nodes that reach no other node, even after a heal, and since when.
     unplugged: BTreeMap<NodeId, Duration>,
+    /// The unplugged nodes that are plugged in again as soon as they dial another.
+    unlisted: BTreeSet<NodeId>,
     /// Directions that differ from the rest of the network.
     degraded: BTreeMap<(NodeId, NodeId), Link>,
     /// Nodes whose process is running and not paused.
@@ -86,6 +89,12 @@ struct State {
 }
 
 impl State {
+    fn record_dial(&mut self, from: &NodeId) {
+        if self.unlisted.remove(from) {
+            self.unplugged.remove(from);
+        }
+    }
+
     /// Returns the speed of the network where it is not degraded.
     fn normal_link(&self) -> Link {
         Link {
@@ -129,6 +138,7 @@ impl SimulatedNetwork {
             loss_percent: 0,
             blocked: BTreeMap::new(),
             unplugged: BTreeMap::new(),
+            unlisted: BTreeSet::new(),
             degraded: BTreeMap::new(),
             awake: BTreeSet::new(),
             silent: BTreeMap::new(),
@@ -170,7 +180,17 @@ impl SimulatedNetwork {
 
     /// Undoes [`unplug`](Self::unplug).
     pub fn plug_in(&self, node: &NodeId) {
-        self.state.lock().unplugged.remove(node);
+        let mut state = self.state.lock();
+        state.unplugged.remove(node);
+        state.unlisted.remove(node);
+    }
+
+    /// Moves `node` to an address that no other node knows. It stays apart until it dials a member,
+    /// or is [plugged in](Self::plug_in).
+    #[doc(hidden)]
+    pub fn unlist(&self, node: &NodeId) {
+        self.unplug(node);
+        self.state.lock().unlisted.insert(node.clone());
     }
 
     /// Delays every packet from `from` to `to` by `latency`.

@@ -108,6 +108,11 @@ impl<'a> PackedTombstone<'a> {
             .any(|cut| (cut.replica, cut.start) == (replica, start))
     }
 
+    /// Returns `true` if the tombstone cuts a run of a replica that `is_wanted` accepts.
+    pub(crate) fn cuts_run_of(self, is_wanted: impl Fn(ReplicaId) -> bool) -> bool {
+        self.cuts().any(|cut| is_wanted(cut.replica))
+    }
+
     /// Returns the number of cuts and their packed size, without reading them.
     pub(crate) fn cuts_size(self) -> CutsSize {
         let (count, packed) = self.packed_cuts().unwrap_or_default();

@@ -136,6 +136,12 @@ impl DataDir {
         Ok(true)
     }
 
+    /// Returns whether the directory has a store file.
+    #[cfg(feature = "quic")]
+    pub(crate) fn has_data(&self) -> Result<bool, FolderError> {
+        Ok(!store_files(&self.path)?.is_empty())
+    }
+
     /// Returns the last known members, or an empty list if the node has never been a member.
     pub(crate) fn members(&self) -> Result<Vec<Member>, FolderError> {
         read_members(&self.path)

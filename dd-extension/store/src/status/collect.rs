@@ -42,6 +42,7 @@ impl StoreStatus {
             is_reader: locked.is_reader,
             replica: store.replica.write().status(),
             members: store.membership.members.lock().clone(),
+            awaited: store.awaited_members(),
             expected_nodes: store.membership.expected_nodes,
             alone_since,
             standstill: *diagnostics.last_stall.lock(),

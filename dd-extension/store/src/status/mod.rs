@@ -96,6 +96,8 @@ pub struct StoreStatus {
     /// listed for a while. A read replica lists itself, its source and, as `down`, its candidate
     /// sources.
     pub members: Vec<Member>,
+    /// The removed members that may still return, each with the rest of its grace period.
+    pub(crate) awaited: Vec<(NodeId, Duration)>,
     /// The expected cluster size, from `ClusterConfig::nodes`.
     pub expected_nodes: Option<usize>,
     /// Since when no other node has been up. A read replica has received no updates since then.

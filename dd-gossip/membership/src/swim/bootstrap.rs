@@ -31,6 +31,16 @@ pub(super) enum Phase {
     Bootstrapped,
 }
 
+/// How many of the expected nodes must have met before they bootstrap a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum BootstrapQuorum {
+    Majority,
+    /// All of them, because this node has no data and a missing one may have it.
+    All,
+    /// A majority, but nodes with lower names may be waiting for all.
+    MajorityWithData,
+}
+
 impl Swim {
     /// Sets the expected cluster size, which must be the same on all nodes. This enables automatic
     /// bootstrap and replacement of lost members:
@@ -42,7 +52,8 @@ impl Swim {
     /// * **Replacement.** When `nodes` members (at least two) have been responding for a minute, a
     ///   member that is down is removed, provided that a majority of the members from when it
     ///   disconnected are still connected. Otherwise, nodes that restart under new names would
-    ///   eventually make a majority unreachable.
+    ///   eventually make a majority unreachable. If members have left around that time, as in a
+    ///   rollout, a majority of the current members that has held its votes for a minute suffices.
     ///
     /// A member is exempt from replacement if this node saw it up while more than `nodes`
     /// members were up for three times [`suspect`](SwimTiming::suspect). The exemption lasts until
@@ -50,6 +61,17 @@ impl Swim {
     #[must_use]
     pub fn of_nodes(mut self, nodes: usize) -> Self {
         self.nodes = Some(nodes);
+        self
+    }
+
+    /// Lets nodes without data bootstrap a cluster only when all expected nodes have met. If this
+    /// node `has_data`, it still bootstraps with a majority.
+    #[must_use]
+    pub fn bootstrap_with_all(mut self, has_data: bool) -> Self {
+        self.quorum = match has_data {
+            true => BootstrapQuorum::MajorityWithData,
+            false => BootstrapQuorum::All,
+        };
         self
     }
 
@@ -75,21 +97,23 @@ impl Swim {
     pub(super) fn bootstrap_at(&self) -> Option<Time> {
         let is_searching = self.phase == Phase::Searching && !self.left;
         let nodes = self.nodes.filter(|_| is_searching)?;
-        let mut present = self
+        let present = self
             .states
             .list
             .iter()
             .filter(|(.., state)| state.is_alive());
-        let first = present.next().map(|(node, ..)| node);
-        let present = present.count() + 1;
-        let wait = if present >= nodes {
-            ALL_PRESENT_DELAY
-        } else {
-            MAJORITY_PRESENT_DELAY
+        let turn = present.clone().position(|(node, ..)| *node == self.local)?;
+        let present = present.count();
+        let wait = match self.quorum {
+            _ if turn == 0 && present >= nodes => ALL_PRESENT_DELAY,
+            _ if present >= nodes || !Side::new(present, nodes).is_majority() => return None,
+            BootstrapQuorum::Majority if turn == 0 => MAJORITY_PRESENT_DELAY,
+            // We can't tell who else has data, so each node lets those with lower names go first.
+            BootstrapQuorum::MajorityWithData => MAJORITY_PRESENT_DELAY * (turn as u32 + 1),
+            BootstrapQuorum::Majority | BootstrapQuorum::All => return None,
         };
-        let bootstraps = first == Some(&self.local) && Side::new(present, nodes).is_majority();
-        let since = self.states.stable_since.map(|since| since + wait);
-        bootstraps.then(|| since.unwrap_or(Time::ZERO))
+        let since = self.states.stable_since;
+        Some(since.map_or(Time::ZERO, |since| since + wait))
     }
 
     /// Restores the member list from an earlier run. This node counts as joined, and the other

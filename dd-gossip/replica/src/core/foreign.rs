@@ -171,6 +171,20 @@ impl Core {
         Some(theirs)
     }
 
+    /// Returns the non-members that have reported a context which we don't refuse. A replica that
+    /// awaits a reset lists all that are connected, because it needs a member to load from.
+    pub(crate) fn compatible_strangers(&self) -> Vec<NodeId> {
+        let is_compatible = |process: &Process| {
+            !process.is_reader()
+                && (process.catch_up.first_context.is_some() || self.health.has_stopped())
+        };
+        self.peers
+            .values()
+            .filter(|peer| !peer.member && peer.process.as_ref().is_some_and(is_compatible))
+            .map(|peer| peer.node.clone())
+            .collect()
+    }
+
     /// Returns the next frame for the suspended process of `node`.
     pub(crate) fn poll_foreign(&mut self, node: &NodeId) -> Option<Frame> {
         let foreign = self.peers.get_mut(node)?.foreign.as_mut()?;

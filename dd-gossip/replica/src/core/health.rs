@@ -227,7 +227,7 @@ impl Core {
         let source = previous.health.sealed_by.clone();
         let source = source.filter(|_| holds!("reset-syncs-from-reporting-peer"));
         self.health.resync_source = source.map(|node| (node, until));
-        self.added_marks = previous.added_marks;
+        self.added_marks.clone_from(&previous.added_marks);
         self.accepted = previous.accepted;
         self.has_fixed_members = previous.has_fixed_members;
         self.peers.advertises_app_feature = previous.peers.advertises_app_feature;

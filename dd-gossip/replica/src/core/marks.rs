@@ -7,6 +7,8 @@
 use std::ops::Range;
 
 use crdt_core::{Context, ReplicaId, holds};
+use dd_gossip_types::NodeId;
+use dd_membership::Member;
 
 use crate::core::Core;
 use crate::core::peer::control_queue::ControlFrame;
@@ -105,16 +107,32 @@ fn established(context: &Context) -> impl Iterator<Item = Mark> {
 }
 
 /// The marks that this process has added, each of which it adds only once.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct AddedMarks {
+    /// The members when our own data directory was last used, until we bootstrap.
+    previous_members: Option<Vec<NodeId>>,
     begun: bool,
     deleted: bool,
 }
 
 impl Core {
     /// Records that this process has started a cluster.
+    ///
+    /// If all its previous members are present, none of them has gone on without it, so this is the
+    /// same cluster. A mark would make nodes that left earlier refuse it, and they could outvote it.
     pub(crate) fn mark_bootstrap(&mut self) {
+        let is_present = |node: &NodeId| {
+            *node == self.config.node || self.peers.get(node).is_some_and(|peer| peer.member)
+        };
+        let previous = self.added_marks.previous_members.take();
+        self.added_marks.begun |= previous.is_some_and(|nodes| nodes.iter().all(is_present));
         self.add_first_mark(0);
+    }
+
+    /// Implements [`Replica::recall_cluster`](crate::Replica::recall_cluster).
+    pub(crate) fn recall_cluster(&mut self, saved: &[Member]) {
+        let members = saved.iter().filter(|member| member.state.is_member());
+        self.added_marks.previous_members = Some(members.map(|it| it.node.clone()).collect());
     }
 
     /// Implements [`Replica::mark_as_copy`](crate::Replica::mark_as_copy).

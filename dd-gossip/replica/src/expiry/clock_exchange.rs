@@ -5,7 +5,7 @@ use dd_gossip_sync::wire::node_state::{ClockResponse, ClockState};
 use dd_gossip_types::{FrameError, NodeId, Time};
 
 use crate::core::Core;
-use crate::core::peer::clock::{Reading, Sample, agree, clamped};
+use crate::core::peer::clock::{Reading, Sample, agree, clamped, is_forward_jump};
 use crate::core::peer::control_queue::ControlFrame;
 use crate::core::peer::{Peer, Process};
 use crate::expiry::Expiry;
@@ -36,6 +36,10 @@ impl Expiry {
             }
             if !agree(step, 0) {
                 core.peers.queue_for_all(&ControlFrame::Clock);
+                if is_forward_jump(step) {
+                    // These frames request the readings that confirm or refute the jump.
+                    core.peers.queue_for_all(&ControlFrame::Features);
+                }
                 if step < 0 {
                     // The wall clock jumped back, so reset the hybrid clock. Otherwise our
                     // timestamps would stay in the future and win over later writes from other
@@ -58,7 +62,7 @@ impl Expiry {
     #[inline]
     pub(crate) fn timestamp(&self, core: &mut Core, wall: u64) -> Timestamp {
         let time = match holds!("writes-use-cluster-clock") {
-            true => self.cluster_clock.offset().to_cluster_time(wall),
+            true => self.cluster_clock.write_time(wall),
             false => wall,
         };
         core.clock.read(&mut || time)
@@ -99,7 +103,8 @@ impl Expiry {
             // local clock.
             core.keys.versions().bump_all();
         }
-        if moved < 0 && holds!("correction-resets-hybrid-clock") {
+        if clock.write_offset() < before.write_offset() && holds!("correction-resets-hybrid-clock")
+        {
             // Our timestamps would otherwise stay in the future until the cluster clock gets there.
             core.clock = HybridClock::default();
         }

@@ -8,6 +8,10 @@
 //!
 //! Any clock hides expired keys, because that can be undone. Only a confirmed, undisputed clock
 //! deletes them.
+//!
+//! If the local clock jumps forward, the cluster clock does not follow until peers have measured the
+//! jump. Timestamps do, because a machine that was suspended sees the same jump, and its writes would
+//! otherwise lose to much older ones.
 
 use std::time::Duration;
 
@@ -17,7 +21,7 @@ use dd_gossip_keyspace::expiry_record::ClockOffset;
 use dd_gossip_types::{NodeId, Side, Time};
 
 use crate::core::peer::Peer;
-use crate::core::peer::clock::{Reading, agree, clamped};
+use crate::core::peer::clock::{Reading, agree, clamped, is_forward_jump};
 use crate::core::peer::control_queue::ControlFrame;
 use crate::core::peers::Peers;
 use crate::core::read_replicas::Role;
@@ -39,6 +43,9 @@ pub(crate) struct ClusterClock {
     /// The local wall clock as it was last set.
     latest: u64,
     offset: ClockOffset,
+    /// How far the local clock has jumped past the cluster clock since peers last measured it, in
+    /// milliseconds.
+    unmeasured_jump: i64,
     /// When the clock was first compared with a majority, or adopted from a peer.
     compared: Option<Time>,
     is_confirmed: bool,
@@ -83,6 +90,18 @@ impl ClusterClock {
     /// Returns the conversion between local time and cluster time.
     pub(crate) fn offset(&self) -> ClockOffset {
         self.offset
+    }
+
+    /// Converts the local wall clock `wall` to the time for a write's timestamp.
+    #[inline]
+    pub(crate) fn write_time(&self, wall: u64) -> u64 {
+        let time = self.offset.to_cluster_time(wall);
+        time.saturating_add_signed(self.unmeasured_jump)
+    }
+
+    /// Returns how far the time for timestamps is ahead of the local clock, in milliseconds.
+    pub(crate) fn write_offset(&self) -> i64 {
+        self.offset.ahead.saturating_add(self.unmeasured_jump)
     }
 
     /// Converts the local wall clock `wall` to the cluster time that reads use to hide expired
@@ -181,6 +200,18 @@ impl ClusterClock {
         } else if !agree(chosen, self.offset.ahead) {
             self.offset.ahead = chosen;
         }
+
+        let is_measured =
+            !poll.readings.is_empty() && poll.readings.iter().all(|it| !it.predates_jump);
+        // Only the part of a jump that the cluster clock has not followed is added to timestamps. A
+        // jump that brings the local clock closer to the cluster clock corrects it, and adds nothing.
+        let followed = self.offset.ahead.saturating_sub(steady);
+        let jump = self.unmeasured_jump.saturating_add(step);
+        let has_jumped = self.unmeasured_jump > 0 || is_forward_jump(step);
+        self.unmeasured_jump = match has_jumped && !is_measured && self.offset.ahead < 0 {
+            true => jump.saturating_sub(followed).max(0),
+            false => 0,
+        };
     }
 
     /// Returns the median of the clocks in `poll`, as an offset from the local clock. Also records

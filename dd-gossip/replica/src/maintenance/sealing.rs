@@ -185,6 +185,10 @@ impl Maintenance {
         if core.is_caught_up() {
             core.establish_marks();
         }
+        let candidates = self.seal_candidates(core);
+        if candidates.is_empty() {
+            self.completeness.restart_wait(now);
+        }
         let tombstones = self.tombstone_gc.awaiting_seal;
         if !self.completeness.allows_sealing(core, now, tombstones) {
             return;
@@ -199,7 +203,6 @@ impl Maintenance {
         {
             return;
         }
-        let candidates = self.seal_candidates(core);
         if !candidates.is_empty() {
             self.sealing.start_round(candidates, false, &mut core.peers);
             self.finish_seal_round(core, now);

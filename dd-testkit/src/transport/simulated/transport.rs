@@ -11,6 +11,7 @@ use dd_gossip::{AddressError, NodeId, SendError, Transport, TransportEvent, Tran
 use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep, sleep_until};
 
+use super::backoff::Backoffs;
 use super::{Link, LinkEvent, RETRANSMIT_DELAY, State};
 use crate::transport::memory::MemoryTransport;
 
@@ -53,6 +54,9 @@ pub(super) struct SlowTransport {
     inner: MemoryTransport,
     state: Arc<Mutex<State>>,
     seeds: BTreeSet<String>,
+    /// The nodes that the driver wants to be connected to, apart from the seeds.
+    dialled: BTreeSet<NodeId>,
+    backoffs: Backoffs,
     /// One queue for each connected peer.
     queues: BTreeMap<NodeId, SendQueue>,
     /// Datagrams in flight, each with the time at which it arrives.
@@ -66,6 +70,8 @@ impl SlowTransport {
             inner,
             state,
             seeds: BTreeSet::new(),
+            dialled: BTreeSet::new(),
+            backoffs: Backoffs::default(),
             queues: BTreeMap::new(),
             datagrams: VecDeque::new(),
             timer: Box::pin(sleep_until(Instant::now())),
@@ -87,6 +93,9 @@ impl SlowTransport {
     /// Delivers the frames that are due, and arranges a wake-up for the next one.
     fn deliver(&mut self, cx: &mut Context<'_>) {
         let now = Instant::now();
+        for peer in self.backoffs.take_ended(now) {
+            self.redial(&peer);
+        }
         let mut state = self.state.lock();
         while let Some((_, peer, frame)) = self.datagrams.pop_front_if(|(due, ..)| *due <= now) {
             // A datagram for a peer that is gone or has a full buffer is lost.
@@ -124,7 +133,12 @@ impl SlowTransport {
         let mut full = self.queues.iter().filter(|(_, queue)| queue.was_full);
         let awaits_heal = full.any(|(peer, _)| !state.carries(self.inner.node(), peer));
         let others = (next_datagram.into_iter()).chain(awaits_heal.then(|| now + RETRANSMIT_DELAY));
-        if let Some(due) = fronts.map(|frame| frame.due).chain(others).min() {
+        if let Some(due) = fronts
+            .map(|frame| frame.due)
+            .chain(others)
+            .chain(self.backoffs.next_end())
+            .min()
+        {
             if self.timer.deadline() != due {
                 self.timer.as_mut().reset(due);
             }
@@ -133,25 +147,40 @@ impl SlowTransport {
             }
         }
     }
+
+    /// Dials `peer` again, if it is a seed or the driver still wants it.
+    fn redial(&mut self, peer: &NodeId) {
+        let is_wanted = self.dialled.contains(peer) || self.seeds.contains(peer.as_str());
+        if is_wanted && !self.backoffs.is_paused(peer) {
+            let dialled = self.inner.seed(peer.as_str());
+            dialled.expect("the address was accepted before");
+        }
+    }
 }
 
 impl Transport for SlowTransport {
     fn connect(&mut self, node: &NodeId, address: &str) -> Result<(), AddressError> {
-        self.inner.connect(node, address)
+        if !self.backoffs.is_paused(node) {
+            self.inner.connect(node, address)?;
+        }
+        self.dialled.insert(node.clone());
+        self.state.lock().record_dial(self.inner.node());
+        Ok(())
     }
 
     fn seed(&mut self, address: &str) -> Result<(), AddressError> {
         self.seeds.insert(address.to_owned());
-        self.inner.seed(address)
+        match address.parse() {
+            Ok(node) if self.backoffs.is_paused(&node) => Ok(()),
+            _ => self.inner.seed(address),
+        }
     }
 
     fn forget(&mut self, node: &NodeId) {
         self.inner.forget(node);
+        self.dialled.remove(node);
         // Unlike the in-memory transport, QUIC keeps dialling its seeds.
-        if self.seeds.contains(node.as_str()) {
-            let dialled = self.inner.seed(node.as_str());
-            dialled.expect("the seed was accepted before");
-        }
+        self.redial(node);
     }
 
     fn send(&mut self, peer: &NodeId, frame: Bytes) -> Result<(), SendError> {
@@ -214,9 +243,13 @@ impl Transport for SlowTransport {
             match &event {
                 TransportEvent::Connected { peer } => {
                     self.queues.insert(peer.clone(), SendQueue::default());
+                    self.backoffs.record_open(peer);
                 }
                 TransportEvent::Disconnected { peer, .. } => {
                     self.queues.remove(peer);
+                    if self.backoffs.record_close(peer) {
+                        self.inner.forget(peer);
+                    }
                 }
                 // `deliver` retries on its own timer.
                 TransportEvent::Writable { .. } => continue,

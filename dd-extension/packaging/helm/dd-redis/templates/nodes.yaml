@@ -8,7 +8,7 @@ metadata:
 spec:
   serviceName: {{ .Values.name }}-nodes
   replicas: {{ include "dd-redis.replicas" . }}
-  # A new cluster only starts once a majority of its nodes is running.
+  # A new cluster only starts once all its nodes are running.
   podManagementPolicy: Parallel
   # With an explicit partition, a pod that is deleted during a stalled rollout gets the new template.
   updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0}}
@@ -76,6 +76,7 @@ spec:
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
             {{- /* These are variables, so that the same option in extraArgs overrides them. */}}
+            - {name: DD_NODE_BOOTSTRAP_WITH_ALL, value: "true"}
             {{- if (.Values.primary).default }}
             - {name: DD_NODE_ACKNOWLEDGE, value: disk}
             {{- end }}

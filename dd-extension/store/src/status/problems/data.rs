@@ -6,18 +6,24 @@ use crate::key::text::{key_in_message, key_of_text};
 impl Diagnosis<'_> {
     pub(super) fn check_foreign_data(&mut self) {
         let replica = &self.status.replica;
-        let effect = match replica.outvoted {
-            true => ", so this node is not ready",
-            false => "",
+        let (effect, advice) = match replica.outvoted {
+            true => (
+                ", so this node is not ready",
+                "Most members refuse this node, but it may have the newest data, so back it up \
+                 before you change anything",
+            ),
+            false => ("", "Either side may have the newest data, so back up both"),
         };
         for peer in replica.peers.iter().filter(|peer| peer.foreign) {
             let node = &peer.node;
             let text = format!(
                 "{node} and this node ran as separate clusters and can't merge their data{effect}"
             );
-            let remedy = "Back up both sides, and decide whose data to keep. Stop all nodes of the \
-                other side together, and move their data directories away. Start them with --seed \
-                and --join-only, not with --bootstrap";
+            let remedy = format!(
+                "{advice}. To keep this node's data, stop all nodes of the other side together, and \
+                 move their data directories away. To keep theirs, do that with the nodes of this \
+                 side. Start the emptied nodes with --seed and --join-only, not with --bootstrap"
+            );
             self.report(ProblemKind::ForeignData, text, remedy).node = Some(node.clone());
         }
     }

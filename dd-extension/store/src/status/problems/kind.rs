@@ -134,14 +134,21 @@ pub enum ProblemKind {
     PrimaryPortMissing,
     /// A file with credentials has changed, and this node still uses its previous contents.
     CredentialsNotReloaded,
+    /// This node has moved or is a copy, so it only dials its seeds, and none leads to a member.
+    NoSeed,
+    /// So many node names have written that commits and majority reads have become slower.
+    ManyNames,
+    /// A removed member may still return, so deleted and expired counters keep their memory.
+    RemovedMemberAwaited,
 }
 
 impl ProblemKind {
     /// All kinds, from most to least urgent.
-    pub(crate) const ALL: [Self; 51] = [
+    pub(crate) const ALL: [Self; 54] = [
         Self::Diverged,
         Self::ForeignData,
         Self::NoSource,
+        Self::NoSeed,
         Self::CutOff,
         Self::RegionSilent,
         Self::NoVote,
@@ -178,6 +185,7 @@ impl ProblemKind {
         Self::SecretFile,
         Self::Reset,
         Self::TooManyNodes,
+        Self::ManyNames,
         Self::SetAside,
         Self::BudgetClosed,
         Self::StockUncounted,
@@ -185,6 +193,7 @@ impl ProblemKind {
         Self::TypeConflict,
         Self::TwoSecrets,
         Self::PermitsDropped,
+        Self::RemovedMemberAwaited,
         Self::CatchingUp,
         Self::StoodStill,
         Self::Suspect,

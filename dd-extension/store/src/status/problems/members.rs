@@ -27,6 +27,9 @@ impl<'s> Diagnosis<'s> {
             .filter(|member| !status.is_reader || member.state == MemberState::Up)
             .collect();
         let refused = self.check_refusals();
+        if self.check_forgotten_addresses(&others) {
+            return;
+        }
         let silent = self.check_partitions(&others);
         let up = others.iter().filter(|member| member.state.is_alive());
         let (up, all) = (up.count() + 1, others.len() + 1);
@@ -44,9 +47,14 @@ impl<'s> Diagnosis<'s> {
             );
             self.report(ProblemKind::NodesMissing, text, remedy);
         }
+        // A larger --nodes is no remedy for nodes whose data is refused.
+        let is_foreign = |node: &NodeId| {
+            let mut peers = status.replica.peers.iter();
+            peers.any(|peer| peer.node == *node && peer.foreign)
+        };
         let answering = others
             .iter()
-            .filter(|member| member.state == MemberState::Up);
+            .filter(|member| member.state == MemberState::Up && !is_foreign(&member.node));
         let answering = answering.count() + 1;
         if let Some(nodes) = status.expected_nodes
             && answering > nodes
@@ -147,6 +155,29 @@ impl<'s> Diagnosis<'s> {
             );
             self.report(ProblemKind::NoVote, text, remedy).node = Some(node.clone());
         }
+    }
+
+    /// Reports that this node has forgotten the addresses of all `others`, and has met none of them
+    /// since. Returns whether that is so.
+    fn check_forgotten_addresses(&mut self, others: &[&Member]) -> bool {
+        let local = self.status.member(self.local());
+        let is_lost = |member: &&Member| member.address.is_empty() && !member.state.is_alive();
+        // A custom membership service may have no addresses at all.
+        let has_address = local.is_some_and(|local| !local.address.is_empty());
+        if !has_address || others.is_empty() || !others.iter().all(is_lost) {
+            return false;
+        }
+        let names: Vec<&NodeId> = others.iter().map(|member| &member.node).collect();
+        let text = format!(
+            "this node's address has changed, so it only dials its seeds, and they lead to none of \
+             its members: {}",
+            listed(&names)
+        );
+        let remedy = "If the node has moved, restart it with a running member as --seed. If it is a \
+            copy that should stay apart, give it another secret, and remove the other members with \
+            `dd-node remove` (`Cluster::remove` in Rust)";
+        self.report(ProblemKind::NoSeed, text, remedy).since = self.since(&names);
+        true
     }
 
     /// Reports and returns members that became unreachable together. A network partition is more

@@ -4,6 +4,7 @@
 mod access;
 mod clocks;
 mod data;
+mod departures;
 mod kind;
 mod members;
 mod primary;
@@ -86,6 +87,7 @@ impl StoreStatus {
         diagnosis.check_closed_budgets();
         diagnosis.check_members();
         diagnosis.check_votes();
+        diagnosis.check_departures();
         diagnosis.check_primary();
         diagnosis.check_redis_access();
         diagnosis.check_redis_clients();

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 use crdt_core::holds;
 use dd_gossip::{ExpiredValuesKept, MemberState};
 
+use super::departures::explain_awaited;
 use super::{Diagnosis, ProblemKind, format_duration};
 use crate::CertificateState;
 use crate::api::Store;
@@ -143,12 +144,14 @@ impl Diagnosis<'_> {
 
     pub(super) fn check_resources(&mut self) {
         let (status, local) = (self.status, self.local());
+        let awaited =
+            explain_awaited(&status.awaited).map_or(String::new(), |it| format!(". {it}"));
         for node in &status.out_of_memory {
             let text = format!("{node} has no memory left");
             let remedy = format!(
                 "Delete data on any node, or restart {node} with a higher --max-memory \
                  (`StoreConfig::max_memory` in Rust). Until then, all nodes reject writes that \
-                 grow the store"
+                 grow the store{awaited}"
             );
             let problem = self.report(ProblemKind::OutOfMemory, text, remedy);
             problem.node = Some(node.clone());
@@ -165,8 +168,10 @@ impl Diagnosis<'_> {
                 false => " for data that it may not evict, which leaves little room for its cache",
             };
             let text = format!("{local} uses {in_use} MB of its {limit} MB memory limit{what}");
-            let remedy = "Delete data, or raise the limit. At the limit, all nodes reject writes \
-                that grow the store";
+            let remedy = format!(
+                "Delete data, or raise the limit. At the limit, all nodes reject writes that grow \
+                 the store{awaited}"
+            );
             self.report(ProblemKind::MemoryLow, text, remedy).node = Some(local.clone());
         }
         if let Some(disk) = &status.disk {
@@ -264,11 +269,14 @@ impl Diagnosis<'_> {
 }
 
 impl Store {
-    /// Explains why this node is short of memory and still keeps expired values, if it does. This
-    /// takes no replica lock, so it can be called inside a write. It has no stable API.
+    /// Explains why a full store still keeps expired or deleted values, if it does. This takes no
+    /// replica lock, so it can be called inside a write. It has no stable API.
     #[doc(hidden)]
     pub fn explain_kept_values(&self) -> Option<String> {
-        let (cause, fix) = cause_and_fix(self.inner.memory.expired_values_kept()?);
+        let Some(reason) = self.inner.memory.expired_values_kept() else {
+            return explain_awaited(&self.inner.awaited_members());
+        };
+        let (cause, fix) = cause_and_fix(reason);
         Some(format!(
             "Expired values can't be freed, because {cause}. {fix}"
         ))

@@ -47,6 +47,8 @@ pub(crate) struct Reading {
     pub(crate) skew: i64,
     /// How far the peer's cluster clock is ahead, if a majority has confirmed it.
     pub(crate) confirmed: Option<i64>,
+    /// Whether this was measured before the local clock last jumped forward, and only adjusted since.
+    pub(crate) predates_jump: bool,
 }
 
 /// A reading as it arrived from the peer.
@@ -96,7 +98,11 @@ impl PeerClock {
             return false;
         }
         let confirmed = self.announced.map(|offset| skew.saturating_add(offset));
-        self.accepted = Some(Reading { skew, confirmed });
+        self.accepted = Some(Reading {
+            skew,
+            confirmed,
+            predates_jump: false,
+        });
         true
     }
 
@@ -106,6 +112,10 @@ impl PeerClock {
         if let Some(reading) = &mut self.accepted {
             reading.skew = shift(reading.skew);
             reading.confirmed = reading.confirmed.map(shift);
+            if is_forward_jump(step) {
+                reading.predates_jump = true;
+                self.wants_reading = true;
+            }
         }
     }
 
@@ -145,4 +155,9 @@ pub(crate) fn agree(a: i64, b: i64) -> bool {
 /// Limits a difference between clocks to `MAX_SKEW`.
 pub(crate) fn clamped(skew: i128) -> i64 {
     skew.clamp(-MAX_SKEW, MAX_SKEW) as i64
+}
+
+/// Returns whether a `step` of the local clock, in milliseconds, is a jump into the future.
+pub(crate) fn is_forward_jump(step: i64) -> bool {
+    step > 0 && !agree(step, 0)
 }

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dd_gossip::{
-    Member, Membership, NodeId, ReaderMembership, Replica, Swim, SwimTiming, Time, membership_frame,
+    Member, Membership, NodeId, ReaderMembership, Replica, StoreReport, Swim, SwimTiming, Time,
+    membership_frame,
 };
 use dd_testkit::FaultyDisk;
 
@@ -185,6 +186,7 @@ impl World {
             let was_member = |member: &Member| member.node == name && member.state.is_member();
             if machine.members.iter().any(was_member) {
                 swim = swim.resume(&machine.members);
+                swim.handle_store_report(Time::ZERO, StoreReport::default());
             }
             Box::new(swim)
         };
@@ -291,6 +293,10 @@ impl World {
             .poll_timeout()
             .is_some_and(|due| due <= time)
         {
+            if let Some(store) = &process.store {
+                let report = store.replica.report_for_membership();
+                process.membership.handle_store_report(time, report);
+            }
             process.membership.handle_timeout(time);
         }
         let version = (

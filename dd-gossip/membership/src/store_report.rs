@@ -1,0 +1,16 @@
+//! What the membership protocol has to know about the data of other nodes.
+
+use dd_gossip_types::NodeId;
+
+/// A store's view of its connected peers. The driver passes it on about once per second.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StoreReport {
+    /// The nodes whose data the store refuses. They hold no copy of ours, so they can't replace a
+    /// lost member.
+    pub foreign: Vec<NodeId>,
+    /// The members that have a vote in majority reads, which may include this node.
+    pub voters: Vec<NodeId>,
+    /// The non-members whose data the store can merge. Only they may bring in the members of
+    /// another cluster.
+    pub compatible: Vec<NodeId>,
+}

@@ -1,0 +1,85 @@
+//! A context as the last field of a frame, with or without its seals.
+//!
+//! ```text
+//! sent-context = context sum?
+//! ```
+//!
+//! A context keeps a seal for every node name that has ever written. Sending them all would make each
+//! acknowledgement grow with the age of the cluster, until it no longer fits in a frame. An
+//! *abridged* context has their `sum` instead, as 8 bytes. The receiver puts back seals that it has,
+//! if they have that sum, so no frame depends on another. The seals themselves travel in context
+//! reports and syncs, which are split into frames.
+
+use crdt_core::Context;
+use crdt_core::codec::{DecodeError, Reader, Writer};
+
+use crate::wire::frame::MAX_CONTEXT;
+
+/// The encoded size of a seal in bytes, at most.
+const SEAL_SIZE: usize = 28;
+
+/// A context that may be abridged.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SentContext {
+    context: Context,
+    /// The sum of the seals that `context` omits.
+    omitted_seals: Option<u64>,
+}
+
+impl From<Context> for SentContext {
+    fn from(context: Context) -> Self {
+        Self {
+            context,
+            omitted_seals: None,
+        }
+    }
+}
+
+impl SentContext {
+    /// Abridges `context`. Only send the result to a peer that has announced support for it.
+    pub fn abridged(context: &Context) -> Self {
+        Self {
+            context: context.unsealed(),
+            omitted_seals: Some(context.seals().sum()).filter(|_| !context.seals().is_empty()),
+        }
+    }
+
+    /// Returns whether this fits in a frame.
+    pub fn fits(&self) -> bool {
+        SEAL_SIZE * self.context.seals().len() <= MAX_CONTEXT
+            && self.context.truncated(MAX_CONTEXT) == self.context
+    }
+
+    /// Returns the events that the sender has in any case, whatever its seals are.
+    pub fn known_part(&self) -> &Context {
+        &self.context
+    }
+
+    /// Returns the sender's context, unless it is abridged and none of `known` has its seals.
+    pub fn expand<'a>(&self, known: impl IntoIterator<Item = &'a Context>) -> Option<Context> {
+        let Some(sum) = self.omitted_seals else {
+            return Some(self.context.clone());
+        };
+        let sealed = known.into_iter().find(|it| it.seals().sum() == sum)?;
+        Some(self.context.with_seals_of(sealed))
+    }
+
+    pub(super) fn encode(&self, w: &mut Writer) {
+        self.context.encode(w);
+        if let Some(sum) = self.omitted_seals {
+            w.raw(&sum.to_be_bytes());
+        }
+    }
+
+    pub(super) fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let context = Context::decode(r)?;
+        let omitted_seals = match context.seals().is_empty() && r.remaining() >= size_of::<u64>() {
+            true => Some(u64::from_be_bytes(r.array()?)),
+            false => None,
+        };
+        Ok(Self {
+            context,
+            omitted_seals,
+        })
+    }
+}
