@@ -127,6 +127,7 @@ mod tests {
             "dd_extension::cluster::network",
             "dd_extension::cluster::quic",
             "dd_extension::cluster::quic::credentials",
+            "dd_extension::cluster::quic::moved",
             "dd_extension::data_dir::notes",
             "dd_extension::disk::backup",
             "dd_extension::disk::budget_keys",

@@ -82,7 +82,9 @@ async fn a_member_that_fails_is_a_problem_until_it_is_back() {
         Some("call `Cluster::remove` for b")
     );
     a.cluster.remove(&id("b")).unwrap();
-    until(|| problems().is_empty()).await;
+    let kinds = || Vec::from_iter(problems().iter().map(|problem| problem.kind));
+    until(|| kinds() == [ProblemKind::RemovedMemberAwaited]).await;
+    assert_eq!(problems()[0].node, Some(id("b")));
     drop(c);
 }
 

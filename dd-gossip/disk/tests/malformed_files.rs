@@ -27,8 +27,9 @@ fn event() -> Result<(Unit, Context)> {
     Ok((unit, keys.context().clone()))
 }
 
-/// Returns a file with an empty snapshot, and a commit of `unit` that claims `context`.
-fn file(unit: &Unit, context: &Context) -> Result<Vec<u8>> {
+/// Returns a file with an empty snapshot, and a commit of `unit` that claims `context`. With a `sum`
+/// of the seals, a commit that omits them follows.
+fn file(unit: &Unit, context: &Context, sum: Option<u64>) -> Result<Vec<u8>> {
     let floor = VersionVector::default();
     let mut store = DotStore::new();
     store.replay(unit, (context, &floor));
@@ -59,6 +60,12 @@ fn file(unit: &Unit, context: &Context) -> Result<Vec<u8>> {
     record(5, &|w| commit(w, &Context::new(), 0));
     record(4, &|w| unit.encode(w));
     record(5, &|w| commit(w, context, fingerprint));
+    if let Some(sum) = sum {
+        record(7, &|w| {
+            commit(w, &context.unsealed(), fingerprint);
+            w.raw(&sum.to_be_bytes());
+        });
+    }
     Ok(file)
 }
 
@@ -74,9 +81,27 @@ fn errors(file: &[u8]) -> [Option<String>; 2] {
 #[test]
 fn commit_whose_context_lacks_a_live_event_is_damage() -> Result<()> {
     let (unit, context) = event()?;
-    assert_eq!(errors(&file(&unit, &context)?), [None, None]);
+    assert_eq!(errors(&file(&unit, &context, None)?), [None, None]);
     let damage = Some("found an event that is not in the context".to_owned());
-    let found = errors(&file(&unit, &Context::new())?);
+    let found = errors(&file(&unit, &Context::new(), None)?);
     assert_eq!(found, [damage.clone(), damage]);
+    Ok(())
+}
+
+#[test]
+fn commit_without_seals_has_those_of_the_previous_one_or_is_damage() -> Result<()> {
+    let (unit, mut context) = event()?;
+    context.seal(ReplicaId::new(2, 1), 7);
+    let sum = context.seals().sum();
+    let short = file(&unit, &context, Some(sum))?;
+    assert_eq!(errors(&short), [None, None]);
+    let read = |at: u64, into: &mut [u8]| (&short[at as usize..]).read(into);
+    let found = DiskFile::read(read, short.len() as u64)?;
+    assert_eq!(found.end, short.len() as u64);
+    assert_eq!(found.restored.keys().context(), &context);
+
+    for error in errors(&file(&unit, &context, Some(sum ^ 1))?) {
+        assert!(error.is_some_and(|error| error.contains("sum of the seals")));
+    }
     Ok(())
 }

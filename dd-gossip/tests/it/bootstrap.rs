@@ -56,6 +56,36 @@ fn majority_of_expected_nodes_bootstraps_a_cluster() {
     assert_eq!(begun(&mut members, 3), (vec![], true));
 }
 
+/// Starts the nodes `0..has_data.len()` of three, which bootstrap with all unless they have data.
+fn start_with_all(has_data: &[bool]) -> Members {
+    let mut members = Members::new(3, SwimTiming::default(), 1);
+    for (at, has_data) in has_data.iter().enumerate() {
+        members.start(at, false);
+        members.with(at, |swim, _| {
+            let (name, timing) = (Members::name(at), SwimTiming::default());
+            let new = Swim::new(name.clone(), name.to_string(), 1, false, timing, 1);
+            *swim = new.of_nodes(3).bootstrap_with_all(*has_data);
+        });
+        (0..at).for_each(|other| members.connect(other, at));
+    }
+    members.pass(60 * SECOND);
+    members
+}
+
+#[test]
+fn nodes_without_data_can_be_made_to_wait_for_all() {
+    for (has_data, expected) in [
+        (&[false, false][..], (vec![], false)),
+        (&[false, false, false], (vec![0], true)),
+        (&[true, true], (vec![0], true)),
+        (&[false, true], (vec![1], true)),
+        (&[true], (vec![], false)),
+    ] {
+        let mut members = start_with_all(has_data);
+        assert_eq!(begun(&mut members, 3), expected, "{has_data:?}");
+    }
+}
+
 #[test]
 fn nodes_with_new_names_replace_lost_members() {
     let mut members = Members::new(8, SwimTiming::default(), 1);

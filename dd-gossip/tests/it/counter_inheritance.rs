@@ -92,6 +92,40 @@ fn removal_concurrent_with_inheritance_stays_effective() {
     }
 }
 
+/// Node b resets the counter repeatedly, while c hears of no reset. It first adds to a run of its own,
+/// and then inherits the total that the first reset has removed.
+#[test]
+fn several_resets_concurrent_with_inheritance_stay_effective() {
+    for resets in 2..5 {
+        let mut net = with_inheritance();
+        net.disconnect("a", "b");
+        net.pause_link("b", "c");
+        // A new connection suspends inheritance until the peer has reported its context.
+        net.disconnect("a", "c");
+        net.connect("a", "c");
+        let hello = net.poll("a", "c").expect("a greets c");
+        net.deliver("a", "c", &hello);
+        net.pause_link("a", "c");
+        for _ in 1..resets {
+            assert!(net.delete("b", "hits"));
+            count(&mut net, "c", 5);
+            net.run_millis(1_000);
+        }
+        assert_eq!(runs(&net, "c"), 3, "c has not inherited yet");
+        assert_eq!(value(&net, "b"), 5);
+        assert!(net.delete("b", "hits"));
+
+        net.release("a", "c");
+        net.run_millis(15_000);
+        count(&mut net, "c", 1);
+        assert_eq!(runs(&net, "c"), 2, "c has inherited");
+        net.release("b", "c");
+        net.connect("a", "b");
+        net.converge();
+        assert_eq!(NAMES.map(|name| value(&net, name)), [1; 3], "{resets}");
+    }
+}
+
 #[test]
 fn removal_of_an_inherited_local_run_subtracts_only_the_observed_amount() {
     let mut net = Net::mesh(&NAMES);
@@ -243,6 +277,44 @@ fn deliver_control_frames(net: &mut Net) -> Vec<(&'static str, Bytes)> {
 
 mod slow {
     use super::*;
+
+    #[test]
+    fn collection_rests_while_many_inheritance_tombstones_are_retained() {
+        const COUNTERS: usize = 20_000;
+        let add_to_all = |net: &mut Net| {
+            for number in 0..COUNTERS {
+                net.write::<PnCounter>("c", &format!("hits{number}"), |hits| hits.add(1));
+            }
+            net.run_millis(3_000);
+        };
+        let mut net = Net::mesh(&NAMES).without_log();
+        add_to_all(&mut net);
+        restart(&mut net, "c", 2);
+        net.run_millis(SEALED);
+        add_to_all(&mut net);
+        assert_eq!(net["a"].status().records, COUNTERS);
+
+        // Each step of a pass is a timeout of its own, a millisecond after the previous one.
+        let mut steps = 0;
+        for _ in 0..100 {
+            count(&mut net, "b", 1);
+            let end = net.now + Duration::from_millis(100);
+            while net.now < end {
+                net.run_millis(1);
+                steps += usize::from(net["a"].poll_timeout() <= net.now + Duration::from_millis(1));
+            }
+        }
+        assert!(steps < 1_000, "{steps}");
+
+        // Other tombstones end the rest.
+        for number in 0..300 {
+            let key = format!("flag{number}");
+            net.write::<crdt_core::EwFlag>("b", &key, |flag| flag.enable());
+            assert!(net.delete("b", &key));
+        }
+        net.run_millis(1_500);
+        assert_eq!(net["a"].status().records, COUNTERS);
+    }
 
     #[test]
     fn counter_keeps_one_run_per_node_across_restarts() {

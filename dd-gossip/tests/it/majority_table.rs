@@ -41,7 +41,7 @@ one of three, two new nodes     -     -     -     -     yes   -     -     yes   
 the same, one member removed    -     -     -     -     yes   -     yes   yes   -
 two of three, third removed     yes   yes   yes   yes   yes   yes   yes   yes   -
 one of two, other removed       yes   yes   yes   yes   yes   yes   yes   yes   -
-one of three, others removed    yes   yes   yes   yes   yes   yes   yes   yes   -
+one of three, others removed    yes   yes   yes   yes   yes   yes   yes   yes   yes
 two of four, others removed     yes   yes   yes   yes   yes   yes   yes   yes   -
 two of three, third refused     yes   yes   yes   yes   yes   yes   -     yes   -
 ";
@@ -121,7 +121,11 @@ fn minority_with_new_nodes(down: &str, removed: &str) -> Net {
 /// Loses the members in `lost`, and removes them one by one.
 fn after_removing(up: &str, lost: &str) -> Net {
     let mut net = without(up, lost);
-    (1..=lost.len()).for_each(|count| tell(&mut net, up, &lost[count..], &lost[..count]));
+    for count in 1..=lost.len() {
+        let now = net.now;
+        net["a"].prepare_removal(now);
+        tell(&mut net, up, &lost[count..], &lost[..count]);
+    }
     net
 }
 

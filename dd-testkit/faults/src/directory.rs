@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::{fs, io};
 
-use dd_gossip::DiskLog;
+use dd_gossip::{ClusterId, Config, DiskLog, NodeId, Replica, Time};
 use dd_store::Store;
 use dd_store::types::Context;
+use dd_store::types::kernel::DotStore;
 use dd_testkit::FaultyDisk;
 
 use crate::process::CLUSTER_NAME;
-use crate::world::World;
+use crate::world::{Machine, World};
 
 type Files = BTreeMap<String, Vec<u8>>;
 
@@ -67,6 +68,26 @@ impl World {
             },
         );
         fs::remove_dir_all(scratch).expect("failed to remove the backup");
+    }
+
+    /// Gives each regular member a disk whose context has the seals of `count` departed names, as if
+    /// the cluster was restored after years of deployments.
+    pub(crate) fn add_old_names(&self, count: u64) {
+        self.log(format!("{count} old names"));
+        self.count("runs with old names", 1);
+        let cluster: ClusterId = CLUSTER_NAME.parse().expect("the name is valid");
+        let mut state = DotStore::new();
+        for number in 0..count {
+            let name: NodeId = format!("old-{number}").parse().expect("the name is valid");
+            state.seal(name.incarnation(1, 0), number);
+        }
+        for Machine { name, disk, .. } in &self.machines[..self.size] {
+            let config = Config::new(cluster.clone(), name.clone(), name.incarnation(1, 0), 0);
+            let snapshot = Replica::restore(config, state.clone(), Time::ZERO).disk_snapshot();
+            let opened = DiskLog::open(disk.clone(), &cluster, name, 0);
+            let committed = opened.expect("the disk is empty").log.commit(&snapshot);
+            committed.expect("the disk works");
+        }
     }
 
     /// Returns the events that are on the disk of `node`, which is not running.

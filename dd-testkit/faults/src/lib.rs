@@ -66,6 +66,10 @@ pub use crate::world::OldProcess;
 const FULL_CACHE_PERCENT: usize = 25;
 /// Share of the seeds in which an operator makes mistakes.
 const MISTAKES_PERCENT: usize = 40;
+/// Share of the seeds in which the cluster has had [`OLD_NAMES`] other node names.
+const OLD_NAMES_PERCENT: usize = 6;
+/// More names than fit in one frame.
+const OLD_NAMES: u64 = 3000;
 
 /// What happened in one run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -139,7 +143,11 @@ async fn play(seed: u64, index: usize) -> Report {
     let has_full_cache = small_memory.is_none() && Rng::new(!seed).chance(FULL_CACHE_PERCENT);
     let memory = small_memory.or(has_full_cache.then_some(full_cache::MEMORY));
     let settings = Settings::random(seed, memory, &mut rng);
-    let mut run = Run::start(seed, settings, rng).await;
+    let mut run = Run::new(seed, settings, rng);
+    if Rng::new(seed.rotate_left(16)).chance(OLD_NAMES_PERCENT) {
+        run.world.add_old_names(OLD_NAMES);
+    }
+    run.nemesis.start_cluster().await;
     if has_full_cache {
         run.fill_cache().await;
     }

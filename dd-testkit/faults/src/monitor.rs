@@ -78,7 +78,6 @@ impl World {
         let Some((store, Ok(status))) = process.store().map(|store| (store, store.status())) else {
             return;
         };
-        let is_harmless = |repair: &Repair| repair.damage == Damage::Sealed && repair.unshared == 0;
         let excuse = self.machines[node].may_be_sealed.get();
         let was_sealed = !status.repairs.is_empty() && status.repairs.iter().all(is_harmless);
         let excuse = excuse.filter(|_| was_sealed);
@@ -120,4 +119,9 @@ impl World {
         }
         self.expect(states.len() == 1, DIFFERENT, states);
     }
+}
+
+/// Returns `true` if `repair` only replaced an outdated replica, and dropped no write.
+pub(crate) fn is_harmless(repair: &Repair) -> bool {
+    repair.damage == Damage::Sealed && repair.unshared == 0
 }

@@ -8,7 +8,7 @@ use tokio::runtime::Builder;
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
 use tokio::time::sleep;
 
-use crate::nemesis::Nemesis;
+use crate::nemesis::{Nemesis, copies};
 use crate::workloads::{self, Setup, WORKLOADS, full_cache};
 use crate::world::{CLUSTER, Phase, Settings, World};
 use crate::{client, monitor, startup, strays};
@@ -34,18 +34,12 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    /// Starts the cluster, and waits until it is ready.
-    pub(crate) async fn start(seed: u64, settings: Settings, rng: Rng) -> Self {
-        let mut run = Self::new(seed, settings, rng);
-        run.nemesis.start_cluster().await;
-        run
-    }
-
     /// Creates the machines, without starting their processes.
     pub(crate) fn new(seed: u64, settings: Settings, mut rng: Rng) -> Self {
         let world = World::new(seed, settings, &mut rng);
         for checks in [
             client::CHECKS,
+            copies::CHECKS,
             monitor::CHECKS,
             startup::CHECKS,
             strays::CHECKS,

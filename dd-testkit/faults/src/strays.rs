@@ -38,11 +38,13 @@ pub enum Launch {
     Alone,
     /// Like `Alone`, but the day for which sealing waits for other members also takes a second.
     AloneForDays,
+    /// As a staging copy: at a new address that no other node knows, with only itself as seed.
+    Clone,
 }
 
 impl Launch {
     pub(crate) fn adjust(self, timing: &mut Timing) {
-        if self != Self::Member {
+        if matches!(self, Self::Alone | Self::AloneForDays) {
             timing.seal = SEAL_INTERVAL;
         }
         if self == Self::AloneForDays {

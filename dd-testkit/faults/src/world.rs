@@ -344,6 +344,9 @@ impl World {
         }
         let process = Rc::new(Process::new(host, self.now()));
         let launched = Rc::clone(&process);
+        if launch == Launch::Clone {
+            self.network.unlist(&machine.name);
+        }
         let transport = self.network.transport(&machine.name);
         let mut config = self.config;
         launch.adjust(&mut config.timing);
@@ -352,7 +355,12 @@ impl World {
         let world = Rc::clone(self);
         spawn_local(async move {
             let members = world.machines[..world.size].iter();
+            let address = match launch {
+                Launch::Clone => "staging".to_owned(),
+                _ => world.name(node).to_string(),
+            };
             let seeds = match launch {
+                Launch::Clone => vec![address.clone()],
                 Launch::Member => members.map(|machine| machine.name.to_string()).collect(),
                 Launch::Alone | Launch::AloneForDays => Vec::new(),
             };
@@ -361,7 +369,7 @@ impl World {
             } = &world.machines[node];
             let settings = SimulatedNode {
                 name: name.clone(),
-                address: name.to_string(),
+                address,
                 seeds,
                 nodes: world.size,
                 data: world.has_directories.then_some(directory.as_path()),

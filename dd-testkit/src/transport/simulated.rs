@@ -161,6 +161,17 @@ impl SimulatedNetwork {
         self.state.lock().nodes.push(node.clone());
     }
 
+    /// Closes the connections of `node`, which is gone for good, and stops simulating its links.
+    #[doc(hidden)]
+    pub fn remove_node(&self, node: &NodeId) {
+        let mut state = self.state.lock();
+        state.nodes.retain(|other| other != node);
+        state.silent.retain(|(a, b), _| a != node && b != node);
+        for other in &state.nodes {
+            self.memory.cut(node, other);
+        }
+    }
+
     /// Drops every packet from `from` to `to`.
     pub fn block(&self, from: &NodeId, to: &NodeId) {
         let mut state = self.state.lock();

@@ -668,7 +668,7 @@ mod slow {
         let typed = Command::new("sh").args(["-c", command]).output().unwrap();
         assert_eq!(stdout(&typed), "removed: b\n", "{command}: {typed:?}");
         let status = asked(&["status"]);
-        let well = "OK       no problems\nnode     a in cluster ";
+        let well = "OK       no problems\nNOTE     b was removed, and is awaited for another 24 h.";
         assert!(
             status.starts_with(well) && status.contains("members  1 of 1 up"),
             "{status}"

@@ -13,6 +13,7 @@ mod backup_reads;
 mod backup_script;
 mod certs;
 mod check;
+mod clones;
 mod commands;
 mod data;
 mod databases;

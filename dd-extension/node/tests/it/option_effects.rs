@@ -10,7 +10,9 @@ use dd_testkit::free_address;
 use dd_testkit::redis::Client;
 use serde_json::Value;
 
-use crate::program::{Program, command};
+use crate::commands::ask;
+use crate::fast;
+use crate::program::{Program, command, dev, wait_until};
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
@@ -262,4 +264,40 @@ mod slow {
         assert_eq!(counts["exported"], KEYS);
         assert_eq!(fs::metadata(dump).unwrap().len() / MB, KEYS);
     }
+}
+
+#[test]
+fn a_removed_member_is_awaited_for_the_removal_grace() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = ["--data", folder.path().to_str().unwrap()];
+    let options = ["--bootstrap", "--removal-grace", "10h"];
+    let mut a = fast("a", &[&data[..], &options].concat());
+    let mut b = fast("b", &["--seed", a.address()]);
+    a.ask_until("status", |status| status.contains("b:up:equal"));
+    b.kill();
+    wait_until("b is removed", || {
+        ask(folder.path(), &["remove", "b"]).status.success()
+    });
+    wait_until("the status names the member", || {
+        let status = ask(folder.path(), &["status"]).stdout;
+        String::from_utf8_lossy(&status).contains("b was removed, and is awaited for another 10 h")
+    });
+}
+
+#[test]
+fn an_empty_node_can_wait_for_all_others_to_bootstrap() {
+    let folder = tempfile::tempdir().unwrap();
+    let (data, address) = (
+        folder.path().to_str().unwrap(),
+        free_address().unwrap().to_string(),
+    );
+    let options = ["--nodes", "3", "--listen", &address, "--seed", &address];
+    let more = ["--data", data, "--bootstrap-with-all", "--serve"];
+    let mut node = command(&dev("a", &[&options[..], &more].concat()));
+    let _node = dd_testkit::process::Process::start(&mut node, Some).unwrap();
+    wait_until("the node says whom it waits for", || {
+        let output = ask(folder.path(), &["status"]);
+        let printed = [output.stdout, output.stderr].concat();
+        String::from_utf8_lossy(&printed).contains("takes all nodes to bootstrap")
+    });
 }

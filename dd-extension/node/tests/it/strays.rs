@@ -31,7 +31,7 @@ mod slow {
         assert!(c.end().success());
 
         let joining = ["--seed", a.address(), "--redis", "127.0.0.1:0"];
-        let mut c = fast("c", &[options, joining].concat());
+        let mut c = fast("c", &[&options[..], &joining, &["--nodes", "2"]].concat());
         let page = page_address(&mut c);
         let mut client = Client::connect(c.line().strip_prefix("redis ").unwrap()).unwrap();
         wait_until("c is outvoted", || {
@@ -41,6 +41,9 @@ mod slow {
         get_until(&page, |status| {
             status["problems"][0]["kind"] == "foreign_data"
         });
+        let status = text(copy.as_ref(), &["status"]);
+        assert!(status.contains("may have the newest data"), "{status}");
+        assert!(!status.contains("--nodes"), "{status}");
         let metrics = get(&page, "/metrics");
         let ready = metrics.lines().find(|line| line.starts_with("dd_ready"));
         assert!(ready.unwrap().ends_with(" 0"), "{ready:?}");

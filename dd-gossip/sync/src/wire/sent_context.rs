@@ -83,3 +83,48 @@ impl SentContext {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use crdt_core::{Dot, ReplicaId};
+
+    use super::*;
+
+    fn context(names: u64) -> Context {
+        let mut context = Context::new();
+        (1..=names).for_each(|name| context.seal(ReplicaId::new(name, 1), name));
+        context.insert(Dot::new(ReplicaId::new(0, 1), 1));
+        context
+    }
+
+    fn encode(sent: &SentContext) -> Vec<u8> {
+        let mut w = Writer::new();
+        sent.encode(&mut w);
+        let bytes = w.finish();
+        assert_eq!(
+            &SentContext::decode(&mut Reader::new(&bytes)).unwrap(),
+            sent
+        );
+        bytes
+    }
+
+    #[test]
+    fn an_abridged_context_is_the_unsealed_one_and_eight_bytes() {
+        let (all, unsealed) = (context(3000), encode(&context(0).into()));
+        assert!(!SentContext::from(all.clone()).fits());
+        let abridged = SentContext::abridged(&all);
+        let sum = all.seals().sum().to_be_bytes();
+        assert_eq!(encode(&abridged), [&unsealed[..], &sum].concat());
+        assert_eq!(encode(&SentContext::abridged(&context(0))), unsealed);
+    }
+
+    #[test]
+    fn only_the_same_seals_are_put_back() {
+        let abridged = SentContext::abridged(&context(3));
+        assert_eq!(abridged.expand([&context(2), &context(4)]), None);
+        assert_eq!(
+            abridged.expand([&context(2), &context(3)]),
+            Some(context(3))
+        );
+    }
+}

@@ -32,6 +32,24 @@ fn a_single_replica_seals_after_a_day_by_default() {
 }
 
 #[test]
+fn an_image_of_a_node_that_was_long_alone_still_waits_a_day() {
+    let mut world = World::new("a", Phase::Bootstrapped);
+    world.net.run(2 * DAY);
+    let waited = world.net["a"].incomplete_for(world.net.now).unwrap();
+    let image = world.backup("a");
+    world.start("b", "ab", Phase::Joined, None);
+    world.meet("ab");
+    world.write("a", "after the image");
+
+    world.start("a", "a", Phase::Joined, image);
+    world.net["a"].recall_incomplete_for(waited);
+    world.net.run(5 * MINUTE);
+    world.meet("ab");
+    assert_eq!(world.holders("after the image"), "ab");
+    world.assert_merged();
+}
+
+#[test]
 fn a_node_that_has_not_joined_never_seals() {
     let mut world = World::new("abc", Phase::Bootstrapped);
     world.restart("a", "a", Phase::Searching);

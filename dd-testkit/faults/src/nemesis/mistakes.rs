@@ -34,14 +34,20 @@ enum Mistake {
     StartTogether,
     /// All nodes lose power, and at first only a bare majority returns.
     MajorityReturns,
+    /// A staging copy starts from a clone of a node's volume, and deletes all its keys.
+    Clone,
+    /// The cluster shrinks to one node for days, and grows again with the old directories.
+    Weekend,
 }
 
-const MISTAKES: [Mistake; 5] = [
+const MISTAKES: [Mistake; 7] = [
     Mistake::SecondBootstrap,
     Mistake::DirectoryRanAlone,
     Mistake::OldCopy,
     Mistake::StartTogether,
     Mistake::MajorityReturns,
+    Mistake::Clone,
+    Mistake::Weekend,
 ];
 
 /// The faults of the other members while there is a stray. None of them destroys a second
@@ -109,6 +115,18 @@ impl Nemesis {
             Mistake::MajorityReturns => {
                 self.add_canaries(&mut records.canaries).await;
                 self.return_majority(duration).await;
+            }
+            Mistake::Clone => {
+                let node = self.rng.below(self.world.size);
+                self.announce(Mistake::Clone, format!("n{node}"));
+                self.flush_a_clone(node).await;
+            }
+            Mistake::Weekend => {
+                self.end_episode().await;
+                let survivor = self.rng.below(self.world.size);
+                self.announce(Mistake::Weekend, format!("n{survivor} remains"));
+                self.shrink_for_a_weekend(survivor, &mut records.canaries)
+                    .await;
             }
             mistake => self.stray(mistake, duration, records).await,
         }

@@ -1,5 +1,6 @@
 //! Injects faults in episodes. After each episode the cluster must converge.
 
+pub(crate) mod copies;
 mod mistakes;
 
 use std::rc::Rc;

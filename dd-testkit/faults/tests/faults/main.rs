@@ -4,6 +4,7 @@
 mod availability;
 mod cache_recovery;
 mod cleared_registers;
+mod copies;
 mod deadlines;
 mod garbage;
 mod jobs;
@@ -12,6 +13,7 @@ mod leadership;
 mod memory;
 mod mode_changes;
 mod operators;
+mod pods;
 mod primary;
 mod primary_links;
 mod registry;
@@ -139,6 +141,7 @@ fn promises_hold_under_faults() {
             assert!(campaign.count(name) > 50, "too few {name}");
         }
         assert!(campaign.count("wiped nodes reconciled") > 0);
+        assert!(campaign.count("runs with old names") > 0);
     }
 }
 
