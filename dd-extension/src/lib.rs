@@ -90,7 +90,7 @@ pub use dd_store::{ClusterConfig, Identity};
 #[doc(inline)]
 pub use dd_store::{Permit, Refund, ReserveError, TryCountError};
 #[doc(inline)]
-pub use dd_store::{Presence, PresenceChange, PresenceChanges, PresenceGuard};
+pub use dd_store::{Presence, PresenceChange, PresenceChanges, PresenceGuard, Readiness};
 #[cfg(feature = "tower")]
 #[doc(inline)]
 pub use dd_tower as tower;

@@ -136,6 +136,7 @@ impl FeedWriter {
                 .ok(),
             None => None,
         };
+        let permit = store.write_permit().await;
         let mut maybe_hidden = match &client_context {
             Some(_) => [
                 store.ended_keys(&self.prefix),
@@ -144,7 +145,9 @@ impl FeedWriter {
             .concat(),
             None => Vec::new(),
         };
+        drop(permit);
         while !store.is_stopped() && self.accepted.as_ref().is_none_or(AcceptedSecret::is_valid) {
+            let permit = store.write_permit().await;
             let keys = match self.changes.take() {
                 Changed::Keys(keys) => Some(keys),
                 Changed::All => None,
@@ -155,6 +158,7 @@ impl FeedWriter {
             let changed = client_context.filter(|_| keys.is_some());
             let changed = changed
                 .and_then(|client_context| store.changed_since(&client_context, &self.prefix));
+            drop(permit);
             let done = match changed {
                 // Hiding an expired or owned key produces no event, so `changed` doesn't include it.
                 Some(changed) => {

@@ -4,7 +4,7 @@ use hyper::StatusCode;
 
 use super::query::parameter;
 use super::routes::{Reply, RequestError};
-use dd_store::{Store, StoreError};
+use dd_store::{Readiness, Store, StoreError};
 
 /// Returns an error if the store has been stopped.
 pub(super) fn check(store: &Store) -> Result<(), StoreError> {
@@ -53,37 +53,12 @@ pub(super) fn ready(store: &Store, query: &str) -> Result<Reply, RequestError> {
             format!("this read replica is not connected to a source node: its data is {age} s old");
         return Ok(Reply::line(status, &why));
     }
-    if store.is_ready() {
-        return Ok(match store.awaits_first_vote() {
-            true => Reply::line(
-                StatusCode::SERVICE_UNAVAILABLE,
-                "the store has caught up, and is waiting for its vote in majority reads",
-            ),
-            false => Reply::line(StatusCode::OK, "the store has caught up"),
-        });
-    }
-    let replica = store.status()?.replica;
-    let peers = replica.peers.into_iter();
-    let up = peers.filter(|peer| peer.up).map(|peer| peer.node);
-    let up: Vec<_> = up.collect();
-    let why = if replica.outvoted {
-        "most members refuse this node's data: see its status for the remedy".to_owned()
-    } else if replica.refused {
-        "the other members refuse this node: check its secret or certificate, and see its status \
-         for the reason"
-            .to_owned()
-    } else if up.is_empty() {
-        "the store is waiting for a member to respond".to_owned()
-    } else {
-        format!(
-            "the store is catching up with {}",
-            up.iter()
-                .map(|node| node.as_str())
-                .collect::<Vec<_>>()
-                .join(", ")
-        )
+    let readiness = store.readiness();
+    let status = match readiness {
+        Readiness::Ready => StatusCode::OK,
+        _ => StatusCode::SERVICE_UNAVAILABLE,
     };
-    Ok(Reply::line(StatusCode::SERVICE_UNAVAILABLE, &why))
+    Ok(Reply::line(status, &readiness.to_string()))
 }
 
 /// Parses the optional parameter `name`. `meaning` describes it in the error.

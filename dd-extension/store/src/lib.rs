@@ -85,6 +85,7 @@ pub use api::counting::{CountBudgetError, TryCountError};
 pub use api::permit::{Permit, Refund, ReserveError};
 pub use api::presence::{Presence, PresenceChange, PresenceChanges, PresenceGuard};
 pub use api::quorum::{BarrierError, MAX_DEADLINE, Token};
+pub use api::readiness::Readiness;
 pub use api::snapshot::{Change, Snapshot};
 pub use api::subscription::{Subscription, SubscriptionAll};
 pub use api::transaction::Transaction;

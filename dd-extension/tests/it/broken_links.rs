@@ -60,8 +60,6 @@ async fn a_broken_link_in_a_static_list_deletes_no_owned_keys() {
 async fn owned_keys_survive_along_a_chain_of_five_nodes_until_their_owner_fails() {
     let names = ["a", "b", "c", "d", "e"];
     let mut cluster = announced(&names).await;
-    // Until the first reports of routes arrive, a node would take itself to be in a minority.
-    sleep(Duration::from_secs(1)).await;
     for (index, one) in names.iter().enumerate() {
         for other in names.iter().skip(index + 2) {
             cluster.cut(one, other);

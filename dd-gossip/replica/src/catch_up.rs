@@ -21,6 +21,11 @@ impl Replica {
         self.core.set_refused(now, is_refused);
     }
 
+    /// Returns `true` if this replica has not caught up, and is [refused](Self::set_refused).
+    pub fn is_refused(&self) -> bool {
+        self.core.startup.is_refused()
+    }
+
     /// Keeps this replica from counting as caught up until it has `events`, whichever members are
     /// running. Use it after a [reset](Self::reset) that dropped data which must come back.
     pub fn require_for_catch_up(&mut self, events: Context) {

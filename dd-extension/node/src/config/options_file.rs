@@ -81,6 +81,7 @@ impl OptionsFile {
             check::validate(&args).await.map_err(invalid)?;
         }
         let mut applied = Vec::new();
+        let _permit = store.by_bytes().write_permit().await;
         if let Some(at) = need_restart.iter().position(|name| name == MAX_MEMORY)
             && raise_limit(&args, store).map_err(invalid_now)?
         {

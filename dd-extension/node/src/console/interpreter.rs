@@ -141,27 +141,6 @@ impl Interpreter {
                 let text = format!("{times} times");
                 return Ok(Response { text, warning });
             }
-            Command::Get(key) => {
-                let values = describe(&self.running.store, &key)?;
-                let nothing = values.is_empty();
-                if nothing {
-                    "nothing".to_owned()
-                } else {
-                    values.join(" | ")
-                }
-            }
-            Command::Watch(key) => self.watch(key)?,
-            Command::Unwatch(key) => {
-                let tasks = self.watched.remove(&key).unwrap_or_default();
-                tasks.iter().for_each(JoinHandle::abort);
-                if tasks.is_empty() {
-                    "was not watched".to_owned()
-                } else {
-                    as_word(&key).into_owned()
-                }
-            }
-            Command::Keys(prefix) => self.keys(&prefix)?,
-            Command::Status => status(&self.running.store)?,
             Command::Members => members(&self.running.cluster),
             Command::RemoveMember(name) => {
                 let node = name.parse()?;
@@ -200,6 +179,37 @@ impl Interpreter {
                 }
                 format!("{} commands", USAGE.len())
             }
+            command => {
+                let running = Arc::clone(&self.running);
+                return running.with_store(|_| self.run_at_once(command)).await;
+            }
+        }))
+    }
+
+    /// Runs a command that waits for nothing but the replica lock.
+    fn run_at_once(&mut self, command: Command) -> Result<Response, Failure> {
+        Ok(Response::from(match command {
+            Command::Get(key) => {
+                let values = describe(&self.running.store, &key)?;
+                let nothing = values.is_empty();
+                if nothing {
+                    "nothing".to_owned()
+                } else {
+                    values.join(" | ")
+                }
+            }
+            Command::Watch(key) => self.watch(key)?,
+            Command::Unwatch(key) => {
+                let tasks = self.watched.remove(&key).unwrap_or_default();
+                tasks.iter().for_each(JoinHandle::abort);
+                if tasks.is_empty() {
+                    "was not watched".to_owned()
+                } else {
+                    as_word(&key).into_owned()
+                }
+            }
+            Command::Keys(prefix) => self.keys(&prefix)?,
+            Command::Status => status(&self.running.store)?,
             Command::Quit => "bye".to_owned(),
             Command::Together(commands) => {
                 let keys = commands.iter().filter_map(Command::writes);

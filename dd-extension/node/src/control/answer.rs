@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use dd_store::by_bytes::{key_of_text, key_text};
-use dd_store::{Member, MemberState, NodeId, RestoreKeysError};
+use dd_store::{Member, MemberState, NodeId, Readiness, RestoreKeysError, Store};
 use serde::Serialize;
 use serde_json::Value;
 use tokio::io::{AsyncWrite, AsyncWriteExt, BufReader};
@@ -68,14 +68,14 @@ pub(super) async fn answer(
     write: &mut WriteHalf<'_>,
 ) -> Result<Answer, Failure> {
     // An outvoted node may have the only copy of its data.
-    let has_data = node.store.is_ready() || node.store.by_bytes().is_outvoted();
+    let has_data = node.store.is_ready() || node.store.readiness() == Readiness::Outvoted;
     if request.needs_catch_up() && !has_data {
         return Err(CATCHING_UP_MESSAGE.into());
     }
     Ok(match request {
         Request::Members => Answer::Members(members(node)),
         Request::Status => {
-            let mut status = serde_json::to_value(node.store.status()?)?;
+            let mut status = serde_json::to_value(node.with_store(Store::status).await?)?;
             use_admin_commands(&mut status);
             Answer::Status(status)
         }
@@ -91,7 +91,9 @@ pub(super) async fn answer(
             let values = describe(&node.store, &key)?;
             Answer::Values(Values { key, values })
         }
-        Request::Who(key) => Answer::Writes(Writes::collect(node, &key)?),
+        Request::Who(key) => {
+            Answer::Writes(node.with_store(|_| Writes::collect(node, &key)).await?)
+        }
         Request::Keys { prefix, after } => Answer::Keys(keys(node, &prefix, after.as_deref())),
         Request::Names {
             database,

@@ -97,6 +97,13 @@ impl Running {
         }
     }
 
+    /// Runs the synchronous store calls in `run` once no slow script holds the replica lock. Waiting
+    /// for that lock would block a runtime thread, and with it the reads of all clients.
+    pub(crate) async fn with_store<R>(&self, run: impl FnOnce(&Store) -> R) -> R {
+        let _permit = self.store.by_bytes().write_permit().await;
+        run(&self.store)
+    }
+
     /// Leaves the cluster permanently. The caller should then call
     /// [`request_exit`](Self::request_exit).
     ///
@@ -108,7 +115,7 @@ impl Running {
             self.cluster.leave().await;
             return Ok(());
         }
-        let disk = self.store.status()?.disk;
+        let disk = self.with_store(Store::status).await?.disk;
         if disk.is_some_and(|disk| !disk.set_aside.is_empty()) {
             return Err(SET_ASIDE.into());
         }

@@ -9,7 +9,7 @@ use std::convert::Infallible;
 use std::future::pending;
 use std::time::Duration;
 
-use dd_store::Store;
+use dd_store::{Readiness, Store};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -42,21 +42,20 @@ pub(crate) async fn report_catch_up(store: Store, starting: Starting) {
             Ok(Err(_)) => return,
             Err(_) => {}
         }
-        let Ok(status) = store.status() else { return };
-        if status.replica.refused || status.replica.outvoted {
-            // Let the start time out.
-            drop(starting.take());
-            report_status("Refused by the other members: see `dd-node status`");
-        } else if status.replica.peers.iter().any(|peer| peer.up) {
-            report_status("Catching up");
-        } else {
-            report_started(WAITING);
+        match store.readiness() {
+            Readiness::Refused | Readiness::Outvoted => {
+                // Let the start time out.
+                drop(starting.take());
+                report_status("Refused by the other members: see `dd-node status`");
+            }
+            Readiness::WaitingForMembers => report_started(WAITING),
+            _ => report_status("Catching up"),
         }
     }
-    if store.awaits_first_vote() {
+    if store.readiness() == Readiness::AwaitingVote {
         report_status("Waiting for its vote");
     }
-    while store.awaits_first_vote() {
+    while store.readiness() == Readiness::AwaitingVote {
         sleep(VOTE_CHECK_INTERVAL).await;
     }
     report_started("Serving");

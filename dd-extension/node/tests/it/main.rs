@@ -47,6 +47,7 @@ mod served;
 #[cfg(target_os = "linux")]
 mod service;
 mod sharding;
+mod slow_script;
 mod starts;
 mod strays;
 mod tls;

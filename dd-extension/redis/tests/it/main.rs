@@ -34,6 +34,7 @@ mod scripts;
 mod served;
 mod simulated;
 mod sketches;
+mod slow_script;
 mod snapshots;
 mod stream_delivery;
 mod stream_progress;

@@ -1,6 +1,6 @@
 //! Lua scripts: their limits, and their behaviour across several nodes.
 
-use std::io::{Write, read_to_string};
+use std::io::{Read, Write, read_to_string};
 use std::net::TcpStream;
 use std::time::Duration;
 
@@ -124,6 +124,9 @@ async fn long_script_does_not_block_the_runtime_through_status_requests_or_barri
     });
     waits.await.unwrap();
     let mut status = ask("/status.json");
+    // The feed's task starts before its headers are sent.
+    let mut feed = ask("/changes");
+    feed.read_exact(&mut [0]).unwrap();
     let health = read_to_string(ask("/healthz")).unwrap();
     assert!(health.starts_with("HTTP/1.1 200"), "{health}");
     kill(&mut other);

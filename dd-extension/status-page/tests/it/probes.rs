@@ -5,7 +5,8 @@ use std::time::Duration;
 use dd_extension::status_page::StatusPage;
 use dd_extension::types::PnCounter;
 use dd_extension::{Cluster, ClusterConfig, Identity, Key};
-use dd_testkit::MemoryNetwork;
+use dd_extension::{DistributedData, Readiness, StoreConfig};
+use dd_testkit::{MemoryNetwork, TestCluster};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
@@ -31,7 +32,7 @@ async fn a_store_is_ready_when_it_has_caught_up() {
 
     let _b = Served::of_two(&network, "b", "a").await;
     timeout(TIMEOUT, a.store.ready()).await.unwrap().unwrap();
-    while a.store.awaits_first_vote() {
+    while a.store.readiness() == Readiness::AwaitingVote {
         sleep(Duration::from_millis(1)).await;
     }
     let answer = a.get("/readyz").await;
@@ -39,6 +40,23 @@ async fn a_store_is_ready_when_it_has_caught_up() {
     assert_eq!(a.metric("dd_ready").await, "1");
     assert_eq!(a.metric("dd_syncing").await, "0");
     assert_eq!(a.metric("dd_syncs_started_total").await, "0");
+}
+
+#[tokio::test]
+async fn the_probe_and_the_metric_both_wait_for_the_vote() {
+    let mut cluster = TestCluster::with_nodes(StoreConfig::default(), &["a", "b", "c"]).await;
+    cluster.converged().await;
+    // Without c, the restarted b can catch up from a, but can't get its vote.
+    cluster.crash("c");
+    cluster.restart("b").await;
+    let store = cluster.store("b");
+    timeout(TIMEOUT, store.ready()).await.unwrap().unwrap();
+    let page = StatusPage::serve(store.clone(), LOOPBACK).await.unwrap();
+    let dd = DistributedData::new();
+    let b = Served { dd, store, page };
+    assert_eq!(b.store.readiness(), Readiness::AwaitingVote);
+    assert_eq!(b.get("/readyz").await.status, 503);
+    assert_eq!(b.metric("dd_ready").await, "0");
 }
 
 #[tokio::test]

@@ -205,7 +205,7 @@ impl OpenBudgets {
         let open = OpenPermit::new(store)?;
         let lease = store.lease(&budget);
         let Some(reservation) = store.begin_refund(&lease, units)? else {
-            let state = budget.stock_state(&store.replica.read());
+            let state = budget.stock_state(&store.replica.blocking_read());
             return Err(ReserveError::closed(state));
         };
         Ok(Refund(Permit {
@@ -240,7 +240,7 @@ impl OpenBudgets {
     pub fn left(&self, name: &str) -> Result<Option<u64>, StoreError> {
         self.store.check()?;
         let store = &self.store.inner;
-        let (budget, replica) = (self.budget(name), store.replica.read());
+        let (budget, replica) = (self.budget(name), store.replica.blocking_read());
         Ok(budget.left(&replica, store.now()))
     }
 
@@ -348,7 +348,7 @@ impl Store {
     ) -> Result<T, SpendError> {
         let store = &self.inner;
         // Fast path: the lease usually has enough units.
-        if let Ok(_permit) = store.write_permits.try_read()
+        if let Some(_permit) = store.replica.try_permit()
             && let Some(taken) = store.take(&mut lease.lock(), units, take)
         {
             return Ok(taken);
@@ -358,7 +358,7 @@ impl Store {
         loop {
             let mut progress = std::pin::pin!(store.progress.notified());
             progress.as_mut().enable();
-            let permit = store.write_permits.read().await;
+            let permit = store.replica.permit().await;
             let next = store.spend_or_claim(lease, units, take, &mut claim)?;
             drop(permit);
             let due = match next {

@@ -21,6 +21,7 @@ use crate::api::budgets::OpenBudgets;
 use crate::api::quorum::BarrierError;
 use crate::error::{StoreError, listed};
 use crate::host;
+use crate::state::Inner;
 use crate::state::disk::PersistError;
 use crate::wall_clock::wall;
 
@@ -251,13 +252,15 @@ impl OpenBudgets {
 }
 
 impl Store {
-    /// Waits until no long operation holds the replica lock, then calls `run` with the replica.
+    /// Calls `run` under the replica's write lock, and wakes the driver for what it has written.
     pub(crate) async fn with_replica<R>(&self, run: impl FnOnce(&mut Replica) -> R) -> R {
-        let _permit = self.inner.write_permits.read().await;
-        let mut replica = self.inner.replica.write();
-        let result = run(&mut replica);
-        self.inner.wake_after(&replica);
-        result
+        let store = &self.inner;
+        let run = |replica: &mut Replica| {
+            let result = run(replica);
+            store.wake_after(replica);
+            result
+        };
+        store.replica.write(run).await
     }
 
     /// Runs `write` after a majority read, and waits until a majority has its changes.
@@ -383,9 +386,10 @@ impl CountGuard {
                 handle.refreshed(Consistency::majority()).await?;
                 self.has_all_claims = true;
             }
-            let permit = handle.inner.write_permits.read().await;
-            drop(self);
-            drop(permit);
+            if let Some(count) = self.count.take() {
+                let store = &handle.inner;
+                store.replica.write(|it| reopen(store, it, count)).await;
+            }
             handle.confirmed(Consistency::majority()).await
         };
         if let Err(error) = reopened.await {
@@ -419,15 +423,19 @@ impl Drop for CountGuard {
             store.in_runtime(|| tokio::spawn(host::inherit(reopen)));
             return;
         }
-        let mut replica = store.replica.write();
-        if !self.has_all_claims {
-            return count.end(&mut replica);
+        match self.has_all_claims {
+            true => store.write_soon(|store, replica| reopen(store, replica, count)),
+            false => store.write_soon(|_, replica| count.end(replica)),
         }
-        if let Err(error) = count.reopen(&mut replica, store.now(), wall()) {
-            log!(warn, %error, "failed to reopen a stock after a failed count; count it again");
-        }
-        store.wake_after(&replica);
     }
+}
+
+/// Lets spending resume after a `count` that has failed.
+fn reopen(store: &Inner, replica: &mut Replica, count: Count) {
+    if let Err(error) = count.reopen(replica, store.now(), wall()) {
+        log!(warn, %error, "failed to reopen a stock after a failed count; count it again");
+    }
+    store.wake_after(replica);
 }
 
 impl Store {
@@ -439,20 +447,13 @@ impl Store {
     ) -> Result<bool, BarrierError> {
         let store = &self.inner;
         let deadline = store.now() + timeout;
-        loop {
-            let mut progress = std::pin::pin!(store.progress.notified());
-            progress.as_mut().enable();
+        let check = |replica: &Replica| {
             if store.is_stopped() {
-                return Err(StoreError::Stopped.into());
+                return Some(Err(StoreError::Stopped.into()));
             }
-            if self.with_replica(|replica| is_done(replica)).await {
-                return Ok(true);
-            }
-            if store.now() >= deadline {
-                return Ok(false);
-            }
-            let _timer = store.notify_at(store.now() + PERMIT_POLL_INTERVAL);
-            progress.await;
-        }
+            let is_done = is_done(replica);
+            (is_done || store.now() >= deadline).then_some(Ok(is_done))
+        };
+        store.wait_for(Some(PERMIT_POLL_INTERVAL), check).await
     }
 }

@@ -182,7 +182,7 @@ impl Store {
         let (now, prefix) = (self.inner.now(), keys.prefix().as_bytes());
         self.inner
             .replica
-            .write()
+            .blocking_write()
             .expire_idle(now, wall(), prefix, idle_timeout)?;
         self.inner.driver.wake();
         Ok(())

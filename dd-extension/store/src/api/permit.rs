@@ -195,20 +195,20 @@ impl Store {
         error: SpendError,
     ) -> ReserveError {
         let store = &self.inner;
-        let _permit = store.write_permits.read().await;
+        let _permit = store.replica.permit().await;
         let until = match error {
             SpendError::Spent { until } => until,
             SpendError::CutOff => return ReserveError::CutOff,
             SpendError::Store(error) => return ReserveError::Store(error),
             SpendError::Uncounted => {
-                return ReserveError::closed(budget.stock_state(&store.replica.read()));
+                return ReserveError::closed(budget.stock_state(&store.replica.blocking_read()));
             }
         };
         if until.is_some() {
             return ReserveError::SoldOut { until };
         }
         let leased = store.leased(budget);
-        let (now, replica) = (store.now(), store.replica.read());
+        let (now, replica) = (store.now(), store.replica.blocking_read());
         let held = budget.holdings(&replica, now);
         let Some(unclaimed) = budget.balance(&replica, now) else {
             return ReserveError::Counting;

@@ -182,7 +182,7 @@ impl Tracked {
             return;
         }
         let (now, key) = (store.now(), self.key.as_bytes());
-        let mut replica = store.replica.write();
+        let mut replica = store.replica.blocking_write();
         let removed = replica.update_at::<Connections, _, UpdateError>(
             now,
             Timestamp::ZERO,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dd_gossip::{Member, Term, TermView, UpdateError};
+use dd_gossip::{Member, Replica, Term, TermView, UpdateError};
 use parking_lot::Mutex;
 
 use crate::api::Store;
@@ -12,8 +12,8 @@ use crate::state::diagnostics::PrimaryStatus;
 impl Store {
     /// Returns the term of the primary, and the state of the members that an election depends on.
     pub async fn term(&self) -> TermView {
-        let _permit = self.inner.write_permits.read().await;
-        self.inner.replica.read().term(self.inner.now())
+        let store = &self.inner;
+        store.replica.read(|it| it.term(store.now())).await
     }
 
     /// Stores `term`, unless this node has a greater one. This also works while the store is full.
@@ -23,11 +23,11 @@ impl Store {
     /// Returns an [`UpdateError`] if the store has stopped or accepts no writes.
     pub async fn raise_term(&self, term: &Term) -> Result<(), UpdateError> {
         let store = &self.inner;
-        let _permit = store.write_permits.read().await;
-        let mut replica = store.lock_for_update().map_err(|_| UpdateError::Stopped)?;
-        replica.raise_term(store.now(), term)?;
-        store.wake_after(&replica);
-        Ok(())
+        let raise = |replica: &mut Replica| match store.is_stopped() {
+            true => Err(UpdateError::Stopped),
+            false => replica.raise_term(store.now(), term),
+        };
+        self.with_replica(raise).await
     }
 
     /// Returns the members as seen by this node, including itself.
@@ -39,8 +39,9 @@ impl Store {
     /// Also tells the other members that this node has a primary port.
     pub fn report_primary(&self, status: &Arc<Mutex<PrimaryStatus>>) {
         *self.inner.diagnostics.primary.lock() = Arc::downgrade(status);
-        let mut replica = self.inner.replica.write();
-        replica.announce_elections(true);
-        self.inner.wake_after(&replica);
+        self.inner.write_soon(|store, replica| {
+            replica.announce_elections(true);
+            store.wake_after(replica);
+        });
     }
 }

@@ -41,8 +41,8 @@ impl<'a> Roles<'a> {
 
     /// Returns `true` if this node is a read replica.
     pub async fn is_reader(self) -> bool {
-        let _permit = self.0.inner.write_permits.read().await;
-        self.0.inner.replica.read().is_reader()
+        let _permit = self.0.inner.replica.permit().await;
+        self.0.inner.replica.blocking_read().is_reader()
     }
 
     /// Returns `true` if `node` counts as down, although another member reaches it.
@@ -62,22 +62,22 @@ impl<'a> Roles<'a> {
 
     /// Returns the names of the roles that have a term.
     pub async fn stored(self) -> Vec<String> {
-        let _permit = self.0.inner.write_permits.read().await;
-        self.0.inner.replica.read().roles()
+        let _permit = self.0.inner.replica.permit().await;
+        self.0.inner.replica.blocking_read().roles()
     }
 
     /// Like [`Store::term`], for `role`.
     pub async fn term(self, role: &str) -> TermView {
         let store = &self.0.inner;
-        let _permit = store.write_permits.read().await;
-        store.replica.read().role_term(store.now(), role)
+        let _permit = store.replica.permit().await;
+        store.replica.blocking_read().role_term(store.now(), role)
     }
 
     /// Like [`Store::raise_term`], for `role`. Fails once this node has [retired](Self::retired).
     pub async fn raise_term(self, role: &str, term: &Term) -> Result<(), UpdateError> {
         let store = &self.0.inner;
-        let _permit = store.write_permits.read().await;
-        let mut replica = store.replica.write();
+        let _permit = store.replica.permit().await;
+        let mut replica = store.replica.blocking_write();
         // Check under the lock, so that no claim follows the driver's resignations.
         if !store.may_lead() {
             return Err(UpdateError::Stopped);
@@ -89,7 +89,7 @@ impl<'a> Roles<'a> {
 
     /// Waits until the store stops or the node leaves. The driver then resigns all roles.
     pub async fn retired(self) {
-        let mut changes = self.0.inner.lifecycle.ready.subscribe();
+        let mut changes = self.0.inner.lifecycle.readiness.subscribe();
         while self.0.inner.may_lead() && changes.changed().await.is_ok() {}
     }
 

@@ -67,7 +67,7 @@ pub(super) async fn stream<S>(
     let (store, flag) = (Arc::clone(store), Arc::clone(&is_cancelled));
     let encoded = spawn("backup-encoder", move || {
         let (snapshot, context) = {
-            let replica = store.replica.read();
+            let replica = store.replica.blocking_read();
             (take(&replica), replica.context().clone())
         };
         let stream = Stream {
@@ -170,7 +170,7 @@ impl Stream {
     /// the backup's snapshot keeps old values in memory.
     fn pins_scarce_memory(&self) -> bool {
         self.store.memory.check_critical(self.store.now())
-            && *self.store.replica.read().state().context() != self.context
+            && *self.store.replica.blocking_read().state().context() != self.context
     }
 }
 

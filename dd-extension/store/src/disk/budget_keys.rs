@@ -26,7 +26,7 @@ impl Store {
         restored: &Restored,
         keys: Vec<&'k [u8]>,
     ) -> Vec<&'k [u8]> {
-        let (wall, replica) = (wall(), self.inner.replica.read());
+        let (wall, replica) = (wall(), self.inner.replica.blocking_read());
         let states = [replica.values(wall), replica.former_values(restored, wall)];
         let (skipped, others): (Vec<_>, Vec<_>) = keys
             .into_iter()

@@ -137,7 +137,7 @@ impl Store {
             let node = slices.index.node().clone();
             // Take a new snapshot for each use. A long-lived snapshot would keep overwritten values
             // in memory.
-            let state = || self.inner.replica.read().state();
+            let state = || self.inner.replica.blocking_read().state();
             let baseline = aside::read_baseline(file)?;
             let baseline = baseline.unwrap_or_else(|| Baseline::new(&state(), &node));
             for range in slices.ranges() {
@@ -187,13 +187,13 @@ impl Store {
 /// cluster already has. The disk thread calls this after each commit.
 pub(crate) fn track_aside_files(store: &Inner, disk: &Disk) -> io::Result<()> {
     // A read replica has no writes of its own.
-    if store.replica.read().is_reader() {
+    if store.is_reader {
         return Ok(());
     }
     let files = aside::list(&disk.folder)?;
     disk.status.lock().set_aside.clone_from(&files);
     for file in files.iter().filter(|file| !aside::has_baseline(file)) {
-        let replica = store.replica.read();
+        let replica = store.replica.blocking_read();
         if !replica.is_caught_up() || replica.memory_readings().lacks_room_to_catch_up {
             break;
         }

@@ -125,7 +125,11 @@ impl Store {
             return Ok(false);
         };
         let restored = slices.load(&range)?;
-        let values = self.inner.replica.read().former_values(&restored, wall());
+        let values = self
+            .inner
+            .replica
+            .blocking_read()
+            .former_values(&restored, wall());
         let key = Some(&*key).filter(|key| values.key(key).is_some());
         let (changes, removes) = (true, false);
         let task = RestoreMode { changes, removes };
@@ -174,7 +178,11 @@ impl Store {
                 continue;
             }
             let restored = slices.load(&range)?;
-            let values = self.inner.replica.read().former_values(&restored, wall());
+            let values = self
+                .inner
+                .replica
+                .blocking_read()
+                .former_values(&restored, wall());
             let keys = values.keys_while(Bound::Included(range.start()), |key| range.contains(key));
             let keys = keys.filter(|key| is_selected(values, key));
             self.restore_in_batches(&restored, keys, task, &mut on_batch)?;
@@ -328,7 +336,7 @@ impl Store {
 
     fn differing_keys(&self, restored: &Restored, keys: &[&[u8]], removes: bool) -> Vec<String> {
         let wall = wall();
-        let replica = self.inner.replica.read();
+        let replica = self.inner.replica.blocking_read();
         let (present, source) = (replica.values(wall), replica.former_values(restored, wall));
         let differs = |key: &&&[u8]| match (present.key(key), source.key(key)) {
             (Some(present), Some(source)) => !present.is_same_as(source),

@@ -162,7 +162,7 @@ impl DiskWriter {
         let mut release_at = self.store.now();
         // A node without peers is caught up from the start. Record that now, so that its history
         // also covers the time before the first commit.
-        if self.store.replica.read().is_caught_up() {
+        if self.store.replica.blocking_read().is_caught_up() {
             self.log.note_current(schedule.interval);
         }
         loop {
@@ -183,7 +183,7 @@ impl DiskWriter {
     }
 
     fn shrink_policy(&self) -> ShrinkPolicy {
-        let usage = Usage::of(&self.store.replica.read());
+        let usage = Usage::of(&self.store.replica.blocking_read());
         ShrinkPolicy::resume(self.store.now(), usage, self.log.size())
     }
 
@@ -228,7 +228,7 @@ impl DiskWriter {
         shrink: &mut ShrinkPolicy,
     ) -> Option<Result<(), DiskError>> {
         let (caught_up, is_reader, has_vote) = {
-            let replica = self.store.replica.read();
+            let replica = self.store.replica.blocking_read();
             if self.is_behind_disk(&replica) {
                 return None;
             }
@@ -259,7 +259,7 @@ impl DiskWriter {
         // Take the snapshot last. The calls above can hang on a sick disk, and the memory policy
         // only learns of a snapshot in `write`.
         let (snapshot, usage, caught_up) = {
-            let replica = self.store.replica.read();
+            let replica = self.store.replica.blocking_read();
             let was_reset = caught_up && !replica.is_caught_up();
             if was_reset || self.is_behind_disk(&replica) {
                 return None;
@@ -314,7 +314,11 @@ impl DiskWriter {
         if let Some(notes) = notes {
             self.folder.save_notes(notes, self.store.is_stopped());
         }
-        let waited = self.store.replica.read().incomplete_for(self.store.now());
+        let waited = self
+            .store
+            .replica
+            .blocking_read()
+            .incomplete_for(self.store.now());
         if let Err(error) = self.folder.save_incomplete_for(waited.unwrap_or_default()) {
             log!(warn, %error, "failed to save how long the cluster has been incomplete");
         }
@@ -362,7 +366,7 @@ impl DiskWriter {
             && (is_new || wrote_snapshot)
         {
             let now = self.store.now();
-            self.store.replica.write().handle_kept(now, kept);
+            self.store.replica.blocking_write().handle_kept(now, kept);
             self.store.driver.wake();
             self.store.progress.notify_waiters();
         }
@@ -400,7 +404,7 @@ struct InterimCommits<'a> {
 
 impl SnapshotSource for InterimCommits<'_> {
     fn snapshot(&mut self) -> DiskSnapshot {
-        snapshot(&self.store.replica.read(), self.votes)
+        snapshot(&self.store.replica.blocking_read(), self.votes)
     }
 
     fn between_parts(&mut self, commit: &mut dyn FnMut(DiskSnapshot) -> Option<PersistedState>) {
@@ -412,7 +416,7 @@ impl SnapshotSource for InterimCommits<'_> {
             return;
         };
         if let Some(kept) = commit(self.snapshot()) {
-            store.replica.write().handle_written(&kept);
+            store.replica.blocking_write().handle_written(&kept);
             store.driver.wake();
             store.progress.notify_waiters();
             disk.finish(interim.number, None);

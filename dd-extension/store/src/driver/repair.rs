@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 use dd_gossip::{Changed, Damage, Replica, Time};
 use tokio::time::Instant;
 
+use crate::api::readiness::Readiness;
 use crate::driver::Driver;
 use crate::host;
 use crate::state::diagnostics::Repair;
@@ -77,7 +78,7 @@ impl Driver {
             }
         };
         let now = self.store.now();
-        let mut replica = self.store.replica.write();
+        let mut replica = self.store.replica.blocking_write();
         let unshared = replica.unshared();
         if damage == Damage::Sealed {
             log!(error, %node, unshared, "this node was removed from the cluster and was away for \
@@ -124,8 +125,7 @@ impl Driver {
     /// Discards the unsent frames of a replaced replica, and marks the store as catching up.
     pub(super) fn begin_resync(&mut self) {
         self.peers.values_mut().for_each(|waiting| *waiting = None);
-        self.store.lifecycle.ready.send_replace(false);
-        self.ready_by = None;
+        self.set_readiness(Readiness::CatchingUp);
         self.repairs.in_progress = true;
         self.repairs.postponed = None;
     }
@@ -144,14 +144,12 @@ impl Driver {
     /// Returns whether a connected peer can supply the data after a reset. If only read replicas
     /// remain, this replica holds the only authoritative copy.
     fn can_catch_up(&self) -> bool {
-        self.store.replica.read().can_catch_up()
+        self.store.replica.blocking_read().can_catch_up()
     }
 
     /// Handles the end of the initial catch-up after a start or a repair.
     pub(crate) fn caught_up(&mut self) {
         log!(info, node = %self.store.node, "caught up");
-        self.store.lifecycle.first_vote.begin(self.store.now());
-        self.store.lifecycle.ready.send_replace(true);
         if std::mem::take(&mut self.repairs.in_progress) {
             self.store.diagnostics.diverged.lock().clear();
             self.store.subscribers.changed(&Changed::All);

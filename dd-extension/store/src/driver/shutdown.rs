@@ -67,7 +67,7 @@ impl Driver {
             .await
             .is_ok();
         self.store.subscribers.close();
-        self.store.lifecycle.ready.send_modify(|_| {});
+        self.store.lifecycle.readiness.send_modify(|_| {});
         if flushed && closed {
             Ok(())
         } else {
@@ -79,7 +79,7 @@ impl Driver {
     pub(super) fn begin_leave(&mut self, now: Time) {
         let begin = || LeaveAttempt::begin(&self.store);
         self.leave_attempt.get_or_insert_with(begin).drain();
-        self.store.replica.write().set_leaving(true);
+        self.store.replica.blocking_write().set_leaving(true);
         self.leave_by.get_or_insert(now + self.stop_timeout);
     }
 
@@ -108,13 +108,9 @@ impl Driver {
     /// Deletes the keys owned by this process. They would otherwise remain until peers notice that
     /// it is gone.
     async fn delete_owned(&mut self) {
-        loop {
-            let permit = self.store.write_permits.read().await;
-            let has_more_work = self.store.replica.write().delete_owned(self.store.now());
-            drop(permit);
-            if !has_more_work {
-                return;
-            }
+        let store = &self.store;
+        let delete_some = |replica: &mut Replica| replica.delete_owned(store.now());
+        while store.replica.write(delete_some).await {
             tokio::task::yield_now().await;
         }
     }
@@ -125,12 +121,12 @@ impl Driver {
     /// silent peer if another member has everything.
     async fn flush(&mut self, has: fn(&Replica, &NodeId) -> bool) {
         let mut silent_at = Instant::now() + SILENCE_LIMIT;
-        let write_permits = Arc::clone(&self.store.write_permits);
+        let store = Arc::clone(&self.store);
         loop {
-            let permit = write_permits.read().await;
+            let permit = store.replica.permit().await;
             let now = self.store.now();
             self.store.replica.wake_driver_on_increment();
-            self.store.replica.write().push_now(now);
+            self.store.replica.blocking_write().push_now(now);
             if self.transmit(now) {
                 drop(permit);
                 tokio::task::yield_now().await;
@@ -144,7 +140,7 @@ impl Driver {
             // Clients are still served while the node leaves, so their barriers must complete or
             // time out as usual.
             self.wake_barriers(now);
-            let (store, network) = (&self.store, &mut self.network);
+            let network = &mut self.network;
             let deadline = store.barriers.deadlines.next();
             let event = tokio::select! {
                 biased;
@@ -160,7 +156,7 @@ impl Driver {
             if event.live_peer().is_some_and(|peer| lacking.contains(peer)) {
                 silent_at = Instant::now() + SILENCE_LIMIT;
             }
-            let permit = write_permits.read().await;
+            let permit = store.replica.permit().await;
             self.handle_input(event);
             drop(permit);
         }
@@ -172,7 +168,7 @@ impl Driver {
         &self,
         has: fn(&Replica, &NodeId) -> bool,
     ) -> (BTreeSet<NodeId>, bool) {
-        let replica = self.store.replica.read();
+        let replica = self.store.replica.blocking_read();
         let peers = self.peers.iter();
         let members = peers.filter(|(peer, _)| !replica.is_read_by(peer));
         let lacks =

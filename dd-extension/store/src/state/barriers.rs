@@ -16,8 +16,6 @@ pub(crate) struct Barriers {
     /// The default timeout, from [`StoreConfig::deadline`](crate::StoreConfig::deadline).
     pub(crate) timeout: Duration,
     pub(crate) deadlines: Deadlines,
-    /// Cancelled barriers that the driver still has to end.
-    pub(crate) cancelled: Mutex<Vec<Barrier>>,
     pub(crate) counts: Mutex<BarrierCounts>,
 }
 
@@ -26,7 +24,6 @@ impl Barriers {
         Self {
             timeout,
             deadlines: Deadlines::default(),
-            cancelled: Mutex::default(),
             counts: Mutex::default(),
         }
     }
@@ -43,26 +40,9 @@ struct PendingDeadlines {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Deadline(Time, u64);
+struct Deadline(Time, u64);
 
 impl Deadlines {
-    /// Registers a deadline. The caller must wake the driver afterwards.
-    pub(crate) fn add(&self, at: Time) -> Deadline {
-        let mut pending = self.0.lock();
-        let deadline = Deadline(at, pending.next);
-        pending.next += 1;
-        pending.deadlines.insert(deadline);
-        deadline
-    }
-
-    pub(crate) fn remove(&self, deadline: Deadline) {
-        self.0.lock().deadlines.remove(&deadline);
-    }
-
-    pub(crate) fn has_passed(&self, deadline: Deadline) -> bool {
-        !self.0.lock().deadlines.contains(&deadline)
-    }
-
     /// Returns the earliest pending deadline.
     pub(crate) fn next(&self) -> Option<Time> {
         self.0.lock().deadlines.first().map(|first| first.0)
@@ -90,13 +70,22 @@ pub(crate) struct Timer<'d>(&'d Deadlines, Deadline);
 impl<'d> Timer<'d> {
     /// Registers a deadline. The caller must wake the driver afterwards.
     pub(crate) fn new(deadlines: &'d Deadlines, at: Time) -> Self {
-        Self(deadlines, deadlines.add(at))
+        let mut pending = deadlines.0.lock();
+        let deadline = Deadline(at, pending.next);
+        pending.next += 1;
+        pending.deadlines.insert(deadline);
+        Self(deadlines, deadline)
+    }
+
+    /// Returns true once the driver has seen the deadline pass.
+    pub(crate) fn has_fired(&self) -> bool {
+        !self.0.0.lock().deadlines.contains(&self.1)
     }
 }
 
 impl Drop for Timer<'_> {
     fn drop(&mut self) {
-        self.0.remove(self.1);
+        self.0.0.lock().deadlines.remove(&self.1);
     }
 }
 

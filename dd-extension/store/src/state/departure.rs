@@ -69,12 +69,13 @@ impl Drop for LeaveAttempt {
     fn drop(&mut self) {
         let departure = &self.store.departure;
         departure.permits.lock().draining -= usize::from(self.is_draining);
-        // Lock first, so that we don't withdraw the announcement of an attempt that begins now.
-        let mut replica = self.store.replica.write();
-        if departure.attempts.fetch_sub(1, SeqCst) == 1 {
-            replica.set_leaving(false);
-            self.store.driver.wake();
-        }
+        // Count under the lock, so that we don't withdraw the announcement of a new attempt.
+        self.store.write_soon(|store, replica| {
+            if store.departure.attempts.fetch_sub(1, SeqCst) == 1 {
+                replica.set_leaving(false);
+                store.driver.wake();
+            }
+        });
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::PathBuf;
 use std::sync::Weak;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
 
 use crdt_core::Name;
@@ -27,8 +27,6 @@ pub(crate) struct Diagnostics {
     pub(crate) conflicts: Mutex<BTreeSet<Name>>,
     /// Peers that had a different state after the same events, and when that was first detected.
     pub(crate) diverged: Mutex<BTreeMap<NodeId, SystemTime>>,
-    /// Whether most members refuse this node's data.
-    pub(crate) is_outvoted: AtomicBool,
     pub(crate) repairs: Mutex<VecDeque<Repair>>,
     /// What is wrong with each of the password, token and secret files of the node.
     pub(crate) secret_file_warnings: Mutex<BTreeMap<PathBuf, String>>,

@@ -269,7 +269,7 @@ impl Inner {
         self.spend_locally(budget, units).unwrap_or_else(|| {
             let lease = self.lease(budget);
             let mut lease = lease.lock();
-            let (now, replica) = (self.now(), self.replica.read());
+            let (now, replica) = (self.now(), self.replica.blocking_read());
             let missing = units.saturating_sub(lease.units(&replica, now));
             // Request more units only if the unleased units cover the shortfall, so that other
             // nodes are not asked to return leased units. This call does not wait for the units
@@ -294,7 +294,7 @@ impl Inner {
         let spend: Take<bool> =
             |lease, replica, now, units| lease.spend(replica, now, units).then_some(true);
         self.take(&mut lease, units, spend).or_else(|| {
-            let is_refused = lease.refuses(&self.replica.read(), self.now(), units);
+            let is_refused = lease.refuses(&self.replica.blocking_read(), self.now(), units);
             is_refused.then_some(false)
         })
     }
@@ -305,7 +305,7 @@ impl Inner {
         if self.check_memory(now).is_err() {
             return false;
         }
-        let replica = self.replica.read();
+        let replica = self.replica.blocking_read();
         let is_requested = !replica.is_reader()
             && replica.can_reach_quorum(now)
             && !lease.refuses(&replica, now, needed)
@@ -335,7 +335,7 @@ impl Inner {
         lease: &Mutex<Lease>,
         reservation: &mut Reservation,
     ) -> Result<(), UpdateError> {
-        let (mut lease, mut replica) = (lease.lock(), self.replica.write());
+        let (mut lease, mut replica) = (lease.lock(), self.replica.blocking_write());
         let refunded = lease.refund(&mut replica, self.now(), wall(), reservation);
         self.wake_after(&replica);
         refunded
@@ -349,7 +349,11 @@ impl Inner {
     /// Returns the number of units leased to this node.
     pub(crate) fn leased(&self, budget: &Budget) -> u64 {
         let lease = self.existing_lease(budget);
-        let units = |lease: SharedLease| lease.lock().units(&self.replica.read(), self.now());
+        let units = |lease: SharedLease| {
+            lease
+                .lock()
+                .units(&self.replica.blocking_read(), self.now())
+        };
         lease.map_or(0, units)
     }
 
@@ -360,7 +364,7 @@ impl Inner {
         };
         let lease = self.existing_lease(budget);
         let lease = lease.as_deref().map(Mutex::lock);
-        let (now, replica) = (self.now(), self.replica.read());
+        let (now, replica) = (self.now(), self.replica.blocking_read());
         let left = match &lease {
             Some(lease) => lease.left(&replica, now)?,
             None => budget.left(&replica, now)?,
@@ -382,7 +386,7 @@ impl Inner {
             return None;
         }
         let now = self.now();
-        let taken = take(lease, &self.replica.read(), now, units)?;
+        let taken = take(lease, &self.replica.blocking_read(), now, units)?;
         if lease.runs_low(now) {
             self.leases.schedule(lease.budget());
         }
@@ -405,7 +409,7 @@ impl Inner {
         if let Some(taken) = self.take(&mut lease, units, take) {
             return Ok(SpendStep::Done(taken));
         }
-        let mut replica = self.replica.write();
+        let mut replica = self.replica.blocking_write();
         let now = self.now();
         // Update the replica's wall clock, which rate limit windows depend on. Just after startup,
         // the driver may not have set it yet.
@@ -470,7 +474,7 @@ impl Inner {
     }
 
     fn release_lease(&self, lease: &Mutex<Lease>) -> Result<(), UpdateError> {
-        let (mut lease, mut replica) = (lease.lock(), self.replica.write());
+        let (mut lease, mut replica) = (lease.lock(), self.replica.blocking_write());
         lease.give_back(&mut replica, self.now(), wall())
     }
 
@@ -483,7 +487,7 @@ impl Inner {
         self.progress.notify_waiters();
         let all = std::mem::take(&mut *self.leases.all.lock());
         for (budget, lease) in all {
-            let permit = self.write_permits.read().await;
+            let permit = self.replica.permit().await;
             if let Err(error) = self.release_lease(&lease) {
                 log!(warn, %error, "failed to return leased units to a budget");
             }
@@ -498,7 +502,7 @@ impl Inner {
         if self.leases.is_closed() {
             return Ok(None);
         }
-        let (now, mut replica) = (self.now(), self.replica.write());
+        let (now, mut replica) = (self.now(), self.replica.blocking_write());
         replica.set_wall(now, wall());
         let (ended, _) = lease.ended();
         lease.poll(&mut replica, now, wall())?;
@@ -554,7 +558,7 @@ pub(crate) async fn maintain_leases(store: Arc<Inner>) {
         }
         let mut next = next_check;
         for (budget, lease) in due {
-            let permit = store.write_permits.read().await;
+            let permit = store.replica.permit().await;
             let done = store.poll_lease(&lease);
             drop(permit);
             match done {

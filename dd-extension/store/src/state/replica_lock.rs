@@ -1,5 +1,15 @@
 //! The lock around the replica, which also writes the pending increments of counter handles.
 //!
+//! A slow operation, such as a script, holds the lock on a thread of its own, together with the
+//! exclusive *permit*. A task that waited for the lock meanwhile would block a runtime thread, and
+//! with it the reads of all other clients. So there are three ways to the replica:
+//!
+//! | Caller | Uses |
+//! | --- | --- |
+//! | An async function | [`ReplicaLock::read`] or [`ReplicaLock::write`], which wait for a permit |
+//! | A destructor | [`Inner::write_soon`], which leaves the work to the driver if it has to |
+//! | A synchronous function | `blocking_read` or `blocking_write`. A task that calls such a function holds a [permit](ReplicaLock::permit). |
+//!
 //! A counter handle collects increments in [`Stripes`]. *Folding* closes the stripes and writes
 //! their sum to the replica as one event. Taking the lock folds first, so pushes, barriers, disk
 //! commits, deletes and shutdown all see every earlier increment without knowing about handles.
@@ -8,6 +18,7 @@
 //! and the end of that write, and a key's deadline cannot change while its stripes are open.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -18,6 +29,7 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::time::Instant;
 
 use crate::error::StoreError;
+use crate::state::barriers::Timer;
 use crate::state::stripes::Stripes;
 use crate::state::{INITIAL_LOCK_TIMEOUT, Inner, MAX_LOCK_TIMEOUT};
 use crate::wall_clock::wall;
@@ -31,9 +43,12 @@ pub(super) const FOLD_INTERVAL: Duration = Duration::from_millis(1);
 const MAX_PENDING_COUNTERS: usize = 1024;
 
 /// A read-write lock around the replica.
-#[derive(Debug)]
 pub(crate) struct ReplicaLock {
     replica: RwLock<Replica>,
+    /// Write-locked during slow operations.
+    permits: Arc<tokio::sync::RwLock<()>>,
+    /// The work that [`Inner::write_soon`] has left to the driver.
+    deferred: Mutex<Vec<DeferredWrite>>,
     /// Whether `pending` holds buffered counter increments. Stays set until all of them have been
     /// written to the replica.
     has_pending: AtomicBool,
@@ -42,6 +57,11 @@ pub(crate) struct ReplicaLock {
     /// The instant from which the replica's [`Time`] is measured.
     started: Instant,
 }
+
+type DeferredWrite = Box<dyn FnOnce(&Inner, &mut Replica) + Send>;
+
+/// Keeps slow operations from starting.
+pub(crate) type Permit<'a> = tokio::sync::RwLockReadGuard<'a, ()>;
 
 #[derive(Debug, Default)]
 struct Pending {
@@ -68,15 +88,45 @@ impl ReplicaLock {
     pub(crate) fn new(replica: Replica, started: Instant) -> Self {
         Self {
             replica: RwLock::new(replica),
+            permits: Arc::default(),
+            deferred: Mutex::default(),
             has_pending: AtomicBool::new(false),
             pending: Mutex::default(),
             started,
         }
     }
 
+    /// Waits until no slow operation is running, and calls `run` under the read lock.
+    pub(crate) async fn read<R>(&self, run: impl FnOnce(&Replica) -> R) -> R {
+        let _permit = self.permit().await;
+        run(&self.blocking_read())
+    }
+
+    /// Waits until no slow operation is running, and calls `run` under the write lock.
+    pub(crate) async fn write<R>(&self, run: impl FnOnce(&mut Replica) -> R) -> R {
+        let _permit = self.permit().await;
+        run(&mut self.blocking_write())
+    }
+
+    /// Waits until no slow operation is running. Never wait for a permit while holding one: permits
+    /// are granted in order, so that deadlocks behind a slow operation that is waiting to start.
+    pub(crate) async fn permit(&self) -> Permit<'_> {
+        self.permits.read().await
+    }
+
+    /// Returns a permit, unless a slow operation is running or waiting to start.
+    pub(crate) fn try_permit(&self) -> Option<Permit<'_>> {
+        self.permits.try_read().ok()
+    }
+
+    /// Returns the source of permits, for those that outlive a borrow of the store.
+    pub(crate) fn permits(&self) -> Arc<tokio::sync::RwLock<()>> {
+        Arc::clone(&self.permits)
+    }
+
     /// Locks the replica for writing, and applies the buffered increments of counter handles to it.
     #[inline]
-    pub(crate) fn write(&self) -> RwLockWriteGuard<'_, Replica> {
+    pub(crate) fn blocking_write(&self) -> RwLockWriteGuard<'_, Replica> {
         let mut replica = self.replica.write();
         if self.has_pending() {
             self.fold(&mut replica);
@@ -86,9 +136,9 @@ impl ReplicaLock {
 
     /// Applies the buffered increments of counter handles to the replica, and locks it for reading.
     #[inline]
-    pub(crate) fn read(&self) -> RwLockReadGuard<'_, Replica> {
+    pub(crate) fn blocking_read(&self) -> RwLockReadGuard<'_, Replica> {
         match self.has_pending() {
-            true => RwLockWriteGuard::downgrade(self.write()),
+            true => RwLockWriteGuard::downgrade(self.blocking_write()),
             false => self.replica.read(),
         }
     }
@@ -168,13 +218,54 @@ impl ReplicaLock {
 }
 
 impl Inner {
+    /// Calls `run` under the write lock: now, or in the driver's next tick if a slow operation is in
+    /// the way. Calls take effect in order.
+    pub(crate) fn write_soon(&self, run: impl FnOnce(&Self, &mut Replica) + Send + 'static) {
+        if let Some(_permit) = self.replica.try_permit() {
+            let mut replica = self.replica.blocking_write();
+            self.run_deferred_writes(&mut replica);
+            return run(self, &mut replica);
+        }
+        self.replica.deferred.lock().push(Box::new(run));
+        self.driver.wake();
+    }
+
+    /// Does the work that [`write_soon`](Self::write_soon) has left to the driver.
+    pub(crate) fn run_deferred_writes(&self, replica: &mut Replica) {
+        let deferred = std::mem::take(&mut *self.replica.deferred.lock());
+        deferred.into_iter().for_each(|run| run(self, replica));
+    }
+
+    /// Calls `check` under the read lock until it returns a value: now, after each input from a
+    /// peer, when a barrier's deadline passes, and at each `interval`.
+    pub(crate) async fn wait_for<T>(
+        &self,
+        interval: Option<Duration>,
+        mut check: impl FnMut(&Replica) -> Option<T>,
+    ) -> T {
+        let mut timer = None;
+        loop {
+            let mut progress = pin!(self.progress.notified());
+            progress.as_mut().enable();
+            if let Some(outcome) = self.replica.read(&mut check).await {
+                return outcome;
+            }
+            if let Some(interval) = interval
+                && timer.as_ref().is_none_or(Timer::has_fired)
+            {
+                timer = Some(self.notify_at(self.now() + interval));
+            }
+            progress.await;
+        }
+    }
+
     /// Locks the replica for a write by the application, unless the store has stopped.
     ///
     /// The driver takes this lock before its last push and disk commit. Checking under the lock
     /// therefore ensures that they include every write that succeeds.
     #[inline]
     pub(crate) fn lock_for_update(&self) -> Result<RwLockWriteGuard<'_, Replica>, StoreError> {
-        let replica = self.replica.write();
+        let replica = self.replica.blocking_write();
         match self.is_stopped() {
             true => Err(StoreError::Stopped),
             false => Ok(replica),

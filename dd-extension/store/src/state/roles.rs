@@ -30,9 +30,9 @@ impl Inner {
     /// before its last flush, because a stopping store rejects the writes of other tasks.
     pub(crate) async fn resign_roles(&self) {
         self.roles.has_retired.store(true, Ordering::Release);
-        self.lifecycle.ready.send_modify(|_| {});
-        let _permit = self.write_permits.read().await;
-        let mut replica = self.replica.write();
+        self.lifecycle.readiness.send_modify(|_| {});
+        let _permit = self.replica.permit().await;
+        let mut replica = self.replica.blocking_write();
         let now = self.now();
         for role in replica.roles() {
             if let Some(mut term) = replica.role_term(now, &role).term

@@ -39,8 +39,9 @@ impl StoreStatus {
         let memory = resident();
         Self {
             cluster: locked.cluster,
-            is_reader: locked.is_reader,
-            replica: store.replica.write().status(),
+            is_reader: store.is_reader,
+            readiness: store.readiness(),
+            replica: store.replica.blocking_write().status(),
             members: store.membership.members.lock().clone(),
             awaited: store.awaited_members(),
             expected_nodes: store.membership.expected_nodes,
@@ -100,7 +101,6 @@ impl StoreStatus {
 /// The fields of a status that are read together under the replica's read lock.
 struct ReplicaSection {
     cluster: ClusterId,
-    is_reader: bool,
     regions: Vec<RegionStatus>,
     profiles: BTreeMap<NodeId, NodeProfile>,
     conflicts: Vec<String>,
@@ -116,7 +116,7 @@ struct ReplicaSection {
 impl ReplicaSection {
     fn of(store: &Inner) -> Self {
         let known = store.diagnostics.conflicts.lock();
-        let replica = store.replica.read();
+        let replica = store.replica.blocking_read();
         let conflicts = known.clone();
         drop(known);
         let count_awaited = replica.defer_tombstones_awaited(store.now());
@@ -125,7 +125,6 @@ impl ReplicaSection {
         regions.retain(|region| region.members > 0);
         Self {
             cluster: replica.cluster().clone(),
-            is_reader: replica.is_reader(),
             regions,
             profiles: NodeProfile::all(store, &replica),
             conflicts: current_conflicts(&replica, conflicts),

@@ -227,8 +227,8 @@ impl Families {
         );
         self.gauge(
             "dd_ready",
-            "1 when the store has caught up",
-            [([], i64::from(replica.caught_up && !replica.outvoted))],
+            "1 while the store passes its readiness probe",
+            [([], i64::from(status.readiness == crate::Readiness::Ready))],
         );
         self.gauge(
             "dd_syncing",

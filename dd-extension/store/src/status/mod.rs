@@ -22,6 +22,7 @@ use dd_gossip::{
 };
 
 use crate::api::Store;
+use crate::api::readiness::Readiness;
 use crate::cluster::certificate::CertificateState;
 use crate::error::StoreError;
 use crate::state::diagnostics::{BarrierCounts, PrimaryStatus, Repair, TwoSecrets};
@@ -92,6 +93,7 @@ pub struct StoreStatus {
     pub replica: Status,
     /// Whether this node is a [read replica](crate::Cluster::read).
     pub is_reader: bool,
+    pub(crate) readiness: Readiness,
     /// All known nodes, including this one, sorted by name. Nodes that left or were removed stay
     /// listed for a while. A read replica lists itself, its source and, as `down`, its candidate
     /// sources.

@@ -221,7 +221,7 @@ impl Store {
             if disk_fails() {
                 self.inner.in_runtime(|| sleep(DISK_GRACE)).await;
             }
-            let permit = self.by_bytes().write_permit().await;
+            let permit = self.inner.replica.permit().await;
             let disk_failed = disk_fails();
             let settings = Settings::local(&self.inner);
             if let Err(error) = self.publish_profile_now() {
@@ -243,7 +243,7 @@ impl Store {
     fn publish_profile_now(&self) -> Result<(), StoreError> {
         self.check()?;
         let (now, mut local) = (self.inner.now(), NodeProfile::local(&self.inner));
-        let mut replica = self.inner.replica.write();
+        let mut replica = self.inner.replica.blocking_write();
         // Read replicas cannot write.
         if replica.is_alone() || replica.is_reader() {
             return Ok(());

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dd_fault_test::{Scenario, Script};
-use dd_store::{Consistency, Store};
+use dd_store::{Consistency, Readiness, Store};
 use tokio::time::{Instant, sleep};
 
 /// Starts `node` and waits like `/readyz`. Returns how much longer that took than catching up.
@@ -14,7 +14,7 @@ async fn start_and_probe(cluster: &Script, node: usize) -> Duration {
     cluster.call(node, "GET key").await;
     assert!(caught_up.elapsed() < Duration::from_millis(50));
     while cluster
-        .with_store(node, async |store| store.awaits_first_vote())
+        .with_store(node, async |store| store.readiness() != Readiness::Ready)
         .await
     {
         sleep(Duration::from_millis(1)).await;

@@ -37,7 +37,10 @@ impl ByteStore {
 
     /// Returns the causal context: the set of events that this node has seen.
     pub fn context(&self) -> Context {
-        self.0.inner.replica.read().context().clone()
+        self.0.inner.read_or_stale(
+            |replica| replica.context().clone(),
+            |view| view.context().clone(),
+        )
     }
 
     /// Returns the keys starting with `prefix` that have changed since the causal context `since`.
@@ -45,7 +48,7 @@ impl ByteStore {
     /// Returns `None` if those keys cannot be determined, because `since` predates a delete whose
     /// tombstone has been garbage-collected or does not identify a key.
     pub fn changed_since(&self, since: &Context, prefix: &Name) -> Option<BTreeSet<Name>> {
-        let state = self.0.inner.replica.read().state();
+        let state = self.0.inner.replica.blocking_read().state();
         if state.is_behind_floor(since) {
             return None;
         }
@@ -69,7 +72,7 @@ impl ByteStore {
     /// example because a member is down. They read as empty, but
     /// [`changed_since`](Self::changed_since) doesn't report their expiry.
     pub fn ended_keys(&self, prefix: &Name) -> Vec<Name> {
-        let replica = self.0.inner.replica.read();
+        let replica = self.0.inner.replica.blocking_read();
         let ended = replica.ended_keys().filter(|key| key.starts_with(prefix));
         ended.cloned().collect()
     }
@@ -82,7 +85,7 @@ impl ByteStore {
             .0
             .inner
             .replica
-            .read()
+            .blocking_read()
             .owned_prefixes()
             .cloned()
             .collect();

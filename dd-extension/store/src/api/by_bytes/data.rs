@@ -52,9 +52,9 @@ impl ByteStore {
     pub fn trees(&self, key: &[u8]) -> Result<Vec<(Shape, Node)>, StoreError> {
         self.0.check_key(key)?;
         let store = &self.0.inner;
-        let shapes = store.replica.read().shapes(key).into_iter();
-        // An expired key stays in the replica for a while, but must be hidden.
-        let trees = shapes.filter_map(|shape| {
+        let shapes: Vec<Shape> =
+            store.read_values(|values| values.shapes(key).filter_map(Shape::parse).collect());
+        let trees = shapes.into_iter().filter_map(|shape| {
             let tree = store.value(key, &shape)?;
             Some((shape, tree))
         });

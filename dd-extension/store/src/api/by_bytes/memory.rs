@@ -136,16 +136,17 @@ impl ByteStore {
 
     /// Starts or stops remembering evicted keys for [`take_eviction`](Self::take_eviction).
     pub fn track_evictions(&self, is_on: bool) {
-        self.0.inner.replica.write().track_evictions(is_on);
+        let store = &self.0.inner;
+        store.write_soon(move |_, replica| replica.track_evictions(is_on));
     }
 
     /// Returns whether this node has evicted `key` since the last call for that key.
     pub fn take_eviction(&self, key: &[u8]) -> bool {
-        self.evicts() && self.0.inner.replica.write().take_eviction(key)
+        self.evicts() && self.0.inner.replica.blocking_write().take_eviction(key)
     }
 
     /// Returns the number of keys that this node has evicted since it started.
     pub fn evicted_keys(&self) -> u64 {
-        self.0.inner.replica.read().counts().keys_evicted
+        self.0.inner.replica.blocking_read().counts().keys_evicted
     }
 }

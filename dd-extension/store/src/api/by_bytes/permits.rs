@@ -1,7 +1,5 @@
 //! Waiting for a turn to write without blocking a runtime thread.
 
-use std::sync::Arc;
-
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, TryLockError};
 
 use super::ByteStore;
@@ -42,7 +40,7 @@ impl ByteStore {
     /// permit](Self::exclusive_permit). Writing without a permit during that time would block a
     /// runtime thread.
     pub async fn write_permit(&self) -> WritePermit {
-        WritePermit(Arc::clone(&self.0.inner.write_permits).read_owned().await)
+        WritePermit(self.0.inner.replica.permits().read_owned().await)
     }
 
     /// Tries to acquire a write permit without waiting.
@@ -51,14 +49,14 @@ impl ByteStore {
     ///
     /// Fails if another task holds an exclusive permit.
     pub fn try_write_permit(&self) -> Result<WritePermit, TryLockError> {
-        let permit = Arc::clone(&self.0.inner.write_permits).try_read_owned();
+        let permit = self.0.inner.replica.permits().try_read_owned();
         permit.map(WritePermit)
     }
 
     /// Acquires an exclusive permit, waiting until all other permits are released. Use it for a
     /// slow write that runs outside the runtime's threads.
     pub async fn exclusive_permit(&self) -> ExclusivePermit {
-        ExclusivePermit(Arc::clone(&self.0.inner.write_permits).write_owned().await)
+        ExclusivePermit(self.0.inner.replica.permits().write_owned().await)
     }
 
     /// Deprecated alias of [`write_permit`](Self::write_permit).

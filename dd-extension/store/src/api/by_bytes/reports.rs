@@ -1,7 +1,6 @@
 //! What the store tells a server about the node, and what a server adds to the store's status.
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::Ordering;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Weak};
 
@@ -17,35 +16,40 @@ use crate::state::redis_stats::RedisStats;
 impl ByteStore {
     /// Returns whether this is the only node in the cluster.
     pub fn is_alone(&self) -> bool {
-        self.0.inner.replica.read().is_alone()
+        self.0.inner.replica.blocking_read().is_alone()
     }
 
     /// Returns the number of other nodes in the cluster.
     pub fn other_nodes(&self) -> usize {
-        self.0.inner.replica.read().nodes().saturating_sub(1)
+        self.0
+            .inner
+            .replica
+            .blocking_read()
+            .nodes()
+            .saturating_sub(1)
     }
 
     /// Returns the number of other members that this node is connected to.
     pub fn connected_members(&self) -> usize {
-        self.0.inner.replica.read().connected_members()
+        self.0.inner.replica.blocking_read().connected_members()
     }
 
     /// Returns whether this node is partway through a long sync with a peer, and how many such
     /// syncs have started. During one, reads may see a write without the writes that it depends on.
     pub fn syncing(&self) -> (bool, u64) {
-        self.0.inner.replica.read().syncing()
+        self.0.inner.replica.blocking_read().syncing()
     }
 
     /// Returns the number of keys that this node has seen expire since it started.
     pub fn expired_keys(&self) -> u64 {
-        self.0.inner.replica.read().counts().keys_expired
+        self.0.inner.replica.blocking_read().counts().keys_expired
     }
 
     /// Returns the number of other live members. On a [read replica](crate::Cluster::read), returns
     /// the number of read replicas that it feeds.
     pub fn followers(&self) -> usize {
         let store = &self.0.inner;
-        if store.replica.read().is_reader() {
+        if store.is_reader {
             let readers = store.membership.readers.lock();
             return readers
                 .iter()
@@ -62,13 +66,14 @@ impl ByteStore {
     pub fn is_fed(&self) -> Option<bool> {
         let store = &self.0.inner;
         let is_source = |other: &Member| other.node != store.node && other.state == MemberState::Up;
-        let is_reader = store.replica.read().is_reader();
-        is_reader.then(|| store.membership.members.lock().iter().any(is_source))
+        store
+            .is_reader
+            .then(|| store.membership.members.lock().iter().any(is_source))
     }
 
     /// Returns the number of other nodes known to have all local writes.
     pub fn confirmed_now(&self) -> usize {
-        let mut replica = self.0.inner.replica.write();
+        let mut replica = self.0.inner.replica.blocking_write();
         let Ok(confirm) = replica.begin_confirm(1) else {
             return 0;
         };
@@ -86,13 +91,13 @@ impl ByteStore {
 
     /// Returns the number of keys that have an expiry time.
     pub fn ending_keys(&self) -> usize {
-        self.0.inner.replica.read().expiring_key_count()
+        self.0.inner.replica.blocking_read().expiring_key_count()
     }
 
     /// Returns the number of keys that have an expiry time in each database. Keys without a
     /// database's prefix count towards database 0.
     pub fn expiring_keys_by_database(&self) -> Vec<usize> {
-        let replica = self.0.inner.replica.read();
+        let replica = self.0.inner.replica.blocking_read();
         let counts = Database::all().map(|database| replica.expiring_key_count_in(database));
         let mut counts: Vec<usize> = counts.collect();
         counts[0] += replica.expiring_key_count() - counts.iter().sum::<usize>();
@@ -108,7 +113,7 @@ impl ByteStore {
     pub fn disk(&self) -> Result<Option<DiskStatus>, StoreError> {
         self.0.check()?;
         let store = &self.0.inner;
-        Ok(DiskStatus::of(store, &store.replica.read()))
+        Ok(DiskStatus::of(store, &store.replica.blocking_read()))
     }
 
     /// Returns whether the store is stopped.
@@ -116,18 +121,12 @@ impl ByteStore {
         self.0.inner.is_stopped()
     }
 
-    /// Returns true if the store is not ready because most members refuse its data.
-    #[doc(hidden)]
-    pub fn is_outvoted(&self) -> bool {
-        self.0.inner.diagnostics.is_outvoted.load(Ordering::Relaxed)
-    }
-
     /// Waits until the store is stopped.
     pub fn stopped(&self) -> impl Future<Output = ()> + use<> {
         let store = self.0.clone();
         async move {
-            // The `ready` channel is also notified when the store stops.
-            let mut ready = store.inner.lifecycle.ready.subscribe();
+            // This channel is also notified when the store stops.
+            let mut ready = store.inner.lifecycle.readiness.subscribe();
             while !store.inner.is_stopped() && ready.changed().await.is_ok() {}
         }
     }

@@ -403,7 +403,7 @@ impl Inner {
     /// Implements [`ByteStore::raise_memory_limit`](crate::by_bytes::ByteStore::raise_memory_limit).
     pub(crate) fn raise_memory_limit(&self, max: MaxMemory) -> bool {
         let memory = &self.memory;
-        let mut replica = self.replica.write();
+        let mut replica = self.replica.blocking_write();
         let mut state = memory.state.lock();
         if memory.limit().is_none_or(|limit| max.bytes() <= limit) {
             return false;

@@ -4,9 +4,13 @@
 //! older version. After the heal, those deletes can reach our neighbours before we have restored
 //! the keys. A delete only removes the events that its node had seen, so values that we write during
 //! the partition stay visible.
+//!
+//! Subscribers see a renewal as a change. After a link breaks, a member may only seem lost until a
+//! route to it is reported, so the renewal waits briefly, and is dropped if it is no longer needed.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
+use std::time::Duration;
 
 use crdt_core::{Name, holds};
 use dd_gossip_types::{NodeId, Time};
@@ -17,28 +21,52 @@ use crate::expiry::owned::Owned;
 
 /// Maximum number of keys that are written in one step, which then takes about a millisecond.
 const RENEWAL_BATCH: usize = 256;
+/// Time in which the reports of routes cross the longest supported chain of members.
+const ROUTE_SETTLE_TIME: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Renewal {
     /// The other members that we reach, directly or not.
     reached: BTreeSet<NodeId>,
+    /// The loss that will start a renewal if it lasts.
+    pending: Option<Loss>,
     /// The members whose latest process has sent its dead nodes, and so needs a majority to delete.
     upgraded: BTreeSet<NodeId>,
     /// When the running renewal began, and where its next batch starts.
     progress: Option<(Time, Bound<Name>)>,
 }
 
+#[derive(Clone, Debug)]
+struct Loss {
+    /// The members that we have reached at some time since just before the loss.
+    reached_before: BTreeSet<NodeId>,
+    /// Whether we reached no member just before it.
+    was_alone: bool,
+    due: Time,
+}
+
 impl Renewal {
     pub(super) fn poll_timeout(&self) -> Option<Time> {
-        self.progress.as_ref().map(|(began, _)| *began)
+        let running = self.progress.as_ref().map(|(began, _)| *began);
+        running.or(self.pending.as_ref().map(|loss| loss.due))
+    }
+
+    /// Returns true if the members that we no longer reach after `loss` may delete our keys.
+    fn is_needed(&self, core: &Core, loss: &Loss) -> bool {
+        let is_member = |node: &NodeId| core.peers.get(node).is_some_and(|peer| peer.member);
+        let is_minority = !core.peers.side(self.reached.len() + 1).is_majority();
+        let mut lost = loss.reached_before.difference(&self.reached);
+        let has_lost_deleter =
+            lost.any(|lost| is_member(lost) && (is_minority || !self.upgraded.contains(lost)));
+        // A node that is alone has no neighbour who could see a gap, so it waits for the first.
+        (has_lost_deleter || is_minority && loss.was_alone) && !self.reached.is_empty()
     }
 }
 
 impl Owned {
-    /// Starts a renewal if the members that we reach have changed, and the others may delete our
+    /// Schedules a renewal if the members that we reach have changed, and the others may delete our
     /// keys. Suspected members count as lost, so that the renewal comes before their deletes.
     pub(super) fn schedule_renewal(&mut self, core: &Core, now: Time) {
-        let is_member = |node: &NodeId| core.peers.get(node).is_some_and(|peer| peer.member);
         let reached: BTreeSet<NodeId> = core
             .peers
             .values()
@@ -49,21 +77,17 @@ impl Owned {
         renewal
             .upgraded
             .retain(|node| core.peers.get(node).is_some());
-        let is_minority = !core.peers.side(reached.len() + 1).is_majority();
-        let has_lost_deleter = renewal
-            .reached
-            .difference(&reached)
-            .any(|lost| is_member(lost) && (is_minority || !renewal.upgraded.contains(lost)));
-        // A node that is alone has no neighbour who could see a gap, so it waits for the first.
-        let was_postponed = is_minority && renewal.reached.is_empty();
-        if (has_lost_deleter || was_postponed)
-            && !reached.is_empty()
+        let reached_before = std::mem::replace(&mut renewal.reached, reached);
+        let mut loss = renewal.pending.take().unwrap_or(Loss {
+            reached_before: BTreeSet::new(),
+            was_alone: reached_before.is_empty(),
+            due: now + ROUTE_SETTLE_TIME.min(core.config.timing.orphaned / 2),
+        });
+        loss.reached_before.extend(reached_before);
+        let is_needed = renewal.is_needed(core, &loss)
             && !self.local_values.is_empty()
-            && holds!("minority-renews-owned-keys")
-        {
-            renewal.progress = Some((now, Bound::Unbounded));
-        }
-        renewal.reached = reached;
+            && holds!("minority-renews-owned-keys");
+        renewal.pending = is_needed.then_some(loss);
     }
 }
 
@@ -80,7 +104,11 @@ impl Expiry {
 
     /// Writes the next batch of keys, if a renewal is running.
     pub(crate) fn renew_owned_keys(&mut self, core: &mut Core, now: Time) {
-        let Some((began, from)) = self.owned.renewal.progress.take() else {
+        let renewal = &mut self.owned.renewal;
+        if renewal.pending.take_if(|loss| loss.due <= now).is_some() {
+            renewal.progress = Some((now, Bound::Unbounded));
+        }
+        let Some((began, from)) = renewal.progress.take() else {
             return;
         };
         let rest = self.owned.local_values.range((from, Bound::Unbounded));

@@ -1,0 +1,90 @@
+//! Decides the store's [`Readiness`]. Everything else that reports it is derived from that.
+
+use std::time::Duration;
+
+use dd_gossip::{Replica, Time};
+
+use crate::api::readiness::Readiness;
+use crate::driver::Driver;
+use crate::state::Inner;
+
+/// Maximum time for which a cache that has caught up evicts before it serves clients. Peers with a
+/// higher limit may fill it as fast as it evicts.
+const MAX_INITIAL_EVICTION: Duration = Duration::from_secs(60);
+/// Maximum time from catching up to being ready. The vote may need a member that never returns.
+const MAX_VOTE_WAIT: Duration = Duration::from_secs(10);
+
+/// The driver's copy of the published state.
+pub(super) struct ReadinessState {
+    current: Readiness,
+    /// When a state with a time limit ends at the latest.
+    pub(super) deadline: Option<Time>,
+    /// Whether the store has been ready before. It then does not wait for its vote again.
+    was_ready: bool,
+}
+
+impl ReadinessState {
+    pub(super) fn new(store: &Inner) -> Self {
+        let current = *store.lifecycle.readiness.borrow();
+        Self {
+            current,
+            deadline: time_limit(current).map(|limit| store.now() + limit),
+            was_ready: current == Readiness::Ready,
+        }
+    }
+
+    fn next(&self, store: &Inner, replica: &Replica, now: Time) -> Readiness {
+        use Readiness::{AwaitingVote, Evicting, Outvoted};
+        let is_over = |state| self.current == state && self.deadline.is_some_and(|at| now >= at);
+        let has_served = self.current.serves() || self.current == Outvoted;
+        if replica.is_outvoted() {
+            Outvoted
+        } else if !replica.is_caught_up() {
+            match (replica.is_refused(), replica.connected_members()) {
+                (true, _) => Readiness::Refused,
+                (false, 0) => Readiness::WaitingForMembers,
+                (false, _) => Readiness::CatchingUp,
+            }
+        } else if !has_served && !is_over(Evicting) && store.memory.is_overfull_cache(replica) {
+            // It would reject writes until then, even those outside the cache.
+            Evicting
+        } else if self.was_ready || is_over(AwaitingVote) || store.is_reader || replica.votes() {
+            Readiness::Ready
+        } else {
+            AwaitingVote
+        }
+    }
+}
+
+fn time_limit(state: Readiness) -> Option<Duration> {
+    match state {
+        Readiness::Evicting => Some(MAX_INITIAL_EVICTION),
+        Readiness::AwaitingVote => Some(MAX_VOTE_WAIT),
+        _ => None,
+    }
+}
+
+impl Driver {
+    pub(super) fn update_readiness(&mut self, now: Time) {
+        let replica = self.store.replica.without_folding().read();
+        let next = self.readiness.next(&self.store, &replica, now);
+        drop(replica);
+        self.set_readiness(next);
+    }
+
+    pub(super) fn set_readiness(&mut self, next: Readiness) {
+        let (store, state) = (&self.store, &mut self.readiness);
+        let previous = std::mem::replace(&mut state.current, next);
+        if next == previous {
+            return;
+        }
+        state.deadline = time_limit(next).map(|limit| store.now() + limit);
+        state.was_ready |= next == Readiness::Ready;
+        store.lifecycle.readiness.send_replace(next);
+        if next == Readiness::Outvoted {
+            log!(error, node = %store.node, "most members refuse this node's data, so it is not ready: see its status for the remedy");
+        } else if next.serves() && !previous.serves() {
+            self.caught_up();
+        }
+    }
+}
