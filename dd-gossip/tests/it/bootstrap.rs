@@ -64,7 +64,9 @@ fn start_with_all(has_data: &[bool]) -> Members {
         members.with(at, |swim, _| {
             let (name, timing) = (Members::name(at), SwimTiming::default());
             let new = Swim::new(name.clone(), name.to_string(), 1, false, timing, 1);
-            *swim = new.of_nodes(3).bootstrap_with_all(*has_data);
+            *swim = new
+                .of_nodes(3)
+                .bootstrap_quorum(dd_gossip::BootstrapQuorum::all_unless(*has_data));
         });
         (0..at).for_each(|other| members.connect(other, at));
     }

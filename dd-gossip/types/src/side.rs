@@ -47,7 +47,7 @@ impl Side {
         Self { voters, ..self }
     }
 
-    /// Sets the number of removed nodes that may not know yet that they are no longer members.
+    /// Sets the number of removed nodes that the other side may still count as members.
     #[must_use]
     pub const fn with_removed(self, removed: usize) -> Self {
         Self { removed, ..self }

@@ -375,6 +375,7 @@ impl World {
                 data: world.has_directories.then_some(directory.as_path()),
                 timing: world.membership,
                 removal_grace: world.removal_grace,
+                region: None,
             };
             let boot = process.boot(settings, transport, dialer(&world, node), config);
             if let Err(error) = boot.await {

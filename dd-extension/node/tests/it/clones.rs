@@ -74,3 +74,31 @@ fn nodes_that_move_find_each_other_again() {
     a.ask_until("status", |status| status.contains("b:up:equal"));
     assert!(!reports_no_seed(&data("b")));
 }
+
+#[test]
+fn a_node_that_moves_with_an_outdated_seed_keeps_its_members() {
+    let folder = tempfile::tempdir().unwrap();
+    let (_a, mut b) = pair(folder.path());
+    b.kill();
+    let outdated = free_address().unwrap().to_string();
+    let mut b = start("b", &folder.path().join("b"), &["--seed", &outdated]);
+    b.ask_until("status", |status| status.contains("a:up:equal"));
+}
+
+#[test]
+fn a_clone_on_the_address_of_a_former_member_stays_apart() {
+    let folder = tempfile::tempdir().unwrap();
+    let (mut a, _b) = pair(folder.path());
+    let mut c = start("c", &folder.path().join("c"), &["--seed", a.address()]);
+    let address = c.address().to_owned();
+    c.ask_until("get motto", |it| it.ends_with("production"));
+    assert_eq!(c.ask("leave"), "ok left");
+    assert!(c.end().success());
+    a.ask_until("members", |members| members.contains("c left"));
+    a.close();
+    assert!(a.end().success());
+
+    let data = folder.path().join("a");
+    let _clone = start("a", &data, &["--listen", &address, "--seed", &address]);
+    wait_until("the clone reports its state", || reports_no_seed(&data));
+}

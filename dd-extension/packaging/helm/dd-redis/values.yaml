@@ -64,6 +64,8 @@ tolerations: []
 # How many other nodes a starting pod must reach before it counts as started, so that a rollout stops
 # if the pods cannot talk to each other. Set it to 0 to start a lone survivor.
 startupPeers: 1
+# An empty cluster only starts when all its pods are running. With false, a majority is enough.
+bootstrapWithAll: true
 # Set this once the cluster runs. It then never starts empty, even if all pods lose their volumes.
 joinOnly: false
 # Spreads the pods over zones: ScheduleAnyway where possible, or DoNotSchedule strictly.

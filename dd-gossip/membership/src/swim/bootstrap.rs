@@ -33,12 +33,23 @@ pub(super) enum Phase {
 
 /// How many of the expected nodes must have met before they bootstrap a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum BootstrapQuorum {
+pub enum BootstrapQuorum {
+    /// More than half of them.
     Majority,
     /// All of them, because this node has no data and a missing one may have it.
     All,
     /// A majority, but nodes with lower names may be waiting for all.
     MajorityWithData,
+}
+
+impl BootstrapQuorum {
+    /// Returns the quorum of a node in a cluster that only starts empty with all its nodes.
+    pub fn all_unless(has_data: bool) -> Self {
+        match has_data {
+            true => Self::MajorityWithData,
+            false => Self::All,
+        }
+    }
 }
 
 impl Swim {
@@ -64,14 +75,11 @@ impl Swim {
         self
     }
 
-    /// Lets nodes without data bootstrap a cluster only when all expected nodes have met. If this
-    /// node `has_data`, it still bootstraps with a majority.
+    /// Sets how many of the expected nodes must have met before they bootstrap a cluster.
+    #[doc(hidden)]
     #[must_use]
-    pub fn bootstrap_with_all(mut self, has_data: bool) -> Self {
-        self.quorum = match has_data {
-            true => BootstrapQuorum::MajorityWithData,
-            false => BootstrapQuorum::All,
-        };
+    pub fn bootstrap_quorum(mut self, quorum: BootstrapQuorum) -> Self {
+        self.quorum = quorum;
         self
     }
 

@@ -3,16 +3,29 @@
 //! A partitioned region looks the same as a lost one, but its members keep accepting writes. A
 //! member is therefore never replaced automatically while its whole region is unresponsive. An
 //! operator has to remove it.
+//!
+//! Each node announces its own region. Regions also follow the roster entries of other members, because
+//! a new node never meets one that has just been lost. Releases that don't know that message ignore it.
+//!
+//! ```text
+//! member regions = 12 (name region)*
+//! ```
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crdt_core::codec::{DecodeError, Reader, Writer};
 use crdt_core::holds;
-use dd_gossip_types::{FrameError, NodeId, Region, Time};
+use dd_gossip_types::{FrameError, MAX_NAME, NodeId, Region, Time};
 
 use super::{PACKET, Swim};
 use crate::MemberState;
 use crate::reader_slots::SOURCE_REQUEST;
 use crate::region_message::{self, REGION};
+use crate::roster::{RosterUpdate, text};
+
+pub(super) const MEMBER_REGIONS: u8 = 12;
+/// Maximum number of members in that message. With the longest names, it still fits in a frame.
+const MAX_PER_MESSAGE: usize = dd_gossip_types::MAX_CHUNK / (2 * MAX_NAME + 3);
 
 /// How long it can take for all members of a partitioned region to be declared down, in suspicion
 /// timeouts.
@@ -45,6 +58,41 @@ impl Swim {
         if let Some(region) = self.regions.known.get(&self.local) {
             self.messages.push_back(region_message::message(to, region));
         }
+    }
+
+    /// Sends the regions of the third nodes among `updates`, which `to` has just been sent.
+    pub(super) fn send_member_regions(&mut self, to: &NodeId, updates: &[RosterUpdate]) {
+        let nodes = updates.iter().filter(|it| it.entry.gone.is_none());
+        let regions: Vec<(NodeId, Region)> = nodes
+            .filter(|it| it.node != self.local && it.node != *to)
+            .filter_map(|it| Some((it.node.clone(), self.regions.known.get(&it.node)?.clone())))
+            .collect();
+        for part in regions.chunks(MAX_PER_MESSAGE) {
+            let mut w = Writer::new();
+            w.byte(MEMBER_REGIONS);
+            for (node, region) in part {
+                w.bytes(node.as_str().as_bytes());
+                w.bytes(region.as_str().as_bytes());
+            }
+            self.send(to, w);
+        }
+    }
+
+    pub(super) fn handle_member_regions(&mut self, body: &[u8]) -> Result<(), FrameError> {
+        let mut r = Reader::new(body);
+        while r.remaining() > 0 {
+            let node = text(r.bytes()?, MAX_NAME)?.parse();
+            let node: NodeId = node.map_err(|_| DecodeError::Invalid("node name"))?;
+            let region = region_message::read(r.bytes()?)?;
+            // A node's own announcement is more recent.
+            let is_first_hand = node == self.local || self.connected.contains_key(&node);
+            let is_new = !is_first_hand && !self.regions.known.contains_key(&node);
+            if is_new && self.roster.get(&node).is_some() {
+                self.regions.known.insert(node, region);
+                self.version += 1;
+            }
+        }
+        Ok(())
     }
 
     /// Forgets the region of `from` if its first reliable message is not a region announcement.

@@ -151,6 +151,7 @@ impl Swim {
             roster::encode(part, &mut w);
             self.send(peer, w);
         }
+        self.send_member_regions(peer, &updates);
         self.send_ages(peer, updates);
     }
 

@@ -35,7 +35,7 @@ app.kubernetes.io/instance: {{ .Values.name }}
   "prometheusRule" (list "enabled" "labels") -}}
 {{- $plain := list "global" "enabled" "name" "cluster" "secretName" "imagePullSecrets" "nodes" "replicas"
   "redisPod" "memory" "cpu" "storage" "storageClass" "extraArgs" "podAnnotations" "nodeSelector"
-  "tolerations" "startupPeers" "joinOnly" "zoneSpread" "redisUsers" "tlsSecret" "probe" -}}
+  "tolerations" "startupPeers" "bootstrapWithAll" "joinOnly" "zoneSpread" "redisUsers" "tlsSecret" "probe" -}}
 {{- range $key, $value := .Values }}
 {{- if hasKey $known $key }}
 {{- range $inner, $_ := $value }}

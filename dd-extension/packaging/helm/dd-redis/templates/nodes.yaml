@@ -75,8 +75,10 @@ spec:
             - name: POD_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
-            {{- /* These are variables, so that the same option in extraArgs overrides them. */}}
+            {{- if ne (toString .Values.bootstrapWithAll) "false" }}
             - {name: DD_NODE_BOOTSTRAP_WITH_ALL, value: "true"}
+            {{- end }}
+            {{- /* These are variables, so that the same option in extraArgs overrides them. */}}
             {{- if (.Values.primary).default }}
             - {name: DD_NODE_ACKNOWLEDGE, value: disk}
             {{- end }}

@@ -1,7 +1,8 @@
 //! Keeps a cloned data directory from dialling the cluster that it was copied from.
 //!
 //! A clone has the name, the saved members and often the secret of its original. Only its address and
-//! its seeds differ, so a node whose address has changed lets its seeds decide whom it meets.
+//! its seeds differ. A node at a new address counts as a clone if none of its seeds is a member, and
+//! they either include the node itself, or its original answers at the previous address.
 
 use std::time::Duration;
 
@@ -11,10 +12,10 @@ use tokio::time::timeout;
 
 use super::Members;
 
-/// How long a node resolves its seeds or, without any, looks for its original.
+/// How long a node resolves its seeds, and how long it looks for its original.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Clears the addresses in `saved` if that of `node` has changed. The members still count towards
+/// Clears the addresses in `saved` if `node` seems to be a clone. The members still count towards
 /// majorities. `transport` is `None` on a simulated network.
 ///
 /// An empty address is saved like any other, is never dialled, and loses to a real one when rosters
@@ -35,13 +36,24 @@ pub(super) async fn forget_addresses_if_moved(
     let Some(previous) = saved.iter().find(has_moved).filter(|_| saved.len() > 1) else {
         return;
     };
-    let forgets = match (seeds.is_empty(), transport) {
-        (false, _) => timeout(PROBE_TIMEOUT, lead_to(seeds, saved, transport)).await != Ok(true),
-        // Without seeds, the saved addresses are the only way to the cluster.
-        (true, Some(transport)) => {
-            timeout(PROBE_TIMEOUT, transport.has_namesake_at(&previous.address)).await == Ok(true)
-        }
-        (true, None) => false,
+    let targets = timeout(PROBE_TIMEOUT, resolve(seeds, transport)).await;
+    let targets = targets.unwrap_or_else(|_| seeds.clone());
+    let is_own = |target: &String| {
+        target == advertise || transport.is_some_and(|it| it.is_own_socket(target))
+    };
+    let is_member = |target: &String| {
+        (saved.iter()).any(|member| member.state.is_member() && member.address == *target)
+    };
+    let forgets = if targets.iter().any(|it| is_member(it) && !is_own(it)) {
+        // The node asks for that cluster anyway.
+        false
+    } else if targets.iter().any(is_own) {
+        true
+    } else if let Some(transport) = transport {
+        // The seeds may just be outdated, and the saved addresses the only way to the cluster.
+        timeout(PROBE_TIMEOUT, transport.has_namesake_at(&previous.address)).await == Ok(true)
+    } else {
+        false
     };
     if forgets {
         log!(warn, %node, previous = %previous.address, "this node's address has changed, so it only looks for its members at its seeds");
@@ -49,20 +61,14 @@ pub(super) async fn forget_addresses_if_moved(
     }
 }
 
-/// Returns true if one of `seeds` is a `saved` address, so that the node asks for that cluster anyway.
-async fn lead_to(seeds: &[String], saved: &[Member], transport: Option<&QuicTransport>) -> bool {
-    let is_saved = |address: &String| saved.iter().any(|member| member.address == *address);
-    if seeds.iter().any(is_saved) {
-        return true;
-    }
-    let Some(transport) = transport else {
-        return false;
-    };
-    for seed in seeds {
-        let targets = transport.resolve(seed).await;
-        if targets.iter().any(|target| is_saved(&target.to_string())) {
-            return true;
+/// Returns `seeds`, and the sockets that they lead to.
+async fn resolve(seeds: &[String], transport: Option<&QuicTransport>) -> Vec<String> {
+    let mut targets = seeds.to_vec();
+    if let Some(transport) = transport {
+        for seed in seeds {
+            let sockets = transport.resolve(seed).await;
+            targets.extend(sockets.iter().map(ToString::to_string));
         }
     }
-    false
+    targets
 }

@@ -39,6 +39,7 @@ struct Pod {
 struct Template {
     nodes: usize,
     has_disk: bool,
+    region: Option<&'static str>,
     timing: SwimTiming,
     config: StoreConfig,
 }
@@ -48,6 +49,7 @@ impl Default for Template {
         Self {
             nodes: 3,
             has_disk: false,
+            region: None,
             timing: SwimTiming::default(),
             config: StoreConfig::default(),
         }
@@ -141,6 +143,9 @@ impl Pods {
                     data: template.has_disk.then_some(&volume),
                     timing: template.timing,
                     removal_grace: Duration::MAX,
+                    region: template
+                        .region
+                        .map(|it| it.parse().expect("the name is valid")),
                 };
                 let id = "pods".parse().expect("the name is valid");
                 let cluster = Cluster::join_simulated(id, settings, transport).await;

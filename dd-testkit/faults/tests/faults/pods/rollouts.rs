@@ -52,6 +52,25 @@ fn pods_that_die_in_a_rollout_are_removed() {
 }
 
 #[test]
+fn a_pod_of_a_region_that_dies_before_a_rollout_is_removed() {
+    let template = Template {
+        region: Some("eu"),
+        ..Template::default()
+    };
+    deploy(1, template, async |pods| {
+        pods.kill(0);
+        for old in 1..3 {
+            pods.start(&[old + 2], &[old + 1]).await;
+            wait(2).await;
+            pods.leave(old).await;
+        }
+        pods.start(&[5], &[4]).await;
+        wait(80).await;
+        assert_eq!(pods.state(5, 0), Some(MemberState::Removed));
+    });
+}
+
+#[test]
 fn a_pod_that_stops_while_it_leaves_is_not_left_behind() {
     // The stop comes before the store has seen the request to leave, or while it hands over a write.
     for delay in [None, Some(Duration::from_millis(1))] {
