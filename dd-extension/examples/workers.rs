@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Seek, Write};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use dd_extension::certificates::SharedSecret;
@@ -24,11 +25,11 @@ use dd_extension::disk::Durability;
 use dd_extension::types::LwwRegister;
 use dd_extension::{
     Budgets, Cluster, ClusterConfig, DistributedData, Error, FencingToken, Keys, LeaderGuard,
-    NodeId, OwnedKeys, Role, SpendError, Store, StoreConfig,
+    NodeId, OwnedKeys, Role, SpendError, Store, StoreConfig, StoreError,
 };
 use tokio::signal;
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 static DD: DistributedData = DistributedData::new();
 
@@ -65,6 +66,7 @@ async fn main() -> Result<(), Error> {
         signal = stop_signal() => signal.map_err(Error::from),
         result = run_worker(&store, address) => result,
         result = run_singleton(&store, &plan) => result,
+        result = report_leaders(&store) => result,
         result = run_schedule(&store) => result,
     };
     // This removes the node from the registry, and hands its role over.
@@ -89,7 +91,15 @@ const SHARDS: u64 = 12;
 
 /// Registers this node, and recomputes its shards whenever a worker comes or goes.
 async fn run_worker(store: &Store, address: &str) -> Result<(), Error> {
-    store.update(&store.own(&SERVICES, "worker")?, |it| it.set(address))?;
+    let key = store.own(&SERVICES, "worker")?;
+    while let Err(error) = store.update(&key, |it| it.set(address)) {
+        // Keep the process running, because its other work may be what frees the memory.
+        if !matches!(error, StoreError::OutOfMemory { .. }) {
+            return Err(error.into());
+        }
+        eprintln!("cannot register yet: {error}");
+        sleep(Duration::from_secs(1)).await;
+    }
     let mut changes = store.subscribe_all(&SERVICES.of_all("worker"))?;
     let mut workers = BTreeMap::new();
     while let Some(batch) = changes.next_batch().await {
@@ -131,28 +141,23 @@ fn owner(shard: u64, workers: &BTreeMap<NodeId, String>) -> Option<&NodeId> {
 
 const PLANNER: Role = Role::new("planner");
 
-/// Runs `keep_planning` while this node leads, and campaigns again when it no longer does.
+/// Runs `keep_planning` whenever this node leads, until the store stops.
 async fn run_singleton(store: &Store, plan: &Path) -> Result<(), Error> {
-    loop {
-        let leader = PLANNER.campaign(store).await?;
-        println!("leading with token {}", leader.token());
-        tokio::select! {
-            biased;
-            () = leader.lost() => println!("stepping down: the role was lost"),
-            Err(error) = keep_planning(&leader, plan) => println!("stepping down: {error}"),
-        }
-    }
+    let task = |leader| keep_planning(leader, plan);
+    Ok(PLANNER.run(store, task).await?)
 }
 
-/// Writes a plan every second. If that fails, another node gets its turn.
-async fn keep_planning(leader: &LeaderGuard, plan: &Path) -> Result<(), Error> {
+/// Writes a plan every second. If that fails or hangs, another node gets its turn.
+async fn keep_planning(leader: Arc<LeaderGuard>, plan: &Path) -> Result<(), Error> {
+    println!("leading with token {}", leader.token());
     loop {
         sleep(Duration::from_secs(1)).await;
         leader.confirm().await?;
         // The process can be paused right here, so the write has to carry the token.
         let (plan, token) = (plan.to_owned(), leader.token());
         let write = spawn_blocking(move || write_fenced(&plan, token, "the latest plan"));
-        write.await.map_err(Error::other)??;
+        let write = timeout(Duration::from_secs(10), write).await;
+        write.map_err(Error::other)?.map_err(Error::other)??;
     }
 }
 
@@ -174,6 +179,17 @@ fn write_fenced(path: &Path, token: FencingToken, text: &str) -> Result<(), Erro
     file.rewind()?;
     file.write_all(contents.as_bytes())?;
     Ok(file.set_len(contents.len() as u64)?)
+}
+
+/// Prints the planner's node whenever it changes.
+async fn report_leaders(store: &Store) -> Result<(), Error> {
+    let mut leaders = PLANNER.watch(store)?;
+    loop {
+        match leaders.next().await? {
+            Some(node) => println!("the planner runs on {node}"),
+            None => println!("the planner runs nowhere"),
+        }
+    }
 }
 
 const PERIOD: Duration = Duration::from_secs(10);

@@ -63,7 +63,9 @@
 mod error;
 
 #[doc(inline)]
-pub use dd_primary::{CampaignError, FencingToken, LeaderGuard, LeadershipLost, Role};
+pub use dd_primary::{
+    CampaignError, FencingToken, LeaderChanges, LeaderGuard, LeadershipLost, Role,
+};
 #[cfg(feature = "redis")]
 #[doc(inline)]
 pub use dd_redis as redis;
@@ -139,8 +141,8 @@ pub mod status {
     #[doc(inline)]
     pub use dd_store::{
         Agreement, BarrierCounts, Counts, Damage, ExpiredValuesKept, FedReader, MemberEvent,
-        NodeProfile, PeerStatus, Problem, ProblemKind, RegionStatus, Repair, Severity, Status,
-        StockStatus, StoreStatus, TombstonesAwaited, Traffic, TrafficByKind,
+        NodeProfile, PeerStatus, Problem, ProblemKind, RegionStatus, Repair, RoleStatus, Severity,
+        Status, StockStatus, StoreStatus, TombstonesAwaited, Traffic, TrafficByKind,
     };
 }
 

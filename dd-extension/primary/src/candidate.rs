@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use crdt_core::ReplicaId;
 use dd_gossip::{Term, TermView};
-use dd_store::{PrimaryOutage, PrimaryStatus, Store, UpdateError};
+use dd_store::{FollowedRole, PrimaryOutage, PrimaryStatus, Store, UpdateError};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -26,8 +26,8 @@ impl TermId {
 pub(crate) struct Candidate {
     pub(crate) store: Store,
     pub(crate) config: Config,
-    /// The name of the role, or `None` for the primary port.
-    pub(crate) role: Option<String>,
+    /// The role, or `None` for the primary port.
+    pub(crate) role: Option<FollowedRole>,
     pub(crate) route: watch::Sender<Route>,
     /// Set to resign. The election and each forwarded connection hold a receiver until they end.
     pub(crate) is_stopping: watch::Sender<bool>,
@@ -39,7 +39,7 @@ pub(crate) struct Candidate {
 }
 
 impl Candidate {
-    pub(crate) fn new(store: Store, config: Config, role: Option<String>) -> Self {
+    pub(crate) fn new(store: Store, config: Config, role: Option<FollowedRole>) -> Self {
         Self {
             store,
             config,
@@ -54,24 +54,51 @@ impl Candidate {
 
     pub(crate) async fn term(&self) -> TermView {
         match &self.role {
-            Some(role) => self.store.roles().term(role).await,
+            Some(role) => self.store.roles().term(role.name()).await,
             None => self.store.term().await,
         }
     }
 
     pub(crate) async fn raise_term(&self, term: &Term) -> Result<(), UpdateError> {
         match &self.role {
-            Some(role) => self.store.roles().raise_term(role, term).await,
+            Some(role) => self.store.roles().raise_term(role.name(), term).await,
             None => self.store.raise_term(term).await,
+        }
+    }
+
+    /// Writes the term after `last`, if a majority read shows that no other node has done so. The read
+    /// keeps a node without a majority from writing a term that would depose the primary later.
+    pub(crate) async fn claim(&self, last: Option<&Term>) -> Option<Term> {
+        let Self { store, config, .. } = self;
+        if let Err(error) = store.refreshed(config.quorum()).await {
+            log!(debug, %error, "failed to reach a majority for an election");
+            return None;
+        }
+        let view = self.term().await;
+        if view.term.as_ref() != last || view.outdated.is_some() {
+            return None;
+        }
+        let term = Term {
+            number: view.term.map_or(1, |term| term.number.saturating_add(1)),
+            process: store.replica_id(),
+            is_resigned: false,
+            node: store.node().clone(),
+            port: config.port,
+        };
+        match self.raise_term(&term).await {
+            Ok(()) => Some(term),
+            Err(error) => {
+                log!(warn, %error, "failed to claim the next term");
+                None
+            }
         }
     }
 
     /// Sends new connections to `route`, which leads to the node of `term`.
     pub(crate) fn route_to(&self, route: Route, term: &Term) {
         let Term { node, number, .. } = term;
-        match &self.role {
-            Some(role) => log!(info, role, %node, term = number, "a node has claimed the role"),
-            None => log!(info, %node, term = number, "routing clients to a new primary"),
+        if self.role.is_none() {
+            log!(info, %node, term = number, "routing clients to a new primary");
         }
         *self.status.lock() = PrimaryStatus {
             primary: Some((node.clone(), *number)),
@@ -83,12 +110,6 @@ impl Candidate {
     /// Stops routing connections, and reports `outage` as the reason.
     pub(crate) fn route_nowhere(&self, outage: PrimaryOutage) {
         let mut status = self.status.lock();
-        // Only the primary port's status is published, so roles log the reason.
-        if let Some(role) = &self.role
-            && status.outage.as_ref().is_none_or(|(it, _)| *it != outage)
-        {
-            log!(info, role, reason = ?outage, "the role has no leader");
-        }
         status.primary = None;
         status.fence_time = None;
         drop(status);

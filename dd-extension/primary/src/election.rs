@@ -1,20 +1,15 @@
-//! Follows the term, and claims the next one when it is vacant.
+//! Follows the primary's term, and claims the next one when it is vacant.
 //!
 //! Everything here only serves availability: it decides when to fail over, and keeps nodes from
 //! deposing each other. Any node could claim a term at any time without losing a write.
 
-use std::time::Duration;
-
 use crdt_core::holds;
 use dd_gossip::{Term, TermView};
-use dd_store::{Member, MemberState, PrimaryOutage, Store};
+use dd_store::{Member, MemberState, PrimaryOutage};
 use tokio::time::{Instant, sleep};
 
 use crate::candidate::{Candidate, TermId};
-use crate::{POLL_INTERVAL, ROLE_TAKEOVER_TIME, Remote, Route};
-
-/// How long a candidate waits for each live member that ranks before it.
-const RANK_DELAY: Duration = Duration::from_millis(500);
+use crate::{POLL_INTERVAL, RANK_DELAY, Remote, Route};
 
 pub(crate) struct Election<'a> {
     candidate: &'a Candidate,
@@ -43,7 +38,7 @@ impl<'a> Election<'a> {
             let view = self.candidate.term().await;
             if self.follow(&view) {
                 self.vacant_since = None;
-                if let Some(term) = self.claim().await {
+                if let Some(term) = self.candidate.claim(self.term.as_ref()).await {
                     return term;
                 }
             }
@@ -95,10 +90,7 @@ impl<'a> Election<'a> {
             return None;
         }
         let member = members.iter().find(|member| member.node == term.node)?;
-        let is_running = match self.candidate.role {
-            Some(_) => is_leader_running(&self.candidate.store, view, term, member),
-            None => self.is_primary_running(view, term, member),
-        };
+        let is_running = self.is_primary_running(view, term, member);
         let is_in_grace_period = has_majority
             && member.state != MemberState::Left
             && self.grace_period_start.elapsed() < self.candidate.config.detection_time()
@@ -145,51 +137,4 @@ impl<'a> Election<'a> {
         }
         u32::try_from(before).unwrap_or(u32::MAX)
     }
-
-    /// Writes the next term, if a majority read shows that no other node has done so. The read
-    /// keeps a node without a majority from writing a term that would depose the primary later.
-    async fn claim(&self) -> Option<Term> {
-        let Candidate { store, config, .. } = self.candidate;
-        if let Err(error) = store.refreshed(config.quorum()).await {
-            log!(debug, %error, "failed to reach a majority for an election");
-            return None;
-        }
-        let view = self.candidate.term().await;
-        if view.term != self.term || view.outdated.is_some() {
-            return None;
-        }
-        let term = Term {
-            number: view.term.map_or(1, |term| term.number.saturating_add(1)),
-            process: store.replica_id(),
-            is_resigned: false,
-            node: store.node().clone(),
-            port: config.port,
-        };
-        match self.candidate.raise_term(&term).await {
-            Ok(()) => Some(term),
-            Err(error) => {
-                log!(warn, %error, "failed to claim the next term");
-                None
-            }
-        }
-    }
-}
-
-/// Returns `true` if `member` seems to run the process that holds `term`, the term of a role.
-///
-/// A static member list declares a member down as soon as our own link to it breaks. That alone
-/// must not start an election, or the two ends of the link would keep deposing each other.
-pub(crate) fn is_leader_running(
-    store: &Store,
-    view: &TermView,
-    term: &Term,
-    member: &Member,
-) -> bool {
-    let may_still_act = view.silence.is_some_and(|it| it < ROLE_TAKEOVER_TIME)
-        && holds!("successor-waits-for-step-down");
-    let is_reachable = member.state.is_alive()
-        || store.roles().is_reachable_indirectly(&member.node)
-            && holds!("broken-link-keeps-the-leader");
-    (is_reachable || may_still_act && member.state.is_member())
-        && view.running.is_none_or(|it| it == term.process)
 }

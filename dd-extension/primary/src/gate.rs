@@ -47,8 +47,9 @@ enum Progress {
     Claimed,
     Passed {
         number: u64,
-        /// When the fence passed, or `None` if it was too slow to admit commands.
-        at: Option<Instant>,
+        at: Instant,
+        /// Whether the fence was fast enough to admit commands.
+        is_timely: bool,
     },
     Ended,
 }
@@ -116,9 +117,16 @@ impl Fences {
 
     /// Releases the connections that `fence` covers.
     pub(crate) fn pass(&self, fence: Fence) {
-        self.progress.send_replace(Progress::Passed {
-            number: fence.number,
-            at: (fence.began.elapsed() < self.stale_after).then(Instant::now),
+        self.progress.send_modify(|progress| {
+            if !matches!(progress, Progress::Ended) {
+                let (number, at) = (fence.number, Instant::now());
+                let is_timely = at - fence.began < self.stale_after;
+                *progress = Progress::Passed {
+                    number,
+                    at,
+                    is_timely,
+                };
+            }
         });
     }
 
@@ -165,10 +173,25 @@ impl Fences {
         let _ = progress.wait_for(|it| matches!(it, Progress::Ended)).await;
     }
 
-    /// Waits until no fence has passed for `time`.
+    /// Waits until no fence has passed for `time`, or [`has_ended`](Self::has_ended) has found that.
     pub(crate) async fn stalled(&self, time: Duration) {
         let mut progress = self.progress.subscribe();
-        while let Ok(Ok(())) = timeout(time, progress.changed()).await {}
+        while !matches!(*progress.borrow_and_update(), Progress::Ended)
+            && timeout(time, progress.changed()).await.is_ok()
+        {}
+    }
+
+    /// Returns whether the term has ended. Ends it if no fence has passed in the `time` before `now`,
+    /// because the task that would notice that may not have been able to run.
+    pub(crate) fn has_ended(&self, now: Instant, time: Duration) -> bool {
+        self.progress.send_if_modified(|progress| {
+            let is_stalled = matches!(*progress, Progress::Passed { at, .. } if now >= at + time);
+            if is_stalled {
+                *progress = Progress::Ended;
+            }
+            is_stalled
+        });
+        matches!(*self.progress.borrow(), Progress::Ended)
     }
 
     /// Asks for a fence that begins after this call, and returns its number.
@@ -201,7 +224,7 @@ impl Fences {
     /// Returns when the latest fence passed, unless it admits no commands.
     fn passed_at(&self) -> Option<Instant> {
         match *self.progress.borrow() {
-            Progress::Passed { at, .. } => at,
+            Progress::Passed { at, is_timely, .. } => is_timely.then_some(at),
             Progress::Claimed | Progress::Ended => None,
         }
     }
@@ -250,11 +273,11 @@ impl Gate {
 
     /// Returns `true` if a command may run now.
     pub fn is_open(&self) -> bool {
-        let Progress::Passed { at, .. } = *self.fences.progress.borrow() else {
+        let Progress::Passed { at, is_timely, .. } = *self.fences.progress.borrow() else {
             return false;
         };
-        let is_fresh = at.is_some_and(|at| at.elapsed() <= FRESH_TIME)
-            || !holds!("commands-need-a-fresh-fence");
+        let is_fresh =
+            is_timely && at.elapsed() <= FRESH_TIME || !holds!("commands-need-a-fresh-fence");
         is_fresh && *self.phase.borrow() == Phase::Serving
     }
 

@@ -17,9 +17,9 @@
 //!
 //! | module | job |
 //! | --- | --- |
-//! | `role`, `guard`, `token` | the public API of roles |
+//! | `role` | the public API of roles, and the turns of their candidates |
 //! | `candidate` | the state of one process in one election |
-//! | `election` | follows the term, and claims the next one when it is vacant |
+//! | `election` | follows the primary's term, and claims the next one when it is vacant |
 //! | `tenure` | runs the fences while this node is the primary, and resigns |
 //! | `gate` | lets one connection wait for fences |
 //! | `forward` | routes a new connection, and copies its bytes to and from the primary |
@@ -38,12 +38,10 @@ mod candidate;
 mod election;
 mod forward;
 mod gate;
-mod guard;
 mod header;
 mod link;
 mod role;
 mod tenure;
-mod token;
 
 use std::io;
 use std::pin::Pin;
@@ -62,13 +60,16 @@ use crate::link::Link;
 use crate::tenure::Tenure;
 
 pub use crate::gate::{Closed, Gate};
-pub use crate::guard::{LeaderGuard, LeadershipLost};
-pub use crate::role::{CampaignError, MAX_ROLE_NAME, MAX_ROLES, Role};
-pub use crate::token::FencingToken;
+pub use crate::role::{
+    CampaignError, FencingToken, LeaderChanges, LeaderGuard, LeadershipLost, MAX_ROLE_NAME,
+    MAX_ROLES, Role,
+};
 
-/// Interval at which a node looks at the term and the members. Subscribing to the term instead
-/// would add work to every write.
+/// Interval at which a primary port looks at the term and the members, and at which a failed claim or
+/// fence is retried.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a candidate waits for each live member that ranks before it.
+const RANK_DELAY: Duration = Duration::from_millis(500);
 /// Timeout for connecting to the primary, which allows for one lost packet, and for receiving the
 /// header.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -79,11 +80,9 @@ const QUIET_TIME: Duration = Duration::from_secs(1);
 /// Interval between the fences of a role's idle leader. It takes the place of the probe interval,
 /// which a static member list or a custom membership service does not have.
 const ROLE_HEARTBEAT: Duration = Duration::from_secs(1);
-/// Time without a fence after which the leader of a role steps down.
+/// Time without a fence after which the leader of a role steps down. Other nodes take over a second
+/// later.
 const ROLE_STEP_DOWN_TIME: Duration = Duration::from_secs(5);
-/// Time for which the leader of a role must be silent before another node takes over. It exceeds
-/// [`ROLE_STEP_DOWN_TIME`], so that a cut-off leader normally stops before its successor starts.
-const ROLE_TAKEOVER_TIME: Duration = Duration::from_secs(6);
 
 /// The settings of a node's port.
 #[derive(Clone, Copy, Debug)]

@@ -1,12 +1,13 @@
 //! This node's time as the primary or a role's leader, from its claim until it is deposed or
 //! resigns.
 
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crdt_core::holds;
 use dd_gossip::{Term, TermView};
-use dd_store::{BarrierError, NodeId, PrimaryOutage};
+use dd_store::{BarrierError, FollowedRole, NodeId, PrimaryOutage};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::candidate::{Candidate, TermId};
@@ -57,6 +58,7 @@ pub(crate) struct Tenure {
 
 impl Tenure {
     pub(crate) fn new(candidate: Arc<Candidate>, term: Term) -> Self {
+        candidate.role.iter().for_each(|role| role.count_tenure(1));
         Self {
             fences: Arc::new(Fences::new(term.process, candidate.config.detection_time())),
             candidate,
@@ -75,13 +77,15 @@ impl Tenure {
             biased;
             () = self.fences.stalled(ROLE_STEP_DOWN_TIME), if steps_down => End::Unconfirmed,
             end = self.run_fences() => end,
-            end = self.watch_cluster() => end,
+            end = self.watch_cluster(), if candidate.role.is_none() => end,
+            end = self.watch_role() => end,
             () = self.drain_on_stop() => End::Stopping,
             end = self.drain_on_broken_link(), if candidate.role.is_none() => end,
         };
         let term = self.term.number;
         // When all nodes stop together, the last fence finds no majority. Nothing is wrong then.
-        match (&candidate.role, *candidate.is_stopping.borrow()) {
+        let role = candidate.role.as_ref().map(FollowedRole::name);
+        match (role, *candidate.is_stopping.borrow()) {
             (None, true) => log!(info, term, reason = %end, "this node is no longer the primary"),
             (None, false) => log!(warn, term, reason = %end, "this node is no longer the primary"),
             (Some(role), true) => log!(info, role, term, "this node gives up its role"),
@@ -90,6 +94,7 @@ impl Tenure {
         candidate.route_nowhere(PrimaryOutage::Electing);
         self.fences.end().await;
         self.resign(&end).await;
+        candidate.role.iter().for_each(|role| role.count_tenure(-1));
     }
 
     /// Runs one fence at a time, for all connections that are waiting. Without any, it runs one per
@@ -179,6 +184,20 @@ impl Tenure {
         }
     }
 
+    /// Like [`watch_cluster`](Self::watch_cluster) for a role, whose changes the store announces.
+    async fn watch_role(&self) -> End {
+        let Some(mut role) = self.candidate.role.clone() else {
+            return pending().await;
+        };
+        let mut last = None;
+        loop {
+            last = Some(role.wait_for(|view| Some(view) != last.as_ref()).await);
+            if let Err(end) = self.check(&self.candidate.term().await) {
+                return end;
+            }
+        }
+    }
+
     /// Waits until the node is stopping. Then lets no more commands run, and releases the replies.
     async fn drain_on_stop(&self) {
         let mut is_stopping = self.candidate.is_stopping.subscribe();
@@ -218,7 +237,7 @@ impl Tenure {
 
     /// Marks the term as resigned, so that a successor need not wait for the failure detector. This
     /// has no effect if there is a later term.
-    async fn resign(self, end: &End) {
+    async fn resign(&self, end: &End) {
         let Candidate { store, config, .. } = &*self.candidate;
         // Some writes have had no fence, such as blocking pops. The successor must start with them.
         if matches!(end, End::Stopping | End::BrokenLink(_))
@@ -228,7 +247,7 @@ impl Tenure {
         }
         let term = Term {
             is_resigned: holds!("primary-announces-resignation"),
-            ..self.term
+            ..self.term.clone()
         };
         if let Err(error) = self.candidate.raise_term(&term).await {
             log!(warn, %error, "failed to resign; the other nodes take over once this one is down");

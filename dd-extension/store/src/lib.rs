@@ -77,6 +77,8 @@ pub use state::leases::Quota;
 pub use status::show;
 #[doc(hidden)]
 pub use wall_clock::system_and_store_time;
+#[doc(hidden)]
+pub use {api::roles::FollowedRole, state::roles::RoleView};
 
 pub use api::budgets::{Budgets, OpenBudgets};
 pub use api::cached::{Cached, SharedCached};
@@ -121,6 +123,7 @@ pub use state::subscribers::MAX_PENDING_KEYS;
 pub use status::metrics;
 pub use status::problems::{Problem, ProblemKind, Severity};
 pub use status::profile::NodeProfile;
+pub use status::roles::RoleStatus;
 pub use status::stocks::StockStatus;
 pub use status::{Agreement, StoreStatus};
 

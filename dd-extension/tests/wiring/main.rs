@@ -20,6 +20,7 @@ mod primary;
 mod rate_limit;
 mod reads;
 mod repair;
+mod role_tasks;
 mod roles;
 mod servers;
 mod settings;

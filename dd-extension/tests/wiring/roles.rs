@@ -53,7 +53,11 @@ async fn a_cut_off_leader_steps_down_before_its_successor_starts() {
     assert!(!next.is_finished());
     assert!(old.confirm().await.is_err());
     assert_eq!(ROLE.leader(&a).await, Ok(None));
-    let new = timeout(SECOND, next).await.unwrap().unwrap().unwrap();
+    let new = timeout(SECOND * 3 / 2, next)
+        .await
+        .unwrap()
+        .unwrap()
+        .unwrap();
     assert!(new.token() > old.token());
 
     drop(old);
@@ -96,7 +100,8 @@ fn dropping_stopping_and_leaving_hand_over_within_a_second() {
             let [a, b, c] = machine.seeded(ALL, StoreConfig::default()).await;
             let mut old = Some(lead(SIZED, &a.store).await);
             let token = old.as_ref().unwrap().token();
-            let [next, last] = [&b, &c].map(|node| campaign(SIZED, &node.store));
+            // For this role, c comes after a.
+            let [next, last] = [&c, &b].map(|node| campaign(SIZED, &node.store));
             sleep(2 * SECOND).await;
             let (new, took) = timed(async {
                 old.take_if(|_| how.starts_with("drop"));

@@ -543,6 +543,10 @@ impl World {
         self.resume(old.node);
     }
 
+    pub(crate) fn seed(&self) -> u64 {
+        self.report.borrow().seed
+    }
+
     /// Deletes the data directory of a node that is not running.
     pub(crate) fn wipe(&self, node: usize) {
         let machine = &self.machines[node];

@@ -23,6 +23,7 @@ pub(crate) struct Status {
     pub(crate) regions: Vec<Region>,
     /// Set if the node has a primary port.
     pub(crate) primary: Option<Primary>,
+    pub(crate) roles: Vec<Role>,
     pub(crate) keys: u64,
     /// The keys that have values of more than one type.
     pub(crate) conflicts: Vec<String>,
@@ -99,6 +100,15 @@ pub(crate) struct Region {
     pub(crate) lag_ms: Option<f64>,
     pub(crate) source: Option<String>,
     pub(crate) gateway: Option<String>,
+}
+
+/// A role of an application in the cluster.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Role {
+    pub(crate) name: String,
+    pub(crate) leader: Option<String>,
+    pub(crate) term: u64,
 }
 
 /// The elected primary. The fields are unset while there is none.

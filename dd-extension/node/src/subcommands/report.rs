@@ -48,6 +48,11 @@ fn write_cluster(status: &Status, out: &mut String) -> fmt::Result {
     if !status.readers.is_empty() {
         writeln!(out, "replicas {}", printable(&status.readers.join(", ")))?;
     }
+    for role in &status.roles {
+        let leader = role.leader.as_deref().unwrap_or("no leader");
+        let name = printable(&role.name);
+        writeln!(out, "role     {name}: {leader}, term {}", role.term)?;
+    }
     match status
         .primary
         .as_ref()

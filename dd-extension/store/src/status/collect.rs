@@ -18,6 +18,7 @@ use crate::state::memory::resident::resident;
 use crate::state::{Inner, MAX_CONFLICTS};
 use crate::status::StoreStatus;
 use crate::status::profile::NodeProfile;
+use crate::status::roles::RoleStatus;
 use crate::status::stocks::StockStatus;
 use crate::wall_clock::wall;
 
@@ -57,6 +58,7 @@ impl StoreStatus {
             subscriptions_behind: store.subscribers.behind(),
             conflicts: locked.conflicts,
             stocks: locked.stocks,
+            roles: locked.roles,
             closed_budgets: locked.closed_budgets,
             refusals,
             refused_at,
@@ -105,6 +107,7 @@ struct ReplicaSection {
     profiles: BTreeMap<NodeId, NodeProfile>,
     conflicts: Vec<String>,
     stocks: StockStatus,
+    roles: Vec<RoleStatus>,
     closed_budgets: Vec<(&'static str, Duration)>,
     out_of_memory: Vec<NodeId>,
     expired_values_kept: Option<ExpiredValuesKept>,
@@ -129,6 +132,7 @@ impl ReplicaSection {
             profiles: NodeProfile::all(store, &replica),
             conflicts: current_conflicts(&replica, conflicts),
             stocks: StockStatus::of(store, &replica),
+            roles: RoleStatus::all(store, &replica),
             closed_budgets: store.leases.closed_groups(&replica, store.now()),
             out_of_memory: replica.out_of_memory().cloned().collect(),
             expired_values_kept: replica.expired_values_kept(),

@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 use crate::cluster::certificate::CertificateState;
 use crate::cluster::incarnation;
 use crate::status::is_late;
-use crate::{Agreement, PrimaryStatus, Problem, Repair, StoreStatus};
+use crate::{Agreement, PrimaryStatus, Problem, Repair, RoleStatus, StoreStatus};
 
 /// Uses the stable field names of `/status.json`.
 impl Serialize for StoreStatus {
@@ -257,6 +257,7 @@ fn redis_section(status: &StoreStatus) -> Value {
     json!({
         "redis": redis,
         "primary": status.primary.as_ref().map(primary),
+        "roles": status.roles.iter().map(role).collect::<Value>(),
     })
 }
 
@@ -324,6 +325,11 @@ fn traffic(counts: &Counts) -> Value {
         })
     });
     kinds.collect()
+}
+
+fn role(role: &RoleStatus) -> Value {
+    let leader = role.leader.as_ref().map(NodeId::as_str);
+    json!({ "name": role.name, "leader": leader, "term": role.term })
 }
 
 fn primary(status: &PrimaryStatus) -> Value {

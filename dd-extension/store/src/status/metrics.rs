@@ -100,6 +100,7 @@ impl Collector for StoreMetrics {
             families.redis_commands(store);
             families.backups(store);
             families.primary(&status);
+            families.roles(&status);
         }
         families.encode(encoder)
     }
@@ -623,6 +624,23 @@ impl Families {
             "dd_last_backup_timestamp_seconds",
             "Last time at which this process completed a backup",
             last.map(|since| ([], since.as_secs())),
+        );
+    }
+
+    fn roles(&mut self, status: &StoreStatus) {
+        let roles = || status.roles.iter();
+        self.gauge(
+            "dd_role_leader",
+            "1 for the node that leads a role",
+            roles().filter_map(|role| {
+                let node = role.leader.as_ref()?.as_str();
+                Some(([("role", role.name.as_str()), ("node", node)], 1_u64))
+            }),
+        );
+        self.gauge(
+            "dd_role_term",
+            "Number of a role's term, which increases with each new leader",
+            roles().map(|role| ([("role", role.name.as_str())], role.term)),
         );
     }
 

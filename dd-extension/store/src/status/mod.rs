@@ -6,6 +6,7 @@ mod json;
 pub mod metrics;
 pub(crate) mod problems;
 pub(crate) mod profile;
+pub(crate) mod roles;
 #[cfg(feature = "status-page")]
 #[doc(hidden)]
 pub mod show;
@@ -30,6 +31,7 @@ use crate::state::disk::DiskStatus;
 use crate::state::member_log::MemberEvent;
 use crate::status::problems::Problem;
 use crate::status::profile::NodeProfile;
+use crate::status::roles::RoleStatus;
 use crate::status::stocks::StockStatus;
 
 /// Replication lag at which a region counts as late. A shorter lag may only mean that the member we
@@ -71,6 +73,7 @@ const REGION_LAG_THRESHOLD: Duration = Duration::from_secs(60);
 /// | `stocks` | keys of `uncounted` stocks, and pairs of key and units that are `written_off`, `unreachable` or `dropped`: [`StockStatus`] |
 /// | `barriers` | the number of finished barriers that succeeded (`reached`) and failed (`missed`), and their total waiting time (`waited_ms`) |
 /// | `primary` | the `node` to which the primary port leads and its `term`, or null during an election, and on the primary the duration of the latest fence (`fence_ms`). Null without that port |
+/// | `roles` | the `name`, `leader` (or null) and `term` of each role: [`RoleStatus`] |
 /// | `redis`, `evicted_keys` | the numbers of Redis `commands`, `hits` and `misses`, or null without a Redis server, and of keys that this node has evicted |
 /// | `records` | tombstones: `kept`, `awaited` by node, `awaited_of_counters`, `forgotten` |
 /// | `traffic`, `transport`, `sessions`, `frames_refused`, `scrubs`, `sealed` | counters since startup |
@@ -210,6 +213,8 @@ pub struct StoreStatus {
     pub(crate) redis_certificate: Option<(SystemTime, CertificateState)>,
     /// The port of this node's Redis server, if it listens beyond loopback without a password.
     pub unprotected_redis_port: Option<u16>,
+    /// The roles that have ever had a leader, or that this node campaigns for or watches, by name.
+    pub roles: Vec<RoleStatus>,
     /// The state of this node's primary port, if it has one.
     pub(crate) primary: Option<PrimaryStatus>,
     /// The counts of this node's Redis server, if it has one.

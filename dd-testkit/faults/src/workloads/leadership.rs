@@ -1,10 +1,12 @@
-//! Every process campaigns for one role. Its leader writes, confirms, and sometimes hands over. The
-//! clients check the guarantees of `docs/leadership.md`, and that a majority has a leader.
+//! Every process campaigns for one role. Its leader writes, confirms, and sometimes hands over or
+//! fails. The clients check the guarantees of `docs/leadership.md`, and that a majority has a leader.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use dd_primary::{CampaignError, FencingToken, LeaderGuard, Role};
@@ -18,7 +20,7 @@ use super::Workload;
 use super::primary::risk;
 use crate::client::{Client, Interrupted, Step};
 use crate::process::Process;
-use crate::world::Phase;
+use crate::world::{Phase, World};
 
 /// Most seeds acknowledge from memory, and [`risk`] says when their tokens may restart.
 const ROLE: Role = Role::new("scheduler").allow_token_reset();
@@ -26,13 +28,19 @@ const DECISIONS: Key<LwwMap<u64, String>> = Key::new("leader:decisions");
 /// Time in which a connected majority gets a leader.
 const FAILOVER_TIME: Duration = Duration::from_secs(15);
 const CONFIRM_INTERVAL: Duration = Duration::from_millis(500);
-/// Share of the confirmations after which the leader drops its guard.
+/// Share of the confirmations after which the work fails on a healthy node.
 const HANDOVER_PERCENT: usize = 5;
+
+/// The timeouts of the campaigns that are retried. The shortest still allows an election.
+const PATIENCES: [Duration; 2] = [Duration::from_secs(3), Duration::from_secs(5)];
+/// Share of the seeds in which the work fails at once on all nodes but one.
+const BROKEN_PERCENT: usize = 35;
+const TIME_TO_FAIL: Duration = Duration::from_millis(100);
 
 const TOKEN_FELL: &str = "a token was confirmed after a greater one";
 const TOKEN_SHARED: &str = "two guards had the same token";
 const WRITE_MISSED: &str = "a leader missed a confirmed write";
-const NO_LEADER: &str = "a connected majority had no leader";
+const NO_LEADER: &str = "a healthy candidate with a majority did not get a leader";
 const REFUSED: &str = "a running member could not campaign";
 const WRONG_LEADER: &str = "a node names the wrong leader";
 
@@ -60,35 +68,69 @@ struct Confirmation {
     during: RangeInclusive<Duration>,
 }
 
+/// Returns true if the work of `node` always fails while there are faults.
+fn is_broken(world: &World, node: usize) -> bool {
+    let mut rng = Rng::new(world.seed().rotate_left(8));
+    rng.chance(BROKEN_PERCENT) && rng.below(world.size) != node
+}
+
 impl Record {
     /// Campaigns and leads until the node stops or leaves.
     async fn campaign(&self, client: &mut Client, store: &Store) {
         // A node that an operator has started alone does not know the size.
         let role = ROLE.nodes(client.world().size);
-        loop {
-            let outcome = role.campaign(store).await;
-            let is_leaving = client
-                .world()
-                .disturbance(client.node, client.world().now())
-                .is_some();
-            let is_expected = match &outcome {
-                Ok(_) | Err(CampaignError::Store(StoreError::Stopped)) => true,
-                Err(error) => *error == CampaignError::NotMember && is_leaving,
-            };
-            client.expect(is_expected, REFUSED, &outcome);
-            let Ok(guard) = outcome else { return };
-            let is_new = self.tokens.borrow_mut().insert(guard.token());
-            client.expect(is_new, TOKEN_SHARED, &guard);
-            client.world().count("leaders elected", 1);
-            while self.decide(client, store, &guard).await.is_some() {
-                let is_running = client.world().phase.get() == Phase::Running;
-                if is_running && client.rng.chance(HANDOVER_PERCENT)
-                    || timeout(CONFIRM_INTERVAL, guard.lost()).await.is_ok()
-                {
+        let (history, node) = (Rc::clone(&client.history), client.node);
+        let patience = PATIENCES.get(client.rng.below(2 * PATIENCES.len()));
+        let mut work = |guard: Arc<LeaderGuard>| {
+            let client = Client::new(Rc::clone(&history), node, Rng::new(client.rng.next_u64()));
+            self.work(client, store, guard)
+        };
+        let Err(error) = match patience {
+            None => role.run(store, work).await,
+            // Unlike `run`, this loop cancels its campaigns, and does not pause after a failure.
+            Some(patience) => loop {
+                match timeout(*patience, role.campaign(store)).await {
+                    Ok(Ok(guard)) => _ = work(Arc::new(guard)).await,
+                    Ok(Err(error)) => break Err(error),
+                    Err(_) => history.world.count("campaigns cancelled", 1),
+                }
+            },
+        };
+        let world = client.world();
+        let is_leaving = world.disturbance(node, world.now()).is_some();
+        let is_expected = error == CampaignError::Store(StoreError::Stopped)
+            || error == CampaignError::NotMember && is_leaving;
+        client.expect(is_expected, REFUSED, error);
+    }
+
+    /// Makes decisions until the term is over, or the work fails.
+    async fn work(
+        &self,
+        mut client: Client,
+        store: &Store,
+        guard: Arc<LeaderGuard>,
+    ) -> Result<Infallible, &'static str> {
+        let world = Rc::clone(&client.history.world);
+        let is_new = self.tokens.borrow_mut().insert(guard.token());
+        client.expect(is_new, TOKEN_SHARED, &guard);
+        world.count("leaders elected", 1);
+        let has_faults = || world.phase.get() == Phase::Running;
+        if has_faults() && is_broken(&world, client.node) {
+            sleep(TIME_TO_FAIL).await;
+        } else {
+            loop {
+                let decided = self.decide(&mut client, store, &guard).await;
+                decided.ok_or("the term is over")?;
+                if has_faults() && client.rng.chance(HANDOVER_PERCENT) {
                     break;
+                }
+                if timeout(CONFIRM_INTERVAL, guard.lost()).await.is_ok() {
+                    return Err("the role was lost");
                 }
             }
         }
+        world.count("leader tasks failed", 1);
+        Err("the work has failed")
     }
 
     /// Reads the decisions, adds one and confirms it. Returns `None` if the term is over.
@@ -179,6 +221,7 @@ impl Workload for Leadership {
         self.began.update(|began| began.or(Some(world.now())));
         if let Some(since) = world.now().checked_sub(FAILOVER_TIME)
             && Some(since) >= self.began.get()
+            && !is_broken(world, node)
         {
             let excuse = world
                 .lack_of_voters(node, since)

@@ -11,7 +11,8 @@ use tokio::time::timeout;
 
 use crate::numbered;
 
-const ROLE: Role = Role::new("primary");
+/// The nodes take their turns for this role in the order of their numbers.
+const ROLE: Role = Role::new("planner-117");
 
 fn durable(size: usize) -> Scenario {
     Scenario::new(size).configure(|it| it.durability = Durability::Acknowledged)
@@ -21,11 +22,15 @@ struct Campaign(JoinHandle<LeaderGuard>);
 
 impl Campaign {
     async fn begin(cluster: &Script, node: usize) -> Self {
+        Self::of(ROLE, cluster, node).await
+    }
+
+    async fn of(role: Role, cluster: &Script, node: usize) -> Self {
         cluster
             .with_store(node, async |store| {
                 let store = store.clone();
                 let win =
-                    async move { ROLE.campaign(&store).await.expect("the node may campaign") };
+                    async move { role.campaign(&store).await.expect("the node may campaign") };
                 Self(tokio::spawn(inherit(win)))
             })
             .await
@@ -76,7 +81,7 @@ fn the_majority_has_a_leader_during_long_faults() {
     durable(3).run(async |cluster| {
         cluster.start_workload("leadership");
         cluster.wait(2).await;
-        for node in [0, 1] {
+        for node in [0, 1, 2] {
             cluster.isolate(&[node]);
             cluster.wait(20).await;
             cluster.heal();
@@ -110,7 +115,7 @@ fn distant_nodes_hand_over_within_a_second_while_a_member_is_down() {
         let next = Campaign::begin(cluster, 1).await;
         drop(first);
         let _second = next.wins_within(1).await;
-        let next = Campaign::begin(cluster, 0).await;
+        let next = Campaign::begin(cluster, 2).await;
         let ((), third) = tokio::join!(cluster.stop(1), next.wins_within(1));
         assert_eq!(third.confirm().await, Ok(()));
     });
@@ -123,7 +128,8 @@ fn a_role_is_apart_from_the_primary_and_survives_eviction_and_a_flush() {
         .configure(|it| it.cache = &[(0, "")]);
     scenario.run(async |cluster| {
         cluster.open_primary_ports();
-        let guard = Campaign::begin(cluster, 2).await.wins_within(2).await;
+        let campaign = |node| Campaign::of(Role::new("primary"), cluster, node);
+        let guard = campaign(2).await.wins_within(2).await;
         for round in 0..20 {
             let set = format!("SET {round}:{{}} {}", "x".repeat(4000));
             cluster.call(0, &numbered(4, &set)).await;
@@ -134,14 +140,7 @@ fn a_role_is_apart_from_the_primary_and_survives_eviction_and_a_flush() {
         assert_eq!(guard.confirm().await, Ok(()));
         let token = guard.token();
         drop(guard);
-        assert!(
-            Campaign::begin(cluster, 1)
-                .await
-                .wins_within(1)
-                .await
-                .token()
-                > token
-        );
+        assert!(campaign(1).await.wins_within(1).await.token() > token);
         assert_eq!(cluster.primary_of(1), Some((0, 1)));
     });
 }

@@ -140,6 +140,8 @@ fn promises_hold_under_faults() {
         ] {
             assert!(campaign.count(name) > 50, "too few {name}");
         }
+        assert!(campaign.count("campaigns cancelled") > 0);
+        assert!(campaign.count("leader tasks failed") > 0);
         assert!(campaign.count("wiped nodes reconciled") > 0);
         assert!(campaign.count("runs with old names") > 0);
     }

@@ -140,11 +140,17 @@ pub enum ProblemKind {
     ManyNames,
     /// A removed member may still return, so deleted and expired counters keep their memory.
     RemovedMemberAwaited,
+    /// This node campaigns for a role, and nobody has led it for some time.
+    NoLeader,
+    /// The leader of a role is connected, but none of its messages arrive.
+    LeaderSilent,
+    /// A role for which this node campaigns keeps changing hands.
+    LeaderUnstable,
 }
 
 impl ProblemKind {
     /// All kinds, from most to least urgent.
-    pub(crate) const ALL: [Self; 54] = [
+    pub(crate) const ALL: [Self; 57] = [
         Self::Diverged,
         Self::ForeignData,
         Self::NoSource,
@@ -156,6 +162,8 @@ impl ProblemKind {
         Self::NodesMissing,
         Self::NoPrimary,
         Self::PrimaryUnreachable,
+        Self::NoLeader,
+        Self::LeaderSilent,
         Self::OutOfMemory,
         Self::MemoryCeiling,
         Self::CannotCatchUp,
@@ -168,6 +176,7 @@ impl ProblemKind {
         Self::NotConnected,
         Self::RegionLate,
         Self::Lagging,
+        Self::LeaderUnstable,
         Self::ClientsRefused,
         Self::RedisUnprotected,
         Self::CredentialsNotReloaded,

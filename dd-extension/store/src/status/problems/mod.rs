@@ -11,6 +11,7 @@ mod primary;
 mod refusals;
 mod replication;
 mod resources;
+mod roles;
 mod secret_files;
 mod settings;
 mod stocks;
@@ -89,6 +90,7 @@ impl StoreStatus {
         diagnosis.check_votes();
         diagnosis.check_departures();
         diagnosis.check_primary();
+        diagnosis.check_roles();
         diagnosis.check_redis_access();
         diagnosis.check_redis_clients();
         diagnosis.check_redis_certificate();

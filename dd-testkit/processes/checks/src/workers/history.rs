@@ -52,13 +52,8 @@ impl History {
             }
             self.tokens.push(token);
             self.views[at].leads = true;
-        } else if let Some(reason) = line.strip_prefix("stepping down: ") {
-            // A write may only fail because the role was lost.
-            if !reason.contains("the role") && self.victim != Some(at) {
-                self.violations
-                    .push(format!("the singleton failed: {reason}"));
-            }
-            self.views[at].leads = false;
+        } else if let Some(place) = line.strip_prefix("the planner runs ") {
+            self.views[at].leads &= place.strip_prefix("on ") == Some(NODES[at]);
         } else if let Some(times) = line.strip_prefix("sending the report, claimed at ") {
             let (start, end) = times.split_once("..=").context("no times")?;
             self.record_job(

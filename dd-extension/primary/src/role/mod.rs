@@ -1,12 +1,19 @@
 //! Named roles, for each of which the nodes elect one leader.
 
+mod campaign;
+mod guard;
+mod run;
+mod token;
+mod watch;
+
 use std::borrow::Cow;
-use std::collections::BTreeSet;
 
 use dd_store::{NodeId, Store, StoreError};
 
-use crate::election::is_leader_running;
-use crate::guard::{Campaign, LeaderGuard, unless_retired};
+use self::campaign::{Campaign, unless_retired};
+pub use self::guard::{LeaderGuard, LeadershipLost};
+pub use self::token::FencingToken;
+pub use self::watch::LeaderChanges;
 use crate::{Config, ROLE_HEARTBEAT};
 
 /// Maximum number of roles in a cluster. Each leader queries the members once per second.
@@ -20,23 +27,17 @@ pub const MAX_ROLE_NAME: usize = 255;
 /// A named task for which the nodes elect one leader, such as a scheduler.
 ///
 /// A paused leader can act after its successor was elected, so other systems must check its
-/// [`FencingToken`](crate::FencingToken). `dd_extension::guide::leadership` shows how, and lists the
+/// [`FencingToken`]. `dd_extension::guide::leadership` shows how, and lists the
 /// guarantees.
 ///
 /// ```
-/// use dd_extension::{Error, FencingToken, Role, Store};
+/// use dd_extension::{CampaignError, Error, FencingToken, Role, Store};
 ///
 /// const SCHEDULER: Role = Role::new("scheduler");
 ///
 /// /// Run this on every node.
-/// async fn run(store: &Store) -> Result<(), Error> {
-///     loop {
-///         let leader = SCHEDULER.campaign(store).await?;
-///         tokio::select! {
-///             () = leader.lost() => {}
-///             result = schedule(leader.token()) => return result,
-///         }
-///     }
+/// async fn run(store: &Store) -> Result<(), CampaignError> {
+///     SCHEDULER.run(store, |leader| schedule(leader.token())).await
 /// }
 /// # async fn schedule(_: FencingToken) -> Result<(), Error> { Ok(()) }
 /// ```
@@ -118,8 +119,10 @@ impl Role {
     /// Waits until this node leads the role, and a majority has confirmed that. It keeps waiting for
     /// as long as another node leads, or no majority is reachable.
     ///
-    /// Dropping the future withdraws the campaign. A new campaign waits for its turn again, so don't
-    /// recreate the future in each iteration of a `select!` loop. It runs on any executor.
+    /// Most applications use [`run`](Self::run) instead. Dropping the future withdraws the campaign. A
+    /// new one keeps this node's turn, so it can be retried with a timeout. But an election takes about
+    /// four round trips and a disk commit, and a campaign that is always dropped sooner never wins.
+    /// It runs on any executor.
     ///
     /// # Errors
     ///
@@ -127,7 +130,7 @@ impl Role {
     pub async fn campaign(&self, store: &Store) -> Result<LeaderGuard, CampaignError> {
         let roles = store.roles();
         roles.check()?;
-        let config = self.config(store).await?;
+        let config = self.config(store)?;
         let campaign =
             Campaign::begin(store, config, &self.name).ok_or(CampaignError::AlreadyCampaigning)?;
         let win = async {
@@ -152,24 +155,16 @@ impl Role {
     pub async fn leader(&self, store: &Store) -> Result<Option<NodeId>, StoreError> {
         let roles = store.roles();
         roles.check()?;
-        let view = roles.term(&self.name).await;
-        let Some(term) = view.term.as_ref().filter(|term| !term.is_resigned) else {
-            return Ok(None);
-        };
-        let is_running = roles.is_reader().await
-            || store.election_members().iter().any(|member| {
-                member.node == term.node && is_leader_running(store, &view, term, member)
-            });
-        Ok(is_running.then(|| term.node.clone()))
+        Ok(roles.leader(&self.name).await)
     }
 
     /// Checks that `store` is set up for elections, and returns their settings.
-    async fn config(&self, store: &Store) -> Result<Config, CampaignError> {
+    fn config(&self, store: &Store) -> Result<Config, CampaignError> {
         let roles = store.roles();
         let nodes = self.nodes.max(roles.cluster_size().unwrap_or(0));
         if !(1..=MAX_ROLE_NAME).contains(&self.name.len()) {
             Err(CampaignError::Name(self.name.len()))
-        } else if roles.is_reader().await {
+        } else if roles.is_reader() {
             Err(CampaignError::NotMember)
         } else if nodes == 0 {
             Err(CampaignError::UnknownClusterSize)
@@ -186,9 +181,10 @@ impl Role {
 
     /// Fails if this role is new and exceeds the limit, counting the campaigns of this process.
     async fn check_limit(&self, store: &Store) -> Result<(), CampaignError> {
-        let stored = BTreeSet::from_iter(store.roles().stored().await);
-        let count = stored.union(&store.roles().campaigns()).count();
-        match count <= MAX_ROLES || stored.contains(&*self.name) {
+        let (stored, wanted) = store.roles().stored_and_wanted().await;
+        let has_term = |role: &str| stored.iter().any(|it| it == role);
+        let new = wanted.iter().filter(|role| !has_term(role));
+        match has_term(&self.name) || stored.len() + new.count() <= MAX_ROLES {
             true => Ok(()),
             false => Err(CampaignError::TooManyRoles),
         }
