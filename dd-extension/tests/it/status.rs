@@ -27,7 +27,7 @@ async fn status_json_field_names_are_stable() {
     let all = "agreement all_readers alone_since_ms barriers caught_up certificate certificate_until_ms cluster conflicts context disk \
         diverged events evicted_keys eviction expected_nodes fingerprint frames_refused keys member_events members memory_bytes memory_ceiling_bytes memory_in_use_bytes memory_limit_bytes node out_of_memory \
         prefixes primary problems readers records redis redis_certificate redis_certificate_until_ms refusal_count refusals regions repairs replica \
-        role scrubs sealed sessions source standstill stocks subscriptions subscriptions_behind syncing syncs_started traffic transport values version votes writers";
+        role roles scrubs sealed sessions source standstill stocks subscriptions subscriptions_behind syncing syncs_started traffic transport values version votes writers";
     assert_eq!(names(&data), all.split_whitespace().collect());
     let member = "address ahead ahead_ms behind behind_ms connected disk_fails generation history_since_ms memory_bytes memory_limit_bytes node redis_clients region \
         replica round_trip_ms self skew_ms started_ms state version";

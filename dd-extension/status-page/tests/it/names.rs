@@ -41,7 +41,11 @@ async fn served() -> String {
     b.store.persisted().await.unwrap();
     b.store.backup_to(std::io::sink()).await.unwrap();
     let _redis = serve_redis(&b.store).await;
+    let role = dd_extension::Role::new("planner").nodes(2).allow_token_reset();
+    let _leader = timeout(TIMEOUT, role.campaign(&b.store)).await.unwrap().unwrap();
     let late = [
+        "dd_role_leader{role=\"planner\",node=\"b\"} 1\n",
+        "dd_role_term{role=\"planner\"} 1\n",
         "dd_peer_round_trip_seconds{",
         "dd_peer_clock_skew_seconds{",
         "dd_region_lag_seconds{region=\"east\"}",
